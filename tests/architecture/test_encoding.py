@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import ast
-from pathlib import Path
 
 import pytest
 
-ROOT = Path(__file__).parents[2]
+from harness.sources import ROOT, nodes, offenders
+
 FOLDERS = ("runtime", "operator", "images", "hack", "examples", "benchmarks")
 PROGRAMS = sorted(
     path
@@ -23,7 +23,7 @@ _PROCESSES = {"run", "Popen", "check_output", "check_call", "call", "getoutput"}
 def without_encoding(text: str) -> list[str]:
     """Calls that leave the encoding to the locale."""
     found = []
-    for call in ast.walk(ast.parse(text)):
+    for call in nodes(text):
         if not isinstance(call, ast.Call):
             continue
         name = call.func.attr if isinstance(call.func, ast.Attribute) else getattr(call.func, "id", "")
@@ -53,9 +53,8 @@ def _reads_text(name: str, given: dict[str | None, ast.expr]) -> bool:
     return name in _PROCESSES and bool({"text", "universal_newlines"} & given.keys())
 
 
-@pytest.mark.parametrize("path", PROGRAMS, ids=lambda p: str(p.relative_to(ROOT)))
-def test_no_program_leaves_the_encoding_of_text_to_the_locale(path: Path) -> None:
-    assert without_encoding(path.read_text(encoding="utf-8")) == []
+def test_no_program_leaves_the_encoding_of_text_to_the_locale() -> None:
+    assert offenders(without_encoding, PROGRAMS) == {}
 
 
 @pytest.mark.parametrize(

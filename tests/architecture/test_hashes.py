@@ -3,12 +3,8 @@
 from __future__ import annotations
 
 import ast
-from pathlib import Path
 
-import pytest
-
-ROOT = Path(__file__).parents[2]
-SOURCES = sorted(p for room in ("runtime", "operator") for p in (ROOT / room).rglob("*.py") if p.name != "wire_pb2.py")
+from harness.sources import nodes, offenders
 
 # Names of objects, in which the API server's own UID is hashed and whose owner is looked at, and of authorities, which the hub alone makes.
 NAMES = {"operator/fedjob_operator/names.py": 1, "operator/fedjob_operator/kube/certificate_secret.py": 1}
@@ -16,14 +12,13 @@ NAMES = {"operator/fedjob_operator/names.py": 1, "operator/fedjob_operator/kube/
 
 def cut(source: str) -> int:
     """How often `source` takes a part of a digest in hexadecimal digits."""
-    slices = (n for n in ast.walk(ast.parse(source)) if isinstance(n, ast.Subscript) and isinstance(n.slice, ast.Slice))
+    slices = (n for n in nodes(source) if isinstance(n, ast.Subscript) and isinstance(n.slice, ast.Slice))
     calls = (n.value for n in slices if isinstance(n.value, ast.Call))
     return sum(isinstance(call.func, ast.Attribute) and call.func.attr in {"hexdigest", "hex"} for call in calls)
 
 
-@pytest.mark.parametrize("path", SOURCES, ids=lambda p: str(p.relative_to(ROOT)))
-def test_no_digest_is_cut_but_for_a_name(path: Path) -> None:
-    assert cut(path.read_text()) == NAMES.get(str(path.relative_to(ROOT)), 0)
+def test_no_digest_is_cut_but_for_a_name() -> None:
+    assert offenders(cut) == NAMES
 
 
 def test_a_planted_one_is_found() -> None:

@@ -8,10 +8,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-import pytest
-
-ROOT = Path(__file__).parents[2]
-SOURCES = sorted(p for room in ("runtime", "operator") for p in (ROOT / room).rglob("*.py") if p.name != "wire_pb2.py")
+from harness.sources import ROOT, SOURCES, nodes, offenders
 
 
 def test_the_folder_operator_does_not_shadow_the_standard_library() -> None:
@@ -41,26 +38,22 @@ def test_the_messages_on_the_wire_are_those_of_wire_proto(tmp_path: Path) -> Non
         assert (tmp_path / name).read_text() == (ROOT / "runtime" / "fedjob" / "wire" / name).read_text()
 
 
-@pytest.mark.parametrize("path", SOURCES, ids=lambda p: str(p.relative_to(ROOT)))
-def test_nothing_is_dispatched_through_strings(path: Path) -> None:
+def test_nothing_is_dispatched_through_strings() -> None:
     """No `__getattr__`, no import by a computed name; the exceptions are a user's own object and workflow."""
-    tree = ast.parse(path.read_text())
-    names = {n.name for n in ast.walk(tree) if isinstance(n, ast.FunctionDef | ast.AsyncFunctionDef)}
-    calls = {ast.unparse(n.func) for n in ast.walk(tree) if isinstance(n, ast.Call)}
-    assert "__getattr__" not in names
-    if path.name not in ("model_from_code.py", "custom.py"):
-        assert not calls & {"importlib.import_module", "__import__", "eval", "exec"}
+
+    def attribute_hooks(source):
+        functions = (n for n in nodes(source) if isinstance(n, ast.FunctionDef | ast.AsyncFunctionDef))
+        return [n.lineno for n in functions if n.name == "__getattr__"]
+
+    def computed_code(source):
+        calls = {ast.unparse(n.func) for n in nodes(source) if isinstance(n, ast.Call)}
+        return calls & {"importlib.import_module", "__import__", "eval", "exec"}
+
+    assert offenders(attribute_hooks) == {}
+    assert offenders(computed_code, (p for p in SOURCES if p.name not in ("model_from_code.py", "custom.py"))) == {}
 
 
-@pytest.mark.parametrize("path", SOURCES, ids=lambda p: str(p.relative_to(ROOT)))
-def test_a_function_fits_a_screen(path: Path) -> None:
-    for n in ast.walk(ast.parse(path.read_text())):
-        if isinstance(n, ast.FunctionDef | ast.AsyncFunctionDef):
-            assert (n.end_lineno or 0) - n.lineno < 60, f"{n.name} at line {n.lineno}"
-
-
-@pytest.mark.parametrize("path", SOURCES, ids=lambda p: str(p.relative_to(ROOT)))
-def test_only_keys_are_closed_to_whom_the_umask_lets_in(path: Path) -> None:
+def test_only_keys_are_closed_to_whom_the_umask_lets_in() -> None:
     """Of files that stay, that is: a temporary folder is its process's own."""
-    if path.name not in ("certificates.py", "processes.py"):
-        assert not re.findall(r"0o[67]00\b|mkstemp|NamedTemporaryFile", path.read_text(encoding="utf-8"))
+    private = re.compile(r"0o[67]00\b|mkstemp|NamedTemporaryFile")
+    assert offenders(private.findall, (p for p in SOURCES if p.name not in ("certificates.py", "processes.py"))) == {}

@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 import ast
-from pathlib import Path
 
 import pytest
 
-ROOT = Path(__file__).parents[2]
-SOURCES = sorted(p for room in ("runtime", "operator") for p in (ROOT / room).rglob("*.py") if p.name != "wire_pb2.py")
+from harness.sources import nodes, offenders
 
 _COMPILES = frozenset({"compile", "fullmatch", "match", "search", "findall", "finditer", "split", "sub", "subn"})
 _BACKTRACKS = frozenset({"fnmatch"})
@@ -17,7 +15,7 @@ _BACKTRACKS = frozenset({"fnmatch"})
 def computed_patterns(source: str) -> list[str]:
     """What `source` does that may backtrack over text from outside: a regular expression that is no constant, fnmatch, PurePath.match."""
     found = []
-    for node in ast.walk(ast.parse(source)):
+    for node in nodes(source):
         if isinstance(node, ast.ImportFrom) and node.module in {"re", *_BACKTRACKS}:
             found.append(f"line {node.lineno}: from {node.module} import")
         if isinstance(node, ast.Import):
@@ -45,9 +43,8 @@ def _is_constant_regex(value: ast.expr) -> bool:
     return isinstance(value, ast.Name) and value.id.isupper()
 
 
-@pytest.mark.parametrize("path", SOURCES, ids=lambda p: str(p.relative_to(ROOT)))
-def test_no_pattern_from_outside_is_matched_by_backtracking(path: Path) -> None:
-    assert computed_patterns(path.read_text()) == []
+def test_no_pattern_from_outside_is_matched_by_backtracking() -> None:
+    assert offenders(computed_patterns) == {}
 
 
 @pytest.mark.parametrize(

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import ast
-from pathlib import Path
 
 import pytest
 
-ROOT = Path(__file__).parents[2]
+from harness.sources import ROOT, nodes, offenders
+
 WAYS_OUT = {"terminal.py", "screen.py", "logs.py"}
 # Bytes of files, documents for programs, and processes of their own whose streams end in a file that is filtered when it is shown.
 EXEMPT = {
@@ -30,7 +30,7 @@ SOURCES = sorted(
 def prints(source: str) -> list[str]:
     """Expressions of `source` that put text on a terminal, past the filter."""
     found = []
-    for node in ast.walk(ast.parse(source)):
+    for node in nodes(source):
         if isinstance(node, ast.Call):
             name = ast.unparse(node.func)
             way_out = name in ("print", "Console") or ("." in name and name.rpartition(".")[2] in _CALLS)
@@ -49,9 +49,8 @@ def prints(source: str) -> list[str]:
     return found
 
 
-@pytest.mark.parametrize("path", SOURCES, ids=lambda p: str(p.relative_to(ROOT)))
-def test_no_module_prints_past_the_filter(path: Path) -> None:
-    assert prints(path.read_text(encoding="utf-8")) == []
+def test_no_module_prints_past_the_filter() -> None:
+    assert offenders(prints, SOURCES) == {}
 
 
 @pytest.mark.parametrize(

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import ast
-from pathlib import Path
 
 import pytest
 
-ROOT = Path(__file__).parents[2]
+from harness.sources import nodes, offenders
+
 STARTERS = {
     "runtime/fedjob/local/supervisor.py": "server and scripts, each behind the subreaper",
     "runtime/fedjob/local/subreaper.py": "what it watches, and ends with all that came of it",
@@ -15,13 +15,12 @@ STARTERS = {
 }
 _OF_OS = ("exec", "fork", "popen", "posix_spawn", "spawn", "startfile", "system")
 _CALLS = {"Popen", "create_subprocess_exec", "create_subprocess_shell", "check_call", "check_output", "getoutput"}
-SOURCES = sorted(p for room in ("runtime/fedjob", "operator/fedjob_operator") for p in (ROOT / room).rglob("*.py"))
 
 
 def starts(source: str) -> list[str]:
     """Expressions that start a process, or a pool of them."""
     found = []
-    for node in ast.walk(ast.parse(source)):
+    for node in nodes(source):
         if isinstance(node, ast.Import | ast.ImportFrom):
             modules = [getattr(node, "module", "") or "", *(alias.name for alias in node.names)]
             found += [m for m in modules if m.partition(".")[0] == "multiprocessing" or m == "ProcessPoolExecutor"]
@@ -39,8 +38,7 @@ def starts(source: str) -> list[str]:
 
 
 def test_only_those_that_see_to_their_end_start_processes() -> None:
-    found = {str(p.relative_to(ROOT)) for p in SOURCES if starts(p.read_text("utf-8"))}
-    assert found == STARTERS.keys()
+    assert offenders(starts).keys() == STARTERS.keys()
 
 
 @pytest.mark.parametrize(

@@ -7,7 +7,9 @@ from pathlib import Path
 
 import pytest
 
-SOURCES = Path(__file__).parents[2] / "runtime" / "fedjob"
+from harness.sources import ROOT, nodes, offenders
+
+SOURCES = ROOT / "runtime" / "fedjob"
 # All that runs when a site or a stranger calls.
 REACHED = sorted(
     path
@@ -38,7 +40,7 @@ EXCEPTIONS = {
 def nobodys(source: str) -> list[tuple[int, str]]:
     """Calls of a logger that do not say whose doing the line is: line and text."""
     found = []
-    for node in ast.walk(ast.parse(source)):
+    for node in nodes(source):
         if not (isinstance(node, ast.Call) and isinstance(node.func, ast.Attribute) and node.func.attr in LEVELS):
             continue
         if not ast.unparse(node.func.value).endswith("log"):
@@ -51,10 +53,9 @@ def nobodys(source: str) -> list[tuple[int, str]]:
     return found
 
 
-@pytest.mark.parametrize("path", REACHED, ids=lambda p: f"{p.parent.name}/{p.name}")
-def test_a_line_that_a_site_can_provoke_says_whose_it_is(path: Path) -> None:
-    found = nobodys(path.read_text(encoding="utf-8"))
-    assert [(line, text) for line, text in found if (path.stem, text) not in EXCEPTIONS] == []
+def test_a_line_that_a_site_can_provoke_says_whose_it_is() -> None:
+    found = [(path, line, text) for path, lines in offenders(nobodys, REACHED).items() for line, text in lines]
+    assert [(path, line, text) for path, line, text in found if (Path(path).stem, text) not in EXCEPTIONS] == []
 
 
 @pytest.mark.parametrize(

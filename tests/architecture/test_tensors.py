@@ -3,19 +3,18 @@
 from __future__ import annotations
 
 import ast
-from pathlib import Path
 
 import pytest
 from torch.utils._device import _device_constructors
 
-ROOT = Path(__file__).parents[2]
-SOURCES = sorted(p for room in ("runtime", "operator") for p in (ROOT / room).rglob("*.py") if p.name != "wire_pb2.py")
+from harness.sources import ROOT, SOURCES, nodes, offenders
+
 MAKERS = {maker.__name__ for maker in _device_constructors()}  # those that heed `torch.set_default_device`
 
 
 def without_device(source: str) -> list[int]:
     """Lines where torch makes a tensor on whatever device the script has chosen as its default."""
-    calls = [n for n in ast.walk(ast.parse(source)) if isinstance(n, ast.Call) and isinstance(n.func, ast.Attribute)]
+    calls = [n for n in nodes(source) if isinstance(n, ast.Call) and isinstance(n.func, ast.Attribute)]
     return [
         n.lineno
         for n in calls
@@ -31,14 +30,13 @@ def test_the_rule_finds_what_it_is_for() -> None:
     assert without_device(planted) == [1, 3]
 
 
-@pytest.mark.parametrize("path", SOURCES, ids=lambda p: str(p.relative_to(ROOT)))
-def test_every_tensor_is_made_on_a_device_that_is_named(path: Path) -> None:
-    assert without_device(path.read_text()) == []
+def test_every_tensor_is_made_on_a_device_that_is_named() -> None:
+    assert offenders(without_device) == {}
 
 
 def lossy(source: str) -> list[int]:
     """Lines where JSON would turn what it cannot hold into something else."""
-    calls = [n for n in ast.walk(ast.parse(source)) if isinstance(n, ast.Call)]
+    calls = [n for n in nodes(source) if isinstance(n, ast.Call)]
     return [
         n.lineno
         for n in calls
@@ -52,10 +50,8 @@ def test_the_rule_on_json_finds_what_it_is_for() -> None:
     assert lossy("json.dumps(x)\njson.dumps(x, default=str)\njson.dump(x, f, skipkeys=True)") == [2, 3]
 
 
-@pytest.mark.parametrize("path", SOURCES, ids=lambda p: str(p.relative_to(ROOT)))
-def test_what_json_cannot_hold_is_never_turned_into_text(path: Path) -> None:
-    if path.name != "logs.py":  # a line of a log is for people
-        assert lossy(path.read_text()) == []
+def test_what_json_cannot_hold_is_never_turned_into_text() -> None:
+    assert offenders(lossy, (p for p in SOURCES if p.name != "logs.py")) == {}  # a line of a log is for people
 
 
 @pytest.mark.parametrize("name", ["client/__init__", "client/messages", "model/__init__"])

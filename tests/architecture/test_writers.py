@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import ast
-from pathlib import Path
 
 import pytest
 
-ROOT = Path(__file__).parents[2]
+from harness.sources import nodes, offenders
+
 WRITERS = {
     "runtime/fedjob/objects/files.py": "forced to disk before it takes its name",
     "runtime/fedjob/server/final_model.py": "the published model, by `files.sync_file`",
@@ -34,13 +34,12 @@ WRITERS = {
     "operator/fedjob_operator/crds/generate.py": "the resource definitions, for the repository",
 }
 _METHODS = {"write_text", "write_bytes", "touch", "rename"}
-SOURCES = sorted(p for room in ("runtime/fedjob", "operator/fedjob_operator") for p in (ROOT / room).rglob("*.py"))
 
 
 def writes(source: str) -> list[str]:
     """Expressions that make, change or name a file."""
     found = []
-    for node in ast.walk(ast.parse(source)):
+    for node in nodes(source):
         if not isinstance(node, ast.Call):
             continue
         owner, _, name = ast.unparse(node.func).rpartition(".")
@@ -57,8 +56,7 @@ def writes(source: str) -> list[str]:
 
 
 def test_files_are_written_only_where_it_is_said_what_becomes_of_them_when_power_is_lost() -> None:
-    found = {str(p.relative_to(ROOT)) for p in SOURCES if writes(p.read_text("utf-8"))}
-    assert found == WRITERS.keys()
+    assert offenders(writes).keys() == WRITERS.keys()
 
 
 @pytest.mark.parametrize(

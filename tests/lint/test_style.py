@@ -1,17 +1,14 @@
-"""Words that the glossary and the style page rule out, in everything that a program prints and in docstrings."""
+"""Style rules that ruff does not have: wording, and the length of functions and of the README."""
 
 from __future__ import annotations
 
 import ast
 import re
-from pathlib import Path
 
 import pytest
 
-ROOT = Path(__file__).parents[2]
-SOURCES = sorted(
-    path for room in ("runtime", "operator") for path in (ROOT / room).rglob("*.py") if path.name != "wire_pb2.py"
-)
+from harness.sources import nodes, offenders
+
 AVOIDED = re.compile(
     r"\b(?:who(?:ever|soever)|somebody|someone else|nobody|life ?line|gone for good|for ever|puts? up with|will not do|"
     r"anew|come again|last words|attends|verdict of)\b",
@@ -21,19 +18,22 @@ AVOIDED = re.compile(
 
 def avoided(source: str) -> list[str]:
     """Return the lines of text in `source` with a word to avoid. Names of other programs' fields do not count."""
-    texts = [
-        node.value
-        for node in ast.walk(ast.parse(source))
-        if isinstance(node, ast.Constant) and isinstance(node.value, str)
-    ]
+    texts = [node.value for node in nodes(source) if isinstance(node, ast.Constant) and isinstance(node.value, str)]
     return [line.strip() for text in texts for line in text.splitlines() if AVOIDED.search(line)]
 
 
-@pytest.mark.parametrize("path", SOURCES, ids=lambda p: str(p.relative_to(ROOT)))
-def test_texts_use_the_terms_of_the_trade(path: Path) -> None:
-    assert avoided(path.read_text(encoding="utf-8")) == []
+def test_texts_use_the_terms_of_the_trade() -> None:
+    assert offenders(avoided) == {}
 
 
 @pytest.mark.parametrize("planted", ['log.info("site %s attends", name)', 'def f():\n    """Tell whoever asks."""'])
 def test_a_planted_one_is_found(planted: str) -> None:
     assert avoided(planted)
+
+
+def test_a_function_fits_a_screen() -> None:
+    def too_long(source):
+        functions = (n for n in nodes(source) if isinstance(n, ast.FunctionDef | ast.AsyncFunctionDef))
+        return [n.name for n in functions if n.end_lineno - n.lineno >= 60]
+
+    assert offenders(too_long) == {}
