@@ -24,6 +24,7 @@ from typing import TYPE_CHECKING, Any
 # First, because the modules below read it.
 __version__ = "0.2.0"
 
+from . import deprecated
 from .client import (
     Client,
     Receipt,
@@ -99,6 +100,10 @@ __all__ = [
     "skip",
     "system_info",
 ]
+
+if not TYPE_CHECKING:  # else type checkers would accept any name
+    __all__ += deprecated.names_in(__name__)
+    __getattr__ = deprecated.forwarding(__name__)
 
 
 def patch(trainer: Any) -> None:

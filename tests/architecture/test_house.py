@@ -39,7 +39,7 @@ def test_the_messages_on_the_wire_are_those_of_wire_proto(tmp_path: Path) -> Non
 
 
 def test_nothing_is_dispatched_through_strings() -> None:
-    """No `__getattr__`, no import by a computed name; the exceptions are a user's own object and workflow."""
+    """No `__getattr__`, no import by a computed name; except for a user's own code, and deprecated names."""
 
     def attribute_hooks(source):
         functions = (n for n in nodes(source) if isinstance(n, ast.FunctionDef | ast.AsyncFunctionDef))
@@ -50,7 +50,7 @@ def test_nothing_is_dispatched_through_strings() -> None:
         return calls & {"importlib.import_module", "__import__", "eval", "exec"}
 
     assert offenders(attribute_hooks) == {}
-    assert offenders(computed_code, (p for p in SOURCES if p.name not in ("model_from_code.py", "custom.py"))) == {}
+    assert offenders(computed_code, (p for p in SOURCES if p.name not in ("model_from_code.py", "custom.py", "deprecated.py"))) == {}
 
 
 def test_only_keys_are_closed_to_whom_the_umask_lets_in() -> None:

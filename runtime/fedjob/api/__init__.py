@@ -1,5 +1,8 @@
 """The resources of the current API version, with the fixed limits and the restart rules that every reader shares.  PURE"""
 
+from typing import TYPE_CHECKING
+
+from fedjob import deprecated
 from fedjob.api.v1alpha1.conditions import Condition, Status
 from fedjob.api.v1alpha1.fields import can_be_job
 from fedjob.api.v1alpha1.job import (
@@ -75,3 +78,7 @@ __all__ = [
     "Workflow",
     "can_be_job",
 ]
+
+if not TYPE_CHECKING:  # else type checkers would accept any name
+    __all__ += deprecated.names_in(__name__)
+    __getattr__ = deprecated.forwarding(__name__)

@@ -17,8 +17,9 @@ import threading
 from collections.abc import Callable
 from traceback import walk_tb
 from types import TracebackType
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
+from .. import deprecated
 from ..errors import OUT_OF_STEP, FedJobError, LocalProtocolError
 from ..model import AnalyticsDataType, FLModel, MetaKey, ParamsType, Weights
 from ..model.receipt import Receipt
@@ -49,6 +50,10 @@ __all__ = [
     "skip",
     "system_info",
 ]
+
+if not TYPE_CHECKING:  # else type checkers would accept any name
+    __all__ += deprecated.names_in(__name__)
+    __getattr__ = deprecated.forwarding(__name__)
 
 _log = logging.getLogger("fedjob")
 _client: Client | None = None  # that `init` has made

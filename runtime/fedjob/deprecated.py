@@ -1,0 +1,50 @@
+"""Names of earlier releases, which keep working with a DeprecationWarning. docs/reference/versioning.md lists them."""
+
+from __future__ import annotations
+
+import importlib
+import warnings
+from collections.abc import Callable
+from typing import Any
+
+_IN_JOBFILE = (
+    "CLUSTER_ONLY", "JobFileError", "Problem", "cluster_only", "inlined", "json_schema", "load", "loads", "reason",
+    "to_yaml", "validate",
+)  # fmt: skip
+
+NAMES = {
+    "fedjob.Context": "fedjob.Client",
+    "fedjob.client.Context": "fedjob.client.Client",
+    **{f"fedjob.api.{name}": f"fedjob.jobfile.{name}" for name in _IN_JOBFILE},
+}
+"""Former name -> current name."""
+
+MODULES = {
+    "fedjob.initial": "fedjob.server.model_from_code",
+    "fedjob.reader": "fedjob.cli.cluster.read_file",
+}
+"""Former module -> current module. Each keeps a file, since older operators and commands start it in pods."""
+
+
+def names_in(module: str) -> list[str]:
+    """Return the deprecated names of a module, for its `__all__`."""
+    return [name for owner, _, name in (old.rpartition(".") for old in NAMES) if owner == module]
+
+
+def forwarding(module: str) -> Callable[[str], Any]:
+    """Return the `__getattr__` of a module. It imports on first use, as a name may have moved to a higher layer."""
+
+    def forward(name: str) -> Any:
+        old = f"{module}.{name}"
+        if old not in NAMES:
+            raise AttributeError(f"module {module!r} has no attribute {name!r}")
+        warn(old)
+        owner, _, new = NAMES[old].rpartition(".")
+        return getattr(importlib.import_module(owner), new)
+
+    return forward
+
+
+def warn(old: str) -> None:
+    """Warn of a deprecated name or module, at the line that uses it."""
+    warnings.warn(f"{old} is deprecated; use {(NAMES | MODULES)[old]}", DeprecationWarning, stacklevel=3)

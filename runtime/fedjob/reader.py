@@ -1,0 +1,13 @@
+"""Deprecated alias of `fedjob.cli.cluster.read_file`: `python -m fedjob.reader FILE OFFSET`."""
+
+import sys
+
+from . import deprecated
+from .cli.cluster.read_file import EXIT_NO_FILE, SIZE_BYTES, main
+
+__all__ = ["EXIT_NO_FILE", "SIZE_BYTES", "main"]
+
+deprecated.warn("fedjob.reader")
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,55 @@
+"""Former names still work, and say what replaces them."""
+
+import importlib
+import subprocess
+import sys
+
+import pytest
+from safetensors.numpy import load_file
+
+import fedjob.api
+from fedjob import deprecated
+
+
+def found(path):
+    module, _, name = path.rpartition(".")
+    return getattr(importlib.import_module(module), name)
+
+
+@pytest.mark.parametrize(("old", "new"), deprecated.NAMES.items())
+def test_a_former_name_is_the_current_object_and_warns_where_it_is_used(old, new):
+    with pytest.warns(DeprecationWarning, match=f"{old} is deprecated; use {new}") as warned:
+        assert found(old) is found(new)
+    assert warned[0].filename == __file__
+
+
+def test_a_star_import_brings_the_former_names():
+    names = {}
+    with pytest.warns(DeprecationWarning, match="is deprecated"):
+        exec("from fedjob.api import *\nfrom fedjob import *", names)
+    assert names["Context"] is fedjob.Client
+    assert names["loads"] is found("fedjob.jobfile.loads")
+
+
+def test_an_unknown_name_is_still_an_error():
+    with pytest.raises(AttributeError, match=r"module 'fedjob\.api' has no attribute 'lod'"):
+        _ = fedjob.api.lod
+
+
+def started(folder, *arguments):
+    return subprocess.run([sys.executable, "-m", *arguments], cwd=folder, capture_output=True, check=False)
+
+
+def test_the_former_reader_hands_out_a_file(tmp_path):
+    (tmp_path / "file").write_bytes(b"abcdef")
+    done = started(tmp_path, "fedjob.reader", "file", "2")
+    assert (done.returncode, done.stdout) == (0, (6).to_bytes(8, "big") + b"cdef")
+    assert started(tmp_path, "fedjob.reader", "missing", "0").returncode == 3
+
+
+@pytest.mark.integration
+def test_the_former_module_makes_the_initial_model(tmp_path):
+    (tmp_path / "net.py").write_text("import numpy\ndef make(): return {'w': numpy.ones(2)}")
+    assert started(tmp_path, "fedjob.initial", "net:make", "model").returncode == 0
+    assert load_file(tmp_path / "model")["w"].tolist() == [1, 1]
+    assert started(tmp_path, "fedjob.initial", "net:missing", "other").returncode == 2
