@@ -8,6 +8,9 @@ import zipfile
 from pathlib import Path
 
 import pytest
+from safetensors.numpy import load_file
+
+pytestmark = pytest.mark.integration
 
 ROOT = Path(__file__).parents[2]
 JOB = ROOT / "examples" / "tabular" / "job.yaml"
@@ -52,3 +55,25 @@ def test_it_installs_and_its_commands_run(wheel: Path, tmp_path: Path) -> None:
     assert "submit" in run("fedjob", "--help")
     run("fedjob", "validate", str(JOB))
     assert '"FederatedJob"' in run("fedjob", "schema")
+
+
+def test_a_plain_installation_runs_a_job(wheel, tmp_path):
+    """The environment holds only what the wheel requires without extras."""
+    python = tmp_path / "venv" / "bin" / "python"
+    subprocess.run([sys.executable, "-m", "venv", "--without-pip", tmp_path / "venv"], check=True)
+    install = [Path(sys.executable).with_name("uv"), "pip", "install", "--quiet", "--system-certs", "--python", python]
+    subprocess.run([*install, "--constraint", ROOT / "hack" / "constraints.txt", wheel], check=True)
+    (tmp_path / "train.py").write_text(
+        "import fedjob, numpy\n"
+        "fedjob.init({'w': numpy.zeros(2)})\n"
+        "while fedjob.is_running():\n"
+        "    fedjob.send(fedjob.FLModel(params={'w': fedjob.receive().params['w'] + 1}))\n"
+    )
+    (tmp_path / "job.yaml").write_text(
+        "{apiVersion: fedjob.dev/v1alpha1, kind: FederatedJob, metadata: {name: plain}, spec: {workflow: {rounds: 2}, "
+        "trainer: {command: [python, train.py]}, sites: [{name: a}]}}"
+    )
+    done = subprocess.run([python.with_name("fedjob"), "run", "job.yaml"], cwd=tmp_path, capture_output=True, text=True)
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert load_file(tmp_path / "runs" / "plain-01" / "model.safetensors")["w"].tolist() == [2, 2]
+    assert (tmp_path / "runs" / "plain-01" / "report.html").is_file()

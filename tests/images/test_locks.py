@@ -13,9 +13,14 @@ from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
 ROOT = Path(__file__).parents[2]
-PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+PYPROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())
 LOCKS = sorted((ROOT / "images").glob("**/*.txt"))
 EXAMPLES = ["scikit-learn"]
+PLATFORM = {
+    "os_name": "posix", "sys_platform": "linux", "platform_system": "Linux", "platform_machine": "x86_64",
+    "python_version": "3.11", "python_full_version": "3.11.0",
+}  # fmt: skip
+CUDA = ("cuda-", "nvidia-", "triton")  # PyTorch from PyPI needs them, its CPU build does not; either may be installed
 
 
 def pins(path: Path) -> dict[str, tuple[str, int]]:
@@ -27,28 +32,32 @@ def pins(path: Path) -> dict[str, tuple[str, int]]:
     return found
 
 
-def asked(*extras: str) -> set[str]:
-    """Return the requirements of pyproject.toml with these extras."""
+def group(name: str) -> set[str]:
+    """Return the packages of a dependency group, each with the versions that the project requires of it."""
+    project = PYPROJECT["project"]
+    extras = project["optional-dependencies"]
+    declared = {
+        Requirement(text).name: text for text in (*project["dependencies"], *extras["operator"], *extras["torch"])
+    }
     found: set[str] = set()
-    for text in [*PROJECT["dependencies"], *(t for extra in extras for t in PROJECT["optional-dependencies"][extra])]:
-        requirement = Requirement(text)
-        found |= asked(*requirement.extras) if requirement.name == PROJECT["name"] else {text}
+    for entry in PYPROJECT["dependency-groups"][name]:
+        found |= {declared[entry]} if isinstance(entry, str) else group(entry["include-group"])
     return found
 
 
 def closure(texts: Iterable[str]) -> set[str]:
-    """Return the names of these requirements and all their dependencies, as installed."""
+    """Return the names of these requirements and all their dependencies on the images' platform."""
     found: set[tuple[str, str]] = set()
     waiting = [Requirement(text) for text in texts]
     while waiting:
         requirement = waiting.pop()
         for extra in requirement.extras or {""}:
             key = (canonicalize_name(requirement.name), extra)
-            if key in found:
+            if key in found or key[0].startswith(CUDA):
                 continue
             found.add(key)
             more = [Requirement(text) for text in requires(requirement.name) or ()]
-            waiting += [r for r in more if r.marker is None or r.marker.evaluate({"extra": extra})]
+            waiting += [r for r in more if r.marker is None or r.marker.evaluate({**PLATFORM, "extra": extra})]
     return {name for name, _ in found}
 
 
@@ -64,19 +73,20 @@ def test_every_pin_has_hashes_and_the_tested_version(path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("names", "texts", "elsewhere"),
+    ("names", "texts"),
     [
-        (["operator/requirements"], asked("operator"), set()),
-        (["runtime/requirements", "runtime/torch-cpu"], asked("runtime", "torch"), set()),
-        (["examples/requirements"], EXAMPLES, set()),
+        (["operator/requirements"], group("operator-image")),
+        (["server/requirements"], group("server-image")),
+        (["runtime/requirements", "runtime/torch-cpu"], group("runtime-image")),
+        (["examples/requirements"], EXAMPLES),
     ],
-    ids=["operator", "runtime", "examples"],
+    ids=["operator", "server", "runtime", "examples"],
 )
 def test_a_lock_contains_exactly_the_requirements_and_their_dependencies(
-    names: list[str], texts: Iterable[str], elsewhere: set[str]
+    names: list[str], texts: Iterable[str]
 ) -> None:
     found = {name for lock in names for name in pins(ROOT / "images" / f"{lock}.txt")}
-    assert found - elsewhere == closure(texts), "run make lock PART=hashes"
+    assert found == closure(texts), "run make lock PART=hashes"
     versions = {name: pin[0] for lock in names for name, pin in pins(ROOT / "images" / f"{lock}.txt").items()}
     for text in texts:
         requirement = Requirement(text)
@@ -99,9 +109,8 @@ PLACES = [
 ] + [ROOT / "Makefile", ROOT / "README.md"]
 
 
-@pytest.mark.parametrize("path", PLACES, ids=lambda path: str(path.relative_to(ROOT)))
-def test_no_second_index_is_asked_for_a_name(path: Path) -> None:
-    assert "extra-index-url" not in path.read_text(errors="replace")
+def test_no_second_index_is_asked_for_a_name() -> None:
+    assert [path for path in PLACES if "extra-index-url" in path.read_text(errors="replace")] == []
 
 
 @pytest.mark.parametrize("path", sorted((ROOT / "images").glob("*/Containerfile")), ids=lambda path: path.parent.name)
