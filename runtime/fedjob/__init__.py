@@ -24,7 +24,7 @@ from typing import TYPE_CHECKING, Any
 # First, because the modules below read it.
 __version__ = "0.2.0"
 
-from . import deprecated
+from . import deprecated, errors
 from .client import (
     Client,
     Receipt,
@@ -151,6 +151,7 @@ def run(
     Raises JobFailed if the job fails, JobFileError for an invalid job, and ConfigError if this machine lacks what the
     job needs.
     """
+    errors.require_posix()
     from . import notebook
 
     changed = {**(set or {}), **({} if rounds is None else {"workflow.rounds": rounds})}

@@ -30,6 +30,12 @@ class ConfigError(FedJobError):
     """The configuration file or an environment variable of a process is invalid."""
 
 
+def require_posix() -> None:
+    """Raise ConfigError on Windows, which lacks the signals, process groups and file locks that fedjob uses."""
+    if sys.platform == "win32":
+        raise ConfigError("fedjob does not run on Windows itself; install it in WSL (wsl --install) and run it there")
+
+
 class IdentityError(FedJobError):
     """A certificate is unreadable, invalid or issued for another identity."""
 

@@ -7,7 +7,10 @@ import io
 import os
 import signal
 import sys
+from importlib.util import find_spec
 from typing import NoReturn
+
+from ..errors import ConfigError, exit_code_of, require_posix
 
 EXIT_INTERRUPTED = 130
 _EXIT_UNWRITTEN = 1
@@ -20,6 +23,8 @@ def main() -> None:
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, io.TextIOWrapper):  # the locale's encoding may lack "…"
             stream.reconfigure(errors="backslashreplace")
+    if code := exit_code_of(_check_installation):
+        sys.exit(code)
     from .cluster.runner import program
     from .commands import app
 
@@ -30,6 +35,13 @@ def main() -> None:
             _flush()
     except OSError as e:
         _say_unwritten(e)
+
+
+def _check_installation() -> None:
+    require_posix()
+    for package in ("typer", "rich"):  # the images leave them out
+        if find_spec(package) is None:
+            raise ConfigError(f"the fedjob command needs the package {package}: pip install 'fedjob[local]'")
 
 
 def _leave(*_: object) -> NoReturn:
