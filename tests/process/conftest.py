@@ -32,6 +32,7 @@ from fedjob.model import FLModel
 from fedjob.security import certificates
 from fedjob.telemetry.records import read_history
 from fedjob.wire import wire_pb2 as wire
+from harness import proc
 
 T = TypeVar("T")
 MARK = "TEST_OF_FEDJOB"
@@ -58,17 +59,13 @@ def wait_until(condition: Callable[[], T], seconds: float = PATIENCE_SECONDS, pa
 def live_processes(mark: str) -> dict[int, str]:
     """Return the live processes that carry the mark: pid -> "runner", "server", "subreaper", or the site's name."""
     found = {}
-    for path in Path("/proc").glob("[0-9]*"):
-        with contextlib.suppress(OSError):  # it has ended in the meantime
-            variables = dict(v.partition(b"=")[::2] for v in (path / "environ").read_bytes().split(b"\0"))
-            if variables.get(MARK.encode()) == mark.encode():
-                site = Path(variables.get(b"FEDJOB_CONFIG", b"").decode()).stem
-                command = (path / "cmdline").read_bytes()
-                if b"/fedjob/local/subreaper.py" in command:
-                    site = "subreaper"  # it has the script's environment
-                if b"fedjob.server.aggregators" in command:
-                    site = processes.AGGREGATOR + command.split(b"\0")[-2].decode()
-                found[int(path.name)] = site or ("server" if b"fedjob.server" in command else "runner")
+    for pid, words, variables in proc.marked(MARK, mark):
+        site, command = Path(variables.get("FEDJOB_CONFIG", "")).stem, " ".join(words)
+        if "/fedjob/local/subreaper.py" in command:
+            site = "subreaper"  # it has the script's environment
+        if "fedjob.server.aggregators" in command:
+            site = processes.AGGREGATOR + words[-1]
+        found[pid] = site or ("server" if "fedjob.server" in command else "runner")
     return found
 
 

@@ -7,7 +7,6 @@ import signal
 import subprocess
 import sys
 from collections.abc import Callable
-from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import numpy as np
@@ -16,6 +15,7 @@ import pytest
 from fedjob import config
 from fedjob.errors import JobFailed, ServerLost, StaleAttempt, Superseded
 from fedjob.wire.wire_pb2 import Announce
+from harness import proc
 
 if TYPE_CHECKING:
     from conftest import Hosted, Job, Started
@@ -239,10 +239,6 @@ def test_a_script_that_is_a_containers_first_process_heeds_sigterm(
     with subprocess.Popen(command, cwd=run.job.folder, env=environment(run, "a")) as outer:
         if kind != "worker":
             until(lambda: (run.job / "pid").exists() and (run.job / "pid").read_text())
-            os.kill(_child(outer.pid), signal.SIGTERM)
+            os.kill(proc.children(outer.pid)[0], signal.SIGTERM)
         assert outer.wait(60) == code
         assert (run.job / "pid").read_text() == "1"
-
-
-def _child(pid: int) -> int:
-    return int(Path(f"/proc/{pid}/task/{pid}/children").read_text().split()[0])

@@ -21,6 +21,7 @@ from fedjob.client import messages
 from fedjob.model import FLModel
 from fedjob.security import certificates
 from fedjob.wire import wire_pb2 as wire
+from harness import proc
 
 if TYPE_CHECKING:
     from conftest import Hosted, Puppet
@@ -81,7 +82,9 @@ def call(channel: Any, method: str) -> Any:
 
 
 def descriptors(hosted: Hosted) -> int:
-    return sum(1 for _ in Path(f"/proc/{hosted.popen.pid}/fd").iterdir())
+    count = len(proc.descriptors(hosted.popen.pid))
+    assert count, "the server has exited"
+    return count
 
 
 def good_round(good: Puppet) -> None:

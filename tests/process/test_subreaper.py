@@ -14,6 +14,7 @@ from typing import Any
 import pytest
 
 from fedjob.local import subreaper
+from harness import proc
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="the subreaper is for Linux")
 SUBREAPER = [*subreaper.COMMAND]
@@ -34,13 +35,7 @@ time.sleep(600)
 
 def alive(mark: str) -> int:
     """Return the number of live processes with the mark."""
-    count = 0
-    for path in Path("/proc").glob("[0-9]*/environ"):
-        try:
-            count += mark.encode() in path.read_bytes()
-        except OSError:
-            continue
-    return count
+    return len(list(proc.marked("WARDEN_TEST", mark)))
 
 
 def start(mark: str, script: str) -> subprocess.Popen[bytes]:

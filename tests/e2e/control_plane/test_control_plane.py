@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 
 from fedjob_operator.names import CONFIG_MAP, JOB, POD
+from harness import proc
 from harness.kubernetes import control_plane
 from harness.kubernetes.control_plane import ADMIN, SCIENTIST, ControlPlane
 from harness.kubernetes.kube import Kube, RefusedError, until
@@ -78,14 +79,6 @@ with control_plane(Path(sys.argv[1])) as plane:
 """
 
 
-def _runs(pid: str) -> bool:
-    """Whether a process runs and is no zombie."""
-    try:
-        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] not in ("Z", "X")
-    except OSError:
-        return False
-
-
 def test_a_run_that_is_killed_leaves_no_process_and_the_next_one_sweeps_its_folder(plane: ControlPlane) -> None:
     tests, operator, runtime = (str(Path(__file__).parents[3] / room) for room in ("tests", "operator", "runtime"))
     environment = {**os.environ, "PYTHONPATH": os.pathsep.join((tests, operator, runtime))}
@@ -94,10 +87,10 @@ def test_a_run_that_is_killed_leaves_no_process_and_the_next_one_sweeps_its_fold
     assert run.stdout is not None
     folder, *pids = run.stdout.readline().decode().split()
     assert len(pids) == 3
-    assert all(_runs(pid) for pid in pids)
+    assert all(proc.birth(int(pid)) for pid in pids)
     run.send_signal(signal.SIGKILL)
     run.communicate(timeout=30)
-    until("its processes to end", lambda: not any(_runs(pid) for pid in pids))
+    until("its processes to end", lambda: not any(proc.birth(int(pid)) for pid in pids))
     assert Path(folder).exists()
     control_plane.sweep()
     assert not Path(folder).exists()

@@ -13,6 +13,7 @@ from typing import Any
 import pytest
 
 from fedjob_operator.names import POD, SERVICE, VOLUME_CLAIM
+from harness import proc
 from harness.kubernetes.cluster import addresses, busybox, cgroups, network, outages
 from harness.kubernetes.cluster import cluster as clusters
 from harness.kubernetes.cluster.cluster import Cluster, running
@@ -122,14 +123,8 @@ def test_containerd_and_the_api_server_die_and_a_pod_runs_on(
 
 def _traces(place: addresses.Layout) -> list[str]:
     """Return the traces of a cluster on this machine."""
-    found = [line for line in Path("/proc/self/mountinfo").read_text().splitlines() if f"{place.folder}/" in line]
-    for path in Path("/proc").glob("[0-9]*/cmdline"):
-        try:
-            words = path.read_text().replace("\0", " ")
-        except OSError:
-            continue
-        if f"{place.folder}/" in words:
-            found.append(words)
+    commands = (" ".join(proc.command(pid)) for pid in proc.pids())
+    found = proc.mount_points(place.folder) + [words for words in commands if f"{place.folder}/" in words]
     for machine in place.machines:
         found += [name for name in network.namespaces() if name == machine.namespace]
         found += [str(path) for path in cgroups.MOUNT.glob(f"*/{machine.namespace}")]

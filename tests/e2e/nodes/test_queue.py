@@ -7,13 +7,13 @@ import re
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator
-from pathlib import Path
 from typing import Any
 
 import pytest
 
 from fedjob_operator import names
 from fedjob_operator.names import FEDERATED_JOB, POD
+from harness import proc
 from harness.kubernetes.cluster import cgroups, installation, job_fixture
 from harness.kubernetes.cluster.cluster import Cluster
 from harness.kubernetes.cluster.installation import SYSTEM
@@ -64,7 +64,7 @@ def test_many_jobs_take_turns_and_all_complete(crowded: Cluster, measured: Any, 
     assert writes / number <= MOST_WRITES
     detail = {
         "jobs": number, "at_once": AT_ONCE, "seconds": round(took), "writes_per_job": round(writes / number, 1),
-        **_usage(crowded), "load": Path("/proc/loadavg").read_text().split()[:3],
+        **_usage(crowded), "load": [f"{load:.2f}" for load in os.getloadavg()],
     }  # fmt: skip
     measured(number, "jobs at once, all complete", str(number), True, **detail)
 
@@ -124,9 +124,6 @@ def _metrics(cluster: Cluster, pod: Any) -> str:
 
 def _used(cluster: Cluster, pod: Any) -> dict[str, float]:
     node = cluster.node(pod["spec"]["nodeName"])
-    ticks, peak = 0, 0
-    for pid in cgroups.pids(node.namespace, pod["metadata"]["uid"]):
-        ticks += sum(map(int, Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[11:13]))
-        [high] = re.findall(r"VmHWM:\s+(\d+) kB", Path(f"/proc/{pid}/status").read_text())
-        peak = max(peak, int(high))
-    return {"operator_cpu_seconds": round(ticks / os.sysconf("SC_CLK_TCK"), 1), "operator_mib": round(peak / 1024)}
+    pids = cgroups.pids(node.namespace, pod["metadata"]["uid"])
+    peak = max((proc.memory_bytes(pid, "VmHWM") for pid in pids), default=0)
+    return {"operator_cpu_seconds": round(sum(map(proc.cpu_seconds, pids)), 1), "operator_mib": round(peak / 2**20)}

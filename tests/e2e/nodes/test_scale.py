@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+import os
 import statistics
 import time
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -38,7 +38,7 @@ def test_many_sites_train_as_pods_of_one_job(cluster: Cluster, hub: Helm, measur
     detail = {
         "sites": number, "rounds": ROUNDS, "connected_seconds": round(came, 1), "complete_seconds": round(took, 1),
         "round_ms": round(1000 * statistics.median(record.seconds for record in history), 1),
-        "load": Path("/proc/loadavg").read_text().split()[:3],
+        "load": [f"{load:.2f}" for load in os.getloadavg()],
     }  # fmt: skip
     measured(number, "sites as pods, all in every round", str(number), True, **detail)
 

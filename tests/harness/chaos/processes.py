@@ -12,6 +12,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TypeVar
 
+from harness import proc
+
 T = TypeVar("T")
 MARK = "CHAOS_OF_FEDJOB"  # environment variable that identifies the processes of a job
 
@@ -36,23 +38,17 @@ async def until(condition: Callable[[], T], seconds: float, what: str, pause: fl
 
 def find(mark: str) -> dict[int, str]:
     """Return the running processes of a job: process ID -> "runner", "server", the site's name, or "other"."""
-    found = {}
-    for path in Path("/proc").glob("[0-9]*"):
-        with contextlib.suppress(OSError):  # the process has exited
-            variables = dict(v.partition(b"=")[::2] for v in (path / "environ").read_bytes().split(b"\0"))
-            if variables.get(MARK.encode()) == mark.encode():
-                found[int(path.name)] = _role(variables, (path / "cmdline").read_bytes())
-    return found
+    return {pid: _role(variables, " ".join(words)) for pid, words, variables in proc.marked(MARK, mark)}
 
 
-def _role(variables: dict[bytes, bytes], command: bytes) -> str:
-    if b"/fedjob/local/subreaper.py" in command:
+def _role(variables: dict[str, str], command: str) -> str:
+    if "/fedjob/local/subreaper.py" in command:
         return "other"  # a wrapper with the script's environment
-    if config := variables.get(b"FEDJOB_CONFIG"):
-        return Path(config.decode()).stem
-    if b"fedjob.server" in command:
+    if config := variables.get("FEDJOB_CONFIG"):
+        return Path(config).stem
+    if "fedjob.server" in command:
         return "server"
-    return "runner" if b"fedjob.cli.main" in command else "other"
+    return "runner" if "fedjob.cli.main" in command else "other"
 
 
 def send(pids: Iterable[int], number: signal.Signals) -> None:
@@ -74,13 +70,7 @@ class Usage:
 
 def usage(pid: int) -> Usage | None:
     """Return the current resources of a process, or None if it has exited."""
-    files = sockets = 0
-    try:
-        for path in Path(f"/proc/{pid}/fd").iterdir():
-            with contextlib.suppress(FileNotFoundError):  # closed meanwhile
-                sockets, files = (sockets + 1, files) if "socket:" in str(path.readlink()) else (sockets, files + 1)
-        status = Path(f"/proc/{pid}/status").read_text()
-    except OSError:
-        return None
-    lines = dict(line.partition(":")[::2] for line in status.splitlines())
-    return Usage(pid, files, sockets, int(lines.get("RssAnon", "0 kB").split()[0]) * 1024)
+    targets = proc.descriptors(pid)
+    anonymous = proc.memory_bytes(pid, "RssAnon")  # last: a process that exits loses its memory before its files
+    sockets = sum(target.startswith("socket:") for target in targets)
+    return Usage(pid, len(targets) - sockets, sockets, anonymous) if anonymous else None

@@ -15,6 +15,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from harness.proc import birth
+
 from .kube import until
 
 STOP_SECONDS = 10.0
@@ -22,17 +24,6 @@ STOP_SECONDS = 10.0
 _OWNER, _STARTED = "owner", "processes"  # files in the folder: the process that started the others, and those
 _DIE_WITH_PARENT = 1  # PR_SET_PDEATHSIG
 _GOGC = "400"  # Kubernetes is written in Go: a sixth less CPU for more memory
-
-
-def birth(pid: int) -> str:
-    """Return when a process started, in clock ticks since boot; "" if it has exited or is a zombie."""
-    try:
-        state, *rest = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-        threads = len(list(Path(f"/proc/{pid}/task").iterdir()))
-    except OSError:
-        return ""
-    # A killed process is a zombie while its other threads still end. Only after them does it release its ports.
-    return "" if state in "ZX" and threads <= 1 else rest[18]
 
 
 @dataclass(frozen=True)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import sys
 from pathlib import Path
 
@@ -9,6 +10,7 @@ import pytest
 
 from fedjob.objects import page_cache
 from fedjob.objects.files import take_recycled
+from harness import proc
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="needs Linux")
 SIZE = 64 << 20
@@ -18,14 +20,10 @@ def sizes(folder: Path) -> list[int]:
     return sorted(path.stat().st_size for path in folder.glob("*"))
 
 
-def bytes_read() -> int:
-    return int(Path("/proc/self/io").read_text().split()[1])
-
-
 def test_prepared_files_are_read_and_take_no_disk_space(tmp_path: Path) -> None:
-    before = bytes_read()
+    before = proc.bytes_read(os.getpid())
     page_cache.prepare(tmp_path / "r", [SIZE], SIZE).join()
-    assert bytes_read() - before >= SIZE
+    assert proc.bytes_read(os.getpid()) - before >= SIZE
     assert [(path.stat().st_size, path.stat().st_blocks) for path in (tmp_path / "r").iterdir()] == [(SIZE, 0)]
 
 

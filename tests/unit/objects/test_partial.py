@@ -19,6 +19,7 @@ from fedjob.objects.files import recycle
 from fedjob.objects.partial import PartialUpload, journal_entry
 from fedjob.objects.tensor_file import open_tensor_file
 from fedjob.tensors.safetensors import flatten
+from harness import proc
 
 STEM = "Train.0.site-a"
 CHUNK = 64  # of these tests, through `small_chunks`
@@ -426,14 +427,10 @@ def test_a_longer_header_than_allowed_is_refused_and_not_read(tmp_path: Path) ->
         partial.complete([table_of(data).object_digest()])
 
 
-def descriptors() -> int:
-    return sum(1 for _ in Path("/proc/self/fd").iterdir())
-
-
 @given(st.lists(st.sampled_from(["resume", "close", "discard", "write", "unwritten", "missing"]), max_size=8))
 def test_a_spool_that_was_closed_opens_no_file_again(tmp_path_factory: Any, calls: list[str]) -> None:
     """A worker may come to open it after its stream has ended: nobody would close those files."""
-    folder, before = tmp_path_factory.mktemp("spool"), descriptors()
+    folder = tmp_path_factory.mktemp("spool")
     partial = PartialUpload(folder, "Train.0.a", "u" * 32, [("params", CHUNK), ("optimizer_params", 50)])
     over = False
     for call in calls:
@@ -445,9 +442,9 @@ def test_a_spool_that_was_closed_opens_no_file_again(tmp_path_factory: Any, call
         except TransportError:
             continue
         over = over or call in ("close", "discard")
-        assert not over or descriptors() == before
+        assert not over or not proc.open_files(folder)
     partial.close()
-    assert descriptors() == before
+    assert not proc.open_files(folder)
 
 
 def test_a_close_is_not_held_up_by_reading_back_a_large_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -20,6 +20,7 @@ from fedjob.objects.files import atomic_write, atomic_writer, recycle, remove_te
 from fedjob.objects.tensor_file import existing_file, file_digest, open_tensor_file, write, write_values
 from fedjob.tensors.safetensors import Layout, TensorSpec, flatten
 from fedjob.tensors.tree import BLOCK_ELEMENTS, Block, LazyTree, in_memory, not_finite
+from harness import proc
 
 SHORT_FLOATS = {
     "F16": np.dtype(np.float16),
@@ -298,18 +299,12 @@ def test_a_file_of_other_numbers_is_told_from_the_one_that_was_meant(tmp_path: P
 
 def test_a_file_is_closed_when_its_tree_is_let_go(tmp_path: Path) -> None:
     """A job of many rounds opens one for each."""
-    stored_path = (tmp_path / "m").resolve()
-    stored = write_values(stored_path, TREE)
-
-    def opened() -> int:
-        # By name, as files of other tests may be on a file system that is gone.
-        return sum(os.path.realpath(link) == str(stored_path) for link in Path("/proc/self/fd").iterdir())
-
+    stored = write_values(tmp_path / "m", TREE)
     stored.bytes_at(0, 1)
     stored.bytes_at(1, 1)
-    assert opened() == 1
+    assert len(proc.open_files(tmp_path)) == 1
     del stored
-    assert opened() == 0
+    assert not proc.open_files(tmp_path)
 
 
 def test_a_file_that_shrinks_while_it_is_used_says_so(tmp_path: Path) -> None:

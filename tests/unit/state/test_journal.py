@@ -17,6 +17,7 @@ from hypothesis import strategies as st
 
 from fedjob.errors import StateError
 from fedjob.state.journal import Journal, accepted, forget, put_by
+from harness import proc
 
 EVENTS: list[dict[str, Any]] = [
     {"ask": ["Train", 0], "sites": ["a", "b"]},
@@ -136,15 +137,10 @@ def test_a_record_that_the_disk_took_by_half_does_not_damage_the_journal(tmp_pat
 
 
 def test_a_journal_that_the_disk_does_not_take_leaves_no_file_open(tmp_path: Path, disk_full_at: Any) -> None:
-    before = _open_files()
     disk_full_at(0)
     with pytest.raises(OSError, match="File too large"):
         Journal(tmp_path)
-    assert _open_files() == before
-
-
-def _open_files() -> int:
-    return len(list(Path("/proc/self/fd").iterdir()))
+    assert not proc.open_files(tmp_path)
 
 
 def test_a_record_is_written_whole_whatever_the_kernel_takes_at_once(

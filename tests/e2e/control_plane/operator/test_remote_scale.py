@@ -20,6 +20,7 @@ from fedjob.local.ports import reserve_port
 from fedjob_operator import names
 from fedjob_operator.ca import pki
 from fedjob_operator.settings import Ports
+from harness import proc
 from harness.gateway import before_operator
 from harness.kubernetes import many_sites
 from harness.kubernetes.control_plane import ADMIN, ControlPlane
@@ -28,7 +29,7 @@ from harness.kubernetes.replica import Operator
 
 from .conftest import ROOT, SYSTEM
 from .test_remote_sites import site_plane
-from .test_scale import cpu_seconds, memory_mib
+from .test_scale import memory_mib
 
 __all__ = ["site_plane"]
 
@@ -110,15 +111,15 @@ def test_five_hundred_sites_return_within_seconds_after_a_restart_of_the_hub(
         keys = many_sites.write(tmp_path / "sites", sites, authority, address)
         with ThreadPoolExecutor(4) as pool:
             list(pool.map(lambda name: registered(name, keys[name]), sites))
-        memory = resident_mib(hub.pid)
+        memory = memory_mib(hub.pid, "VmRSS")
         found = crowd()
         until("all sites to connect", lambda: found.said.get("connected") == SITES, 300.0)
         until("all to be shown as connected", lambda: _shown(admin) == SITES, 300.0)
-        idle, began = cpu_seconds(hub.pid), time.monotonic()
+        idle, began = proc.cpu_seconds(hub.pid), time.monotonic()
         time.sleep(IDLE_SECONDS)  # the measurement
         per_site = {
-            "kib": round((resident_mib(hub.pid) - memory) * 1024 / SITES),
-            "core_percent": round(100 * (cpu_seconds(hub.pid) - idle) / (time.monotonic() - began) / SITES, 4),
+            "kib": round((memory_mib(hub.pid, "VmRSS") - memory) * 1024 / SITES),
+            "core_percent": round(100 * (proc.cpu_seconds(hub.pid) - idle) / (time.monotonic() - began) / SITES, 4),
         }
         for first in range(0, SITES, SITES_OF_A_JOB):
             for number in range(JOBS_OF_A_SITE):
@@ -159,9 +160,3 @@ def job(sites: list[str]) -> dict[str, Any]:
         "trainer": {"files": {"train.py": "print()"}},
         "sites": [{"name": name} for name in sites],
     }
-
-
-def resident_mib(pid: int) -> float:
-    """Return the memory that a process has now."""
-    lines = Path(f"/proc/{pid}/status").read_text().splitlines()
-    return next(int(line.split()[1]) for line in lines if line.startswith("VmRSS:")) / 1024

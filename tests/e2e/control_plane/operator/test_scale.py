@@ -23,25 +23,20 @@ import pytest
 
 from fedjob_operator import names
 from fedjob_operator.names import Kind
+from harness import proc
 from harness.kubernetes.control_plane import ControlPlane
 from harness.kubernetes.kube import Kube
 from harness.kubernetes.replica import Operator
 
 SITES = 4
 MIB = 1 << 20
-_TICKS = os.sysconf("SC_CLK_TCK")
 
 
-def cpu_seconds(pid: int) -> float:
-    """Return the CPU time of a process so far, user and system."""
-    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / _TICKS
-
-
-def memory_mib(pid: int) -> float:
-    """Return the peak memory of a process."""
-    lines = Path(f"/proc/{pid}/status").read_text().splitlines()
-    return next(int(line.split()[1]) for line in lines if line.startswith("VmHWM:")) * 1024 / MIB
+def memory_mib(pid: int, field: str = "VmHWM") -> float:
+    """Return the memory of a running process, by default its peak."""
+    size = proc.memory_bytes(pid, field)
+    assert size, f"process {pid} has exited"
+    return size / MIB
 
 
 @dataclass
@@ -104,11 +99,11 @@ class Spent:
 
     def __post_init__(self) -> None:
         """Record the start."""
-        self.before = {name: cpu_seconds(pid) for name, pid in self.pids.items()}
+        self.before = {name: proc.cpu_seconds(pid) for name, pid in self.pids.items()}
 
     def so_far(self) -> dict[str, float]:
         """Return the CPU seconds by process."""
-        return {name: round(cpu_seconds(pid) - self.before[name], 1) for name, pid in self.pids.items()}
+        return {name: round(proc.cpu_seconds(pid) - self.before[name], 1) for name, pid in self.pids.items()}
 
 
 def spending(plane: ControlPlane, operator: Operator) -> Spent:
@@ -175,7 +170,7 @@ def test_many_jobs_start(
     detail = {
         "jobs": jobs, "sites": SITES, "created_seconds": round(created, 1), "placed_seconds": round(placed, 1),
         "running_seconds": round(ran, 1), "operator_mib": round(memory, 1), "cpu_seconds_placed": placed_cpu,
-        "cpu_seconds_running": spent.so_far(), "load": Path("/proc/loadavg").read_text().split()[:3],
+        "cpu_seconds_running": spent.so_far(), "load": [f"{load:.2f}" for load in os.getloadavg()],
         "calls_placed": placed_calls, "calls": _calls(operator),
     }  # fmt: skip
     if jobs >= 1000:

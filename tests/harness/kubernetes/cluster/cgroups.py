@@ -5,9 +5,10 @@ from __future__ import annotations
 import contextlib
 import os
 import signal
-from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
+
+from harness import proc
 
 from ..kube import until
 
@@ -33,7 +34,7 @@ def create(name: str) -> None:
 
 def pids(name: str, pod: str) -> set[int]:
     """Return this machine's PIDs of a pod's processes, including the one that holds its namespaces. pod: its UID."""
-    return {pid for root in _hierarchies() for pid in _members(root / name, f"pod{pod}")}
+    return {pid for root in _hierarchies() for pid in proc.cgroup_members(root / name, f"pod{pod}")}
 
 
 def delete(name: str) -> None:
@@ -47,19 +48,11 @@ def delete(name: str) -> None:
 
 def _kill(roots: list[Path]) -> set[int]:
     """Send SIGKILL to all processes in the cgroups. Return those that were still there."""
-    found = {pid for root in roots for pid in _members(root)}
+    found = {pid for root in roots for pid in proc.cgroup_members(root)}
     for pid in found:
         with contextlib.suppress(ProcessLookupError):
             os.kill(pid, signal.SIGKILL)
     return found
-
-
-def _members(root: Path, below: str = "") -> Iterator[int]:
-    """Yield the PIDs in a tree of cgroups. below: only in cgroups of this name and their children."""
-    for folder, _, _ in os.walk(root):  # unlike rglob, it passes over folders that vanish meanwhile
-        if not below or below in Path(folder).parts:
-            with contextlib.suppress(OSError):
-                yield from map(int, (Path(folder) / "cgroup.procs").read_text().split())
 
 
 def _remove(root: Path) -> bool:

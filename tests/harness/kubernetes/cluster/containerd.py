@@ -12,6 +12,8 @@ from pathlib import Path
 
 import grpc
 
+from harness import proc
+
 from ..kube import until
 from ..processes import Processes
 from .addresses import Node
@@ -76,11 +78,10 @@ def sweep(node: Node) -> None:
 
 
 def _shims(node: Node) -> Iterator[int]:
-    for path in Path("/proc").glob("[0-9]*/cmdline"):
-        with contextlib.suppress(OSError):
-            words = path.read_text().split("\0")
-            if "containerd-shim" in words[0] and str(node.socket) in words:
-                yield int(path.parent.name)
+    for pid in proc.pids():
+        words = proc.command(pid)
+        if str(node.socket) in words and "containerd-shim" in words[0]:
+            yield pid
 
 
 def _kill(pids: list[int]) -> list[int]:

@@ -8,6 +8,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+from harness import proc
+
 PROGRAMS = ("kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubelet", "kube-proxy", "kubectl", "helm",
             "coredns", "local-path-provisioner", "kube-router", "kueue")  # fmt: skip
 COMMANDS = ("etcd", "containerd", "runc", "conntrack", "iptables", "ipset", "nft", "ip", "nsenter", "umount")
@@ -37,8 +39,6 @@ def lacking(binaries: Path | None) -> str:
 
 def unmount(folder: Path) -> None:
     """Unmount everything below a folder, latest first."""
-    lines = Path("/proc/self/mountinfo").read_text().splitlines()
-    points = [point for line in lines if (point := line.split()[4]).startswith(f"{folder}/")]
-    for point in reversed(points):
+    for point in reversed(proc.mount_points(folder)):
         if subprocess.run(["umount", point], capture_output=True, check=False).returncode:
             subprocess.run(["umount", "--lazy", point], capture_output=True, check=False)

@@ -20,6 +20,7 @@ import yaml
 from fedjob.telemetry.records import HISTORY_FILE, RoundRecord, read_history
 from fedjob_operator import names
 from fedjob_operator.names import CLIENT, SERVER, Kind
+from harness import proc
 
 from ..kube import Kube, RefusedError, until
 from . import cgroups
@@ -252,8 +253,8 @@ class Submitted:
         node = self.cluster.node(pod["spec"]["nodeName"])
         found = cgroups.pids(node.namespace, pod["metadata"]["uid"])
         for pid in found:
-            with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # it has ended with the first process
-                if b"python" in Path(f"/proc/{pid}/cmdline").read_bytes():
+            with contextlib.suppress(ProcessLookupError):  # it has ended with the first process
+                if proc.is_python(pid):
                     os.kill(pid, signal.SIGKILL)
         self._await_another(role, site, pod)
 

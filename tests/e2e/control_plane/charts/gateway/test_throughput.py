@@ -13,6 +13,7 @@ from typing import Any
 
 import pytest
 
+from harness import proc
 from harness.gateway.network import DOMAIN, Network
 from harness.kubernetes.helm import ROOT, Helm
 
@@ -63,8 +64,7 @@ def test_an_upload_through_the_gateway_is_nearly_as_fast_as_a_direct_one(
         for _ in range(TURNS):
             for way, through in ways.items():
                 speeds[way].append(_upload(tmp_path, ways["direct"], through, name))
-        fields = Path(f"/proc/{process.pid}/stat").read_text().rpartition(")")[2].split()
-    cpu = (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK") / (TURNS * SIZE / 2**30)
+        cpu = proc.cpu_seconds(process.pid) / (TURNS * SIZE / 2**30)
     ratio = round(statistics.median(b / a for a, b in zip(speeds["direct"], speeds["gateway"], strict=True)), 2)
     found = {way: round(statistics.median(some), 2) for way, some in speeds.items()}
     measured(ratio, "of direct", "≥ 0.8", ratio >= 0.8, gib_per_second=found, cpu_seconds_per_gib=round(cpu, 2))

@@ -11,12 +11,12 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass, field
-from pathlib import Path
 from typing import Any
 
 from fedjob_operator import names
 from fedjob_operator.names import CLIENT, FEDERATED_JOB, Kind
 from fedjob_operator.resources.observed import moment
+from harness import proc
 
 from ...kube import Raw, until
 from .. import cgroups
@@ -223,9 +223,5 @@ def pids(job: Submitted, role: str) -> list[int]:
     found = []
     for pod in job.pods(role):
         node = job.cluster.node(pod["spec"]["nodeName"])
-        found += [pid for pid in cgroups.pids(node.namespace, pod["metadata"]["uid"]) if _is_python(pid)]
+        found += [pid for pid in cgroups.pids(node.namespace, pod["metadata"]["uid"]) if proc.is_python(pid)]
     return found
-
-
-def _is_python(pid: int) -> bool:
-    return b"python" in Path(f"/proc/{pid}/cmdline").read_bytes()
