@@ -6,7 +6,7 @@ PIPENV := $(if $(WHEELS),PIP_FIND_LINKS="$(abspath $(WHEELS)) $$PIP_FIND_LINKS" 
 unexport PYTHONDONTWRITEBYTECODE  # tests start thousands of processes; each would compile every module
 
 .DEFAULT_GOAL := help
-.PHONY: help demo test trainers nightly e2e docs wheel images cluster-up cluster-down bench chaos fuzz mutants lint lock clean
+.PHONY: help demo test integration trainers nightly e2e docs wheel images cluster-up cluster-down bench chaos fuzz mutants lint lock clean
 
 help:  ## show this help
 	@grep -hE '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 14
@@ -23,25 +23,25 @@ $(VENV)/.trainers: $(VENV)/.installed
 demo: $(VENV)/.installed  ## train a model on MNIST with three hospitals as local processes
 	$(VENV)/bin/fedjob run examples/mnist/job.yaml
 
-test: $(VENV)/.installed  ## run linters, type checks and all tests that need no cluster
+test: $(VENV)/.installed  ## run linters, type checks and the quick tests
 	hack/test $(VENV)/bin
+
+integration: $(VENV)/.installed  ## run the slower tests that need no cluster: processes, faults, examples, packaging
+	hack/test $(VENV)/bin integration
 
 trainers: $(VENV)/.trainers  ## run the tests with trainers of Lightning and Hugging Face, and with model registries
 	hack/packages registry
-	OMP_NUM_THREADS=1 $(VENV)/bin/pytest -n 2 --dist worksteal --durations 5 tests/trainers
+	OMP_NUM_THREADS=1 $(VENV)/bin/pytest -m trainers -n 2 --dist worksteal --durations 5 \
+	  --junitxml build/durations/trainers.xml tests/trainers
 
-nightly: $(VENV)/.trainers  ## run the long examples: more seeds, every workflow, and a large language model
-	FULL=1 OMP_NUM_THREADS=1 $(VENV)/bin/pytest -s tests/examples/test_workflows.py
-	FULL=1 $(VENV)/bin/pytest --durations 0 tests/trainers/test_sentiment.py tests/trainers/test_equivalence.py
-	$(PY) -m pip install --quiet --disable-pip-version-check --no-deps --upgrade --target build/previous-transformers \
-	  -r hack/previous-transformers.txt
-	PREVIOUS_TRANSFORMERS=build/previous-transformers $(VENV)/bin/pytest tests/trainers/test_previous_transformers.py
+nightly: $(VENV)/.trainers  ## run all tests that CI leaves out, or those of a subject: make nightly ONLY=kueue
+	hack/nightly $(VENV)/bin
 
 bench: $(VENV)/.installed  ## run benchmarks against other frameworks: make bench ONLY=P3,P4 ARGS="--peers ''"
 	$(PIPENV) $(PY) benchmarks/run.py $(if $(ONLY),--only $(ONLY)) $(ARGS)
 
-e2e: $(VENV)/.installed  ## run the tests on Kubernetes, which the first run builds: make e2e ONLY=O6
-	hack/e2e $(VENV)/bin $(if $(ONLY),$(ONLY))
+e2e: $(VENV)/.installed  ## run the tests on Kubernetes, which the first run builds: make e2e ONLY=crds
+	hack/e2e $(VENV)/bin
 
 docs: $(VENV)/.installed  ## build the documentation as a site in build/site
 	hack/docs $(VENV)/bin
@@ -66,10 +66,11 @@ chaos: $(VENV)/.installed  ## inject faults into running jobs: make chaos SEED=7
 fuzz: $(VENV)/.installed  ## fuzz files and messages: make fuzz EXAMPLES=5000 SECONDS=600
 	$(PIPENV) hack/install $(VENV) fuzz
 	PYTHONPATH=tests $(PY) -m harness.fuzz.coverage_guided --seconds $(or $(SECONDS),30)
-	FUZZ_EXAMPLES=$(or $(EXAMPLES),1000) $(VENV)/bin/pytest tests/fuzz --timeout 0
+	FUZZ_EXAMPLES=$(or $(EXAMPLES),1000) $(VENV)/bin/pytest tests/fuzz -m "" --timeout 0
 
 mutants: $(VENV)/.installed  ## run mutation tests: make mutants ONLY=fedjob.objects.chunks,fedjob_operator.kube.lease SAMPLE=50 SEED=7
 	$(PIPENV) hack/install $(VENV) mutants
+	ONLY= $(VENV)/bin/pytest -m nightly tests/mutants
 	PYTHONPATH=tests $(PY) -m harness.mutants.run $(if $(ONLY),--only $(ONLY)) $(if $(SAMPLE),--sample $(SAMPLE)) $(if $(SEED),--seed $(SEED))
 
 lint: $(VENV)/.installed  ## run linters and type checks

@@ -1,17 +1,16 @@
-"""For all tests."""
+"""For all tests: tiers, subjects, skips and the settings of property tests. See docs/contributing/tests.md."""
 
 from __future__ import annotations
 
 import os
-from pathlib import Path
 
 import pytest
 from hypothesis import settings
 
-TESTS = Path(__file__).parent
+from harness import tiers
 
 # How long an example takes depends on what else the machine does: no test asserts timings.
-# A check of a change draws its examples from a fixed seed; `make fuzz` and FULL=1 search for new ones.
+# A check of a change draws its examples from a fixed seed; `make fuzz` and `make nightly` search for new ones.
 settings.register_profile("untimed", deadline=None, derandomize=not {"FUZZ_EXAMPLES", "FULL"} & os.environ.keys())
 settings.load_profile("untimed")
 
@@ -21,6 +20,46 @@ os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")
 SLOWEST = ("chaos", "benchmarks", "examples", "process")  # folders
 
 
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Run the slowest folders first, so that no worker is still busy with one when the others have ended."""
-    items.sort(key=lambda item: SLOWEST.index(f) if (f := item.path.relative_to(TESTS).parts[0]) in SLOWEST else 9)
+@pytest.hookimpl(tryfirst=True)  # before `-m` selects by marker
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    """Mark each test with its tier, and keep those of the subjects in ONLY."""
+    for item in items:
+        markers = {marker.name for marker in item.iter_markers()}
+        tier = tiers.tier(item.path, markers)
+        item.add_marker(tier)
+        names = {item.nodeid.partition("::")[0], item.nodeid.partition("[")[0]}
+        if tier == "nightly" and ("security" in markers or names & tiers.security_tests()):
+            raise pytest.UsageError(f"{item.nodeid} is a security test, which CI must run; remove its marker nightly")
+    if wanted := set(os.environ.get("ONLY", "").replace(",", " ").split()):
+        config.hook.pytest_deselected(items=[item for item in items if not wanted & _subjects(item)])
+        items[:] = [item for item in items if wanted & _subjects(item)]
+    # The slowest first, so that no worker is still busy with one when the others have ended.
+    items.sort(
+        key=lambda item: SLOWEST.index(f) if (f := item.path.relative_to(tiers.TESTS).parts[0]) in SLOWEST else 9
+    )
+
+
+def _subjects(item: pytest.Item) -> set[str]:
+    found = tiers.subjects(item.path) | {str(marker.args[0]) for marker in item.iter_markers("measure")}
+    return found | ({"properties"} if item.get_closest_marker("hypothesis") else set())
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport():
+    """Fail a test that is skipped for a reason that CI does not accept."""
+    return _unless_listed((yield))
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report():
+    """Likewise for a whole file."""
+    return _unless_listed((yield))
+
+
+def _unless_listed(report):
+    if report.skipped and os.environ.get("FEDJOB_STRICT_SKIPS"):
+        reason = report.longrepr[2].removeprefix("Skipped: ")
+        if reason not in tiers.LISTED_SKIPS:
+            report.outcome = "failed"
+            report.longrepr = f"skipped for a reason that tests/harness/tiers.py does not list: {reason}"
+    return report

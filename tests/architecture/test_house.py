@@ -50,7 +50,12 @@ def test_nothing_is_dispatched_through_strings() -> None:
         return calls & {"importlib.import_module", "__import__", "eval", "exec"}
 
     assert offenders(attribute_hooks) == {}
-    assert offenders(computed_code, (p for p in SOURCES if p.name not in ("model_from_code.py", "custom.py", "deprecated.py"))) == {}
+    assert (
+        offenders(
+            computed_code, (p for p in SOURCES if p.name not in ("model_from_code.py", "custom.py", "deprecated.py"))
+        )
+        == {}
+    )
 
 
 def test_only_keys_are_closed_to_whom_the_umask_lets_in() -> None:

@@ -13,6 +13,7 @@ import pytest
 RUN = Path(__file__).parents[2] / "benchmarks" / "run.py"
 
 
+@pytest.mark.nightly
 @pytest.mark.timeout(600)
 def test_every_measure_runs(tmp_path: Path) -> None:
     command = [sys.executable, RUN, "--smoke", "--folder", tmp_path / "bench"]

@@ -28,29 +28,15 @@ BINARIES = "FEDJOB_CONTROL_PLANE"
 DEFINITIONS = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
 
 
-def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Skip the tests if binaries are missing, and deselect others by environment variables.
-
-    ONLY=O4,O6 selects the tests of these measures. FULL=1 includes the long ones, each of which has a
-    shorter form.
-    """
-    full = bool(os.environ.get("FULL"))
-    wanted = {name for name in os.environ.get("ONLY", "").split(",") if name}
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    """Skip the tests if binaries are missing, and note their measures."""
     missing = not (os.environ.get(BINARIES) and shutil.which("etcd"))
     why = pytest.mark.skip(reason=f"needs etcd and {BINARIES}=$(hack/control-plane); `make e2e` sets it")
-    ours = [item for item in items if item.path.is_relative_to(HERE)]
-    for item in ours:
-        names = _measures_of(item)
-        item.user_properties += [("measure", name) for name in names]
-        if missing:
-            item.add_marker(why)
-        if (wanted and not wanted & names) or (not full and item.get_closest_marker("full")):
-            items.remove(item)
-            config.hook.pytest_deselected(items=[item])
-
-
-def _measures_of(item: pytest.Item) -> set[str]:
-    return {str(marker.args[0]) for marker in item.iter_markers("measure")}
+    for item in items:
+        if item.path.is_relative_to(HERE):
+            item.user_properties += [("measure", name) for name in {m.args[0] for m in item.iter_markers("measure")}]
+            if missing:
+                item.add_marker(why)
 
 
 _tallies: dict[str, measures.Tally] = {}

@@ -1,6 +1,5 @@
 """The examples of workflows. `make nightly` runs all of them, and measures the table of "Choose a workflow"."""
 
-import os
 import runpy
 from pathlib import Path
 
@@ -13,7 +12,6 @@ from fedjob.workflows import WORKFLOWS
 
 FOLDER = Path(__file__).parents[2] / "examples" / "workflows"
 JOBS = {path.stem: yaml.safe_load(path.read_text("utf-8"))["spec"] for path in sorted(FOLDER.glob("*.yaml"))}
-nightly = pytest.mark.skipif(not os.environ.get("FULL"), reason="takes minutes: make nightly")
 
 
 def test_every_workflow_has_an_example():
@@ -26,7 +24,7 @@ def test_scaffold_learns_with_the_shared_script(tmp_path):
     assert fedjob.run(FOLDER / "scaffold.yaml", rounds=5, set=two_sites, runs=tmp_path).metrics["accuracy"] > 0.7
 
 
-@nightly
+@pytest.mark.nightly
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("name", JOBS)
 def test_the_example_completes_and_learns(name, tmp_path):
@@ -36,7 +34,7 @@ def test_the_example_completes_and_learns(name, tmp_path):
         assert run.metrics["accuracy"] > 0.6
 
 
-@nightly
+@pytest.mark.nightly
 @pytest.mark.timeout(600)
 def test_a_second_rank_gets_the_correction_too(tmp_path):
     """The ranks of train.py train alike, so they end with equal weights only if their corrections are equal."""
@@ -55,7 +53,7 @@ def test_a_second_rank_gets_the_correction_too(tmp_path):
     assert not any("AssertionError" in text for text in logs)
 
 
-@nightly
+@pytest.mark.nightly
 @pytest.mark.timeout(3600)
 def test_the_orderings_of_the_page_hold(monkeypatch):
     monkeypatch.syspath_prepend(FOLDER)

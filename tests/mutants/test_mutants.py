@@ -5,8 +5,11 @@ from __future__ import annotations
 import tomllib
 from pathlib import Path
 
+import pytest
+
 from harness.mutants.run import HERE, ROOT, Found, _changed_lines
 
+pytestmark = pytest.mark.nightly  # the lists quote source lines; `make mutants` runs these tests first
 MODULES = tomllib.loads((HERE / "modules.toml").read_text())
 
 

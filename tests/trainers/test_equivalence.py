@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import subprocess
 import sys
 from pathlib import Path
@@ -14,7 +13,7 @@ HERE = Path(__file__).parent
 JOB = HERE.parents[1] / "examples" / "equivalence" / "job.yaml"
 
 
-@pytest.mark.skipif("FULL" not in os.environ, reason="takes minutes")
+@pytest.mark.nightly
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("tuning", ["lora", "full"])
 def test_rounds_in_new_processes_give_the_weights_of_a_central_training(tuning: str, tmp_path: Path) -> None:

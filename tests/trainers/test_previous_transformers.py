@@ -40,6 +40,7 @@ def in_previous(script: str, folder: Path) -> None:
     subprocess.run([sys.executable, "-c", script, *MODELS], cwd=folder, env=environment, check=True)
 
 
+@pytest.mark.nightly
 @pytest.mark.skipif(not PREVIOUS, reason="`make nightly` installs the previous version")
 @pytest.mark.timeout(600)
 def test_models_and_adapters_load_in_the_previous_version(tmp_path: Path) -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import subprocess
 import sys
 from pathlib import Path
@@ -15,7 +14,9 @@ LONG = [("job.yaml", 1, 1), ("job.yaml", 2, 1), ("llm-lora.yaml", 0, 1), ("llm-p
 
 
 @pytest.mark.timeout(3600)
-@pytest.mark.parametrize(("job", "seed", "first"), [("job.yaml", 0, 1), *(LONG if "FULL" in os.environ else ())])
+@pytest.mark.parametrize(
+    ("job", "seed", "first"), [("job.yaml", 0, 1), *(pytest.param(*case, marks=pytest.mark.nightly) for case in LONG)]
+)
 def test_what_all_learn_is_better_than_what_each_learns_alone(job: str, seed: int, first: int, tmp_path: Path) -> None:
     """The common model must be better after this many rounds, and after each later one."""
     command = [sys.executable, "-m", "fedjob.cli.main", "run", str(EXAMPLE / job), "--set", f"workflow.seed={seed}"]

@@ -1,7 +1,6 @@
 """Fixtures of the tests on a real cluster, with kubelet, containerd and images. A run shares one cluster of one node.
 
-If this machine lacks something, the tests are skipped with the reason; with FEDJOB_REQUIRE_CLUSTER set,
-they fail instead.
+If this machine lacks something, the tests are skipped with the reason.
 """
 
 from __future__ import annotations
@@ -32,10 +31,10 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 
 
 def _binaries() -> Path:
-    """Return the folder of the binaries. Skips or fails the test if this machine cannot run a cluster."""
+    """Return the folder of the binaries. Skips the test if this machine cannot run a cluster."""
     given = os.environ.get("FEDJOB_CONTROL_PLANE")
     if why := host.lacking(Path(given) if given else None):
-        (pytest.fail if os.environ.get("FEDJOB_REQUIRE_CLUSTER") else pytest.skip)(why)
+        pytest.skip(why)
     assert given
     return Path(given)
 
@@ -51,7 +50,7 @@ def images() -> Images:
     """The images that hack/images has built."""
     found = Images(Path(os.environ.get("FEDJOB_IMAGES", "build/images")))
     if why := found.lacking():
-        (pytest.fail if os.environ.get("FEDJOB_REQUIRE_CLUSTER") else pytest.skip)(why)
+        pytest.skip(why)
     return found
 
 

@@ -65,7 +65,7 @@ def test_a_schedule_is_a_function_of_its_seed_and_holds_every_strike() -> None:
     ("seed", "more", "outage_seconds"),
     [
         pytest.param(int(os.environ.get("SEED", SEED)), 0, 20.0, id="each-once"),
-        *(pytest.param(seed, 10, 60.0, marks=pytest.mark.full, id=f"longer-{seed}") for seed in (1, 2, 3)),
+        *(pytest.param(seed, 10, 60.0, marks=pytest.mark.nightly, id=f"longer-{seed}") for seed in (1, 2, 3)),
     ],
 )
 def test_a_job_under_faults_ends_with_the_bytes_of_an_undisturbed_run(

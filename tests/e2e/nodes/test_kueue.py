@@ -24,6 +24,7 @@ NODES = 2
 API = "kueue.x-k8s.io/v1beta2"
 WORKLOAD = Kind("Workload", "kueue.x-k8s.io", "v1beta2", "workloads")
 POLICY = {"limits": {"pod": {"queueNames": [QUEUE], "priorityClassNames": [NORMAL, URGENT]}}}
+pytestmark = pytest.mark.nightly
 
 
 @pytest.fixture(scope="module")

@@ -32,7 +32,7 @@ from harness.kubernetes.cluster.reasons.table import Row
 from harness.kubernetes.helm import ROOT, Helm
 from harness.kubernetes.kube import until
 
-pytestmark = [pytest.mark.measure("K2"), pytest.mark.full, pytest.mark.timeout(1200)]
+pytestmark = [pytest.mark.measure("K2"), pytest.mark.nightly, pytest.mark.timeout(1200)]
 
 AT_ONCE = 6
 Tell = Callable[[Case], Row]

@@ -200,7 +200,7 @@ def _idle(operator: Operator | None) -> bool:
     return LEADS in text and "fedjob_workqueue_depth 0.0" in text and "fedjob_reconcile_total" in text
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 @pytest.mark.measure("O3")
 @pytest.mark.timeout(3600)
 def test_an_operator_killed_at_each_request_reaches_the_same_outcome(stage: Stage, measured: Any) -> None:
@@ -231,7 +231,7 @@ def _dies_at(stage: Stage, point: int, reference: Any) -> bool:
 
 @pytest.mark.measure("O5")
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize("kills", [2, pytest.param(8, marks=pytest.mark.full)])
+@pytest.mark.parametrize("kills", [2, pytest.param(8, marks=pytest.mark.nightly)])
 def test_another_replica_takes_over_when_the_leader_is_killed(stage: Stage, measured: Any, kills: int) -> None:
     """With the default lease duration. Measured from the SIGKILL to the first write that the job needs."""
     replicas = [_replica(stage, number) for number in range(2)]

@@ -200,25 +200,25 @@ def test_two_of_three_watches_fail_in_some_way(world: dict[str, Any]) -> None:
     under(list(WATCHES.values()), 0.67, True, **world)
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 @pytest.mark.parametrize("fault", CALLS)
 def test_every_fourth_request_fails(world: dict[str, Any], fault: str) -> None:
     under([CALLS[fault]], 0.25, False, **world)
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 @pytest.mark.parametrize("fault", WATCHES)
 def test_two_of_three_watches_fail(world: dict[str, Any], fault: str) -> None:
     under([WATCHES[fault]], 0.67, True, **world)
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_each_request_takes_five_seconds(world: dict[str, Any]) -> None:
     """Including those to the Lease, so its duration must exceed three requests."""
     under([Delay(5.0)], 1.0, False, **world)
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_watches_that_stop_delivering(world: dict[str, Any]) -> None:
     """Each delivers its beginning and nothing more, so relists must suffice."""
     under([Silence(400)], 1.0, True, **world)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 from typing import Any
 
@@ -22,9 +23,10 @@ SILENT = {
 }
 
 
+@pytest.mark.security
 def test_the_role_has_no_unused_permissions(request: pytest.FixtureRequest, plane: Any) -> None:
-    selected = {item.path for item in request.session.items}
-    if not selected.issuperset(Path(__file__).parent.glob("test_*.py")):
+    whole_folder = any(Path(__file__).parent.is_relative_to(Path(path).resolve()) for path in request.config.args)
+    if not whole_folder or request.config.option.keyword or os.environ.get("ONLY"):
         pytest.skip("reads the audit log of all tests in this folder")
     granted = set()
     for role in yaml.safe_load_all((ROOT / "operator" / "role.yaml").read_text()):

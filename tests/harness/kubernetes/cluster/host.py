@@ -11,7 +11,7 @@ from pathlib import Path
 from harness import proc
 
 PROGRAMS = ("kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubelet", "kube-proxy", "kubectl", "helm",
-            "coredns", "local-path-provisioner", "kube-router", "kueue")  # fmt: skip
+            "coredns", "local-path-provisioner", "kube-router")  # fmt: skip
 COMMANDS = ("etcd", "containerd", "runc", "conntrack", "iptables", "ipset", "nft", "ip", "nsenter", "umount")
 FILES = ("/usr/lib/cni/ptp", "/bin/busybox")
 

@@ -1,0 +1,40 @@
+"""Test tiers: which `make` target runs a test, which tests a subject selects, and which skips CI accepts."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection
+from functools import cache
+from pathlib import Path
+
+ROOT = Path(__file__).parents[2]
+TESTS = ROOT / "tests"
+SECURITY_PAGES = ("docs/concepts/security.md", "docs/contributing/security-tests.md")
+
+# Reasons for which CI may skip a test. Every other skip fails it.
+LISTED_SKIPS = (
+    "root reads everything",  # `make test` runs it for every other user
+    "this machine has no /dev/fuse",
+)
+
+
+def tier(path: Path, markers: Collection[str]) -> str:
+    """Return the one tier of a test, from its file and its markers."""
+    folder = path.relative_to(TESTS).parts[0]
+    if "nightly" in markers:
+        return "nightly"
+    if folder in ("lint", "trainers", "e2e"):
+        return folder
+    return "integration" if "integration" in markers else "quick"
+
+
+def subjects(path: Path) -> set[str]:
+    """Return the subjects of a test file: the names of its folders, and its own without `test_`."""
+    return {part.removeprefix("test_") for part in path.relative_to(TESTS).with_suffix("").parts}
+
+
+@cache
+def security_tests() -> frozenset[str]:
+    """Return the tests and files of tests that the security pages cite as evidence."""
+    text = "".join((ROOT / page).read_text(encoding="utf-8") for page in SECURITY_PAGES)
+    return frozenset(re.findall(r"`(tests/[\w/]+\.py(?:::\w+)?)`", text))
