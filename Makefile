@@ -37,7 +37,7 @@ trainers: $(VENV)/.trainers  ## run the tests with trainers of Lightning and Hug
 nightly: $(VENV)/.trainers  ## run all tests that CI leaves out, or those of a subject: make nightly ONLY=kueue
 	hack/nightly $(VENV)/bin
 
-bench: $(VENV)/.installed  ## run benchmarks against other frameworks: make bench ONLY=P3,P4 ARGS="--peers ''"
+bench: $(VENV)/.installed  ## run benchmarks against other frameworks: make bench ONLY=round,memory ARGS="--peers ''"
 	$(PIPENV) $(PY) benchmarks/run.py $(if $(ONLY),--only $(ONLY)) $(ARGS)
 
 e2e: $(VENV)/.installed  ## run the tests on Kubernetes, which the first run builds: make e2e ONLY=crds

@@ -41,6 +41,7 @@ def measure(settings: Settings) -> Figure:
         met=min(of_raw.values()) >= GOAL_OF_RAW and min(of_bare.values()) >= GOAL_OF_BARE,
         peers={_RAW: rates[_RAW], _BARE: rates[f"{_BARE}, {slower}"]},
         detail={
+            "size": size_text(settings.model),
             "gib_per_second": rates,
             "ratio_to_raw": of_raw,
             "ratio_to_bare": of_bare,

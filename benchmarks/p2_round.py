@@ -16,7 +16,6 @@ from usage import cpu_seconds
 
 CLIENTS = 2
 GOAL_OF_BARE = 1.25
-GOAL_RATIOS = {"fp32": {"nvflare": 5.0, "flower": 12.0}, "BF16": {"nvflare": 8.0, "flower": 20.0}}
 _PEER_SECONDS_PER_GIB = 120.0  # timeout of a round
 
 
@@ -28,14 +27,15 @@ def measure(settings: Settings) -> Figure:
     of_bare = spread(turn["cpu"] / turn["bare_cpu"] for turn in turns)
     runs, failed = peer_runs(settings, _peer_work(settings))
     peers = {name: round(statistics.median(peer.round_seconds), 3) for name, peer in runs.items()}
+    compared = free[: settings.peer_model_rounds - 1]  # the same rounds as of each peer, warm-up included
     large = _large(settings) if settings.large else None
     return Figure(
         title=f"FedAvg round, {size_text(settings.model)} model, {CLIENTS} clients: {of_bare['median']:.2f} × the CPU of bare gRPC",
-        value=round(seconds["fp32"], 3),
+        value=round(statistics.median(compared), 3),
         unit="s",
         goal=f"≤ {GOAL_OF_BARE:g} × its CPU" + (f"; {size_text(settings.large)} completes" if large else ""),
         met=of_bare["median"] <= GOAL_OF_BARE and "error" not in (large or {}),
-        peers={"bare gRPC": round(statistics.median(turn["bare_seconds"] for turn in turns), 3), **peers},
+        peers=peers,
         detail={
             "size": size_text(settings.model),
             "clients": CLIENTS,
@@ -44,7 +44,6 @@ def measure(settings: Settings) -> Figure:
             "first_round_seconds": [round(each, 2) for each in free[:WARM_UP_ROUNDS]],
             "round_seconds": spread(free[WARM_UP_ROUNDS:]),
             "seconds_by_dtype": {dtype: round(each, 3) for dtype, each in seconds.items()},
-            "goal_ratios": GOAL_RATIOS,
             "usage": run.usage.summary(),
             "peers": {name: _detail(peer) for name, peer in runs.items()},
             "failed": failed,

@@ -14,7 +14,7 @@ GOAL_MS, GOAL_RATIO = 10.0, 200.0
 
 
 def measure(settings: Settings) -> Figure:
-    """Take round times of fedjob from history.jsonl and from the clients, and of peers from their clients."""
+    """Take round times at the clients of every framework; the detail also has those of fedjob's history.jsonl."""
     run = ours.run(settings.folder / "p3", ours.empty(settings.rounds))
     told = [float(line["seconds"]) for line in run.train]
     seen = run.marks.intervals()
@@ -25,16 +25,17 @@ def measure(settings: Settings) -> Figure:
     worst = max(statistics.median(told), statistics.median(seen))
     return Figure(
         title="empty round, 10 KB model, 2 clients",
-        value=milliseconds(statistics.median(told)),
+        value=milliseconds(statistics.median(seen)),
         unit="ms",
         goal=f"≤ {GOAL_MS:.0f} ms and ≤ 1/{GOAL_RATIO:.0f} of each peer",
         met=milliseconds(worst) <= GOAL_MS and bool(runs) and not failed and min(ratios.values()) >= GOAL_RATIO,
         peers={name: milliseconds(seconds) for name, seconds in peers.items()},
         detail={
+            "size": "10 KB",
             "rounds": len(told),
+            "median": milliseconds(statistics.median(told)),
             "p95": milliseconds(p95(told)),
             "max": milliseconds(max(told)),
-            "client_side_median": milliseconds(statistics.median(seen)),
             "client_side_p95": milliseconds(p95(seen)),
             "client_side_send_median": milliseconds(statistics.median(run.marks.between("received", "sent"))),
             "phases_median": _phases(run),

@@ -36,7 +36,7 @@ def measure(settings: Settings) -> Figure:
         unit="MiB",
         goal=f"≤ {mib(GOAL_PEAK_BYTES):g} MiB, matching digests; ≤ {mib(GOAL_AGAIN_BYTES):g} MiB resent after a reset",
         met=right and peak <= mib(GOAL_PEAK_BYTES) and again <= mib(GOAL_AGAIN_BYTES),
-        detail={"seed": settings.seed, "transfers": rows, "again_max_mib": again},
+        detail={"size": size_text(size), "seed": settings.seed, "transfers": rows, "again_max_mib": again},
     )
 
 

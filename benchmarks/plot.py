@@ -1,6 +1,6 @@
 """Draw a result: `python benchmarks/plot.py build/bench.json CHART.svg`, or CHART.html with values on hover.
 
-There are two charts: the time that other frameworks take relative to fedjob, and the memory of servers.
+There are two charts: the time that other frameworks take relative to fedjob, and their memory.
 """
 
 from __future__ import annotations
@@ -15,17 +15,12 @@ from pathlib import Path
 from typing import Any
 
 OURS = "fedjob"
-_COLOURS = {
-    OURS: "#2563eb",
-    "nvflare": "#9aa3af",
-    "flower": "#c9a66b",
-    "bare gRPC": "#8b7bb8",
-    "raw TLS": "#6aa67f",
-    "raw TLS, kept": "#a8cbb4",
-}
+_COLOURS = {OURS: "#2563eb", "nvflare": "#9aa3af", "flower": "#c9a66b"}
 NAMES = {"nvflare": "NVFLARE", "flower": "Flower"}
-_LABEL, _PLOT, _ROW, _HEAD, _GAP, _RIGHT = 300, 520, 20, 54, 10, 150  # pixels
-_LIMIT_MIB = 512.0
+# The processes whose memory compares: supervisors and relays are left out for every framework.
+AGGREGATING = {OURS: "server", "nvflare": "server job", "flower": "ServerApp"}
+TRAINING = {OURS: "client", "nvflare": "client job", "flower": "ClientApp"}
+_LABEL, _PLOT, _ROW, _HEAD, _GAP, _RIGHT = 170, 520, 20, 54, 10, 190  # pixels
 
 
 @dataclass(frozen=True)
@@ -39,53 +34,45 @@ class Bar:
 
 @dataclass(frozen=True)
 class Chart:
-    """Groups of bars on a logarithmic axis. groups: (label, bars). line: a goal, in the unit of the axis."""
+    """Groups of bars on a logarithmic axis. groups: (label, bars)."""
 
     title: str
     axis: str
     groups: tuple[tuple[str, tuple[Bar, ...]], ...]
-    line: float | None = None
 
 
 def charts(result: dict[str, Any]) -> list[Chart]:
     """Return the charts of a result, without empty ones."""
-    times = tuple(_times(name, m) for name, m in result.items() if m.get("peers"))
-    found = [
-        Chart("Time for the same work", "relative to fedjob (logarithmic)", times, 1.0),
-        Chart("Anonymous memory of the server", "MiB (logarithmic); line: the goal", _memory(result), _LIMIT_MIB),
-    ]
+    found = [Chart("Round time with two sites", "relative to fedjob (logarithmic)", round_times(result))]
+    if detail := result.get("round", {}).get("detail"):
+        groups = (("Aggregating process", peaks(detail, AGGREGATING)), ("Training processes", peaks(detail, TRAINING)))
+        found.append(Chart(f"Peak memory with a {detail['size']} model", "MiB (logarithmic)", groups))
     return [chart for chart in found if chart.groups]
 
 
-def _times(name: str, measure: dict[str, Any]) -> tuple[str, tuple[Bar, ...]]:
-    ours, unit = measure["value"], measure["unit"]
-    is_rate = unit.endswith("/s")
-    bars = [Bar(OURS, 1.0, f"{ours:g} {unit}")]
-    for system, value in measure["peers"].items():
-        ratio = ours / value if is_rate else value / ours
-        bars.append(Bar(system, ratio, f"{value:g} {unit} ({ratio:.3g} ×)"))
-    return f"{name}  {measure['title']}", tuple(bars)
-
-
-def _memory(result: dict[str, Any]) -> tuple[tuple[str, tuple[Bar, ...]], ...]:
+def round_times(result: dict[str, Any]) -> tuple[tuple[str, tuple[Bar, ...]], ...]:
+    """Return the round times that compare between frameworks, each with its label."""
     groups = []
-    round_ = result.get("P2", {}).get("detail", {})
-    if round_.get("peers"):
-        servers = {OURS: ("server",), "nvflare": ("server parent", "server job"), "flower": ("SuperLink", "ServerApp")}
-        usages = {OURS: round_["usage"], **{name: peer["usage"] for name, peer in round_["peers"].items()}}
-        bars = [
-            _mib(system, sum(usages[system].get(role, {}).get("peak_anonymous_mib", 0.0) for role in roles))
-            for system, roles in servers.items()
-            if system in usages
-        ]
-        groups.append((f"P2  {round_['size']} × {round_['clients']} clients, in a round", tuple(bars)))
-    for row in result.get("P5", {}).get("detail", {}).get("combinations", []):
-        groups.append((f"P5  {row['size']} × {row['clients']} clients", (_mib(OURS, row["server_peak_mib"]),)))
+    for measure in (result[name] for name in ("round", "empty-round") if name in result):
+        ours, unit = measure["value"], measure["unit"]
+        bars = [Bar(OURS, 1.0, f"{rounded(ours)} {unit}")]
+        for system, value in measure["peers"].items():
+            ratio = value / ours
+            bars.append(Bar(system, ratio, f"{rounded(value)} {unit} ({ratio:.{0 if ratio >= 10 else 1}f} ×)"))
+        groups.append((f"Round, {measure['detail']['size']} model", tuple(bars)))
     return tuple(groups)
 
 
-def _mib(system: str, value: float) -> Bar:
-    return Bar(system, value, f"{value:,.0f} MiB")
+def peaks(detail: dict[str, Any], roles: dict[str, str]) -> tuple[Bar, ...]:
+    """Return the peak memory of one role of each framework in the rounds with a large model."""
+    usages = {OURS: detail["usage"], **{name: peer["usage"] for name, peer in detail["peers"].items()}}
+    found = {system: usage.get(roles[system], {}).get("peak_anonymous_mib") for system, usage in usages.items()}
+    return tuple(Bar(system, mib, f"{mib:,.0f} MiB") for system, mib in found.items() if mib)
+
+
+def rounded(value: float) -> str:
+    """Format a figure with three significant digits, or as a whole number."""
+    return f"{value:,.0f}" if value >= 99.95 else f"{value:#.3g}"
 
 
 # ------------------------------------------------------------------------------------------------------------ SVG
@@ -108,7 +95,7 @@ def svg(found: Sequence[Chart], caption: str) -> str:
 
 
 def _draw(chart: Chart, top: int) -> tuple[str, int]:
-    values = [bar.value for _, bars in chart.groups for bar in bars] + ([chart.line] if chart.line else [])
+    values = [bar.value for _, bars in chart.groups for bar in bars]
     low, high = math.floor(math.log10(min(values)) - 0.01), math.ceil(math.log10(max(values)) + 0.01)
 
     def x(value: float) -> float:
@@ -116,7 +103,7 @@ def _draw(chart: Chart, top: int) -> tuple[str, int]:
 
     out, y = [], top + _HEAD
     for label, bars in chart.groups:
-        out.append(_label(label, y))
+        out.append(f'<text x="16" y="{y + 14}">{escape(label)}</text>\n')
         for bar in bars:
             width = max(x(bar.value) - _LABEL, 1)
             out.append(
@@ -133,23 +120,10 @@ def _draw(chart: Chart, top: int) -> tuple[str, int]:
             f'<line x1="{at:.1f}" x2="{at:.1f}" y1="{top + _HEAD - 6}" y2="{y}" stroke="#e5e7eb"/>\n'
             f'<text x="{at:.1f}" y="{top + _HEAD - 10}" text-anchor="middle" fill="#6b7280">{10.0**power:g}</text>\n'
         )
-    if chart.line:
-        at = x(chart.line)
-        frame.append(f'<line x1="{at:.1f}" x2="{at:.1f}" y1="{top + _HEAD - 6}" y2="{y}" stroke="#dc2626"/>\n')
     frame.append(
         f'<text x="{_LABEL + _PLOT}" y="{y + 10}" text-anchor="end" fill="#6b7280">{escape(chart.axis)}</text>\n'
     )
     return "".join(frame + out), y + 20 - top
-
-
-def _label(text: str, y: int) -> str:
-    """Return a label of at most two lines, split at a comma."""
-    first, _, rest = text.partition(", ")
-    lines = [first, rest] if len(text) > 44 and rest else [text]
-    return "".join(
-        f'<text x="16" y="{y + 14 + 15 * i}">{escape(line if len(line) < 48 else line[:46] + "…")}</text>\n'
-        for i, line in enumerate(lines)
-    )
 
 
 # ----------------------------------------------------------------------------------------------------------- HTML
@@ -169,7 +143,7 @@ def html(found: Sequence[Chart], caption: str) -> str:
                 name=NAMES.get(system, system), orientation="h", marker_color=_COLOURS[system],
             )  # fmt: skip
         figure.update_layout(title=chart.title, template="plotly_white", barmode="group", yaxis_autorange="reversed")
-        figure.update_layout(height=160 + 70 * len(chart.groups), margin_l=360)
+        figure.update_layout(height=160 + 70 * len(chart.groups), margin_l=200)
         figure.update_xaxes(type="log", title=chart.axis)
         pages.append(figure.to_html(full_html=False, include_plotlyjs=i == 0))
     return (
@@ -180,7 +154,7 @@ def html(found: Sequence[Chart], caption: str) -> str:
 
 def caption(machine: dict[str, Any]) -> str:
     """Return the machine and date of a result."""
-    return f"{machine['processor']}, {machine['cores']} cores, {machine['memory_gib']} GiB, {machine['date']}"
+    return f"{machine['processor']}, {machine['cores']} cores, {machine['memory_gib']} GiB, {machine['date'][:10]}"
 
 
 def draw(result: dict[str, Any], path: Path) -> None:

@@ -1,4 +1,4 @@
-"""Run benchmarks: `python benchmarks/run.py --only P3,P4` prints a table and writes build/bench.json.
+"""Run benchmarks: `python benchmarks/run.py --only empty-round,startup` prints a table and writes build/bench.json.
 
 Each measure is a module with `measure(settings) -> Figure`. Peers are installed before the first measure.
 `--smoke` runs every measure in a small size, as a test; its figures are meaningless.
@@ -41,20 +41,24 @@ from rich.console import Console
 from rich.table import Table
 
 MEASURES: dict[str, Callable[[Settings], Figure]] = {
-    "P1": p1_transfer.measure,
-    "P2": p2_round.measure,
-    "P3": p3_empty_round.measure,
-    "P4": p4_first_model.measure,
-    "P5": p5_memory.measure,
-    "P6": p6_endless.measure,
-    "P7": p7_linear.measure,
-    "P8": p8_path.measure,
-    "P9": p9_many_sites.measure,
-    "P10": p10_far_link.measure,
-    "P11": p11_traffic.measure,
-    "W4": w4_aggregators.measure,
+    "transfer": p1_transfer.measure,
+    "round": p2_round.measure,
+    "empty-round": p3_empty_round.measure,
+    "startup": p4_first_model.measure,
+    "memory": p5_memory.measure,
+    "large-object": p6_endless.measure,
+    "scaling": p7_linear.measure,
+    "call-depth": p8_path.measure,
+    "many-sites": p9_many_sites.measure,
+    "high-latency": p10_far_link.measure,
+    "traffic": p11_traffic.measure,
+    "aggregators": w4_aggregators.measure,
     "profile": profile_round.measure,
 }
+FORMER_NAMES = {
+    "P1": "transfer", "P2": "round", "P3": "empty-round", "P4": "startup", "P5": "memory", "P6": "large-object",
+    "P7": "scaling", "P8": "call-depth", "P9": "many-sites", "P10": "high-latency", "P11": "traffic", "W4": "aggregators",
+}  # fmt: skip
 SMOKE = Settings(
     folder=BUILD / "smoke", rounds=10, peer_rounds=3, starts=1, transfers=1, model=16 * MIB, large=0, model_rounds=4,
     peer_model_rounds=2, grid=((16 * MIB, 2),), sizes=(16 * MIB, 32 * MIB), clients=(2, 3), client_model=16 * MIB,
@@ -141,7 +145,11 @@ def _parser() -> argparse.ArgumentParser:
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter, argument_default=argparse.SUPPRESS
     )
     parser.add_argument(
-        "--only", type=_some_of(MEASURES), default=tuple(MEASURES), metavar="P3,P4", help="measures to run"
+        "--only",
+        type=_some_of(MEASURES),
+        default=tuple(MEASURES),
+        metavar="empty-round,startup",
+        help="measures to run",
     )
     parser.add_argument("--list", action=_List, nargs=0, help="print the names of all measures and exit")
     parser.add_argument("--smoke", action="store_true", default=False, help="small sizes, no peers")
@@ -153,7 +161,7 @@ def _parser() -> argparse.ArgumentParser:
         "--folder", type=lambda text: Path(text).resolve(), help="working folder; the result is FOLDER.json"
     )
     parser.add_argument(
-        "--links", type=_some_of(p10_far_link.CASES), metavar="cubic,bbr", help="links (P10); default all"
+        "--links", type=_some_of(p10_far_link.CASES), metavar="cubic,bbr", help="links (high-latency); default all"
     )
     kinds = {field.name: field for field in fields(Settings)}
     for name, (kind, example, text) in _OPTIONS.items():
@@ -192,7 +200,8 @@ def _pair(kind: Callable[[str], int]) -> Callable[[str], tuple[int, int]]:
 
 def _some_of(known: dict[str, Any]) -> Callable[[str], tuple[str, ...]]:
     def parse(text: str) -> tuple[str, ...]:
-        names = tuple(name.strip() for name in text.split(",") if name.strip())
+        given = (name.strip() for name in text.split(","))
+        names = tuple(FORMER_NAMES.get(name, name) for name in given if name)
         if unknown := [name for name in names if name not in known]:
             raise argparse.ArgumentTypeError(f"unknown: {', '.join(unknown)}; known: {', '.join(known)}")
         return names
@@ -210,28 +219,28 @@ def _text(value: Any) -> str:
 
 
 _OPTIONS: dict[str, tuple[Callable[[str], Any], str, str]] = {
-    "rounds": (int, "N", "rounds of the job without training (P3)"),
-    "peer_rounds": (int, "N", "rounds of each peer's job without training (P3, P4)"),
-    "starts": (int, "N", "starts of a job (P4)"),
-    "transfers": (int, "N", "transfers in each direction (P1), and rounds (P2), in turns with bare gRPC"),
-    "model": (_size, "SIZE", "model size (P1, P2, P10, P11, profile)"),
-    "large": (_size, "SIZE", "size of an additional model, without peers (P2); 0 to skip it"),
-    "model_rounds": (int, "N", "rounds of the job with a large model (P2, profile)"),
-    "grid_rounds": (int, "N", "rounds of each job (P5, P7)"),
-    "peer_model_rounds": (int, "N", "rounds of each peer's job with a large model (P2)"),
-    "grid": (_grid, "SIZExN,…", "model sizes and numbers of clients (P5)"),
-    "sizes": (_pair(_size), "SIZE,SIZE", "model sizes to compare (P7)"),
-    "clients": (_pair(int), "N,N", "numbers of clients to compare (P7)"),
-    "client_model": (_size, "SIZE", "model size for comparing numbers of clients (P7)"),
-    "object": (_size, "SIZE", "object size (P6)"),
-    "cuts": (int, "N", "connection resets (P6)"),
-    "seed": (int, "N", "seed of the connection resets (P6, P10)"),
-    "sites": (int, "N", "number of sites (P9)"),
-    "site_rounds": (int, "N", "rounds (P9)"),
-    "idle_seconds": (float, "SECONDS", "duration of the idle phase (P9)"),
-    "example_seeds": (int, "N", "seeds of each example (P11)"),
-    "crowds": (_grid, "SIZExN,…", "model sizes and numbers of sites (W4)"),
-    "aggregators": (int, "N", "number of aggregators (W4)"),
+    "rounds": (int, "N", "rounds of the job without training (empty-round)"),
+    "peer_rounds": (int, "N", "rounds of each peer's job without training (empty-round, startup)"),
+    "starts": (int, "N", "starts of a job (startup)"),
+    "transfers": (int, "N", "transfers in each direction (transfer), and rounds (round), in turns with bare gRPC"),
+    "model": (_size, "SIZE", "model size (transfer, round, high-latency, traffic, profile)"),
+    "large": (_size, "SIZE", "size of an additional model, without peers (round); 0 to skip it"),
+    "model_rounds": (int, "N", "rounds of the job with a large model (round, profile)"),
+    "grid_rounds": (int, "N", "rounds of each job (memory, scaling)"),
+    "peer_model_rounds": (int, "N", "rounds of each peer's job with a large model (round)"),
+    "grid": (_grid, "SIZExN,…", "model sizes and numbers of clients (memory)"),
+    "sizes": (_pair(_size), "SIZE,SIZE", "model sizes to compare (scaling)"),
+    "clients": (_pair(int), "N,N", "numbers of clients to compare (scaling)"),
+    "client_model": (_size, "SIZE", "model size for comparing numbers of clients (scaling)"),
+    "object": (_size, "SIZE", "object size (large-object)"),
+    "cuts": (int, "N", "connection resets (large-object)"),
+    "seed": (int, "N", "seed of the connection resets (large-object, high-latency)"),
+    "sites": (int, "N", "number of sites (many-sites)"),
+    "site_rounds": (int, "N", "rounds (many-sites)"),
+    "idle_seconds": (float, "SECONDS", "duration of the idle phase (many-sites)"),
+    "example_seeds": (int, "N", "seeds of each example (traffic)"),
+    "crowds": (_grid, "SIZExN,…", "model sizes and numbers of sites (aggregators)"),
+    "aggregators": (int, "N", "number of aggregators (aggregators)"),
 }
 
 

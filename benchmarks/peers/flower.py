@@ -18,7 +18,8 @@ from peers.environment import environment, versions
 
 VERSION = "1.42.0"
 APP = Path(__file__).parent / "flower_app"
-_ROLES = {"superlink": "SuperLink", "supernode": "SuperNode", "serverapp": "ServerApp", "clientapp": "ClientApp"}
+# The first match counts, and the command of a SuperNode names its SuperLink.
+_ROLES = {"flower-supernode": "SuperNode", "superlink": "SuperLink", "serverapp": "ServerApp", "clientapp": "ClientApp"}
 QUIET = {"FLWR_TELEMETRY_ENABLED": "0", "FLWR_DISABLE_UPDATE_CHECK": "1"}
 
 

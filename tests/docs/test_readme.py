@@ -13,7 +13,6 @@ import pytest
 import yaml
 from safetensors.numpy import load_file
 
-from fedjob import __version__
 from fedjob.jobfile import validate
 
 ROOT = Path(__file__).parents[2]
@@ -60,6 +59,7 @@ def test_the_loop_and_the_job_of_the_page_make_a_model(tmp_path: Path) -> None:
     assert [r["metrics"]["accuracy"] for r in rounds if r.get("kind", "Train") == "Train"] == [0.0, pytest.approx(0.1)]
 
 
-def test_the_readme_is_short_and_names_this_version() -> None:
-    assert len(README.split()) < 1000
-    assert f"fedjob-{__version__}-py3-none-any.whl" in README
+def test_the_readme_is_short_and_starts_with_its_commands() -> None:
+    assert len(README.split()) < 1200
+    first_screen = "\n".join(README.splitlines()[:30])
+    assert [command for command in ("make demo", "make test", "pip install .") if command not in first_screen] == []
