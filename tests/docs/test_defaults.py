@@ -21,7 +21,7 @@ ROWS = [
 ]
 # Everything takes part, is kept and is sent as it is.
 LOSE_NOTHING = {
-    "spec.server.aggregators", "spec.server.summation",
+    "spec.server.aggregators", "spec.server.summation", "spec.server.exposure.type",
     "spec.workflow.type", "spec.workflow.clientsPerRound", "spec.workflow.close", "spec.workflow.seed",
     "spec.workflow.options.weighting", "spec.trainer.processesPerNode", "spec.trainer.nodes", "spec.sites[].required",
     "spec.model.exchange.params", "spec.model.exchange.dtype", "spec.server.scheduling.tolerations[].operator",
