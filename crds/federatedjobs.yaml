@@ -1070,8 +1070,8 @@ spec:
                     type: object
                     properties:
                       type:
-                        description: 'Type of the server''s Service. ClusterIP: reachable only from inside the cluster. No other type is allowed
-                          while every site is in the hub''s cluster.'
+                        description: 'Type of the server''s Service. The operator refuses every type but ClusterIP: sites in other clusters reach
+                          the server through the hub''s gateway.'
                         type: string
                         enum:
                         - ClusterIP

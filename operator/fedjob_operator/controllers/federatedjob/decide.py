@@ -132,7 +132,7 @@ def _objection(case: Context) -> State | None:
         return State(FALSE, "Unsupported", why)
     exposure = case.job.spec.server.exposure
     if exposure.type != "ClusterIP":
-        why = f"{exposure.type} is not supported; use ClusterIP, as all sites are in this cluster"
+        why = f"{exposure.type} is not supported; use ClusterIP, as remote sites use the gateway"
         return State(FALSE, "Unsupported", f"spec.server.exposure.type: {why}")
     if foreign := [child for child in case.seen.children if not child.owned]:
         return State(FALSE, "NameConflict", f"{foreign[0].kind} {foreign[0].name} exists and has another owner")

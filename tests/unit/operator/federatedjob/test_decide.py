@@ -237,7 +237,7 @@ def test_external_exposure_is_unsupported(world: Any) -> None:
     told = next(c for c in world.status(key)["conditions"] if c["type"] == "Accepted")["message"]
     assert (
         told
-        == "spec.server.exposure.type: LoadBalancer is not supported; use ClusterIP, as all sites are in this cluster"
+        == "spec.server.exposure.type: LoadBalancer is not supported; use ClusterIP, as remote sites use the gateway"
     )
     assert world.jobs(SERVER) == []
     world.edit(key, server={"exposure": {"type": "ClusterIP"}})
