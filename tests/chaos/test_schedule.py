@@ -21,6 +21,7 @@ from harness.chaos.plan import Shape, plan
 from harness.chaos.report import Report
 from harness.chaos.run import campaign
 from harness.chaos.runner import sampled
+from harness.patience import SCALE
 
 SEED = 20261
 FAULTS = 16
@@ -43,7 +44,7 @@ def test_a_full_disk_only_delays_a_job(tmp_path: Path) -> None:
     """Skipped on machines that cannot mount a disk."""
     environment = {**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)}
     command = [sys.executable, "-m", "harness.chaos.run", "--only", "full-disk", "--result", str(tmp_path / "json")]
-    done = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, timeout=280)
+    done = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, timeout=280 * SCALE)
     if "full-disk: skipped" in done.stdout:
         pytest.skip(done.stdout.splitlines()[0].strip())
     assert done.returncode == 0, done.stdout

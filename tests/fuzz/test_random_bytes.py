@@ -24,9 +24,10 @@ from fedjob.tensors.safetensors import flatten
 from fedjob.wire import wire_pb2 as wire
 from fedjob.wire.options import MAX_MESSAGE_BYTES
 from fedjob.workflows import fedavg
+from harness.patience import SCALE
 from unit.conftest import serving
 
-PATIENCE_SECONDS = 60.0  # reached only on failure
+PATIENCE_SECONDS = 60.0 * SCALE  # reached only on failure
 MODEL = {"w": np.ones(1000, np.float32)}
 VALID = [
     b"",

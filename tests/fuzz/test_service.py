@@ -33,9 +33,10 @@ from fedjob.wire.frames import read_chunk, read_frame
 from fedjob.wire.server import NotThere, Refused
 from fedjob.workflows.peers import Message, Train
 from harness.fuzz.messages import altered, made_up
+from harness.patience import SCALE
 
 EXAMPLES = int(os.environ.get("FUZZ_EXAMPLES", "15"))
-UID, PATIENCE_SECONDS, MOST_CHARACTERS = "c0ffee", 30.0, 3000
+UID, PATIENCE_SECONDS, MOST_CHARACTERS = "c0ffee", 30.0 * SCALE, 3000
 MODEL = {"w": np.ones(100, np.float32)}
 FILE = bytes(flatten(MODEL).read(0, 1 << 20))
 PIECE = Chunk(0, 0, digest(FILE), FILE)

@@ -12,13 +12,12 @@ import os
 import signal
 import subprocess
 import sys
-import time
 import urllib.request
 import uuid
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
@@ -33,10 +32,9 @@ from fedjob.security import certificates
 from fedjob.telemetry.records import read_history
 from fedjob.wire import wire_pb2 as wire
 from harness import proc
+from harness.patience import PATIENCE_SECONDS, SCALE, wait_until
 
-T = TypeVar("T")
 MARK = "TEST_OF_FEDJOB"
-PATIENCE_SECONDS = 60.0  # only reached after a failure
 
 
 @pytest.fixture(scope="session", autouse=True)
@@ -45,15 +43,6 @@ def interruptible() -> Iterator[None]:
     before = signal.signal(signal.SIGINT, signal.default_int_handler)
     yield
     signal.signal(signal.SIGINT, before)
-
-
-def wait_until(condition: Callable[[], T], seconds: float = PATIENCE_SECONDS, pause: float = 0.005) -> T:
-    """Return what `condition` returns, once that is true. Raises AssertionError at the deadline."""
-    deadline = time.monotonic() + seconds
-    while not (value := condition()):
-        assert time.monotonic() < deadline, f"not within {seconds} s: {condition}"
-        time.sleep(pause)
-    return value
 
 
 def live_processes(mark: str) -> dict[int, str]:
@@ -138,7 +127,7 @@ class Started:
 
     def wait(self, seconds: float = PATIENCE_SECONDS) -> int:
         """Wait for the end of the run; return its exit code."""
-        return self.popen.wait(seconds)
+        return self.popen.wait(seconds * SCALE)
 
     def pid(self, name: str) -> int:
         """Return the pid of the server or a site, as soon as it runs."""
@@ -378,7 +367,7 @@ class Hosted(Started):
             puppet.connection.close()
         self.popen.terminate()
         try:
-            self.popen.wait(20)
+            self.popen.wait(20 * SCALE)
         finally:
             self.popen.kill()
 

@@ -134,7 +134,8 @@ async def _vanish(job: Federation, site: str) -> str:
         return ""
 
     try:
-        return await processes.until(noticed, NOTICE_SECONDS, f"the server detects that {site} has vanished", pause=0.1)
+        what = f"the server detects that {site} has vanished"
+        return await processes.until(noticed, NOTICE_SECONDS, what, pause=0.1, scaled=False)
     except processes.TooLate as e:
         raise Violation(str(e)) from None
     finally:

@@ -21,6 +21,7 @@ from fedjob.telemetry.records import RoundRecord, read_history
 from harness.chaos import processes
 from harness.chaos.plan import RUNNER, SERVER, SITES, Shape
 from harness.chaos.proxy import Line
+from harness.patience import SCALE
 
 NAME = "job"
 _SCRIPT = Path(__file__).with_name("train.py")
@@ -108,7 +109,7 @@ class Federation:
         """Kill `fedjob run` and wait until all processes of the job have exited."""
         assert self.runner is not None
         self.runner.kill()
-        await asyncio.to_thread(self.runner.wait, 30.0)
+        await asyncio.to_thread(self.runner.wait, 30.0 * SCALE)
         await processes.until(lambda: not self.pids(), 30.0, "the runner's processes have exited")
 
     @property

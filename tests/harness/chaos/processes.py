@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from harness import proc
+from harness.patience import SCALE
 
 T = TypeVar("T")
 MARK = "CHAOS_OF_FEDJOB"  # environment variable that identifies the processes of a job
@@ -26,8 +27,11 @@ class CannotHere(Exception):  # noqa: N818 - a fact about this machine
     """This machine does not support an operation."""
 
 
-async def until(condition: Callable[[], T], seconds: float, what: str, pause: float = 0.02) -> T:
+async def until(
+    condition: Callable[[], T], seconds: float, what: str, pause: float = 0.02, *, scaled: bool = True
+) -> T:
     """Wait until `condition` returns a true value, and return it. Raises TooLate after `seconds`."""
+    seconds *= SCALE if scaled else 1
     deadline = time.monotonic() + seconds
     while not (value := condition()):
         if time.monotonic() > deadline:

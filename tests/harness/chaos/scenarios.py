@@ -90,7 +90,9 @@ async def silence(folder: Path) -> str:
         job.start()
         await processes.until(lambda: len(job.history) >= 2, _END_SECONDS, "two rounds are complete", pause=0.001)
         job.lines["c"].stop()
-        await processes.until(lambda: len(job.history) >= 3, 3 * _DEADLINE_SECONDS, "the round closes at its deadline")
+        await processes.until(
+            lambda: len(job.history) >= 3, 3 * _DEADLINE_SECONDS, "the round closes at its deadline", scaled=False
+        )
         job.lines["c"].go_on()
         await _end(job)
         history = job.history

@@ -21,9 +21,11 @@ from types import TracebackType
 from typing import Self
 from urllib.parse import parse_qs
 
+from harness.patience import SCALE
+
 _BLOCK = 65_536
 _MAX_HEAD = 1_048_576
-_START_SECONDS = 10.0
+_START_SECONDS = 10.0 * SCALE
 
 
 @dataclass(frozen=True)

@@ -10,8 +10,10 @@ from typing import Any
 
 import yaml
 
+from harness.patience import SCALE
+
 ROOT = Path(__file__).parents[3]
-_SECONDS = 180
+_SECONDS = 180 * SCALE
 
 
 class HelmError(AssertionError):

@@ -16,8 +16,8 @@ from typing import Any
 from urllib.parse import urlencode, urlsplit
 
 from fedjob_operator.names import Kind
+from harness.patience import PATIENCE_SECONDS, SCALE
 
-PATIENCE_SECONDS = 60.0
 _WATCH_SECONDS = 3600
 _IDLE_SECONDS = 30.0  # the API server closes idle connections after 90
 MERGE = "application/merge-patch+json"
@@ -36,8 +36,9 @@ class RefusedError(AssertionError):
         super().__init__(f"{call}: {code} {self.reason}: {self.message}")
 
 
-def until(what: str, found: Callable[[], Any], seconds: float = PATIENCE_SECONDS) -> Any:
+def until(what: str, found: Callable[[], Any], seconds: float = PATIENCE_SECONDS, *, scaled: bool = True) -> Any:
     """Wait until `found` returns a true value, and return that. Raises AssertionError with `what` after a timeout."""
+    seconds *= SCALE if scaled else 1
     began = time.monotonic()
     while True:
         last = found()
@@ -87,7 +88,7 @@ class Kube:
             headers["Impersonate-User"] = self.as_user
         line, used = getattr(self._lines, "line", None), getattr(self._lines, "used", 0.0)
         if line is None or time.monotonic() - used > _IDLE_SECONDS or _closed(line):
-            line = http.client.HTTPSConnection(urlsplit(self.url).netloc, context=self.trust, timeout=30)
+            line = http.client.HTTPSConnection(urlsplit(self.url).netloc, context=self.trust, timeout=30 * SCALE)
         self._lines.line = None  # until the whole response is read
         line.request(verb, target, body, headers)
         answer = line.getresponse()

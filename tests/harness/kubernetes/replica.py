@@ -19,6 +19,8 @@ from dataclasses import dataclass, field
 from multiprocessing.process import BaseProcess
 from pathlib import Path
 
+from harness.patience import SCALE
+
 _FORKS = multiprocessing.get_context("forkserver")
 _FORKS.set_forkserver_preload(["__main__", "fedjob_operator.__main__"])
 _DIE_WITH_PARENT = 1  # PR_SET_PDEATHSIG
@@ -58,7 +60,7 @@ class Operator:
         """Return its metrics, "" while it does not respond."""
         with (
             contextlib.suppress(OSError),
-            urllib.request.urlopen(f"http://127.0.0.1:{self.metrics}/metrics", timeout=10) as a,
+            urllib.request.urlopen(f"http://127.0.0.1:{self.metrics}/metrics", timeout=10 * SCALE) as a,
         ):
             return str(a.read().decode())
         return ""

@@ -24,10 +24,11 @@ from fedjob.tensors.dtypes import Bytes
 from fedjob.tensors.safetensors import Encoder, flatten
 from fedjob.wire.wire_pb2 import Verdict
 from fedjob.workflows import fedavg
+from harness.patience import SCALE
 
 SITES = [f"site-{i:02d}" for i in range(16)]
 MODEL = {"w": np.ones(3 * CHUNK_BYTES // 4, np.float32)}
-PATIENCE_SECONDS = 60.0  # only reached after a failure
+PATIENCE_SECONDS = 60.0 * SCALE  # only reached after a failure
 
 
 def held_up(encoder: Encoder, reached: threading.Event, go_on: threading.Event) -> Encoder:

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import logging
 import threading
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -31,10 +30,11 @@ from fedjob.state import checkpoint
 from fedjob.wire import wire_pb2 as wire
 from fedjob.wire.channel import Channel
 from fedjob.workflows import fedavg
+from harness.patience import SCALE, wait_until
 
 UID = "c0ffee"
 HOUR = timedelta(hours=1)
-PATIENCE_SECONDS = 30.0
+PATIENCE_SECONDS = 30.0 * SCALE
 
 
 def authority() -> certificates.Authority:
@@ -43,13 +43,6 @@ def authority() -> certificates.Authority:
 
 def pem(of: certificates.Authority) -> bytes:
     return certificates.issue(of, of.site("x"), now=datetime.now(UTC), lifetime=HOUR).ca_pem
-
-
-def until(condition: Callable[[], Any]) -> None:
-    deadline = time.monotonic() + PATIENCE_SECONDS
-    while not condition():
-        assert time.monotonic() < deadline, "not in time"
-        time.sleep(0.01)
 
 
 @dataclass
@@ -136,7 +129,7 @@ def test_a_renewed_site_goes_on_as_the_same_process(job: Job, caplog: pytest.Log
     with caplog.at_level(logging.INFO):
         before, push = job.site(), job.site().stream
         connection.renew(job.of_site(ours, ours))
-        until(lambda: job.site().stream not in (None, push))
+        wait_until(lambda: job.site().stream not in (None, push))
         after = job.site()
         assert (after.state, after.asked_at, after.message) == (before.state, before.asked_at, before.message)
         assert connection.next_task(PATIENCE_SECONDS) == task
@@ -150,10 +143,10 @@ def test_a_site_that_moves_and_does_not_come_back_is_lost(job: Job) -> None:
     ours = job.authority
     connection = job.connection(job.of_site(ours, ours))
     job.run(rounds=1)
-    until(lambda: job.site().state == "Training" or job.site().stream)
+    wait_until(lambda: job.site().state == "Training" or job.site().stream)
     connection.tell(wire.Upward(renewed=wire.Renewed()))
     connection.close()
-    until(lambda: job.site().stream is None)
+    wait_until(lambda: job.site().stream is None)
     gone = job.site()
     assert gone.state == "Lost"
     assert gone.shown(gone.gone_since) == gone.state_before != "Lost", (
@@ -168,9 +161,9 @@ def test_a_site_that_moves_and_does_not_come_back_is_lost(job: Job) -> None:
 
 def test_a_site_that_goes_without_a_word_is_told_lost_at_once(job: Job) -> None:
     connection = job.connection(job.of_site(job.authority, job.authority))
-    until(lambda: job.site().stream)
+    wait_until(lambda: job.site().stream)
     connection.close()
-    until(lambda: job.site().stream is None)
+    wait_until(lambda: job.site().stream is None)
     assert job.site().shown(job.site().gone_since) == "Lost"
 
 
@@ -200,7 +193,7 @@ def test_a_connection_is_not_dropped_for_one_that_does_not_work(job: Job) -> Non
     ours = job.authority
     connection = job.connection(job.of_site(ours, ours))
     job.run(rounds=1)
-    until(lambda: job.site().stream)
+    wait_until(lambda: job.site().stream)
     push, stranger = job.site().stream, authority()
     with pytest.raises(TransportError, match=r"is not signed by the CA in ca\.crt"):
         connection.renew(job.of_site(stranger, ours))
@@ -214,7 +207,7 @@ def test_a_new_connection_takes_the_next_calls_and_leaves_the_life_line_where_it
     credentials = job.of_site(job.authority, job.authority)
     connection = job.connection(credentials)
     job.run(rounds=1)
-    until(lambda: job.site().stream)
+    wait_until(lambda: job.site().stream)
     push = job.site().stream
     connection._channel.reconnect(credentials)
     job.answer(connection)
@@ -243,10 +236,10 @@ def test_a_server_makes_its_handshakes_with_the_newest_certificate_and_reads_it_
         job.server = job.of_server(ours, ours)
         asked = job.asked
         connection = job.connection(job.of_site(ours, ours))
-        until(lambda: job.site().stream)
+        wait_until(lambda: job.site().stream)
         assert job.asked > asked
         connection.close()
-        until(lambda: job.site().stream is None)
+        wait_until(lambda: job.site().stream is None)
 
 
 def test_a_call_ends_with_the_certificate_of_its_caller(job: Job, caplog: pytest.LogCaptureFixture) -> None:
@@ -254,7 +247,7 @@ def test_a_call_ends_with_the_certificate_of_its_caller(job: Job, caplog: pytest
     short = job.of_site(ours, ours, life=timedelta(seconds=2))
     with caplog.at_level(logging.WARNING):
         connection = job.connection(short, patience=1.0)
-        until(lambda: job.site().stream)
+        wait_until(lambda: job.site().stream)
         with pytest.raises(ServerLost, match=r"serverLostSeconds.*certificate.*expired at \d{4}-"):
             connection.next_task(PATIENCE_SECONDS)
         assert "call aborted: the certificate of spiffe://fedjob.local/job/c0ffee/site/a expired at" in caplog.text
@@ -268,7 +261,7 @@ def test_no_call_begins_with_a_certificate_that_has_ended_on_a_connection_that_i
     for call in (lambda: channel.fetch("0" * 32, Range(0, 0, 0)), lambda: channel.submit(iter(()))):
         with pytest.raises(TransportError, match=r"NOT_FOUND|no open round|expected its announcement"):
             list(call())  # downloads have a connection of their own
-    until(lambda: datetime.now(UTC) > certificates.not_after(short.cert_pem))
+    wait_until(lambda: datetime.now(UTC) > certificates.not_after(short.cert_pem))
     for call in (
         lambda: channel.fetch("0" * 32, Range(0, 0, 0)),
         lambda: channel.submit(iter(())),
@@ -284,7 +277,7 @@ def test_no_call_begins_with_a_certificate_that_has_ended_on_a_connection_that_i
 def test_a_closed_connection_refuses_transfers_at_once(job: Job) -> None:
     """Another thread of a script may send while its process ends."""
     connection = job.connection(job.of_site(job.authority, job.authority))
-    until(lambda: job.site().stream)
+    wait_until(lambda: job.site().stream)
     connection.close()
     with pytest.raises(TransportError, match="this process has closed its connection"):
         connection.submit(wire.Announce(key=wire.Key(kind="Train")), [])
@@ -293,8 +286,8 @@ def test_a_closed_connection_refuses_transfers_at_once(job: Job) -> None:
 def test_a_certificate_that_is_renewed_late_brings_the_site_back(job: Job) -> None:
     ours = job.authority
     connection = job.connection(job.of_site(ours, ours, life=timedelta(seconds=2)))
-    until(lambda: job.site().stream)
-    until(lambda: job.site().stream is None)  # it has expired
+    wait_until(lambda: job.site().stream)
+    wait_until(lambda: job.site().stream is None)  # it has expired
     job.run(rounds=1)
     connection.renew(job.of_site(ours, ours))
     job.answer(connection)

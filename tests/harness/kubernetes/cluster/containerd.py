@@ -13,6 +13,7 @@ from pathlib import Path
 import grpc
 
 from harness import proc
+from harness.patience import SCALE
 
 from ..kube import until
 from ..processes import Processes
@@ -67,7 +68,7 @@ def images(node: Node) -> set[str]:
 
 def _ctr(node: Node, *arguments: str) -> subprocess.CompletedProcess[str]:
     command = ["ctr", "--address", str(node.socket), "--namespace", "k8s.io", *arguments]
-    return subprocess.run(command, capture_output=True, text=True, check=False, timeout=IMPORT_SECONDS)
+    return subprocess.run(command, capture_output=True, text=True, check=False, timeout=IMPORT_SECONDS * SCALE)
 
 
 def sweep(node: Node) -> None:

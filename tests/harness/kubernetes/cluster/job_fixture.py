@@ -21,6 +21,7 @@ from fedjob.telemetry.records import HISTORY_FILE, RoundRecord, read_history
 from fedjob_operator import names
 from fedjob_operator.names import CLIENT, SERVER, Kind
 from harness import proc
+from harness.patience import SCALE
 
 from ..kube import Kube, RefusedError, until
 from . import cgroups
@@ -122,7 +123,9 @@ def gated(job: dict[str, Any], storage: str) -> dict[str, Any]:
 def local_model(path: Path, folder: Path) -> str:
     """Run a job file with `fedjob run`, and return the digest of its model. folder: keeps the run."""
     command = [sys.executable, "-m", "fedjob.cli.main", "run", str(path), "--runs", str(folder / "runs")]
-    done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=JOB_SECONDS, env=os.environ)
+    done = subprocess.run(
+        command, capture_output=True, text=True, check=False, timeout=JOB_SECONDS * SCALE, env=os.environ
+    )
     assert done.returncode == 0, done.stdout[-2000:] + done.stderr[-2000:]
     (model,) = (folder / "runs").glob(f"*/{_MODEL}")
     return _digest(model)

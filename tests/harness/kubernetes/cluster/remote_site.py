@@ -17,6 +17,7 @@ from typing import Any
 import yaml
 
 from fedjob_operator import names
+from harness.patience import SCALE
 
 from .. import pages
 from ..helm import ROOT, Helm
@@ -104,7 +105,7 @@ class RemoteSite:
         environment = {**os.environ, "PATH": path, "KUBECONFIG": str(cluster.kubeconfig), "HOME": str(folder)}
         command = ["bash", "-euo", "pipefail", "-c", commands]
         done = subprocess.run(
-            command, cwd=folder, env=environment, capture_output=True, text=True, check=False, timeout=180
+            command, cwd=folder, env=environment, capture_output=True, text=True, check=False, timeout=180 * SCALE
         )
         assert done.returncode == 0, f"{commands}{done.stdout}{done.stderr}"
         return done.stdout
