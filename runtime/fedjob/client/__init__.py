@@ -102,8 +102,7 @@ def is_running() -> bool:
 def receive(timeout: float | None = None, *, into: Any = None) -> FLModel | None:
     """Return the global model of the current task, or None once the job is complete.
 
-    Returns the same object until `send` is called. The next model is received into the same tensors, so copy
-    what must outlast the round; tensors that the script holds elsewhere are left alone.
+    Returns the same object until `send` is called. Without `into`, its tensors are the script's to keep.
     timeout: seconds to wait for a task; None waits until the job ends.
     into: a module or its state dict, whose tensors are overwritten, so that the model is in memory once; or
     (module, optimizer). If the job ends during the download, they may hold parts of the new model.

@@ -51,7 +51,6 @@ class Client:
                 "a module with parameters, or call init() without a model if spec.model.initial names one"
             )
         from ..config import enter_session, leave_session, read_ranks, read_site
-        from .memory import LastModel
 
         self.config: SiteConfig = read_site(config_file)
         self.ranks: Ranks = read_ranks(rank)
@@ -69,7 +68,6 @@ class Client:
         self._promised = False  # `is_running` has said so without asking the server
         self._task: Task | None = None
         self._model: FLModel | None = None
-        self._last = LastModel()
         self._forms: dict[str, Mapping[str, str]] = {}  # part -> tensor name -> torch or numpy
         self._received_at = 0.0  # monotonic
         self._unsent = 0  # values logged after the end
@@ -124,7 +122,7 @@ class Client:
 
     def receive(self, timeout: float | None = None, *, into: Any = None) -> FLModel | None:
         """See `fedjob.receive`."""
-        from .memory import Into, LastModel
+        from .memory import Into
 
         target = Into(into) if into is not None else None
         while True:
@@ -134,7 +132,6 @@ class Client:
             if self._model is None:
                 began = time.monotonic()
                 self._model = self._download(task, target)
-                self._last = LastModel(self._model if target is None else None)
                 self._received_at = time.monotonic()
                 self._took("download", self._received_at - began)
             if self._model is not None:
@@ -143,10 +140,11 @@ class Client:
     def _download(self, task: Task, into: Into | None) -> FLModel | None:
         """Return a task's model on every rank, or None if its round closed during the download."""
         from .local_rule import corrections
+        from .memory import fresh
         from .messages import download, task_meta
 
         parts: dict[str, Any] | None = {}
-        memory = (into or self._last).memory
+        memory = into.memory if into else fresh
         if self._connection is not None:
             parts = download(self._holder or self._connection, task, self._forms, self.config, memory)
         parts = self.group.share_parts(parts, memory) if self.group else parts

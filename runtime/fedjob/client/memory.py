@@ -1,74 +1,21 @@
-"""Where the tensors of a received model go: into the memory of the last one, or into the script's own module.
-
-A large model then takes no more memory in later rounds than in the first. What the script still uses is never
-overwritten: a tensor is free only if nothing but the last received model holds it, and only one variable
-holds that model.
-"""
+"""`receive(into=…)`: a model is received into the script's own tensors, so that it is in memory once."""
 
 from __future__ import annotations
 
-import sys
-import weakref
 from collections.abc import Iterator, Mapping
 from typing import Any
 
 import numpy as np
 
-from ..model import PARTS, FLModel
-from ..tensors import torch_module
+from ..model import PARTS
 from ..tensors.safetensors import Layout
 
-
-def _references() -> int:
-    """Return what `sys.getrefcount` says of an element of one container, in a loop."""
-    for element in [object()]:
-        return sys.getrefcount(element)
-    raise AssertionError
-
-
-_ONE = _references()
 Place = Mapping[str, Any]  # tensor name -> tensor to fill
 
 
-class LastModel:
-    """The model that the script has received last. It is held weakly: a script that deletes it frees its memory."""
-
-    def __init__(self, model: FLModel | None = None) -> None:
-        self._model = weakref.ref(model) if model is not None else lambda: None
-
-    def memory(self, part: str, _: Layout) -> Place:
-        """Return the tensors that this part of the next model may overwrite."""
-        for model in [self._model()]:
-            # Two references: this list, and the variable of the script that is about to get the next model.
-            if model is None or sys.getrefcount(model) > _ONE + 1:
-                return {}
-            for tree in [vars(model).get(part)]:
-                if isinstance(tree, dict) and sys.getrefcount(tree) <= _ONE + 1:
-                    return dict(_free(tree, ()))
-        return {}
-
-
-def _free(node: Any, path: tuple[str, ...]) -> Iterator[tuple[str, Any]]:
-    """Yield the tensors in a container that nothing else holds, as nothing else holds the container."""
-    for key in node if isinstance(node, dict) else range(len(node)):
-        child = node[key]
-        if sys.getrefcount(child) > _ONE:
-            continue
-        if isinstance(child, dict | list | tuple):
-            yield from _free(child, (*path, str(key)))
-        elif _is_unshared(child):
-            yield "/".join((*path, str(key))), child
-
-
-def _is_unshared(value: Any) -> bool:
-    """Return whether no view of a tensor's memory exists."""
-    if isinstance(value, np.ndarray):
-        return bool(value.flags.owndata)
-    torch = torch_module.loaded()
-    if torch is None or type(value) is not torch.Tensor or value.requires_grad or value.device.type != "cpu":
-        return False
-    count = getattr(torch._C, "_storage_Use_Count", None)  # without it, each model gets memory of its own
-    return count is not None and bool(count(value.untyped_storage()._cdata) == 2)  # the tensor, and this call
+def fresh(_part: str, _layout: Layout) -> Place:
+    """Offer no tensor to fill: the model gets memory of its own, as the script may still hold an earlier one."""
+    return {}
 
 
 class Into:

@@ -1,26 +1,15 @@
-"""A received model takes the place of the last one, or goes into the script's own module."""
+"""A received model goes into the script's own module."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
 from typing import Any
 
 import numpy as np
 import pytest
 import torch
 
-from fedjob.client.memory import Into, LastModel
-from fedjob.model import FLModel
+from fedjob.client.memory import Into
 from fedjob.tensors.safetensors import Decoder, flatten
-
-KINDS: dict[str, Callable[[float], Any]] = {
-    "torch": lambda value: torch.full((3, 2), value),
-    "numpy": lambda value: np.full((3, 2), value, np.float32),
-}
-
-
-def sent(value: float, kind: str) -> Any:
-    return {"w": KINDS[kind](value), "deep": {"list": [KINDS[kind](value + 1)]}}
 
 
 def received(tree: Any, memory: Any) -> Any:
@@ -29,77 +18,6 @@ def received(tree: Any, memory: Any) -> Any:
     decoder = Decoder(memory=lambda layout: memory("params", layout))
     decoder.write(encoder.read(0, encoder.layout.size))
     return decoder.tree()
-
-
-def places(tree: Any) -> list[int]:
-    """Return where the tensors of a tree are in memory."""
-    leaves = [tree["w"], tree["deep"]["list"][0]]
-    return [each.data_ptr() if isinstance(each, torch.Tensor) else each.ctypes.data for each in leaves]
-
-
-@pytest.fixture(params=list(KINDS))
-def kind(request: pytest.FixtureRequest) -> str:
-    return str(request.param)
-
-
-def rounds(kind: str, keep: Callable[[FLModel], object]) -> Iterator[list[int]]:
-    """Receive two models into one variable, as a script does; yield where each is. keep: what it holds of the first."""
-    model = FLModel(params=received(sent(1.0, kind), LastModel().memory))
-    yield places(model.params)
-    held = keep(model)
-    before = [repr(model.params["w"]), repr(model.params["deep"]["list"][0])]
-    last = LastModel(model)
-    model = FLModel(params=received(sent(5.0, kind), last.memory))
-    yield places(model.params)
-    assert float(model.params["w"][0, 0]) == 5.0
-    assert float(model.params["deep"]["list"][0][0, 0]) == 6.0
-    del held, before
-
-
-def test_the_next_model_takes_the_place_of_the_last(kind: str) -> None:
-    first, second = rounds(kind, lambda _: None)
-    assert first == second
-
-
-@pytest.mark.parametrize(
-    ("keep", "spared"),
-    [
-        pytest.param(lambda m: m, (True, True), id="the model"),
-        pytest.param(lambda m: m.params, (True, True), id="its params"),
-        pytest.param(lambda m: m.params["w"], (True, False), id="a tensor"),
-        pytest.param(lambda m: m.params["w"][1:], (True, False), id="a view of a tensor"),
-        pytest.param(lambda m: np.asarray(m.params["w"]), (True, False), id="an array over its memory"),
-        pytest.param(lambda m: m.params["deep"], (False, True), id="a dict within"),
-        pytest.param(lambda m: m.params["deep"]["list"], (False, True), id="a list within"),
-    ],
-)
-def test_what_the_script_holds_is_spared(
-    kind: str, keep: Callable[[FLModel], object], spared: tuple[bool, bool]
-) -> None:
-    first, second = rounds(kind, keep)
-    assert tuple(a != b for a, b in zip(first, second, strict=True)) == spared
-
-
-def test_weights_that_a_module_took_over_are_spared() -> None:
-    """load_state_dict(assign=True) makes the received tensors the module's own."""
-    module = torch.nn.Linear(2, 3, bias=False)
-
-    def receive(value: float, last: LastModel) -> FLModel:
-        return FLModel(params=received({"weight": torch.full((3, 2), value)}, last.memory))
-
-    model = receive(1.0, LastModel())
-    module.load_state_dict(model.params, assign=True)
-    last = LastModel(model)
-    model = receive(2.0, last)
-    assert float(module.weight.detach()[0, 0]) == 1.0
-    assert float(model.params["weight"][0, 0]) == 2.0
-
-
-def test_a_model_that_was_deleted_is_freed() -> None:
-    model = FLModel(params=sent(1.0, "torch"))
-    last = LastModel(model)
-    del model
-    assert last.memory("params", flatten(sent(1.0, "torch")).layout) == {}
 
 
 def module() -> torch.nn.Module:
