@@ -12,10 +12,8 @@ from fedjob.api.v1alpha1.job import FederatedJob
 from fedjob.jobfile import errors
 from fedjob.jobfile.errors import JobFileError, Problem, Spot
 from fedjob.jobfile.overrides import Override, overridden
-from fedjob.jobfile.parse import AMBIGUOUS, FLOAT, READERS
+from fedjob.jobfile.parse import AMBIGUOUS, FLOAT, MAX_FILE_BYTES, READERS
 from fedjob.jobfile.schema import FieldPath
-
-MAX_FILE_BYTES = 1_048_576
 
 
 def load(path: str | os.PathLike[str], overrides: Sequence[Override] = ()) -> FederatedJob:

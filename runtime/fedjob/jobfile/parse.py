@@ -16,11 +16,13 @@ from typing import Any, NoReturn
 
 import yaml
 
+from fedjob.jobfile import syntax_hints
 from fedjob.jobfile.errors import JobFileError, Problem, Spot, shown
 from fedjob.jobfile.schema import FieldPath, Schema, allowed, find, fits
 from fedjob.jobfile.toml_lines import toml_spots
 from fedjob.text.sanitize import one_line
 
+MAX_FILE_BYTES = 1_048_576  # with aliases expanded
 MAX_DEPTH = 32  # the deepest field is at level 7
 MAX_DOTS = 256  # per key of a TOML file; generous, because dots inside strings count too
 MAX_VALUES = 100_000  # 256 sites with 64 variables each take 66,000
@@ -51,6 +53,8 @@ def read_yaml(text: str, source: str) -> tuple[object, Spots]:
         if mark and _character(text, mark) == "\t":
             what = "found a tab; use spaces for indentation and before a value"
         line, column = (mark.line + 1, mark.column + 1) if mark else (None, None)
+        if mark and (cause := syntax_hints.false_space_before(text, mark.line + 1)):
+            what, line, column = cause
         raise JobFileError(source, [Problem(f"invalid YAML: {one_line(what)}", (), line, column)]) from None
     except yaml.YAMLError as error:  # an invalid character
         what = str(error).splitlines()[0] if str(error) else "invalid character"
@@ -75,7 +79,8 @@ def read_json(text: str, source: str) -> tuple[object, Spots]:
     try:
         document = json.loads(text, object_pairs_hook=mapping)
     except json.JSONDecodeError as error:
-        raise JobFileError(source, [Problem(f"invalid JSON: {error.msg}", (), error.lineno, error.colno)]) from None
+        what = syntax_hints.in_json(text, error.pos) or error.msg
+        raise JobFileError(source, [Problem(f"invalid JSON: {what}", (), error.lineno, error.colno)]) from None
     except RecursionError:
         raise JobFileError(source, [_too_deep()]) from None
     except ValueError:  # an integer of thousands of digits
@@ -102,6 +107,7 @@ def read_toml(text: str, source: str) -> tuple[object, Spots]:
         message, line, column = str(error), None, None
         if place := re.search(r" \(at line (\d+), column (\d+)\)$", message):
             message, line, column = message[: place.start()], int(place[1]), int(place[2])
+            message = syntax_hints.false_space(text.split("\n")[line - 1][column - 1 : column]) or message
         raise JobFileError(source, [Problem(f"invalid TOML: {one_line(message)}", (), line, column)]) from None
     except RecursionError:
         raise JobFileError(source, [_too_deep()]) from None
@@ -166,8 +172,10 @@ class _YamlReader:
         self.spots: Spots = {}
         self._source = source
         self._events: Iterator[Any] = iter(yaml.parse(text, Loader=_LOADER))
-        self._anchors: dict[str, tuple[object, int]] = {}  # the value, and the number of values that it expands to
+        self._anchors: dict[str, tuple[object, int, int]] = {}  # the value, its number of values and bytes of text
         self._values = 0
+        self._bytes = 0  # of the names and scalars so far, with aliases expanded
+        self._room = MAX_FILE_BYTES - len(text.encode(errors="replace"))  # for the text that aliases repeat
 
     def document(self) -> object:
         """Return the value of the document, None for an empty text."""
@@ -185,7 +193,7 @@ class _YamlReader:
         """Return the value that starts with `event`. key: the event of its key in a mapping, which gives its line."""
         text = event.value if isinstance(event, yaml.ScalarEvent) and event.implicit[0] else None
         self.spots[path] = Spot((key or event).start_mark.line + 1, text)
-        before = self._values
+        values, size = self._values, self._bytes
         self._count(1, event)
         if isinstance(event, yaml.AliasEvent):
             return self._alias(event, path)
@@ -202,7 +210,7 @@ class _YamlReader:
             case _:
                 value = self._mapping(path, depth)
         if event.anchor is not None:
-            self._anchors[event.anchor] = (value, self._values - before)
+            self._anchors[event.anchor] = (value, self._values - values, self._bytes - size)
         return value
 
     def _count(self, values: int, event: Any) -> None:
@@ -213,8 +221,12 @@ class _YamlReader:
     def _alias(self, event: Any, path: FieldPath) -> object:
         if event.anchor not in self._anchors:
             self._fail(f"alias *{event.anchor} refers to no complete value above it", path, event)
-        value, size = self._anchors[event.anchor]
-        self._count(size, event)
+        value, values, size = self._anchors[event.anchor]
+        self._count(values, event)
+        self._bytes, self._room = self._bytes + size, self._room - size
+        if self._room < 0:
+            why = f"larger than {MAX_FILE_BYTES} bytes, with aliases expanded; put long text into one file or variable"
+            self._fail(why, path, event)
         return value
 
     def _sequence(self, path: FieldPath, depth: int) -> list[object]:
@@ -238,6 +250,8 @@ class _YamlReader:
             self._fail("found a field name that is not a string", path, event)
         if event.implicit[0] and event.value == "<<":
             self._fail("merge key << is not supported; write out every field", path, event)
+        if event.implicit[0] and (cause := syntax_hints.false_space_before(event.value, 1)):
+            self._fail(cause[0], path, event)
         name = self._scalar(event, path)
         if not isinstance(name, str):
             self._fail(f"field name {one_line(event.value) or 'null'} is not a string; put it in quotes", path, event)
@@ -245,6 +259,7 @@ class _YamlReader:
 
     def _scalar(self, event: Any, path: FieldPath) -> object:
         text: str = event.value
+        self._bytes += len(text.encode(errors="replace"))
         if not event.implicit[0]:
             return text
         if text in _NULL:

@@ -482,3 +482,55 @@ def test_quotes_are_suggested_only_if_they_help(name: str) -> None:
     assert "starting with a letter" in said
     assert "quotes" not in said
     assert problems(re.sub(r"- name: [\w-]+", f"- name: {name}", job, count=1)).endswith("in quotes")
+
+
+def with_aliases(text: str, times: int) -> str:
+    """Return a job in which each of so many sites has one variable with this text."""
+    first = f"{{name: first, env: &env [{{name: A, value: {text}}}]}}"
+    sites = ", ".join([first, *(f"{{name: s{i}, env: *env}}" for i in range(times - 1))])
+    spec = f"{{workflow: {{rounds: 1}}, trainer: {{command: [python, t.py]}}, sites: [{sites}]}}"
+    return f"apiVersion: fedjob.dev/v1alpha1\nkind: FederatedJob\nmetadata: {{name: j}}\nspec: {spec}\n"
+
+
+@pytest.mark.parametrize("text", ["x" * 30_000, "é" * 15_000], ids=["ASCII", "two bytes each"])
+def test_text_that_aliases_repeat_counts_towards_the_size(text: str) -> None:
+    assert len(loads(with_aliases(text, 34)).spec.sites) == 34
+    assert "spec.sites[34].env: larger than 1048576 bytes, with aliases expanded" in problems(with_aliases(text, 35))
+
+
+def test_names_that_aliases_repeat_count_too() -> None:
+    text = f"a: &a {{? {'n' * 100_000} : 1}}\nb: &b [*a, *a, *a]\nc: [*b, *b, *b]"
+    assert "larger than 1048576 bytes, with aliases expanded" in problems(text)
+
+
+@pytest.mark.parametrize("space", ["\xa0", "\u202f", "\u3000"])
+@pytest.mark.parametrize(
+    ("source", "text", "line"),
+    [
+        ("job.yaml", "kind: FederatedJob\nspec:\n~~workflow: {rounds: 1}\n", 3),
+        ("job.yaml", "spec:\n  suspend: true\n~~workflow:\n    rounds: 1\n  sites: []\n", 3),
+        ("job.yaml", "apiVersion: v\nkind:~FederatedJob\nspec: {}\n", 2),
+        ("job.yaml", "spec:\n  workflow:\n    rounds:~1\n    quorum: 1\n", 3),
+        ("job.yaml", "spec:\n  workflow: {rounds:~1}\n", 2),
+        ("job.yaml", "spec:\n  workflow: {rounds: 1,~quorum: 1}\n", 2),
+        ("job.yaml", "spec:\n  sites:\n    -~name: a\n", 3),
+        ("job.json", '{\n~"kind": "FederatedJob"}', 2),
+        ("job.json", '{"kind":~"FederatedJob"}', 1),
+        ("job.toml", "[spec]\nsuspend~= true\n", 2),
+        ("job.toml", "[spec]\nsuspend =~true\n", 2),
+    ],
+)
+def test_a_character_that_looks_like_a_space_is_named(source: str, text: str, line: int, space: str) -> None:
+    said = problems(text.replace("~", space), source)
+    assert said.startswith(f"{source}:{line}:")
+    assert f"U+{ord(space):04X}" in said
+    assert said.endswith("replace it with an ordinary space")
+
+
+def test_a_no_break_space_within_a_value_is_text() -> None:
+    assert loads(with_aliases("10\xa0mg", 1)).spec.sites[0].env[0].value == "10\xa0mg"
+
+
+@pytest.mark.parametrize("text", ["// a job\n{}", '{"kind": "FederatedJob", /* why */ "spec": {}}', "{} # end"])
+def test_a_comment_in_json_is_named(text: str) -> None:
+    assert "invalid JSON: found a comment, which JSON does not allow; remove it" in problems(text, "job.json")
