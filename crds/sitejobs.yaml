@@ -170,7 +170,7 @@ spec:
                     maximum: 100000
                   quorum:
                     description: 'Minimum number of results for a round to count. Default: more than half of the sampled sites, and at least the
-                      number of required sites.'
+                      number of required sites; 1 of two sampled sites if close is Quorum.'
                     type: integer
                     format: int64
                     minimum: 1
@@ -198,12 +198,11 @@ spec:
                     maximum: 2592000
                     default: 3600
                   maxExamples:
-                    description: Largest num_examples that a result may report, which bounds the weight of one site in the mean. A result with
-                      more is refused (BadWeight).
+                    description: 'Largest num_examples that a result may report, which bounds the weight of one site in the mean. A result with
+                      more is refused (BadWeight). Default: no bound.'
                     type: integer
                     format: int64
                     minimum: 1
-                    default: 1000000000
                   seed:
                     description: Seed for every random choice that fedjob makes, such as the sites sampled in a round.
                     type: integer
@@ -439,12 +438,12 @@ spec:
                           - name
                           properties:
                             name:
-                              description: 'Statistics: Name of the column that the script passes to send_statistics. Allowed: a metric name without
-                                spaces.'
+                              description: 'Statistics: Name of the column that the script passes to send_statistics. Allowed: a column name on
+                                one line.'
                               type: string
                               minLength: 1
                               maxLength: 128
-                              pattern: ^[^\s\x00]+$
+                              pattern: ^[^\x00\t\n\r]+$
                             low:
                               description: 'Statistics: Lower end of the histogram. Default: three standard deviations below the mean of all sites.'
                               type: number

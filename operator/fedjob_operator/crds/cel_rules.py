@@ -24,7 +24,7 @@ class Rule:
 
 _REQUIRED: Final = "size(self.sites.filter(site, site.required))"
 _ASKED: Final = "(self.workflow.clientsPerRound == 0 ? size(self.sites) : self.workflow.clientsPerRound)"
-_MOST: Final = f"({_ASKED} / 2 + 1)"  # more than half
+_MOST: Final = f"(self.workflow.close == 'Quorum' && {_ASKED} == 2 ? 1 : {_ASKED} / 2 + 1)"  # more than half
 _LEAST: Final = (  # `fedjob.api.v1alpha1.workflow.least_results`
     f"(has(self.workflow.quorum) ? self.workflow.quorum : {_REQUIRED} > {_MOST} ? {_REQUIRED} : {_MOST})"
 )

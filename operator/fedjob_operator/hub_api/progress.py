@@ -69,7 +69,7 @@ def manifest(job: Raw, report: Status, now: datetime) -> Manifest:
         {
             "name": site.name,
             "training": site.state,
-            "examples": round(site.examples),
+            "examples": round(min(site.examples, 2**63 - 1)),
             "bytesSent": site.bytes_sent,
             "trainingMessage": site.message[:_MAX_TEXT],
             "asked": site.rounds.asked,

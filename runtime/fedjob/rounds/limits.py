@@ -14,7 +14,7 @@ class Limits:
 
     params_type: of updates, FULL or DIFF. wire_dtype: see `precision.wire_dtype`. max_bytes: of one task or
     result.
-    max_examples: that one result may state. int8_diff: whether sites pack their differences.
+    max_examples: that one result may state, or None. int8_diff: whether sites pack their differences.
     """
 
     round_seconds: float
@@ -25,5 +25,5 @@ class Limits:
     params_type: str = ParamsType.FULL
     wire_dtype: str = KEEP
     max_bytes: int = 1 << 62
-    max_examples: int = 1 << 53
+    max_examples: int | None = None
     int8_diff: bool = False

@@ -211,12 +211,20 @@ def mean_metrics(weighted: list[tuple[float, Mapping[str, float]]]) -> dict[str,
     Metrics of the most sites come first. So where only some are shown, the many names of one site displace none
     that others share.
     """
-    totals: dict[str, tuple[float, float]] = {}
+    sent: dict[str, list[tuple[float, float]]] = {}
     for weight, metrics in weighted:
         for name, value in metrics.items():
             if math.isfinite(value):
-                total, weights = totals.get(name, (0.0, 0.0))
-                totals[name] = (total + weight * value, weights + weight)
+                sent.setdefault(name, []).append((weight, value))
     senders = Counter(name for _, metrics in weighted for name in metrics)
-    ranked = sorted(totals.items(), key=lambda each: -senders[each[0]])
-    return {name: total / weights for name, (total, weights) in ranked}
+    return {name: _mean_value(sent[name]) for name in sorted(sent, key=lambda name: -senders[name])}
+
+
+def _mean_value(weighted: list[tuple[float, float]]) -> float:
+    # Scaled by a power of two, which is exact, so that no weight makes the sums overflow.
+    _, exponent = math.frexp(max(weight for weight, _ in weighted))
+    total = weights = 0.0
+    for weight, value in weighted:
+        scaled = math.ldexp(weight, -exponent)
+        total, weights = total + scaled * value, weights + scaled
+    return total / weights

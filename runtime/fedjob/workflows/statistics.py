@@ -58,7 +58,8 @@ def server(peers: ServerPeers, s: State, w: Statistics) -> Iterator[State]:
 
 
 def _ask(peers: ServerPeers, w: Statistics, number: int, **more: object) -> Rows:
-    meta = {"features": len(w.options.features), "minCount": w.options.min_count, "maxCount": w.max_examples, **more}
+    most = w.max_examples or 2**53  # counts stay exact as floats, and their sums of squares finite
+    meta = {"features": len(w.options.features), "minCount": w.options.min_count, "maxCount": most, **more}
     task = Message(SUMMARIZE.name, number, meta=meta)
     results = peers.ask_all(peers.clients, task, quorum=w.quorum or 1, close=w.close).all()
     return dict(sorted((each.sender, each.meta["rows"]) for each in results))

@@ -35,15 +35,15 @@ def notice(header: Header) -> str:
     )
 
 
-def check_header(header: Header, expected_type: str, base: str, max_examples: int) -> Absence | None:
+def check_header(header: Header, expected_type: str, base: str, max_examples: int | None) -> Absence | None:
     """Check the header of a result, before its tensors travel.
 
     expected_type: the job's FULL or DIFF. base: digest of the model that was sent. max_examples: that may
-    be stated.
+    be stated; None: any finite number.
     """
     if not usable_weight(header.num_examples):
         return Absence("BadWeight", f"num_examples is {header.num_examples}, expected a finite number above 0")
-    if header.num_examples > max_examples:
+    if max_examples is not None and header.num_examples > max_examples:
         expected = f"expected at most {max_examples} (spec.workflow.maxExamples)"
         return Absence("BadWeight", f"num_examples is {header.num_examples}, {expected}")
     if header.params_type != expected_type:

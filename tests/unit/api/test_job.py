@@ -242,3 +242,11 @@ def test_fields_without_effect_in_a_local_run_are_listed() -> None:
         "spec.scheduling",
     ]
     assert all(reason(path) for path in paths)
+
+
+@pytest.mark.parametrize(("sites", "asked", "quorum"), [(2, 0, 1), (5, 2, 1), (3, 0, 2), (4, 0, 3)])
+def test_closing_at_the_default_quorum_is_valid_from_two_sampled_sites(sites: int, asked: int, quorum: int) -> None:
+    document = yaml.safe_load(TEN_LINES)
+    document["spec"]["sites"] = [{"name": f"s{i}"} for i in range(sites)]
+    document["spec"]["workflow"] |= {"close": "Quorum", "clientsPerRound": asked}
+    assert validate(document).spec.effective_quorum == quorum

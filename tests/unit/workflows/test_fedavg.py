@@ -64,6 +64,12 @@ def test_a_site_that_states_more_examples_than_are_allowed_is_left_out(network: 
     assert result.file == network(FedAvg(rounds=1), START, {"good": clients["good"]}).file
 
 
+@pytest.mark.parametrize("unit", [2.0**31, 2.0**70, 2.0**1022])
+def test_without_a_bound_only_the_ratio_of_the_weights_matters(unit: float) -> None:
+    large, small = ({"a": client(0, examples=u), "b": client(9, examples=3 * u)} for u in (unit, 1))
+    assert testing.run(FedAvg(rounds=2), START, large).file == testing.run(FedAvg(rounds=2), START, small).file
+
+
 def test_law_one_client_gets_its_own_bytes_back(network: Network) -> None:
     result = network(FedAvg(rounds=1), START, {"only": client(7, examples=317)})
     expected = client(7)(FLModel(params=START)).params["w"]

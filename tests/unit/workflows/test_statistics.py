@@ -194,3 +194,11 @@ def test_what_it_cannot_honour_is_refused(workflow: Any, spec: Any, why: str) ->
     spec = {"workflow": workflow, "trainer": {"command": ["x"]}, "sites": [{"name": "a"}], **spec}
     with pytest.raises(JobFileError, match=why):
         validate({"apiVersion": api.API_VERSION, "kind": api.KIND, "metadata": {"name": "j"}, "spec": spec})
+
+
+@pytest.mark.parametrize("name", ["Blood pressure", " Größe (cm)"])
+def test_a_column_keeps_the_name_that_it_has_in_the_table(name: str) -> None:
+    workflow = job(features=[{"name": name}])
+    summarize = Summarizer(workflow.model_dump(by_alias=True), {name: [1.0, 2.0, 4.0, 5.0]})
+    result = found(workflow, {"a": summarize})
+    assert (result.name, result.overall.mean) == (name, 3.0)

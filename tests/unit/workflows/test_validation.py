@@ -366,6 +366,8 @@ def test_an_evaluation_needs_no_tensors() -> None:
         pytest.param([(3, {"a": 1.0}), (1, {"a": 5.0})], {"a": 2.0}, id="weighted by examples"),
         pytest.param([(3, {"a": 1.0}), (1, {"b": 5.0})], {"a": 1.0, "b": 5.0}, id="each over those that sent it"),
         pytest.param([(3, {"a": 1.0}), (1, {"a": math.nan})], {"a": 1.0}, id="NaN is left out"),
+        pytest.param([(1e308, {"a": 2.0}), (1e308, {"a": 4.0})], {"a": 3.0}, id="weights whose sum overflows"),
+        pytest.param([(1e308, {"a": 2.0}), (5e-324, {"b": 4.0})], {"a": 2.0, "b": 4.0}, id="weights far apart"),
         pytest.param([(1, {"a": math.inf})], {}, id="a metric that nobody sent well is not there"),
     ],
 )

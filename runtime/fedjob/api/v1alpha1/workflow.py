@@ -46,7 +46,7 @@ class Workflow(Part):
         ge=1,
         le=1024,
         description="Minimum number of results for a round to count. Default: more than half of the sampled "
-        "sites, and at least the number of required sites.",
+        "sites, and at least the number of required sites; 1 of two sampled sites if close is Quorum.",
     )
     clients_per_round: int = Field(
         default=0,
@@ -66,12 +66,12 @@ class Workflow(Part):
         le=MAX_ROUND_SECONDS,
         description="Deadline of a round, in seconds. A site that misses it is left out of that round, not of the job.",
     )
-    max_examples: int = Field(
-        default=1_000_000_000,
+    max_examples: int | None = Field(
+        default=None,
         ge=1,
         le=2**53,
         description="Largest num_examples that a result may report, which bounds the weight of one site in "
-        "the mean. A result with more is refused (BadWeight).",
+        "the mean. A result with more is refused (BadWeight). Default: no bound.",
     )
     seed: int = Field(
         default=0,
@@ -125,7 +125,9 @@ def least_results(workflow: Workflow, sites: int, required: int) -> int:
     """
     if workflow.quorum is not None:
         return workflow.quorum
-    return max(required, (workflow.clients_per_round or sites) // 2 + 1)
+    asked = workflow.clients_per_round or sites
+    # The majority of two is both, which leaves `close: Quorum` nothing to close early.
+    return max(required, 1 if workflow.close == "Quorum" and asked == 2 else asked // 2 + 1)
 
 
 def broken_round_rules(workflow: Workflow, sites: int, required: int) -> Iterator[Broken]:

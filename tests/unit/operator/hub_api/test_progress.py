@@ -33,6 +33,7 @@ def test_a_report_makes_a_valid_status() -> None:
     for report in (
         REPORT,
         Status(job=JobRef("digits", "u")),
+        Status(job=JobRef("digits", "u"), sites=(SiteStatus("a", examples=1e308),)),
         replace(REPORT, reason="loss is 0.1, at most 0.2", state="Complete"),
         replace(REPORT, model=FinalModel("0" * 64, 12)),
         replace(REPORT, conditions=(FULL, Condition("Odd"))),

@@ -53,7 +53,7 @@ def asked() -> dict[str, Any]:
     spec["scheduling"] |= {"priorityClassName": "research", "runtimeClassName": "nvidia"}
     spec["scheduling"]["tolerations"].append({"key": "k", "operator": "Equal", "value": "v", "effect": "NoExecute"})
     spec["restarts"]["rules"].append({"name": "oom", "onReasons": ["OOMKilled"], "action": "FailJob"})
-    spec["workflow"]["quorum"] = 1
+    spec["workflow"] |= {"quorum": 1, "maxExamples": 1000}
     spec["dataVersion"] = "v3"
     for name, kind, source in (("TOKEN", "secretKeyRef", "tracking"), ("WARD", "configMapKeyRef", "ward")):
         spec["trainer"]["env"].append({"name": name, "valueFrom": {kind: {"name": source, "key": "value"}}})
@@ -165,6 +165,11 @@ def test_the_sample_assignment_sets_every_field() -> None:
 def test_text_moved_between_adjacent_fields_changes_the_digest(path: Path, value: Any) -> None:
     base = put(asked(), ("trainer", "command"), ["python", "train.py", "--lr", "1"])
     assert digest_of(put(base, path, value)) != digest_of(base)
+
+
+def test_an_approval_outlasts_the_former_default_of_max_examples() -> None:
+    stored, unbounded = (put(asked(), ("workflow", "maxExamples"), most) for most in (10**9, None))
+    assert digest_of(stored) == digest_of(unbounded) != digest_of(asked())
 
 
 def test_default_values_do_not_affect_the_digest() -> None:

@@ -5,16 +5,19 @@ from typing import Annotated, ClassVar, Literal
 
 from pydantic import Field
 
-from fedjob.api.v1alpha1.fields import Broken, MetricName, Part, repeated
+from fedjob.api.v1alpha1.fields import Broken, Part, repeated
 from fedjob.api.v1alpha1.workflow import Workflow
 
 LARGEST = 1e18  # of the magnitude of a value, so that no sum of squares overflows
+ColumnName = Annotated[
+    str, Field(min_length=1, max_length=128, pattern=r"^[^\x00\t\n\r]+$", title="a column name on one line")
+]
 
 
 class Feature(Part):
     """A numeric column of the sites' data."""
 
-    name: MetricName = Field(description="Name of the column that the script passes to send_statistics.")
+    name: ColumnName = Field(description="Name of the column that the script passes to send_statistics.")
     low: float | None = Field(
         default=None,
         description="Lower end of the histogram. Default: three standard deviations below the mean of all sites.",
