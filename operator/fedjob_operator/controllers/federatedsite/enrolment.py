@@ -23,6 +23,7 @@ RECOVERY = timedelta(days=30)
 
 INVALID = "the join code is not valid for this site; ask the hub for a new one"
 _REPLACED = "the hub has approved another key for this site, which came with a new join code"
+_DISPLACED = "the hub has registered this site anew, and another key has asked to join; ask the hub for a new join code"
 _FORKED = "two installations use the identity of this site; uninstall one, and enrol the other with a new join code"
 
 
@@ -53,22 +54,29 @@ class Decision:
         return not self.reason
 
 
+def invites(spec: SiteSpec, code: str) -> bool:
+    """Return whether a site's present join code has this digest."""
+    return spec.type == "Remote" and spec.remote.invitation is not None and spec.remote.invitation.secret_digest == code
+
+
 def enrol(spec: SiteSpec, known: Enrolment, code: str, key: str, cluster: str, now: datetime) -> Decision:
     """Decide on a certificate for a key that comes with a join code.
 
     code: digest of the code's secret. cluster: UID of the site's namespace.
     """
     invitation = spec.remote.invitation
-    if spec.type != "Remote" or invitation is None or invitation.secret_digest != code:
+    if invitation is None or not invites(spec, code):
         return Decision(known, "InvalidCode", INVALID)
     if known.invitation != code:
         if now >= (moment(invitation.expires_at) or now):
             why = f"the join code expired at {invitation.expires_at}; ask the hub for a new one"
             return Decision(known, "CodeExpired", why)
-        known = known.model_copy(update={"invitation": code, "requested_key": key, "other_key": None})
+        # The requested key is the only record that the present one was replaced, so that one is dropped with it.
+        present = None if _replaced(spec, known, known.key) else known.key
+        known = known.model_copy(update={"invitation": code, "requested_key": key, "other_key": None, "key": present})
     if known.requested_key != key:
         why = "another installation has used this join code before; ask the hub for a new one"
-        return Decision(known.model_copy(update={"other_key": key}), "CodeUsed", why)
+        return Decision(known.model_copy(update={"other_key": known.other_key or key}), "CodeUsed", why)
     if not spec.approved or spec.remote.approved_key != key:
         return Decision(known, "NeedsApproval", _approve(key))
     if known.key == key and known.cluster_uid != cluster:
@@ -91,16 +99,21 @@ def admit(spec: SiteSpec, known: Enrolment, peer: Peer, cluster: str, created: d
     if now >= peer.not_after + RECOVERY:
         why = f"the site's certificate expired more than {RECOVERY.days} days ago; ask the hub for a new join code"
         return Decision(known, "CertificateExpired", why)
-    replaced = known.requested_key not in (None, peer.key) and known.requested_key == spec.remote.approved_key
+    replaced = _replaced(spec, known, peer.key)
     if peer.key == known.key:
         # The approval of a new key must not let in a revoked one.
         return Decision(known, "NotApproved", _REPLACED) if replaced else Decision(known)
     issued = moment(known.not_before)
     if issued is not None and peer.not_before <= issued:
-        return Decision(known, "Superseded", "the hub has issued a newer certificate to this site")
+        if known.key is not None:
+            return Decision(known, "Superseded", "the hub has issued a newer certificate to this site")
+        if spec.remote.approved_key != peer.key:  # its successor has not fetched a certificate
+            return Decision(known, "NotApproved", _REPLACED)
     if issued is not None or peer.not_before >= created or spec.remote.approved_key == peer.key:
         adopted = {"cluster_uid": cluster, "requested_key": None if replaced else known.requested_key}
         return Decision(certified(known.model_copy(update=adopted), peer))
+    if known.requested_key not in (None, peer.key):
+        return Decision(known, "NotApproved", _DISPLACED)
     return Decision(known.model_copy(update={"requested_key": peer.key}), "NeedsApproval", _approve(peer.key))
 
 
@@ -114,7 +127,7 @@ def renew(
     if peer.key == known.previous_key and key == known.key:
         return Decision(known)  # the reply was lost
     enrolled = moment(known.enrolled_at)
-    if enrolled is not None and peer.not_before < enrolled:
+    if known.previous_key is None or (enrolled is not None and peer.not_before < enrolled):
         return found  # of an installation that another has replaced
     return Decision(known.model_copy(update={"forked_key": key}), "IdentityForked", _FORKED)
 
@@ -127,14 +140,18 @@ def certified(known: Enrolment, made: Peer, previous: str | None = None) -> Enro
         "not_before": stamp(made.not_before),
         "not_after": stamp(made.not_after),
         "forked_key": None,
+        "previous_key": previous,
     }
     if previous is None:
         found["enrolled_at"] = found["not_before"]
-    else:
-        found["previous_key"] = previous
     if known.requested_key == previous:
         found["requested_key"] = None  # its join code is of no use any more
     return known.model_copy(update=found)
+
+
+def _replaced(spec: SiteSpec, known: Enrolment, key: str | None) -> bool:
+    """Return whether the hub has approved another key in place of this one."""
+    return known.requested_key not in (None, key) and known.requested_key == spec.remote.approved_key
 
 
 def _approve(key: str) -> str:

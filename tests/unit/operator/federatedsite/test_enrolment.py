@@ -215,3 +215,44 @@ def test_a_site_that_was_registered_anew_returns_only_with_its_keys_approval() -
     found = admitted(spec(key=None), FRESH, peer(A), HERE, since, since)
     assert (found.reason, found.enrolment.requested_key) == ("NeedsApproval", A)
     assert admitted(spec(key=A), found.enrolment, peer(A), HERE, since, since).granted
+
+
+@pytest.mark.security
+def test_a_former_installation_does_not_displace_the_key_that_has_used_the_code() -> None:
+    since = NOW + timedelta(days=1)
+    known = enrol(spec(key=None), FRESH, CODE, C, ELSEWHERE, NOW).enrolment
+    for key in (None, C):
+        for found in (
+            admitted(spec(key=key), known, peer(A), HERE, since, since),
+            renewed(spec(key=key), known, peer(A), B, HERE, since, since),
+        ):
+            assert (found.reason, found.enrolment) == ("NotApproved", known)
+
+
+@pytest.mark.security
+@given(st.lists(st.sampled_from(["invite", "approve", "fetch", "revoke", "call"]), max_size=12), st.booleans())
+def test_a_revoked_key_returns_only_by_its_own_approval(events: list[str], has_renewed: bool) -> None:
+    known, old = enrolled(), peer(A)
+    if has_renewed:
+        old = peer(B, NOW + timedelta(hours=1))
+        known = certified(known, old, A)
+    now, approved, approved_key, code, key = NOW + timedelta(hours=2), False, A, CODE, ""
+    for number, event in enumerate(["invite", *events, "call"]):
+        if event == "invite":
+            code = key = f"{number:064x}"
+        elif event in ("approve", "revoke"):
+            approved, approved_key = (True, key) if event == "approve" else (False, approved_key)
+        present = spec(approved=approved, key=approved_key, code=code)
+        if event in ("invite", "fetch"):
+            found = enrol(present, known, code, key, HERE, now)
+            known = certified(found.enrolment, peer(key, now)) if found.granted else found.enrolment
+        elif event == "call":
+            for found in (admit(present, known, old, HERE, now), renew(present, known, old, C, HERE, now)):
+                assert (found.granted, found.enrolment) == (False, known)
+    if known.not_before != "2030-01-01T02:00:00Z":  # no successor has a certificate
+        assert admit(spec(key=old.key, code=code), known, old, HERE, now).granted
+
+
+def test_a_used_code_causes_one_write_at_most() -> None:
+    known = enrol(spec(), enrolled(), CODE, B, HERE, NOW).enrolment
+    assert enrol(spec(), known, CODE, C, HERE, NOW).enrolment == known
