@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import logging
 import os
+import resource
 import signal
 import sys
 from collections.abc import Sequence
@@ -31,6 +32,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     """Run until a signal or a fatal error. Return the exit code."""
     settings, ports, kubeconfig = read(sys.argv[1:] if arguments is None else arguments)
     _log_as_json()
+    _allow_connections()
     if kubeconfig:
         os.environ["KUBECONFIG"] = kubeconfig  # kopf reads its credentials from there
     try:
@@ -55,6 +57,13 @@ async def _run(settings: Settings, ports: Ports, kubeconfig: str) -> None:
     replica = Replica(settings)
     program = hub.program(replica, ports) if HUB in settings.controllers else site.program(replica)
     await replica.run(program, ports.metrics, kubeconfig, stop)
+
+
+def _allow_connections() -> None:
+    """Raise the limit of open files: at a runtime's default of 1,024, callers could leave none for the API server."""
+    _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    with contextlib.suppress(ValueError, OSError):
+        resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
 
 
 def _log_as_json() -> None:

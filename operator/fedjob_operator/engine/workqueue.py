@@ -148,6 +148,7 @@ class WorkQueue(Generic[K]):
         """Run a worker: take each key and call `one_pass`, which must call `done` or `failed`."""
         while True:
             await one_pass(await self.take())
+            await asyncio.sleep(0)  # a long queue of passes without I/O must not delay the lease
 
     def _release(self, key: K) -> None:
         self._in_hand.pop(key, None)

@@ -5,23 +5,28 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 from aiohttp import web
+from aiohttp.http_exceptions import HttpProcessingError
+from cryptography import x509
+from cryptography.exceptions import UnsupportedAlgorithm
 
+from fedjob.api import limits
 from fedjob.errors import IdentityError
+from fedjob.text.sanitize import one_line
 
 from ..ca.keys import UNAVAILABLE
 from ..ca.transit import KmsError
 from ..kube.client import ApiError
+from ..kube.lease import LeadershipLost
 from ..resources import link
 from ..resources.plan import KMS_UNAVAILABLE
 
 log = logging.getLogger(__name__)
 
-_BODY_SECONDS = 10.0
+NOT_LEADING = "this replica of the hub does not lead; retry"
+_MALFORMED = (ValueError, IdentityError, x509.InvalidVersion, UnsupportedAlgorithm)
 
-M = TypeVar("M", bound=link.Message)
 Call = Callable[[web.Request], Awaitable[link.Message]]
 
 
@@ -33,16 +38,25 @@ class Refusal(Exception):  # noqa: N818 - what the site gets
         self.status, self.reason, self.message = status, reason, message
 
 
-async def read(kind: type[M], request: web.Request, most: int) -> M:
-    """Return the message in a request of at most `most` bytes. Raises Refusal if it comes too slowly, ValueError."""
+async def body(request: web.Request, most: int) -> bytes:
+    """Return the body of a request of at most `most` bytes. Raises Refusal."""
+    text, seconds = bytearray(), limits.BODY_SECONDS.value
     try:
-        async with asyncio.timeout(_BODY_SECONDS):
-            text = await request.clone(client_max_size=most).read()
+        async with asyncio.timeout(seconds):
+            async for piece in request.content.iter_any():
+                text += piece
+                if max(len(text), request.content_length or 0) > most:
+                    raise Refusal(413, "TooLarge", f"a request may have {most} bytes")
     except TimeoutError:
-        raise Refusal(408, "TooSlow", f"the request took more than {_BODY_SECONDS:.0f} s") from None
-    except web.HTTPRequestEntityTooLarge:
-        raise Refusal(413, "TooLarge", f"a request may have {most} bytes") from None
-    return kind.model_validate_json(text)
+        raise Refusal(408, "TooSlow", f"the request took more than {seconds} s") from None
+    except (web.RequestPayloadError, HttpProcessingError):
+        raise Refusal(400, "Malformed", "the body is not valid HTTP") from None
+    return bytes(text)
+
+
+def parse(kind: type[link.M], text: bytes) -> link.M:
+    """Return the message in the body of a request. Raises ValueError."""
+    return link.parse(kind, text, limits.REQUEST_VALUES.value)
 
 
 def answered(call: Call) -> Callable[[web.Request], Awaitable[web.Response]]:
@@ -52,18 +66,20 @@ def answered(call: Call) -> Callable[[web.Request], Awaitable[web.Response]]:
         try:
             return _response(200, await call(request))
         except Refusal as e:
-            return _response(e.status, link.Refused(reason=e.reason, message=e.message[:1024]))
-        except (ValueError, IdentityError) as e:  # ValueError: from pydantic and cryptography
-            return _response(400, link.Refused(reason="Malformed", message=str(e)[:1024]))
+            return _response(e.status, link.Refused(reason=e.reason, message=one_line(e.message, 1024)))
+        except _MALFORMED as e:
+            return _response(400, link.Refused(reason="Malformed", message=one_line(str(e), 1024)))
         except KmsError:
             return _response(503, link.Refused(reason=KMS_UNAVAILABLE, message=UNAVAILABLE))
+        except LeadershipLost:
+            return _response(503, link.Refused(reason="NotLeading", message=NOT_LEADING))
         except ApiError as e:
-            log.warning("cannot serve a site; it will retry", extra={"path": request.path, "error": str(e)})
+            log.warning("cannot serve a site; it will retry", extra={"peer": request.path, "error": str(e)})
             return _response(503, link.Refused(reason="Unavailable", message="the hub's API server failed; retry"))
 
     return respond
 
 
 def _response(status: int, message: link.Message) -> web.Response:
-    headers = {"Retry-After": "1"} if status == 503 else None
+    headers = {"Retry-After": "1"} if status in (429, 503) else None
     return web.Response(status=status, text=message.model_dump_json(), content_type="application/json", headers=headers)

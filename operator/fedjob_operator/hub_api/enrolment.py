@@ -8,17 +8,15 @@ from datetime import datetime
 from aiohttp import web
 from cryptography import x509
 
-from fedjob.api import SiteSpec
+from fedjob.api import SiteSpec, limits
 from fedjob.api.v1alpha1.site import Enrolment
 from fedjob.security import certificates, join_code
 
 from ..controllers.federatedsite import enrolment
 from ..controllers.federatedsite.enrolment import Decision
 from ..resources import link
-from .answers import Refusal, answered, read
+from .answers import Refusal, answered, body, parse
 from .registry import Registry
-
-MAX_BYTES = 65_536
 
 
 @dataclass(frozen=True)
@@ -33,10 +31,13 @@ class EnrolmentApi:
 
     async def enrol(self, request: web.Request) -> link.Message:
         """Issue the first certificate of a site, to the holder of its join code, once the key is approved."""
-        asked = await read(link.Enrol, request, MAX_BYTES)
-        code, key = join_code.secret_digest(asked.secret), certificates.requested_key_digest(asked.request.encode())
+        asked = parse(link.Enrol, await body(request, limits.SMALL_BYTES.value))
+        code = join_code.secret_digest(asked.secret)
 
         def decide(spec: SiteSpec, known: Enrolment, now: datetime) -> Decision:
+            if not enrolment.invites(spec, code):  # before a stranger's request for a certificate is parsed
+                return Decision(known, "InvalidCode", enrolment.INVALID)
+            key = certificates.requested_key_digest(asked.request.encode())
             return enrolment.enrol(spec, known, code, key, asked.cluster, now)
 
         try:
@@ -48,7 +49,7 @@ class EnrolmentApi:
 
     async def renew(self, request: web.Request) -> link.Message:
         """Issue the next certificate of a site, to the holder of the present one, which may have expired."""
-        asked = await read(link.Renew, request, MAX_BYTES)
+        asked = parse(link.Renew, await body(request, limits.SMALL_BYTES.value))
         shown = x509.load_pem_x509_certificate(asked.certificate.encode())
         if not self.registry.authority().issued(shown) or not certificates.has_signed(
             shown, asked.request, asked.signature

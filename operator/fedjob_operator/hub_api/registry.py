@@ -6,6 +6,7 @@ Every decision is stored before the site learns of it, over the version that it 
 from __future__ import annotations
 
 import asyncio
+from collections import defaultdict
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
@@ -15,12 +16,12 @@ from typing import Any
 from aiohttp import web
 from cryptography import x509
 
-from fedjob.api import SiteSpec
+from fedjob.api import SiteSpec, limits
 from fedjob.api.v1alpha1.site import Connection, Enrolment
 from fedjob.security import certificates, spiffe
 from fedjob.security.spiffe import Identity
 
-from .. import names
+from .. import connections, names
 from ..ca import pki
 from ..ca.keys import Keys
 from ..controllers.federatedsite import enrolment
@@ -31,7 +32,8 @@ from ..resources import link
 from ..resources.observed import Raw, moment
 from ..resources.plan import with_status
 from ..settings import Settings
-from .answers import Refusal
+from .allowance import Allowance
+from .answers import NOT_LEADING, Refusal
 
 TRIES = 5
 
@@ -60,12 +62,13 @@ class Registry:
     authority: Callable[[], pki.Authority]
     leading: Callable[[], bool]
     keys: Keys = field(default_factory=Keys)
+    allowances: defaultdict[str, Allowance] = field(default_factory=lambda: defaultdict(Allowance))  # by admitted site
     _parsed: dict[str, Registered] = field(default_factory=dict)
 
     def site(self, name: str) -> Registered:
         """Return a FederatedSite. Raises Refusal if there is none, or if this replica cannot know."""
         if not self.leading():
-            raise Refusal(503, "NotLeading", "this replica of the hub does not lead; retry")
+            raise Refusal(503, "NotLeading", NOT_LEADING)
         place, known = (names.FEDERATED_SITE.name, self.settings.namespace, name), self._parsed.get(name)
         if known is not None and known.version == self.store.version(*place):
             return known
@@ -76,14 +79,23 @@ class Registry:
         self._parsed[name] = _registered(raw)
         return self._parsed[name]
 
-    def caller(self, request: web.Request) -> tuple[str, Peer]:
-        """Return the site that a client certificate belongs to. Raises Refusal or IdentityError."""
+    async def caller(self, request: web.Request) -> tuple[str, Peer]:
+        """Return the site that sends a request, if its certificate is admitted. Raises Refusal or IdentityError.
+
+        Call this before reading the body, and `admit` with the cluster that the body names.
+        """
         connection = request.transport.get_extra_info("ssl_object") if request.transport else None
         shown = connection.getpeercert(binary_form=True) if connection is not None else None
         if not shown:
             raise Refusal(403, "NoCertificate", "connect with the site's certificate")
         who, found = _read(shown)
-        return self._site_of(who), found
+        site = self._site_of(who)
+        there = self.site(site)
+        cluster = there.enrolment.cluster_uid or ""
+        if not enrolment.admit(there.spec, there.enrolment, found, cluster, there.created, datetime.now(UTC)).granted:
+            await self.admit(site, found, cluster)  # stores a key that waits for approval, and refuses
+        connections.admitted(request, f"site {site}")
+        return site, found
 
     def identified(self, shown: x509.Certificate) -> tuple[str, Peer]:
         """Return the site of a certificate that is known to be from the hub's CA. Raises Refusal or IdentityError."""
@@ -113,6 +125,9 @@ class Registry:
             found = decide(there.spec, there.enrolment, now)
             made, after = b"", found.enrolment
             if found.granted:
+                if not self.allowances[site].renewals.take():
+                    why = f"a site may have {limits.HUB_RENEWALS.value} certificates a minute; retry"
+                    raise Refusal(429, "TooManyRequests", why)
                 made = await self.keys.sign(authority, request.encode(), pki.HUB_UID, site, (), now, life)
                 issued = replace(peer(x509.load_pem_x509_certificate(made)), issuer=authority.trust.issuer)
                 after = enrolment.certified(after, issued, previous)

@@ -20,24 +20,30 @@ from datetime import UTC, datetime, timedelta
 
 from aiohttp import web
 
+from fedjob.api import limits
 from fedjob.errors import IdentityError
 from fedjob.security import certificates, spiffe
 from fedjob.security.tls import server_context
 from fedjob.telemetry.records import Status, from_json
+from fedjob.text.sanitize import one_line
 
-from .. import names
+from .. import connections, names
 from ..ca import pki
 from ..ca.keys import Keys
 from ..ca.transit import RETRY_SECONDS, KmsError
 from ..kube.client import ApiError, Cluster
+from ..resources import link
 from ..resources.plan import Manifest
 from ..telemetry.metrics import Metrics
 from . import progress
+from .allowance import Allowance
+from .answers import Refusal, body
 
 log = logging.getLogger(__name__)
 
-ROUTE = "/v1alpha1/namespaces/{namespace}/federatedjobs/{name}/progress"
+ROUTE = "/v1alpha1/namespaces/{namespace:[a-z0-9-]+}/federatedjobs/{name:[a-z0-9-]+}/progress"
 _TRIES = 5
+_MOST_SITES = 256  # of a job
 _LEAST_SECONDS = 1.0  # minimum interval between two reports of one job
 
 
@@ -62,6 +68,7 @@ class Endpoint:
     _held: certificates.Credentials | None = None
     _due: asyncio.Event = field(default_factory=asyncio.Event)  # the KMS has to sign a new certificate
     _last: dict[str, tuple[float, int]] = field(default_factory=dict)  # job's UID: time and attempt of its last report
+    _allowances: dict[str, Allowance] = field(default_factory=dict)  # by the UID of a job
     _context: ssl.SSLContext | None = None
     _open: ssl.SSLContext | None = None  # requires no certificate
 
@@ -70,13 +77,13 @@ class Endpoint:
 
         Call `renew` before the certificate expires, and when the CA has changed. Raises KmsError before it listens.
         """
-        application = web.Application(client_max_size=progress.MAX_BYTES)
+        application = web.Application()
         application.router.add_put(ROUTE, self.report)
         application.add_routes(self.sites)
         await self._certify()
         assert self._context is not None
         self._context.sni_callback = self._newest  # called at each handshake, even without SNI
-        return await _listen(application, address, port, self._context)
+        return await connections.serve(application, address, port, limits.HUB_CONNECTIONS.value, self._context, _party)
 
     async def serve_enrolment(self, port: int, address: str | None = None) -> int:
         """Listen for sites that have no certificate. Call `serve` first. Return the port."""
@@ -84,7 +91,7 @@ class Endpoint:
         application.add_routes(self.enrolment)
         assert self._open is not None
         self._open.sni_callback = self._newest_open
-        return await _listen(application, address, port, self._open)
+        return await connections.serve(application, address, port, limits.OPEN_CONNECTIONS.value, self._open)
 
     def renew(self) -> None:
         """Use a new certificate and the current trust bundle for new connections.
@@ -154,9 +161,11 @@ class Endpoint:
         except IdentityError as e:
             return self._answer(403, "refused", str(e))
         try:
-            report = from_json(Status, json.loads(await request.read()))
-        except ValueError as e:
-            return self._answer(400, "malformed", str(e)[:200])
+            report = await self._read(request, uid)
+        except Refusal as e:
+            return self._answer(e.status, "malformed", e.message)
+        except (ValueError, OverflowError, RecursionError) as e:
+            return self._answer(400, "malformed", str(e))
         if refusal := self._refusal(uid, report):
             return refusal
         for _ in range(_TRIES):
@@ -173,11 +182,28 @@ class Endpoint:
             )
         return self._answer(503, "failed", "cannot write the report to the API server; retry")
 
+    async def _read(self, request: web.Request, uid: str) -> Status:
+        """Return the report in a request. Raises Refusal, and what Python raises for invalid or nested values."""
+        allowance = self._allowances.setdefault(uid, Allowance())
+        self._last.setdefault(uid, (self.clock() - 2 * _LEAST_SECONDS, 0))  # so that `_forget` finds it
+        await allowance.requests.wait()
+        text = await body(request, progress.MAX_BYTES)
+        await allowance.milliseconds.wait(0)
+        with allowance.milliseconds.timed():
+            link.check_values(text, limits.REQUEST_VALUES.value)
+            report = from_json(Status, json.loads(text.decode()))
+            if len(report.sites) > _MOST_SITES:
+                raise ValueError(f"sites has {len(report.sites)} entries, expected at most {_MOST_SITES}")
+            return report
+
     async def _write(self, namespace: str, name: str, uid: str, report: Status) -> web.Response:
         job = await self.cluster.get(names.FEDERATED_JOB, namespace, name)
         if job is None or job["metadata"]["uid"] != uid:
             return self._answer(404, "gone", f"no job {namespace}/{name} has the UID of this certificate")
-        manifest = progress.manifest(job, report, datetime.now(UTC))
+        try:
+            manifest = progress.manifest(job, report, datetime.now(UTC))
+        except (ValueError, OverflowError) as e:  # NaN or infinity for a count
+            return self._answer(400, "malformed", str(e))
         if progress.is_news(job, manifest):
             self.metrics.reports.labels(await self._apply(manifest)).inc()
         else:
@@ -203,9 +229,7 @@ class Endpoint:
 
     def _job_of(self, request: web.Request) -> str:
         """Return the UID of the job whose server sends the request. Raises IdentityError."""
-        certificate = request.transport.get_extra_info("peercert") if request.transport else None
-        uris = [value for kind, value in (certificate or {}).get("subjectAltName", ()) if kind == "URI"]
-        caller = spiffe.parse_spiffe(uris[0] if len(uris) == 1 else "")
+        caller = _identity(request.transport)
         if caller.site is not None or caller.trust_domain != self.trust_domain:
             raise IdentityError(f"{caller} may not report progress; only the servers of jobs may.")
         return caller.job_uid
@@ -229,15 +253,25 @@ class Endpoint:
         """Forget jobs that have not reported for a day."""
         for uid in [uid for uid, (last, _) in self._last.items() if now - last > 86_400]:
             del self._last[uid]
+            self._allowances.pop(uid, None)
 
     def _answer(self, code: int, result: str, text: str) -> web.Response:
         self.metrics.reports.labels(result).inc()
         headers = {"Retry-After": "1"} if code in (429, 503) else None
-        return web.json_response({"error": text}, status=code, headers=headers)
+        return web.json_response({"error": one_line(text, 512)}, status=code, headers=headers)
 
 
-async def _listen(application: web.Application, address: str | None, port: int, context: ssl.SSLContext) -> int:
-    runner = web.AppRunner(application, access_log=None)
-    await runner.setup()
-    await web.TCPSite(runner, address, port, ssl_context=context).start()
-    return int(runner.addresses[0][1])
+def _identity(transport: asyncio.Transport | None) -> spiffe.Identity:
+    """Return the identity in a connection's certificate. Raises IdentityError."""
+    certificate = transport.get_extra_info("peercert") if transport else None
+    uris = [value for kind, value in (certificate or {}).get("subjectAltName", ()) if kind == "URI"]
+    return spiffe.parse_spiffe(uris[0] if len(uris) == 1 else "")
+
+
+def _party(transport: asyncio.Transport) -> str:
+    """Return whose connection this is. A site has many certificates, and revoked ones among them."""
+    try:
+        who = _identity(transport)
+    except IdentityError:
+        return connections.STRANGERS
+    return f"job {who.job_uid}" if who.site is None else f"certificate of {who.site}"

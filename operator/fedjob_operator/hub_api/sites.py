@@ -6,15 +6,17 @@ Only the leader serves them, because only its store is complete: an assignment t
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 
 from aiohttp import web
 
-from fedjob.api import SiteJobSpec
+from fedjob.api import SiteJobSpec, limits
+from fedjob.text.sanitize import one_line
 
 from .. import names
 from ..controllers.common.conditions import FALSE, TRUE, State
@@ -22,18 +24,17 @@ from ..controllers.federatedsite.enrolment import Peer
 from ..kube.client import ApiError
 from ..resources import link
 from ..resources.keys import Key
-from ..resources.observed import Raw, SiteJob
+from ..resources.observed import Raw, SiteJob, read_site_job
 from ..resources.plan import with_status
 from . import site_reports
-from .answers import Refusal, answered, read
+from .answers import Refusal, answered, body, parse
 from .registry import TRIES, Registry, busy, trust
 
 log = logging.getLogger(__name__)
 
-MAX_BYTES = 2**20
 _SILENT_SECONDS = 30.0  # after the end of a request that could wait for changes
-_MOST_ASSIGNED = 8  # bodies in one reply, each at most 320 KiB
-_MOST_OPEN = 4  # requests of one site
+_AGAIN_SECONDS = 1.0  # until a site sends the statuses that had to wait
+_MOST_ASSIGNED = 8  # in one reply
 _MOST_ENDED = 100  # jobs that a site keeps after their end
 _MOST_JOBS = 1000
 
@@ -52,7 +53,7 @@ class SiteApi:
     _began: float = 0.0
     _news: defaultdict[str, asyncio.Event] = field(default_factory=lambda: defaultdict(asyncio.Event))
     _waiting: dict[str, object] = field(default_factory=dict)  # the request of each site that may wait
-    _open: defaultdict[str, int] = field(default_factory=lambda: defaultdict(int))
+    _unreadable: dict[str, int] = field(default_factory=dict)  # by UID: version of a SiteJob that cannot be sent
 
     def __post_init__(self) -> None:
         self._began = self.clock()
@@ -75,10 +76,16 @@ class SiteApi:
 
     async def sign(self, request: web.Request) -> link.Message:
         """Issue a site's certificate for one of its jobs."""
-        site, peer = self.registry.caller(request)
-        asked = await read(link.Sign, request, MAX_BYTES)
+        site, peer = await self.registry.caller(request)
+        allowance, text = self.registry.allowances[site], await body(request, limits.SMALL_BYTES.value)
+        await allowance.milliseconds.wait(0)
+        with allowance.milliseconds.timed():
+            asked = parse(link.Sign, text)
+            assigned = any(job.job == asked.job for job in self._jobs(site))
+        if assigned:
+            await allowance.wait_to_sign(asked.job)
         await self.registry.admit(site, peer, asked.cluster)
-        if not any(job.job == asked.job for job in self._jobs(site)):
+        if not assigned:
             raise Refusal(403, "NotAssigned", "the hub has not assigned this job to the site")
         authority, life = self.registry.authority(), self.registry.settings.certificate_life
         now = datetime.now(UTC)
@@ -87,21 +94,35 @@ class SiteApi:
 
     async def sync(self, request: web.Request) -> link.Message:
         """Take a site's reports, and reply with what it has to change, if need be once something changes."""
-        site, peer = self.registry.caller(request)
-        if self._open[site] >= _MOST_OPEN:
-            raise Refusal(429, "TooManyRequests", f"a site may have {_MOST_OPEN} open requests")
-        self._open[site] += 1
+        site, peer = await self.registry.caller(request)
+        allowance = self.registry.allowances[site]
+        if allowance.syncs >= limits.OPEN_SYNCS.value:
+            raise Refusal(429, "TooManyRequests", f"a site may have {limits.OPEN_SYNCS.value} open requests")
+        allowance.syncs += 1
         try:
-            asked = await read(link.Sync, request, MAX_BYTES)
-            epoch = await self._connect(site, peer, asked)
-            again = await self._take(site, asked.held)
-            held = {one.job: one.digest for one in asked.held}
-            found = await self._changes(site, peer, asked.model_copy(update={"held": (), "epoch": epoch}), held)
+            asked, held, again = await self._receive(site, peer, request)
+            found = await self._changes(site, peer, asked, held)
             return found.model_copy(update={"again": again})
         finally:
-            self._open[site] -= 1
-            if not self._open[site]:
-                del self._open[site]
+            allowance.syncs -= 1
+
+    async def _receive(
+        self, site: str, peer: Peer, request: web.Request
+    ) -> tuple[link.Sync, dict[str, str], tuple[str, ...]]:
+        """Store the reports of a request. Return the rest of it, the digests of its jobs, and the jobs to report again."""
+        allowance = self.registry.allowances[site]
+        await allowance.requests.wait()
+        text = await body(request, limits.SYNC_BYTES.value)
+        await allowance.milliseconds.wait(0)
+        with allowance.milliseconds.timed():
+            asked = parse(link.Sync, text)
+        epoch = await self._connect(site, peer, asked)
+        again = await self._take(site, asked.held)
+        if again:  # the site repeats them in its next request, for which it must not wait long
+            self._waiting.pop(site, None)
+            self.changed(site)
+        rest = {"held": (), "epoch": epoch, "wait": min(asked.wait, _AGAIN_SECONDS) if again else asked.wait}
+        return asked.model_copy(update=rest), {one.job: one.digest for one in asked.held}, again
 
     async def _changes(self, site: str, peer: Peer, asked: link.Sync, held: Mapping[str, str]) -> link.Synced:
         """Return what the site has to change. Waits for it at most as long as the site asks for."""
@@ -117,67 +138,89 @@ class SiteApi:
             found = await self._difference(site, asked, held)
             if found is not None or self.clock() >= until or self._waiting.get(site) is not turn:
                 return found or link.Synced(epoch=asked.epoch, unknown=asked.unknown)
-            try:
+            with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(until - self.clock()):
                     await news.wait()
-            except TimeoutError:
-                continue
+            await self.registry.allowances[site].milliseconds.wait(0)
             if ((await self.registry.admit(site, peer, asked.cluster)).connection.epoch or 0) > asked.epoch:
                 raise _superseded()
 
     async def _connect(self, site: str, peer: Peer, asked: link.Sync) -> int:
         """Return the epoch of a site's connection. A new connection ends the earlier ones."""
+        facts = {"version": one_line(asked.version, 64), "trust_bundle": one_line(asked.bundle, 64)}
         for _ in range(TRIES):
             there = await self.registry.admit(site, peer, asked.cluster)
-            connection = there.connection
-            epoch = asked.epoch or (connection.epoch or 0) + 1
-            if epoch < (connection.epoch or 0):
+            connection, present = there.connection, there.connection.epoch or 0
+            if 0 < asked.epoch < present:
                 raise _superseded()
-            facts = {"epoch": epoch, "version": asked.version, "trust_bundle": asked.bundle}
-            new = connection.model_copy(update=facts)
-            if new == connection or await self.registry.write(there, connection=new):
+            # Never the site's own number: the largest one would leave none for the next connection.
+            epoch = present if 0 < asked.epoch == present else present + 1
+            new = connection.model_copy(update={**facts, "epoch": epoch})
+            if new == connection:
+                return epoch
+            await self.registry.allowances[site].writes.wait()
+            if await self.registry.write(there, connection=new):
                 return epoch
         raise busy()
 
     # ----------------------------------------------------------------------------------------------- reports
 
     async def _take(self, site: str, held: tuple[link.Held, ...]) -> tuple[str, ...]:
-        """Store what a site reports about its jobs. Return those for which that failed. No failure affects others."""
-        again: list[str] = []
+        """Store what a site reports about its jobs. Return those that it must repeat. No failure affects others."""
         told = {one.job: one for one in held if one.status}
-        for job in self._jobs(site):
-            one = told.get(job.job)
-            if one is None or one.digest != job.digest:
-                continue  # about an assignment that has changed since
+        milliseconds, until = self.registry.allowances[site].milliseconds, self.clock() + limits.STORING_SECONDS.value
+        jobs = (
+            [job for job in self._jobs(site) if job.job in told and told[job.job].digest == job.digest] if told else []
+        )
+        again: list[str] = []
+        failed: dict[str, Exception] = {}
+        for number, job in enumerate(jobs):
+            if number and (milliseconds.left() < 0 or self.clock() >= until):
+                again += [rest.job for rest in jobs[number:]]
+                break
             try:
-                await self._write(job, one)
+                again += [] if await self._write(job, told[job.job]) else [job.job]
             except (ValueError, ApiError) as e:
-                place = {"object": f"{job.namespace}/{job.name}", "site": site, "error": str(e)}
-                log.warning("cannot store the report of a site about a job", extra=place)
-                again += [job.job] if isinstance(e, ApiError) else []
+                failed[f"{job.namespace}/{job.name}"] = e
+                again += [job.job] if isinstance(e, ApiError) and e.status not in (400, 422) else []
+            await asyncio.sleep(0)
+        for name, error in list(failed.items())[:1]:
+            facts = {"object": name, "site": site, "error": one_line(str(error), 512), "reports": len(failed)}
+            log.warning("cannot store the report of a site about a job", extra=facts)
         return tuple(again)
 
-    async def _write(self, job: SiteJob, told: link.Held) -> None:
-        raw = self._raw(job)
-        status = site_reports.status(raw, told.status, datetime.now(UTC) + self.registry.settings.certificate_life)
-        if status != (raw.get("status") or {}):
-            written = await self.registry.cluster.apply(with_status(raw, status), status=True)
-            for key in self.registry.store.wrote(raw["kind"], written):
-                self.reconcile(key)
+    async def _write(self, job: SiteJob, told: link.Held) -> bool:
+        """Store a status. Return False if the site has no writes left. Raises ValueError and ApiError."""
+        allowance = self.registry.allowances[job.site]
+        with allowance.milliseconds.timed():
+            raw = self._raw(job)
+            if raw is None or read_site_job(raw).digest != told.digest:
+                return True  # deleted or changed while other reports were stored
+            latest = datetime.now(UTC) + self.registry.settings.certificate_life
+            before, status = raw.get("status") or {}, site_reports.status(raw, told.status, latest)
+        if status == before:
+            return True
+        if before.get("observedGeneration") == status["observedGeneration"] and not allowance.writes.take():
+            return False
+        written = await self.registry.cluster.apply(with_status(raw, status), status=True)
+        for key in self.registry.store.wrote(raw["kind"], written):
+            self.reconcile(key)
+        return True
 
     # ------------------------------------------------------------------------------------------- assignments
 
     async def _difference(self, site: str, asked: link.Sync, held: Mapping[str, str]) -> link.Synced | None:
         """Return what the site has to change, None for nothing new. held: digests of its jobs, by UID."""
-        jobs = {job.job: job for job in self._jobs(site)}
-        there = self.registry.site(site)
+        with self.registry.allowances[site].milliseconds.timed():
+            jobs = {job.job: job for job in self._jobs(site)}
+            there = self.registry.site(site)
+            assign = tuple(self._assignments(job for uid, job in jobs.items() if held.get(uid) != job.digest))
         connection = there.connection
         sent = {job.uid: job.namespace for job in connection.jobs or ()}
         hidden = {uid for uid, namespace in sent.items() if not self._sees(namespace)}
-        assign = [job for uid, job in jobs.items() if held.get(uid) != job.digest]
         others = held.keys() - jobs.keys() - hidden
         remove, unknown = others & sent.keys(), others - sent.keys()
-        keep = {uid: namespace for uid, namespace in sent.items() if uid in remove | hidden}
+        keep = {uid: namespace for uid, namespace in sent.items() if uid in remove or uid in hidden}
         if (wanted := {**keep, **{uid: job.namespace for uid, job in jobs.items()}}) != sent:
             # Stored before the site gets a job, so that its removal is certain, also after a restart of the hub.
             entries = tuple({"uid": uid, "namespace": namespace} for uid, namespace in sorted(wanted.items()))
@@ -190,7 +233,7 @@ class SiteApi:
             return None
         return link.Synced(
             epoch=asked.epoch,
-            assign=tuple(self._assignment(job) for job in assign[:_MOST_ASSIGNED]),
+            assign=assign,
             remove=tuple(sorted(remove)),
             unknown=tuple(sorted(unknown)),
             trust=current if renewed else None,
@@ -207,14 +250,27 @@ class SiteApi:
         jobs = sorted(self.registry.store.remote_jobs(site), key=lambda job: job.created, reverse=True)
         return [*_running(jobs), *[job for job in jobs if job.over][:_MOST_ENDED]]
 
-    def _assignment(self, job: SiteJob) -> link.Assignment:
-        spec = SiteJobSpec.model_validate(self._raw(job)["spec"], by_name=False)
-        return link.assignment(job.name, job.digest, spec)
+    def _assignments(self, jobs: Iterable[SiteJob]) -> Iterator[link.Assignment]:
+        """Yield as many assignments as a reply takes, without those that this version cannot read."""
+        count = size_bytes = 0
+        for job in jobs:
+            version = self.registry.store.version(names.SITE_JOB.name, job.namespace, job.name)
+            if self._unreadable.get(job.uid) == version or (raw := self._raw(job)) is None:
+                continue
+            try:
+                made = link.assignment(job.name, job.digest, SiteJobSpec.model_validate(raw["spec"], by_name=False))
+            except ValueError as e:
+                self._unreadable[job.uid] = version
+                facts = {"object": f"{job.namespace}/{job.name}", "site": job.site, "error": one_line(str(e), 512)}
+                log.error("cannot send an invalid SiteJob to its site", extra=facts)
+                continue
+            yield made
+            count, size_bytes = count + 1, size_bytes + len(made.model_dump_json().encode())
+            if count == _MOST_ASSIGNED or size_bytes > limits.ASSIGNED_AT_ONCE.value:
+                return
 
-    def _raw(self, job: SiteJob) -> Raw:
-        raw = self.registry.store.raw(names.SITE_JOB.name, job.namespace, job.name)
-        assert raw is not None
-        return raw
+    def _raw(self, job: SiteJob) -> Raw | None:
+        return self.registry.store.raw(names.SITE_JOB.name, job.namespace, job.name)
 
 
 def _running(jobs: list[SiteJob]) -> Iterator[SiteJob]:

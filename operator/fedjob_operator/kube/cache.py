@@ -127,6 +127,8 @@ class Store:
             return ()
         old = self._objects.get(place)
         seen = self._put(place, raw, version)
+        if isinstance(seen.record, Site) and old is not None and (old.uid, old.record) == (seen.uid, seen.record):
+            return ()  # a site can change its status often, and no job depends on it
         return (*self._concerned(place, seen), *self._next_in_turn(place, old, seen))
 
     def wrote(self, kind: str, raw: Raw) -> tuple[Key, ...]:

@@ -3,22 +3,26 @@
 The site sends every request, over HTTPS. In each `Sync` it tells all that it has, and the reply corrects it. Lost,
 repeated and reordered requests therefore do no harm. A message may have fields that an older version does not know, but
 a `SiteJobSpec` may not: a site that cannot follow a part of an assignment must refuse it.
+
+Read a message with `parse`, which bounds the cost of an invalid one.
 """
 
 from __future__ import annotations
 
-from typing import Annotated, Any
+import contextlib
+from typing import Annotated, Any, TypeVar
 
-from pydantic import BaseModel, ConfigDict, Field
+from pydantic import BaseModel, BeforeValidator, ConfigDict, Field, ValidationError
 from pydantic.alias_generators import to_camel
 
 from fedjob.api import SiteJobSpec
-from fedjob.api.v1alpha1.fields import DnsLabel, Note, Sha256Hex, Uid, Word
+from fedjob.api.v1alpha1.fields import Count, DnsLabel, Note, Sha256Hex, Uid, Word
+from fedjob.text.sanitize import one_line
 
 ENROL, RENEW, SYNC, SIGN = "/v1/enrol", "/v1/renew", "/v1/sync", "/v1/sign"
 MOST_JOBS = 2048  # in one message
 
-Jobs = Annotated[tuple[Uid, ...], Field(max_length=MOST_JOBS)]
+Jobs = Annotated[tuple[Uid, ...], Field(max_length=MOST_JOBS, fail_fast=True)]
 Pem = Annotated[str, Field(max_length=16_384)]
 Version = Annotated[str, Field(max_length=64)]
 
@@ -29,6 +33,44 @@ class Message(BaseModel):
     model_config = ConfigDict(
         frozen=True, extra="ignore", alias_generator=to_camel, validate_by_name=True, serialize_by_alias=True
     )
+
+
+M = TypeVar("M", bound=Message)
+
+
+def check_values(text: bytes, most: int) -> None:
+    """Raise ValueError if JSON has more than about `most` values. Unlike parsing, this takes little time and memory."""
+    unescaped = text.replace(b"\\\\", b"").replace(b'\\"', b"")
+    if unescaped.count(b'"') <= 4 * most:  # a key and a string for each value
+        structure = b"".join(unescaped.split(b'"')[::2])
+        if sum(map(structure.count, (b",", b"[", b"{"))) <= most:
+            return
+    raise ValueError(f"more than {most} JSON values")
+
+
+def parse(kind: type[M], text: bytes, most_values: int) -> M:
+    """Return a message from another party. Raises ValueError with one printable line."""
+    check_values(text, most_values)
+    try:
+        return kind.model_validate_json(text)
+    except ValidationError as e:
+        wrong = e.errors(include_url=False, include_input=False)[0]
+        raise ValueError(one_line(f"{'.'.join(map(str, wrong['loc'])) or 'body'}: {wrong['msg']}", 512)) from None
+
+
+def _valid_only(kind: type[Message], most: int) -> BeforeValidator:
+    """Return a validator that drops the invalid entries of a list, so that none of them fails the others."""
+
+    def keep(given: object) -> tuple[Message, ...]:
+        if not isinstance(given, list | tuple) or len(given) > most:
+            raise ValueError(f"expected a list of at most {most} entries")
+        found = []
+        for entry in given:
+            with contextlib.suppress(ValidationError):
+                found.append(kind.model_validate(entry))
+        return tuple(found)
+
+    return BeforeValidator(keep)
 
 
 class Enrol(Message):
@@ -89,7 +131,9 @@ class Held(Message):
 
     job: Uid
     digest: Sha256Hex
-    status: dict[str, Any] = Field(default_factory=dict)
+    status: Annotated[dict[str, Any], BeforeValidator(lambda given: given if isinstance(given, dict) else {})] = Field(
+        default_factory=dict
+    )
 
 
 class Sync(Message):
@@ -99,12 +143,12 @@ class Sync(Message):
     called so. wait: seconds to wait for changes.
     """
 
-    epoch: Annotated[int, Field(ge=0)] = 0
+    epoch: Count = 0
     cluster: Uid
     version: Version
     bundle: Annotated[str, Field(max_length=64)] = ""
     address: Annotated[str, Field(max_length=512)] = ""
-    held: Annotated[tuple[Held, ...], Field(max_length=MOST_JOBS)] = ()
+    held: Annotated[tuple[Held, ...], _valid_only(Held, MOST_JOBS)] = ()
     unknown: Jobs = ()
     wait: Annotated[float, Field(ge=0, le=60)] = 0
 
@@ -125,8 +169,8 @@ class Synced(Message):
     address: at which the site reaches the hub.
     """
 
-    epoch: Annotated[int, Field(ge=0)]
-    assign: Annotated[tuple[Assignment, ...], Field(max_length=64)] = ()
+    epoch: Count
+    assign: Annotated[tuple[Assignment, ...], _valid_only(Assignment, 64)] = ()
     remove: Jobs = ()
     unknown: Jobs = ()
     again: Jobs = ()

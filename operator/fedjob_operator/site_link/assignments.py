@@ -13,17 +13,21 @@ from typing import Any
 from pydantic import TypeAdapter, ValidationError
 
 from fedjob.api import SiteJobSpec, limits
-from fedjob.api.v1alpha1.fields import Uid
+from fedjob.api.v1alpha1.fields import Sha256Hex, Uid
+from fedjob.errors import IdentityError
 from fedjob.jobfile.errors import dotted
 from fedjob.jobfile.schema import as_written
+from fedjob.security.spiffe import Identity
+from fedjob.text.sanitize import one_line
 
 from .. import names
-from ..resources.link import Assignment, Held
+from ..resources.link import Assignment, Held, check_values
 from ..resources.observed import Raw, stamp
 from ..resources.plan import Manifest
 
 _UID = TypeAdapter[str](Uid)
-_MOST_TEXT = 800  # characters of a refusal, which may quote the hub
+_DIGEST = TypeAdapter[str](Sha256Hex)
+_MOST_TEXT = 800  # bytes of a refusal, which may quote the hub
 
 
 class Unacceptable(ValueError):  # noqa: N818 - the assignment
@@ -45,10 +49,11 @@ def port(address: str) -> str:
 
 def site_job(given: Assignment, site: str, trust_domain: str, hub: str, namespace: str) -> Manifest:
     """Return the SiteJob of an assignment. site, trust_domain: the site's own. hub: host:port. Raises Unacceptable."""
+    _check_size(given)
     try:
         spec = SiteJobSpec.model_validate(given.spec, by_name=False)
     except ValidationError as e:
-        wrong = e.errors()[0]
+        wrong = e.errors(include_url=False, include_input=False)[0]
         why = f"{dotted(as_written(('spec', *wrong['loc'])))}: {wrong['msg']}"
         raise Unacceptable(f"{why}; the hub may have a newer version, so upgrade the site") from None
     if (spec.site, spec.trust_domain) != (site, trust_domain):
@@ -59,6 +64,10 @@ def site_job(given: Assignment, site: str, trust_domain: str, hub: str, namespac
         why = f"spec.server.address: {spec.server.address} is not at port {port(hub)} of the site's join code"
         raise Unacceptable(f"{why}; another port needs a new join code")
     job = spec.job
+    try:
+        Identity(trust_domain, job.uid, site)
+    except IdentityError as e:
+        raise Unacceptable(f"spec.job.uid: {e}") from None
     labels = {
         names.MANAGED_BY: names.MANAGER, names.JOB_LABEL: job.name, names.UID_LABEL: job.uid,
         names.ROLE_LABEL: names.CLIENT, names.SITE_LABEL: site,
@@ -76,6 +85,17 @@ def site_job(given: Assignment, site: str, trust_domain: str, hub: str, namespac
     }
 
 
+def _check_size(given: Assignment) -> None:
+    """Raise Unacceptable for an assignment whose validation would take long: it makes an error for each value."""
+    try:
+        text = json.dumps(given.spec, allow_nan=False).encode()
+        if len(text) > limits.ASSIGNMENT_BYTES.value:
+            raise ValueError(f"more than {limits.ASSIGNMENT_BYTES.value} bytes")
+        check_values(text, limits.ASSIGNMENT_VALUES.value)
+    except (ValueError, RecursionError) as e:
+        raise Unacceptable(f"spec: {e}") from None
+
+
 def held(raw: Raw) -> Held | None:
     """Return what to tell the hub about a SiteJob, None for one that the hub has not sent.
 
@@ -85,15 +105,24 @@ def held(raw: Raw) -> Held | None:
     digest = (metadata.get("annotations") or {}).get(names.ASSIGNMENT_ANNOTATION)
     if not digest:
         return None
+    try:
+        _DIGEST.validate_python(digest)
+    except ValidationError:
+        digest = "0" * 64  # edited by hand; the hub sends the assignment again
     current = status.get("observedGeneration") == metadata.get("generation")
     return Held(job=raw["spec"]["job"]["uid"], digest=digest, status=dict(status) if current else {})
 
 
-def excess(new: Manifest, others: Collection[Raw]) -> str:
-    """Return why the site has no room for a SiteJob beside its others, "" if it has."""
+def size_bytes(site_job: Raw) -> int:
+    """Return the size of a SiteJob's spec."""
+    return len(json.dumps(site_job["spec"]))
+
+
+def excess(new: Manifest, others: Collection[int]) -> str:
+    """Return why the site has no room for a SiteJob beside its others, "" if it has. others: their sizes."""
     if len(others) >= limits.ASSIGNMENTS.value:
         return f"the site has {len(others)} jobs, which is its limit"
-    if sum(len(json.dumps(raw["spec"])) for raw in (new, *others)) > limits.ASSIGNED_BYTES.value:
+    if size_bytes(new) + sum(others) > limits.ASSIGNED_BYTES.value:
         return f"the site's jobs would exceed {limits.ASSIGNED_BYTES.value >> 20} MiB"
     return ""
 
@@ -121,7 +150,7 @@ def refused(given: Assignment, before: Raw | None, why: str, now: datetime) -> H
     if (uid := job_uid(given)) is None:
         return None
     states = {
-        "Accepted": ("Refused", f"cannot evaluate the assignment: {why[:_MOST_TEXT]}"),
+        "Accepted": ("Refused", f"cannot evaluate the assignment: {one_line(why, _MOST_TEXT)}"),
         "Running": ("NotStarted", ""), "Finished": ("NotFinished", ""),
     }  # fmt: skip
     conditions: list[dict[str, Any]] = [

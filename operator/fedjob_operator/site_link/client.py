@@ -8,21 +8,21 @@ import ssl
 import time
 from dataclasses import dataclass, field
 from email.utils import parsedate_to_datetime
-from typing import TypeVar
 
 import aiohttp
+from aiohttp.http_exceptions import HttpProcessingError
 from cryptography import x509
 
+from fedjob.api import limits
 from fedjob.security import tls
 from fedjob.security.certificates import Credentials
+from fedjob.text.sanitize import one_line
 
 from .. import names
 from ..resources import link
+from ..resources.link import M
 
-M = TypeVar("M", bound=link.Message)
-
-_SECONDS = 15.0  # for a reply, in addition to the time that the request asks the hub to wait
-_MAX_BYTES = 16 * 2**20
+_SECONDS = limits.REPLY_SECONDS.value
 
 
 @dataclass
@@ -32,6 +32,9 @@ class HubError(Exception):
     reason: str
     message: str
     final: bool = False
+
+    def __post_init__(self) -> None:
+        self.message = one_line(self.message, 2048)  # it quotes the hub, a proxy or a certificate
 
     def __str__(self) -> str:
         return f"{self.reason}: {self.message}"
@@ -75,12 +78,14 @@ class HubClient:
         self, path: str, message: link.Message, context: ssl.SSLContext, name: str, reply: type[M], wait: float = 0
     ) -> M:
         if self._session is None:
-            self._session = aiohttp.ClientSession(trust_env=False, read_bufsize=2**16)
+            self._session = aiohttp.ClientSession(
+                trust_env=False, read_bufsize=2**16, auto_decompress=False, cookie_jar=aiohttp.DummyCookieJar()
+            )
         try:
             async with self._session.post(
                 f"https://{self.address}{path}",
                 data=message.model_dump_json(),
-                headers={"Content-Type": "application/json"},
+                headers={"Content-Type": "application/json", "Accept-Encoding": "identity"},
                 ssl=context,
                 server_hostname=name,
                 proxy=self.proxy or None,
@@ -88,23 +93,22 @@ class HubClient:
                 timeout=aiohttp.ClientTimeout(total=wait + _SECONDS, connect=_SECONDS),
             ) as response:
                 self._look_at_the_clock(response.headers.get("Date", ""))
-                text = await response.content.read(_MAX_BYTES)
-                while not response.content.at_eof() and len(text) < _MAX_BYTES:
-                    text += await response.content.read(_MAX_BYTES - len(text))
+                large = reply is link.Synced and response.status == 200
+                text = await _body(response, limits.REPLY_BYTES.value if large else limits.SMALL_BYTES.value)
         except aiohttp.ClientConnectorCertificateError as e:
             raise await self._unverified(e, name) from e
         except aiohttp.ClientHttpProxyError as e:
             todo = "check its URL, user and password" if e.status in (401, 407) else "it must allow CONNECT to the hub"
             raise HubError("ProxyRefused", f"the proxy answers {e.status} {e.message}; {todo}") from e
-        except (TimeoutError, aiohttp.ClientError, OSError) as e:
+        except (TimeoutError, aiohttp.ClientError, HttpProcessingError, OSError) as e:
             why = str(e) or "no answer in time"
             raise HubError("HubUnreachable", f"cannot reach the hub at {self.address}: {why}") from e
         try:
             if response.status == 200:
-                return reply.model_validate_json(text)
-            said = link.Refused.model_validate_json(text)
+                return link.parse(reply, text, limits.REPLY_VALUES.value)
+            said = link.parse(link.Refused, text, limits.REPLY_VALUES.value)
         except ValueError as e:
-            why = f"{self.address} answers {response.status} with something else than a fedjob hub"
+            why = f"{self.address} answers {response.status} with something else than a fedjob hub: {e}"
             raise HubError("NotAHub", why) from e
         raise HubError(said.reason, said.message, final=response.status in (400, 403, 409))
 
@@ -143,5 +147,15 @@ class HubClient:
             shown = writer.get_extra_info("ssl_object").getpeercert(binary_form=True)
             writer.close()
             return x509.load_der_x509_certificate(shown)
-        except (OSError, TimeoutError, ValueError):
+        except (OSError, TimeoutError, ValueError, x509.InvalidVersion):
             return None
+
+
+async def _body(response: aiohttp.ClientResponse, most: int) -> bytes:
+    """Return the body of a response of at most `most` bytes. Raises HubError."""
+    text = bytearray()
+    async for piece in response.content.iter_any():
+        text += piece
+        if len(text) > most:
+            raise HubError("NotAHub", f"the reply has more than {most} bytes")
+    return bytes(text)

@@ -11,30 +11,31 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 import random
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 
-from cryptography import x509
-
 from fedjob import __version__
+from fedjob.api import limits
 from fedjob.errors import IdentityError
 from fedjob.security import certificates, join_code
 from fedjob.security.join_code import JoinCode
 from fedjob.security.spiffe import Identity
+from fedjob.text.sanitize import one_line
 
 from .. import names
 from ..controllers.common.certificate import renewal_time
 from ..controllers.common.conditions import FALSE, TRUE, State
 from ..kube import certificate_secret
 from ..kube.client import ApiError, Cluster
+from ..rate import Rate
 from ..resources import link
 from ..resources.plan import KMS_UNAVAILABLE, Issue, NotSigned
 from ..resources.trust import Trust
 from ..settings import Settings
-from . import registration
-from .assignments import port
+from . import checks, registration
 from .client import HubClient, HubError
 from .registration import Registration
 from .site_jobs import SiteJobs
@@ -46,8 +47,13 @@ _APPROVAL_SECONDS = 2.0
 _PAUSES = (0.5, 1.0, 2.0)  # seconds between attempts to reach the hub, with jitter
 _FINAL_SECONDS = 10.0  # after a refusal that only a person can resolve
 _RENEWAL_PART = 0.1  # of a certificate's life: the least time between two renewals, whatever the clock says
+_RENEWAL_RETRY_SECONDS = 60.0  # after a failure, while the present certificate works
+_SIGNING_BURST_SECONDS = 120.0
 _SKEW_SECONDS = 30.0
 _IDENTITY_LOST = frozenset({"Superseded", "CertificateExpired"})
+_WRONG_ADDRESS = frozenset(
+    {"HubUnreachable", "NotAHub", "HubNotVerified", "TlsIntercepted", "ClockSkew", "ProxyRefused"}
+)
 
 
 @dataclass
@@ -67,7 +73,8 @@ class HubLink:
     _joining: Registration | None = None
     _join_at: float = 0.0
     _not_joined: HubError | None = None  # the answer to a new join code, while the former identity is in use
-    _renew_at: float = 0.0
+    _renew_at: float = 0.0  # no renewal before this time, while the present certificate works
+    _renewed_at: float = -math.inf
     _client: HubClient | None = None
     _epoch: int = 0  # kept while the hub is away, so that reconnecting costs it no write
     _online: bool = False
@@ -75,6 +82,10 @@ class HubLink:
     _cluster_uid: str = ""
     _announced: str = ""  # the hub's address by its own word, which it repeats until the site confirms it
     _news: asyncio.Event = field(default_factory=asyncio.Event)
+    _saves: Rate = field(
+        default_factory=lambda: Rate(limits.REGISTRATION_WRITES.value / 60, limits.REGISTRATION_WRITES.value)
+    )
+    _signing_seconds: Rate = field(default_factory=lambda: Rate(limits.SIGNING_WAIT.value, _SIGNING_BURST_SECONDS))
 
     async def load(self) -> None:
         """Read the site's identity, before its jobs are reconciled."""
@@ -112,7 +123,7 @@ class HubLink:
                 pause = _FINAL_SECONDS if e.final and not self._doubted else next(pauses, _PAUSES[-1])
                 shown = self._not_joined or e  # a new join code is the remedy for the former identity's error
                 state = State(FALSE, shown.reason, shown.message)
-                if e.reason == "HubUnreachable":
+                if e.reason in _WRONG_ADDRESS:
                     self._try_the_other_address()
             except ApiError as e:
                 pause, state = _PAUSES[-1], State(FALSE, "ApiFailed", str(e))
@@ -121,6 +132,7 @@ class HubLink:
             except Exception as e:  # the operator must go on enforcing the policy, whatever the hub sends
                 log.exception("cannot process the hub's reply")
                 pause, state = _FINAL_SECONDS, State(FALSE, "NotAHub", f"invalid data from the hub: {e}")
+                self._try_the_other_address()
             self._online = False
             self.jobs.disconnected()
             self._say(state)
@@ -164,7 +176,7 @@ class HubLink:
             site=code.site, secret=code.secret, request=joining.next_request.decode(), cluster=self._cluster_uid
         )
         made = await client.introduce(link.ENROL, asked, joining.trust.bundle, link.Issued)
-        await self._save(_certified(joining, made))
+        await self._save(checks.certified(joining, made))
         self._epoch, self._online, self._not_joined = 0, False, None
         await self.jobs.leave_others(joining.site, joining.trust_domain)
 
@@ -197,31 +209,35 @@ class HubLink:
             signature=certificates.signature(known.key, request),
         )
         made = await self._client_of(known).introduce(link.RENEW, asked, known.trust.bundle, link.Issued)
-        known = _certified(known, made)
+        known = checks.certified(known, made)
         await self._save(known)
         log.info("renewed the site's certificate")
         return known
 
     async def _renewed(self, known: Registration) -> Registration:
         """Return the identity, with a new certificate if that is due. A failure matters only once the old one is useless."""
-        now, clock = datetime.now(UTC), asyncio.get_running_loop().time()
+        now, loop = datetime.now(UTC), asyncio.get_running_loop()
         present = certificate_secret.describe(known.certificate, known.trust.bundle.encode())
-        expired = now >= present.not_after
+        useless = self._doubted or not (self._online or present.not_before <= now < present.not_after)
         due = present.issuer != known.trust.issuer or now >= renewal_time(present, known.site)
-        if not self._doubted and (not (due or expired) or clock < self._renew_at):
+        if not useless and (not due or loop.time() < self._renew_at):
             return known
-        self._renew_at = clock + (present.not_after - present.not_before).total_seconds() * _RENEWAL_PART
+        if not self._doubted and loop.time() < self._renewed_at + min(_least_seconds(known), _FINAL_SECONDS):
+            return known  # it is new: this machine's clock may be wrong, and the hub may accept it
         try:
             known = await self._renew(known)
         except HubError as e:
-            if expired or self._doubted:
+            if useless:
                 raise
             log.warning("cannot renew the site's certificate yet", extra={"why": str(e)})
-        self._doubted = False
+            self._renew_at = loop.time() + min(_least_seconds(known), _RENEWAL_RETRY_SECONDS)
+            return self._known or known  # with the next key, which a repeated request must have
+        self._doubted, self._renewed_at, self._renew_at = False, loop.time(), loop.time() + _least_seconds(known)
         return known
 
     async def _save(self, known: Registration) -> None:
         """Store an identity before anything depends on it."""
+        await self._saves.wait()
         await self.cluster.apply(registration.to_secret(known, self.settings.namespace))
         before, self._known = self._known, known
         if before is not None and before.trust != known.trust:
@@ -252,13 +268,19 @@ class HubLink:
         known = self._known
         if known is None or not self._online:
             raise NotSigned("HubUnreachable", f"the site is not connected to its hub: {self.state.message}")
+        if self._signing_seconds.left() < 0:
+            raise NotSigned("HubUnreachable", "the hub takes too long to sign certificates")
+        loop = asyncio.get_running_loop()
+        began = loop.time()
         try:
             asked = link.Sign(job=issue.job_uid, request=request.decode(), cluster=self._cluster_uid)
             made = await self._client_of(known).call(link.SIGN, asked, known.credentials, link.Issued)
+            return checks.job_certificate(made, request, Identity(known.trust_domain, issue.job_uid, known.site))
         except HubError as e:
             reason = e.reason if e.reason in ("NotAssigned", KMS_UNAVAILABLE) else "HubUnreachable"
             raise NotSigned(reason, f"the hub did not sign the certificate: {e}") from e
-        return made.certificate.encode(), made.trust.bundle.encode()
+        finally:
+            self._signing_seconds.spend(loop.time() - began)
 
     # ---------------------------------------------------------------------------------------------------- sync
 
@@ -273,7 +295,7 @@ class HubLink:
                 try:
                     await self._sync(known, 0)
                 except Exception as e:  # noqa: BLE001 - `_reconnect` meets and shows the same error
-                    log.info("cannot report now; the next sync has all", extra={"error": str(e)})
+                    log.info("cannot report now; the next sync has all", extra={"peer": "hub", "error": str(e)})
 
     def site_job_changed(self, _: str) -> None:
         """Note that the status of a SiteJob may have changed."""
@@ -289,15 +311,21 @@ class HubLink:
         off = f"; this machine's clock is off by {abs(skew):.0f} s" if abs(skew) > _SKEW_SECONDS else ""
         joining = f"; new join code: {self._not_joined.message}" if self._not_joined else ""
         self._say(State(TRUE, "Connected", f"connected to {known.trust_domain} at {known.address}{off}{joining}"))
+        wanted = known
         if reply.trust is not None:
-            known = replace(known, trust=_checked(reply.trust))
-            await self._save(known)
+            try:
+                wanted = checks.trusting(known, reply.trust)
+            except HubError as e:
+                log.warning("keeping the present trust bundle", extra={"peer": "hub", "why": e.message})
+        if checks.has_moved(known, reply.address):
+            wanted = replace(wanted, address=reply.address, former_address=known.address)
+        if wanted != known:
+            await self._save(wanted)
         self._announced = reply.address or self._announced
-        if port(reply.address) == port(known.address) and reply.address not in (known.address, known.former_address):
-            await self._save(replace(known, address=reply.address, former_address=known.address))
-        await self.jobs.follow(reply, known)
+        await self.jobs.follow(reply, wanted)
 
     async def _sync(self, known: Registration, wait: float) -> link.Synced:
+        await self.jobs.inventory.refresh()
         report = self.jobs.report()
         wait = 0.0 if report.more else wait
         asked = link.Sync(
@@ -317,26 +345,14 @@ class HubLink:
         return reply
 
     def _say(self, state: State) -> None:
+        state = replace(state, message=one_line(state.message, 4096))
         if state != self.state:
             level = logging.INFO if state.status == TRUE else logging.WARNING
             log.log(level, "connection to the hub: %s", state.reason, extra={"why": state.message})
         self.state = state
 
 
-def _certified(known: Registration, made: link.Issued) -> Registration:
-    """Return an identity with its next certificate. Raises ValueError if it does not fit."""
-    found = replace(
-        known, certificate=made.certificate.encode(), key=known.next_key, next_key=b"", next_request=b"",
-        trust=_checked(made.trust),
-    )  # fmt: skip
-    expected = Identity(known.trust_domain, names.HUB_UID, known.site)
-    if wrong := certificates.misfits(found.credentials, expected):
-        raise ValueError(" ".join(wrong))
-    return found
-
-
-def _checked(given: link.Trust) -> Trust:
-    """Return a trust bundle. Raises ValueError if it has no certificates."""
-    if not x509.load_pem_x509_certificates(given.bundle.encode()):
-        raise ValueError("the trust bundle is empty")
-    return Trust(given.issuer, given.bundle)
+def _least_seconds(known: Registration) -> float:
+    """Return the least time between two renewals of a certificate like the present one."""
+    present = certificate_secret.describe(known.certificate, known.trust.bundle.encode())
+    return (present.not_after - present.not_before).total_seconds() * _RENEWAL_PART

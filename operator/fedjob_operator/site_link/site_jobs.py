@@ -4,21 +4,24 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 
 from fedjob.api import limits
+from fedjob.text.sanitize import one_line
 
 from .. import names
 from ..kube.cache import POLICY_NAME, Store
 from ..kube.client import ApiError, Cluster
+from ..rate import Rate
 from ..resources import link
 from ..resources.keys import Key
 from ..resources.observed import Raw
 from ..resources.plan import Delete, Manifest
 from ..settings import Settings
 from . import assignments, reports
+from .inventory import Inventory, Item
 from .registration import Registration
 
 log = logging.getLogger(__name__)
@@ -26,6 +29,7 @@ log = logging.getLogger(__name__)
 _WAIT_SECONDS = 20.0  # how long the hub may hold a request without news; below the idle timeouts of most proxies
 _LEAST_WAIT_SECONDS = 0.5
 _AGAIN_SECONDS = 30.0  # after there was no room for an assignment, or the API server has refused it
+_RETRY_SECONDS = 2.0  # after the API server has failed
 _PAUSE_SECONDS = 0.1  # between two replies, should the hub repeat itself
 _MOST_REFUSED = link.MOST_JOBS - limits.ASSIGNMENTS.value
 
@@ -41,13 +45,17 @@ class SiteJobs:
     _refused: dict[str, tuple[link.Held, float]] = field(default_factory=dict)  # by job, and until when
     _reported: dict[str, str] = field(default_factory=dict)  # by job: digest of the status that the hub has
     _unknown: dict[str, float] = field(default_factory=dict)  # jobs that the hub does not know, and since when
+    _writes: Rate = field(default_factory=lambda: Rate(limits.ASSIGNMENT_WRITES.value, limits.ASSIGNMENTS.value))
+    inventory: Inventory = field(init=False)
+
+    def __post_init__(self) -> None:
+        self.inventory = Inventory(self.store)
 
     def report(self) -> reports.Report:
         """Return what to tell the hub about each job."""
         now = _now()
         self._refused = {job: found for job, found in self._refused.items() if now < found[1]}
-        there = (assignments.held(raw) for raw in self.store.raws(names.SITE_JOB.name))
-        found = {one.job: one for one in there if one is not None}
+        found = {item.held.job: item.held for item in self.inventory.items()}
         found |= {job: told for job, (told, _) in self._refused.items()}
         self._reported = {job: digest for job, digest in self._reported.items() if job in found}
         return reports.report(found.values(), self._reported)
@@ -78,86 +86,99 @@ class SiteJobs:
         now = _now()
         self._unknown = {job: self._unknown.get(job, now) for job in reply.unknown}
         lost = {job for job, since in self._unknown.items() if now - since >= self.settings.unknown_job_seconds}
-        for job in reply.remove:
+        gone = {*reply.remove, *lost}
+        for job in gone:
             self._refused.pop(job, None)
-        await self._delete(lambda raw: raw["spec"]["job"]["uid"] in {*reply.remove, *lost})
-        for given in reply.assign:
-            await self._assign(given, known)
+        await self._delete(lambda item: item.held.job in gone)
+        for given in {assignments.job_uid(given): given for given in reply.assign}.values():
+            try:
+                await self._assign(given, known)
+            except ApiError as e:
+                self._postpone(given, e)
+            await asyncio.sleep(0)
         await self._adopt()
         await asyncio.sleep(_PAUSE_SECONDS)
 
     async def leave_others(self, site: str, trust_domain: str) -> None:
         """Delete the SiteJobs of a former identity, which can get no more certificates, and forget its refusals."""
         self._refused.clear()  # the new join code may have the port that was refused
-        await self._delete(lambda raw: (raw["spec"]["site"], raw["spec"]["trustDomain"]) != (site, trust_domain))
+        await self._delete(lambda item: item.identity != (site, trust_domain))
 
     async def _assign(self, given: link.Assignment, known: Registration) -> None:
-        before = self._present(given)
+        uid, items = assignments.job_uid(given), self.inventory.items()
+        before = next((self.inventory.raw(item) for item in items if item.held.job == uid), None)
         try:
             manifest = assignments.site_job(
                 given, known.site, known.trust_domain, known.address, self.settings.namespace
             )
+            name = manifest["metadata"]["name"]
+            if before is not None and before["metadata"]["name"] != name:
+                raise assignments.Unacceptable("spec.job.name: the site has this job under another name")
         except assignments.Unacceptable as e:
             if before is not None and given.spec.get("suspend") and not before["spec"].get("suspend"):
                 await self._apply(assignments.changed(before, suspend=True))
             self._refuse(given, before, str(e), float("inf"))
             return
-        others = [raw for raw in self._ours() if raw["metadata"]["name"] != manifest["metadata"]["name"]]
-        if why := assignments.excess(manifest, others):
+        if why := assignments.excess(manifest, [item.size_bytes for item in items if item.name != name]):
             self._refuse(given, before, why, _now() + _AGAIN_SECONDS)
             return
         try:
             await self._apply(manifest)
         except ApiError as e:
-            if not e.refused:
+            if not e.refused and e.status != 413:
                 raise
             self._refuse(given, before, f"the site's API server rejects it: {e.message}", _now() + _AGAIN_SECONDS)
             return
         self._refused.pop(manifest["spec"]["job"]["uid"], None)
 
     def _refuse(self, given: link.Assignment, before: Raw | None, why: str, until: float) -> None:
-        log.warning("refused an assignment", extra={"object": given.name, "why": why})
-        told = assignments.refused(given, before, why, datetime.now(UTC))
+        log.warning("refused an assignment", extra={"object": given.name, "peer": "hub", "why": one_line(why, 1024)})
+        self._remember(assignments.refused(given, before, why, datetime.now(UTC)), until)
+
+    def _postpone(self, given: link.Assignment, error: ApiError) -> None:
+        """Report an assignment as held for a moment, so that the hub sends the next ones in its place."""
+        facts = {"object": given.name, "peer": "hub", "error": one_line(str(error), 1024)}
+        log.warning("cannot store an assignment; retrying in %.0f s", _RETRY_SECONDS, extra=facts)
+        uid = assignments.job_uid(given)
+        self._remember(link.Held(job=uid, digest=given.digest) if uid else None, _now() + _RETRY_SECONDS)
+
+    def _remember(self, told: link.Held | None, until: float) -> None:
         if told is not None and (told.job in self._refused or len(self._refused) < _MOST_REFUSED):
             self._refused[told.job] = told, until
-
-    def _present(self, given: link.Assignment) -> Raw | None:
-        """Return the SiteJob of the same job, None if there is none."""
-        uid = assignments.job_uid(given)
-        return next((raw for raw in self._ours() if raw["spec"]["job"]["uid"] == uid), None)
-
-    def _ours(self) -> Collection[Raw]:
-        """Return the SiteJobs that a hub has sent."""
-        return [raw for raw in self.store.raws(names.SITE_JOB.name) if assignments.held(raw) is not None]
 
     def _policy(self) -> Raw | None:
         return self.store.raw(names.SITE_POLICY.name, self.settings.namespace, POLICY_NAME)
 
     async def _adopt(self) -> None:
         """Let the policy own the SiteJobs that are older than it."""
-        for raw in self._ours() if self._policy() else ():
-            if not raw["metadata"].get("ownerReferences"):
+        for item in self.inventory.items() if self._policy() else ():
+            if not item.owned and (raw := self.inventory.raw(item)) is not None:
                 await self._apply(assignments.changed(raw))
 
     async def _apply(self, manifest: Manifest) -> None:
+        await self._writes.wait()
         if policy := self._policy():
             manifest = assignments.owned(manifest, policy)
         for key in self.store.wrote(names.SITE_JOB.name, await self.cluster.apply(manifest)):
             self.reconcile(key)
 
-    async def _delete(self, which: Callable[[Raw], bool]) -> None:
+    async def _delete(self, which: Callable[[Item], bool]) -> None:
         """Delete SiteJobs. Their pods go with them."""
-        for raw in filter(which, self._ours()):
-            metadata = raw["metadata"]
+        await self.inventory.refresh()
+        for item in filter(which, self.inventory.items()):
+            await asyncio.sleep(0)
+            if (raw := self.inventory.raw(item)) is None:
+                continue
+            facts = {"object": item.name, "peer": "hub"}
             try:
                 await self.cluster.delete(
-                    Delete(names.SITE_JOB.name, metadata["namespace"], metadata["name"], metadata["uid"])
+                    Delete(names.SITE_JOB.name, item.namespace, item.name, raw["metadata"]["uid"])
                 )
             except ApiError as e:
-                log.warning("cannot delete a SiteJob; retrying", extra={"object": metadata["name"], "error": str(e)})
+                log.warning("cannot delete a SiteJob; retrying", extra={**facts, "error": str(e)})
                 continue
             self.store.gone(names.SITE_JOB.name, raw)
-            log.info("deleted a SiteJob that the hub no longer assigns", extra={"object": metadata["name"]})
+            log.info("deleted a SiteJob that the hub no longer assigns", extra=facts)
 
 
 def _now() -> float:

@@ -12,6 +12,10 @@ from dataclasses import dataclass, field
 from aiohttp import web
 from prometheus_client import CONTENT_TYPE_LATEST, generate_latest
 
+from fedjob.api import limits
+
+from .. import connections
+from ..rate import Rate
 from .metrics import Metrics
 
 _BEAT_SECONDS = 0.5
@@ -30,6 +34,7 @@ class Health:
     leading: Callable[[], bool] = lambda: False
     before_scrape: Callable[[], None] = lambda: None
     _lag: float = 0.0
+    _scrapes: Rate = field(default_factory=lambda: Rate(limits.SCRAPES.value, 4 * limits.SCRAPES.value))
 
     async def serve(self, port: int, address: str | None = None) -> int:
         """Listen, by default on every address. Return the port."""
@@ -38,10 +43,7 @@ class Health:
         application.router.add_get("/healthz", self._healthz)
         application.router.add_get("/readyz", self._readyz)
         application.router.add_get("/leaderz", self._leaderz)
-        runner = web.AppRunner(application, access_log=None)
-        await runner.setup()
-        await web.TCPSite(runner, address, port).start()
-        return int(runner.addresses[0][1])
+        return await connections.serve(application, address, port, limits.OPEN_CONNECTIONS.value)
 
     async def beat(self) -> None:
         """Measure the lag of the event loop, until cancelled."""
@@ -52,6 +54,7 @@ class Health:
             self.metrics.loop_lag.observe(self._lag)
 
     async def _metrics(self, _: web.Request) -> web.Response:
+        await self._scrapes.wait()
         self.before_scrape()
         return web.Response(body=generate_latest(self.metrics.registry), headers={"Content-Type": CONTENT_TYPE_LATEST})
 

@@ -8,6 +8,7 @@ from datetime import datetime
 from typing import Any, Literal
 
 from fedjob.api.v1alpha1.reasons import DERIVED, remedy
+from fedjob.text.sanitize import one_line
 
 from ...resources import observed
 from ...resources.plan import Event
@@ -39,6 +40,7 @@ def settle(
     """Return the conditions for the status, in the order of `states`.
 
     As the Kubernetes API conventions require, lastTransitionTime changes only with a condition's status.
+    Messages are sanitized, as they may quote a job's author or another organization.
     """
     known = {condition["type"]: condition for condition in before}
     settled = []
@@ -50,7 +52,7 @@ def settle(
                 "type": kind,
                 "status": state.status,
                 "reason": state.reason,
-                "message": state.message[:MAX_MESSAGE],
+                "message": one_line(state.message[:MAX_MESSAGE])[:MAX_MESSAGE],
                 "observedGeneration": generation,
                 "lastTransitionTime": old["lastTransitionTime"] if same else observed.stamp(now),
             }

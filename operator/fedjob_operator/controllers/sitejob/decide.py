@@ -23,6 +23,7 @@ from pydantic import ValidationError
 from fedjob.api import PolicySpec, SiteJobSpec
 from fedjob.api.endings import for_good, spent
 from fedjob.api.restart_policy import Budget
+from fedjob.errors import IdentityError
 from fedjob.jobfile.errors import dotted
 from fedjob.jobfile.schema import as_written
 from fedjob.security.spiffe import Identity, spiffe
@@ -86,6 +87,10 @@ def desired_state(seen: ObservedSite, now: datetime, settings: Settings, trust: 
             policy = PolicySpec.model_validate(seen.policy["spec"], by_name=False)
     except ValidationError as e:
         return _unparsable(seen, e, now)
+    try:
+        Identity(spec.trust_domain, spec.job.uid, spec.site)
+    except IdentityError as e:
+        return _without_pods(seen, State(FALSE, "Refused", f"spec.job.uid: {e}"), now)
     accepted, data = judge(policy, spec, now)
     if policy is None or accepted.status != TRUE or spec.suspend:
         return _without_pods(seen, accepted, now)

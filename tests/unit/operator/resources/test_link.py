@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
@@ -71,8 +72,12 @@ def test_the_site_names_and_labels_its_own_site_jobs() -> None:
         (sent(site="b", sites=["b"]), "for site b of hub.example"),
         (sent(trustDomain="other.example"), "of other.example"),
         (sent(server={"address": "database:5432", "name": "server"}), "not at port 8443 of the site's join code"),
+        (altered(job={**SPEC["job"], "uid": "UID-J"}), "spec.job.uid: job uid 'UID-J' is not a DNS label"),
+        (altered(sites=[{}] * 300_000), "spec: more than 16384 JSON values"),
+        (altered(data="x" * 2**22), "spec: more than 3145728 bytes"),
+        (altered(serverLostSeconds=float("nan")), "spec: Out of range float"),
     ],
-    ids=["field", "workflow", "approval", "site", "hub", "port"],
+    ids=["field", "workflow", "approval", "site", "hub", "port", "uid", "values", "bytes", "nan"],
 )
 def test_the_site_refuses_by_name_what_it_cannot_follow(given: link.Assignment, why: str) -> None:
     with pytest.raises(assignments.Unacceptable, match=why):
@@ -95,9 +100,9 @@ def test_an_assignment_without_a_valid_uid_is_not_reported(job: Any) -> None:
 
 
 def test_a_hub_cannot_fill_the_api_server_of_a_site() -> None:
-    new, large = made(sent()), {"spec": {"files": "x" * (limits.ASSIGNED_BYTES.value // 4)}}
-    assert not assignments.excess(new, [new] * (limits.ASSIGNMENTS.value - 1))
-    assert "1100 jobs" in assignments.excess(new, [new] * limits.ASSIGNMENTS.value)
+    new, large = made(sent()), limits.ASSIGNED_BYTES.value // 4
+    assert not assignments.excess(new, [1] * (limits.ASSIGNMENTS.value - 1))
+    assert "1100 jobs" in assignments.excess(new, [1] * limits.ASSIGNMENTS.value)
     assert not assignments.excess(new, [large] * 3)
     assert "64 MiB" in assignments.excess(new, [large] * 4)
 
@@ -116,18 +121,26 @@ def test_only_known_fields_of_a_report_are_stored_and_their_text_is_printable() 
         "type": "Running", "status": "True", "reason": "Running", "message": "a\x1b[2Jb\nc", "lastTransitionTime": "2030-01-01T00:00:00Z",
         "new": 1,
     }  # fmt: skip
-    told = {"run": 2, "observedGeneration": 99, "later": {}, "lastTermination": "x\x1b", "conditions": [condition] * 40}
+    told = {"run": 2, "observedGeneration": 99, "later": {}, "lastTermination": "x\x1b", "conditions": [condition] * 2}
+    told["conditions"] += [{**condition, "type": f"Other{number}"} for number in range(40)]
     found = reported({**told, "usage": {"cpuSeconds": 5, "later": 1}})
     assert (found["run"], found["observedGeneration"], found["usage"]) == (2, 4, {"cpuSeconds": 5})
     assert found["lastTermination"] == "x\\x1b"
-    assert len(found["conditions"]) == 16
+    assert len({one["type"] for one in found["conditions"]}) == len(found["conditions"]) == 15, "of the first 16"
     assert found["conditions"][0]["message"] == "a\\x1b[2Jb c"
     assert "new" not in found["conditions"][0]
 
 
 @pytest.mark.parametrize(
-    "told", [{"run": -1}, {"run": "x"}, {"conditions": ["x"]}, {"usage": 3}, {"conditions": [{"type": "no word"}]}]
-)
+    "told",
+    [
+        {"run": -1}, {"run": "x"}, {"run": 2**63}, {"usage": 3}, {"lastTermination": ["x"]}, {"conditions": 5},
+        {"conditions": ["x"]}, {"conditions": [{"type": "no word"}]}, {"conditions": [{"type": {}}]},
+        {"certificateNotAfter": 0}, {"certificateNotAfter": "2030-01-01T00:00:00"},
+        {"certificateNotAfter": "0001-01-01T00:00:00+09:00"},
+        {"conditions": [{"type": "A", "status": "True", "reason": "A", "lastTransitionTime": "2030-13-45T00:00:00Z"}]},
+    ],
+)  # fmt: skip
 def test_a_malformed_report_is_refused(told: dict[str, Any]) -> None:
     with pytest.raises(ValueError, match=r".+"):
         reported(told)
@@ -135,3 +148,31 @@ def test_a_malformed_report_is_refused(told: dict[str, Any]) -> None:
 
 def test_a_site_cannot_hold_up_a_rotation_by_a_certificate_without_end() -> None:
     assert reported({"certificateNotAfter": "9999-01-01T00:00:00Z"})["certificateNotAfter"] == "2030-01-08T00:00:00Z"
+
+
+@pytest.mark.parametrize("text", ['",[{', '\\",', "\\\\", '\\\\",,'])
+def test_values_are_counted_outside_of_strings_only(text: str) -> None:
+    link.check_values(json.dumps([text * 100] * 10).encode(), 10)
+    with pytest.raises(ValueError, match="more than 10 JSON values"):
+        link.check_values(json.dumps([text * 100] * 11).encode(), 10)
+
+
+def test_the_largest_valid_assignment_is_within_the_limits() -> None:
+    variable = {"valueFrom": {"secretKeyRef": {"name": "a", "key": "b"}}}
+    found = sent(
+        sites=["a", *(f"site-{number}" for number in range(255))],
+        workflow={"type": "Custom", "rounds": 1, "file": "w.py", "customOptions": {"x": [[]] * 4090}},
+        trainer={
+            "image": "x", "command": ["x"] * 128, "files": {"w.py": "\x01," * 2**17},
+            "env": [{"name": f"V{number}", **variable} for number in range(128)],
+        },
+    )  # fmt: skip
+    assert made(found)["spec"] == found.spec
+
+
+def test_an_invalid_entry_of_a_message_does_not_fail_the_others() -> None:
+    good = {"job": "a", "digest": "d" * 64}
+    asked = {"cluster": "c", "version": "1", "held": [{}, 5, {**good, "digest": "x"}, {**good, "status": 5}]}
+    assert link.parse(link.Sync, json.dumps(asked).encode(), 100).held == (link.Held(**good),)
+    reply = {"epoch": 1, "assign": [{"name": "No Name"}, sent().model_dump()]}
+    assert link.parse(link.Synced, json.dumps(reply).encode(), 100).assign == (sent(),)
