@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-import socket
 import urllib.request
 from typing import Any
 
@@ -11,6 +10,7 @@ import pytest
 from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.parser import text_string_to_metric_families
 
+from fedjob.local.ports import reserve_port
 from fedjob.telemetry import prometheus
 from fedjob.telemetry.counters import ClientCounters, ServerCounters
 from fedjob.telemetry.events import ResultJudged, RoundCompleted
@@ -101,9 +101,7 @@ def test_the_clients_series() -> None:
 
 
 def test_every_address_is_of_both_versions() -> None:
-    with socket.socket() as s:
-        s.bind(("", 0))
-        port = s.getsockname()[1]
+    port = reserve_port()
     prometheus.serve(f"[::]:{port}", client())
     with urllib.request.urlopen(f"http://127.0.0.1:{port}/metrics", timeout=10) as answer:
         assert b"fedjob_client_connected" in answer.read()
@@ -112,9 +110,7 @@ def test_every_address_is_of_both_versions() -> None:
 def test_they_are_served_with_those_of_the_process_and_a_taken_port_is_a_warning(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
-    with socket.socket() as s:
-        s.bind(("127.0.0.1", 0))
-        address = f"127.0.0.1:{s.getsockname()[1]}"
+    address = f"127.0.0.1:{reserve_port()}"
     prometheus.serve(address, client())
     with urllib.request.urlopen(f"http://{address}/metrics", timeout=10) as answer:
         text = answer.read().decode()
