@@ -6,6 +6,7 @@ deadline that the product promises.
 
 from __future__ import annotations
 
+import math
 import os
 import time
 from collections.abc import Callable
@@ -26,3 +27,8 @@ def wait_until(
         assert time.monotonic() < deadline, f"not within {seconds:g} s: {condition}"
         time.sleep(pause)
     return value
+
+
+def scale(seconds: int) -> int:
+    """Return a scaled timeout in whole seconds, also for a limit that a test sets in the product and must meet."""
+    return math.ceil(seconds * SCALE)

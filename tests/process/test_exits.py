@@ -16,6 +16,7 @@ from fedjob import config
 from fedjob.errors import JobFailed, ServerLost, StaleAttempt, Superseded
 from fedjob.wire.wire_pb2 import Announce
 from harness import proc
+from harness.patience import scale
 
 if TYPE_CHECKING:
     from conftest import Hosted, Job, Started
@@ -127,7 +128,7 @@ def script(run: Hosted, site: str, **changed: Any) -> subprocess.Popen[str]:
 
 def assert_ended_with(kind: type[Any], words: str, process: subprocess.Popen[str]) -> None:
     """Check that the script did not catch this error."""
-    _, said = process.communicate(timeout=60)
+    _, said = process.communicate(timeout=scale(60))
     assert said.splitlines()[-1].startswith(f"fedjob.errors.{kind.__name__}: "), said
     assert words in said.splitlines()[-1]
     assert process.returncode == kind.exit_code
@@ -168,10 +169,10 @@ def test_a_script_that_is_at_work_ends_with_its_lost_server(
 ) -> None:
     run = host("a", script=AT_WORK, workflow={"rounds": 1})
     until(lambda: "listening" in run.log("server"))  # it may take more than the second
-    working = script(run, "a", server_lost_seconds=1.0)
+    working = script(run, "a", server_lost_seconds=float(scale(1)))
     until(lambda: "site a connected" in run.log("server"))
     run.kill("server")
-    assert_ended_with(ServerLost, "for 1 s (failurePolicy.serverLostSeconds)", working)
+    assert_ended_with(ServerLost, f"for {scale(1)} s (failurePolicy.serverLostSeconds)", working)
 
 
 RULES = [

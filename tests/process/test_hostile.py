@@ -22,6 +22,7 @@ from fedjob.model import FLModel
 from fedjob.security import certificates
 from fedjob.wire import wire_pb2 as wire
 from harness import proc
+from harness.patience import scale
 
 if TYPE_CHECKING:
     from conftest import Hosted, Puppet
@@ -96,7 +97,7 @@ def good_round(good: Puppet) -> None:
 
 @pytest.mark.parametrize("method", ["Attend", "Fetch", "Submit"])
 def test_calls_that_say_nothing_end_and_their_number_is_bounded(limited: Callable[..., Hosted], method: str) -> None:
-    hosted = limited({"FIRST_MESSAGE_SECONDS": 1})
+    hosted = limited({"FIRST_MESSAGE_SECONDS": scale(1)})  # both channels must open their calls meanwhile
     good = hosted.puppet("good")
     assert good.offer(ZEROS).accepted
 
@@ -111,7 +112,7 @@ def test_calls_that_say_nothing_end_and_their_number_is_bounded(limited: Callabl
     ends = asyncio.run(flood())
     assert {code for code, _ in ends} == {grpc.StatusCode.UNAVAILABLE}
     told = [details for _, details in ends]
-    assert sum("received no message for 1 s" in d for d in told) == limits.OPEN_CALLS.value
+    assert sum(f"received no message for {scale(1)} s" in d for d in told) == limits.OPEN_CALLS.value
     assert (
         sum(f"{limits.OPEN_CALLS.value} calls of this site are already open" in d for d in told)
         == limits.OPEN_CALLS.value
@@ -159,7 +160,8 @@ def test_connections_of_one_site_hurt_none_that_is_open_and_lose_their_place(
     limited: Callable[..., Hosted], until: Callable[..., Any]
 ) -> None:
     """All connections share one limit, as docs/concepts/security.md says: a new site waits until others were idle too long."""
-    hosted = limited({"CONNECTIONS": 30, "IDLE_SECONDS": 1, "HANDSHAKE_SECONDS": 1}, sites=["good", "late", MALLORY])
+    lowered = {"CONNECTIONS": 30, "IDLE_SECONDS": scale(1), "HANDSHAKE_SECONDS": scale(1)}
+    hosted = limited(lowered, sites=["good", "late", MALLORY])
     good = hosted.puppet("good")
     assert good.offer(ZEROS).accepted
     task, before = good.task("Train"), descriptors(hosted)

@@ -23,6 +23,7 @@ from fedjob.objects.tensor_file import file_digest
 from fedjob.security import certificates
 from fedjob.text.last_error import last_error
 from harness.chaos.proxy import Line
+from harness.patience import scale
 from harness.volumes import mount
 
 if TYPE_CHECKING:
@@ -31,7 +32,7 @@ if TYPE_CHECKING:
 SITES = ("a", "b")
 ROUNDS = 4
 SEED = 20311
-LIFE = timedelta(seconds=25)
+LIFE = timedelta(seconds=25)  # of first certificates that a job must outlive
 HOUR = timedelta(hours=1)
 SLOWLY = 2e6  # bytes per second: an upload lasts until the test lets it finish
 
@@ -91,7 +92,7 @@ class Federation:
     loop: asyncio.AbstractEventLoop = field(default_factory=asyncio.new_event_loop)
     scripts: dict[str, subprocess.Popen[bytes]] = field(default_factory=dict)
 
-    def renew(self, signs: certificates.Authority, *trusts: certificates.Authority, life: timedelta = LIFE) -> None:
+    def renew(self, signs: certificates.Authority, *trusts: certificates.Authority, life: timedelta = HOUR) -> None:
         """Issue new certificates for all, the server first."""
         now, bundle = datetime.now(UTC), b"".join(map(_pem, trusts))
         for name in (processes.SERVER, *SITES):
@@ -134,7 +135,7 @@ def federate(host: Callable[..., Hosted]) -> Iterator[Callable[..., tuple[Hosted
     """Start a job whose certificates the test controls."""
     with contextlib.ExitStack() as stack:
 
-        def start(life: timedelta = LIFE, held: tuple[str, ...] = (), **spec: Any) -> tuple[Hosted, Federation]:
+        def start(life: timedelta = HOUR, held: tuple[str, ...] = (), **spec: Any) -> tuple[Hosted, Federation]:
             made: list[Federation] = []
 
             def prepare(run: processes.Run) -> None:
@@ -164,7 +165,7 @@ def test_certificates_and_authority_are_renewed_while_answers_are_on_their_way(
 ) -> None:
     began = datetime.now(UTC)
     held = tuple(f"hold-a-{number}" for number in range(1, ROUNDS))
-    run, us = federate(held=held, workflow={"rounds": ROUNDS, "quorum": 2})
+    run, us = federate(life=LIFE, held=held, workflow={"rounds": ROUNDS, "quorum": 2})
     old, new = us.authority, _authority(us.run)
     steps = {1: (old, old, new), 2: (new, new, old)}  # the round: which CA signs, which ones are trusted
     for number, (signs, *trusts) in steps.items():
@@ -179,12 +180,12 @@ def test_certificates_and_authority_are_renewed_while_answers_are_on_their_way(
         us.lines["a"].rate = float("inf")
     until(lambda: _have_downloaded(run, ROUNDS - 1))
     before = {site: line.made for site, line in us.lines.items()}
-    us.renew(new, new, life=HOUR)  # it must outlast the wait below
+    us.renew(new, new)
     until(lambda: all(line.made > before[site] for site, line in us.lines.items()))
     until(lambda: datetime.now(UTC) > began + LIFE)  # a process that still used its first certificate would be refused
     (run.job / held[-1]).unlink()
     assert run.wait() == 0, run.story()
-    assert [script.wait(30) for script in us.scripts.values()] == [0, 0]
+    assert [script.wait(scale(30)) for script in us.scripts.values()] == [0, 0]
     assert [r.model_digest for r in run.history] == [r.model_digest for r in undisturbed.history]
     assert file_digest(run.folder / "model.safetensors") == undisturbed.history[-1].model_digest
     assert Counter(run.job.lines("trainings")) == {f"{n} {site}": 1 for n in range(ROUNDS) for site in SITES}
@@ -226,7 +227,7 @@ def test_certificates_and_authority_are_renewed_between_kills_and_cuts(
             us.lines["a"].rate = float("inf")
         (run.job / f"hold-a-{number}").unlink(missing_ok=True)
     assert run.wait() == 0, run.story()
-    assert [script.wait(30) for script in us.scripts.values()] == [0, 0]
+    assert [script.wait(scale(30)) for script in us.scripts.values()] == [0, 0]
     assert [r.model_digest for r in run.history] == [r.model_digest for r in undisturbed.history]
     again = {place for place, times in Counter(run.job.lines("trainings")).items() if times > 1}
     assert again == {f"{1 + strikes.index('a script dies')} a"}, "only a script that died while it trained begins again"
@@ -247,10 +248,10 @@ def test_a_certificate_that_is_not_renewed_ends_in_an_error_that_names_it(
 ) -> None:
     held = ("hold-a-0", "hold-b-0")
     run, us = federate(
-        life=timedelta(seconds=12),
+        life=timedelta(seconds=scale(12)),
         held=held,
-        workflow={"rounds": 2, "quorum": 2, "roundTimeoutSeconds": 25},
-        failurePolicy={"serverLostSeconds": 3},
+        workflow={"rounds": 2, "quorum": 2, "roundTimeoutSeconds": scale(12) + 10 + scale(3)},
+        failurePolicy={"serverLostSeconds": scale(3)},
     )
     until(lambda: len(run.job.lines("trainings")) == 2)
     until(lambda: "CertificateExpired" in [c["type"] for c in run.status.get("conditions", ())])
@@ -260,7 +261,7 @@ def test_a_certificate_that_is_not_renewed_ends_in_an_error_that_names_it(
     until(lambda: "call aborted: the certificate of spiffe://" in run.log("server"))
     for name in held:
         (run.job / name).unlink()
-    codes = [script.wait(30) for script in us.scripts.values()]
+    codes = [script.wait(scale(30)) for script in us.scripts.values()]
     assert codes == [ServerLost.exit_code] * 2, run.story()
     for site in SITES:
         last = last_error(run.log(site))

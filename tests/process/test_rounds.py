@@ -12,6 +12,7 @@ import pytest
 from fedjob.errors import JobFailed, StaleAttempt
 from fedjob.model import FLModel, ParamsType
 from fedjob.objects.tensor_file import write_values
+from harness.patience import scale
 
 if TYPE_CHECKING:
     from conftest import Hosted, Job, Puppet, Started
@@ -277,7 +278,7 @@ def test_sites_are_asked_one_after_the_other_until_one_offers_a_model(host: Call
 
 
 def test_a_site_that_does_not_answer_costs_no_other_its_time(host: Callable[..., Hosted]) -> None:
-    run = host("ab", workflow={"rounds": 1, "quorum": 1, "roundTimeoutSeconds": 2})
+    run = host("ab", workflow={"rounds": 1, "quorum": 1, "roundTimeoutSeconds": scale(2)})
     a, b = run.puppet("a"), run.puppet("b")
     a.task("Offer")
     b.offer(ZEROS)  # after a's time is up
@@ -294,7 +295,7 @@ def test_a_lost_site_is_waited_for_if_the_job_says_so(host: Callable[..., Hosted
     a.offer(ZEROS)
     b.task("Train", 0)
     b.connection.close()
-    until(lambda: run.site("b")["state"] == "Lost")
+    until(lambda: run.site("b").get("state") == "Lost")
     answer(0, a)
     since = run.status["progress"]["roundElapsedSeconds"]
     until(lambda: run.status["progress"]["roundElapsedSeconds"] > since + 1.2)

@@ -17,9 +17,12 @@ import yaml
 
 from fedjob.local.ports import reserve_port
 from harness.kubernetes.kube import until
+from harness.patience import SCALE
 
 ROOT = Path(__file__).parents[3]
 ALERTS = ROOT / "charts" / "fedjob" / "files" / "alerts.yaml"
+
+_SCRAPE = f"{500 * SCALE:.0f}ms"  # a scrape that takes longer makes all series of its target vanish
 
 
 @dataclass(frozen=True)
@@ -71,7 +74,7 @@ def prometheus(
     binary = shutil.which("prometheus")
     assert binary, "prometheus is missing; run `hack/packages metrics`"
     config = {
-        "global": {"scrape_interval": "500ms", "evaluation_interval": "500ms", "scrape_timeout": "500ms"},
+        "global": {"scrape_interval": _SCRAPE, "evaluation_interval": "500ms", "scrape_timeout": _SCRAPE},
         "rule_files": [str(ALERTS)],
         "scrape_configs": list(scrapes),
     }

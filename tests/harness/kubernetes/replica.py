@@ -48,12 +48,12 @@ class Operator:
     def kill(self) -> None:
         """Send SIGKILL, like a lost node."""
         self.process.kill()
-        self.process.join(10)
+        self.process.join(10 * SCALE)
 
     def stop(self) -> int:
         """Send SIGTERM. Return the exit code."""
         self.process.terminate()
-        self.process.join(30)
+        self.process.join(30 * SCALE)
         return -1 if self.process.exitcode is None else self.process.exitcode
 
     def scrape(self) -> str:

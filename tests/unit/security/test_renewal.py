@@ -34,6 +34,7 @@ from harness.patience import SCALE, wait_until
 
 UID = "c0ffee"
 HOUR = timedelta(hours=1)
+BRIEF = timedelta(seconds=1 + SCALE)  # a certificate's end is rounded down by up to a second
 PATIENCE_SECONDS = 30.0 * SCALE
 
 
@@ -111,7 +112,7 @@ class Job:
 
 @pytest.fixture
 def job(tmp_path: Path, serving: Any, monkeypatch: pytest.MonkeyPatch) -> Iterator[Job]:
-    monkeypatch.setattr("fedjob.client.connection._RENEW_SECONDS", 2.0)
+    monkeypatch.setattr("fedjob.client.connection._RENEW_SECONDS", 2.0 * SCALE)
     coordinator = Coordinator(["a"], frozenset(), Limits(60.0, 0.0, 30.0, 30.0, 600.0), tmp_path)
     ours = authority()
     found = Job(coordinator, tmp_path, ours, Credentials(b"", b"", b""))
@@ -244,9 +245,9 @@ def test_a_server_makes_its_handshakes_with_the_newest_certificate_and_reads_it_
 
 def test_a_call_ends_with_the_certificate_of_its_caller(job: Job, caplog: pytest.LogCaptureFixture) -> None:
     ours = job.authority
-    short = job.of_site(ours, ours, life=timedelta(seconds=2))
+    short = job.of_site(ours, ours, life=BRIEF)
     with caplog.at_level(logging.WARNING):
-        connection = job.connection(short, patience=1.0)
+        connection = job.connection(short, patience=1.0 * SCALE)
         wait_until(lambda: job.site().stream)
         with pytest.raises(ServerLost, match=r"serverLostSeconds.*certificate.*expired at \d{4}-"):
             connection.next_task(PATIENCE_SECONDS)
@@ -256,7 +257,7 @@ def test_a_call_ends_with_the_certificate_of_its_caller(job: Job, caplog: pytest
 
 def test_no_call_begins_with_a_certificate_that_has_ended_on_a_connection_that_is_open(job: Job) -> None:
     ours = job.authority
-    short = job.of_site(ours, ours, life=timedelta(seconds=2))
+    short = job.of_site(ours, ours, life=BRIEF)
     channel = Channel(job.address, "localhost", short)
     for call in (lambda: channel.fetch("0" * 32, Range(0, 0, 0)), lambda: channel.submit(iter(()))):
         with pytest.raises(TransportError, match=r"NOT_FOUND|no open round|expected its announcement"):
@@ -285,7 +286,7 @@ def test_a_closed_connection_refuses_transfers_at_once(job: Job) -> None:
 
 def test_a_certificate_that_is_renewed_late_brings_the_site_back(job: Job) -> None:
     ours = job.authority
-    connection = job.connection(job.of_site(ours, ours, life=timedelta(seconds=2)))
+    connection = job.connection(job.of_site(ours, ours, life=BRIEF))
     wait_until(lambda: job.site().stream)
     wait_until(lambda: job.site().stream is None)  # it has expired
     job.run(rounds=1)
