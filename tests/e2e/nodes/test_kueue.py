@@ -67,9 +67,8 @@ def test_a_job_that_is_preempted_once_has_the_same_bytes(queued: Cluster, tmp_pa
     job["spec"]["scheduling"] = {"queueName": QUEUE, "priorityClassName": NORMAL}
     yielding = job_fixture.submit(queued, job)
     yielding.round_reached(2)
-    assert [true_conditions(one) for one in workloads(yielding)] == [{"Admitted", "PodsReady", "QuotaReserved"}] * len(
-        SITES
-    )
+    ready = [{"Admitted", "PodsReady", "QuotaReserved"}] * len(SITES)
+    until("Kueue to see the pods", lambda: [true_conditions(one) for one in workloads(yielding)] == ready)
 
     urgent = job_fixture.submit(queued, _urgent())
     until("a site to be preempted", lambda: any("Evicted" in true_conditions(one) for one in workloads(yielding)))

@@ -22,6 +22,7 @@ from harness.chaos.faults import Violation
 from harness.chaos.job_fixture import Federation, federation
 from harness.chaos.plan import SERVER, SITES, Shape
 from harness.chaos.runner import sampled, undisturbed
+from harness.patience import scale
 
 # An update takes 6 MB, a state 8 MB. A round needs three states, three updates and the task, which barely fit.
 _SHAPE = Shape("stage", 1_000_000, 8)
@@ -29,7 +30,7 @@ _DISK_MEBIBYTES = 64
 _END_SECONDS = 120.0
 _FULL_SECONDS = 2.5
 _SLOW_FOR, _QUICK_FOR = 0.25, 0.05
-_DEADLINE_SECONDS = 4
+_DEADLINE_SECONDS = scale(4)
 _LATENCY_SECONDS = 0.6
 
 
@@ -38,7 +39,7 @@ async def full_disk(folder: Path) -> str:
     said: set[str] = set()
 
     async def disturb(job: Federation, space: Disk) -> None:
-        await _fill_and_free(job, space, said)
+        await _fill_and_free(job, space, said, "DiskFull")
 
     async with _on_a_disk(folder, "state") as stage:
         await stage(disturb)
@@ -87,9 +88,11 @@ async def silence(folder: Path) -> str:
         await _end(job)
         expected = [r.model_digest for r in job.history]
     async with federation(folder / "silent", shape, **spec) as job:
+        (gate := job.folder / "hold-c-2").touch()  # or c might answer before its line stops
         job.start()
-        await processes.until(lambda: len(job.history) >= 2, _END_SECONDS, "two rounds are complete", pause=0.001)
+        await processes.until(lambda: len(job.history) >= 2, _END_SECONDS, "two rounds are complete")
         job.lines["c"].stop()
+        gate.unlink()
         await processes.until(
             lambda: len(job.history) >= 3, 3 * _DEADLINE_SECONDS, "the round closes at its deadline", scaled=False
         )
@@ -192,12 +195,19 @@ async def _on_a_disk(folder: Path, where: str) -> AsyncIterator[Stage]:
             yield stage
 
 
-async def _fill_and_free(job: Federation, space: Disk, said: set[str]) -> None:
+async def _fill_and_free(job: Federation, space: Disk, said: set[str], awaited: str = "") -> None:
+    """Fill the disk twice, and add the conditions meanwhile to `said`. awaited: one that may take longer to appear."""
+
+    def reported() -> bool:
+        said.update(_conditions(job))
+        return awaited in said or job.exit_code is not None
+
     for begun in (6, 14):
         await processes.until(lambda n=begun: job.trainings >= n, _END_SECONDS, f"training {begun} starts", pause=0.005)  # type: ignore[misc]
         async with _full(space):
             await asyncio.sleep(_FULL_SECONDS)
-            said |= _conditions(job)
+            if not reported() and awaited and begun == 14:
+                await processes.until(reported, _END_SECONDS, f"status.json reports {awaited}")
         length = len(job.history)
         await processes.until(lambda n=length: len(job.history) > n, _END_SECONDS, "a round completes with free space")  # type: ignore[misc]
 

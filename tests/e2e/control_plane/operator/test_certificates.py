@@ -162,6 +162,7 @@ def world(admin: Any, start_operator: Any, submit: Any, kubelet: Any, tmp_path: 
     kubelet.run(SERVER, 1)
     job.wait("ServerReady", "True", "Ready")
     kubelet.run(CLIENT, 2)
+    job.wait("CertificatesReady", "True", "Issued")
     return World(admin, job, operator, tmp_path / "keys")
 
 
@@ -197,6 +198,7 @@ def test_a_requested_ca_rotation_survives_a_killed_operator(world: World, start_
     for pod in pods:
         pod.certificate.verify_directly_issued_by(x509.load_pem_x509_certificate(new))
     assert world.handshakes > LIFE_SECONDS
+    world.until("the last event, which follows the Secret", lambda: len(events(world)) >= 3)
     assert [e["reason"] for e in events(world)] == ["AuthorityIntroduced", "AuthoritySigns", "AuthorityDropped"]
     _is_worth_nothing(world, before)
     _no_key_shows(world, before)

@@ -70,6 +70,7 @@ def test_a_report_updates_the_status_and_the_response_requests_a_pause(
     assert push(report_of(operator, job), folder, status_of(job)) == HubReply()
     job.wait("Progressing", "True", "Training")
     job.wait("QuorumReached", "True", "Reached")
+    until("the sites' pods to be shown", lambda: all(site["state"] == "Running" for site in job.status["sites"]))
     status = job.status
     assert status["progress"]["completedRounds"] == 1
     assert status["metrics"] == [{"name": "accuracy", "value": "0.5"}]
@@ -114,9 +115,10 @@ def test_reports_are_limited_in_rate_size_and_age(
         other.setattr(hub_reporter, "body", lambda _: b'{"x": "' + b"x" * MAX_BYTES + b'"}')
         with pytest.raises((ValueError, ConnectionError)):
             push(where, folder, status_of(job))
-    push(where, folder, replace(status_of(job, attempt=2), sites=(SiteStatus("a", message="x" * MAX_BYTES),)))
+    report = status_of(job, attempt=2)  # no call of the API server between the two reports
+    push(where, folder, replace(report, sites=(SiteStatus("a", message="x" * MAX_BYTES),)))
     with pytest.raises(ConnectionError, match="429"):
-        push(where, folder, status_of(job, attempt=2))
+        push(where, folder, report)
 
     def stale() -> bool:
         try:
