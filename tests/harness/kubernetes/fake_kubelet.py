@@ -31,12 +31,14 @@ class KubeletPort:
     """A node's port. logs: (pod, container) → time and text of each line. folders: container's → this machine's.
 
     cut_after: bytes after which the output of the next commands breaks off, one entry per command.
+    working_folder: of commands; Python finds its packages first, like those of another image.
     """
 
     folders: dict[str, Path] = field(default_factory=dict)
     logs: dict[tuple[str, str], list[tuple[str, str]]] = field(default_factory=dict)
     running: set[tuple[str, str]] = field(default_factory=set)
     cut_after: list[int] = field(default_factory=list)
+    working_folder: Path | None = None
     commands: list[list[str]] = field(default_factory=list)
     asked: list[str] = field(default_factory=list)  # pods whose logs were requested
     port: int = 0
@@ -105,7 +107,7 @@ class KubeletPort:
         self.commands.append(command)
         cut = self.cut_after.pop(0) if self.cut_after else None
         process = await asyncio.create_subprocess_exec(
-            *command, stdout=asyncio.subprocess.PIPE, stderr=asyncio.subprocess.PIPE
+            *command, stdout=asyncio.subprocess.PIPE, stderr=asyncio.subprocess.PIPE, cwd=self.working_folder
         )
         assert process.stdout is not None
         assert process.stderr is not None

@@ -35,6 +35,8 @@ from .read_file import EXIT_NO_FILE
 READER = "reader"
 _LIFE_SECONDS = 4 * 3600  # deadline of a temporary pod whose command was killed before it could delete it
 _START_SECONDS = 300.0
+_READ = ("python", "-m", "fedjob.cli.cluster.read_file")
+_READ_IN_0_1 = ("python", "-m", "fedjob.reader")  # a volume keeps the image of the version that has written it
 
 
 class NoSuchFile(ClusterError):  # noqa: N818 - a state
@@ -49,11 +51,12 @@ class Volume:
     job: Mapping[str, Any]
     image: str = ""
     _reader: str = field(default="", init=False)
+    _program: tuple[str, ...] = field(default=_READ, init=False)
 
     async def read(self, name: str, offset: int = 0) -> AsyncGenerator[bytes]:
         """Yield a file's size in 8 bytes, then its content from `offset` on. Raises NoSuchFile and StreamCut."""
         pod, container = await self._place()
-        command = ["python", "-m", "fedjob.cli.cluster.read_file", f"{RUN_FOLDER}/{name}", str(offset)]
+        command = [*self._program, f"{RUN_FOLDER}/{name}", str(offset)]
         what = f"run a command in pod {pod} (create pods/exec in namespace {self._namespace})"
         try:
             async for data in self.cluster.execute(self._namespace, pod, container, command, what):
@@ -61,7 +64,12 @@ class Volume:
         except ExecFailed as e:
             if e.exit_code == EXIT_NO_FILE:
                 raise NoSuchFile(f"the server of {self.job['metadata']['name']} has not written {name}") from None
-            raise ClusterError(f"cannot read {name} in pod {pod}: exit code {e.exit_code}: {e.words}") from None
+            if self._program != _READ or "No module named" not in e.words:
+                raise ClusterError(f"cannot read {name} in pod {pod}: exit code {e.exit_code}: {e.words}") from None
+            self._program = _READ_IN_0_1
+            async with contextlib.aclosing(self.read(name, offset)) as stream:
+                async for data in stream:
+                    yield data
         except ApiFailure as e:
             if e.status in (404, 500):  # the pod has just ended
                 raise StreamCut(str(e)) from e
