@@ -17,6 +17,7 @@ from fedjob.telemetry.logs import as_json
 
 from . import hub, site
 from .ca.pki import NoAuthorityError
+from .kube.certificate_secret import UnknownFormatError
 from .kube.client import ApiError
 from .kube.lease import LeadershipLost
 from .options import read
@@ -43,6 +44,9 @@ def main(arguments: Sequence[str] | None = None) -> int:
         return EXIT_LOST
     except ApiError as e:
         log.error("API request failed; exiting", extra={"error": str(e)})
+        return 1
+    except UnknownFormatError as e:
+        log.error("cannot read the site's identity; exiting", extra={"error": str(e)})
         return 1
     except NoAuthorityError as e:
         log.error("no usable certificate authority; exiting", extra={"error": str(e)})

@@ -52,6 +52,7 @@ REMOTE_LABEL: Final = f"{GROUP}/remote"  # of SiteJobs at the hub whose site is 
 HASH_ANNOTATION: Final = f"{GROUP}/desired-hash"
 GATEWAY: Final = "gateway"  # role of the pods through which sites in other clusters reach the hub
 ASSIGNMENT_ANNOTATION: Final = f"{GROUP}/assignment"  # of SiteJobs in another cluster: digest of what the hub has sent
+FORMAT_ANNOTATION: Final = f"{GROUP}/format"  # of the Secrets of the CA and of a site; without it, the format is 1
 NOT_AFTER_ANNOTATION: Final = f"{GROUP}/not-after"  # of the certificate in a Secret, for people
 # On the Secret of the CA: a new value requests a rotation; the last value for which one was started; and since when
 # every certificate in use matches the present step.

@@ -23,7 +23,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from fedjob.security import certificates
 
 from .. import names
-from ..kube.certificate_secret import CA, CERT, KEY, encoded, fingerprint
+from ..kube.certificate_secret import CA, CERT, FORMAT, KEY, UnknownFormatError, check_format, encoded, fingerprint
 from ..resources.observed import Raw, moment
 from ..resources.plan import Manifest
 from ..resources.trust import Authorities, Life, Trust
@@ -155,7 +155,12 @@ def to_secret(authority: Authority, namespace: str) -> Manifest:
     return {
         "apiVersion": names.SECRET.api_version,
         "kind": names.SECRET.name,
-        "metadata": {"name": SECRET_NAME, "namespace": namespace, "labels": {names.MANAGED_BY: names.MANAGER}},
+        "metadata": {
+            "name": SECRET_NAME,
+            "namespace": namespace,
+            "labels": {names.MANAGED_BY: names.MANAGER},
+            "annotations": {names.FORMAT_ANNOTATION: FORMAT},
+        },
         "type": "kubernetes.io/tls",
         "data": secret_data(authority),
     }
@@ -178,9 +183,12 @@ def from_secret(raw: Raw, trust_domain: str) -> Authority:
     """Read the CA from its Secret. Raises NoAuthorityError."""
     name, data = raw["metadata"]["name"], raw.get("data") or {}
     try:
+        check_format(raw)
         current = _read_signer(data, KEY, CERT, _KMS)
         following = _read_signer(data, _NEXT_KEY, _NEXT_CERT, _NEXT_KMS) if _NEXT_CERT in data else None
         previous = _certificate(data[_PREVIOUS_CERT]) if _PREVIOUS_CERT in data else None
+    except UnknownFormatError as e:
+        raise NoAuthorityError(str(e)) from None
     except (KeyError, ValueError, TypeError) as e:
         raise NoAuthorityError(
             f"Secret {name} holds no valid CA ({type(e).__name__}); restore it from a backup, or delete it "

@@ -15,6 +15,21 @@ from ..resources.observed import Certificate, Raw
 from ..resources.plan import Issue, Manifest
 
 KEY, CERT, CA = "tls.key", "tls.crt", "ca.crt"
+FORMAT = "1"  # of the Secrets of the CA and of a site, which unlike those of jobs cannot be made again
+
+
+class UnknownFormatError(Exception):
+    """A Secret that a later version has written."""
+
+
+def check_format(raw: Raw) -> None:
+    """Raise UnknownFormatError unless this version can read the Secret of the CA or of a site."""
+    metadata = raw["metadata"]
+    if (found := (metadata.get("annotations") or {}).get(names.FORMAT_ANNOTATION, FORMAT)) != FORMAT:
+        raise UnknownFormatError(
+            f"Secret {metadata['name']} has the format {found} ({names.FORMAT_ANNOTATION}), expected {FORMAT}; "
+            "run the version of the operator that wrote it, or restore the Secret from a backup"
+        )
 
 
 def filled(issue: Issue, made: Credentials) -> tuple[Manifest, Certificate]:

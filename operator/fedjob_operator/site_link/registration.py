@@ -11,7 +11,7 @@ from fedjob.security.certificates import Credentials
 from fedjob.security.join_code import JoinCode
 
 from .. import names
-from ..kube.certificate_secret import CA, CERT, KEY, encoded
+from ..kube.certificate_secret import CA, CERT, FORMAT, KEY, check_format, encoded
 from ..resources.observed import Raw
 from ..resources.plan import Manifest
 from ..resources.trust import Trust
@@ -71,14 +71,20 @@ def to_secret(known: Registration, namespace: str, name: str = names.SITE_SECRET
     return {
         "apiVersion": names.SECRET.api_version,
         "kind": names.SECRET.name,
-        "metadata": {"name": name, "namespace": namespace, "labels": {names.MANAGED_BY: names.MANAGER}},
+        "metadata": {
+            "name": name,
+            "namespace": namespace,
+            "labels": {names.MANAGED_BY: names.MANAGER},
+            "annotations": {names.FORMAT_ANNOTATION: FORMAT},
+        },
         "type": "Opaque",
         "data": encoded(data),
     }
 
 
 def from_secret(raw: Raw) -> Registration | None:
-    """Read a registration from its Secret. Return None if the Secret has none."""
+    """Read a registration from its Secret. Return None if the Secret has none. Raises UnknownFormatError."""
+    check_format(raw)
     stored: Mapping[str, str] = raw.get("data") or {}
     data = {name: base64.b64decode(value) for name, value in stored.items()}
     try:

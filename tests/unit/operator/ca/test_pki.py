@@ -120,7 +120,13 @@ def test_the_fields_of_the_cas_secret(authority: pki.Authority) -> None:
     raw = pki.to_secret(authority, "system")
     assert (raw["apiVersion"], raw["kind"], raw["type"]) == ("v1", "Secret", "kubernetes.io/tls")
     labels = {"app.kubernetes.io/managed-by": "fedjob"}
-    assert raw["metadata"] == {"name": "fedjob-authority", "namespace": "system", "labels": labels}
+    notes = {"fedjob.dev/format": "1"}
+    assert raw["metadata"] == {
+        "name": "fedjob-authority",
+        "namespace": "system",
+        "labels": labels,
+        "annotations": notes,
+    }
     held = {key: base64.b64decode(value) for key, value in raw["data"].items()}
     assert held == {"tls.key": authority.current.key_pem, "tls.crt": authority.current.pem, "ca.crt": authority.bundle}
     assert held["tls.key"].startswith(b"-----BEGIN PRIVATE KEY-----")
