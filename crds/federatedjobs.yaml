@@ -1152,12 +1152,11 @@ spec:
                     maximum: 2592000
                     default: 300
                   serverLostSeconds:
-                    description: Seconds that a client waits for a lost server.
+                    description: Seconds that a client waits for a lost server. On a hub with the compatibility version 0.1, the default is 600.
                     type: integer
                     format: int64
                     minimum: 1
                     maximum: 2592000
-                    default: 7200
                   rules:
                     description: 'Rules for particular failures, each name once; the first match decides. Default: Ignore for a disrupted process,
                       Restart for any other failure.'
@@ -1453,6 +1452,11 @@ spec:
                 type: integer
                 format: int64
                 minimum: 0
+              compatibilityVersion:
+                description: Earlier version of fedjob whose defaults and reasons the job keeps.
+                type: string
+                enum:
+                - '0.1'
               startTime:
                 description: 'Time at which the job was first admitted. Allowed: an RFC 3339 time, such as 2026-01-31T12:00:00Z.'
                 type: string
@@ -1913,19 +1917,53 @@ spec:
         - rule: size(self.metadata.name) <= 40 && self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')
           message: 'metadata.name: must have at most 40 lower-case letters, digits and ''-'', starting with a letter and ending with a letter
             or digit'
-        - rule: '!(has(oldSelf.status) && has(oldSelf.status.completionTime)) || (((has(self.spec.workflow)) == (has(oldSelf.spec.workflow)) &&
-            (!(has(self.spec.workflow)) || self.spec.workflow == oldSelf.spec.workflow)) && ((has(self.spec.trainer)) == (has(oldSelf.spec.trainer))
-            && (!(has(self.spec.trainer)) || self.spec.trainer == oldSelf.spec.trainer)) && ((has(self.spec.sites)) == (has(oldSelf.spec.sites))
-            && (!(has(self.spec.sites)) || self.spec.sites == oldSelf.spec.sites)) && ((has(self.spec.model)) == (has(oldSelf.spec.model)) &&
-            (!(has(self.spec.model)) || self.spec.model == oldSelf.spec.model)) && ((has(self.spec.server)) == (has(oldSelf.spec.server)) && (!(has(self.spec.server))
-            || self.spec.server == oldSelf.spec.server)) && ((has(self.spec.failurePolicy)) == (has(oldSelf.spec.failurePolicy)) && (!(has(self.spec.failurePolicy))
-            || self.spec.failurePolicy == oldSelf.spec.failurePolicy)) && ((has(self.spec.startDeadlineSeconds)) == (has(oldSelf.spec.startDeadlineSeconds))
-            && (!(has(self.spec.startDeadlineSeconds)) || self.spec.startDeadlineSeconds == oldSelf.spec.startDeadlineSeconds)) && ((has(self.spec.activeDeadlineSeconds))
-            == (has(oldSelf.spec.activeDeadlineSeconds)) && (!(has(self.spec.activeDeadlineSeconds)) || self.spec.activeDeadlineSeconds == oldSelf.spec.activeDeadlineSeconds))
-            && ((has(self.spec.suspend)) == (has(oldSelf.spec.suspend)) && (!(has(self.spec.suspend)) || self.spec.suspend == oldSelf.spec.suspend))
-            && ((has(self.spec.scheduling)) == (has(oldSelf.spec.scheduling)) && (!(has(self.spec.scheduling)) || self.spec.scheduling == oldSelf.spec.scheduling)))'
-          message: 'spec: the job has ended and cannot run again; create a job with another name, or delete this one first. Only ttlSecondsAfterFinished
-            and cleanPodPolicy can still be changed'
+        - rule: '!(has(oldSelf.status) && has(oldSelf.status.completionTime)) || (((has(self.spec.workflow) && has(self.spec.workflow.type)) ==
+            (has(oldSelf.spec.workflow) && has(oldSelf.spec.workflow.type)) && (!(has(self.spec.workflow) && has(self.spec.workflow.type)) ||
+            self.spec.workflow.type == oldSelf.spec.workflow.type)) && ((has(self.spec.workflow) && has(self.spec.workflow.rounds)) == (has(oldSelf.spec.workflow)
+            && has(oldSelf.spec.workflow.rounds)) && (!(has(self.spec.workflow) && has(self.spec.workflow.rounds)) || self.spec.workflow.rounds
+            == oldSelf.spec.workflow.rounds)) && ((has(self.spec.workflow) && has(self.spec.workflow.quorum)) == (has(oldSelf.spec.workflow) &&
+            has(oldSelf.spec.workflow.quorum)) && (!(has(self.spec.workflow) && has(self.spec.workflow.quorum)) || self.spec.workflow.quorum ==
+            oldSelf.spec.workflow.quorum)) && ((has(self.spec.workflow) && has(self.spec.workflow.clientsPerRound)) == (has(oldSelf.spec.workflow)
+            && has(oldSelf.spec.workflow.clientsPerRound)) && (!(has(self.spec.workflow) && has(self.spec.workflow.clientsPerRound)) || self.spec.workflow.clientsPerRound
+            == oldSelf.spec.workflow.clientsPerRound)) && ((has(self.spec.workflow) && has(self.spec.workflow.close)) == (has(oldSelf.spec.workflow)
+            && has(oldSelf.spec.workflow.close)) && (!(has(self.spec.workflow) && has(self.spec.workflow.close)) || self.spec.workflow.close ==
+            oldSelf.spec.workflow.close)) && ((has(self.spec.workflow) && has(self.spec.workflow.roundTimeoutSeconds)) == (has(oldSelf.spec.workflow)
+            && has(oldSelf.spec.workflow.roundTimeoutSeconds)) && (!(has(self.spec.workflow) && has(self.spec.workflow.roundTimeoutSeconds)) ||
+            self.spec.workflow.roundTimeoutSeconds == oldSelf.spec.workflow.roundTimeoutSeconds)) && ((has(self.spec.workflow) && has(self.spec.workflow.seed))
+            == (has(oldSelf.spec.workflow) && has(oldSelf.spec.workflow.seed)) && (!(has(self.spec.workflow) && has(self.spec.workflow.seed))
+            || self.spec.workflow.seed == oldSelf.spec.workflow.seed)) && ((has(self.spec.workflow) && has(self.spec.workflow.stopWhen)) == (has(oldSelf.spec.workflow)
+            && has(oldSelf.spec.workflow.stopWhen)) && (!(has(self.spec.workflow) && has(self.spec.workflow.stopWhen)) || self.spec.workflow.stopWhen
+            == oldSelf.spec.workflow.stopWhen)) && ((has(self.spec.workflow) && has(self.spec.workflow.file)) == (has(oldSelf.spec.workflow) &&
+            has(oldSelf.spec.workflow.file)) && (!(has(self.spec.workflow) && has(self.spec.workflow.file)) || self.spec.workflow.file == oldSelf.spec.workflow.file))
+            && ((has(self.spec.workflow) && has(self.spec.workflow.customOptions)) == (has(oldSelf.spec.workflow) && has(oldSelf.spec.workflow.customOptions))
+            && (!(has(self.spec.workflow) && has(self.spec.workflow.customOptions)) || self.spec.workflow.customOptions == oldSelf.spec.workflow.customOptions))
+            && ((has(self.spec.workflow) && has(self.spec.workflow.maxExamples)) ? self.spec.workflow.maxExamples : 1000000000) == ((has(oldSelf.spec.workflow)
+            && has(oldSelf.spec.workflow.maxExamples)) ? oldSelf.spec.workflow.maxExamples : 1000000000) && (self.spec.workflow.type != ''FedAvg''
+            ? ((has(self.spec.workflow) && has(self.spec.workflow.options)) == (has(oldSelf.spec.workflow) && has(oldSelf.spec.workflow.options))
+            && (!(has(self.spec.workflow) && has(self.spec.workflow.options)) || self.spec.workflow.options == oldSelf.spec.workflow.options))
+            : ((has(self.spec.workflow) && has(self.spec.workflow.options) && has(self.spec.workflow.options.evaluate)) ? self.spec.workflow.options.evaluate
+            : false) == ((has(oldSelf.spec.workflow) && has(oldSelf.spec.workflow.options) && has(oldSelf.spec.workflow.options.evaluate)) ? oldSelf.spec.workflow.options.evaluate
+            : false) && ((has(self.spec.workflow) && has(self.spec.workflow.options) && has(self.spec.workflow.options.weighting)) ? self.spec.workflow.options.weighting
+            : ''Examples'') == ((has(oldSelf.spec.workflow) && has(oldSelf.spec.workflow.options) && has(oldSelf.spec.workflow.options.weighting))
+            ? oldSelf.spec.workflow.options.weighting : ''Examples'')) && ((has(self.spec.trainer)) == (has(oldSelf.spec.trainer)) && (!(has(self.spec.trainer))
+            || self.spec.trainer == oldSelf.spec.trainer)) && ((has(self.spec.sites)) == (has(oldSelf.spec.sites)) && (!(has(self.spec.sites))
+            || self.spec.sites == oldSelf.spec.sites)) && ((has(self.spec.model)) == (has(oldSelf.spec.model)) && (!(has(self.spec.model)) ||
+            self.spec.model == oldSelf.spec.model)) && ((has(self.spec.scheduling)) == (has(oldSelf.spec.scheduling)) && (!(has(self.spec.scheduling))
+            || self.spec.scheduling == oldSelf.spec.scheduling)) && ((has(self.spec.server) && has(self.spec.server.resources)) == (has(oldSelf.spec.server)
+            && has(oldSelf.spec.server.resources)) && (!(has(self.spec.server) && has(self.spec.server.resources)) || self.spec.server.resources
+            == oldSelf.spec.server.resources)) && ((has(self.spec.server) && has(self.spec.server.scheduling)) == (has(oldSelf.spec.server) &&
+            has(oldSelf.spec.server.scheduling)) && (!(has(self.spec.server) && has(self.spec.server.scheduling)) || self.spec.server.scheduling
+            == oldSelf.spec.server.scheduling)) && ((has(self.spec.server) && has(self.spec.server.exposure)) == (has(oldSelf.spec.server) &&
+            has(oldSelf.spec.server.exposure)) && (!(has(self.spec.server) && has(self.spec.server.exposure)) || self.spec.server.exposure ==
+            oldSelf.spec.server.exposure)) && ((has(self.spec.server) && has(self.spec.server.aggregators)) == (has(oldSelf.spec.server) && has(oldSelf.spec.server.aggregators))
+            && (!(has(self.spec.server) && has(self.spec.server.aggregators)) || self.spec.server.aggregators == oldSelf.spec.server.aggregators))
+            && ((has(self.spec.server) && has(self.spec.server.summation)) == (has(oldSelf.spec.server) && has(oldSelf.spec.server.summation))
+            && (!(has(self.spec.server) && has(self.spec.server.summation)) || self.spec.server.summation == oldSelf.spec.server.summation)) &&
+            ((has(self.spec.server) && has(self.spec.server.storage) && has(self.spec.server.storage.storageClassName)) == (has(oldSelf.spec.server)
+            && has(oldSelf.spec.server.storage) && has(oldSelf.spec.server.storage.storageClassName)) && (!(has(self.spec.server) && has(self.spec.server.storage)
+            && has(self.spec.server.storage.storageClassName)) || self.spec.server.storage.storageClassName == oldSelf.spec.server.storage.storageClassName)))'
+          message: 'spec: the job has ended and cannot run again; create a job with another name, or delete this one first. Its workflow, trainer,
+            sites, model, scheduling and server (except server.storage.size) are fixed'
         - rule: '!(has(oldSelf.status) && has(oldSelf.status.startTime) && !has(oldSelf.status.completionTime)) || (self.spec.workflow.type ==
             oldSelf.spec.workflow.type && ((has(self.spec.model)) == (has(oldSelf.spec.model)) && (!(has(self.spec.model)) || self.spec.model
             == oldSelf.spec.model)) && ((has(self.spec.server) && has(self.spec.server.storage) && has(self.spec.server.storage.storageClassName))
@@ -1937,16 +1975,43 @@ spec:
           message: 'spec: workflow.type, model, the names of sites, server.aggregators and server.storage.storageClassName cannot be changed once
             the job has started; create a new job'
         - rule: '!(has(oldSelf.status) && has(oldSelf.status.startTime) && !has(oldSelf.status.completionTime)) || (self.spec.suspend && oldSelf.spec.suspend)
-            || (self.spec.workflow == oldSelf.spec.workflow && self.spec.trainer == oldSelf.spec.trainer && ((has(self.spec.scheduling)) == (has(oldSelf.spec.scheduling))
-            && (!(has(self.spec.scheduling)) || self.spec.scheduling == oldSelf.spec.scheduling)) && ((has(self.spec.server) && has(self.spec.server.resources))
-            == (has(oldSelf.spec.server) && has(oldSelf.spec.server.resources)) && (!(has(self.spec.server) && has(self.spec.server.resources))
-            || self.spec.server.resources == oldSelf.spec.server.resources)) && ((has(self.spec.server) && has(self.spec.server.summation)) ==
-            (has(oldSelf.spec.server) && has(oldSelf.spec.server.summation)) && (!(has(self.spec.server) && has(self.spec.server.summation)) ||
-            self.spec.server.summation == oldSelf.spec.server.summation)) && ((has(self.spec.server) && has(self.spec.server.scheduling)) == (has(oldSelf.spec.server)
-            && has(oldSelf.spec.server.scheduling)) && (!(has(self.spec.server) && has(self.spec.server.scheduling)) || self.spec.server.scheduling
-            == oldSelf.spec.server.scheduling)) && ((has(self.spec.server) && has(self.spec.server.exposure)) == (has(oldSelf.spec.server) &&
-            has(oldSelf.spec.server.exposure)) && (!(has(self.spec.server) && has(self.spec.server.exposure)) || self.spec.server.exposure ==
-            oldSelf.spec.server.exposure)))'
+            || (((has(self.spec.workflow) && has(self.spec.workflow.type)) == (has(oldSelf.spec.workflow) && has(oldSelf.spec.workflow.type))
+            && (!(has(self.spec.workflow) && has(self.spec.workflow.type)) || self.spec.workflow.type == oldSelf.spec.workflow.type)) && ((has(self.spec.workflow)
+            && has(self.spec.workflow.rounds)) == (has(oldSelf.spec.workflow) && has(oldSelf.spec.workflow.rounds)) && (!(has(self.spec.workflow)
+            && has(self.spec.workflow.rounds)) || self.spec.workflow.rounds == oldSelf.spec.workflow.rounds)) && ((has(self.spec.workflow) &&
+            has(self.spec.workflow.quorum)) == (has(oldSelf.spec.workflow) && has(oldSelf.spec.workflow.quorum)) && (!(has(self.spec.workflow)
+            && has(self.spec.workflow.quorum)) || self.spec.workflow.quorum == oldSelf.spec.workflow.quorum)) && ((has(self.spec.workflow) &&
+            has(self.spec.workflow.clientsPerRound)) == (has(oldSelf.spec.workflow) && has(oldSelf.spec.workflow.clientsPerRound)) && (!(has(self.spec.workflow)
+            && has(self.spec.workflow.clientsPerRound)) || self.spec.workflow.clientsPerRound == oldSelf.spec.workflow.clientsPerRound)) && ((has(self.spec.workflow)
+            && has(self.spec.workflow.close)) == (has(oldSelf.spec.workflow) && has(oldSelf.spec.workflow.close)) && (!(has(self.spec.workflow)
+            && has(self.spec.workflow.close)) || self.spec.workflow.close == oldSelf.spec.workflow.close)) && ((has(self.spec.workflow) && has(self.spec.workflow.roundTimeoutSeconds))
+            == (has(oldSelf.spec.workflow) && has(oldSelf.spec.workflow.roundTimeoutSeconds)) && (!(has(self.spec.workflow) && has(self.spec.workflow.roundTimeoutSeconds))
+            || self.spec.workflow.roundTimeoutSeconds == oldSelf.spec.workflow.roundTimeoutSeconds)) && ((has(self.spec.workflow) && has(self.spec.workflow.seed))
+            == (has(oldSelf.spec.workflow) && has(oldSelf.spec.workflow.seed)) && (!(has(self.spec.workflow) && has(self.spec.workflow.seed))
+            || self.spec.workflow.seed == oldSelf.spec.workflow.seed)) && ((has(self.spec.workflow) && has(self.spec.workflow.stopWhen)) == (has(oldSelf.spec.workflow)
+            && has(oldSelf.spec.workflow.stopWhen)) && (!(has(self.spec.workflow) && has(self.spec.workflow.stopWhen)) || self.spec.workflow.stopWhen
+            == oldSelf.spec.workflow.stopWhen)) && ((has(self.spec.workflow) && has(self.spec.workflow.file)) == (has(oldSelf.spec.workflow) &&
+            has(oldSelf.spec.workflow.file)) && (!(has(self.spec.workflow) && has(self.spec.workflow.file)) || self.spec.workflow.file == oldSelf.spec.workflow.file))
+            && ((has(self.spec.workflow) && has(self.spec.workflow.customOptions)) == (has(oldSelf.spec.workflow) && has(oldSelf.spec.workflow.customOptions))
+            && (!(has(self.spec.workflow) && has(self.spec.workflow.customOptions)) || self.spec.workflow.customOptions == oldSelf.spec.workflow.customOptions))
+            && ((has(self.spec.workflow) && has(self.spec.workflow.maxExamples)) ? self.spec.workflow.maxExamples : 1000000000) == ((has(oldSelf.spec.workflow)
+            && has(oldSelf.spec.workflow.maxExamples)) ? oldSelf.spec.workflow.maxExamples : 1000000000) && (self.spec.workflow.type != ''FedAvg''
+            ? ((has(self.spec.workflow) && has(self.spec.workflow.options)) == (has(oldSelf.spec.workflow) && has(oldSelf.spec.workflow.options))
+            && (!(has(self.spec.workflow) && has(self.spec.workflow.options)) || self.spec.workflow.options == oldSelf.spec.workflow.options))
+            : ((has(self.spec.workflow) && has(self.spec.workflow.options) && has(self.spec.workflow.options.evaluate)) ? self.spec.workflow.options.evaluate
+            : false) == ((has(oldSelf.spec.workflow) && has(oldSelf.spec.workflow.options) && has(oldSelf.spec.workflow.options.evaluate)) ? oldSelf.spec.workflow.options.evaluate
+            : false) && ((has(self.spec.workflow) && has(self.spec.workflow.options) && has(self.spec.workflow.options.weighting)) ? self.spec.workflow.options.weighting
+            : ''Examples'') == ((has(oldSelf.spec.workflow) && has(oldSelf.spec.workflow.options) && has(oldSelf.spec.workflow.options.weighting))
+            ? oldSelf.spec.workflow.options.weighting : ''Examples'')) && self.spec.trainer == oldSelf.spec.trainer && ((has(self.spec.scheduling))
+            == (has(oldSelf.spec.scheduling)) && (!(has(self.spec.scheduling)) || self.spec.scheduling == oldSelf.spec.scheduling)) && ((has(self.spec.server)
+            && has(self.spec.server.resources)) == (has(oldSelf.spec.server) && has(oldSelf.spec.server.resources)) && (!(has(self.spec.server)
+            && has(self.spec.server.resources)) || self.spec.server.resources == oldSelf.spec.server.resources)) && ((has(self.spec.server) &&
+            has(self.spec.server.summation)) == (has(oldSelf.spec.server) && has(oldSelf.spec.server.summation)) && (!(has(self.spec.server) &&
+            has(self.spec.server.summation)) || self.spec.server.summation == oldSelf.spec.server.summation)) && ((has(self.spec.server) && has(self.spec.server.scheduling))
+            == (has(oldSelf.spec.server) && has(oldSelf.spec.server.scheduling)) && (!(has(self.spec.server) && has(self.spec.server.scheduling))
+            || self.spec.server.scheduling == oldSelf.spec.server.scheduling)) && ((has(self.spec.server) && has(self.spec.server.exposure)) ==
+            (has(oldSelf.spec.server) && has(oldSelf.spec.server.exposure)) && (!(has(self.spec.server) && has(self.spec.server.exposure)) ||
+            self.spec.server.exposure == oldSelf.spec.server.exposure)))'
           message: 'spec: workflow, trainer, scheduling and server (except server.storage.size) can only be changed while the job is paused; set
             suspend to true first'
     subresources:
@@ -1982,6 +2047,10 @@ spec:
     - name: Failure
       jsonPath: .status.failure
       type: string
+      priority: 1
+    - name: Running
+      jsonPath: .status.runningTime
+      type: date
       priority: 1
     - name: Age
       jsonPath: .metadata.creationTimestamp

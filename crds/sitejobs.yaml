@@ -128,6 +128,10 @@ spec:
                     minLength: 1
                     maxLength: 253
                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+              authorities:
+                description: 'Deprecated: has no effect.'
+                type: string
+                maxLength: 65536
               workflow:
                 description: Algorithm of the job.
                 type: object
@@ -1137,6 +1141,13 @@ spec:
                 description: Termination message of the last process that ended.
                 type: string
                 maxLength: 4096
+              approvedDigest:
+                description: 'Digest of the assignment that fedjob 0.1 accepted with an approval of 16 digits. That approval applies to no other
+                  assignment. Allowed: 64 hexadecimal digits.'
+                type: string
+                minLength: 64
+                maxLength: 64
+                pattern: ^[0-9a-f]{64}$
               certificateNotAfter:
                 description: 'Expiry time of the site''s certificate for this job. Allowed: an RFC 3339 time, such as 2026-01-31T12:00:00Z.'
                 type: string

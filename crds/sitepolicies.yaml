@@ -149,6 +149,113 @@ spec:
                         - Full
                         - ExitCode
                         default: Full
+              floor:
+                description: 'Deprecated: use limits. If both set a field, the stricter value applies, and a list allows only what is in both.'
+                type: object
+                properties:
+                  pod:
+                    description: Limits on the resources and scheduling options of a job's pods.
+                    type: object
+                    properties:
+                      maxPerJob:
+                        description: 'Maximum amount of each resource for all pods of a job together. A job must set limits for the resources
+                          listed here. Default: unlimited.'
+                        type: object
+                        maxProperties: 16
+                        additionalProperties:
+                          x-kubernetes-int-or-string: true
+                          minimum: 0
+                          minLength: 1
+                          maxLength: 32
+                          pattern: ^[0-9]+(\.[0-9]+)?(m|k|[MGTPE]|[KMGTPE]i|[eE][0-9]{1,2})?$
+                        x-kubernetes-validations:
+                        - rule: self.all(name, size(name) <= 128 && name.matches(r'^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?$'))
+                          message: each key must be a Kubernetes resource name, such as cpu, memory or nvidia.com/gpu, at most 128 characters
+                      priorityClassNames:
+                        description: 'PriorityClasses that a job may use. Default: none.'
+                        type: array
+                        maxItems: 64
+                        items:
+                          type: string
+                          minLength: 1
+                          maxLength: 253
+                          pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                        x-kubernetes-list-type: atomic
+                      queueNames:
+                        description: 'Kueue LocalQueues that a job may use. Default: none.'
+                        type: array
+                        maxItems: 64
+                        items:
+                          type: string
+                          minLength: 1
+                          maxLength: 63
+                          pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                        x-kubernetes-list-type: atomic
+                      tolerations:
+                        description: 'Tolerations that a job may use; narrower ones are allowed too. Taints named after a resource that the job
+                          requests, such as nvidia.com/gpu, are always tolerated. Default: none.'
+                        type: array
+                        maxItems: 64
+                        items:
+                          description: A toleration of node taints, as in a Kubernetes pod.
+                          type: object
+                          properties:
+                            key:
+                              description: 'Key of the taint. Default: every taint, which requires operator Exists. Allowed: a Kubernetes label
+                                key, such as team or example.com/team.'
+                              type: string
+                              minLength: 1
+                              maxLength: 317
+                              pattern: ^([a-z0-9]([-a-z0-9.]{0,251}[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$
+                            operator:
+                              description: 'How the taint''s value is compared. Exists: any value matches. Equal: only this value matches.'
+                              type: string
+                              enum:
+                              - Exists
+                              - Equal
+                              default: Equal
+                            value:
+                              description: 'Value of the taint, if operator is Equal. Default: empty. Allowed: letters, digits, ''-'', ''_'' and
+                                ''.'', starting and ending with a letter or digit.'
+                              type: string
+                              maxLength: 63
+                              pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?)?$
+                            effect:
+                              description: 'Effect of the taint. Default: every effect.'
+                              type: string
+                              enum:
+                              - NoSchedule
+                              - PreferNoSchedule
+                              - NoExecute
+                          x-kubernetes-validations:
+                          - rule: has(self.key) || self.operator == 'Exists'
+                            message: 'operator: must be Exists if key is not set'
+                          - rule: '!has(self.value) || self.value == '''' || self.operator == ''Equal'''
+                            message: 'value: must be empty if operator is Exists'
+                        x-kubernetes-list-type: atomic
+                  exchange:
+                    description: Limits on what may leave the site.
+                    type: object
+                    properties:
+                      maxRounds:
+                        description: 'Maximum number of rounds of a job. Default: unlimited.'
+                        type: integer
+                        format: int64
+                        minimum: 1
+                        maximum: 100000
+                      maxNorm:
+                        description: 'Largest L2 norm of an update: jobs must clip theirs to it or less (model.exchange.filters). Default: unlimited.'
+                        type: number
+                        minimum: 0.0001
+                        maximum: 1000000000
+                      lastWords:
+                        description: 'What the status of a SiteJob and its job reveals about a failed script. ExitCode: its exit code and the
+                          cluster''s message about the pod. Full: also the end of its log, at most 1000 characters.'
+                        type: string
+                        enum:
+                        - Full
+                        - ExitCode
+                        default: Full
               pods:
                 description: Settings that the site adds to the pods of every job. Changes do not affect running pods.
                 type: object

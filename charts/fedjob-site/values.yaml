@@ -35,6 +35,8 @@ policy:
   # Limits that hold for every job, whichever rule matches: resources, rounds, what a job may choose
   # (priority class, queue, tolerations), and how much the hub learns about a script that died.
   limits: {}
+  # Deprecated: use `limits`. If both set a field, the stricter value applies.
+  floor: {}
   # What the site adds to the pods of every job: runtimeClassName, nodeSelector, gpuTypes, env, labels,
   # annotations, stateClaim.
   pods: {}
@@ -61,8 +63,9 @@ claims: []
 
 rbac:
   # Grant the hub's operator its permissions in this namespace. Needed if the hub lists the namespace in
-  # `rbac.granted`; redundant if it has `rbac.clusterWide`.
-  grant: true
+  # `rbac.granted`; redundant if it has `rbac.clusterWide`. Null: true, but false for a release that was first
+  # installed with version 0.1.
+  grant: null
   # Who may approve jobs, besides the namespace's admins: subjects of a RoleBinding, such as {kind: Group,
   # name: data-governance, apiGroup: rbac.authorization.k8s.io}.
   approvers: []

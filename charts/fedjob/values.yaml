@@ -1,6 +1,14 @@
 # `hack/chart-readme` copies the comment above each value into README.md. values.schema.json rejects unknown
 # values.
 
+# Version whose defaults apply to the values that are null below, and to new jobs: "0.1" or "0.2". Empty: "0.1" for a
+# release that was first installed with that version, else "0.2". Argo CD and `helm template` cannot detect this.
+compatibilityVersion: ""
+
+# Deprecated: controllers that the operator runs, hub and site. Null: both. If no release is installed, setting it
+# selects the compatibility version 0.1, whose values.yaml had it.
+controllers: null
+
 # Replicas of the operator. The one that holds the Lease reconciles; all of them receive progress reports
 # from servers.
 replicas: 2
@@ -24,8 +32,9 @@ image:
 serverImage:
   # Registry. Empty: same as `image.registry`.
   registry: ""
-  # Repository. The image contains neither PyTorch nor CUDA.
-  repository: fedjob-server
+  # Repository. Null: fedjob-server, which contains neither PyTorch nor CUDA. With the compatibility version 0.1,
+  # servers use `runtimeImage` until a value of `serverImage` is set.
+  repository: null
   # Tag. Empty: the chart's appVersion.
   tag: ""
   # Digest, sha256:…; takes precedence over the tag.
@@ -62,8 +71,8 @@ rbac:
   # chart fedjob-site does. They can be created later.
   granted: []
   # Watch every namespace, with a ClusterRole. The operator can then read any Secret in the cluster whose
-  # name it knows.
-  clusterWide: false
+  # name it knows. Null: false; with the compatibility version 0.1, true unless the two lists above name a namespace.
+  clusterWide: null
   # Install ValidatingAdmissionPolicies that limit what the operator may write where RBAC cannot: names,
   # labels, owners, types of Secrets, and the pods of Jobs. Requires `rbac.create`.
   admission: true
@@ -104,30 +113,31 @@ server:
   idleSeconds: 600
   # What a job may request for its server, and whose code may create an initial model on the hub. A job that
   # requests more waits with the reason ServerNotAllowed, whose message names the value to change here. In
-  # patterns, * matches any text without /.
+  # patterns, * matches any text without /. A value that is null lists nothing; with the compatibility version 0.1,
+  # it allows everything.
   allowed:
     # Upper bound for each resource. cpu, memory and ephemeral-storage are unbounded unless listed; any
     # other resource, such as nvidia.com/gpu, is refused unless listed.
-    max: {}
+    max: null
     # Largest volume of a server. Empty: unbounded.
     maxStorage: ""
     # Most aggregators of a job. Each is a pod with the resources of its server.
     maxAggregators: 8
     # Priority classes that a job may use.
-    priorityClassNames: []
+    priorityClassNames: null
     # Tolerations that a job may set, in the syntax of a pod. A job's toleration must equal one of these or
     # be narrower.
-    tolerations: []
+    tolerations: null
     # Node labels that a job may select by, each with patterns for its values, such as {pool: [servers-*]}.
-    nodeLabels: {}
+    nodeLabels: null
     # Patterns for the keys of annotations that a job may set on its server's Service, such as
     # service.beta.kubernetes.io/*.
-    serviceAnnotations: []
+    serviceAnnotations: null
     initialModel:
       # Images, besides the runtime image, whose code may create an initial model
       # (`spec.model.initial.object`): a pattern for the repository and, optionally, a list of accepted
       # digests. The container sees neither the server's volume nor its key.
-      images: []
+      images: null
       # Whether code from the job itself (`spec.trainer.files`, or arguments in `spec.model.initial.object`)
       # may create an initial model: Allow or Deny.
       inlineCode: Allow
@@ -218,8 +228,9 @@ gateway:
 # Maximum number of jobs per namespace that have pods and assignments at the same time. Later jobs wait,
 # oldest first. 0: no limit. Lower it where a quota has room for the pods of only a few jobs, so that
 # servers do not take the quota of the sites that they wait for. It also bounds the code that a namespace
-# can send to sites before they approve: up to 256 KiB per job and site.
-jobsAtOnce: 50
+# can send to sites before they approve: up to 256 KiB per job and site. Null: 50; with the compatibility
+# version 0.1, no limit.
+jobsAtOnce: null
 
 # Number of resources that the operator reconciles concurrently.
 workers: 8

@@ -43,7 +43,7 @@ def _parser() -> argparse.ArgumentParser:
     add("--controllers", default=f"{HUB},{SITE}", help="controllers to run: hub, site or hub,site; default: hub,site")
     add("--watch-namespaces", default="", help="namespaces to watch, separated by commas; default: all")
     add("--runtime-image", default="", help="default image of training scripts; required for the hub")
-    add("--server-image", default="", help="image of the jobs' servers; required for the hub")
+    add("--server-image", default="", help="image of the jobs' servers; default: --runtime-image")
     add("--trust-domain", default="fedjob.local", help="SPIFFE trust domain of the certificates")
     add("--hub-url", default="", help="https://HOST:PORT to which servers report progress; default: no reports")
     add("--hub-name", default="", help="DNS name in the certificate of --hub-url; default: its host")
@@ -85,6 +85,7 @@ def _parser() -> argparse.ArgumentParser:
         default=600.0,
         help="how long a server keeps its pod while all its sites are queued",
     )
+    add("--compatibility-version", choices=("0.1",), help="earlier version whose defaults and reasons new jobs get")
     add("--workers", type=int, default=8, help="concurrent reconciles")
     add("--lease-seconds", type=float, default=10.0, help="duration of the lease")
     add("--resync-seconds", type=float, default=300.0, help="interval between relists")
@@ -162,15 +163,13 @@ def read(arguments: Sequence[str]) -> tuple[Settings, Ports, str]:
             f"--certificate-seconds ({given.certificate_seconds:.0f}, at least 10), "
             "so that a rotation completes before the CA expires"
         )
-    if HUB in controllers and not given.server_image:
-        parser.error("--server-image: required for the hub")
     if HUB in controllers and not given.runtime_image:
         parser.error("--runtime-image: required for the hub")
     host = given.hub_url.partition("://")[2].partition(":")[0].partition("/")[0]
     settings = Settings(
         namespace=given.namespace,
         runtime_image=given.runtime_image,
-        server_image=given.server_image,
+        server_image=given.server_image or given.runtime_image,
         identity=given.identity,
         controllers=controllers,
         namespaces=_names(given.watch_namespaces) or ((given.namespace,) if controllers == {SITE} else ()),
@@ -198,6 +197,7 @@ def read(arguments: Sequence[str]) -> tuple[Settings, Ports, str]:
         bounds=given.server_bounds,
         jobs_at_once=max(given.jobs_at_once, 0),
         server_idle_seconds=max(given.server_idle_seconds, 0.0),
+        compatibility_version=given.compatibility_version or "",
         workers=given.workers,
         resync_seconds=given.resync_seconds,
         lease_seconds=given.lease_seconds,

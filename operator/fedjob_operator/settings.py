@@ -118,6 +118,7 @@ class Settings:
     node_lost_seconds: how long a pod stays on a lost node before it is evicted.
     finish_grace_seconds: how long sites may keep running after a complete job.
     server_idle_seconds: how long a server keeps its pod while all its sites wait for admission.
+    compatibility_version: the earlier version whose defaults and reasons new jobs get, "" for none.
     """
 
     namespace: str
@@ -158,6 +159,7 @@ class Settings:
     node_lost_seconds: int = 30
     finish_grace_seconds: float = 60.0
     server_idle_seconds: float = 600.0
+    compatibility_version: str = ""
 
     @property
     def in_hub_cluster(self) -> bool:

@@ -65,7 +65,8 @@ def test_every_value_of_a_chart_that_is_listed_has_this_default() -> None:
             for key in name.split("."):
                 found = found[key]
             literal = re.match(r"`([^`]+)`", value)
-            assert literal is None or literal[1] in json.dumps(found), name
+            # A null leaves the default to the templates; tests/e2e/control_plane/charts/test_upgrade.py renders them.
+            assert literal is None or found is None or literal[1] in json.dumps(found), name
 
 
 def test_every_signal_exists() -> None:

@@ -7,8 +7,11 @@ metadata:
   name: default
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- toYaml $labels | nindent 4 }}
+  {{- if include "fedjob-site.keepsDefaults" . }}
+  annotations: {fedjob.dev/compatibility-version: "0.1"}
+  {{- end }}
 spec:
-  {{- toYaml .Values.policy | nindent 2 }}
+  {{- include "fedjob-site.policy" . | nindent 2 }}
   data: {{- toYaml .Values.data | nindent 4 }}
   {{- with .Values.caBundle }}
   caBundle: {{- toYaml . | nindent 4 }}
@@ -38,7 +41,7 @@ spec:
   storageClassName: {{ .storageClassName | quote }}
   {{- end }}
 {{- end }}
-{{- if and .Values.rbac.grant (not $remote) }}
+{{- if and (include "fedjob-site.grants" .) (not $remote) }}
 {{- range $document := .Files.Get "files/role.yaml" | splitList "\n---\n" }}
 {{- $role := $document | fromYaml }}
 {{- if eq $role.kind "ClusterRole" }}

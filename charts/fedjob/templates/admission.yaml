@@ -1,3 +1,4 @@
+{{- $_ := include "fedjob.completeValues" . -}}
 {{- /* files/admission.yaml links to operator/admission.yaml. Names contain the namespace: the kinds are cluster-scoped. */}}
 {{- if and .Values.rbac.create .Values.rbac.admission }}
 {{- $labels := include "fedjob.labels" . | fromYaml }}

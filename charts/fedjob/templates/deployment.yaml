@@ -1,3 +1,4 @@
+{{- $_ := include "fedjob.completeValues" . -}}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -86,6 +87,7 @@ spec:
             {{- include "fedjob.requireSysctls" (list $ "jobs.tcpBufferMiB") }}
             - {{ printf "--tcp-buffer-mib=%d" (int64 .) | quote }}
             {{- end }}
+            {{- include "fedjob.deprecatedArgs" . | nindent 12 }}
             {{- with .Values.extraArgs }}
             {{- toYaml . | nindent 12 }}
             {{- end }}

@@ -1,3 +1,4 @@
+{{- $_ := include "fedjob.completeValues" . -}}
 {{- $labels := include "fedjob.labels" . | fromYaml }}
 {{- with .Values.metrics.serviceMonitor }}
 {{- if .enabled }}
@@ -23,7 +24,9 @@ spec:
 {{- end }}
 {{- with .Values.metrics.podMonitor }}
 {{- if .enabled }}
+{{- if or $.Values.networkPolicy.enabled (ne $.Values.compatibilityVersion "0.1") }}
 {{- include "fedjob.checkScrape" $ }}
+{{- end }}
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor

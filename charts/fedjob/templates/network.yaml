@@ -1,3 +1,4 @@
+{{- $_ := include "fedjob.completeValues" . -}}
 # Receives progress reports from the servers of jobs, on any replica.
 apiVersion: v1
 kind: Service

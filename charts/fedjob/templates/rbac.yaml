@@ -1,3 +1,4 @@
+{{- $_ := include "fedjob.completeValues" . -}}
 {{- /* files/role.yaml links to operator/role.yaml: a ClusterRole for the watched namespaces, a Role for the operator's
 own. admission.yaml restricts what RBAC cannot. */}}
 {{- $labels := include "fedjob.labels" . | fromYaml }}

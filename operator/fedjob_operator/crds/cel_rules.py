@@ -12,6 +12,7 @@ from typing import Final
 
 from fedjob.api.v1alpha1.job import AVERAGING
 from fedjob.api.v1alpha1.names import AUTHORITY_SECRET, CHILD_PREFIX, JOINING_SECRET, SITE_SECRET
+from fedjob.api.v1alpha1.workflow import Workflow
 
 
 @dataclass(frozen=True)
@@ -31,9 +32,9 @@ _LEAST: Final = (  # `fedjob.api.v1alpha1.workflow.least_results`
 _FLAT: Final = "!has(self.server) || self.server.aggregators == 0"
 _ENDED: Final = "has(oldSelf.status) && has(oldSelf.status.completionTime)"
 _STARTED: Final = "has(oldSelf.status) && has(oldSelf.status.startTime) && !has(oldSelf.status.completionTime)"
-_SETTLED: Final = (  # fields of the spec without effect after the end of the job
-    "workflow", "trainer", "sites", "model", "server", "failurePolicy", "startDeadlineSeconds", "activeDeadlineSeconds",
-    "suspend", "scheduling",
+_SETTLED: Final = (  # fields that, with the workflow, record how an ended job has trained its model
+    "trainer", "sites", "model", "scheduling", "server.resources", "server.scheduling", "server.exposure",
+    "server.aggregators", "server.summation", "server.storage.storageClassName",
 )  # fmt: skip
 _PAUSED: Final = "self.spec.suspend && oldSelf.spec.suspend"
 
@@ -57,6 +58,22 @@ def present(root: str, path: str) -> str:
     return f"({' && '.join(found)})"
 
 
+def _same_or(path: str, default: str) -> str:
+    """Return an expression for an unchanged value at `path`, where a missing one counts as `default`."""
+    new, old = (f"({present(root, path)} ? {root}.{path} : {default})" for root in ("self", "oldSelf"))
+    return f"{new} == {old}"
+
+
+# Earlier definitions stored defaults for maxExamples and the options of FedAvg. The same manifest no longer gets
+# them from `kubectl replace`, which must not count as a change.
+_COMMON: Final = [str(field.alias) for name, field in Workflow.model_fields.items() if name != "max_examples"]
+_SAME_WORKFLOW: Final = (
+    f"{' && '.join(_same(f'spec.workflow.{name}') for name in (*_COMMON, 'file', 'customOptions'))}"
+    f" && {_same_or('spec.workflow.maxExamples', '1000000000')}"
+    f" && (self.spec.workflow.type != 'FedAvg' ? {_same('spec.workflow.options')} :"
+    f" {_same_or('spec.workflow.options.evaluate', 'false')}"
+    f""" && {_same_or("spec.workflow.options.weighting", "'Examples'")})"""
+)
 _WORKFLOW: Final[Mapping[str, tuple[Rule, ...]]] = {
     "workflow.stopWhen": (
         Rule("has(self.value) || has(self.patienceRounds)", "must set value, patienceRounds or both"),
@@ -135,9 +152,10 @@ JOB: Final[Mapping[str, tuple[Rule, ...]]] = {
             "ending with a letter or digit",
         ),
         Rule(
-            f"!({_ENDED}) || ({' && '.join(_same(f'spec.{name}') for name in _SETTLED)})",
+            f"!({_ENDED}) || ({_SAME_WORKFLOW}"
+            f" && {' && '.join(_same(f'spec.{name}') for name in _SETTLED)})",
             "spec: the job has ended and cannot run again; create a job with another name, or delete this one "
-            "first. Only ttlSecondsAfterFinished and cleanPodPolicy can still be changed",
+            "first. Its workflow, trainer, sites, model, scheduling and server (except server.storage.size) are fixed",
         ),
         Rule(
             f"!({_STARTED}) || (self.spec.workflow.type == oldSelf.spec.workflow.type"
@@ -148,7 +166,7 @@ JOB: Final[Mapping[str, tuple[Rule, ...]]] = {
             "cannot be changed once the job has started; create a new job",
         ),
         Rule(
-            f"!({_STARTED}) || ({_PAUSED}) || (self.spec.workflow == oldSelf.spec.workflow"
+            f"!({_STARTED}) || ({_PAUSED}) || ({_SAME_WORKFLOW}"
             f" && self.spec.trainer == oldSelf.spec.trainer && {_same('spec.scheduling')}"
             f" && {_same('spec.server.resources')} && {_same('spec.server.summation')}"
             f" && {_same('spec.server.scheduling')} && {_same('spec.server.exposure')})",
@@ -273,4 +291,5 @@ POLICY: Final[Mapping[str, tuple[Rule, ...]]] = {
     "spec.rules[].secrets[]": (Rule(_NOT_OWN, _OTHERS),),
     "spec.rules[].configMaps[]": (Rule(_NOT_OWN, _OTHERS),),
     "spec.limits.pod.tolerations[]": _TOLERATION,
+    "spec.floor.pod.tolerations[]": _TOLERATION,
 }

@@ -48,6 +48,7 @@ _KEYED: Final = {
     "data": "name",
     "gpuTypes": "name",
 }
+_DEFAULTED_LATER: Final = frozenset({"spec.failurePolicy.serverLostSeconds"})  # by the operator: it differs among hubs
 _SAYS_ITSELF: Final = "text"  # the title of a string with no other bound than its length
 
 
@@ -101,6 +102,7 @@ RESOURCES: Final = (
             Column("Restarts", ".status.server.restarts", "integer", wide=True),
             Column("Degraded", _condition("Degraded"), wide=True),
             Column("Failure", ".status.failure", wide=True),
+            Column("Running", ".status.runningTime", "date", wide=True),  # deprecated
         ),
     ),
     Resource(
@@ -235,7 +237,8 @@ class _Structural:
         """Return the schema of the value at `path`."""
         found = {**_KINDS[_kind(node, path)](node), **self._inner(node, path)}
         described = {"description": _description(node)} if "description" in node else {}
-        default = {"default": node["default"]} if node.get("default") not in (None, [], {}) else {}
+        has_default = node.get("default") not in (None, [], {}) and path not in _DEFAULTED_LATER
+        default = {"default": node["default"]} if has_default else {}
         generated = workflow_rules(node) if VARIANTS in node else _name_rules(node)
         return {**described, **found, **default, **self.rules(path, tuple(generated))}
 

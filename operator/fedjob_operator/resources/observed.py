@@ -242,6 +242,7 @@ class ObservedSite:
     children: tuple[Child, ...] = ()
     certificate: Certificate | None = None
     last_error: str = ""  # the API server's message if it rejected a write of the last reconcile
+    kept_approval: str | None = None  # see `deprecated.kept_approval`
 
     @property
     def raw(self) -> Raw:

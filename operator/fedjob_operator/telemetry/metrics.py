@@ -21,6 +21,7 @@ from prometheus_client.registry import Collector
 from fedjob import __version__
 
 from .. import names
+from ..resources import deprecated
 from ..resources.observed import Certificate, Raw, condition
 from ..resources.trust import PHASES, Authorities
 
@@ -148,6 +149,16 @@ class JobCollector(Collector):
         self._ends = ends
 
     def collect(self) -> Iterator[Metric]:
+        """Yield the series, with their deprecated labels."""
+        for family in self._families():
+            family.samples = [
+                sample._replace(labels=labels)
+                for sample in family.samples
+                for labels in deprecated.series(family.name, sample.labels)
+            ]
+            yield family
+
+    def _families(self) -> Iterator[Metric]:
         """Yield the series. Ten minutes after a job ends, only `fedjob_jobs` counts it; its failure shows for a day."""
         jobs = list(self._store.raws(names.FEDERATED_JOB.name))
         yield self._objects()

@@ -362,11 +362,7 @@ def test_deadlines_and_pausing_may_be_edited_at_any_time(admin: Kube, namespace:
 OVER = "the job has ended and cannot run again; create a job with another name"
 
 
-@pytest.mark.parametrize(
-    ("path", "value"),
-    [(path, value) for path, value, _ in JOB_EDITS]
-    + [("spec/suspend", True), ("spec/activeDeadlineSeconds", 7200), ("spec/failurePolicy/siteRestarts", 9)],
-)
+@pytest.mark.parametrize(("path", "value"), [(path, value) for path, value, _ in JOB_EDITS])
 def test_an_edit_of_a_job_that_has_ended_is_refused_and_says_what_to_do(
     admin: Kube, namespace: str, path: str, value: Any
 ) -> None:
@@ -385,9 +381,26 @@ def test_a_job_that_has_ended_may_be_labelled_and_cleaned_up(admin: Kube, namesp
         ("metadata/labels", {"team": "a"}),
         ("spec/ttlSecondsAfterFinished", 60),
         ("spec/cleanPodPolicy", "All"),
+        ("spec/suspend", True),
+        ("spec/activeDeadlineSeconds", 7200),
+        ("spec/failurePolicy/siteRestarts", 9),
     ):
         document = changed(document, path, value)
         remake(admin, namespace, document)
+
+
+@pytest.mark.parametrize("status", [{"startTime": NOW}, {"startTime": NOW, "completionTime": NOW}])
+def test_a_job_may_be_replaced_without_the_defaults_that_earlier_definitions_stored(
+    admin: Kube, namespace: str, status: dict[str, str]
+) -> None:
+    spec = {"trainer": {"files": {"train.py": "print()"}}, "sites": [{"name": "a"}]}
+    stored = {"rounds": 3, "maxExamples": 10**9, "options": {"evaluate": True, "weighting": "Examples"}}
+    document = {**job(), "spec": {**spec, "workflow": stored}}
+    make(admin, namespace, document)
+    admin.patch(FEDERATED_JOB, namespace, document["metadata"]["name"], {"status": status}, "/status")
+    for other in ({"rounds": 3}, {**stored, "rounds": 4}, {**stored, "maxExamples": 5}, {**stored, "quorum": 1}):
+        assert "spec: " in refusal(admin, namespace, changed(document, "spec/workflow", other), remake)
+    remake(admin, namespace, changed(document, "spec/workflow", {"rounds": 3, "options": {"evaluate": True}}))
 
 
 QUANTITIES = [

@@ -1,3 +1,4 @@
+{{- $_ := include "fedjob.completeValues" . -}}
 {{- if .Values.gateway.address }}
 {{- $config := .Files.Get "files/gateway.cfg" }}
 apiVersion: v1

@@ -1,3 +1,4 @@
+{{- $_ := include "fedjob.completeValues" . -}}
 {{- if .Values.gateway.address }}
 {{- $service := .Values.gateway.service }}
 apiVersion: v1

@@ -1,3 +1,4 @@
+{{- $_ := include "fedjob.completeValues" . -}}
 {{- /* `helm test`: a pod that checks the API server and the operator, without changing anything. */}}
 {{- $name := printf "%s-test" (include "fedjob.fullname" .) }}
 {{- define "fedjob.testHook" -}}

@@ -24,6 +24,7 @@ from fedjob.security.spiffe import Identity, spiffe
 
 from ... import names
 from ...names import FEDERATED_JOB, SITE_JOB
+from ...resources import deprecated
 from ...resources.observed import Observed, Raw, SiteJob, moment
 from ...resources.plan import NOTHING, Create, Delete, Issue, Manifest, Plan
 from ...resources.trust import Trust
@@ -90,14 +91,17 @@ def desired_state(seen: Observed, now: datetime, settings: Settings, trust: Trus
     metadata, now = seen.job["metadata"], now.replace(microsecond=0)  # the status has whole seconds
     if "deletionTimestamp" in metadata:
         return NOTHING  # the garbage collector deletes its children
+    version = deprecated.compatibility_version(seen.job, settings.compatibility_version)
+    settings = replace(settings, compatibility_version=version)
+    seen = replace(seen, pods=deprecated.with_reasons(seen.pods, version))
     try:
-        job = read(seen.job)
+        job = read({**seen.job, "spec": deprecated.with_defaults(seen.job["spec"], version)})
     except JobFileError as e:
-        memory = remember(seen.job, None)
+        memory = remember(seen.job, None, version)
         wrong = State(FALSE, "Invalid", str(e))
         return compose(StatusInput(seen, memory, wrong, now)) if memory.verdict is None else NOTHING
     case = Context(seen, job, now, settings, trust)
-    memory = remember(seen.job, job.spec)
+    memory = remember(seen.job, job.spec, version)
     if memory.verdict is not None:
         return _after_the_end(case, memory)
     problem = _objection(case)
@@ -137,7 +141,10 @@ def _objection(case: Context) -> State | None:
     if foreign := [child for child in case.seen.children if not child.owned]:
         return State(FALSE, "NameConflict", f"{foreign[0].kind} {foreign[0].name} exists and has another owner")
     spec = case.job.spec
-    if without_code := script.missing(spec.trainer, case.settings.runtime_image) or script.missing_workflow(spec):
+    # 0.1 started every job, and a hub's own runtime image may contain the script.
+    checks = case.settings.compatibility_version != deprecated.V0_1
+    without_script = script.missing(spec.trainer, case.settings.runtime_image) if checks else None
+    if without_code := without_script or script.missing_workflow(spec):
         return without_code
     if not case.settings.gateway and (far := [site.name for site in case.seen.sites.values() if site.remote]):
         why = f"{sites.named(far)}: in another cluster, but the hub has no gateway (gateway.address of its chart)"
@@ -371,7 +378,8 @@ def _stalled(case: Context, silent: float | None) -> State | None:
         return None
     seconds = round(_round_seconds(case))
     rounds = f"{case.completed_rounds} of {case.job.spec.workflow.rounds} rounds"
-    return State(FALSE, "RoundOverdue", f"{rounds} complete, the next is overdue; a round may take {seconds} s")
+    reason = deprecated.reason("RoundOverdue", case.settings.compatibility_version)
+    return State(FALSE, reason, f"{rounds} complete, the next is overdue; a round may take {seconds} s")
 
 
 def _old_runs(case: Context, memory: PersistedState) -> list[Delete]:

@@ -27,6 +27,7 @@ class PersistedState:
     of the hub changes neither a running job nor an approved assignment.
     storage_class: of the server's volume, which cannot change even if the installation's default does.
     quorum: the fewest results with which a round counts; 0 if the spec is invalid.
+    compatibility_version: the earlier version whose defaults the job keeps, "" for none.
     """
 
     attempt: int = 1
@@ -44,6 +45,7 @@ class PersistedState:
     image: str = ""
     quorum: int = 0
     server_image: str = ""
+    compatibility_version: str = ""
 
     def active_seconds(self, now: datetime) -> float:
         """Return the seconds since the start, without the time suspended or waiting for admission of the sites."""
@@ -54,7 +56,7 @@ class PersistedState:
         return _seconds(now, self.started_at) - idle
 
 
-def remember(job: Raw, spec: JobSpec | None) -> PersistedState:
+def remember(job: Raw, spec: JobSpec | None, compatibility_version: str = "") -> PersistedState:
     """Read the state from a job's status. spec: source of the restart budget, None if it is invalid."""
     status: Raw = job.get("status") or {}
     server: Raw = status.get("server") or {}
@@ -87,6 +89,7 @@ def remember(job: Raw, spec: JobSpec | None) -> PersistedState:
         quorum=_quorum(status, spec) if spec else int(status.get("quorum") or 0),
         # Version 0.1 had one image for scripts and servers.
         server_image=str(server.get("image") or status.get("runtimeImage") or ""),
+        compatibility_version=compatibility_version,
     )
 
 

@@ -38,7 +38,7 @@ _SITE_KEYS = (
 _KEYS = (
     "observedGeneration", "operatorNamespace", "state", "attempt", "runtimeImage", "quorum", "startTime", "runningTime",
     "completionTime", "duration", "failure", "suspendedTime", "suspendedSeconds", "waitingTime", "waitingSeconds",
-    "conditions", "server", "sites", "siteSummary", "certificates",
+    "conditions", "server", "sites", "siteSummary", "certificates", "compatibilityVersion",
 )  # fmt: skip
 
 
@@ -179,6 +179,7 @@ def _numbers(facts: StatusInput) -> dict[str, Any]:
         "attempt": memory.attempt,
         "runtimeImage": memory.image or None,
         "quorum": memory.quorum or None,
+        "compatibilityVersion": memory.compatibility_version or None,
         "startTime": _time(memory.started_at),
         "runningTime": _time(memory.running_at),
         "completionTime": _time(memory.ended_at),
@@ -224,7 +225,7 @@ def _hindrance(facts: StatusInput) -> str:
         return facts.certified.reason
     if server is not None and server.status == FALSE and server.reason not in _QUIET:
         return server.reason
-    if progressing.reason in _HINDRANCES | {"RoundOverdue", "NotReported"}:
+    if progressing.reason in _HINDRANCES | {"RoundOverdue", "Stalled", "NotReported"}:
         return progressing.reason
     return obstacles.of_the_quorum(facts.memory.quorum, facts.views)
 

@@ -18,6 +18,7 @@ _FORMER_MAX_EXAMPLES = 10**9  # was a default, so stored assignments have it and
 # added later.
 _UNJUDGED: dict[str, Any] = {
     "approval": True,
+    "authorities": True,  # has no effect
     "suspend": True,
     "job": {"attempt"},
     "restarts": {"forgiven"},
@@ -37,11 +38,14 @@ def assignment_digest(spec: SiteJobSpec) -> str:
     return hashlib.sha256(canonical.encode()).hexdigest()
 
 
-def word(rule: str, spec: SiteJobSpec) -> State:
-    """Return the condition Accepted of an assignment for which `rule` requires approval."""
+def word(rule: str, spec: SiteJobSpec, kept: str | None = None) -> State:
+    """Return the condition Accepted of an assignment for which `rule` requires approval.
+
+    kept: the full digest that a short one in spec.approval stands for.
+    """
     wanted, given = assignment_digest(spec), spec.approval
-    if given is None or given.digest != wanted:
-        other = _other(given.digest) if given is not None else ""
+    if given is None or (kept or given.digest) != wanted:
+        other = _other(kept or given.digest) if given is not None else ""
         return State(UNKNOWN, "NeedsApproval", f"rule {rule} requires approval{other}; {_how(wanted, spec)}")
     by = given.by or "a person"
     if given.decision == "Approved":

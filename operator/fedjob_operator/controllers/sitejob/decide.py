@@ -29,7 +29,7 @@ from fedjob.jobfile.schema import as_written
 from fedjob.security.spiffe import Identity, spiffe
 
 from ... import names
-from ...resources import diagnosis
+from ...resources import deprecated, diagnosis
 from ...resources.observed import BatchJob, ObservedSite, Raw, condition, read_usage, stamp
 from ...resources.plan import NOTHING, Create, Delete, Issue, Plan
 from ...resources.trust import Trust
@@ -39,6 +39,8 @@ from ..common.conditions import FALSE, TRUE, State, present, settle, transitions
 from ..common.diff import differing
 from ..common.manifests.meta import Owner
 from ..common.run import limit_text, pause_seconds, previous_run_alive, run_condition, run_failure, since_death
+from .approval import assignment_digest
+from .limits import hides_last_words
 from .manifests import client as build
 from .policy import judge
 
@@ -46,7 +48,7 @@ _BAD_WHEN_TRUE = frozenset({"Finished"})
 _QUIET = frozenset({"Accepted", "NotStarted", "NotFinished", "Pending", "Suspended", "Finished", "Succeeded"})
 _KEYS = (
     "observedGeneration", "attempt", "run", "restarts", "lastTermination", "certificateNotAfter", "certificateIssuer",
-    "trustBundle", "usage", "conditions",
+    "trustBundle", "usage", "approvedDigest", "conditions",
 )  # fmt: skip
 _UNFINISHED = State(FALSE, "NotFinished")
 
@@ -91,7 +93,9 @@ def desired_state(seen: ObservedSite, now: datetime, settings: Settings, trust: 
         Identity(spec.trust_domain, spec.job.uid, spec.site)
     except IdentityError as e:
         return _without_pods(seen, State(FALSE, "Refused", f"spec.job.uid: {e}"), now)
-    accepted, data = judge(policy, spec, now)
+    kept = deprecated.kept_approval(seen.site_job, spec, assignment_digest)
+    seen = replace(seen, pods=deprecated.with_reasons(seen.pods, settings.compatibility_version), kept_approval=kept)
+    accepted, data = judge(policy, spec, now, kept)
     if policy is None or accepted.status != TRUE or spec.suspend:
         return _without_pods(seen, accepted, now)
     owner = Owner(names.SITE_JOB, metadata["namespace"], metadata["name"], metadata["uid"])
@@ -101,12 +105,14 @@ def desired_state(seen: ObservedSite, now: datetime, settings: Settings, trust: 
 def _with_pods(at: build.ClientContext, seen: ObservedSite, accepted: State, now: datetime, trust: Trust) -> Plan:
     script, attempt = _remember(seen.site_job), at.spec.job.attempt
     if condition(seen.site_job, "Finished")[0] == TRUE and script.attempt == attempt:
-        return NOTHING
+        if seen.kept_approval is None or "approvedDigest" in seen.site_job["status"]:
+            return NOTHING
+        ended = SiteStep(script, present(seen.site_job, "Running"), present(seen.site_job, "Finished"))
+        return _told(seen, ended, accepted, now)
     issue, renewal = _certificate(at, seen, now, trust)
     if issue and not issue[0].renews and seen.unsigned is not None:
         return replace(_unsigned(seen, script, accepted, now), issue=issue, again=_CERTIFICATE_SECONDS)
-    silent = at.policy.limits.exchange.last_words == "ExitCode"
-    found = step(script, _speechless(seen) if silent else seen, at.spec, now)
+    found = step(script, _speechless(seen) if hides_last_words(at.policy) else seen, at.spec, now)
     told = _told(seen, found, accepted, now, stops=script.attempt != attempt)
     create = (_run_of(at, found.script.run, first=script.run == 0),) if found.start else ()
     soon = [s for s in (renewal, found.again) if s is not None]
@@ -294,6 +300,7 @@ def _told(seen: ObservedSite, found: SiteStep, accepted: State, now: datetime, *
         "lastTermination": script.last,
         **_certified(seen, before),
         "usage": _usage(seen, now, stops=stops),
+        "approvedDigest": before.get("approvedDigest") or seen.kept_approval,
         "conditions": conditions,
     }
     status = {key: value for key, value in status.items() if value is not None}

@@ -7,41 +7,66 @@ tolerations affect other workloads of the site's cluster, and a runtime class de
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
+from typing import Any
+
+from pydantic.alias_generators import to_camel
 
 from fedjob.api import PolicySpec, SiteJobSpec
 from fedjob.api.quantity import number
+from fedjob.api.v1alpha1.policy import ExchangeLimits
 from fedjob.api.v1alpha1.site_job import AssignedTrainer
 from fedjob.api.v1alpha1.workflows.peer import PeerOptions, PeerWorkflow
 
+from ...resources import deprecated
 from ..common.allow_list import covers, taint
 
 
 def objections(policy: PolicySpec, assignment: SiteJobSpec) -> Iterator[str]:
     """Yield the violations of an assignment, each with the field of the policy's spec."""
-    pod, pods, trainer, asked = policy.limits.pod, policy.pods, assignment.trainer, assignment.scheduling
-    yield from _amounts(pod.max_per_job, trainer)
-    rounds, most_rounds = assignment.workflow.rounds, policy.limits.exchange.max_rounds
-    if most_rounds is not None and rounds > most_rounds:
-        yield f"workflow.rounds: {rounds} exceeds {most_rounds} (limits.exchange.maxRounds)"
-    norm = min((each.clip for each in assignment.exchange.filters), default=None)
-    if (most_norm := policy.limits.exchange.max_norm) is not None and (norm is None or norm > most_norm):
-        clipped = "not clipped" if norm is None else f"clipped to {norm:g}"
-        yield f"exchange.filters: updates are {clipped}, allowed is {most_norm:g} (limits.exchange.maxNorm)"
+    pods, trainer, asked = policy.pods, assignment.trainer, assignment.scheduling
+    for name, limits in deprecated.limits(policy).items():
+        yield from _amounts(limits.pod.max_per_job, trainer, name)
+        yield from _exchange(limits.exchange, assignment, name)
     if isinstance(assignment.workflow, PeerWorkflow):
         yield from _holding(policy, assignment.workflow.options)
     own = [pods.runtime_class_name] if pods.runtime_class_name else []
     yield from unlisted("scheduling.runtimeClassName:", asked.runtime_class_name, "pods.runtimeClassName", own)
-    priorities = pod.priority_class_names
-    yield from unlisted(
-        "scheduling.priorityClassName:", asked.priority_class_name, "limits.pod.priorityClassNames", priorities
-    )
-    yield from unlisted("scheduling.queueName:", asked.queue_name, "limits.pod.queueNames", pod.queue_names)
+    for field, listed in _lists(policy, "priority_class_names"):
+        yield from unlisted("scheduling.priorityClassName:", asked.priority_class_name, field, listed)
+    for field, listed in _lists(policy, "queue_names"):
+        yield from unlisted("scheduling.queueName:", asked.queue_name, field, listed)
     yield from unlisted("trainer.gpuType:", trainer.gpu_type, "pods.gpuTypes", [gpu.name for gpu in pods.gpu_types])
     if trainer.gpu_type is not None and not accelerators(trainer):
         yield f"trainer.gpuType: {trainer.gpu_type} needs a GPU in trainer.resources.limits, such as nvidia.com/gpu"
-    for toleration in asked.tolerations:
-        if not any(covers(entry, toleration) for entry in pod.tolerations):
-            yield f"scheduling.tolerations: {taint(toleration)} is not allowed (limits.pod.tolerations)"
+    for field, listed in _lists(policy, "tolerations"):
+        for toleration in asked.tolerations:
+            if not any(covers(entry, toleration) for entry in listed):
+                yield f"scheduling.tolerations: {taint(toleration)} is not allowed ({field})"
+
+
+def hides_last_words(policy: PolicySpec) -> bool:
+    """Return whether the end of a failed script's log must stay at the site."""
+    return any(limits.exchange.last_words == "ExitCode" for limits in deprecated.limits(policy).values())
+
+
+def _lists(policy: PolicySpec, attribute: str) -> list[tuple[str, tuple[Any, ...]]]:
+    """Return path and entries of each allow list that the policy sets for a scheduling option, or an empty one."""
+    field = f"pod.{to_camel(attribute)}"
+    pods = {name: limits.pod for name, limits in deprecated.limits(policy).items()}
+    given = [
+        (f"{name}.{field}", getattr(pod, attribute)) for name, pod in pods.items() if attribute in pod.model_fields_set
+    ]
+    return given or [(f"limits.{field}", ())]
+
+
+def _exchange(most: ExchangeLimits, assignment: SiteJobSpec, name: str) -> Iterator[str]:
+    rounds = assignment.workflow.rounds
+    if most.max_rounds is not None and rounds > most.max_rounds:
+        yield f"workflow.rounds: {rounds} exceeds {most.max_rounds} ({name}.exchange.maxRounds)"
+    norm = min((each.clip for each in assignment.exchange.filters), default=None)
+    if most.max_norm is not None and (norm is None or norm > most.max_norm):
+        clipped = "not clipped" if norm is None else f"clipped to {norm:g}"
+        yield f"exchange.filters: updates are {clipped}, allowed is {most.max_norm:g} ({name}.exchange.maxNorm)"
 
 
 def unlisted(what: str, value: str | None, field: str, listed: Collection[str] | None) -> Iterator[str]:
@@ -58,14 +83,14 @@ def _holding(policy: PolicySpec, options: PeerOptions) -> Iterator[str]:
         yield "workflow.options.publish: false needs a volume, or a suspension would lose the model (pods.stateClaim)"
 
 
-def _amounts(most_of: Mapping[str, str], trainer: AssignedTrainer) -> Iterator[str]:
+def _amounts(most_of: Mapping[str, str], trainer: AssignedTrainer, field: str) -> Iterator[str]:
     for name, most in most_of.items():
         asked = trainer.resources.limits.get(name)
         if asked is None:
             if "/" not in name:
-                yield f"trainer.resources.limits: {name} is required, at most {most} (limits.pod.maxPerJob)"
+                yield f"trainer.resources.limits: {name} is required, at most {most} ({field}.pod.maxPerJob)"
         elif number(asked) * trainer.nodes > number(most):
-            yield f"{name}: {asked} on {trainer.nodes} nodes exceeds {most} (limits.pod.maxPerJob)"
+            yield f"{name}: {asked} on {trainer.nodes} nodes exceeds {most} ({field}.pod.maxPerJob)"
 
 
 def accelerators(trainer: AssignedTrainer) -> list[str]:

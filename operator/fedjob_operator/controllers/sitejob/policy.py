@@ -24,8 +24,13 @@ from .limits import unlisted
 _MAX_SHOWN = 200  # characters of a command in a message
 
 
-def judge(policy: PolicySpec | None, spec: SiteJobSpec, now: datetime) -> tuple[State, DataVolume | None]:
-    """Return the condition Accepted, and the policy's entry for the job's data, None if the job names no data."""
+def judge(
+    policy: PolicySpec | None, spec: SiteJobSpec, now: datetime, kept_approval: str | None = None
+) -> tuple[State, DataVolume | None]:
+    """Return the condition Accepted, and the policy's entry for the job's data, None if the job names no data.
+
+    kept_approval: the full digest that a short one in spec.approval stands for.
+    """
     if policy is None:
         return State(
             UNKNOWN, "NoPolicy", "this namespace has no SitePolicy named default; no job runs without one"
@@ -43,7 +48,7 @@ def judge(policy: PolicySpec | None, spec: SiteJobSpec, now: datetime) -> tuple[
         return State(FALSE, "DataNotFound", f"data {entry.name} has {has}, expected {spec.data_version}"), None
     if rule.approval == "Automatic":
         return State(TRUE, "Accepted", f"rule {rule.name}"), entry
-    return approval.word(rule.name, spec), entry
+    return approval.word(rule.name, spec, kept_approval), entry
 
 
 def _fitting(policy: PolicySpec, spec: SiteJobSpec, now: datetime) -> tuple[Rule | None, list[str]]:

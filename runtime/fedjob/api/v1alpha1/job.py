@@ -528,7 +528,11 @@ class FailurePolicy(Part):
         description="Seconds without a connected client after which a round proceeds without the site.",
     )
     server_lost_seconds: int = Field(
-        default=7200, ge=1, le=MAX_ROUND_SECONDS, description="Seconds that a client waits for a lost server."
+        default=7200,
+        ge=1,
+        le=MAX_ROUND_SECONDS,
+        description="Seconds that a client waits for a lost server. On a hub with the compatibility version 0.1, the "
+        "default is 600.",
     )
     rules: tuple[FailureRule, ...] = Field(
         default=(),

@@ -334,6 +334,11 @@ class PolicySpec(Part):
         default_factory=Limits,
         description="Limits for every assignment, whichever rule matches. No approval can exceed them.",
     )
+    floor: Limits | None = Field(
+        default=None,
+        description="Deprecated: use limits. If both set a field, the stricter value applies, and a list allows only "
+        "what is in both.",
+    )
     pods: SitePods = Field(
         default_factory=SitePods,
         description="Settings that the site adds to the pods of every job. Changes do not affect running pods.",

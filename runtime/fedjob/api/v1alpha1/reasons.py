@@ -242,6 +242,10 @@ JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
                 "The server has not reported a completed round for longer than a round may take.",
                 "See the server's log and status.sites.",
             ),
+            "Stalled": Reason(
+                "Deprecated: RoundOverdue, on a hub with the compatibility version 0.1.",
+                "See the server's log and status.sites.",
+            ),
             "NotReported": Reason(
                 "The server is ready but has not reported to the hub. It may be running rounds nevertheless.",
                 "See the server's log, the hub's Service and NetworkPolicies, and --hub-url. `fedjob logs` "

@@ -19,6 +19,7 @@ from fedjob.api.v1alpha1.fields import (
     Part,
     Quantity,
     Sentence,
+    Sha256Hex,
     Timestamp,
     Uid,
 )
@@ -117,6 +118,9 @@ class SiteJobSpec(Part):
         "not ready.",
     )
     server: AssignedServer = Field(description="The job's server.")
+    authorities: str | None = Field(
+        default=None, max_length=65_536, title="text", description="Deprecated: has no effect."
+    )
     workflow: AnyWorkflow = Field(description="Algorithm of the job.")
     exchange: Exchange = Field(
         default_factory=Exchange, description="Tensors that the site and the server exchange, and their format."
@@ -159,6 +163,11 @@ class SiteJobStatus(Status):
     )
     last_termination: Sentence | None = Field(
         default=None, description="Termination message of the last process that ended."
+    )
+    approved_digest: Sha256Hex | None = Field(
+        default=None,
+        description="Digest of the assignment that fedjob 0.1 accepted with an approval of 16 digits. That approval "
+        "applies to no other assignment.",
     )
     certificate_not_after: Timestamp | None = Field(
         default=None, description="Expiry time of the site's certificate for this job."

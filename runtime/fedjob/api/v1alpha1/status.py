@@ -1,6 +1,6 @@
 """Status of a FederatedJob. The job's server reports its progress; the operator writes all other fields."""
 
-from typing import Annotated
+from typing import Annotated, Literal
 
 from pydantic import Field
 
@@ -233,6 +233,9 @@ class JobStatus(Status):
         default=None,
         description="Minimum number of results for a round to count. A job without a quorum keeps the default "
         "that it started with.",
+    )
+    compatibility_version: Literal["0.1"] | None = Field(
+        default=None, description="Earlier version of fedjob whose defaults and reasons the job keeps."
     )
     start_time: Timestamp | None = Field(default=None, description="Time at which the job was first admitted.")
     running_time: Timestamp | None = Field(default=None, description="Time at which the first round started.")

@@ -129,7 +129,7 @@ def test_every_series_has_its_value() -> None:
     for family in metrics.registry.collect():
         for sample in family.samples:
             if sample.name.startswith("fedjob_") and not sample.name.endswith(("_bucket", "_created")):
-                values = " ".join(value for _, value in sorted(sample.labels.items()))
+                values = " ".join(value for name, value in sorted(sample.labels.items()) if name != "namespace")
                 found.setdefault(sample.name, {})[values] = sample.value
     assert found == EXPECTED
     buckets = metrics.registry.get_sample_value

@@ -17,6 +17,7 @@ from fedjob.config import MALLOC_ENVIRONMENT, Report, ServerConfig, text
 from fedjob.security.tls import SERVER_ENVIRONMENT
 
 from .... import names
+from ....resources import deprecated
 from ....resources.plan import Create, Issue, Manifest
 from ....settings import Settings
 from ...common.manifests import ca_bundle, code, network
@@ -290,6 +291,7 @@ def _initial_model(of: ServerContext) -> dict[str, Any]:
     initial = spec.model.initial
     assert initial is not None
     command = ["python", "-m", "fedjob.server.model_from_code", "make", literal(str(initial.object)), _MADE]
+    command = deprecated.making_model(command)
     made = {
         **container("initial-model", spec.trainer.image or of.settings.runtime_image, command, resources(of, ())),
         "env": environment(variables),
@@ -307,7 +309,7 @@ def _initial_model(of: ServerContext) -> dict[str, Any]:
 
 def _taken_over(of: ServerContext) -> dict[str, Any]:
     """Return the init container that moves the initial model to the state volume, once. It runs no code of the job."""
-    command = ["python", "-m", "fedjob.server.model_from_code", "copy", _MADE, _INITIAL]
+    command = deprecated.copying_model(["python", "-m", "fedjob.server.model_from_code", "copy", _MADE, _INITIAL])
     return {
         **container("take-model", of.settings.server_image, command, resources(of, of.settings.server_limits)),
         "env": environment({"PYTHONDONTWRITEBYTECODE": "1"}),

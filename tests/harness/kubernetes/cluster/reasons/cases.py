@@ -37,6 +37,7 @@ NOT_HERE: Final = {
     Told(
         "FederatedJob", "Progressing", "RoundOverdue"
     ): "it takes more than five minutes: tests/unit/operator/federatedjob/test_timing.py",
+    Told("FederatedJob", "Progressing", "Stalled"): "it needs an upgraded hub: tests/unit/operator/test_deprecated.py",
     Told(
         "FederatedJob", "Failed", "WorkflowFailed"
     ): "this hub denies such code: tests/process/test_custom_workflow.py",

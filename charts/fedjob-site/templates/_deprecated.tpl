@@ -1,0 +1,20 @@
+{{/* What keeps releases and values of version 0.1 working. docs/guides/hub-admin/upgrade.md lists it for users. */}}
+
+{{/* "yes" if the release was first installed with the chart of 0.1. Later upgrades recognize it by an annotation. */}}
+{{- define "fedjob-site.keepsDefaults" -}}
+{{- if .Release.IsUpgrade -}}
+{{- $live := lookup "fedjob.dev/v1alpha1" "SitePolicy" .Release.Namespace "default" -}}
+{{- $chart := dig "metadata" "labels" "helm.sh/chart" "" $live -}}
+{{- if or (eq $chart "fedjob-site-0.1.0") (dig "metadata" "annotations" "fedjob.dev/compatibility-version" "" $live) }}yes{{ end -}}
+{{- end -}}
+{{- end }}
+
+{{/* "yes" if the hub's operator gets its permissions from this release, which 0.1 gave only on request. */}}
+{{- define "fedjob-site.grants" -}}
+{{- if kindIs "invalid" .Values.rbac.grant | ternary (not (include "fedjob-site.keepsDefaults" .)) .Values.rbac.grant }}yes{{ end -}}
+{{- end }}
+
+{{/* The policy without an empty `floor`, which the definitions and the operator of 0.2.0 reject. */}}
+{{- define "fedjob-site.policy" -}}
+{{ ternary (omit .Values.policy "floor") .Values.policy (empty .Values.policy.floor) | toYaml }}
+{{- end }}

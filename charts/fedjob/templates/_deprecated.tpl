@@ -1,0 +1,84 @@
+{{/* What keeps releases and values of version 0.1 working. docs/guides/hub-admin/upgrade.md lists it for users. */}}
+
+{{/* Completes .Values in place. Every template calls it first, as Helm does not define their order. */}}
+{{- define "fedjob.completeValues" -}}
+{{- if not (hasKey .Values "completed") }}
+{{- $_ := set .Values "completed" true }}
+{{- $_ := include "fedjob.addLaterValues" . }}
+{{- $live := dict }}
+{{- if .Release.IsUpgrade }}{{ $live = lookup "apps/v1" "Deployment" .Release.Namespace (include "fedjob.operator" .) }}{{ end }}
+{{- $flags := dict }}
+{{- range $container := dig "spec" "template" "spec" "containers" list $live }}
+{{- if eq $container.name "operator" }}
+{{- range $container.args }}{{ if not (has . ($.Values.extraArgs | default list)) }}{{ $_ := set $flags (splitList "=" . | first) true }}{{ end }}{{ end }}
+{{- end }}
+{{- end }}
+{{- $wide := true }}
+{{- if not .Values.compatibilityVersion }}
+{{- /* Only the chart of 0.1 gave its operator no bounds, and only its values had `controllers`. */}}
+{{- $old := ternary (or (hasKey $flags "--compatibility-version") (not (hasKey $flags "--server-bounds"))) (not (empty .Values.controllers)) (not (empty $flags)) }}
+{{- $_ := set .Values "compatibilityVersion" (ternary "0.1" "0.2" $old) }}
+{{- $wide = not (hasKey $flags "--watch-namespaces") }}
+{{- end }}
+{{- $_ := set .Values "compatibilityVersion" (toString .Values.compatibilityVersion) }}
+{{- $old := eq .Values.compatibilityVersion "0.1" }}
+{{- if kindIs "invalid" .Values.rbac.clusterWide }}
+{{- $_ := set .Values.rbac "clusterWide" (and $old $wide (empty .Values.rbac.namespaces) (empty .Values.rbac.granted)) }}
+{{- end }}
+{{- if kindIs "invalid" .Values.jobsAtOnce }}{{ $_ := set .Values "jobsAtOnce" (ternary 0 50 $old) }}{{ end }}
+{{- $image := .Values.serverImage }}
+{{- if and $old (not (or $image.registry $image.repository $image.tag $image.digest)) }}
+{{- $_ := set .Values "serverImage" .Values.runtimeImage }}
+{{- else }}
+{{- $_ := set $image "repository" ($image.repository | default "fedjob-server") }}
+{{- end }}
+{{- $allowed := .Values.server.allowed }}
+{{- $unset := list }}
+{{- range $name := list "max" "priorityClassNames" "tolerations" "nodeLabels" "serviceAnnotations" }}
+{{- if kindIs "invalid" (index $allowed $name) }}{{ $unset = append $unset $name }}{{ $_ := unset $allowed $name }}{{ end }}
+{{- end }}
+{{- $initial := $allowed.initialModel | default dict }}
+{{- if kindIs "invalid" $initial.images }}{{ $unset = append $unset "initialModel.images" }}{{ $_ := unset $initial "images" }}{{ end }}
+{{- if and $old $unset }}{{ $_ := set $allowed "unrestricted" $unset }}{{ end }}
+{{- end }}
+{{- end }}
+
+{{/* `helm upgrade --reuse-values` replaces this chart's defaults with the previous chart's, which lack later values.
+files/values.yaml links to values.yaml, which templates cannot read. */}}
+{{- define "fedjob.addLaterValues" -}}
+{{- if not (and (hasKey (.Values.kms | default dict) "mount") (hasKey (.Values.gateway | default dict) "clusterDomain")) }}
+{{- $defaults := .Files.Get "files/values.yaml" | fromYaml }}
+{{- $later := pick $defaults "serverImage" "kms" "gateway" }}
+{{- $_ := set $later "server" (pick $defaults.server "idleSeconds" "allowed") }}
+{{- $_ := set $later "rbac" (pick $defaults.rbac "admission") }}
+{{- $_ := include "fedjob.addMissing" (list .Values $later) }}
+{{- end }}
+{{- end }}
+
+{{/* Like `merge`, but keeps false, 0 and "". Takes a list: the values, their defaults. */}}
+{{- define "fedjob.addMissing" -}}
+{{- $values := first . }}
+{{- range $name, $default := last . }}
+{{- if not (hasKey $values $name) }}{{ $_ := set $values $name $default }}
+{{- else if and (kindIs "map" $default) (kindIs "map" (index $values $name)) }}{{ $_ := include "fedjob.addMissing" (list (index $values $name) $default) }}{{ end }}
+{{- end }}
+{{- end }}
+
+{{/* Arguments of the operator. Later upgrades recognize the compatibility version by its argument. */}}
+{{- define "fedjob.deprecatedArgs" -}}
+{{- if eq .Values.compatibilityVersion "0.1" }}
+- --compatibility-version=0.1
+{{- end }}
+{{- with .Values.controllers }}
+- {{ printf "--controllers=%s" (join "," .) | quote }}
+{{- end }}
+{{- end }}
+
+{{- define "fedjob.deprecatedNotes" -}}
+{{- if eq .Values.compatibilityVersion "0.1" }}
+This release keeps the defaults of fedjob 0.1 (compatibilityVersion).
+{{- with .Values.server.allowed.unrestricted }} Jobs may use anything for their servers that these
+values of server.allowed would restrict, until you set them ({{ join ", " . }}).{{ end }}
+See "Adopt the current defaults" in docs/guides/hub-admin/upgrade.md.
+{{ end }}
+{{- end }}

@@ -1,0 +1,236 @@
+"""What upgraded hubs keep of version 0.1: `floor`, defaults, reasons, labels, and commands for old images."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+from dataclasses import replace
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from fedjob.api import PolicySpec, SiteJobSpec
+from fedjob.api.v1alpha1.workflows.fedavg import FedAvgOptions
+from fedjob_operator import names
+from fedjob_operator.bounds import server_bounds
+from fedjob_operator.ca import pki
+from fedjob_operator.controllers.sitejob import limits
+from fedjob_operator.crds.generate import definitions
+from fedjob_operator.kube.certificate_secret import UnknownFormatError
+from fedjob_operator.options import read
+from fedjob_operator.resources import deprecated
+from fedjob_operator.resources.trust import Trust
+from fedjob_operator.site_link import registration
+from fedjob_operator.telemetry.metrics import Metrics
+
+ASSIGNMENT = SiteJobSpec.model_validate({
+    "trustDomain": "hub.example", "site": "a", "sites": ["a"], "server": {"address": "server:8443", "name": "server"},
+    "job": {"name": "digits", "namespace": "team-a", "uid": "u", "attempt": 1},
+    "workflow": {"rounds": 10}, "restarts": {"allowed": 3},
+    "trainer": {"image": "i", "command": ["python"], "resources": {"limits": {"memory": "2Gi"}}},
+})  # fmt: skip
+GPU = {"key": "gpu", "operator": "Exists"}
+
+
+def objections(first: Any, second: Any, scheduling: Any = None) -> list[bool]:
+    """Return whether an assignment is refused, with either section as `limits` and the other as `floor`."""
+    assignment = SiteJobSpec.model_validate({**ASSIGNMENT.model_dump(), "scheduling": scheduling or {}})
+    policies = ({"limits": first, "floor": second}, {"limits": second, "floor": first})
+    return [bool(list(limits.objections(PolicySpec.model_validate(each), assignment))) for each in policies]
+
+
+@pytest.mark.security
+@pytest.mark.parametrize(
+    ("strict", "lax"),
+    [
+        ({"exchange": {"maxRounds": 9}}, {"exchange": {"maxRounds": 10}}),
+        ({"pod": {"maxPerJob": {"memory": "1Gi"}}}, {"pod": {"maxPerJob": {"memory": "2048Mi"}}}),
+        ({"pod": {"maxPerJob": {"cpu": "1"}}}, {"pod": {"maxPerJob": {"memory": "4Gi"}}}),
+        ({"exchange": {"maxNorm": 1.0}}, {"exchange": {"maxRounds": 10}}),
+    ],
+)
+def test_the_stricter_of_floor_and_limits_applies(strict: Any, lax: Any) -> None:
+    assert objections(strict, lax) == objections(strict, {}) == [True, True]
+    assert objections(lax, lax) == objections(lax, {}) == [False, False]
+
+
+@pytest.mark.security
+@pytest.mark.parametrize(
+    ("field", "entry", "other", "scheduling"),
+    [
+        ("queueNames", "q", "r", {"queueName": "q"}),
+        ("priorityClassNames", "p", "r", {"priorityClassName": "p"}),
+        ("tolerations", GPU, {"key": "spot", "operator": "Exists"}, {"tolerations": [GPU]}),
+    ],
+)
+def test_an_option_must_be_in_every_list_that_is_set(field: str, entry: Any, other: Any, scheduling: Any) -> None:
+    listed = {"pod": {field: [entry]}}
+    for allowing in ({}, {"pod": {}}, {"pod": {field: [other, entry]}}):
+        assert objections(listed, allowing, scheduling) == [False, False]
+    for refusing in ({"pod": {field: []}}, {"pod": {field: [other]}}):
+        assert objections(listed, refusing, scheduling) == [True, True]
+    assert objections({}, {}, scheduling) == [True, True]
+
+
+@pytest.mark.security
+@pytest.mark.parametrize(("hiding", "other"), [("floor", "limits"), ("limits", "floor")])
+def test_a_log_stays_at_the_site_if_either_section_says_so(world: Any, hiding: str, other: str) -> None:
+    key = world.submit()
+    spec = world.objects[(names.SITE_POLICY.name, key.namespace, "default")]["spec"]
+    sections = {hiding: {"exchange": {"lastWords": "ExitCode"}}, other: {"exchange": {"lastWords": "Full"}}}
+    world.put(names.SITE_POLICY, key.namespace, "default", spec={**spec, **sections})
+    world.up(key)
+    world.end_pod(world.pods(names.CLIENT)[0], 7, "row 12 of the patients")
+    world.settle()
+    told = json.dumps([raw.get("status") for (kind, _, _), raw in world.objects.items() if kind != names.POD.name])
+    assert "exit code 7" in told
+    assert "patients" not in told
+
+
+def as_of_0_1(world: Any, version: str = "0.1") -> None:
+    world.settings = replace(world.settings, compatibility_version=version)
+
+
+def lost_seconds(world: Any, job: str) -> set[int]:
+    specs = (raw["spec"] for (kind, _, _), raw in world.objects.items() if kind == names.SITE_JOB.name)
+    return {spec["serverLostSeconds"] for spec in specs if spec["job"]["name"] == job}
+
+
+def test_a_job_keeps_the_defaults_of_the_hub_at_its_start(world: Any) -> None:
+    as_of_0_1(world)
+    world.up(world.submit("before", failurePolicy={"siteRestarts": 1}))
+    world.up(world.submit("explicit", failurePolicy={"serverLostSeconds": 7200}))
+    as_of_0_1(world, "")
+    world.up(world.submit("after"))
+    as_of_0_1(world)
+    world.settle()
+    assert [lost_seconds(world, job) for job in ("before", "explicit", "after")] == [{600}, {7200}, {7200}]
+
+
+@pytest.mark.parametrize(("version", "reason"), [("0.1", "Stalled"), ("", "RoundOverdue")])
+def test_an_overdue_round_has_the_hubs_reason_and_a_series_for_each(world: Any, version: str, reason: str) -> None:
+    as_of_0_1(world, version)
+    key = world.submit(workflow={"type": "FedAvg", "rounds": 3, "roundTimeoutSeconds": 100})
+    world.up(key)
+    world.now += timedelta(seconds=401)
+    world.settle()
+    assert world.condition(key, "Progressing") == ("False", reason)
+    assert world.status(key)["state"] == reason
+    metrics = Metrics()
+    metrics.observe_store(world.store)
+    series = [(s.name, s.labels) for family in metrics.registry.collect() for s in family.samples]
+    overdue = [labels["reason"] for _, labels in series if labels.get("type") == "Progressing"]
+    assert overdue == ["RoundOverdue", "Stalled"]
+    assert {name for name, labels in series if labels.get("namespace") == key.namespace} == deprecated.NAMESPACE_LABELED
+
+
+@pytest.mark.parametrize(("version", "reason"), [("0.1", "ImagePull"), ("", "ImageNotFound")])
+def test_a_pods_problem_has_the_hubs_reason(world: Any, version: str, reason: str) -> None:
+    as_of_0_1(world, version)
+    key = world.submit()
+    world.settle()
+    waiting = {"name": "server", "state": {"waiting": {"reason": "ErrImagePull", "message": "manifest unknown"}}}
+    world.add_pod(world.jobs(names.SERVER)[0], {"phase": "Pending", "containerStatuses": [waiting]})
+    world.settle()
+    assert world.condition(key, "ServerReady") == ("False", reason)
+
+
+@pytest.mark.parametrize(("version", "reason"), [("0.1", "Accepted"), ("", "CodeMissing")])
+def test_an_upgraded_hub_starts_a_script_that_its_runtime_image_may_have(world: Any, version: str, reason: str) -> None:
+    as_of_0_1(world, version)
+    key = world.submit(trainer={"command": ["python", "train.py"]})
+    world.settle()
+    assert world.condition(key, "Accepted")[1] == reason
+
+
+SERVERS = {
+    "max": {"server": {"resources": {"limits": {"nvidia.com/gpu": "1"}}}},
+    "priorityClassNames": {"server": {"scheduling": {"priorityClassName": "high"}}},
+    "tolerations": {"server": {"scheduling": {"tolerations": [GPU]}}},
+    "nodeLabels": {"server": {"scheduling": {"nodeSelector": {"pool": "servers"}}}},
+    "serviceAnnotations": {"server": {"exposure": {"annotations": {"example.com/a": "b"}}}},
+    "initialModel.images": {
+        "model": {"initial": {"object": "net:Net"}},
+        "trainer": {"image": "fedjob-runtime:other", "command": ["python", "/app/train.py"]},
+    },
+}
+
+
+@pytest.mark.parametrize("field", SERVERS)
+def test_an_unrestricted_bound_allows_only_its_own_option(world: Any, field: str) -> None:
+    key = world.submit(**SERVERS[field])
+    for unrestricted, reason in ((sorted(SERVERS.keys() - {field}), "ServerNotAllowed"), ([field], "Accepted")):
+        world.settings = replace(world.settings, bounds=server_bounds(json.dumps({"unrestricted": unrestricted})))
+        world.settle()
+        assert world.condition(key, "Accepted")[1] == reason
+
+
+def test_servers_use_the_runtime_image_without_their_own() -> None:
+    assert read(["--runtime-image=runtime:1"])[0].server_image == "runtime:1"
+
+
+def test_the_rule_for_an_unchanged_workflow_names_every_field() -> None:
+    schema = definitions()["federatedjobs.yaml"]["spec"]["versions"][0]["schema"]["openAPIV3Schema"]
+    fields = {*schema["properties"]["spec"]["properties"]["workflow"]["properties"]}
+    fields |= {f"options.{field.alias}" for field in FedAvgOptions.model_fields.values()}
+    rules = [each["rule"] for each in schema["x-kubernetes-validations"] if "maxExamples" in each["rule"]]
+    assert [{name for name in fields if f"oldSelf.spec.workflow.{name})" not in rule} for rule in rules] == [set()] * 2
+
+
+def test_the_secrets_of_ca_and_site_are_read_without_a_format_and_refused_with_a_later_one() -> None:
+    authority = pki.create("hub.example", datetime.now(UTC), timedelta(days=1))
+    known = registration.Registration("a", "hub:443", "hub.example", "code", Trust("", "bundle"))
+    ca, site = pki.to_secret(authority, "n"), registration.to_secret(known, "n")
+    for secret in (ca, site):
+        assert secret["metadata"].pop("annotations") == {names.FORMAT_ANNOTATION: "1"}
+    assert pki.from_secret(ca, "hub.example").trust == authority.trust
+    assert registration.from_secret(site) == known
+    for secret in (ca, site):
+        secret["metadata"]["annotations"] = {names.FORMAT_ANNOTATION: "2"}
+    with pytest.raises(pki.NoAuthorityError, match="has the format 2"):
+        pki.from_secret(ca, "hub.example")
+    with pytest.raises(UnknownFormatError, match="has the format 2"):
+        registration.from_secret(site)
+
+
+def init_containers(world: Any, folder: Path) -> list[list[str]]:
+    """Return the commands of a server's init containers, with their volumes in `folder`."""
+    world.submit(model={"initial": {"object": "net:weights"}})
+    world.settle()
+    pod = world.jobs(names.SERVER)[0]["spec"]["template"]["spec"]
+    for volume in (names.FIRST_FOLDER, names.STATE_FOLDER):
+        Path(f"{folder}{volume}").mkdir(parents=True)
+    commands = (each["command"][1:] for each in pod["initContainers"])
+    return [[sys.executable, *(f"{folder}{w}" if w.startswith("/") else w for w in words)] for words in commands]
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("image", ["0.1", "current"])
+def test_the_initial_model_is_made_and_copied_once_in_any_image(world: Any, tmp_path: Path, image: str) -> None:
+    make, copy = init_containers(world, tmp_path)
+    (tmp_path / "net.py").write_text("import numpy\nweights = {'w': numpy.ones(3, 'float32')}")
+    environment = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"}
+    if image == "0.1":  # its package had `initial` and a module `server`; the working folder comes first on the path
+        (tmp_path / "fedjob").mkdir()
+        (tmp_path / "fedjob" / "__init__.py").touch()
+        (tmp_path / "fedjob" / "server.py").touch()
+        (tmp_path / "fedjob" / "initial.py").write_text("import sys\nopen(sys.argv[2], 'w').write(sys.argv[1])")
+
+    def run(command: list[str]) -> int:
+        return subprocess.run(command, cwd=tmp_path, env=environment, check=False, timeout=60).returncode
+
+    made, kept = (Path(word) for word in copy[-2:])
+    made.symlink_to(tmp_path / "net.py")
+    assert run(copy) != 0
+    assert not kept.exists()
+    made.unlink()
+    assert (run(make), run(copy)) == (0, 0)
+    first = made.read_bytes()
+    assert (first == b"net:weights") == (image == "0.1")
+    made.write_bytes(b"another")
+    assert run(copy) == 0
+    assert kept.read_bytes() == first
