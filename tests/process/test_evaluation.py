@@ -10,6 +10,7 @@ import numpy as np
 
 from fedjob.model import FLModel
 from fedjob.wire import wire_pb2 as wire
+from harness.patience import scale
 
 if TYPE_CHECKING:
     from conftest import Hosted, Puppet
@@ -71,7 +72,7 @@ def test_a_job_that_no_site_evaluates_is_complete(host: Callable[..., Hosted], u
 
 
 def test_a_job_whose_time_is_over_while_it_is_evaluated_is_complete(host: Callable[..., Hosted]) -> None:
-    hosted, a, _ = trained(host, activeDeadlineSeconds=10)
+    hosted, a, _ = trained(host, activeDeadlineSeconds=scale(10))
     a.task("Evaluate")
     assert hosted.wait() == 0
     state, reason, message = ended(hosted)
