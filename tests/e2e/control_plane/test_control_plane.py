@@ -65,7 +65,11 @@ def test_a_user_has_no_rights_but_those_that_are_given_and_every_call_is_logged(
     with pytest.raises(RefusedError) as refused:
         plane.user(SCIENTIST).create(POD, namespace, "a")
     assert refused.value.code == 403
-    mine = [event for event in plane.audit("scientist") if event.get("objectRef", {}).get("namespace") == namespace]
+
+    def logged() -> list[Any]:
+        return [event for event in plane.audit("scientist") if event.get("objectRef", {}).get("namespace") == namespace]
+
+    mine = until("the audit event, which follows the response", logged)
     assert [(event["verb"], event["responseStatus"]["code"]) for event in mine] == [("create", 403)]
 
 

@@ -43,14 +43,17 @@ def forger(plane: ControlPlane, admin: Kube, namespace: str) -> Kube:
     """A client with the operator's token, once the policies are in force."""
     found = plane.user(OPERATOR)
 
-    def refused() -> bool:
+    def refused(words: str, kind: Kind, name: str, **parts: Any) -> bool:
         try:
-            make(found, admin, namespace, names.CONFIG_MAP, "other", dryRun="All")
+            make(found, admin, namespace, kind, name, dryRun="All", **parts)
         except RefusedError as e:
-            return "objects named fj-" in e.message
+            return words in e.message
         return False
 
-    until("the policies to be in force", refused)
+    on_host = {"template": {"spec": {**JOB_SPEC["template"]["spec"], "hostPID": True}}}
+    until("the policy on children", lambda: refused("objects named fj-", names.CONFIG_MAP, "other"))
+    until("the policy on Secrets", lambda: refused("Secrets of type", names.SECRET, "fj-a", **OPAQUE))
+    until("the policy on Jobs", lambda: refused("must not share", names.JOB, "fj-a-s1", spec=on_host))
     return found
 
 
