@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import json
-import os
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -14,9 +13,9 @@ from typing import Any
 import pytest
 import yaml
 
-from fedjob.local.ports import reserve_port
 from fedjob_operator import names
-from harness.kubernetes.control_plane import ADMIN, ControlPlane
+from harness.kubernetes.chart_operator import Replica, account_token, operator_arguments
+from harness.kubernetes.control_plane import ControlPlane
 from harness.kubernetes.helm import ROOT, Helm, HelmError, one
 from harness.kubernetes.kube import Kube, until
 
@@ -82,16 +81,10 @@ def test_upgrade_and_rollback_change_the_operator_and_nothing_of_a_job(
     admin.create(names.FEDERATED_JOB, release, "digits", spec=JOB)
     before = _versions(admin, release)
     installer.run("upgrade", "fedjob", CHART, "-n", release, "--reuse-values", "--set", "workers=3")
-    assert "--workers=3" in _arguments(admin, release)
+    assert "--workers=3" in operator_arguments(admin, release)
     installer.run("rollback", "fedjob", "1", "-n", release)
-    assert "--workers=8" in _arguments(admin, release)
+    assert "--workers=8" in operator_arguments(admin, release)
     assert _versions(admin, release) == before
-
-
-def _arguments(admin: Kube, namespace: str) -> list[str]:
-    path = f"/apis/apps/v1/namespaces/{namespace}/deployments/fedjob-operator"
-    found: list[str] = admin.call("GET", path)["spec"]["template"]["spec"]["containers"][0]["args"]
-    return found
 
 
 def _versions(admin: Kube, namespace: str) -> dict[str, Any]:
@@ -111,29 +104,6 @@ def test_uninstall_leaves_definitions_and_jobs_and_a_second_install_finds_them(
     assert not roles
     installer.run("install", "fedjob", CHART, "-n", release, "--set", f"rbac.namespaces={{{release}}}")
     assert admin.get(names.FEDERATED_JOB, release, "digits")
-
-
-class Replica:
-    """The operator as a process, with the token of the chart's own service account and the chart's own arguments."""
-
-    def __init__(self, plane: ControlPlane, admin: Kube, namespace: str, log: Path) -> None:
-        token = _token(admin, namespace, "fedjob-operator")
-        self.metrics, reports = reserve_port(), reserve_port()
-        content = yaml.safe_load(plane.kubeconfig(ADMIN).read_text())
-        content["users"][0]["user"] = {"token": token}
-        kubeconfig = log.with_name("kubeconfig")
-        kubeconfig.write_text(yaml.safe_dump(content))
-        ports = ["--metrics-port", str(self.metrics), "--reports-port", str(reports)]
-        command = [sys.executable, "-m", "fedjob_operator", *_arguments(admin, namespace), *ports]
-        environment = {**os.environ, "KUBECONFIG": str(kubeconfig), "POD_NAMESPACE": namespace, "POD_NAME": "replica-1"}
-        with log.open("wb") as out:
-            self.process = subprocess.Popen(command, stdout=out, stderr=subprocess.STDOUT, env=environment)
-
-
-def _token(admin: Kube, namespace: str, account: str) -> str:
-    path = f"/api/v1/namespaces/{namespace}/serviceaccounts/{account}/token"
-    body = {"apiVersion": "authentication.k8s.io/v1", "kind": "TokenRequest", "spec": {}}
-    return str(admin.call("POST", path, body)["status"]["token"])
 
 
 @pytest.fixture
@@ -178,7 +148,7 @@ def test_the_charts_own_test_sees_what_works_and_what_does_not(
             group = "/api/v1" if found["kind"] == "ServiceAccount" else "/apis/rbac.authorization.k8s.io/v1"
             admin.call("POST", f"{group}/namespaces/{release}/{found['kind'].lower()}s", found)
     token = tmp_path / "token"
-    token.write_text(_token(admin, release, "fedjob-test"))
+    token.write_text(account_token(admin, release, "fedjob-test"))
     until("the Lease", lambda: admin.get(names.LEASE, release, "fedjob-operator"))
     until("the operator to be ready", lambda: _check(plane, token, release, replica.metrics).returncode == 0)
     assert not admin.list(names.FEDERATED_JOB, release)
