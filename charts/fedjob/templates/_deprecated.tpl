@@ -15,8 +15,14 @@
 {{- end }}
 {{- $wide := true }}
 {{- if not .Values.compatibilityVersion }}
-{{- /* Only the chart of 0.1 gave its operator no bounds, and only its values had `controllers`. */}}
-{{- $old := ternary (or (hasKey $flags "--compatibility-version") (not (hasKey $flags "--server-bounds"))) (not (empty .Values.controllers)) (not (empty $flags)) }}
+{{- /* Without a release to look at: only the values of 0.1 had `controllers`. */}}
+{{- $old := not (empty .Values.controllers) }}
+{{- if .Release.IsUpgrade }}
+{{- with lookup "v1" "Service" .Release.Namespace (printf "%s-metrics" (include "fedjob.operator" .)) }}
+{{- $chart := dig "metadata" "labels" "helm.sh/chart" "" . }}
+{{- $old = or (eq $chart "fedjob-0.1.0") (eq (dig "metadata" "annotations" "fedjob.dev/compatibility-version" "" .) "0.1") }}
+{{- end }}
+{{- end }}
 {{- $_ := set .Values "compatibilityVersion" (ternary "0.1" "0.2" $old) }}
 {{- $wide = not (hasKey $flags "--watch-namespaces") }}
 {{- end }}
@@ -64,7 +70,14 @@ files/values.yaml links to values.yaml, which templates cannot read. */}}
 {{- end }}
 {{- end }}
 
-{{/* Arguments of the operator. Later upgrades recognize the compatibility version by its argument. */}}
+{{/* Metadata of the operator's Service, by which later upgrades recognize the compatibility version. */}}
+{{- define "fedjob.deprecatedMetadata" -}}
+{{- if eq .Values.compatibilityVersion "0.1" -}}
+annotations: {fedjob.dev/compatibility-version: "0.1"}
+{{- end }}
+{{- end }}
+
+{{/* Arguments of the operator. */}}
 {{- define "fedjob.deprecatedArgs" -}}
 {{- if eq .Values.compatibilityVersion "0.1" }}
 - --compatibility-version=0.1
