@@ -14,7 +14,17 @@
 {{- if kindIs "invalid" .Values.rbac.grant | ternary (not (include "fedjob-site.keepsDefaults" .)) .Values.rbac.grant }}yes{{ end -}}
 {{- end }}
 
-{{/* The policy without an empty `floor`, which the definitions and the operator of 0.2.0 reject. */}}
+{{/* The policy without an empty `floor`, which the definitions and the operator of 0.2.0 reject. These definitions
+also erased a stored `floor`, and Helm 3 sends no field that is unchanged in the manifest: it returns as `limits`. */}}
 {{- define "fedjob-site.policy" -}}
-{{ ternary (omit .Values.policy "floor") .Values.policy (empty .Values.policy.floor) | toYaml }}
+{{- $policy := omit .Values.policy "floor" }}
+{{- with .Values.policy.floor }}
+{{- $name := "floor" }}
+{{- if and $.Release.IsUpgrade (empty $policy.limits) }}
+{{- $live := lookup "fedjob.dev/v1alpha1" "SitePolicy" $.Release.Namespace "default" }}
+{{- if and $live (not (hasKey $live.spec "floor")) }}{{ $name = "limits" }}{{ end }}
+{{- end }}
+{{- $_ := set $policy $name . }}
+{{- end }}
+{{- $policy | toYaml }}
 {{- end }}
