@@ -1,4 +1,4 @@
-"""Deprecated behavior of version 0.1 that upgraded hubs and their stored resources rely on.  PURE
+"""Deprecated behavior of earlier versions that upgraded hubs and their stored resources rely on.  PURE
 
 docs/guides/hub-admin/upgrade.md lists it for users. The charts have their part in `templates/_deprecated.tpl`.
 """
@@ -13,7 +13,7 @@ from typing import Final
 
 from pydantic import BaseModel
 
-from fedjob.api import PolicySpec, SiteJobSpec
+from fedjob.api import FederatedJob, PolicySpec, SiteJobSpec
 from fedjob.api.v1alpha1.policy import Limits
 
 from .observed import Pod, Raw, condition
@@ -38,6 +38,9 @@ NAMESPACE_LABELED: Final = frozenset({
     "fedjob_job_server_restarts", "fedjob_job_sites",
 })  # fmt: skip
 """Metrics that have the label `namespace` beside `job_namespace`."""
+
+FORMER_MAX_EXAMPLES: Final = 10**9
+"""The default of workflow.maxExamples in 0.2.0, whose definitions stored it in every job and assignment."""
 
 _SERVER_LOST_SECONDS: Final = 600
 _SHORT_DIGITS: Final = 16
@@ -90,6 +93,14 @@ def with_defaults(spec: Raw, version: str) -> Raw:
     if version != V0_1:
         return spec
     return {**spec, "failurePolicy": {"serverLostSeconds": _SERVER_LOST_SECONDS, **(spec.get("failurePolicy") or {})}}
+
+
+def for_server(job: FederatedJob, image: str) -> FederatedJob:
+    """Return a job as its server can read it. 0.2.0 stored a default in running jobs that servers of 0.1 reject."""
+    if not image.endswith(":0.1.0") or job.spec.workflow.max_examples != FORMER_MAX_EXAMPLES:
+        return job
+    workflow = job.spec.workflow.model_copy(update={"max_examples": None})
+    return job.model_copy(update={"spec": job.spec.model_copy(update={"workflow": workflow})})
 
 
 def reason(current: str, version: str) -> str:

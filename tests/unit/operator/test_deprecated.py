@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import json
 import os
 import subprocess
@@ -18,7 +19,7 @@ from fedjob.api.v1alpha1.workflows.fedavg import FedAvgOptions
 from fedjob_operator import names
 from fedjob_operator.bounds import server_bounds
 from fedjob_operator.ca import pki
-from fedjob_operator.controllers.sitejob import limits
+from fedjob_operator.controllers.sitejob import approval, limits
 from fedjob_operator.crds.generate import definitions
 from fedjob_operator.kube.certificate_secret import UnknownFormatError
 from fedjob_operator.options import read
@@ -89,6 +90,52 @@ def test_a_log_stays_at_the_site_if_either_section_says_so(world: Any, hiding: s
     told = json.dumps([raw.get("status") for (kind, _, _), raw in world.objects.items() if kind != names.POD.name])
     assert "exit code 7" in told
     assert "patients" not in told
+
+
+def approved_in_0_1(*, rounds: int = 10, generation: int = 4, accepted: str = "True", **spec: Any) -> dict[str, Any]:
+    """Return a SiteJob whose status 0.1 wrote at generation 4, with a short approval of its present spec."""
+    stored = ASSIGNMENT.model_dump(mode="json", exclude_defaults=True) | {
+        "workflow": {"rounds": rounds},
+        "exchange": {},
+    }
+    covered = {key: stored[key] for key in ("trustDomain", "site", "sites", "workflow", "exchange", "trainer")}
+    covered["job"] = {"name": "digits", "namespace": "team-a", "uid": "u"}
+    digest = hashlib.sha256(json.dumps(covered, sort_keys=True).encode()).hexdigest()[:16]
+    return {
+        "metadata": {"generation": generation},
+        "spec": {**stored, "approval": {"decision": "Approved", "digest": digest}, **spec},
+        "status": {"observedGeneration": 4, "conditions": [{"type": "Accepted", "status": accepted, "reason": "R"}]},
+    }
+
+
+def runs(site_job: dict[str, Any]) -> bool:
+    spec = SiteJobSpec.model_validate(site_job["spec"])
+    return (
+        approval.word("r", spec, deprecated.kept_approval(site_job, spec, approval.assignment_digest)).status == "True"
+    )
+
+
+@pytest.mark.security
+def test_a_short_approval_holds_only_for_the_spec_that_0_1_accepted() -> None:
+    assert runs(approved_in_0_1(authorities="pem"))
+    assert runs(approved_in_0_1(generation=5)), "the upgraded hub has rewritten it"
+    assert not runs(approved_in_0_1(generation=5, authorities="pem")), "it was edited while no operator ran"
+    assert not runs(approved_in_0_1(generation=6))
+    assert not runs(approved_in_0_1(accepted="Unknown"))
+    for later in ({"dataVersion": "v2"}, {"workflow": {"rounds": 10, "maxExamples": 5}}, {"workflow": {"rounds": 11}}):
+        assert not runs(approved_in_0_1(generation=5, **later))
+    judged_since = approved_in_0_1()
+    judged_since["status"]["conditions"].append({"type": "Ready", "status": "True", "reason": "Running"})
+    assert not runs(judged_since)
+
+
+@pytest.mark.security
+def test_another_assignment_with_a_fitting_short_digest_is_not_approved() -> None:
+    """As after a collision, which takes a job's author about 2^32 hashes."""
+    accepted, other = approved_in_0_1(), approved_in_0_1(rounds=11)
+    for site_job in (accepted, other):
+        site_job["status"]["approvedDigest"] = approval.assignment_digest(SiteJobSpec.model_validate(accepted["spec"]))
+    assert (runs(accepted), runs(other)) == (True, False)
 
 
 def as_of_0_1(world: Any, version: str = "0.1") -> None:
@@ -167,6 +214,16 @@ def test_an_unrestricted_bound_allows_only_its_own_option(world: Any, field: str
         world.settings = replace(world.settings, bounds=server_bounds(json.dumps({"unrestricted": unrestricted})))
         world.settle()
         assert world.condition(key, "Accepted")[1] == reason
+
+
+@pytest.mark.parametrize(("image", "told"), [("fedjob-runtime:0.1.0", False), ("fedjob-server:0.2.0", True)])
+def test_a_server_of_0_1_is_spared_the_default_that_0_2_0_stored(world: Any, image: str, told: bool) -> None:
+    world.settings = replace(world.settings, server_image=image)
+    world.submit(workflow={"rounds": 3, "maxExamples": 10**9})
+    world.settle()
+    maps = [raw for (kind, _, _), raw in world.objects.items() if kind == names.CONFIG_MAP.name]
+    [config] = [raw["data"] for raw in maps if raw["metadata"]["labels"][names.ROLE_LABEL] == names.SERVER]
+    assert ("maxExamples" in config[names.CONFIG_FILE]) == told
 
 
 def test_servers_use_the_runtime_image_without_their_own() -> None:

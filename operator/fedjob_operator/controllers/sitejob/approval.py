@@ -8,10 +8,10 @@ from typing import Any
 
 from fedjob.api import SiteJobSpec
 
+from ...resources.deprecated import FORMER_MAX_EXAMPLES
 from ..common.conditions import FALSE, TRUE, UNKNOWN, State
 
 _DIGITS = 64  # a whole SHA-256: a job's author could search for two assignments that share a shorter prefix
-_FORMER_MAX_EXAMPLES = 10**9  # was a default, so stored assignments have it and their digests do not
 
 # Fields that the hub changes while a job runs, and that a job's author cannot change: suspension, the attempt
 # number and the restarts forgiven after completed rounds. The digest covers every other field, including fields
@@ -32,7 +32,7 @@ def assignment_digest(spec: SiteJobSpec) -> str:
     """
     plain = spec.model_dump(exclude_defaults=True, exclude=_UNJUDGED)
     plain["workflow"]["type"] = spec.workflow.type  # also the default, as in earlier versions
-    if spec.workflow.max_examples == _FORMER_MAX_EXAMPLES:
+    if spec.workflow.max_examples == FORMER_MAX_EXAMPLES:  # was a default, so digests do not have it
         del plain["workflow"]["maxExamples"]
     canonical = json.dumps(plain, sort_keys=True, separators=(",", ":"))
     return hashlib.sha256(canonical.encode()).hexdigest()
