@@ -1,8 +1,9 @@
-"""Names of earlier releases, which keep working with a DeprecationWarning. docs/reference/versioning.md lists them."""
+"""Names and uses of earlier releases, which keep working with a DeprecationWarning. docs/reference/versioning.md lists them."""
 
 from __future__ import annotations
 
 import importlib
+import inspect
 import warnings
 from collections.abc import Callable
 from typing import Any
@@ -45,6 +46,14 @@ def forwarding(module: str) -> Callable[[str], Any]:
     return forward
 
 
-def warn(old: str) -> None:
-    """Warn of a deprecated name or module, at the line that uses it."""
-    warnings.warn(f"{old} is deprecated; use {(NAMES | MODULES)[old]}", DeprecationWarning, stacklevel=3)
+def warn(old: str, instead: str = "") -> None:
+    """Warn of a deprecated name or module, or of another use if `instead` names its replacement.
+
+    The warning is about the first line outside fedjob, as Python shows only those about the main script.
+    """
+    frame, level = inspect.currentframe(), 1
+    while frame and frame.f_back and frame.f_globals.get("__name__", "").partition(".")[0] in ("fedjob", "importlib"):
+        level += not frame.f_code.co_filename.startswith("<frozen importlib")  # `warnings` skips these itself
+        frame = frame.f_back
+    message = f"{old} is deprecated; use {instead or (NAMES | MODULES)[old]}"
+    warnings.warn(message, DeprecationWarning, stacklevel=level)

@@ -207,10 +207,11 @@ def announcement(
         if local_rule.has_state(task, config):
             _move_state(task, given, parts["params"], kind, config)
     tested = values.examples(model.meta or {}, (MetaKey.NUM_EXAMPLES,))  # an evaluation has no steps of training
+    notes = values.sendable_notes if config.workflow["type"] == "FedAvg" else values.notes  # as in fedjob 0.1
     header = Header(
         num_examples=tested if evaluating else model.num_examples,
         metrics=values.scores(model.metrics),
-        meta=values.notes(model.meta) | report,
+        meta=notes(model.meta) | report,
         params_type=ParamsType.FULL if evaluating else kind,
         base=digest,
         whole=whole,

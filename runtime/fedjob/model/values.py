@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import contextlib
 import operator
 from collections.abc import Mapping
 from typing import Any
 
+from .. import deprecated
 from ..text.sanitize import legible
 
 _TEXTS = (str, bytes, bytearray)
@@ -32,6 +34,10 @@ def number(value: Any, what: str) -> float:
     what: the number's name, for messages. Raises TypeError or ValueError, with the remedy.
     """
     found = f"{what} is {_kind(value)}"
+    if isinstance(value, str):
+        with contextlib.suppress(ValueError):
+            value = float(value)
+            deprecated.warn(f"{what}: a number as text", "the number itself")
     try:
         item = getattr(value, "item", None)
         single = item() if callable(item) else value
@@ -50,7 +56,13 @@ def scores(metrics: Mapping[str, Any] | None) -> dict[str, float]:
         return {}
     if not isinstance(metrics, Mapping):
         raise TypeError(f"metrics is {_kind(metrics)}; expected a dict of name -> number")
-    return {name(key, "metrics"): number(value, f"metrics[{key!r}]") for key, value in metrics.items()}
+    return {_metric_name(key): number(value, f"metrics[{key!r}]") for key, value in metrics.items()}
+
+
+def _metric_name(key: Any) -> str:
+    if not isinstance(key, str):
+        deprecated.warn(f"metrics: {_kind(key)} as a name", "a str")
+    return name(key if isinstance(key, str) else str(key), "metrics")
 
 
 def examples(meta: Mapping[str, Any], keys: tuple[str, ...]) -> float:
@@ -71,7 +83,10 @@ def step(value: Any, what: str) -> int | None:
         at = operator.index(value)
     except TypeError:
         raise TypeError(f"{what} is {_kind(value)}; expected a non-negative integer") from None
-    if not 0 <= at < _MOST_STEPS:
+    if at < 0:
+        deprecated.warn(f"{what}: a negative number", "None")
+        return None
+    if at >= _MOST_STEPS:
         raise ValueError(f"{what} is {at}; expected an integer from 0 to {_MOST_STEPS - 1}")
     return at
 
@@ -83,6 +98,17 @@ def notes(meta: Mapping[str, Any] | None, what: str = "meta") -> dict[str, Any]:
     ValueError for a circular reference.
     """
     return dict(_note(meta or {}, what, ()))
+
+
+def sendable_notes(meta: Mapping[str, Any] | None) -> dict[str, Any]:
+    """Return `notes` without the entries that JSON cannot represent, for a workflow that reads none of the script's."""
+    kept: dict[str, Any] = {}
+    for key, value in (meta or {}).items():
+        try:
+            kept |= notes({key: value})
+        except TypeError:  # not sent as text, which could quote a site's data
+            deprecated.warn(f"meta[{key!r}] is not sent: a value that is not JSON", "text, numbers, lists and dicts")
+    return kept
 
 
 def _note(value: Any, what: str, outer: tuple[int, ...]) -> Any:

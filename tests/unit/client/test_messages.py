@@ -222,8 +222,6 @@ def test_the_forms_that_a_script_sends_are_remembered_for_what_it_receives(tmp_p
         pytest.param(FLModel(params={"w": 1}), "Evaluate", ValueError, "an evaluation needs metrics", id="params for metrics"),
         pytest.param(FLModel(metrics={"a": "good"}  # type: ignore[dict-item]
 ), "Train", TypeError, r"metrics\['a'\] is a str", id="a word as a metric"),
-        pytest.param(FLModel(params={"w": 1}, meta={"delta": np.ones(2)}), "Train", TypeError, r"meta\['delta'\] is an ndarray",
-                     id="an array in meta"),
         pytest.param(FLModel(params={"w": 1}, meta={"num_examples": True}), "Train", TypeError, "num_examples",
                      id="a truth value as a weight"),
         pytest.param(FLModel(params={"b": {"w": 1j}}), "Train", CodecError, "params: b/w: a complex .*or exclude it",
@@ -262,3 +260,12 @@ def test_a_pattern_that_excludes_no_tensor_is_told_where_all_tensors_are_known()
         [],
         "spec.model.exchange.include[1] '!*maks' excludes no tensor; correct or remove it (the site's log lists the tensors)",
     )
+
+
+def test_an_array_in_meta_is_refused_by_a_workflow_that_may_read_it(tmp_path: Path) -> None:
+    model = FLModel(params={"w": 1}, meta={"delta": np.ones(2)})
+    custom = config(tmp_path, "FULL").model_copy(update={"workflow": {"type": "Custom"}})
+    with pytest.raises(TypeError, match=r"meta\['delta'\] is an ndarray"):
+        announcement(task(), model, {}, custom)
+    with pytest.warns(DeprecationWarning, match="is not sent"):
+        assert sent(model, tmp_path)[0].meta == {}

@@ -44,7 +44,7 @@ def test_not_a_number_is_a_number() -> None:
 
 NO_NUMBERS: list[tuple[Any, str]] = [
     (None, "is None; expected one number; omit values that were not measured"),
-    ("0.5", "is a str; expected one number"),
+    ("high", "is a str; expected one number"),
     (b"1", "is a bytes; expected"),
     ([0.5], "is a list; expected one number; send the mean, or each item under its own name"),
     ({"a": 1.0}, "is a dict; expected one number; send each item under its own name"),
@@ -73,11 +73,11 @@ def test_a_number_beyond_floats_is_refused_by_its_name() -> None:
 
 @pytest.mark.parametrize(
     ("metrics", "message"),
-    [([0.5], "metrics is a list; expected a dict"), ({3: 0.5}, "metrics: the name is an int; expected a str")],
-    ids=["a list", "a number as name"],
+    [([0.5], "metrics is a list; expected a dict"), ({" ": 0.5}, "metrics: the name .* is blank")],
+    ids=["a list", "a blank name"],
 )
 def test_metrics_are_names_and_numbers(metrics: Any, message: str) -> None:
-    with pytest.raises(TypeError, match=message):
+    with pytest.raises((TypeError, ValueError), match=message):
         values.scores(metrics)
 
 
@@ -99,7 +99,7 @@ def test_the_weight_is_what_the_script_states(meta: dict[str, Any], expected: fl
     assert FLModel(meta=meta).num_examples == expected
 
 
-@pytest.mark.parametrize("value", [True, "12", [12], {"train": 12}], ids=repr)
+@pytest.mark.parametrize("value", [True, "twelve", [12], {"train": 12}], ids=repr)
 def test_a_weight_that_is_no_number_is_refused_by_its_name(value: Any) -> None:
     with pytest.raises(TypeError, match=r"^meta\['num_examples'\] is "):
         _ = FLModel(meta={"num_examples": value}).num_examples
@@ -187,9 +187,7 @@ def test_a_step_is_a_whole_number(step: Any, expected: int | None) -> None:
     assert values.step(step, "x") == expected
 
 
-@pytest.mark.parametrize(
-    ("step", "kind"), [(1.5, TypeError), ("1", TypeError), (-1, ValueError), (1 << 63, ValueError)]
-)
+@pytest.mark.parametrize(("step", "kind"), [(1.5, TypeError), ("1", TypeError), (1 << 63, ValueError)])
 def test_what_is_no_step_is_refused_by_its_name(step: Any, kind: type[Exception]) -> None:
     with pytest.raises(kind, match=r"^fedjob.log\('loss'\): step is "):
         values.step(step, "fedjob.log('loss'): step")
