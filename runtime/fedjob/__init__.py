@@ -141,12 +141,13 @@ def run(
     data: Mapping[str, str | os.PathLike[str]] | None = None,
     runs: str | os.PathLike[str] = "runs",
     resume: bool = False,
+    in_place: bool = False,
 ) -> "CompleteRun":
     """Run a job on this machine, as `fedjob run` does, and return its model and history.
 
     job: path of the job file, or its content as a dict; the files of the current folder then belong to the job.
     rounds: number of rounds, if not the job's. set: other fields to change, such as {"trainer.env.LR": 0.05}. data,
-    runs, resume: as the options of `fedjob run`.
+    runs, resume, in_place: as the options of `fedjob run`.
 
     Raises JobFailed if the job fails, JobFileError for an invalid job, and ConfigError if this machine lacks what the
     job needs.
@@ -155,4 +156,4 @@ def run(
     from . import notebook
 
     changed = {**(set or {}), **({} if rounds is None else {"workflow.rounds": rounds})}
-    return notebook.run(job, notebook.overrides_of(changed), data or {}, runs, resume=resume)
+    return notebook.run(job, notebook.overrides_of(changed), data or {}, runs, resume=resume, in_place=in_place)

@@ -63,6 +63,7 @@ def run(
     runs: str | os.PathLike[str],
     *,
     resume: bool,
+    in_place: bool = False,
 ) -> CompleteRun:
     """Run a job and show its progress. Arguments and errors are those of `fedjob.run`."""
     if isinstance(job, Mapping):
@@ -72,7 +73,7 @@ def run(
     with processes.usable(f"runs {runs}"):
         shown = (run_folder.latest if resume else run_folder.claim)(Path(runs).expanduser(), parsed.metadata.name)
         folder, paths = shown.resolve(), {name: Path(path).expanduser() for name, path in data.items()}
-    this = processes.Run(parsed, folder, source, paths)
+    this = processes.Run(parsed, folder, source, paths, in_place=in_place)
     screen = console()
     if screen.is_jupyter:  # it has no cursor to move, and rich's live view there needs ipywidgets
         screen = console(force_jupyter=False, force_terminal=False)

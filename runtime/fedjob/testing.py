@@ -72,6 +72,9 @@ Client = Callable[[FLModel], FLModel]
 T = TypeVar("T")
 
 
+__all__ = ["Crash", "Decline", "Faults", "Killed", "Result", "run"]
+
+
 class Killed(BaseException):
     """The server process ends here, as by SIGKILL. A BaseException, so that no handler of the workflow catches it."""
 

@@ -73,6 +73,10 @@ def run(
         bool,
         typer.Option("--metrics", help="Serve Prometheus metrics at the addresses in the run's targets.json."),
     ] = False,
+    in_place: Annotated[
+        bool,
+        typer.Option("--in-place", help="Run all scripts in the job file's folder, instead of a copy for each site."),
+    ] = False,
     output: Annotated[Output, OutputOption] = "table",
 ) -> None:
     """Run a job on this machine: a server and one training process per site, connected over mTLS.
@@ -96,7 +100,7 @@ def run(
     try:
         with processes.usable(f"--runs {runs}"):
             folder = (run_folder.latest if resume else run_folder.claim)(_expanded(Path(runs)), parsed.metadata.name)
-            this = processes.Run(parsed, folder.resolve(), job.resolve().parent, where, metrics)
+            this = processes.Run(parsed, folder.resolve(), job.resolve().parent, where, metrics, in_place)
     except FedJobError as e:
         _refuse(str(e))
     _note_unused(parsed)

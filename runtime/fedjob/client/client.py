@@ -81,6 +81,9 @@ class Client:
             raise
 
     def _join(self) -> None:
+        from ..state import formats
+
+        (formats.mark if self.ranks.rank == 0 else formats.check)(self.config.work, formats.SITE)
         if self.ranks.world_size > 1:
             from .distributed import RankGroup
 

@@ -12,6 +12,7 @@ from pydantic import TypeAdapter, ValidationError
 from ..errors import StateError
 from ..jobfile import JobFileError, load
 from ..objects.tensor_file import file_digest
+from ..state import formats
 from ..telemetry.records import HISTORY_FILE, IMAGES_FILE, STATUS_FILE, JobRef, read_history, read_status
 from .lineage import Job, Lineage, Model, derive
 
@@ -44,6 +45,7 @@ def read_lineage(folder: Path, progress: Callable[[int, int], None]) -> Lineage:
     Raises StateError if the job is not complete, or if one of its files is missing or damaged.
     """
     try:
+        formats.check(folder, formats.RESULTS)
         status = read_status(folder / STATUS_FILE)
         if status is None or status.state != "Complete":
             found = f"its state is {status.state}, expected Complete" if status else f"{STATUS_FILE} is missing"

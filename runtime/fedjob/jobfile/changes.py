@@ -12,6 +12,7 @@ _ROUNDS = "spec.workflow.rounds"
 _SHOWN_CHARACTERS = 60
 # What the state on the disk was made with: the checkpoint, the answers of the running round, the first model.
 _FIXED = ("spec.model", "spec.workflow.type", "spec.server.aggregators")
+NEW_DEFAULTS = ("spec.failurePolicy.serverLostSeconds", "spec.workflow.maxExamples")  # differ after an upgrade alone
 _CONTENTS = "spec.trainer.files."  # too long to show
 
 

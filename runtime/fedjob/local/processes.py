@@ -29,6 +29,7 @@ from ..objects.files import atomic_write, make_folder, sync_folder
 from ..security import certificates, spiffe
 from ..security.certificates import Credentials
 from ..security.tls import SERVER_ENVIRONMENT
+from ..state import formats
 from ..state.job_record import JobRecord
 from ..telemetry.records import (
     HISTORY_FILE,
@@ -44,12 +45,13 @@ from ..telemetry.records import (
 from . import run_folder, site_folder, subreaper
 from .final_notice import FinalNotices
 from .ports import ADDRESS, reserve_port
+from .run_folder import JOB_FILE
 
 SERVER = "server"
 AGGREGATOR = "aggregator."  # and its number; no site has a dot in its name
+SITES = "sites"
 SPOOLS = Path("state", "aggregators")
 TARGETS_FILE = "targets.json"
-JOB_FILE = "job.yaml"
 _KEYS_PREFIX = "fedjob-"
 _AT_WORK = frozenset({"Waiting", "Downloading", "Training", "Uploading"})
 log = logging.getLogger("fedjob.local")
@@ -86,6 +88,8 @@ class Run:
     source: Path
     data: Mapping[str, Path]
     watched: bool = False  # whether the processes serve metrics at the addresses in TARGETS_FILE
+    in_place: bool = False  # whether scripts run in the job file's folder, and not each in a copy
+    quorum_of_one: bool = False  # whether the run began when the default quorum was 1
     uid: str = ""
     attempt: int = 1
     keys: Path = Path()
@@ -171,11 +175,13 @@ def prepared(run: Run, *, resume: bool) -> Iterator[Run]:
         with usable(f"--runs {run.folder.parent}"):
             (run.folder / "logs").mkdir(parents=True, exist_ok=True)
             (run.folder / "state").mkdir(exist_ok=True)
-        with _folder_of_keys(run), _locked(run):
+        with _folder_of_keys(run), _locked(run), contextlib.ExitStack() as cleanup:
+            cleanup.callback(site_folder.unlink_parent, run.folder / SITES, run.source, _site_names(run))
             with usable(str(run.folder)):
                 run.uid = uuid.uuid4().hex
                 if resume:
                     _go_on(run)
+                formats.mark(run.folder, formats.RUN)
                 _write_inputs(run)
                 atomic_write(run.folder / JOB_FILE, to_yaml(run.job).encode())
                 _remember(run)  # last, so that --resume never picks a run that was refused
@@ -219,29 +225,51 @@ def _go_on(run: Run) -> None:
     """Continue with the job's uid and the next attempt, whose server rejects processes of older ones."""
     saved = run_folder.recall(run.folder)
     run.uid, run.attempt = saved["uid"], saved["attempt"] + 1
-    _tell_changes(run)
-    _remove_keys(run, Path(saved["keys"]))
+    run.in_place, run.quorum_of_one = run.in_place or saved["in_place"], saved["quorum_of_one"]
+    run.job = _with_own_quorum(run, run.job)
+    if _tell_changes(run):
+        _stay_complete(run)
+    _remove_keys(run, saved["keys"])
     _remember(run)  # now, so that the next run finds the keys if this one is killed during the preparation
 
 
 def _remember(run: Run) -> None:
-    run_folder.remember(run.folder, job=run.job.metadata.name, uid=run.uid, attempt=run.attempt, keys=run.keys)
+    kept = {"in_place": run.in_place, "quorum_of_one": run.quorum_of_one}
+    run_folder.remember(run.folder, job=run.job.metadata.name, uid=run.uid, attempt=run.attempt, keys=run.keys, **kept)
 
 
-def _tell_changes(run: Run) -> None:
-    """Log how the job differs from the previous attempt. Raises ConfigError for changes that need a new run."""
+def _with_own_quorum(run: Run, job: FederatedJob) -> FederatedJob:
+    """Return the job with the default quorum that the run began with."""
+    former = max(len(job.spec.required_sites), 1)
+    return job.with_quorum(former) if run.quorum_of_one and job.spec.workflow.quorum is None else job
+
+
+def _tell_changes(run: Run) -> bool:
+    """Log how the job differs from the previous attempt; return whether its result would be the same.
+
+    Raises ConfigError for changes that need a new run.
+    """
     path = run.folder / JOB_FILE
     try:
-        before = load(path)
+        before = _with_own_quorum(run, load(path))
         completed = run.completed_rounds()
     except (JobFileError, ValueError) as e:
         log.warning("cannot compare the job with the previous attempt's %s: %s", path, e)
-        return
+        return False
     found = changes.changes(before, run.job, completed)
     if refused := [change.text for change in found if change.refused]:
         raise ConfigError(f"{'; '.join(refused)}; or start a new run without --resume")
     for change in found:
         log.warning("changed since attempt %d: %s", run.attempt - 1, change.text)
+    return all(change.field in changes.NEW_DEFAULTS for change in found)
+
+
+def _stay_complete(run: Run) -> None:
+    """Keep a complete job complete. Its result is bound to the job's text, which each release writes differently."""
+    with contextlib.suppress(StateError):  # the server reports it
+        record = JobRecord(run.folder / "state", run.attempt - 1)
+        if (end := record.result("")) and end.complete:
+            record.conclude(end, run.job.model_dump_json())
 
 
 def _remove_keys(run: Run, folder: Path) -> None:
@@ -262,13 +290,32 @@ def _write_inputs(run: Run) -> None:
     if run.watched:
         _write_targets(run)
     _issue_certificates(run)
-    scratch = [run.keys / "initial"] if run.job.spec.model.initial is not None else []
-    folders = {site.name: run.folder / "sites" / site.name for site in run.job.spec.sites}
-    _fill(run, [*scratch, *folders.values()])
-    server = _server_process(run)
+    folders, scratch = _working_folders(run)
+    server = _server_process(run, scratch)
     run.processes = {process.name: process for process in (server, *_aggregator_processes(run, server))}
     for site in run.job.spec.sites:
         run.processes[site.name] = _site_process(run, site, folders[site.name])
+
+
+def _site_names(run: Run) -> list[str]:
+    return [site.name for site in run.job.spec.sites]
+
+
+def _working_folders(run: Run) -> tuple[dict[str, Path], Path]:
+    """Create and return the working folder of each site, and that of the code that makes the initial model."""
+    texts, sites = run.job.spec.trainer.files, _site_names(run)
+    if run.in_place:
+        shared = run.folder / "trainer" if texts else run.source
+        site_folder.fill_with_texts(shared, texts)
+        return dict.fromkeys(sites, shared), shared
+    folders, scratch = {name: run.folder / SITES / name for name in sites}, run.keys / "initial.code" / "job.folder"
+    needed = [*folders.values(), *([scratch] if run.job.spec.model.initial is not None else [])]
+    site_folder.unlink_parent(run.folder / SITES, run.source, sites)  # left by a runner that was killed
+    _fill(run, needed)
+    if not texts:
+        for parent in {folder.parent for folder in needed}:
+            site_folder.link_parent(parent, run.source)
+    return folders, scratch
 
 
 def _write_targets(run: Run) -> None:
@@ -321,7 +368,7 @@ def _fill(run: Run, folders: list[Path]) -> None:
         )
 
 
-def _server_process(run: Run) -> Process:
+def _server_process(run: Run, scratch: Path) -> Process:
     policy = run.job.spec.failure_policy
     config = configuration.ServerConfig(
         job=run.job,
@@ -332,7 +379,7 @@ def _server_process(run: Run) -> Process:
         tls=run.keys / SERVER,
         run=run.folder,
         state=run.folder / "state",
-        initial=_initial(run),
+        initial=_initial(run, scratch),
         workflow_code=site_folder.workflow_code(run.job.spec, run.source),
         metrics=run.metrics.get(SERVER),
     )
@@ -462,8 +509,8 @@ def _data(run: Run, site: Site) -> Path:
     raise ConfigError(f"--data {site.data}={path}: no such file or folder")
 
 
-def _initial(run: Run) -> Path | None:
-    """Return the file of the initial model, created by the trainer's code if the job names an object."""
+def _initial(run: Run, scratch: Path) -> Path | None:
+    """Return the file of the initial model, created by the trainer's code in `scratch` if the job names an object."""
     initial = run.job.spec.model.initial
     if initial is None:
         return None
@@ -480,7 +527,7 @@ def _initial(run: Run) -> Path | None:
         try:
             made = subprocess.run(
                 command,
-                cwd=run.keys / "initial",
+                cwd=scratch,
                 env={**configuration.inherited(), "PYTHONUTF8": "1"},
                 capture_output=True,
                 encoding="utf-8",

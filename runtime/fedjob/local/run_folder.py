@@ -6,14 +6,17 @@ import json
 from pathlib import Path
 from typing import Any
 
-from ..errors import ConfigError
+from ..errors import ConfigError, StateError
+from ..jobfile import JobFileError, load
 from ..objects.files import atomic_write
+from ..state import formats
 from ..telemetry.records import HISTORY_FILE, STATUS_FILE
+from ..text.formatting import version_text
 
+JOB_FILE = "job.yaml"
 RECORD = Path("state") / "run.json"
 _MARKS = (HISTORY_FILE, STATUS_FILE, str(RECORD))  # every run folder has at least one of these
 _STATE = Path("state") / "checkpoint"
-FORMAT = 1
 _LAST_NUMBER = 999_999
 
 
@@ -41,19 +44,13 @@ def latest(runs: Path, name: str) -> Path:
     """Return the run folder of the job `name` to resume: the latest with a checkpoint, else the latest.
 
     A run that ended before its first checkpoint has nothing to resume, and must not hide one that has.
-    Raises ConfigError if there is none, or if a folder does not record its job.
+    Raises ConfigError if there is none, or if a folder cannot be read.
     """
     found = [p for p in runs.iterdir() if _has_name(p, name) and (p / RECORD).is_file()] if runs.is_dir() else []
     found.sort(key=lambda p: ((p / _STATE).is_dir(), (p / RECORD).stat().st_mtime_ns, p.name), reverse=True)
     for folder in found:
-        job = recall(folder).get("job")
-        if job == name:
+        if recall(folder)["job"] == name:
             return folder
-        if job is None:
-            raise ConfigError(
-                f"{folder / RECORD}: has no job name, as an older fedjob wrote it; if {folder / 'job.yaml'} is the job "
-                f'to resume, add "job": {json.dumps(name)} to it, else move the folder elsewhere'
-            )
     raise ConfigError(f"{runs}: no run of {name} to resume; start one without --resume")
 
 
@@ -71,18 +68,36 @@ def _has_name(folder: Path, name: str) -> bool:
 
 
 def recall(folder: Path) -> dict[str, Any]:
-    """Read the record that `remember` wrote. Raises ConfigError, naming the file, if that fails."""
+    """Read the record that `remember` wrote, as its arguments. Raises ConfigError, naming the file, if that fails."""
     path = folder / RECORD
     try:
+        formats.check(folder, formats.RUN)
         saved = json.loads(path.read_text(encoding="utf-8"))
-        if saved["format"] != FORMAT:
-            raise ValueError(f"unsupported format {saved['format']}, expected {FORMAT}")
-        return {"uid": str(saved["uid"]), "attempt": int(saved["attempt"]), "keys": str(saved.get("keys", "")),
-                "job": saved.get("job")}  # fmt: skip
+        if saved["format"] != formats.RUN_RECORD:
+            raise ValueError(version_text(saved["format"], formats.RUN_RECORD))
+        first_release = "job" not in saved  # fedjob 0.1: scripts ran in place, and the default quorum was 1
+        return {
+            "job": _job_of(folder) if first_release else saved["job"],
+            "uid": str(saved["uid"]),
+            "attempt": int(saved["attempt"]),
+            "keys": Path(str(saved.get("keys", ""))),
+            "in_place": bool(saved.get("inPlace", first_release)),
+            "quorum_of_one": bool(saved.get("quorumOfOne", first_release)),
+        }
+    except StateError as e:
+        raise ConfigError(str(e)) from e
     except (OSError, ValueError, KeyError, TypeError, AttributeError, OverflowError, RecursionError) as e:
         raise ConfigError(
             f"{path}: cannot resume this run: {_what_is_wrong(e)}; start a new one without --resume"
         ) from e
+
+
+def _job_of(folder: Path) -> str:
+    """Return the name of a run's job: that in its job file, else that in the folder's name."""
+    try:
+        return load(folder / JOB_FILE).metadata.name
+    except JobFileError:
+        return folder.name.rpartition("-")[0]
 
 
 def _what_is_wrong(error: Exception) -> str:
@@ -96,7 +111,12 @@ def _what_is_wrong(error: Exception) -> str:
     return str(error) if isinstance(error, ValueError) else "unexpected content"
 
 
-def remember(folder: Path, *, job: str, uid: str, attempt: int, keys: Path) -> None:
-    """Record the run's job and attempt. keys: the folder of its keys, which the next run removes if this one cannot."""
-    saved = {"format": FORMAT, "job": job, "uid": uid, "attempt": attempt, "keys": str(keys)}
-    atomic_write(folder / RECORD, json.dumps(saved).encode())
+def remember(
+    folder: Path, *, job: str, uid: str, attempt: int, keys: Path, in_place: bool = False, quorum_of_one: bool = False
+) -> None:
+    """Record the run's job and attempt, and what it keeps when it is resumed: see `processes.Run`.
+
+    keys: the folder of its keys, which the next run removes if this one cannot.
+    """
+    saved = {"format": formats.RUN_RECORD, "job": job, "uid": uid, "attempt": attempt, "keys": str(keys)}
+    atomic_write(folder / RECORD, json.dumps({**saved, "inPlace": in_place, "quorumOfOne": quorum_of_one}).encode())

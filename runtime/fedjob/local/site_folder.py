@@ -1,15 +1,16 @@
 """Working folder of a site in a local run: a copy of the job file's folder.
 
 A script finds its files by relative paths, and what it writes stays with its site. Files and folders that are too large
-to copy are links to the originals, which all sites share.
+to copy are links to the originals, which all sites share. So are the neighbours of the job file's folder, for `../data`.
 """
 
 from __future__ import annotations
 
+import contextlib
 import os
 import shutil
 import stat
-from collections.abc import Iterator, Mapping
+from collections.abc import Container, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -18,6 +19,7 @@ from ..api.limits import WORKING_BYTES, WORKING_FILES
 from ..errors import ConfigError
 
 _CACHE = "__pycache__"
+_NEIGHBOURS = 10_000  # the job file's folder may be within a data set
 
 
 @dataclass(frozen=True)
@@ -83,6 +85,23 @@ def fill_with_texts(folder: Path, texts: Mapping[str, str]) -> None:
     for name, text in texts.items():
         (folder / name).parent.mkdir(parents=True, exist_ok=True)
         (folder / name).write_bytes(text.encode())
+
+
+def link_parent(parent: Path, source: Path) -> None:
+    """Link what is beside the job file's folder, `source`, into the parent of working folders. A site keeps its name."""
+    with contextlib.suppress(OSError), os.scandir(source.parent) as entries:  # unreadable, or no links on this disk
+        folders_first = sorted((not entry.is_dir(follow_symlinks=False), entry.name) for entry in entries)
+        for _, name in folders_first[:_NEIGHBOURS]:
+            with contextlib.suppress(FileExistsError):
+                (parent / name).symlink_to(source.parent / name)
+
+
+def unlink_parent(parent: Path, source: Path, sites: Container[str]) -> None:
+    """Remove the links of `link_parent`, so that a run folder that is copied or archived has only its own files."""
+    with contextlib.suppress(OSError):
+        for path in list(parent.iterdir()):
+            if path.is_symlink() and (path.name not in sites or path.readlink() == source.parent / path.name):
+                path.unlink()
 
 
 def _is_link(path: Path) -> bool:

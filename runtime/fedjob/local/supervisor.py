@@ -8,6 +8,7 @@ import errno
 import logging
 import os
 import queue
+import re
 import shutil
 import signal
 import subprocess
@@ -34,9 +35,9 @@ _GRACE_SECONDS = 10.0
 _LEAVING_SECONDS = 0.5  # for the server to notice by itself that a script has ended, before it is told
 _ROOM_SECONDS = 2.0  # between two checks of the disk
 _OVERTIME_SECONDS = 120.0  # after the job's deadlines, before a server counts as hung
-_NO_SCRIPT = "can't open file"  # Python's message for a missing script
+_OUTSIDE = re.compile(r"can't open file|FileNotFoundError.*\.\./")  # Python misses the script, or a file further up
 _OWN_FOLDERS = (
-    "each site runs in its own copy of the job file's folder; use an absolute path, or a path within that folder"
+    "each site runs in its own copy of the job file's folder; use an absolute path, or run the job with --in-place"
 )
 
 log = logging.getLogger("fedjob.local")
@@ -315,9 +316,9 @@ def _last_signal(process: Process) -> signal.Signals:
 
 
 def _how(run: Run, process: Process, code: int) -> str:
-    """Return how a process ended, as `endings.exited`, with a hint if Python did not find the script."""
+    """Return how a process ended, as `endings.exited`, with a hint if Python did not find a file."""
     said = last_error_of(_log_path(run, process.name), process.said)
-    hint = f"; {_OWN_FOLDERS}" if _NO_SCRIPT in said else ""
+    hint = f"; {_OWN_FOLDERS}" if _OUTSIDE.search(said) and not run.in_place else ""
     return endings.exited(code if code >= 0 else 128 - code, said + hint)
 
 

@@ -28,6 +28,7 @@ from ..rounds.site_events import SiteEvents
 from ..security import certificates, spiffe
 from ..security.cert_watcher import CertWatcher
 from ..security.handshake_log import log_refusals
+from ..state import formats
 from ..state.job_record import termination_message
 from ..telemetry import logs
 from ..telemetry.conditions import CERTIFICATE_EXPIRED, Conditions
@@ -71,6 +72,7 @@ def main() -> int:
 
 
 async def _run(config: ServerConfig) -> int:
+    formats.mark(config.run, formats.RUN)
     for folder in (config.run, config.state):
         make_folder(folder)  # a fresh volume is empty
     coordinator = _coordinator(config)

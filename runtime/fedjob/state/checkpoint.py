@@ -25,6 +25,7 @@ from blake3 import blake3
 from ..errors import StateError
 from ..objects.files import atomic_write, make_folder, recycle, sync_file, sync_folder
 from ..objects.tensor_file import TensorFile, existing_file, open_tensor_file, write
+from ..text.formatting import version_text
 
 VERSION = 2
 _NEWEST, _DURABLE = "checkpoint.json", "durable.json"
@@ -181,7 +182,7 @@ def _load(path: Path, kind: type[Any]) -> tuple[Any, float]:
     try:
         manifest = json.loads(path.read_bytes())
         if manifest["version"] != VERSION:
-            raise StateError(f"{path}: version {manifest['version']}, this program reads {VERSION}")
+            raise StateError(f"{path}: {version_text(manifest['version'], VERSION)}")
         if manifest.pop("check", None) != _check(manifest):
             raise StateError(f"{path}: altered: its digest does not match")
         trees = {name: open_tensor_file(path.parent / t["file"], t["digest"]) for name, t in manifest["trees"].items()}

@@ -19,6 +19,8 @@ from blake3 import blake3
 from ..api.result import Absence, JobResult
 from ..errors import StateError
 from ..objects.files import atomic_write, remove_temporary
+from ..text.formatting import version_text
+from . import earlier_record
 
 VERSION = 1
 FILE = "job.json"
@@ -92,19 +94,22 @@ class JobRecord:
         self._initial, self._departed, self._end = initial, departed, end
 
     def _read(self) -> tuple[str, Mapping[str, Absence], Mapping[str, Any]]:
+        folder = self._path.parent
         try:
             saved = json.loads(self._path.read_bytes())
             if saved["version"] != VERSION:
-                raise StateError(f"{self._path}: version {saved['version']}, this program reads {VERSION}")
+                raise StateError(f"{self._path}: {version_text(saved['version'], VERSION)}")
             gone, end = saved["departed"], dict(saved["end"])
             sites = gone["sites"] if gone["attempt"] == self._attempt else {}
             departed = {str(site): Absence(str(why["reason"]), str(why["message"])) for site, why in sites.items()}
             if end:
                 JobResult(end["state"], end["reason"], end["message"])
                 end["attempt"], end["job"]
-            return str(saved["initialModel"]), departed, end
+            # fedjob 0.2.0 wrote this file beside the earlier ones without reading them.
+            return str(saved["initialModel"]) or earlier_record.initial_model(folder), departed, end
         except FileNotFoundError:
-            return "", {}, {}
+            departed = earlier_record.departed(folder, self._attempt)
+            return earlier_record.initial_model(folder), departed, earlier_record.end(folder)
         except (ValueError, KeyError, TypeError, AttributeError, RecursionError) as e:
             raise StateError(f"{self._path}: damaged: {e!r}") from e
 

@@ -27,6 +27,7 @@ from typing import Any
 
 from ..errors import StateError
 from ..objects.files import write_at
+from ..text.formatting import version_text
 
 VERSION = 1
 _FILE = "journal.jsonl"
@@ -46,7 +47,7 @@ class Journal:
         path = folder / _FILE
         self.records, good = _read(path)
         if self.records and self.records[0].get("version") != VERSION:
-            raise StateError(f"{path}: version {self.records[0].get('version')}, this program reads {VERSION}")
+            raise StateError(f"{path}: {version_text(self.records[0].get('version'), VERSION)}")
         self._before = max((r["at"] for r in self.records), default=0.0)
         self._now, self._since = now, now()
         self._fd = os.open(path, os.O_WRONLY | os.O_CREAT, 0o666)

@@ -20,8 +20,10 @@ from pathlib import Path
 from types import UnionType
 from typing import Any, Literal, TypeVar, get_args, get_origin
 
+from ..text.formatting import version_text
 from ..text.sanitize import one_line
 
+VERSION = 1  # in each record of these files; raised only for a change that older readers would misread
 HISTORY_FILE = "history.jsonl"
 METRICS_FILE = "metrics.jsonl"
 STATUS_FILE = "status.json"
@@ -440,13 +442,18 @@ def read_status(path: Path) -> Status | None:
 
 
 def _dumps(record: object) -> str:
-    text = json.dumps(to_json(record), ensure_ascii=False, allow_nan=False, separators=(",", ":"))
+    text = json.dumps(
+        {**to_json(record), "version": VERSION}, ensure_ascii=False, allow_nan=False, separators=(",", ":")
+    )
     return text.encode(errors="backslashreplace").decode()  # lone surrogates, from paths that are not UTF-8
 
 
 def _parse(kind: type[Record], text: str | bytes, where: str) -> Record:
     try:
-        return from_json(kind, json.loads(text))
+        data = json.loads(text)
+        if isinstance(data, dict) and data.get("version", VERSION) != VERSION:
+            raise ValueError(one_line(version_text(data["version"], VERSION), 200))
+        return from_json(kind, data)
     except (ValueError, RecursionError) as exc:  # RecursionError: deeply nested brackets
         raise ValueError(f"{where}: {exc}") from exc
 

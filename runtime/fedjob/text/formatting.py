@@ -99,3 +99,9 @@ def round_text(number: int, kind: str = "Train") -> str:
 def cause(message: str) -> str:
     """Return a message without its numbers, to log each cause once: another time or port is no new cause."""
     return "".join(letter for letter in message if not letter.isdigit())
+
+
+def version_text(found: object, own: int) -> str:
+    """Describe a file's version that differs from the one that this program reads, with the remedy if it is newer."""
+    newer = isinstance(found, int) and found > own
+    return f"version {found}, this program reads {own}" + ("; upgrade fedjob to open it" if newer else "")

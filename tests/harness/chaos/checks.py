@@ -11,7 +11,8 @@ from harness.chaos.job_fixture import Federation
 from harness.chaos.processes import Usage
 
 _RUN_FOLDER = {
-    "history.jsonl", "job.yaml", "logs", "metrics.jsonl", "model.safetensors", "report.html", "sites", "state", "status.json",
+    "formats.json", "history.jsonl", "job.yaml", "logs", "metrics.jsonl", "model.safetensors", "report.html", "sites",
+    "state", "status.json",
 }  # fmt: skip
 _STATE = {"checkpoint", "job.json", "lock", "run.json", "sites"}  # the files in sites are checked one by one
 _CHECKPOINT = {"checkpoint.json", "durable.json"}
@@ -89,7 +90,7 @@ def _left_behind(job: Federation) -> Iterable[str]:
         yield f"left in state/: {sorted(state)}"
     bases = 1 if job.shape.params == "Diff" else 0  # the base of a site's next difference
     for site in job.state.glob("sites/*"):
-        kept = sorted(p.name for p in site.iterdir())
+        kept = sorted(p.name for p in site.iterdir() if p.name != "formats.json")
         if len(kept) > bases or not all(name.startswith("base-") for name in kept):
             yield f"left in state/sites/{site.name}: {kept}"
     checkpoint = {p.name for p in (job.state / "checkpoint").iterdir()} - _CHECKPOINT

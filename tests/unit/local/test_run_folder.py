@@ -67,15 +67,15 @@ def test_a_folder_named_like_a_run_that_belongs_to_another_job_is_ignored(tmp_pa
     assert run_folder.claim(tmp_path, "mnist").name == "mnist-03"
 
 
-def test_a_run_without_a_job_name_is_not_resumed_and_names_the_remedy(tmp_path: Path) -> None:
+def test_a_record_without_a_job_name_takes_that_of_the_job_file(tmp_path: Path) -> None:
     folder = begin(tmp_path, "mnist")
-    path = folder / run_folder.RECORD
-    path.write_text(path.read_text().replace('"job": "mnist", ', ""))
-    with pytest.raises(ConfigError, match=re.escape(f"{path}: has no job name")) as refused:
+    (folder / run_folder.RECORD).write_text('{"format": 1, "uid": "u", "attempt": 1}')
+    assert run_folder.latest(tmp_path, "mnist") == folder, "without a job file, the folder's name counts"
+    (folder / "job.yaml").write_text((Path(__file__).parents[1] / "jobfile/ten-lines.yaml").read_text())
+    with pytest.raises(ConfigError, match="no run of mnist to resume"):
         run_folder.latest(tmp_path, "mnist")
-    assert 'add "job": "mnist" to it' in str(refused.value)
-    path.write_text(path.read_text().replace("{", '{"job": "mnist", '))
-    assert run_folder.latest(tmp_path, "mnist") == folder
+    renamed = folder.rename(tmp_path / "digits-01")
+    assert run_folder.latest(tmp_path, "digits") == renamed
 
 
 def test_a_corrupt_record_is_named(tmp_path: Path) -> None:

@@ -189,11 +189,12 @@ def test_a_write_interrupted_at_any_byte_loses_only_its_own_line(data: st.DataOb
     append(file, RoundRecord(0))
     whole = file.stat().st_size
     append(file, ROUND_1)
-    cut = data.draw(st.integers(whole, file.stat().st_size))
+    end = file.stat().st_size
+    cut = data.draw(st.integers(whole, end))
     with file.open("r+b") as opened:
         opened.truncate(cut)
 
-    survived = [0, 1] if cut >= whole + len(json.dumps(to_json(ROUND_1), separators=(",", ":"))) else [0]
+    survived = [0, 1] if cut >= end - 1 else [0]  # it may lack its newline
     assert [each.round for each in read_history(file)] == survived
     append(file, RoundRecord(5))
     assert [each.round for each in read_history(file)] == [*survived, 5]

@@ -50,9 +50,12 @@ async def download(cluster: Connection, name: str, target: Path, image: str, *, 
 
 async def download_run(cluster: Connection, name: str, runs: Path, image: str) -> Path:
     """Download a job's final model and what its lineage needs; return their folder in `runs`. Raises OSError."""
+    from ...state import formats  # loads numpy, which other commands do not need
+
     job = await _complete(cluster, name)
     folder = runs / f"{name}-{UUID(job['metadata']['uid']).hex[:8]}"
     folder.mkdir(parents=True, exist_ok=True)
+    formats.mark(folder, formats.RESULTS)
     say(f"downloading {name} to {folder}", err=True)
     (folder / "job.yaml").write_text(_job_text(job), encoding="utf-8")
     (folder / IMAGES_FILE).write_text(json.dumps(_images(job)), encoding="utf-8")
