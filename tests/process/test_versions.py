@@ -14,7 +14,9 @@ from safetensors.numpy import load_file
 
 from fedjob import config
 from fedjob.api import Exchange
-from harness import versions
+from harness import releases
+
+pytestmark = pytest.mark.integration
 
 ROOT = Path(__file__).parents[2]
 SCRIPT = """
@@ -32,12 +34,14 @@ while fedjob.is_running():
 @pytest.fixture(scope="module")
 def runtimes(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Path]:
     """Where each version's package is."""
-    before = versions.unpack(versions.PROTOCOL_1, tmp_path_factory.mktemp("before"))
-    return {"now": ROOT / "runtime", "before": before / "runtime"}
+    trees = {release: releases.unpack(release, tmp_path_factory.mktemp(release)) for release in releases.RELEASES}
+    return {version: tree / "runtime" for version, tree in {**trees, "now": ROOT}.items()}
 
 
 @pytest.mark.parametrize("size", [10, 1 << 20], ids=["small model", "in chunks"])
-@pytest.mark.parametrize(("server", "client"), [("now", "before"), ("before", "now")])
+@pytest.mark.parametrize(
+    ("server", "client"), [pair for each in releases.RELEASES for pair in (("now", each), (each, "now"))]
+)
 def test_a_script_works_with_a_server_of_another_version(
     server: str, client: str, size: int, runtimes: dict[str, Path], tmp_path: Path
 ) -> None:
@@ -70,7 +74,7 @@ def test_an_older_script_refuses_int8_updates_by_name(runtimes: dict[str, Path],
         tls=tmp_path, work=tmp_path, server_lost_seconds=1, **config.exchanged(Exchange(params="Int8Diff")),
     )  # fmt: skip
     config.write(path := tmp_path / "a.json", site)
-    environment = {**os.environ, "PYTHONPATH": str(runtimes["before"]), config.CONFIG_VARIABLE: str(path)}
+    environment = {**os.environ, "PYTHONPATH": str(runtimes["b3ed821"]), config.CONFIG_VARIABLE: str(path)}
     command = [sys.executable, "-c", "import fedjob; fedjob.init()"]
     done = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
-    assert "in this image does not support int8_diff, written by" in done.stderr
+    assert "cannot read int8_diff, which fedjob" in done.stderr

@@ -22,7 +22,7 @@ from fedjob.security import join_code
 from fedjob_operator import names
 from fedjob_operator.ca import pki
 from fedjob_operator.settings import Ports
-from harness import versions
+from harness import releases
 from harness.gateway import before_operator, proxy
 from harness.kubernetes.control_plane import ADMIN, OPERATOR, ControlPlane, control_plane
 from harness.kubernetes.kube import Kube, until
@@ -441,12 +441,12 @@ def test_hub_and_site_change_their_versions_in_any_order_while_a_job_runs(
     hub: Hub, site: Site, joined: str, training: TheJob, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
     """A new job is accepted with each pair of versions, and an old site refuses a new field by its name."""
-    old = versions.unpack(versions.FIRST_REMOTE_SITES, tmp_path_factory.mktemp("old"))
+    old = releases.unpack("20a10a60", tmp_path_factory.mktemp("old"))
     [before] = site.admin.list(names.JOB, site.namespace)
 
-    def asked(name: str, **entry: str) -> TheJob:
-        spec = {"workflow": {"rounds": 3}, "trainer": {"files": {"train.py": "print()"}}, "suspend": True}
-        spec |= {"sites": [{"name": joined, **entry}]}
+    def asked(name: str, **workflow: Any) -> TheJob:
+        spec = {"workflow": {"rounds": 1, **workflow}, "trainer": {"files": {"train.py": "print()"}}, "suspend": True}
+        spec |= {"sites": [{"name": joined}]}
         training.kube.create(names.FEDERATED_JOB, training.namespace, name, spec=spec)
         return TheJob(training.kube, training.namespace, name)
 
@@ -456,12 +456,13 @@ def test_hub_and_site_change_their_versions_in_any_order_while_a_job_runs(
     site.operators[-1].stop()
     site.start(source=old)
     answer(asked("old-site"), "Accepted")
-    newer = asked("newer-field", data="scans", dataVersion="v3")
-    assert "spec.dataVersion" in answer(newer, "Refused")["message"]
+    newer = asked("newer-field", type="Statistics", options={"features": [{"name": "Blood pressure"}]})
+    assert "options.features" in answer(newer, "Refused")["message"]
 
     site.operators[-1].stop()
-    data = [{"name": "scans", "version": "v3", "claim": "scans"}]
-    site.admin.patch(names.SITE_POLICY, site.namespace, "default", {"spec": {"data": data}})
+    policy = site.admin.get(names.SITE_POLICY, site.namespace, "default")
+    rules = [{**rule, "workflows": ["FedAvg", "Statistics"]} for rule in policy["spec"]["rules"]]
+    site.admin.patch(names.SITE_POLICY, site.namespace, "default", {"spec": {"rules": rules}})
     site.start()
     answer(newer, "Accepted")
     training.kube.delete(names.FEDERATED_JOB, newer.namespace, newer.name)

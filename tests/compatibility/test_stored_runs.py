@@ -1,0 +1,170 @@
+"""Runs that earlier releases stored open whole, and what a newer one stores is refused unchanged."""
+
+import json
+import shutil
+
+import pytest
+
+from fedjob.api.result import Absence
+from fedjob.errors import StateError
+from fedjob.export.source import read_lineage
+from fedjob.report.page import build
+from fedjob.report.summary import read_outcome
+from fedjob.state import formats
+from fedjob.state.job_record import JobRecord
+from harness.releases import FOLDER, JOBS, RELEASES, ROOT, RUN, STORED_RUNS, fedjob
+
+FIRST = "b3ed821"
+STORED = [(release, name) for release in RELEASES for name in STORED_RUNS if (FOLDER / release / name).is_dir()]
+
+
+def restored(release, name, folder):
+    for source in (JOBS, FOLDER / release / name):
+        shutil.copytree(source, folder, dirs_exist_ok=True)
+    return folder / RUN
+
+
+def edit(path, **changes):
+    path.write_text(json.dumps(json.loads(path.read_text()) | changes))
+
+
+def contents(folder):
+    return {path: path.read_bytes() for path in folder.rglob("*") if path.is_file()}
+
+
+def trained(release, folder, site):
+    """Return the rounds that a site has trained, from its working folder."""
+    return ((folder if release == FIRST else folder / RUN / "sites" / site) / f"trained-{site}").read_text().split()
+
+
+def test_every_release_has_a_finished_an_interrupted_and_a_failed_run():
+    assert FIRST in RELEASES
+    assert {(release, name) for release in RELEASES for name in ("finished", "interrupted", "failed")} <= set(STORED)
+
+
+@pytest.mark.parametrize(("release", "name"), STORED)
+def test_a_stored_run_is_read_whole(release, name):
+    outcome = read_outcome(FOLDER / release / name / RUN)
+    state = {"finished": "Complete", "failed": "Failed"}.get(name, "Interrupted")
+    rounds = 4 if name == "finished" else 2
+    assert (outcome.status.state, len(outcome.rounds)) == (state, rounds)
+    assert {site.name: site.contributed for site in outcome.sites} == {"a": rounds, "b": rounds}
+    assert outcome.sites[1].logged == {"round": rounds - 1}
+
+
+@pytest.mark.parametrize("release", RELEASES)
+def test_a_finished_run_can_be_exported(release):
+    assert read_lineage(FOLDER / release / "finished" / RUN, lambda *_: None).rounds == 4
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize(("release", "name"), STORED)
+def test_a_stored_run_resumes_to_the_model_of_an_undisturbed_one(release, name, tmp_path):
+    run = restored(release, name, tmp_path)
+    page = build(run).read_text("utf-8")
+    assert all(record.model_digest[:8] in page for record in read_outcome(run).rounds)
+    fedjob(ROOT, tmp_path, "run", STORED_RUNS[name][0], "--resume")
+    assert (run / "model.safetensors").read_bytes() == (tmp_path / "undisturbed.safetensors").read_bytes()
+    assert [trained(release, tmp_path, site) for site in "ab"] == [list("0123")] * 2, "each round once"
+    assert ("the job had ended before" in (run / "logs/server.log").read_text()) == (name == "finished")
+
+
+@pytest.mark.integration
+def test_a_server_that_restarts_on_the_state_of_the_first_release_keeps_its_result(tmp_path):
+    """As on a cluster, where a new server continues the same attempt."""
+    run = restored(FIRST, "failed", tmp_path)
+    before = read_outcome(run).status
+    edit(run / "state/run.json", attempt=0)
+    fedjob(ROOT, tmp_path, "run", "fedavg.yaml", "--resume", code=1)
+    after = read_outcome(run).status
+    assert (after.state, after.reason, after.message) == ("Failed", before.reason, before.message)
+    assert trained(FIRST, tmp_path, "b") == ["0", "1"]
+
+
+@pytest.mark.integration
+def test_a_run_of_the_first_release_keeps_its_default_quorum_through_several_resumes(tmp_path):
+    run = restored(FIRST, "interrupted", tmp_path)
+    for path in (tmp_path / "fedavg.yaml", run / "job.yaml"):
+        path.write_text(path.read_text().replace("required: true", "required: false"))
+    (tmp_path / "crash").touch()
+    for rounds in (3, 4):
+        said = fedjob(ROOT, tmp_path, "run", "fedavg.yaml", "--resume", "--set", f"workflow.rounds={rounds}")
+        assert "spec.workflow.quorum" not in said
+        assert "\n    quorum: 1\n" in (run / "job.yaml").read_text()
+    assert [record.contributors for record in read_outcome(run).rounds][2:] == [("a",), ("a", "b")]
+
+
+def test_the_record_of_the_first_release_is_read_from_its_three_files(tmp_path):
+    state = restored(FIRST, "failed", tmp_path) / "state"
+    digest = (state / "initial.digest").read_text()
+    record = JobRecord(state, 1)
+    assert (record.initial_model, record.result("job").state) == (digest, "Failed")
+    assert record.departed["b"] == Absence("RestartBudgetExhausted", "ended with exit code 1, 0 restarts used up")
+    record.depart("c", Absence("ScriptEnded", "it ended"))
+    again, later = JobRecord(state, 1), JobRecord(state, 2)
+    assert (again.initial_model, again.result("job"), again.departed) == (digest, record.result("job"), record.departed)
+    assert (later.initial_model, later.result("job"), later.departed) == (digest, None, {})
+
+
+def test_a_record_that_was_written_without_reading_those_files_keeps_the_initial_model(tmp_path):
+    state = restored(FIRST, "interrupted", tmp_path) / "state"
+    record = {"version": 1, "initialModel": "", "departed": {"attempt": 2, "sites": {}}, "end": {}}
+    (state / "job.json").write_text(json.dumps(record))
+    assert JobRecord(state, 3).initial_model == (state / "initial.digest").read_text()
+
+
+@pytest.mark.parametrize("text", ["", "[]", '{"version": 1}', '{"version": 2}'])
+def test_a_damaged_or_newer_conclusion_is_not_taken_for_none(text, tmp_path):
+    (tmp_path / "conclusion.json").write_text(text)
+    with pytest.raises(StateError, match=r"conclusion\.json"):
+        JobRecord(tmp_path, 1)
+
+
+@pytest.mark.parametrize("file", ["history.jsonl", "metrics.jsonl", "status.json"])
+def test_a_record_of_a_newer_version_is_refused(file, tmp_path):
+    path = restored(RELEASES[0], "finished", tmp_path) / file
+    path.write_text(path.read_text().replace("}\n", ',"version":2}\n'))
+    with pytest.raises(ValueError, match=f"{file}.*: version 2, this program reads 1; upgrade fedjob"):
+        read_outcome(path.parent)
+
+
+@pytest.mark.parametrize("own", [formats.RUN, formats.SITE], ids=["run", "site"])
+def test_a_folder_states_its_formats_and_each_newer_one_is_refused(own, tmp_path):
+    path = tmp_path / formats.FILE
+    path.write_text('{"unknownHere": 7}')
+    formats.mark(tmp_path, own)
+    assert json.loads(path.read_text()) == {**own, "unknownHere": 7}
+    for name, version in own.items():
+        path.write_text(text := json.dumps({name: version + 1}))
+        with pytest.raises(StateError, match=f"{name} has version {version + 1}, .*; upgrade fedjob"):
+            formats.mark(tmp_path, own)
+        assert path.read_text() == text
+
+
+@pytest.mark.parametrize("text", ["", "[]", '{"journal": "new"}', '{"journal": 1e999}'])
+def test_a_damaged_marker_is_named(text, tmp_path):
+    (tmp_path / formats.FILE).write_text(text)
+    with pytest.raises(StateError, match=r"formats\.json: damaged"):
+        formats.check(tmp_path, formats.RUN)
+
+
+@pytest.mark.integration
+def test_a_run_of_a_newer_version_is_not_resumed_and_stays_as_it_is(tmp_path):
+    run = restored(RELEASES[0], "interrupted", tmp_path)
+    (run / formats.FILE).write_text('{"chunkTable": 2}')
+    before = contents(run)
+    said = fedjob(ROOT, tmp_path, "run", "fedavg.yaml", "--resume", code=2)
+    assert "chunkTable has version 2, this program reads 1; upgrade fedjob" in " ".join(said.split())
+    assert contents(run) == before
+
+
+@pytest.mark.integration
+def test_a_site_leaves_kept_state_of_a_newer_version_alone(tmp_path):
+    run = restored("20a10a60", "interrupted-scaffold", tmp_path)
+    (run / "state/sites/b" / formats.FILE).write_text('{"keptState": 2}')
+    before = contents(run / "state/sites/b")
+    fedjob(ROOT, tmp_path, "run", "scaffold.yaml", "--resume", code=1)
+    assert "keptState has version 2, this program reads 1" in (run / "logs/b.log").read_text()
+    assert contents(run / "state/sites/b") == before
+    assert json.loads((run / formats.FILE).read_text()) == formats.RUN
+    assert json.loads((run / "status.json").read_text())["version"] == 1

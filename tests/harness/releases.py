@@ -1,0 +1,99 @@
+"""Released versions of fedjob, from committed archives, so that tests need no git history.
+
+`python -m harness.releases COMMIT` adds a release: the archive of its source, and runs that its code stores.
+"""
+
+from __future__ import annotations
+
+import lzma
+import os
+import shutil
+import signal
+import subprocess
+import sys
+import tarfile
+import tempfile
+from pathlib import Path
+
+from harness.patience import PATIENCE_SECONDS, wait_until
+
+ROOT = Path(__file__).parents[2]
+FOLDER = ROOT / "tests" / "compatibility" / "releases"
+JOBS = ROOT / "tests" / "compatibility" / "jobs"
+RELEASES = sorted(path.parent.name for path in FOLDER.glob("*/source.tar.xz"))
+RUN = Path("runs", "stored-01")
+
+# Name -> job file, and the file that disturbs the script: see train.py. A release stores those that it can run.
+STORED_RUNS = {
+    "finished": ("fedavg.yaml", ""),
+    "interrupted": ("fedavg.yaml", "hold"),
+    "failed": ("fedavg.yaml", "crash"),
+    "interrupted-scaffold": ("scaffold.yaml", "hold"),
+    "interrupted-swarm": ("swarm.yaml", "hold"),
+}
+
+
+def unpack(release: str, folder: Path) -> Path:
+    """Write the packages and definitions of a release into a folder, and return it."""
+    with tarfile.open(FOLDER / release / "source.tar.xz") as archive:
+        archive.extractall(folder, filter="data")
+    return folder
+
+
+def start(source: Path, folder: Path, *arguments: str) -> subprocess.Popen[str]:
+    """Start the command `fedjob` of the source tree `source` in a folder."""
+    return subprocess.Popen(
+        [sys.executable, "-m", "fedjob.cli.main", *arguments],
+        cwd=folder,
+        env={**os.environ, "PYTHONPATH": str(source / "runtime"), "DISTURB": str(folder)},
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        encoding="utf-8",
+    )
+
+
+def fedjob(source: Path, folder: Path, *arguments: str, code: int = 0) -> str:
+    """Run that command to its end, which must have this exit code; return its output."""
+    with start(source, folder, *arguments) as process:
+        try:
+            said = process.communicate(timeout=4 * PATIENCE_SECONDS)[0]
+        finally:
+            process.kill()
+    assert process.returncode == code, said
+    return said
+
+
+def _store(source: Path, work: Path, job: str, disturbance: str, target: Path) -> None:
+    """Store a run and what its scripts wrote, with the model of an undisturbed run."""
+    undisturbed, folder = (Path(shutil.copytree(JOBS, work / name)) for name in ("undisturbed", "run"))
+    fedjob(source, undisturbed, "run", job)
+    if disturbance:
+        (folder / disturbance).touch()
+    if disturbance == "hold":
+        with start(source, folder, "run", job) as process:
+            wait_until(lambda: (folder / "answered").exists() and (folder / "holding").exists())
+            process.send_signal(signal.SIGINT)
+            process.communicate()
+        assert process.returncode == 130
+    else:
+        fedjob(source, folder, "run", job, code=1 if disturbance else 0)
+    given = {path.name for path in JOBS.iterdir()} | {"hold", "holding", "answered", "crash"}
+    shutil.copytree(folder, target, ignore=shutil.ignore_patterns(*given, "logs", "report.html", "lock", "__pycache__"))
+    shutil.copyfile(undisturbed / RUN / "model.safetensors", target / "undisturbed.safetensors")
+
+
+def _add(commit: str) -> None:
+    (FOLDER / commit).mkdir(parents=True)
+    tar = subprocess.check_output(["git", "archive", commit, "runtime", "operator", "crds"], cwd=ROOT)
+    (FOLDER / commit / "source.tar.xz").write_bytes(lzma.compress(tar, preset=9))
+    with tempfile.TemporaryDirectory() as temporary:
+        source = unpack(commit, Path(temporary, "source"))
+        for name, (job, disturbance) in STORED_RUNS.items():
+            with start(source, JOBS, "validate", job) as process:
+                process.communicate()
+            if process.returncode == 0:
+                _store(source, Path(temporary, name), job, disturbance, FOLDER / commit / name)
+
+
+if __name__ == "__main__":
+    _add(sys.argv[1])
