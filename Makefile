@@ -6,7 +6,7 @@ PIPENV := $(if $(WHEELS),PIP_FIND_LINKS="$(abspath $(WHEELS)) $$PIP_FIND_LINKS" 
 unexport PYTHONDONTWRITEBYTECODE  # tests start thousands of processes; each would compile every module
 
 .DEFAULT_GOAL := help
-.PHONY: help demo test integration trainers nightly e2e docs wheel images cluster-up cluster-down bench chaos fuzz mutants lint lock clean
+.PHONY: help demo test integration trainers nightly e2e docs wheel images cluster-up cluster-down bench chaos fuzz mutants lint surface lock clean
 
 help:  ## show this help
 	@grep -hE '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 14
@@ -75,6 +75,9 @@ mutants: $(VENV)/.installed  ## run mutation tests: make mutants ONLY=fedjob.obj
 
 lint: $(VENV)/.installed  ## run linters and type checks
 	hack/test $(VENV)/bin lint
+
+surface: $(VENV)/.installed  ## add today's public names, flags and fields to the snapshot that may only grow
+	PYTHONPATH=tests $(PY) -m harness.surface.current
 
 lock: $(VENV)/.installed  ## pin all dependencies; after a change of pyproject.toml: make lock PART=hashes
 	$(PIPENV) hack/lock $(VENV)/bin $(PART)

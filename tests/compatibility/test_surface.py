@@ -1,0 +1,81 @@
+"""The public surface only grows: all that `surface.txt` records is still offered."""
+
+import importlib
+import re
+import tomllib
+from pathlib import Path
+
+import pytest
+
+from fedjob import deprecated
+from fedjob.state import formats
+from harness.surface import current, python_api, snapshot
+
+PAGE = (current.ROOT / "docs/reference/versioning.md").read_text("utf-8")
+EXCEPTIONS = tomllib.loads(Path(__file__).with_name("exceptions.toml").read_text("utf-8"))
+ACCEPTED = [pattern for group in EXCEPTIONS.values() for entry in group for pattern in entry["breaks"]]
+
+
+def fits(pattern, line):
+    return re.fullmatch(".*".join(map(re.escape, pattern.split("*"))), line)
+
+
+def test_everything_that_a_release_offered_is_still_offered():
+    found = set(snapshot.breaks(snapshot.read(), dict(current.entries())))
+    broken = sorted(line for line in found if not any(fits(pattern, line) for pattern in ACCEPTED))
+    assert not broken, "restore these, and deprecate them if need be:\n" + "\n".join(broken)
+    assert [pattern for pattern in ACCEPTED if not any(fits(pattern, line) for line in found)] == [], "now unused"
+
+
+@pytest.mark.parametrize(
+    ("before", "now", "said"),
+    [
+        ({}, None, "gone"),
+        ({"required": ["a"]}, {"required": ["a", "b"]}, 'required was ["a"], is ["a", "b"]'),
+        ({"position": 1}, {"position": 2}, "position was 1, is 2"),
+        ({"position": 1}, {}, "position was 1, is unset"),
+        ({"default": False}, {"default": True}, "default was false, is true"),
+        ({"enum": ["A", "B"]}, {"enum": ["A"]}, 'enum was ["A", "B"], is ["A"]'),
+        ({"type": ["integer", "string"]}, {"type": "string"}, 'type was ["integer", "string"], is "string"'),
+        ({"maximum": 9}, {"maximum": 8}, "maximum was 9, is 8"),
+        ({"minItems": 0}, {"minItems": 1}, "minItems was 0, is 1"),
+        ({}, {"maxLength": 8}, "maxLength was unset, is 8"),
+        ({"pattern": "ab"}, {"pattern": "abc"}, 'pattern was "ab", is "abc"'),
+    ],
+)
+def test_what_narrows_is_a_break_and_the_reverse_of_a_bound_is_none(before, now, said):
+    assert list(snapshot.breaks([("x", before)], {} if now is None else {"x": now})) == [f"x: {said}"]
+    if said.startswith(("required", "enum", "type", "max", "min")):
+        assert list(snapshot.breaks([("x", now)], {"x": before})) == []
+
+
+def test_adding_to_a_snapshot_removes_nothing(tmp_path):
+    path = tmp_path / "surface.txt"
+    snapshot.add([("a", {"default": 1}), ("b", {})], path)
+    assert snapshot.add([("a", {"default": 2}), ("c", {})], path) == 2
+    assert snapshot.read(path) == [("a", {"default": 1}), ("a", {"default": 2}), ("b", {}), ("c", {})]
+
+
+def imports():
+    """Yield each module that a page for users or an example imports, with the names that it takes."""
+    pages = [path for path in current.ROOT.glob("docs/**/*.md") if "contributing" not in path.parts]
+    for path in (current.ROOT / "README.md", *pages, *current.ROOT.glob("examples/**/*.[pm][yd]")):
+        text = path.read_text("utf-8")
+        yield from ((module, ()) for module in re.findall(r"(?<![\w.] )\bimport (fedjob[\w.]*\w)", text))
+        for module, names in re.findall(r"\bfrom (fedjob[\w.]*) import \(?\s*(\w+(?:,\s+\w+)*)", text):
+            yield module, tuple(re.findall(r"\w+", names))
+
+
+def test_whatever_the_docs_import_exists_and_is_public():
+    found = set(imports())
+    assert ("fedjob.workflows.peers", ("Train",)) in found
+    for name, wanted in found:
+        assert name in python_api.MODULES
+        offered = python_api.exported(importlib.import_module(name))
+        assert [each for each in wanted if each not in offered and f"{name}.{each}" not in python_api.MODULES] == []
+
+
+def test_the_page_lists_the_public_modules_the_deprecated_names_and_the_formats():
+    quoted = set(re.findall(r"`([\w.]+)`", PAGE))
+    assert {*python_api.MODULES, *deprecated.MODULES, *formats.RUN, *formats.SITE} - quoted == set()
+    assert [old for old in deprecated.NAMES if not {old, old.rpartition(".")[2]} & quoted] == []

@@ -1,0 +1,82 @@
+"""The public Python names, with their signatures."""
+
+from __future__ import annotations
+
+import dataclasses
+import enum
+import importlib
+import inspect
+import warnings
+from collections.abc import Iterator
+from types import ModuleType
+from typing import Any
+
+from pydantic import BaseModel
+
+from .snapshot import Entry
+
+MODULES = (
+    "fedjob", "fedjob.api", "fedjob.client", "fedjob.errors", "fedjob.hf", "fedjob.jobfile", "fedjob.lightning",
+    "fedjob.model.task_kinds", "fedjob.nvflare", "fedjob.nvflare.fedprox", "fedjob.nvflare.rank_zero",
+    "fedjob.nvflare.scaffold", "fedjob.split", "fedjob.telemetry.records", "fedjob.tensors.tree", "fedjob.testing",
+    "fedjob.tracking", "fedjob.workflows.aggregation", "fedjob.workflows.peers",
+)  # fmt: skip
+_PLAIN = (str, int, float, type(None))
+
+
+def entries() -> Iterator[Entry]:
+    """Yield the names of the public modules. Those that a module takes from `fedjob` have their details there."""
+    with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
+        top = importlib.import_module("fedjob")
+        for module in map(importlib.import_module, MODULES):
+            for name in exported(module):
+                thing, path = getattr(module, name), f"python {module.__name__}.{name}"
+                if module is not top and name in top.__all__ and getattr(top, name) is thing:
+                    yield path, {"is": f"fedjob.{name}"}
+                else:
+                    yield from described(path, thing)
+        yield from described("python fedjob.run()", importlib.import_module("fedjob.notebook").CompleteRun)
+
+
+def exported(module: ModuleType) -> list[str]:
+    """Return `__all__`, or else the classes and functions that the module defines without an underscore."""
+    own = (name for name, thing in vars(module).items() if getattr(thing, "__module__", "") == module.__name__)
+    return getattr(module, "__all__", None) or [name for name in own if not name.startswith("_")]
+
+
+def described(path: str, thing: Any) -> Iterator[Entry]:
+    """Yield a function, a class with its members, or a constant."""
+    if inspect.isfunction(thing):
+        yield from _signature(path, thing)
+    elif inspect.isclass(thing):
+        yield from _class(path, thing)
+    else:
+        yield path, {"value": thing} if isinstance(thing, str | int) and not path.endswith("__version__") else {}
+
+
+def _class(path: str, kind: type) -> Iterator[Entry]:
+    own = [base for base in kind.__mro__ if base.__module__.startswith("fedjob")]
+    members = {name for base in own for name in vars(base)}
+    if issubclass(kind, BaseModel):  # the schemas have the bounds and defaults
+        yield path, {"required": [name for name, field in kind.model_fields.items() if field.is_required()]}
+        members = (members - set(dir(BaseModel))) | set(kind.model_fields)
+    elif issubclass(kind, enum.Enum) or not inspect.isfunction(kind.__init__):
+        yield path, {}
+    else:
+        yield from _signature(path, kind)
+        members |= {field.name for field in dataclasses.fields(kind)} if dataclasses.is_dataclass(kind) else set()
+    if issubclass(kind, BaseException):
+        yield from ((f"{path} is a {base.__name__}", {}) for base in kind.__mro__[1:-2])
+    for name in sorted(name for name in members if not name.startswith("_")):
+        member = getattr(kind, name, None)
+        yield from described(f"{path}.{name}", None if inspect.isclass(member) else member)
+
+
+def _signature(path: str, function: Any) -> Iterator[Entry]:
+    parameters = inspect.signature(function).parameters.values()
+    named = [p for p in parameters if p.kind not in (p.VAR_POSITIONAL, p.VAR_KEYWORD)]
+    yield path, {"required": [p.name for p in named if p.default is p.empty]}
+    for position, p in enumerate(named):
+        facts = {} if p.kind is p.KEYWORD_ONLY else {"position": position}
+        if p.name != "self":
+            yield f"{path}({p.name})", facts | ({"default": p.default} if isinstance(p.default, _PLAIN) else {})
