@@ -26,6 +26,7 @@ HERE = Path(__file__).parent
 ROOT = HERE.parents[1]
 BINARIES = "FEDJOB_CONTROL_PLANE"
 DEFINITIONS = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
+_PLANE = pytest.StashKey[ControlPlane]()
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
@@ -74,12 +75,13 @@ def measured(request: pytest.FixtureRequest) -> Callable[..., None]:
 
 
 @pytest.fixture(scope="session")
-def plane() -> Iterator[ControlPlane]:
+def plane(pytestconfig: pytest.Config) -> Iterator[ControlPlane]:
     """One control plane for all tests, with the CRDs."""
     with control_plane(Path(os.environ[BINARIES])) as made:
         admin = made.user(ADMIN)
         for path in sorted((ROOT / "crds").glob("*.yaml")):
             install(admin, yaml.safe_load(path.read_text()))
+        pytestconfig.stash[_PLANE] = made
         yield made
 
 
@@ -112,7 +114,7 @@ def admin(plane: ControlPlane) -> Kube:
 def namespace(admin: Kube, request: pytest.FixtureRequest) -> Iterator[str]:
     """The test's own namespace, with Pod Security "restricted" and a service account.
 
-    Deletes the jobs that the test leaves, or the operators of later tests would reconcile them.
+    Deletes the jobs and sites that the test leaves, or the operators of later tests would reconcile them.
     """
     name = re.sub(r"[^a-z0-9]+", "-", request.node.name.lower()).strip("-")[:50].rstrip("-")
     labels = {"pod-security.kubernetes.io/enforce": "restricted"}
@@ -120,17 +122,35 @@ def namespace(admin: Kube, request: pytest.FixtureRequest) -> Iterator[str]:
     made = str(admin.call("POST", "/api/v1/namespaces", body)["metadata"]["name"])
     until(f"the service account of {made}", lambda: _has_account(admin, made))  # without it, pods are rejected
     yield made
-    _delete_jobs(admin, made)
+    _delete_resources(admin, made)
 
 
-def _delete_jobs(admin: Kube, namespace: str) -> None:
-    """Delete the jobs of a namespace and their SiteJobs anywhere, as no operator runs that would."""
+def _delete_resources(admin: Kube, namespace: str) -> None:
+    """Delete the jobs of a namespace, their SiteJobs anywhere, and the sites that exist for this namespace."""
     with contextlib.suppress(RefusedError):  # a control plane without our kinds
         for job in admin.list(names.FEDERATED_JOB, namespace):
             admin.delete(names.FEDERATED_JOB, namespace, job["metadata"]["name"])
         for part in admin.list(names.SITE_JOB):
             if part["spec"]["job"]["namespace"] == namespace:
                 admin.delete(names.SITE_JOB, part["metadata"]["namespace"], part["metadata"]["name"])
+        for site in admin.list(names.FEDERATED_SITE):
+            if namespace in (site["metadata"]["namespace"], *site["spec"].get("allowedNamespaces", ())):
+                admin.delete(names.FEDERATED_SITE, site["metadata"]["namespace"], site["metadata"]["name"])
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _no_leftovers(request: pytest.FixtureRequest) -> Iterator[None]:
+    """Fail a file whose tests leave resources on the shared control plane, where they would disturb later tests."""
+    yield
+    if (plane := request.config.stash.get(_PLANE, None)) is None:
+        return
+    admin, left = plane.user(ADMIN), []
+    for kind in (names.FEDERATED_JOB, names.SITE_JOB, names.FEDERATED_SITE):
+        for metadata in (found["metadata"] for found in admin.list(kind)):
+            if "deletionTimestamp" not in metadata:
+                left.append(f"{kind.name} {metadata['namespace']}/{metadata['name']}")
+                admin.delete(kind, metadata["namespace"], metadata["name"])  # so that only this file fails
+    assert left == []
 
 
 def _has_account(admin: Kube, namespace: str) -> bool:
