@@ -26,7 +26,6 @@ import p4_first_model
 import p5_memory
 import p6_endless
 import p7_linear
-import p8_path
 import p9_many_sites
 import p10_far_link
 import p11_traffic
@@ -48,7 +47,6 @@ MEASURES: dict[str, Callable[[Settings], Figure]] = {
     "memory": p5_memory.measure,
     "large-object": p6_endless.measure,
     "scaling": p7_linear.measure,
-    "call-depth": p8_path.measure,
     "many-sites": p9_many_sites.measure,
     "high-latency": p10_far_link.measure,
     "traffic": p11_traffic.measure,
@@ -57,7 +55,7 @@ MEASURES: dict[str, Callable[[Settings], Figure]] = {
 }
 FORMER_NAMES = {
     "P1": "transfer", "P2": "round", "P3": "empty-round", "P4": "startup", "P5": "memory", "P6": "large-object",
-    "P7": "scaling", "P8": "call-depth", "P9": "many-sites", "P10": "high-latency", "P11": "traffic", "W4": "aggregators",
+    "P7": "scaling", "P9": "many-sites", "P10": "high-latency", "P11": "traffic", "W4": "aggregators",
 }  # fmt: skip
 SMOKE = Settings(
     folder=BUILD / "smoke", rounds=10, peer_rounds=3, starts=1, transfers=1, model=16 * MIB, large=0, model_rounds=4,
