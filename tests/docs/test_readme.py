@@ -1,4 +1,4 @@
-"""The loop and the job of the README make a model, and it stays short."""
+"""The loop and the job of the README make a model."""
 
 from __future__ import annotations
 
@@ -59,7 +59,6 @@ def test_the_loop_and_the_job_of_the_page_make_a_model(tmp_path: Path) -> None:
     assert [r["metrics"]["accuracy"] for r in rounds if r.get("kind", "Train") == "Train"] == [0.0, pytest.approx(0.1)]
 
 
-def test_the_readme_is_short_and_starts_with_its_commands() -> None:
-    assert len(README.split()) < 1200
+def test_the_readme_starts_with_its_commands() -> None:
     first_screen = "\n".join(README.splitlines()[:30])
     assert [command for command in ("make demo", "make test", "pip install .") if command not in first_screen] == []

@@ -7,7 +7,7 @@ import re
 
 import pytest
 
-from harness.sources import nodes, offenders
+from harness.sources import ROOT, nodes, offenders
 
 AVOIDED = re.compile(
     r"\b(?:who(?:ever|soever)|somebody|someone else|nobody|life ?line|gone for good|for ever|puts? up with|will not do|"
@@ -37,3 +37,7 @@ def test_a_function_fits_a_screen() -> None:
         return [n.name for n in functions if n.end_lineno - n.lineno >= 60]
 
     assert offenders(too_long) == {}
+
+
+def test_the_readme_is_short() -> None:
+    assert len((ROOT / "README.md").read_text(encoding="utf-8").split()) < 1200
