@@ -8,6 +8,7 @@ import pytest
 from hypothesis import settings
 
 from harness import tiers
+from harness.patience import SCALE
 
 # How long an example takes depends on what else the machine does: no test asserts timings.
 # A check of a change draws its examples from a fixed seed; `make fuzz` and `make nightly` search for new ones.
@@ -37,6 +38,15 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     items.sort(
         key=lambda item: SLOWEST.index(f) if (f := item.path.relative_to(tiers.TESTS).parts[0]) in SLOWEST else 9
     )
+
+
+def pytest_collection_finish(session: pytest.Session) -> None:
+    """Scale each test's timeout, after all conftest files have set theirs."""
+    for item in session.items:
+        own = item.get_closest_marker("timeout")
+        seconds = own.args[0] if own else session.config.getoption("timeout")
+        seconds = float(session.config.getini("timeout") if seconds is None else seconds)
+        item.add_marker(pytest.mark.timeout(seconds * SCALE), append=False)
 
 
 def _subjects(item: pytest.Item) -> set[str]:

@@ -21,7 +21,7 @@ from fedjob.model import FLModel
 if TYPE_CHECKING:
     from conftest import Hosted, Job, Puppet
 
-SEED = int(os.environ.get("FEDJOB_SEED", time.time()))
+SEED = int(os.environ.get("FEDJOB_SEED", time.time() if os.environ.get("FULL") else 0))
 REASON = "QuorumNotMet: round 2: 2 of 2 results needed"
 ZEROS = {"w": np.zeros(4, np.float32)}
 
