@@ -23,6 +23,8 @@ from harness.chaos.run import campaign
 from harness.chaos.runner import sampled
 from harness.patience import SCALE
 
+pytestmark = pytest.mark.integration
+
 SEED = 20261
 FAULTS = 16
 ROOT = Path(__file__).parents[2]

@@ -67,6 +67,7 @@ def test_the_runbook_covers_exactly_the_alerts() -> None:
     assert told == alerts
 
 
+@pytest.mark.integration
 @needs_promtool
 def test_alerts_pass_their_promtool_tests() -> None:
     subprocess.run(["promtool", "test", "rules", str(ROOT / "tests" / "charts" / "alerts.yaml")], check=True)
@@ -79,6 +80,7 @@ def test_every_alert_has_a_promtool_test() -> None:
             assert where.removeprefix("alert ") in tried
 
 
+@pytest.mark.integration
 @needs_promtool
 def test_every_query_of_the_dashboard_is_valid(tmp_path: Path) -> None:
     rules = [

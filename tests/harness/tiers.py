@@ -25,7 +25,9 @@ def tier(path: Path, markers: Collection[str]) -> str:
         return "nightly"
     if folder in ("lint", "trainers", "e2e"):
         return folder
-    return "integration" if "integration" in markers else "quick"
+    if "quick" in markers:
+        return "quick"
+    return "integration" if "integration" in markers or folder in ("power", "process") else "quick"
 
 
 def subjects(path: Path) -> set[str]:

@@ -54,6 +54,7 @@ def _main(program: ModuleType, monkeypatch: pytest.MonkeyPatch, *paths: Path) ->
     return int(program.main())
 
 
+@pytest.mark.integration
 def test_the_sbom_includes_the_packages_of_the_base_image(
     program: ModuleType, tmp_path: Path, venv: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -114,6 +115,7 @@ def test_a_release_requires_a_base_image_with_a_digest(base: str) -> None:
     assert "RELEASE: BASE must have a digest" in done.stderr
 
 
+@pytest.mark.integration
 def test_a_base_image_that_cannot_be_pulled_fails_the_build(tmp_path: Path) -> None:
     if os.geteuid() != 0 or shutil.which("buildah") is None:
         pytest.skip("needs root and buildah")

@@ -9,6 +9,8 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.integration
+
 ROOT = Path(__file__).parents[2]
 # Without images/runtime/torch-cpu.txt: PyTorch for CPU is not on PyPI.
 LOCKS = ["build", "operator/requirements", "server/requirements", "runtime/requirements", "runtime/torch-cuda"]

@@ -86,6 +86,7 @@ def test_the_undisturbed_run_trains_every_site_once_in_each_round(undisturbed: S
     assert trainings(undisturbed.job) == {(number, site): 1 for number in range(ROUNDS) for site in SITES}
 
 
+@pytest.mark.quick
 def test_server_and_scripts_killed_while_sites_train(
     new_job: Callable[..., Job], undisturbed: Started, until: Callable[..., Any]
 ) -> None:

@@ -40,6 +40,7 @@ def plain(text: str) -> str:
     return " ".join(re.sub(r"[│╭╮╰╯─]", " ", text).split())
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("command", COMMANDS)
 def test_the_help_of_every_command_has_an_example_and_the_exit_codes(command: str) -> None:
     shown = fedjob(command, "--help")
@@ -78,6 +79,7 @@ def test_a_misspelled_file_and_an_empty_folder_name_are_refused(tmp_path: Path) 
     )
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("before", "after", "line"),
     [
@@ -137,6 +139,7 @@ def test_a_folder_without_a_run_gets_no_report(tmp_path: Path) -> None:
     assert [each.name for each in tmp_path.iterdir()] == ["job.yaml"]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("given", "said"),
     [
@@ -159,6 +162,7 @@ def test_a_report_of_an_unknown_run_prints_one_line_without_contacting_a_cluster
     assert (refused.returncode, refused.stderr) == (2, f"{given}: {said}\n")
 
 
+@pytest.mark.integration
 def test_a_name_that_is_neither_a_run_nor_a_job_gets_one_line_about_both(tmp_path: Path) -> None:
     refused = fedjob("report", "digits-02", folder=tmp_path, KUBECONFIG="nowhere")
     cluster = "as a job on a cluster: cannot use kubeconfig nowhere (no such file); name another with --kubeconfig\n"
@@ -178,6 +182,7 @@ contexts: [{name: here, context: {cluster: c, user: u, namespace: team-a}}]
 """
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("arguments", "code", "words"),
     [
@@ -220,6 +225,7 @@ def test_local_commands_do_not_import_the_cluster_client() -> None:
 LONG = "x" * 300
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("before", "after", "options", "line"),
     [
@@ -275,6 +281,7 @@ def test_resuming_a_job_that_never_ran_touches_no_run_of_another(tmp_path: Path)
     assert [p.name for p in folder.rglob("*")] == ["state", "run.json"]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     "words",
     [
@@ -324,6 +331,7 @@ main.main()
 """
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("program", [SLOW, HELD], ids=["while it loads", "before there is a run"])
 def test_ctrl_c_prints_one_line_at_any_time(program: str, tmp_path: Path) -> None:
     # Needed if the tests run after `&`, where SIGINT is ignored.

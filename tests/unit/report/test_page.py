@@ -205,6 +205,7 @@ RUNS: dict[str, dict[str, Any]] = {
 }
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("shape", [pytest.param(shape, id=name) for name, shape in RUNS.items()])
 def test_every_figure_is_one_that_plotly_accepts(shape: dict[str, Any], tmp_path: Path) -> None:
     page = page_of(write_run(tmp_path / "digits-01", **shape))
@@ -368,6 +369,7 @@ def test_the_final_evaluation_is_not_shown_as_a_further_round(tmp_path: Path) ->
     assert logged["layout"]["xaxis"]["range"][1] > 5, "the values of the evaluation are visible"
 
 
+@pytest.mark.integration
 def test_a_long_series_is_thinned_without_losing_a_spike(tmp_path: Path) -> None:
     folder = tmp_path / "digits-01"
     folder.mkdir()

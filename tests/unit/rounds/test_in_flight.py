@@ -75,6 +75,7 @@ class _Server(Clock):
         return _Server(self.job.folder, self.number, self.in_flight)
 
 
+@pytest.mark.integration
 def test_waiting_results_keep_their_order_of_arrival_across_rounds_and_restarts(tmp_path: Path) -> None:
     server = _Server(tmp_path)
     taken = server.round("b") + server.round("dcba")
@@ -97,6 +98,7 @@ def test_a_result_of_an_earlier_round_waits_until_a_restarted_server_has_resumed
     assert second.round("b") == [("b", 0)]
 
 
+@pytest.mark.integration
 def test_the_disk_holds_only_models_and_results_in_flight(tmp_path: Path) -> None:
     server = _Server(tmp_path)
     for site in "abc" * 4:

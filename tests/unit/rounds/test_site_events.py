@@ -132,6 +132,7 @@ def test_what_a_site_sends_in_a_round_is_bounded(job: Job) -> None:
     assert receipt.message.startswith("a sends 83886080 bytes to other sites in this round")
 
 
+@pytest.mark.integration
 def test_the_headers_that_a_site_makes_the_server_hold_are_bounded(job: Job) -> None:
     many = flatten({str(i): np.zeros(0, np.float32) for i in range(8_000)})
     data = bytes(many.read(0, many.layout.size))

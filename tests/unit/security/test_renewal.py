@@ -32,6 +32,8 @@ from fedjob.wire.channel import Channel
 from fedjob.workflows import fedavg
 from harness.patience import SCALE, wait_until
 
+pytestmark = pytest.mark.integration
+
 UID = "c0ffee"
 HOUR = timedelta(hours=1)
 BRIEF = timedelta(seconds=1 + SCALE)  # a certificate's end is rounded down by up to a second

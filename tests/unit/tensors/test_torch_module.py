@@ -43,6 +43,7 @@ def test_the_default_device_does_not_matter() -> None:
     assert all(torch.equal(got[name], TREE[name]) for name in TREE)
 
 
+@pytest.mark.integration
 def test_a_script_that_imports_torch_late_gets_tensors(tmp_path: Path) -> None:
     (tmp_path / "model").write_bytes(file_of(TREE))
     code = f"""

@@ -100,11 +100,11 @@ def test_a_cell_keeps_the_first_eight_metrics() -> None:
     assert "".join(testing.run(ALONE, START, clients).history[-1].details.matrix[0].metrics) == "abcdefgh"
 
 
-def test_law_a_server_killed_before_any_step_gives_the_same_matrix_and_repeats_no_task() -> None:
+def test_law_a_server_killed_before_any_step_gives_the_same_matrix_and_repeats_no_task(crash_points) -> None:
     calls: list[float] = []
     workflow, clients = CrossSiteEvaluation(rounds=1), {"a": site(2.0, calls, submit=declines), "b": site(6.0, calls)}
     undisturbed = testing.run(workflow, START, clients)
-    for k in range(undisturbed.calls):
+    for k in crash_points(range(undisturbed.calls)):
         calls.clear()
         killed = testing.run(workflow, START, clients, faults=testing.Faults(k, frozenset({k})))
         assert (killed.history[-1].details, len(calls)) == (undisturbed.history[-1].details, 2 * 4), k

@@ -69,11 +69,11 @@ def test_an_aggregator_gets_its_options_and_whole_parameters(options: Any, moved
     assert testing.run(workflow, MODEL, SITES, exchange=Exchange(params="Diff")).params["w"].tolist() == moved
 
 
-def test_a_workflow_keeps_its_state_whenever_the_server_is_killed() -> None:
+def test_a_workflow_keeps_its_state_whenever_the_server_is_killed(crash_points) -> None:
     workflow = custom((EXAMPLES / "worst_first.py").read_text(), customOptions={"sites": 2})
     whole = testing.run(workflow, MODEL, SITES)
     assert [record.contributors for record in whole.history] == [("a", "b"), ("b", "c")]
-    for k in range(whole.calls):
+    for k in crash_points(range(whole.calls)):
         killed = testing.run(workflow, MODEL, SITES, faults=testing.Faults(kill_before=frozenset({k})))
         assert (killed.file, killed.trained) == (whole.file, whole.trained)
 

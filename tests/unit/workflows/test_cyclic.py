@@ -68,16 +68,16 @@ def test_a_site_without_an_update_is_skipped_unless_it_is_needed(kind: Any, scri
 
 
 @both
-def test_a_killed_server_changes_nothing(kind: Any) -> None:
+def test_a_killed_server_changes_nothing(kind: Any, crash_points) -> None:
     undisturbed = testing.run(kind(rounds=1), START, THREE)
-    for k in range(0, undisturbed.calls, 3):
+    for k in crash_points(range(0, undisturbed.calls, 3)):
         result = testing.run(kind(rounds=1), START, THREE, faults=Faults(k, frozenset({k})))
         assert (result.file, result.trained) == (undisturbed.file, undisturbed.trained), k
 
 
-def test_a_site_that_loses_its_files_changes_nothing() -> None:
+def test_a_site_that_loses_its_files_changes_nothing(crash_points) -> None:
     undisturbed = testing.run(PeerCyclic(rounds=1), START, THREE)
-    for k in range(0, undisturbed.calls, 3):
+    for k in crash_points(range(0, undisturbed.calls, 3)):
         faults = Faults(k, crashes={k: Crash("b", keeps_files=False)})
         assert testing.run(PeerCyclic(rounds=1), START, THREE, faults=faults).file == undisturbed.file, k
 

@@ -179,10 +179,10 @@ def test_law_equal_updates_come_back_bit_for_bit(values: list[float], n: int) ->
     assert result.params["w"].tobytes() == update.tobytes()
 
 
-def test_law_a_server_killed_before_any_call_ends_with_the_same_bytes_and_nobody_trains_twice() -> None:
+def test_law_a_server_killed_before_any_call_ends_with_the_same_bytes_and_nobody_trains_twice(crash_points) -> None:
     workflow = FedAvg(rounds=3, options=FedAvgOptions(evaluate=True))
     undisturbed = testing.run(workflow, START, FOUR)
-    for k in range(undisturbed.calls):
+    for k in crash_points(range(undisturbed.calls)):
         killed = testing.run(workflow, START, FOUR, faults=testing.Faults(seed=k, kill_before=frozenset({k})))
         assert killed.file == undisturbed.file
         assert killed.trained == undisturbed.trained
@@ -228,7 +228,7 @@ def test_kept_state_comes_back_only_if_the_result_counted(network: Network) -> N
     assert seen == {"a": [0, 1, 2, 3], "b": [0, 1, 1, 2]}
 
 
-def test_kept_state_survives_a_killed_server() -> None:
+def test_kept_state_survives_a_killed_server(crash_points) -> None:
     """Every round adds what the site has kept, so that a state of another round would change the model."""
 
     def train(model: FLModel) -> FLModel:
@@ -238,7 +238,7 @@ def test_kept_state_survives_a_killed_server() -> None:
     clients, start = {"a": train, "b": train}, {"w": np.ones(3, np.float32)}
     undisturbed = testing.run(FedAvg(rounds=3), start, clients)
     assert undisturbed.params["w"].tolist() == [4.0] * 3
-    for k in range(undisturbed.calls):
+    for k in crash_points(range(undisturbed.calls)):
         killed = testing.run(FedAvg(rounds=3), start, clients, faults=testing.Faults(k, frozenset({k})))
         assert killed.file == undisturbed.file, k
 

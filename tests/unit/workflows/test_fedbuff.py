@@ -93,10 +93,10 @@ def test_law_no_update_is_staler_than_allowed() -> None:
     assert reasons(result) == [(2, "c", "TooStale"), (5, "c", "TooStale")]
 
 
-def test_law_a_server_killed_before_any_step_ends_with_the_same_bytes_and_no_site_trains_twice() -> None:
+def test_law_a_server_killed_before_any_step_ends_with_the_same_bytes_and_no_site_trains_twice(crash_points) -> None:
     workflow = fedbuff(3, 2, evaluate=True)
     undisturbed = testing.run(workflow, START, THREE, faults=SPEEDS)
-    for k in range(undisturbed.calls):
+    for k in crash_points(range(undisturbed.calls)):
         killed = testing.run(workflow, START, THREE, faults=replace(SPEEDS, kill_before=frozenset({k, k + 7})))
         assert (killed.file, killed.trained) == (undisturbed.file, undisturbed.trained), k
         assert staleness(killed) == staleness(undisturbed), k

@@ -61,18 +61,18 @@ def test_law_a_complete_graph_is_uniform_fedavg_bit_for_bit() -> None:
     assert testing.run(Gossip(rounds=2, options=GossipOptions(neighbors=2)), START, THREE).file == uniform.file
 
 
-def test_law_a_seed_gives_the_same_bytes_whatever_is_killed() -> None:
+def test_law_a_seed_gives_the_same_bytes_whatever_is_killed(crash_points) -> None:
     undisturbed = testing.run(Gossip(rounds=2), START, THREE)
     assert undisturbed.file != testing.run(Gossip(rounds=2, seed=1), START, THREE).file
-    for k in range(0, undisturbed.calls, 13):
+    for k in crash_points(range(0, undisturbed.calls, 13)):
         result = testing.run(
             Gossip(rounds=2), START, THREE, faults=Faults(k, frozenset({k}), crashes={k // 2: Crash("b")})
         )
         assert (result.file, result.trained) == (undisturbed.file, undisturbed.trained), k
 
 
-def test_law_no_mass_is_lost_with_a_site() -> None:
-    for k in range(0, testing.run(Gossip(rounds=2), ZERO, FOUR).calls, 17):
+def test_law_no_mass_is_lost_with_a_site(crash_points) -> None:
+    for k in crash_points(range(0, testing.run(Gossip(rounds=2), ZERO, FOUR).calls, 17)):
         result = testing.run(Gossip(rounds=2), ZERO, FOUR, faults=Faults(k, crashes={k: Crash("b", math.inf)}))
         assert [sum(record.details.weights.values()) for record in result.history[:2]] == pytest.approx([1, 1]), k
 

@@ -170,6 +170,7 @@ def test_law_a_killed_server_repeats_no_batch(bottoms: str, peers: str) -> None:
         assert (result.file, result.trained) == (calm.file, calm.trained), k
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("bottoms", ["Sequential", "Parallel"])
 def test_law_killed_sites_end_with_the_same_bytes(bottoms: str, relayed: list[bytes]) -> None:
     calm, repeated = run(bottoms=bottoms), 0

@@ -109,10 +109,10 @@ def test_a_constant_is_its_own_quantile() -> None:
     assert set(found(job(), {"a": [7] * 3}).histogram.quantiles.values()) == {7}
 
 
-def test_law_any_order_and_a_server_killed_before_any_step_give_the_same_numbers() -> None:
+def test_law_any_order_and_a_server_killed_before_any_step_give_the_same_numbers(crash_points) -> None:
     undisturbed = run(job(), DATA)
     assert (undisturbed.rounds, [record.round for record in undisturbed.history]) == (2, [0, 1])
-    for k in range(undisturbed.calls):
+    for k in crash_points(range(undisturbed.calls)):
         killed = run(job(), DATA, faults=testing.Faults(k, frozenset({k})))
         assert [r.details for r in killed.history] == [r.details for r in undisturbed.history], k
 

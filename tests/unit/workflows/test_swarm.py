@@ -63,9 +63,9 @@ def test_the_history_says_who_led_and_who_sent_to_whom() -> None:
     assert first.sites["c"].metrics == {"first": 0.0}
 
 
-def test_law_a_server_killed_before_any_step_gives_the_same_bytes_with_one_training_each() -> None:
+def test_law_a_server_killed_before_any_step_gives_the_same_bytes_with_one_training_each(crash_points) -> None:
     relayed = frozenset({THIRD})
-    for k in range(testing.run(swarm(), START, THREE, faults=Faults(unreachable=relayed)).calls):
+    for k in crash_points(range(testing.run(swarm(), START, THREE, faults=Faults(unreachable=relayed)).calls)):
         result = testing.run(swarm(), START, THREE, faults=Faults(k, frozenset({k}), unreachable=relayed))
         assert (result.file, result.trained) == (FEDAVG.file, FEDAVG.trained), k
 
@@ -76,10 +76,12 @@ def crashed(crash: Crash) -> list[testing.Result]:
     return [testing.run(swarm(), START, THREE, faults=Faults(k, crashes={k: crash})) for k in steps]
 
 
+@pytest.mark.integration
 def test_law_a_leader_that_restarts_gives_the_same_bytes_with_one_training_each() -> None:
     assert all((r.file, r.trained) == (FEDAVG.file, FEDAVG.trained) for r in crashed(Crash(LEADER)))
 
 
+@pytest.mark.integration
 def test_law_the_next_in_rank_replaces_a_dead_leader_and_has_its_update() -> None:
     others = testing.run(FedAvg(rounds=1), START, {site: THREE[site] for site in (DEPUTY, THIRD)})
     seen = set()
@@ -91,6 +93,7 @@ def test_law_the_next_in_rank_replaces_a_dead_leader_and_has_its_update() -> Non
     assert (DEPUTY, 1, 3) in seen
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("site", [LEADER, THIRD])
 def test_a_site_that_loses_its_only_copy_of_an_update_trains_again(site: str) -> None:
     results = crashed(Crash(site, keeps_files=False))

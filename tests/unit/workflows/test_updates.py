@@ -42,10 +42,10 @@ def scripts(clients: dict[str, Site], **constants: Any) -> dict[str, testing.Cli
 
 
 @pytest.mark.parametrize("name", ALL)
-def test_law_a_killed_server_and_any_order_of_arrival_give_the_same_bytes(name: str) -> None:
+def test_law_a_killed_server_and_any_order_of_arrival_give_the_same_bytes(name: str, crash_points) -> None:
     job, start = small(name, 2), {"w": START["w"].astype(np.float32)}
     undisturbed = run(job, start, scripts(sites()))
-    for k in range(0, undisturbed.calls, 1 if name == "SCAFFOLD" else 4):  # all make the same calls
+    for k in crash_points(range(0, undisturbed.calls, 1 if name == "SCAFFOLD" else 4)):  # all make the same calls
         killed = run(job, start, scripts(sites()), faults=Faults(k, frozenset({k})))
         assert (killed.file, killed.trained) == (undisturbed.file, undisturbed.trained), k
 

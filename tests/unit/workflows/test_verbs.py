@@ -56,9 +56,9 @@ def test_a_workflow_with_all_verbs_gives_what_its_formula_says(
     assert set(result.trained.values()) == {1}
 
 
-def test_a_server_killed_before_any_step_ends_with_the_same_bytes_and_nobody_trains_twice() -> None:
+def test_a_server_killed_before_any_step_ends_with_the_same_bytes_and_nobody_trains_twice(crash_points) -> None:
     undisturbed = testing.run(toy.Toy(rounds=1), START, THREE)
-    for k in range(undisturbed.calls):
+    for k in crash_points(range(undisturbed.calls)):
         killed = testing.run(toy.Toy(rounds=1), START, THREE, faults=testing.Faults(k, frozenset({k, k + 9})))
         assert (killed.file, killed.trained) == (undisturbed.file, undisturbed.trained), k
 
@@ -283,7 +283,7 @@ def test_a_handler_that_works_for_another_site_cannot_send(network: Network, mon
     run_with(network, monkeypatch, server, Lead=lead, Train=relayed)
 
 
-def test_a_site_that_misses_a_cancellation_serves_the_next_round(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_site_that_misses_a_cancellation_serves_the_next_round(monkeypatch: pytest.MonkeyPatch, crash_points) -> None:
     """Its handler waits for a note when the server is killed, and the round closes without it."""
 
     def server(peers: Peers, s: toy.State, w: toy.Toy) -> Iterator[toy.State]:
@@ -299,7 +299,7 @@ def test_a_site_that_misses_a_cancellation_serves_the_next_round(monkeypatch: py
             peers.receive("Share")
         return Message("Mix", task.round)
 
-    for k in range(run_with(testing.run, monkeypatch, server, rounds=2, Mix=mix).calls):
+    for k in crash_points(range(run_with(testing.run, monkeypatch, server, rounds=2, Mix=mix).calls)):
         killed = partial(testing.run, faults=testing.Faults(kill_before=frozenset({k})))
         assert run_with(killed, monkeypatch, server, rounds=2, Mix=mix).rounds == 2
 

@@ -77,6 +77,7 @@ def restart(world: Any) -> None:
 LIMITED = {"failurePolicy": {"serverRestarts": 2, "refillOnRounds": 100}}
 
 
+@pytest.mark.integration
 @settings(max_examples=300, suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
 @given(history=histories, spec=st.sampled_from([{}, LIMITED]))
 def test_invariants_hold_whatever_happens(

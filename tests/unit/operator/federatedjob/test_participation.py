@@ -171,6 +171,7 @@ def test_each_newly_absent_site_causes_one_event(world: Any, job: Any) -> None:
 happenings = st.lists(st.tuples(st.sampled_from("abc"), st.booleans()), min_size=1, max_size=25)
 
 
+@pytest.mark.integration
 @settings(max_examples=60, suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
 @given(history=happenings)
 def test_events_name_exactly_the_newly_absent_sites(empty_world: Any, history: list[tuple[str, bool]]) -> None:

@@ -120,6 +120,7 @@ def test_without_a_maximum_all_jobs_run(world: Any) -> None:
 STEPS = st.lists(st.tuples(st.sampled_from(["submit", "pass", "end"]), st.integers(0, 9)), max_size=60)
 
 
+@pytest.mark.integration
 @settings(
     max_examples=60, suppress_health_check=[HealthCheck.function_scoped_fixture]
 )  # each example uses its own cluster
