@@ -19,6 +19,8 @@ from harness.kubernetes.api_proxy import Answer, ApiProxy, Cut, Delay, Truncate
 from harness.kubernetes.control_plane import ADMIN, ControlPlane
 from harness.kubernetes.kube import Kube, RefusedError, until
 
+pytestmark = pytest.mark.nightly
+
 
 @pytest.fixture
 def client(plane: ControlPlane, proxy: ApiProxy) -> Kube:

@@ -17,6 +17,8 @@ from harness.kubernetes import control_plane
 from harness.kubernetes.control_plane import ADMIN, SCIENTIST, ControlPlane
 from harness.kubernetes.kube import Kube, RefusedError, until
 
+pytestmark = pytest.mark.nightly
+
 POD_SPEC: dict[str, Any] = {
     "restartPolicy": "Never",
     "securityContext": {"runAsNonRoot": True, "runAsUser": 65532, "seccompProfile": {"type": "RuntimeDefault"}},

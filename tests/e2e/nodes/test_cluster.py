@@ -74,6 +74,7 @@ def test_a_service_leads_by_its_name_to_a_pod_which_serves_what_another_left_on_
     assert output("reader") == "kept\n"
 
 
+@pytest.mark.nightly
 def test_two_clusters_run_side_by_side_and_reach_each_others_node_ports(
     cluster: Cluster, binaries: Path, admin: Kube, namespace: str, pod: Callable[..., Any]
 ) -> None:
@@ -102,6 +103,7 @@ def test_two_clusters_run_side_by_side_and_reach_each_others_node_ports(
     assert admin.get(POD, namespace, "web")["status"]["phase"] == "Running"
 
 
+@pytest.mark.nightly
 def test_containerd_and_the_api_server_die_and_a_pod_runs_on(
     cluster: Cluster, admin: Kube, namespace: str, pod: Callable[..., Any]
 ) -> None:
@@ -143,6 +145,7 @@ with running("crash", Path(sys.argv[1])) as made:
 """
 
 
+@pytest.mark.nightly
 def test_the_next_run_removes_what_a_killed_one_left(binaries: Path) -> None:
     rooms = (str(ROOT / room) for room in ("tests", "operator", "runtime"))
     environment = {**os.environ, "PYTHONPATH": os.pathsep.join(rooms)}

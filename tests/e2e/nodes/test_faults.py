@@ -62,19 +62,20 @@ def test_a_schedule_is_a_function_of_its_seed_and_holds_every_strike() -> None:
 @pytest.mark.measure("C2")
 @pytest.mark.timeout(TEST_SECONDS)
 @pytest.mark.parametrize(
-    ("seed", "more", "outage_seconds"),
+    ("seed", "strikes", "more", "outage_seconds"),
     [
-        pytest.param(int(os.environ.get("SEED", SEED)), 0, 20.0, id="each-once"),
-        *(pytest.param(seed, 10, 60.0, marks=pytest.mark.nightly, id=f"longer-{seed}") for seed in (1, 2, 3)),
+        pytest.param(SEED, ("server killed", "script killed", "operators killed"), 0, 20.0, id="kills"),
+        pytest.param(int(os.environ.get("SEED", SEED)), STRIKES, 0, 20.0, marks=pytest.mark.nightly, id="each-once"),
+        *(pytest.param(seed, STRIKES, 10, 60.0, marks=pytest.mark.nightly, id=f"longer-{seed}") for seed in (1, 2, 3)),
     ],
 )
 def test_a_job_under_faults_ends_with_the_bytes_of_an_undisturbed_run(
-    team: Cluster, tmp_path: Path, measured: Any, seed: int, more: int, outage_seconds: float
+    team: Cluster, tmp_path: Path, measured: Any, seed: int, strikes: Any, more: int, outage_seconds: float
 ) -> None:
     """Every round is in the history once, pods that a fault does not hit survive, and nothing is left behind."""
-    blows = schedule(seed, more)
+    blows = schedule(seed, more, strikes)
     rounds = blows[-1].at + 3
-    job = job_fixture.steady(f"struck-{seed}", rounds, ROUND_SECONDS)
+    job = job_fixture.steady(f"struck-{seed}-{len(blows)}", rounds, ROUND_SECONDS)
     (tmp_path / "job.yaml").write_text(yaml.safe_dump(job))
     expected = job_fixture.local_model(tmp_path / "job.yaml", tmp_path)
     print(f"SEED={seed}")  # noqa: T201 - shown when the test fails
@@ -97,7 +98,7 @@ def test_a_job_under_faults_ends_with_the_bytes_of_an_undisturbed_run(
         finally:
             struck.delete()
     assert volumes(team) <= before
-    measured(len(blows), "faults", f"{len(STRIKES)} or more, the same bytes", True, seed=seed, seconds=seconds)
+    measured(len(blows), "faults", f"{len(strikes)} or more, the same bytes", True, seed=seed, seconds=seconds)
 
 
 def volumes(cluster: Cluster) -> set[str]:

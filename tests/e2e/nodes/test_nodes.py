@@ -22,6 +22,8 @@ from harness.kubernetes.cluster.images import Images
 from harness.kubernetes.cluster.job_fixture import HOSPITALS, Submitted
 from harness.kubernetes.kube import until
 
+pytestmark = pytest.mark.nightly
+
 ROUNDS = 20
 DRAIN_SECONDS = 40  # longer than the grace period of evicted pods, so that only protected ones are left
 

@@ -82,6 +82,7 @@ def test_a_job_with_a_site_in_another_cluster_gives_the_bytes_of_a_local_run(
     assert inbound == 0
 
 
+@pytest.mark.nightly
 def test_aggregators_serve_near_and_far_sites_and_give_the_bytes_of_a_single_server(
     far: RemoteSite, tmp_path: Path
 ) -> None:
@@ -106,6 +107,7 @@ def _gateway(site: RemoteSite) -> list[Any]:
              raw["metadata"]["resourceVersion"]) for raw in found]  # fmt: skip
 
 
+@pytest.mark.nightly
 @pytest.mark.measure("X1")
 @pytest.mark.timeout(1200)
 def test_either_side_and_the_link_may_fail_at_any_moment_of_a_round(
@@ -154,6 +156,7 @@ def fedavg(tmp_path_factory: pytest.TempPathFactory) -> swarm.Reference:
     return swarm.reference(tmp_path_factory.mktemp("fedavg"))
 
 
+@pytest.mark.nightly
 @pytest.mark.measure("W2")
 def test_a_swarm_on_two_clusters_gives_the_bytes_of_fedavg_although_every_leader_is_killed(
     far: RemoteSite, fedavg: swarm.Reference, measured: Any
@@ -182,6 +185,7 @@ def test_a_swarm_on_two_clusters_gives_the_bytes_of_fedavg_although_every_leader
     measured(2 * swarm.ROUNDS - 1, "pods killed", "the bytes of FedAvg", True, seed=seed)
 
 
+@pytest.mark.security
 @pytest.mark.measure("W3")
 @pytest.mark.usefixtures("hub")
 def test_direct_peers_send_no_tensor_through_the_server_and_admit_no_other_namespace(

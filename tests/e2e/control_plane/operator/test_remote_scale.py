@@ -31,6 +31,8 @@ from .conftest import ROOT, SYSTEM
 from .test_remote_sites import site_plane
 from .test_scale import memory_mib
 
+pytestmark = pytest.mark.nightly
+
 __all__ = ["site_plane"]
 
 SITES, JOBS_OF_A_SITE, SITES_OF_A_JOB = 500, 2, 250

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import random
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from datetime import UTC, datetime
 
@@ -191,10 +191,10 @@ class Blow:
     running: bool
 
 
-def schedule(seed: int, more: int) -> tuple[Blow, ...]:
-    """Return a reproducible schedule: every fault once in random order, then `more` random ones."""
+def schedule(seed: int, more: int, strikes: Iterable[str] = STRIKES) -> tuple[Blow, ...]:
+    """Return a reproducible schedule: each of `strikes` once in random order, then `more` random ones."""
     chance = random.Random(seed)
-    order = [*STRIKES]
+    order = [*strikes]
     chance.shuffle(order)
     order += chance.choices([*STRIKES], k=more)
     at, blows = 0, []

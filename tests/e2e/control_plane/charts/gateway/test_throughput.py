@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import statistics
 import subprocess
 import sys
@@ -17,8 +16,10 @@ from harness import proc
 from harness.gateway.network import DOMAIN, Network
 from harness.kubernetes.helm import ROOT, Helm
 
+pytestmark = pytest.mark.nightly
+
 SIZE = 512 << 20
-TURNS = 5 if os.environ.get("ONLY") or os.environ.get("FULL") else 1  # beside other tests, more would measure those
+TURNS = 5
 SERVICE, NAMESPACE = "fj-upload-1", "team-a"
 PROGRAM = ROOT / "benchmarks" / "synthetic.py"
 
