@@ -27,7 +27,7 @@ STRANGERS = ""
 """The party of all connections without a certificate."""
 
 _BACKLOG = 1024  # all sites return at once after a restart
-_ACCEPTS = 32  # per turn of the event loop
+_ACCEPTS = 2  # per turn of the event loop: an overloaded hub that serves all callers at once is too late for each
 _BUFFER_BYTES = 32_768  # also bounds what one connection costs per turn of the event loop
 _RETRY_SECONDS = 0.1
 
@@ -128,7 +128,8 @@ class _Port:
         held = connection.held_bytes
         self.forget(connection)
         party = self._parties.setdefault(name, _Party())
-        if name != STRANGERS and len(party.connections) >= limits.PARTY_CONNECTIONS.value:
+        most = limits.STRANGER_CONNECTIONS.value if name == STRANGERS else limits.PARTY_CONNECTIONS.value
+        if len(party.connections) >= most:
             party.least_needed().abort()
         party.connections.append(connection)
         self._party_of[connection] = name

@@ -74,7 +74,8 @@ def answered(call: Call) -> Callable[[web.Request], Awaitable[web.Response]]:
         except LeadershipLost:
             return _response(503, link.Refused(reason="NotLeading", message=NOT_LEADING))
         except ApiError as e:
-            log.warning("cannot serve a site; it will retry", extra={"peer": request.path, "error": str(e)})
+            facts = {"path": request.path, "peer": request.remote, "error": str(e)}
+            log.warning("cannot serve a site; it will retry", extra=facts)
             return _response(503, link.Refused(reason="Unavailable", message="the hub's API server failed; retry"))
 
     return respond

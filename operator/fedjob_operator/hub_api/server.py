@@ -13,6 +13,7 @@ import asyncio
 import contextlib
 import json
 import logging
+import re
 import ssl
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
@@ -41,7 +42,8 @@ from .answers import Refusal, body
 
 log = logging.getLogger(__name__)
 
-ROUTE = "/v1alpha1/namespaces/{namespace:[a-z0-9-]+}/federatedjobs/{name:[a-z0-9-]+}/progress"
+ROUTE = "/v1alpha1/namespaces/{namespace}/federatedjobs/{name}/progress"
+_NAME = re.compile("[a-z0-9-]{1,63}")
 _TRIES = 5
 _MOST_SITES = 256  # of a job
 _LEAST_SECONDS = 1.0  # minimum interval between two reports of one job
@@ -160,6 +162,8 @@ class Endpoint:
             uid = self._job_of(request)
         except IdentityError as e:
             return self._answer(403, "refused", str(e))
+        if not all(map(_NAME.fullmatch, request.match_info.values())):  # they become a path at the API server
+            return self._answer(400, "malformed", "the path has an invalid namespace or name")
         try:
             report = await self._read(request, uid)
         except Refusal as e:

@@ -348,7 +348,9 @@ class HubLink:
         state = replace(state, message=one_line(state.message, 4096))
         if state != self.state:
             level = logging.INFO if state.status == TRUE else logging.WARNING
-            log.log(level, "connection to the hub: %s", state.reason, extra={"why": state.message})
+            log.log(
+                level, "connection to the hub: %s", state.reason, extra={"condition": "Connected", "why": state.message}
+            )
         self.state = state
 
 

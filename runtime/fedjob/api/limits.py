@@ -320,7 +320,15 @@ HUB_CONNECTIONS: Final = Limit(
     2048,
     "connections",
     "Enough for 500 sites with four each",
-    "The party with the most connections loses its oldest, an idle one first; all callers without a certificate are one party",
+    "The site or server with the most connections loses its oldest, an idle one first; strangers count as one site",
+)
+STRANGER_CONNECTIONS: Final = Limit(
+    _PORTS,
+    "Unfinished TLS handshakes among these",
+    1024,
+    "connections",
+    "All sites return at once after a restart; each handshake takes about 45 KiB",
+    "The oldest is closed",
 )
 OPEN_CONNECTIONS: Final = Limit(
     _PORTS,
@@ -341,14 +349,14 @@ PARTY_CONNECTIONS: Final = Limit(
 PORT_BYTES: Final = Limit(
     _PORTS,
     "Requests and responses in memory, per port",
-    32 * 2**20,
+    16 * 2**20,
     "bytes",
     "Buffers take about three times as much",
-    "Parties that hold more than their share lose their largest connection",
+    "Callers that hold more than their share lose their largest connection",
 )
 PARTY_BYTES: Final = Limit(
     _PORTS,
-    "Share of one party in these bytes",
+    "Share of one site, one server or all strangers in these bytes",
     2 * 2**20,
     "bytes",
     "Enough for a site's largest report and a reply",

@@ -526,6 +526,8 @@ def _decode(annotation: Any, value: Any, where: str) -> Any:
         return None if value is None else _decode(arguments[0], value, where)
     try:
         if origin is tuple:
+            if isinstance(value, str):  # would become an entry per character
+                raise ValueError(f"{where}: found text, expected a list")
             return tuple(_decode(arguments[0], item, where) for item in value)
         if origin is Mapping:
             return {one_line(key): _decode(arguments[1], item, f"{where}.{key}") for key, item in value.items()}

@@ -168,11 +168,12 @@ def test_repeated_signatures_wait_and_renewals_are_refused(monkeypatch):
         '"x": ' + "[" * 50_000,
         '"sites": [' + "{}," * 70_000 + "{}]",
         '"sites": [' + '{"name": "a"},' * 256 + '{"name": "a"}]',
+        '"progress": {"order": "abc"}',
         '"progress": {"etaSeconds": Infinity}',
         '"sites": [{"name": "a", "examples": NaN}]',
         '"message": "' + " " * 250_000 + '\\u0001", "sites": 5',
     ],
-    ids=["nested", "values", "sites", "infinity", "nan", "blanks"],
+    ids=["nested", "values", "sites", "text", "infinity", "nan", "blanks"],
 )
 def test_a_malformed_progress_report_is_refused(fields):
     async def scenario():
@@ -184,5 +185,19 @@ def test_a_malformed_progress_report_is_refused(fields):
             server, f"/v1alpha1/namespaces/{NAMESPACE}/federatedjobs/job/progress", body, "PUT"
         )
         assert (status, hub.objects.written) == (400, []), said
+
+    run(scenario())
+
+
+def test_the_path_of_a_progress_report_reaches_no_other_object_of_the_api_server():
+    async def scenario():
+        hub = await Hub().start()
+        server = hub.authority.issue("uid-job", None, ("server",), datetime.now(UTC), WEEK)
+        report = {"job": {"name": "job", "uid": "uid-job", "attempt": 1}}
+        path = "/v1alpha1/namespaces/n/federatedjobs/..%2Fsecrets%2Fkey/progress"
+        assert await hub.send(server, path, report, "PUT") == (
+            400,
+            {"error": "the path has an invalid namespace or name"},
+        )
 
     run(scenario())

@@ -129,6 +129,7 @@ def test_a_certificate_of_another_ca_does_not_replace_the_sites():
     ids=["values", "errors", "bytes", "refusal", "text"],
 )
 def test_a_hostile_reply_becomes_one_printable_line(monkeypatch, status, body, why):
+    lower(monkeypatch, PORT_BYTES=2**30)  # this hub ignores its own limit
     monkeypatch.setattr(answers, "_response", lambda *_: web.Response(status=status, body=body))
 
     async def scenario():
