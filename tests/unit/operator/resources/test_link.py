@@ -10,8 +10,12 @@ import pytest
 
 from fedjob.api import SiteJobSpec, limits
 from fedjob_operator import names
+from fedjob_operator.controllers.sitejob.decide import desired_state
 from fedjob_operator.hub_api import site_reports
 from fedjob_operator.resources import link
+from fedjob_operator.resources.observed import ObservedSite
+from fedjob_operator.resources.trust import Trust
+from fedjob_operator.settings import Settings
 from fedjob_operator.site_link import assignments
 
 SPEC: dict[str, Any] = {
@@ -176,3 +180,12 @@ def test_an_invalid_entry_of_a_message_does_not_fail_the_others() -> None:
     assert link.parse(link.Sync, json.dumps(asked).encode(), 100).held == (link.Held(**good),)
     reply = {"epoch": 1, "assign": [{"name": "No Name"}, sent().model_dump()]}
     assert link.parse(link.Synced, json.dumps(reply).encode(), 100).assign == (sent(),)
+
+
+def test_a_stored_site_job_whose_uid_fits_no_certificate_is_refused() -> None:
+    metadata = {"name": "j", "namespace": "n", "uid": "u", "generation": 1}
+    raw = {"metadata": metadata, "spec": {**SPEC, "job": {**SPEC["job"], "uid": "UID-J"}}}
+    plan = desired_state(ObservedSite(raw), START, Settings("n", "runtime", "site"), Trust("", ""))
+    assert plan.status is not None
+    accepted = plan.status["conditions"][0]
+    assert (accepted["reason"], accepted["message"][:13]) == ("Refused", "spec.job.uid:")
