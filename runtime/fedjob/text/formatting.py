@@ -60,6 +60,8 @@ def count_text(value: float) -> str:
     """Format a number of examples with thousands separators: "12,400"."""
     if not math.isfinite(value):
         return metric_text(value)
+    if abs(value) >= 1e15:  # else a site's claim could fill a table with 300 digits
+        return f"{value:.3g}"
     return f"{value:,.0f}" if value == round(value) else f"{value:,.1f}"
 
 

@@ -43,3 +43,7 @@ def test_quantities_are_formatted(write: Callable[[float], str], value: float, t
 
 def test_one_is_singular() -> None:
     assert [plural(number, "site") for number in (0, 1, 2)] == ["0 sites", "1 site", "2 sites"]
+
+
+def test_a_huge_count_stays_short() -> None:
+    assert [count_text(each) for each in (2e9, 1.5e308)] == ["2,000,000,000", "1.5e+308"]
