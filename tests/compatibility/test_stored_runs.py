@@ -1,11 +1,14 @@
 """Runs that earlier releases stored open whole, and what a newer one stores is refused unchanged."""
 
 import json
+import re
 import shutil
 
 import pytest
+from typer.testing import CliRunner
 
 from fedjob.api.result import Absence
+from fedjob.cli.commands import app
 from fedjob.errors import StateError
 from fedjob.export.source import read_lineage
 from fedjob.report.page import build
@@ -124,8 +127,9 @@ def test_a_damaged_or_newer_conclusion_is_not_taken_for_none(text, tmp_path):
 def test_a_record_of_a_newer_version_is_refused(file, tmp_path):
     path = restored(RELEASES[0], "finished", tmp_path) / file
     path.write_text(path.read_text().replace("}\n", ',"version":2}\n'))
-    with pytest.raises(ValueError, match=f"{file}.*: version 2, this program reads 1; upgrade fedjob"):
-        read_outcome(path.parent)
+    done = CliRunner().invoke(app, ["report", str(path.parent)])
+    assert done.exit_code == 2
+    assert re.search(f"{file}.*: version 2, this program reads 1; upgrade fedjob", done.output)
 
 
 @pytest.mark.parametrize("own", [formats.RUN, formats.SITE], ids=["run", "site"])

@@ -189,7 +189,11 @@ def report(
 
     here = not (namespace or context or kubeconfig)
     if here and is_run(Path(run)):
-        say(build(Path(run)))
+        try:
+            page = build(Path(run))
+        except ValueError as e:  # a file that is damaged, or of a newer version
+            _refuse(str(e))
+        say(page)
         return
     if here and is_run(_RUNS / run):
         _refuse(f"{run}: not a run folder; did you mean: fedjob report {shlex.quote(str(_RUNS / run))}")

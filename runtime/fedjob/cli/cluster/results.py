@@ -140,7 +140,10 @@ async def report(cluster: Connection, name: str, target: Path, image: str) -> in
                 except NoSuchFile:
                     (folder / file).touch()  # written with the first round or the first logged value
         (folder / "job.yaml").write_text(_job_text(job), encoding="utf-8")
-        page = await asyncio.to_thread(build, folder)
+        try:
+            page = await asyncio.to_thread(build, folder)
+        except ValueError as e:  # a file that is damaged, or of a newer version
+            raise ClusterError(f"{name}: {str(e).removeprefix(f'{folder}/')}") from e
         target.write_bytes(page.read_bytes())
     say(target)
     return 0
