@@ -132,7 +132,8 @@ def _delete_resources(admin: Kube, namespace: str) -> None:
             admin.delete(names.FEDERATED_JOB, namespace, job["metadata"]["name"])
         for part in admin.list(names.SITE_JOB):
             if part["spec"]["job"]["namespace"] == namespace:
-                admin.delete(names.SITE_JOB, part["metadata"]["namespace"], part["metadata"]["name"])
+                with contextlib.suppress(RefusedError):  # the garbage collector may have been faster
+                    admin.delete(names.SITE_JOB, part["metadata"]["namespace"], part["metadata"]["name"])
         for site in admin.list(names.FEDERATED_SITE):
             if namespace in (site["metadata"]["namespace"], *site["spec"].get("allowedNamespaces", ())):
                 admin.delete(names.FEDERATED_SITE, site["metadata"]["namespace"], site["metadata"]["name"])
