@@ -20,6 +20,7 @@ import pytest
 from fedjob.telemetry.records import RoundRecord, read_history
 from fedjob_operator import names
 from fedjob_operator.names import CLIENT, SERVER
+from fedjob_operator.resources.deprecated import NAMESPACE_LABELED
 from harness.kubernetes import scraping
 from harness.kubernetes.helm import Helm, one
 from harness.kubernetes.kube import Kube
@@ -119,7 +120,9 @@ def test_prometheus_receives_every_metric_family(
         with prometheus(folder, way) as watching:
             on_the_dashboard(watching, until, f"{job.namespace}|default")
             taken = {name for name in watching.ask("labels") if name.startswith("exported_")}
-            assert taken == set(), "labels of the target would overwrite those of the process"
+            assert taken <= {"exported_namespace"}, "labels of the target would overwrite those of the process"
+            renamed = watching.ask("query", query='{exported_namespace!=""}')["result"]
+            assert {each["metric"]["__name__"] for each in renamed} <= NAMESPACE_LABELED  # a deprecated alias
 
 
 def as_pods(server: Any, metrics: int, run: list[Any]) -> list[Any]:
@@ -155,10 +158,10 @@ def of_the_operator(watching: Prometheus, namespace: str, until: Any) -> None:
     """Check the operator's series about itself and about the job."""
     assert watching.query("fedjob_operator_leader") == {(): 1}
     mine = f'{{job_namespace="{namespace}", federated_job="digits"}}'
-    until("the round", lambda: watching.query(f"fedjob_job_round{mine}") == {("digits", namespace): 2})
-    assert watching.query(f"fedjob_job_rounds_target{mine}") == {("digits", namespace): 3}
+    until("the round", lambda: watching.query(f"fedjob_job_round{mine}") == {("digits", namespace, namespace): 2})
+    assert watching.query(f"fedjob_job_rounds_target{mine}") == {("digits", namespace, namespace): 3}
     assert watching.query(f'fedjob_job_condition{{job_namespace="{namespace}", type="ServerReady"}}') == {
-        ("digits", namespace, "Ready", "True", "ServerReady"): 1
+        ("digits", namespace, namespace, "Ready", "True", "ServerReady"): 1
     }
     assert watching.query(f'sum(fedjob_jobs{{job_namespace="{namespace}"}})') == {(): 1}
     assert watching.query('fedjob_reconcile_total{controller="hub", result=~"success|requeue"} > 0')
