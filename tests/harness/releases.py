@@ -21,6 +21,7 @@ ROOT = Path(__file__).parents[2]
 FOLDER = ROOT / "tests" / "compatibility" / "releases"
 JOBS = ROOT / "tests" / "compatibility" / "jobs"
 RELEASES = sorted(path.parent.name for path in FOLDER.glob("*/source.tar.xz"))
+_ARCHIVES = {"source.tar.xz": ("runtime", "operator", "crds"), "charts.tar.xz": ("charts",)}
 RUN = Path("runs", "stored-01")
 
 # Name -> job file, and the file that disturbs the script: see train.py. A release stores those that it can run.
@@ -34,9 +35,10 @@ STORED_RUNS = {
 
 
 def unpack(release: str, folder: Path) -> Path:
-    """Write the packages and definitions of a release into a folder, and return it."""
-    with tarfile.open(FOLDER / release / "source.tar.xz") as archive:
-        archive.extractall(folder, filter="data")
+    """Write the packages, definitions and charts of a release into a folder, and return it."""
+    for name in _ARCHIVES:
+        with tarfile.open(FOLDER / release / name) as archive:
+            archive.extractall(folder, filter="data")
     return folder
 
 
@@ -84,8 +86,9 @@ def _store(source: Path, work: Path, job: str, disturbance: str, target: Path) -
 
 def _add(commit: str) -> None:
     (FOLDER / commit).mkdir(parents=True)
-    tar = subprocess.check_output(["git", "archive", commit, "runtime", "operator", "crds"], cwd=ROOT)
-    (FOLDER / commit / "source.tar.xz").write_bytes(lzma.compress(tar, preset=9))
+    for name, paths in _ARCHIVES.items():
+        tar = subprocess.check_output(["git", "archive", commit, *paths], cwd=ROOT)
+        (FOLDER / commit / name).write_bytes(lzma.compress(tar, preset=9))
     with tempfile.TemporaryDirectory() as temporary:
         source = unpack(commit, Path(temporary, "source"))
         for name, (job, disturbance) in STORED_RUNS.items():
