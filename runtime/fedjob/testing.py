@@ -336,6 +336,10 @@ class Site:
         """See `Inbox.is_over`."""
         return self._inbox.is_over(key)
 
+    def admits(self, site: str) -> bool:
+        """See `Inbox.admits`."""
+        return self._inbox.admits(site)
+
     def done(self, key: wire.Key) -> None:
         """See `Inbox.done`."""
         self._inbox.done(key)

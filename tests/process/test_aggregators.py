@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import queue
 import shutil
 import subprocess
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from itertools import islice
 from typing import Any
 
 import numpy as np
@@ -123,6 +125,45 @@ def test_a_site_cannot_pose_as_an_aggregator_or_use_another_one(host: Any, aggre
         list(own.fetch(digest, Range(0, 0, 0)))
     for channel in (root, other, own):
         channel.close()
+
+
+@pytest.mark.security
+@pytest.mark.integration
+def test_an_aggregator_speaks_only_for_its_own_sites(host: Any, aggregator: Any) -> None:
+    hosted = host("ab", workflow={"rounds": 1}, server={"aggregators": 2})
+    for number in range(2):
+        aggregator(hosted, number)
+    a, b = hosted.puppet("a"), hosted.puppet("b")
+    a.offer({"w": np.zeros(2)})
+    task = b.task()
+    assert a.answer(a.task(), FLModel(params={"w": np.ones(2)})).accepted
+    declined = wire.Announce(key=task.key, attempt=1, upload="1" * 32, declined="not its own words")
+    claims = [
+        {"opened": True},
+        {"download": task.parts[0].digest},
+        {"announced": declined},
+        {"stored": wire.Stored(announce=declined)},
+    ]
+    items = [wire.Item(id=f"{site}{n}", site=site, **claim) for site in ("b", "x") for n, claim in enumerate(claims)]
+    root = Channel(f"127.0.0.1:{hosted.run.port}", "localhost", certificates.read(hosted.run.keys / "server"))
+
+    def answers(first: wire.Item) -> list[wire.Item]:
+        upward = queue.SimpleQueue[wire.Upward | None]()
+        upward.put(wire.Upward(batch=wire.Batch(items=[first, *items])))
+        found = (item for event in root.attend(iter(upward.get, None)) for item in event.batch.items if item.id)
+        try:
+            return list(islice(found, len(items)))
+        finally:
+            upward.put(None)
+
+    for first in (wire.Item(aggregator=2), wire.Item()):
+        with pytest.raises(PermissionDenied, match="expected an aggregator from 0 to 1"):
+            answers(first)
+    for item in answers(wire.Item(aggregator=0)):
+        assert (item.closed.refused or item.answer.verdict.message) == f"{item.id[0]} is no site of aggregator 0"
+    root.close()
+    assert hosted.site("b")["state"] not in ("Declined", "Lost")
+    assert b.answer(task, FLModel(params={"w": np.ones(2)})).accepted
 
 
 SCRIPT = """

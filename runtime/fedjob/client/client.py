@@ -265,7 +265,7 @@ class Client:
             from .split_holder import holder_for
 
             if self.config.peer_port is not None:
-                self._link = PeerLink(self.config, connection.credentials, connection.counters)
+                self._link = PeerLink(self.config, connection.credentials, connection.counters, connection.admits)
             self._holder = holder_for(connection, self.config, self._link)
             self._holder.serve(module.holder)
         part = getattr(module, "client", None)

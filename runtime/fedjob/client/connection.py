@@ -152,6 +152,11 @@ class ServerConnection:
         with self._changed:
             return self._inbox.is_over(key)
 
+    def admits(self, site: str) -> bool:
+        """See `Inbox.admits`."""
+        with self._changed:
+            return self._inbox.admits(site)
+
     def done(self, key: wire.Key) -> None:
         """See `Inbox.done`."""
         with self._changed:

@@ -40,7 +40,9 @@ class Holder:
     def __init__(self, line: Line, config: SiteConfig, link: Link | None) -> None:
         self._line, self._config, self._options = line, config, config.workflow["options"]
         self._files, way = HeldFiles(config.work / "held"), self._options["peers"]
-        self._downloads = PeerDownloads(self._files, link if way != "Relay" else None, relays=way != "Direct")
+        self._downloads = PeerDownloads(
+            self._files, link if way != "Relay" else None, relays=way != "Direct", admits=line.admits
+        )
         self._model: TensorFile | None = None  # as the script gets it
         self._of: wire.Task | None = None
 

@@ -26,12 +26,13 @@ class Inbox:
     """Tasks, notes and results.
 
     served: kinds of tasks that the workflow carries out beside the script. round: the newest. stream: number of
-    the control stream from which the last message came.
+    the control stream from which the last message came. revoked: sites, by the server's last word.
     """
 
     def __init__(self) -> None:
         self.served: set[str] = set()
         self.round = self.stream = 0
+        self.revoked: frozenset[str] = frozenset()
         self._for_script: dict[tuple[str, str, int], wire.Task] = {}  # by sender
         self._waiting: dict[Name, wire.Task] = {}  # other tasks, and notes
         self._taken: dict[Name, tuple[wire.Task, wire.Key]] = {}  # with the task that took it
@@ -52,10 +53,17 @@ class Inbox:
             self._drop(event.cancel.key)
         elif event.HasField("packet"):
             self.deliver(event.packet, relayed=True)
+        elif event.HasField("revoked"):
+            self.revoked = frozenset(event.revoked.sites)
+            self._packets = {site: waiting for site, waiting in self._packets.items() if site not in self.revoked}
+
+    def admits(self, site: str) -> bool:
+        """Return whether to exchange data with another site: not before the server has named the revoked ones."""
+        return self.stream > 0 and site not in self.revoked
 
     def deliver(self, packet: wire.Packet, *, relayed: bool) -> None:
         """Add a packet of split learning. Only the newest of each site wait."""
-        if packet.site in self._packets or len(self._packets) < MAX_PEERS:
+        if packet.site not in self.revoked and (packet.site in self._packets or len(self._packets) < MAX_PEERS):
             self._packets.setdefault(packet.site, deque(maxlen=QUEUED_PACKETS.value)).append((packet, relayed))
 
     def packets(self) -> list[tuple[wire.Packet, bool]]:

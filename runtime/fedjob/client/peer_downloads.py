@@ -6,11 +6,12 @@ import logging
 import threading
 import time
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import TypeVar
 
 from ..errors import CodecError, PeerFailed, StateError, TransportError
 from ..model.held import MODEL, Held
+from ..objects.chunks import Chunk
 from ..objects.tensor_file import TensorFile
 from ..wire.channel import Gone
 from ..wire.wire_pb2 import Packet
@@ -32,10 +33,13 @@ class PeerDownloads:
     """Gets files into `files`, and serves these.
 
     link: None if this site makes no direct connections. relays: whether files may pass through the server.
+    admits: returns whether data may come from a site, or go to it.
     """
 
-    def __init__(self, files: HeldFiles, link: Link | None, *, relays: bool) -> None:
-        self._files, self._link, self._relays = files, link, relays
+    def __init__(
+        self, files: HeldFiles, link: Link | None, *, relays: bool, admits: Callable[[str], bool] = lambda _: True
+    ) -> None:
+        self._files, self._link, self._relays, self._admits = files, link, relays, admits
         self._addresses: dict[str, Address] = {}
         self._relayed_until: dict[str, int] = {}  # a round, by site
         self._received, self._lock = Counter[tuple[str, bool]](), threading.Lock()
@@ -66,6 +70,7 @@ class PeerDownloads:
             try:
                 if site == peers.me:
                     raise Gone("this site no longer has it")
+                self._check(site)
                 return self._direct(site, held, peers) or self._relayed(site, held, peers)
             except PeerFailed as e:
                 failures.append(f"{site}: {e.reason}: {e.message}")
@@ -81,6 +86,7 @@ class PeerDownloads:
             link.post(site, address, packets)
             return True
 
+        self._check(site)
         if not ((sent := self._reach(site, peers, call)) or self._relays):
             raise TransportError(_NO_WAY)
         return bool(sent)
@@ -91,8 +97,17 @@ class PeerDownloads:
             self._received[site, relayed] += size_bytes
 
     def _direct(self, site: str, held: Held, peers: SitePeers) -> TensorFile | None:
-        file = self._reach(site, peers, lambda link, at: self._files.receive(held.digest, link.download(at, held)))
+        def chunks(link: Link, address: Address) -> Iterator[Chunk]:
+            for chunk in link.download(address, held):
+                self._check(site)
+                yield chunk
+
+        file = self._reach(site, peers, lambda link, at: self._files.receive(held.digest, chunks(link, at)))
         return file and self._count(site, file, False)
+
+    def _check(self, site: str) -> None:
+        if not self._admits(site):
+            raise PeerFailed(site, "PeerLost", "the hub has revoked the site")
 
     def _reach(self, site: str, peers: SitePeers, call: Callable[[Link, Address], T]) -> T | None:
         """Return the result of a call to a site; None if it cannot be reached. The server waits for one that restarts."""
@@ -128,6 +143,7 @@ class PeerDownloads:
                 sent = peers.ask(site, Message(RELAY.name, peers.round, held={MODEL: held})).parts["file"]
             except Gone:
                 continue  # the server has restarted
+            self._check(site)
             if sent.layout.size != held.size or (file := self._files.add(sent)).digest != held.digest:
                 raise CodecError("it sent another file")
             return self._count(site, file, True)

@@ -17,7 +17,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Any, Protocol
 
 from ..config import SiteConfig, peer_host
-from ..errors import TransportError
+from ..errors import IdentityError, TransportError
 from ..model.held import Held
 from ..objects import chunks
 from ..objects.chunks import Chunk, ChunkTable
@@ -55,14 +55,22 @@ class Link(Protocol):
 
 
 class PeerLink:
-    """Implements `Link` over mTLS. credentials: returns the site's current ones. counters: get the bytes."""
+    """Implements `Link` over mTLS. credentials: returns the site's current ones. counters: get the bytes.
+
+    admits: returns whether a site of the job may call.
+    """
 
     redial_seconds = 5.0  # a cluster rejects the connections of a new pod until its NetworkPolicies apply
 
     def __init__(
-        self, config: SiteConfig, credentials: Callable[[], Credentials], counters: ClientCounters | None = None
+        self,
+        config: SiteConfig,
+        credentials: Callable[[], Credentials],
+        counters: ClientCounters | None = None,
+        admits: Callable[[str], bool] = lambda _: True,
     ) -> None:
         self._config, self._credentials, self._counters = config, credentials, counters or ClientCounters()
+        self._admits = admits
         self._server: peer.PeerServer | None = None
         self._channels: dict[str, tuple[tuple[Address, Credentials], peer.PacketChannel]] = {}
 
@@ -74,7 +82,7 @@ class PeerLink:
         self._server = peer.PeerServer(
             _target(host, config.peer_port or 0),
             lambda: replace(own, ca_pem=self._credentials().ca_pem),
-            lambda uri: certificates.admit(uri, config.uid, config.sites, trust_domain=config.trust_domain),
+            self._admit,
             find,
             deliver,
             self._sent,
@@ -139,6 +147,13 @@ class PeerLink:
             channel.close()
         if self._server is not None:
             self._server.close()
+
+    def _admit(self, uri: str | None) -> Identity:
+        config = self._config
+        caller = certificates.admit(uri, config.uid, config.sites, trust_domain=config.trust_domain)
+        if not self._admits(caller.site or ""):
+            raise IdentityError(f"the hub has revoked site {caller.site}")
+        return caller
 
     def _sent(self, size: int) -> None:
         self._counters.bytes_up += size

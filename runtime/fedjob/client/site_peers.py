@@ -55,6 +55,9 @@ class Line(Protocol):
     def is_over(self, key: wire.Key) -> bool:
         """See `ServerConnection.is_over`."""
 
+    def admits(self, site: str) -> bool:
+        """See `ServerConnection.admits`."""
+
     def done(self, key: wire.Key) -> None:
         """See `ServerConnection.done`."""
 

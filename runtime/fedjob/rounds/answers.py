@@ -25,7 +25,6 @@ class Answers:
 
     def __init__(self, job: Coordinator, key: TaskKey) -> None:
         self._job, self._keys = job, [key]
-        self._given: set[tuple[TaskKey, str]] = set()
 
     def __iter__(self) -> Iterator[Message]:
         """See `peers.Answers`."""
@@ -33,12 +32,12 @@ class Answers:
 
     def __next__(self) -> Message:
         """See `peers.Answers`."""
-        with self._job.eager():
+        with self._job.eager(), self._job.changed:
             self._wait_until(lambda: bool(self._fresh()) or self._closed())
-        if not (found := self._fresh()):
-            raise StopIteration
-        key, site = found[0]
-        self._given.add(found[0])
+            if not (found := self._fresh()):
+                raise StopIteration
+            key, site = found[0]
+            self._job.machine.tasks[key].taken.add(site)
         return self._job.files[key].results[site]
 
     def __del__(self) -> None:
@@ -61,7 +60,7 @@ class Answers:
     def _fresh(self) -> list[tuple[TaskKey, str]]:
         """Return the results that the workflow has not got yet."""
         tasks = self._job.machine.tasks
-        return [(key, site) for key in self._keys for site in tasks[key].answered if (key, site) not in self._given]
+        return [(key, site) for key in self._keys for site in tasks[key].answered if site not in tasks[key].taken]
 
     def _closed(self) -> bool:
         return all(self._job.machine.tasks[key].closed for key in self._keys)

@@ -40,7 +40,7 @@ from ..workflows.peers import Buffer, Buffering, Close, Message
 from . import events, site_tasks
 from .answers import Answers
 from .clock import Clock, Stopwatch
-from .events import Begin, Cancel, Event, Log, Relay, Tell
+from .events import Begin, Cancel, Event, Log, Relay, Revoke, Tell
 from .in_flight import InFlight
 from .limits import Limits
 from .machine import Machine
@@ -87,7 +87,15 @@ class Coordinator:
         self.recycled = folder / "recycled"  # files of closed rounds, for the next one to overwrite
         self.record = JobRecord(folder, attempt)
         self.conditions = Conditions()
-        self.machine = Machine(clients, self.kinds, attempt, limits.site_lost_seconds, self.now(), self.record.departed)
+        self.machine = Machine(
+            clients,
+            self.kinds,
+            attempt,
+            limits.site_lost_seconds,
+            self.now(),
+            self.record.departed,
+            self.record.revoked,
+        )
         self.machine.accepted = journal.accepted(folder)
         self.clients = tuple(self.machine.sites)
         self.files: dict[TaskKey, TaskFiles] = {}
@@ -155,6 +163,8 @@ class Coordinator:
         match effect:
             case events.Journal(None, "rejoined", facts):
                 self.record.rejoin(facts["site"])
+            case events.Journal(None, "revoked", facts):
+                self.record.revoke(facts["sites"])
             case events.Journal(None, _, facts):
                 self.record.depart(facts["site"], Absence(facts["reason"], facts["message"]))
             case events.Journal(int() as number, name, facts):
@@ -465,8 +475,10 @@ class Coordinator:
             return self.machine.elapsed(self.round, self.now())
 
 
-def _notice(what: TaskState | JobResult, why: Absence) -> wire.Downward:
-    """Return what a site is told of the end of a task or of the job."""
+def _notice(what: TaskState | Revoke | JobResult, why: Absence) -> wire.Downward:
+    """Return what a site is told of revoked sites, or of the end of a task or of the job."""
+    if isinstance(what, Revoke):
+        return wire.Downward(revoked=wire.Revoked(sites=sorted(what.sites)))
     if isinstance(what, JobResult):
         return wire.Downward(end=wire.End(state=what.state, reason=what.reason, message=what.message))
     return wire.Downward(cancel=wire.Cancel(key=wire_key(what.key), reason=why.reason, message=why.message))

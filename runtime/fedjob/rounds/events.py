@@ -44,6 +44,13 @@ class Farewell:
 
 
 @dataclass(frozen=True)
+class Revoke:
+    """The hub has revoked these sites, and no others. Unlike a departure, a site cannot undo this by connecting."""
+
+    sites: frozenset[str]
+
+
+@dataclass(frozen=True)
 class Begin:
     """The workflow or a site sends a task.
 
@@ -100,7 +107,7 @@ class Lost:
     sites: tuple[str, ...]
 
 
-Event = Connect | Disconnect | Farewell | Begin | Ask | Announce | Result | Cancel | Lost | JobResult | None
+Event = Connect | Disconnect | Farewell | Revoke | Begin | Ask | Announce | Result | Cancel | Lost | JobResult | None
 """JobResult: the job has ended. None: time has passed."""
 
 
@@ -118,13 +125,13 @@ class Journal:
 
 @dataclass(frozen=True)
 class Tell:
-    """Send a site a task, the cancellation of one, or the job's end.
+    """Send a site a task, the cancellation of one, the revoked sites, or the job's end.
 
     why: of the cancellation. counted: number of rounds up to the last one in which a result of this site counted.
     """
 
     stream: Stream
-    what: TaskState | JobResult
+    what: TaskState | Revoke | JobResult
     why: Absence | None = None
     counted: int = 0
 

@@ -138,7 +138,9 @@ class InFlight:
         with job.changed:
             while True:
                 due = job.until_space(partial(job.handle, None))
-                if len(self._arrived()) >= rule.size:
+                if len(arrived := self._arrived()) >= rule.size:
+                    for site in arrived[: rule.size]:
+                        job.machine.tasks[self._tasks[site]].taken.add(site)
                     return []
                 absent = self._absent()
                 if (expected := len(self._tasks) - len(absent)) < rule.size:
@@ -229,7 +231,8 @@ class InFlight:
         self._settled += [(key, site) for site in settled]
         files.restore(book, without=settled)
         restore(state, book.records, {*files.results, *settled})
-        return replace(state, out=dict.fromkeys(settled - state.answered.keys(), _SETTLED) | state.out), files
+        out = dict.fromkeys(settled - state.answered.keys(), _SETTLED) | state.out
+        return replace(state, out=out, taken=settled), files
 
     def _forget_others(self, number: int) -> None:
         """Delete the rounds that an earlier process has left and that are not in flight."""

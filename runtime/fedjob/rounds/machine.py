@@ -13,6 +13,8 @@ returns its result. So after a restart the same task finds its earlier results, 
 
 A site that works on a task of the server may send tasks and notes to other sites. They are tasks like the
 server's own, except that their results go to that site, and that they end with the task on which it works.
+
+A revoked site is out of every task: none waits for it, so that whatever it is still sending is refused.
 """
 
 from __future__ import annotations
@@ -41,20 +43,22 @@ from .events import (
     Lost,
     Relay,
     Result,
+    Revoke,
     Tell,
 )  # fmt: skip
-from .membership import JOB_OVER, Member, absences, reset_lost_timers, silence
+from .membership import JOB_OVER, REVOKED, Member, absences, reset_lost_timers, silence
 from .quorum import Closed, NotMet, Votes, Wait, decide
 from .task import TaskKey, TaskState
 
 _TICK_SECONDS = 10.0  # of a round's running time that a killed server may lose
+_NOT_ADMITTED = JobResult("Failed", "NotAdmitted", REVOKED.message)
 
 
 class Machine:
     """The sites and open tasks of a job.
 
     sites: names. kinds: of tasks that the job uses. attempt: of the job; clients of an older attempt are
-    refused. departed: sites that had departed, and why. now: as in `handle`.
+    refused. departed: sites that had departed, and why. now: as in `handle`. revoked: as in `Revoke`.
     accepted: `TaskKey.entry`, site and upload of the results that the last closed round took.
     """
 
@@ -66,11 +70,15 @@ class Machine:
         site_lost_seconds: float,
         now: float,
         departed: Mapping[str, Absence],
+        revoked: Iterable[str] = (),
     ) -> None:
         self.sites = {name: Member(name, gone_since=now) for name in sorted(sites)}
         for name, why in departed.items():
             self.sites[name].left, self.sites[name].state = why, "Left"
             self.sites[name].message = str(why) if why != JOB_OVER else ""
+        self.revoked = frozenset(self.sites.keys() & revoked)
+        for name in self.revoked:
+            self.sites[name].leave(REVOKED)
         self.tasks: dict[TaskKey, TaskState] = {}
         self.newest = TaskKey("", 0)
         self.accepted: frozenset[tuple[str | int, ...]] = frozenset()
@@ -97,6 +105,8 @@ class Machine:
                 self._disconnect(event, now)
             case Farewell():
                 self._farewell(event, now)
+            case Revoke():
+                self._revoke(frozenset(self.sites.keys() & event.sites), now)
             case Begin():
                 self._begin(event, now)
             case Ask() | Announce() if event.attempt != self._attempt:
@@ -152,6 +162,9 @@ class Machine:
 
     def _connect(self, event: Connect, now: float) -> None:
         site = self.sites[event.site]
+        if site.revoked:
+            self._effects.append(Tell(event.stream, _NOT_ADMITTED))
+            return
         if event.attempt != self._attempt:
             why = f"this process belongs to attempt {event.attempt}, the job is at attempt {self._attempt}"
             self._effects.append(Tell(event.stream, JobResult("Failed", "StaleAttempt", why)))
@@ -165,6 +178,7 @@ class Machine:
         if site.left:
             self._journal(None, "rejoined", site=site.name)
         site.connect(event.stream)
+        self._tell_revoked([site])
         if self.end is not None:
             self._tell_end(site)
         for task in self.tasks.values():
@@ -215,6 +229,27 @@ class Machine:
     def _departs(self, site: Member, why: Absence) -> None:
         self._journal(None, "departed", site=site.name, reason=why.reason, message=why.message)
 
+    def _revoke(self, revoked: frozenset[str], now: float) -> None:
+        if revoked == self.revoked:
+            return
+        self._journal(None, "revoked", sites=sorted(revoked))
+        before, self.revoked = self.revoked, revoked
+        for name in sorted(before - revoked):
+            self._log("info", name, f"site {name} is admitted again")
+            self.sites[name].readmit(now)
+        for name in sorted(revoked - before):
+            self._log("warning", name, f"site {name} is revoked; refusing its calls")
+            if (stream := self.sites[name].stream) is not None:
+                self._effects.append(Tell(stream, _NOT_ADMITTED))
+            self.sites[name].leave(REVOKED)
+        self._tell_revoked(self.sites.values())
+        for task in self.tasks.values():
+            self._exclude_revoked(task)
+
+    def _tell_revoked(self, sites: Iterable[Member]) -> None:
+        if any(kind.holds for kind in self._kinds.values()):  # else sites do not call each other
+            self._effects += [Tell(site.stream, Revoke(self.revoked)) for site in sites if site.stream is not None]
+
     def _tell_end(self, site: Member) -> None:
         site.told = site.stream is not None
         if site.stream is not None and self.end is not None:
@@ -239,6 +274,7 @@ class Machine:
         for name in task.answered:  # before a restart
             self._settle(task, name, "Answered")
             self._counts(task, name)
+        self._exclude_revoked(task)
         for name in sorted(task.sites):
             site = self.sites[name]
             if site.stream is not None:
@@ -352,8 +388,20 @@ class Machine:
         for name in lost:
             self._log("warning", name, f"{task.key.text}: lost the result of site {name}; requesting it again")
             self.sites[name].uncount(task.key.round)
+        self._exclude_revoked(task)
         for name in sorted(filter(task.waits_for, task.sites)):
             self._send(self.sites[name], task, now)
+
+    def _exclude_revoked(self, task: TaskState) -> None:
+        """Close a task that a revoked site has sent; leave revoked sites out of another, with their unused results."""
+        if task.key.site in self.revoked and not task.closed:
+            self._cancel(task)
+            self._note_closed(task)
+        for name in sorted(task.sites & self.revoked):
+            if task.is_unused(name) and self._kinds[task.key.kind].trains:
+                self.sites[name].uncount(task.key.round)
+            if task.is_unused(name) or task.waits_for(name):
+                self._out(task, name, Absence("PeerLost", str(REVOKED)))
 
     def _counts(self, task: TaskState, name: str) -> None:
         if self._kinds[task.key.kind].trains and not task.key.sender:
@@ -366,7 +414,7 @@ class Machine:
         """Journal that a site will not return a result for a task."""
         ask = task.key.entry
         self._journal(task.key.round, "out", ask=ask, site=name, reason=why.reason, message=why.message)
-        task.out[name] = why
+        task.leave_out(name, why)
 
     def _cancel(self, task: TaskState) -> None:
         """Close a task, and cancel it at the sites that have not returned a result."""

@@ -10,6 +10,7 @@ from ..telemetry.records import SiteRound, SiteState
 from ..text.absences import cause
 
 JOB_OVER = Absence("JobOver", "the job is over")  # why a site departed that stayed to the end
+REVOKED = Absence("Revoked", "the hub has revoked the site's access to this job")
 Stream = object  # a control stream, which is only compared here
 _SETTLED = ("Answered", "Declined", "Refused")  # until its next task, connected or not
 _RETURN_SECONDS = 30.0  # after an outage, for the others once the first site has reconnected
@@ -46,6 +47,11 @@ class Member:
     bytes_up: int = 0
     bytes_sent: int = 0  # since this server process began
 
+    @property
+    def revoked(self) -> bool:
+        """Whether the hub has revoked it."""
+        return self.left is REVOKED  # not an equal reason in a site's own farewell
+
     def connect(self, stream: Stream) -> None:
         """Record that a process of this site has connected."""
         self.stream, self.left, self.message = stream, None, ""
@@ -59,6 +65,11 @@ class Member:
         """Record that the site has departed."""
         self.left, self.said, self.message = why, str(why), str(why)
         self.stream, self.state = None, "Left"
+
+    def readmit(self, now: float) -> None:
+        """Record that the hub has undone its revocation."""
+        self.left, self.said, self.message = None, "", ""
+        self.state, self.gone_since = "Absent", now
 
     def disconnect(self, now: float) -> None:
         """Record that its control stream has ended."""
@@ -114,7 +125,9 @@ class Member:
 
     def settle(self, state: SiteState, message: str = "") -> None:
         """Record how its part in the round ended."""
-        self.state, self.message, self.done_bytes, self.total_bytes = state, message, 0, 0
+        self.done_bytes = self.total_bytes = 0
+        if not self.revoked:
+            self.state, self.message = state, message
 
     def round_record(self, now: float) -> SiteRound:
         """Return the history record of its part in the round."""

@@ -59,6 +59,10 @@ class SiteEvents:
         """Number of the current round."""
         return self._job.round
 
+    def is_revoked(self, name: str) -> bool:
+        """Return whether the hub has revoked a site."""
+        return name in self._job.machine.revoked
+
     def connect(self, name: str, attempt: int, push: Push) -> None:
         """Register the control stream of a site's process, and send it the open tasks."""
         with contextlib.suppress(OSError):  # a full disk delays what the site is told

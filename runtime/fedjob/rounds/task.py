@@ -54,6 +54,7 @@ class TaskState:
     arrival. out: sites that will return no result, and why. since: running time of the round when the task
     was first sent, in seconds; None before. unmet: why the quorum cannot be met now.
     arrivals: only for a task that outlives its round: each result's place among those of all such tasks.
+    taken: sites whose results the workflow has used before it has all.
     """
 
     key: TaskKey
@@ -66,10 +67,23 @@ class TaskState:
     closed: bool = False
     unmet: str = ""
     arrivals: dict[str, int] | None = None
+    taken: set[str] = field(default_factory=set)
 
     def waits_for(self, site: str) -> bool:
         """Return whether a result of this site would still count."""
         return not self.closed and site in self.sites and site not in self.answered and site not in self.out
+
+    def is_unused(self, site: str) -> bool:
+        """Return whether a result of this site has arrived that nothing depends on yet."""
+        waits = self.arrivals is not None or not self.closed
+        return waits and site in self.answered and site not in self.taken and not self.key.sender
+
+    def leave_out(self, site: str, why: Absence) -> None:
+        """Take no result of a site, and drop the one that has arrived."""
+        self.out[site] = why
+        self.answered.pop(site, None)
+        if self.arrivals is not None:
+            self.arrivals.pop(site, None)
 
     def reopen(self, lost: Collection[str], since: float) -> None:
         """Wait again for the sites whose results are lost."""
@@ -95,7 +109,7 @@ def restore(task: TaskState, entries: Iterable[Mapping[str, Any]], intact: Itera
         elif entry["event"] == "lost":
             task.reopen(entry["sites"], entry["at"])
         elif entry["event"] == "out":
-            task.out[entry["site"]] = Absence(entry["reason"], entry["message"])
+            task.leave_out(entry["site"], Absence(entry["reason"], entry["message"]))
         elif entry["event"] == "closed" and set(entry["sites"]) <= set(task.answered):
             task.answered = {site: task.answered[site] for site in entry["sites"]}
             task.closed, task.unmet = True, entry.get("unmet", "")

@@ -23,6 +23,7 @@ from ..errors import FedJobError, IdentityError, JobFailed, TransportError
 from ..model.task_kinds import FOR_SCRIPTS, TaskKind
 from ..objects.files import make_folder
 from ..rounds.coordinator import Coordinator
+from ..rounds.events import Revoke
 from ..rounds.limits import Limits
 from ..rounds.site_events import SiteEvents
 from ..security import certificates, spiffe
@@ -38,6 +39,7 @@ from ..telemetry.records import (
     write_status,
 )
 from ..wire import server
+from ..wire.calls import OpenCalls
 from . import EXIT_COMPLETE, EXIT_FAILED, EXIT_SOFTWARE, EXIT_USAGE, hub_reporter
 from .aggregators.root_coordinator import RootCoordinator
 from .aggregators.root_service import RootService
@@ -50,6 +52,7 @@ log = logging.getLogger("fedjob.server")
 _STATUS_SECONDS = 0.2
 _CERTIFICATE_SECONDS = 1.0
 _DRAIN_SECONDS = 10.0
+_FIRST_REPLY_SECONDS = 3.0
 
 
 def main() -> int:
@@ -82,18 +85,16 @@ async def _run(config: ServerConfig) -> int:
     progress, watcher = run.progress, _watcher(config)
     service, sharers = _service(run), config.job.spec.server.aggregators or 1
     _show(run, watcher)
-    grpc_server, port = await server.serve(service, config.listen, watcher.current(), watcher.current, sharers)
+    calls = OpenCalls()
+    tasks = await _follow_hub(run, calls)
+    grpc_server, port = await server.serve(service, config.listen, watcher.current(), watcher.current, sharers, calls)
     log.info("job %s attempt %d: listening on port %d", config.job.metadata.name, config.attempt, port)
     for number in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, coordinator.interrupt)
-    tasks = [
+    tasks += [
         asyncio.create_task(_report(config, progress, coordinator)),
         asyncio.create_task(_watch_certificate(watcher, config.tls, coordinator.conditions)),
     ]
-    if config.report is not None:
-        heed = partial(_heed, coordinator)
-        tell = hub_reporter.report_for_ever(config.report, config.tls, partial(status, progress, coordinator), heed)
-        tasks.append(asyncio.create_task(tell))
     try:
         code = await asyncio.to_thread(conclude, run)
         if code in (EXIT_COMPLETE, EXIT_FAILED):
@@ -117,8 +118,31 @@ def _service(run: JobRun) -> server.Service:
     return JobService(SiteEvents(run.coordinator), uid, trust_domain, run.emit)
 
 
-def _heed(coordinator: Coordinator, answer: hub_reporter.HubReply) -> None:
+async def _follow_hub(run: JobRun, calls: OpenCalls) -> list[asyncio.Task[None]]:
+    """Start the reports to the hub, if there is one. Its first reply may revoke a site before that can call."""
+    config, tried = run.config, asyncio.Event()
+    _refuse_revoked(run, calls)
+    if config.report is None:
+        return []
+    current, heed = partial(status, run.progress, run.coordinator), partial(_heed, run, calls)
+    reports = asyncio.create_task(hub_reporter.report_for_ever(config.report, config.tls, current, heed, tried))
+    with contextlib.suppress(TimeoutError):
+        await asyncio.wait_for(tried.wait(), _FIRST_REPLY_SECONDS)
+    return [reports]
+
+
+def _refuse_revoked(run: JobRun, calls: OpenCalls) -> None:
+    identity = partial(spiffe.Identity, run.config.trust_domain, run.config.uid)
+    calls.revoke(spiffe.spiffe(identity(site)) for site in run.coordinator.machine.revoked)
+
+
+def _heed(run: JobRun, calls: OpenCalls, answer: hub_reporter.HubReply) -> None:
     """Act on the hub's reply to a report."""
+    coordinator = run.coordinator
+    if answer.revoked is not None:
+        with contextlib.suppress(OSError):  # a full disk delays only the record
+            coordinator.handle(Revoke(answer.revoked))
+        _refuse_revoked(run, calls)
     coordinator.pausing |= answer.pause
     coordinator.hold(held=answer.waiting)
     for site in set(answer.gone) & set(coordinator.clients):

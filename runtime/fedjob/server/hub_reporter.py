@@ -1,8 +1,8 @@
-"""Progress reports of a server to the hub, which replies whether to pause and which sites have departed.
+"""Progress reports of a server to the hub, which replies whether to pause and which sites are out.
 
 Reports use HTTPS with the job's own certificate. Key, certificate and trust bundle are read again for each
-report, all of one issue, so that a renewed certificate is used without a restart. Nothing depends on a
-report: the next one replaces a lost one, and an unreachable hub delays only what people see.
+report, all of one issue, so that a renewed certificate is used without a restart. Rounds do not depend on
+a report: the next one replaces a lost one, and an unreachable hub delays only what people see, and new revocations.
 """
 
 from __future__ import annotations
@@ -29,6 +29,7 @@ from ..text.sanitize import one_line
 log = logging.getLogger(__name__)
 
 PERIOD_SECONDS = 5.0
+_RETRY_SECONDS = 1.0  # after one failure, so that a revocation is not a whole period late
 _TIMEOUT_SECONDS = 10.0
 _FAREWELL_TRIES = 3
 _FAILURES = (OSError, http.client.HTTPException, ValueError, IdentityError)
@@ -41,28 +42,32 @@ class HubReply:
 
     pause: whether the job should pause. waiting: whether sites that the job needs are still held by a queue
     or an approval.
-    gone: sites that have departed, and why.
+    gone: sites that have departed, and why. revoked: all sites that may not take part; None if the hub does not say.
     """
 
     pause: bool = False
     waiting: bool = False
     gone: Mapping[str, str] = field(default_factory=dict)
+    revoked: frozenset[str] | None = None
 
 
 async def report_for_ever(
-    report: Report, tls: Path, status: Callable[[], Status], heed: Callable[[HubReply], None]
+    report: Report, tls: Path, status: Callable[[], Status], heed: Callable[[HubReply], None], tried: asyncio.Event
 ) -> None:
-    """Send a report every few seconds. heed: called with each reply."""
+    """Send a report every few seconds. heed: called with each reply. tried: set after the first try."""
     quiet = False
     while True:
+        pause = PERIOD_SECONDS
         try:
             heed(await asyncio.to_thread(push, report, tls, status()))
             quiet = False
         except _FAILURES as e:
             if not quiet:  # log an outage once
                 log.warning("cannot report progress to %s: %s; retrying", report.url, e)
+                pause = _RETRY_SECONDS
             quiet = True
-        await asyncio.sleep(PERIOD_SECONDS)
+        tried.set()
+        await asyncio.sleep(pause)
 
 
 async def report_end(report: Report, tls: Path, status: Status) -> None:
@@ -145,4 +150,6 @@ def _read(said: object) -> HubReply:
     gone = found.get("gone")
     whys = gone.items() if isinstance(gone, dict) else ()
     told = {site: one_line(why) for site, why in whys if isinstance(why, str)}
-    return HubReply(found.get("suspend") is True, found.get("waiting") is True, told)
+    named = found.get("revoked")
+    revoked = frozenset(site for site in named if isinstance(site, str)) if isinstance(named, list) else None
+    return HubReply(found.get("suspend") is True, found.get("waiting") is True, told, revoked)

@@ -93,6 +93,8 @@ class JobService(Transfers):
         """Handle what a site says until it closes the stream; return whether it reconnects with a renewed certificate."""
         renews = False
         async for event in events:
+            if self._sites.is_revoked(site):  # this task outlives a call whose replies the site does not read
+                break
             if event.HasField("value"):
                 self._note(site, event.value)
             elif event.HasField("farewell"):

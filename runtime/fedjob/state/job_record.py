@@ -1,4 +1,4 @@
-"""The job's record on disk: its result, the departed sites and the initial model, as a restarted server needs them.
+"""The job's record on disk: its result, departed and revoked sites, and the initial model, for a restarted server.
 
 One small file, replaced as a whole. Each change is on disk before any site is told of it. A run's own
 identity is in `run.json`, which `fedjob run` writes; running time is in the checkpoint, with the state that
@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import json
 import threading
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import asdict
 from pathlib import Path
 from typing import Any
@@ -39,7 +39,7 @@ class JobRecord:
         self._path = folder / FILE
         self._attempt = attempt
         self._lock = threading.Lock()
-        self._initial, self._departed, self._end = self._read()
+        self._initial, self._departed, self._end, self._revoked = self._read()
 
     @property
     def initial_model(self) -> str:
@@ -50,6 +50,11 @@ class JobRecord:
     def departed(self) -> Mapping[str, Absence]:
         """Sites that will not return in this attempt, and why. A new attempt begins with none."""
         return self._departed
+
+    @property
+    def revoked(self) -> frozenset[str]:
+        """Sites that the hub has revoked, in this attempt or an earlier one."""
+        return self._revoked
 
     def result(self, job: str) -> JobResult | None:
         """Return how this attempt ended; None if it has not. job: the job's text.
@@ -80,6 +85,14 @@ class JobRecord:
                 departed = {name: why for name, why in self._departed.items() if name != site}
                 self._write(self._initial, departed, self._end)
 
+    def revoke(self, sites: Iterable[str]) -> None:
+        """Record all revoked sites. Their departures are forgotten: an approval restarts their scripts."""
+        with self._lock:
+            revoked = frozenset(sites)
+            departed = {name: why for name, why in self._departed.items() if name not in revoked}
+            self._revoked = revoked
+            self._write(self._initial, departed, self._end)
+
     def conclude(self, result: JobResult, job: str) -> None:
         """Record how this attempt ended. job: the job's text."""
         with self._lock:
@@ -89,11 +102,13 @@ class JobRecord:
     def _write(self, initial: str, departed: Mapping[str, Absence], end: Mapping[str, Any]) -> None:
         gone = {"attempt": self._attempt, "sites": {site: asdict(why) for site, why in departed.items()}}
         text = {"version": VERSION, "initialModel": initial, "departed": gone, "end": end}
+        if self._revoked:
+            text["revoked"] = sorted(self._revoked)
         remove_temporary(self._path)
         atomic_write(self._path, json.dumps(text).encode())
         self._initial, self._departed, self._end = initial, departed, end
 
-    def _read(self) -> tuple[str, Mapping[str, Absence], Mapping[str, Any]]:
+    def _read(self) -> tuple[str, Mapping[str, Absence], Mapping[str, Any], frozenset[str]]:
         folder = self._path.parent
         try:
             saved = json.loads(self._path.read_bytes())
@@ -105,11 +120,14 @@ class JobRecord:
             if end:
                 JobResult(end["state"], end["reason"], end["message"])
                 end["attempt"], end["job"]
+            if not isinstance(revoked := saved.get("revoked", []), list):
+                raise TypeError("revoked is not a list")
             # fedjob 0.2.0 wrote this file beside the earlier ones without reading them.
-            return str(saved["initialModel"]) or earlier_record.initial_model(folder), departed, end
+            initial = str(saved["initialModel"]) or earlier_record.initial_model(folder)
+            return initial, departed, end, frozenset(map(str, revoked))
         except FileNotFoundError:
             departed = earlier_record.departed(folder, self._attempt)
-            return earlier_record.initial_model(folder), departed, earlier_record.end(folder)
+            return earlier_record.initial_model(folder), departed, earlier_record.end(folder), frozenset()
         except (ValueError, KeyError, TypeError, AttributeError, RecursionError) as e:
             raise StateError(f"{self._path}: damaged: {e!r}") from e
 

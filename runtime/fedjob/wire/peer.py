@@ -34,7 +34,8 @@ _CONNECT_SECONDS = 5
 class PeerServer:
     """Serves files to other sites. Raises TransportError if it cannot listen on `address`.
 
-    credentials: returns the current ones. admit: returns the site of a URI SAN, or raises IdentityError.
+    credentials: returns the current ones. admit: returns the site of a URI SAN, or raises IdentityError; it is
+    asked again for each chunk and packet, since a site may be revoked during a call.
     find: returns the file with a digest. deliver: takes a packet, whose site is its sender.
     sent: takes the size of each chunk that leaves, in bytes.
     """
@@ -67,6 +68,7 @@ class PeerServer:
         self._server.stop(None).wait(_CONNECT_SECONDS)
 
     def _fetch(self, requests: Iterator[bytes], context: Any) -> Iterator[bytes]:
+        peer = peer_of(context)
         try:
             with self._admitted(context):
                 wanted = frames.read_small(wire.Wanted, next(requests, b""))
@@ -74,6 +76,7 @@ class PeerServer:
                     context.abort(grpc.StatusCode.NOT_FOUND, "this site does not hold the file")
                     return
                 for index in range(wanted.start // CHUNK_BYTES, -(-min(wanted.stop, stored.size) // CHUNK_BYTES)):
+                    self._admit(peer)
                     at = index * CHUNK_BYTES
                     self._sent(len(data := stored.bytes_at(at, CHUNK_BYTES)))
                     yield frames.chunk(Chunk(0, at, stored.digest_at(index), data))
@@ -83,9 +86,11 @@ class PeerServer:
             context.abort(grpc.StatusCode.UNAVAILABLE, str(e))
 
     def _post(self, requests: Iterator[bytes], context: Any) -> bytes:
+        peer = peer_of(context)
         try:
             with self._admitted(context) as site:
                 for request in islice(requests, WINDOW_PACKETS.value):
+                    self._admit(peer)
                     packet = frames.read_small(wire.Packet, request)
                     packet.site = site
                     self._deliver(packet)

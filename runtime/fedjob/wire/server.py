@@ -7,7 +7,6 @@ import contextlib
 import logging
 import threading
 import time
-from collections import Counter
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from datetime import UTC, datetime, timedelta
 from functools import partial
@@ -22,6 +21,7 @@ from ..objects.chunks import Chunk
 from ..security.certificates import Credentials, not_after
 from . import frames
 from . import wire_pb2 as wire
+from .calls import REVOKED, OpenCalls
 from .options import CONNECTION_OPTIONS, SERVICE
 
 log = logging.getLogger(__name__)
@@ -82,15 +82,16 @@ async def serve(
     credentials: Credentials,
     newest: Callable[[], Credentials] | None = None,
     sharers: int = 1,
+    calls: OpenCalls | None = None,
 ) -> tuple[grpc.aio.Server, int]:
     """Start a server on `address` ("host:port"; port 0 for any free one); return it and its port.
 
     Clients need a certificate from a CA in `credentials`, and are disconnected when it expires. newest:
     returns the current credentials, called before each handshake. sharers: number of processes that call
-    with one certificate. Raises TransportError if the address cannot be bound.
+    with one certificate. calls: through which to revoke peers. Raises TransportError if the address cannot be bound.
     """
     server = grpc.aio.server(options=SERVER_OPTIONS)
-    handlers = _handlers(service, sharers * OPEN_CALLS.value)
+    handlers = _handlers(service, calls or OpenCalls(), sharers * OPEN_CALLS.value)
     server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler(SERVICE, handlers),))
     tls = server_tls(credentials, newest or (lambda: credentials))
     try:
@@ -126,8 +127,8 @@ class _Changes:
             return _configuration(newest)
 
 
-def _handlers(service: Service, most_calls: int) -> dict[str, grpc.RpcMethodHandler]:
-    counted = partial(_counted, Counter(), most_calls)
+def _handlers(service: Service, calls: OpenCalls, most_calls: int) -> dict[str, grpc.RpcMethodHandler]:
+    counted = partial(_counted, calls, most_calls)
 
     async def attend(requests: AsyncIterator[Any], context: Any) -> AsyncIterator[wire.Downward]:
         replies = service.attend(peer_of(context), _messages(requests, float("inf")))
@@ -193,22 +194,17 @@ async def _fetched(service: Service, requests: AsyncIterator[Any], peer: str | N
         yield piece
 
 
-async def _counted(
-    calls: Counter[str | None], most: int, replies: AsyncIterator[Any], context: Any
-) -> AsyncIterator[Any]:
-    """Yield the replies of a call. calls: open ones by peer. Raises TransportError if the peer has too many."""
+async def _counted(calls: OpenCalls, most: int, replies: AsyncIterator[Any], context: Any) -> AsyncIterator[Any]:
+    """Yield the replies of a call. Raises Refused if the peer is revoked, TransportError if it has too many calls."""
     peer = peer_of(context)
-    if calls[peer] >= most:
+    if peer in calls.revoked:
+        raise Refused(REVOKED)
+    if calls.count(peer) >= most:
         raise TransportError(f"{most} calls of this site are already open; retry later")
-    calls[peer] += 1
-    try:
+    with calls.opened(peer, context):
         async with contextlib.aclosing(cast(AsyncGenerator[Any], replies)):
             async for reply in replies:
                 yield reply
-    finally:
-        calls[peer] -= 1
-        if not calls[peer]:
-            del calls[peer]
 
 
 async def _not_stalled(pieces: AsyncIterator[Any]) -> AsyncIterator[Any]:

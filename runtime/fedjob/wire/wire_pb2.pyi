@@ -99,7 +99,7 @@ class Farewell(_message.Message):
     def __init__(self, reason: _Optional[str] = ..., message: _Optional[str] = ..., final: _Optional[bool] = ...) -> None: ...
 
 class Downward(_message.Message):
-    __slots__ = ("task", "cancel", "end", "welcome", "receipt", "relayed", "batch", "packet")
+    __slots__ = ("task", "cancel", "end", "welcome", "receipt", "relayed", "batch", "packet", "revoked")
     TASK_FIELD_NUMBER: _ClassVar[int]
     CANCEL_FIELD_NUMBER: _ClassVar[int]
     END_FIELD_NUMBER: _ClassVar[int]
@@ -108,6 +108,7 @@ class Downward(_message.Message):
     RELAYED_FIELD_NUMBER: _ClassVar[int]
     BATCH_FIELD_NUMBER: _ClassVar[int]
     PACKET_FIELD_NUMBER: _ClassVar[int]
+    REVOKED_FIELD_NUMBER: _ClassVar[int]
     task: Task
     cancel: Cancel
     end: End
@@ -116,7 +117,14 @@ class Downward(_message.Message):
     relayed: Relayed
     batch: Batch
     packet: Packet
-    def __init__(self, task: _Optional[_Union[Task, _Mapping]] = ..., cancel: _Optional[_Union[Cancel, _Mapping]] = ..., end: _Optional[_Union[End, _Mapping]] = ..., welcome: _Optional[_Union[Welcome, _Mapping]] = ..., receipt: _Optional[_Union[Receipt, _Mapping]] = ..., relayed: _Optional[_Union[Relayed, _Mapping]] = ..., batch: _Optional[_Union[Batch, _Mapping]] = ..., packet: _Optional[_Union[Packet, _Mapping]] = ...) -> None: ...
+    revoked: Revoked
+    def __init__(self, task: _Optional[_Union[Task, _Mapping]] = ..., cancel: _Optional[_Union[Cancel, _Mapping]] = ..., end: _Optional[_Union[End, _Mapping]] = ..., welcome: _Optional[_Union[Welcome, _Mapping]] = ..., receipt: _Optional[_Union[Receipt, _Mapping]] = ..., relayed: _Optional[_Union[Relayed, _Mapping]] = ..., batch: _Optional[_Union[Batch, _Mapping]] = ..., packet: _Optional[_Union[Packet, _Mapping]] = ..., revoked: _Optional[_Union[Revoked, _Mapping]] = ...) -> None: ...
+
+class Revoked(_message.Message):
+    __slots__ = ("sites",)
+    SITES_FIELD_NUMBER: _ClassVar[int]
+    sites: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, sites: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class Receipt(_message.Message):
     __slots__ = ("upload", "verdict")
@@ -325,7 +333,7 @@ class Batch(_message.Message):
     def __init__(self, items: _Optional[_Iterable[_Union[Item, _Mapping]]] = ...) -> None: ...
 
 class Item(_message.Message):
-    __slots__ = ("id", "site", "aggregator", "opened", "event", "closed", "sent", "received", "download", "announced", "stored", "answer", "order", "lost")
+    __slots__ = ("id", "site", "aggregator", "opened", "event", "closed", "sent", "received", "download", "announced", "stored", "answer", "order", "lost", "revoked")
     ID_FIELD_NUMBER: _ClassVar[int]
     SITE_FIELD_NUMBER: _ClassVar[int]
     AGGREGATOR_FIELD_NUMBER: _ClassVar[int]
@@ -340,6 +348,7 @@ class Item(_message.Message):
     ANSWER_FIELD_NUMBER: _ClassVar[int]
     ORDER_FIELD_NUMBER: _ClassVar[int]
     LOST_FIELD_NUMBER: _ClassVar[int]
+    REVOKED_FIELD_NUMBER: _ClassVar[int]
     id: str
     site: str
     aggregator: int
@@ -354,7 +363,8 @@ class Item(_message.Message):
     answer: Answer
     order: Order
     lost: Order
-    def __init__(self, id: _Optional[str] = ..., site: _Optional[str] = ..., aggregator: _Optional[int] = ..., opened: _Optional[bool] = ..., event: _Optional[bytes] = ..., closed: _Optional[_Union[Closed, _Mapping]] = ..., sent: _Optional[_Union[Moved, _Mapping]] = ..., received: _Optional[_Union[Moved, _Mapping]] = ..., download: _Optional[str] = ..., announced: _Optional[_Union[Announce, _Mapping]] = ..., stored: _Optional[_Union[Stored, _Mapping]] = ..., answer: _Optional[_Union[Answer, _Mapping]] = ..., order: _Optional[_Union[Order, _Mapping]] = ..., lost: _Optional[_Union[Order, _Mapping]] = ...) -> None: ...
+    revoked: Revoked
+    def __init__(self, id: _Optional[str] = ..., site: _Optional[str] = ..., aggregator: _Optional[int] = ..., opened: _Optional[bool] = ..., event: _Optional[bytes] = ..., closed: _Optional[_Union[Closed, _Mapping]] = ..., sent: _Optional[_Union[Moved, _Mapping]] = ..., received: _Optional[_Union[Moved, _Mapping]] = ..., download: _Optional[str] = ..., announced: _Optional[_Union[Announce, _Mapping]] = ..., stored: _Optional[_Union[Stored, _Mapping]] = ..., answer: _Optional[_Union[Answer, _Mapping]] = ..., order: _Optional[_Union[Order, _Mapping]] = ..., lost: _Optional[_Union[Order, _Mapping]] = ..., revoked: _Optional[_Union[Revoked, _Mapping]] = ...) -> None: ...
 
 class Closed(_message.Message):
     __slots__ = ("refused", "broken")

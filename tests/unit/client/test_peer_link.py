@@ -7,21 +7,26 @@ from contextlib import closing
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import numpy as np
 import pytest
 
 from fedjob.client.held_files import HeldFiles
+from fedjob.client.inbox import Inbox
+from fedjob.client.peer_downloads import PeerDownloads
 from fedjob.client.peer_link import Address, PeerLink
 from fedjob.config import SiteConfig
-from fedjob.errors import StateError, TransportError
+from fedjob.errors import PeerFailed, StateError, TransportError
 from fedjob.model.header import Header, read_header
 from fedjob.model.held import MODEL, Held
 from fedjob.model.task_kinds import TRAIN
 from fedjob.security import certificates, spiffe
+from fedjob.telemetry.counters import ClientCounters
 from fedjob.tensors.tree import in_memory
 from fedjob.wire import peer
+from fedjob.wire import wire_pb2 as wire
 from fedjob.wire.channel import Gone
 from fedjob.workflows.validation import check_held
 
@@ -130,3 +135,46 @@ def test_the_next_process_finds_the_files_that_are_intact(tmp_path: Path) -> Non
     files = HeldFiles(tmp_path)
     assert [bool(files.find(file.digest)) for file in (good, bad)] == [True, False]
     assert list(tmp_path.iterdir()) == [good.path]
+
+
+@pytest.mark.security
+def test_a_download_ends_when_its_site_is_revoked(tmp_path: Path) -> None:
+    files, own, revoked = HeldFiles(tmp_path), certificates.issue(OURS, OURS.site("a"), **LIFE), set()
+    file = files.add(in_memory({"w": np.zeros(32 << 20, np.uint8)}))
+    counters = ClientCounters()
+
+    def admits(site: str) -> bool:
+        if counters.bytes_up:  # the first chunk is on its way
+            revoked.add("b")
+        return site not in revoked
+
+    with (
+        closing(PeerLink(CONFIG, lambda: own, counters, admits)) as link,
+        pytest.raises(TransportError, match="revoked"),
+    ):
+        download(link.listen(files.find), Held(file.digest, file.size))
+    assert counters.bytes_up == 1 << 20
+
+
+@pytest.mark.security
+def test_a_site_takes_no_file_and_no_packet_from_a_revoked_one(served: Served, tmp_path: Path) -> None:
+    (address, held), inbox, counters = served, Inbox(), ClientCounters()
+    assert not inbox.admits("a"), "a restarted site does not know yet"
+    inbox.take(wire.Downward(packet=wire.Packet(site="a")), 1)
+    revoke = wire.Downward(revoked=wire.Revoked(sites=["a"]))
+
+    def admits(site: str) -> bool:
+        if counters.bytes_down:
+            inbox.take(revoke, 1)
+        return inbox.admits(site)
+
+    downloads = PeerDownloads(HeldFiles(tmp_path), PeerLink(CONFIG, lambda: B, counters), relays=True, admits=admits)
+    peers = SimpleNamespace(me="b", round=0, ask=lambda *_: SimpleNamespace(meta=address))
+    for _ in ("during the download", "before it"):
+        with pytest.raises(PeerFailed, match="revoked"):
+            downloads.get(held.at("a"), peers)
+    assert (counters.bytes_down, list(tmp_path.iterdir())) == (1 << 20, [])
+    with pytest.raises(PeerFailed, match="revoked"):
+        downloads.post("a", [wire.Packet()], peers)
+    inbox.deliver(wire.Packet(site="a"), relayed=False)
+    assert not inbox.packets()

@@ -32,6 +32,7 @@ from fedjob.rounds.events import (
     Lost,
     Relay,
     Result,
+    Revoke,
     Tell,
 )
 from fedjob.rounds.machine import Machine, Receipt
@@ -51,6 +52,7 @@ class Play:
         self.sites, self.lost = sites.split(), float(lost)
         self.entries: dict[int, list[dict[str, Any]]] = {}
         self.departed: dict[str, Absence] = {}
+        self.revoked: list[str] = []
         self.streams: dict[str, str] = {}
         self.count = 0
         self.start(0.0)
@@ -58,7 +60,7 @@ class Play:
     def start(self, now: float) -> None:
         """Start a server process, which knows only what was journalled."""
         kinds = table(OFFER, TRAIN, EVALUATE, LEAD, SHARE)
-        self.machine = Machine(self.sites, kinds, 2, self.lost, now, self.departed)
+        self.machine = Machine(self.sites, kinds, 2, self.lost, now, self.departed, self.revoked)
 
     def connect(self, site: str, attempt: str | None) -> Event:
         """Return the event of a new control stream, which is the site's own unless its attempt is over."""
@@ -87,6 +89,8 @@ class Play:
         if effect.round is not None:
             at = self.machine.elapsed(effect.round, now)
             self.entries.setdefault(effect.round, []).append({"event": effect.event, "at": at, **effect.facts})
+        elif effect.event == "revoked":
+            self.revoked = effect.facts["sites"]
         elif effect.event == "departed":
             self.departed[effect.facts["site"]] = Absence(effect.facts["reason"], effect.facts["message"])
         else:
@@ -115,6 +119,7 @@ class Play:
             r"(\w+) says late (\w+: .+)": lambda s, t: Farewell(s, why(t), False, f"{s}#1"),
             r"(\w+) departs with (\w+: .+)": lambda s, t: Farewell(s, why(t), True, stream(s)),
             r"the hub says that (\w+) departed with (\w+: .+)": lambda s, t: Farewell(s, why(t), True, None),
+            r"the hub revokes ([\w ]+)": lambda s: Revoke(frozenset(s.split())),
             rf"ask {TASK} of ([\w ]+?): (.+)": lambda k, s, rule: self.begin(
                 key(k), s, dict(each.split(" ", 1) for each in rule.split(", "))
             ),

@@ -97,3 +97,14 @@ def test_a_path_that_is_not_utf_8_can_be_told(tmp_path: Path) -> None:
     status = records.read_status(tmp_path / "status.json")
     assert status is not None
     assert status.message == "/caf\\udce9: no room"
+
+
+def test_revoked_sites_outlast_an_attempt_and_do_not_count_as_departed_once_approved(tmp_path: Path) -> None:
+    record = JobRecord(tmp_path, 1)
+    record.depart("a", Absence("RestartBudgetExhausted", ""))
+    assert "revoked" not in (tmp_path / "job.json").read_text(), "as earlier releases wrote it"
+    assert JobRecord(tmp_path, 1).revoked == frozenset()
+    record.revoke(["a", "b"])
+    assert JobRecord(tmp_path, 2).revoked == {"a", "b"}
+    record.revoke(["b"])
+    assert (JobRecord(tmp_path, 1).revoked, JobRecord(tmp_path, 1).departed) == ({"b"}, {})

@@ -11,6 +11,7 @@ import os
 import signal
 import sys
 import threading
+from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 
@@ -19,9 +20,10 @@ from ...model.task_kinds import OFFER
 from ...objects.files import make_folder
 from ...security.cert_watcher import CertWatcher
 from ...security.handshake_log import log_refusals
-from ...security.spiffe import Identity
+from ...security.spiffe import Identity, spiffe
 from ...telemetry import logs
 from ...wire import server
+from ...wire.calls import OpenCalls
 from ...workflows import WORKFLOWS
 from .. import EXIT_INTERRUPTED, EXIT_SOFTWARE
 from . import sums
@@ -59,9 +61,15 @@ async def _run(config: ServerConfig, address: str, number: int) -> None:
     sites = [site for site, at in spec.aggregator_of.items() if at == number]
     spool = Spool(config.state, sites, {OFFER.name: OFFER, **WORKFLOWS[spec.workflow.type].TASK_KINDS}, uplink)
     service = AggregatorService(spool, uplink, config.uid, config.trust_domain)
-    grpc_server, port = await server.serve(service, config.listen, watcher.current(), watcher.current)
+    calls, loop = OpenCalls(), asyncio.get_running_loop()
+
+    def revoke(revoked: Sequence[str]) -> None:
+        peers = [spiffe(Identity(config.trust_domain, config.uid, site)) for site in revoked]
+        loop.call_soon_threadsafe(calls.revoke, peers)
+
+    grpc_server, port = await server.serve(service, config.listen, watcher.current(), watcher.current, calls=calls)
     log.info("aggregator %d of job %s, for %s to %s: listening on port %d", number, job.name, sites[0], sites[-1], port)
-    threading.Thread(target=uplink.run, args=(partial(sums.fill, spool),), name="uplink", daemon=True).start()
+    threading.Thread(target=uplink.run, args=(partial(sums.fill, spool), revoke), name="uplink", daemon=True).start()
     await grpc_server.wait_for_termination()
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import uuid
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from itertools import groupby
@@ -12,9 +12,11 @@ from typing import Any
 
 from ...api import JobSpec
 from ...model import ParamsType
+from ...model.receipt import Receipt
 from ...objects.tensor_file import TensorFile, existing_file, write
 from ...rounds.coordinator import Coordinator
-from ...rounds.events import Lost
+from ...rounds.events import Event, Lost
+from ...rounds.quorum import Wait
 from ...rounds.task import TaskKey
 from ...rounds.task_files import PartEntries, wire_key
 from ...tensors.tree import Tree, with_layout
@@ -52,10 +54,24 @@ class RootCoordinator(Coordinator):
         self._by = aggregation.WEIGHTINGS[spec.workflow.model_dump()["options"]["weighting"]]
         self._sum = self._in_order if spec.server.summation == "InOrder" else self._parallel
 
+    def handle(self, event: Event) -> Receipt | Wait | None:
+        """See `Coordinator.handle`. Aggregators learn of a revocation even while it cannot be recorded."""
+        with self.changed:
+            before = self.machine.revoked
+            try:
+                return super().handle(event)
+            finally:
+                for send in self._links.values() if self.machine.revoked is not before else ():
+                    send(self._revoked())
+
+    def _revoked(self) -> wire.Item:
+        return wire.Item(revoked=wire.Revoked(sites=sorted(self.machine.revoked)))
+
     def attach(self, aggregator: int, send: Send) -> None:
-        """Register the link of an aggregator, and repeat its open orders."""
+        """Register the link of an aggregator; tell it the revoked sites, and repeat its open orders."""
         with self.changed:
             self._links[aggregator] = send
+            send(self._revoked())
             for id_, each in self.pending.items():
                 if each.aggregator == aggregator and not (each.file or each.lost):
                     send(wire.Item(id=id_, order=each.order))
@@ -74,6 +90,12 @@ class RootCoordinator(Coordinator):
         with self.changed:
             for send in self._links.values():
                 send(wire.Item(closed=wire.Closed()))
+
+    def lose(self, aggregator: int, id_: str, sites: Collection[str]) -> None:
+        """Take an aggregator's word that it has lost results, as far as they belong to an order of its own."""
+        with self.changed:
+            if (each := self.pending.get(id_)) and each.aggregator == aggregator:
+                self.settle(id_, lost=[term.site for term in each.order.terms if term.site in sites])
 
     def settle(self, id_: str, file: TensorFile | None = None, lost: Sequence[str] = ()) -> None:
         """Take the answer to an order, if it is still open."""

@@ -1,4 +1,7 @@
-"""The gRPC service of a server with aggregators. It admits only them, by the server's own identity."""
+"""The gRPC service of a server with aggregators. It admits only them, by the server's own identity.
+
+All aggregators have that identity, and each states its number. It speaks only for the sites of that number.
+"""
 
 from __future__ import annotations
 
@@ -9,11 +12,13 @@ from collections.abc import AsyncIterator
 from contextlib import closing
 from functools import partial
 
+from ...api.limits import NAME
 from ...errors import TransportError
 from ...objects.chunks import CHUNK_BYTES, Chunk
 from ...objects.partial import PartialUpload
 from ...security.spiffe import Identity, spiffe
 from ...telemetry.events import ChunksReceived, ChunksSent, Emit, ResultJudged
+from ...text.sanitize import one_line
 from ...wire import wire_pb2 as wire
 from ...wire.frames import read_small
 from ...wire.server import NotThere, Refused
@@ -24,6 +29,7 @@ from .root_coordinator import RootCoordinator
 from .root_events import RootEvents
 
 log = logging.getLogger(__name__)
+_ABOUT_A_SITE = frozenset({"opened", "sent", "received", "download", "announced", "stored"})
 
 
 class RootService:
@@ -41,11 +47,15 @@ class RootService:
         items = (item async for event in events for item in event.batch.items)
         if (hello := await anext(items, None)) is None:
             return
+        if not hello.HasField("aggregator") or hello.aggregator not in self._job.aggregator_of.values():
+            raise Refused(
+                f"invalid link: expected an aggregator from 0 to {max(self._job.aggregator_of.values())} first"
+            )
         outbox: asyncio.Queue[wire.Item] = asyncio.Queue()
         send = sender(outbox)
         self._job.attach(hello.aggregator, send)
         log.info("aggregator %d connected", hello.aggregator)
-        reader = asyncio.create_task(self._read(items, outbox.put_nowait))
+        reader = asyncio.create_task(self._read(hello.aggregator, items, outbox.put_nowait))
         reader.add_done_callback(lambda _: outbox.put_nowait(wire.Item()))
         try:
             yield wire.Downward(batch=wire.Batch())  # it is admitted
@@ -57,18 +67,20 @@ class RootService:
             self._job.detach(hello.aggregator, send)
             log.info("aggregator %d disconnected", hello.aggregator)
 
-    async def _read(self, items: AsyncIterator[wire.Item], send: Send) -> None:
+    async def _read(self, aggregator: int, items: AsyncIterator[wire.Item], send: Send) -> None:
         """Handle what an aggregator says. The control streams of its sites end with its own."""
         streams: dict[str, asyncio.Queue[wire.Item]] = {}
         async with asyncio.TaskGroup() as group:
             async for item in items:
-                if item.opened:
+                if item.WhichOneof("what") in _ABOUT_A_SITE and self._job.aggregator_of.get(item.site) != aggregator:
+                    send(_not_its_site(aggregator, item))
+                elif item.opened:
                     streams[item.id] = asyncio.Queue()
                     group.create_task(self._attend_site(item, streams, send))
                 elif item.id in streams:
                     streams[item.id].put_nowait(item)
                 else:
-                    self._handle(item, send)
+                    self._handle(aggregator, item, send)
             for stream in streams.values():
                 stream.put_nowait(wire.Item(closed=wire.Closed()))
 
@@ -85,7 +97,7 @@ class RootService:
         del streams[opened.id]
         send(wire.Item(id=opened.id, closed=closed))
 
-    def _handle(self, item: wire.Item, send: Send) -> None:
+    def _handle(self, aggregator: int, item: wire.Item, send: Send) -> None:
         match item.WhichOneof("what"):
             case "sent":
                 self._sites.sent(item.site, item.sent.done, item.sent.total, item.sent.size)
@@ -99,7 +111,7 @@ class RootService:
                     self._emit(ResultJudged(item.site, answer.verdict.accepted, answer.verdict.reason))
                 send(wire.Item(id=item.id, answer=answer))
             case "lost":
-                self._job.settle(item.id, lost=[term.site for term in item.lost.terms])
+                self._job.lose(aggregator, item.id, {term.site for term in item.lost.terms})
 
     async def fetch(self, peer: str | None, wanted: wire.Wanted) -> AsyncIterator[bytes]:
         """Send an object of a task or of an order."""
@@ -133,6 +145,15 @@ class RootService:
         if peer != spiffe(self._identity(None)):
             log.warning("refused a call: %s is no aggregator of this job", peer, extra={"site": peer})
             raise Refused("only the job's aggregators may call this server; a site connects to its aggregator")
+
+
+def _not_its_site(aggregator: int, item: wire.Item) -> wire.Item:
+    """Return the refusal of an item about a site that does not belong to the aggregator."""
+    why = f"{one_line(item.site, NAME.value)} is no site of aggregator {aggregator}"
+    log.warning("refused an item: %s", why)
+    if item.opened:
+        return wire.Item(id=item.id, closed=wire.Closed(refused=why))
+    return wire.Item(id=item.id, answer=wire.Answer(verdict=wire.Verdict(reason="NotAllowed", message=why)))
 
 
 async def _events(stream: asyncio.Queue[wire.Item]) -> AsyncIterator[wire.Upward]:

@@ -6,7 +6,7 @@ import itertools
 import logging
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from queue import SimpleQueue
 
 from ...errors import TransportError
@@ -100,13 +100,13 @@ class Uplink:
             raise TransportError(_DOWN)
         return link
 
-    def run(self, fill: Callable[[Link, wire.Item], None]) -> None:
-        """Stay connected; never returns. fill: carries out an order, on a thread of its own."""
+    def run(self, fill: Callable[[Link, wire.Item], None], revoke: Callable[[Sequence[str]], object]) -> None:
+        """Stay connected; never returns. fill: carries out an order, on its own thread. revoke: takes all revoked sites."""
         complaint = ""
         while True:
             link = Link(Channel(self._address, self._address.rpartition(":")[0], self._credentials()))
             try:
-                self._follow(link, fill)
+                self._follow(link, fill, revoke)
             except TransportError as e:
                 if self._link or cause(str(e)) != complaint:
                     log.warning("no connection to the server at %s: %s; retrying", self._address, e)
@@ -116,7 +116,9 @@ class Uplink:
                 link.end()
             time.sleep(RETRY_SECONDS)
 
-    def _follow(self, link: Link, fill: Callable[[Link, wire.Item], None]) -> None:
+    def _follow(
+        self, link: Link, fill: Callable[[Link, wire.Item], None], revoke: Callable[[Sequence[str]], object]
+    ) -> None:
         link.send(wire.Item(aggregator=self._number))
         for event in link.channel.attend(link.upward()):
             if self._link is None:
@@ -125,6 +127,8 @@ class Uplink:
             for item in event.batch.items:
                 if item.HasField("order"):
                     threading.Thread(target=fill, args=(link, item), name="sum", daemon=True).start()
+                elif item.HasField("revoked"):
+                    revoke(item.revoked.sites)
                 elif item.HasField("closed") and not item.id:
                     return
                 else:

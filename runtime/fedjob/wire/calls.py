@@ -1,0 +1,53 @@
+"""The open calls of a gRPC server, and the peers that may have none. Only its event loop uses them."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Iterable, Iterator
+from typing import Any
+
+import grpc
+import grpc.aio
+
+REVOKED = "the hub has revoked this certificate's access to the job"
+
+
+class OpenCalls:
+    """Open calls by peer, which is the URI SAN of a certificate. revoked: peers whose calls are refused."""
+
+    def __init__(self) -> None:
+        self.revoked: frozenset[str] = frozenset()
+        self._calls: dict[str | None, dict[Any, asyncio.Task[Any]]] = {}  # each with its handler, by context
+        self._aborting: set[asyncio.Task[None]] = set()
+
+    def count(self, peer: str | None) -> int:
+        """Return the number of a peer's open calls."""
+        return len(self._calls.get(peer, ()))
+
+    @contextlib.contextmanager
+    def opened(self, peer: str | None, context: Any) -> Iterator[None]:
+        """Register the call that the current task handles."""
+        handler = asyncio.current_task()
+        assert handler is not None
+        self._calls.setdefault(peer, {})[context] = handler
+        try:
+            yield
+        finally:
+            del self._calls[peer][context]
+            if not self._calls[peer]:
+                del self._calls[peer]
+
+    def revoke(self, peers: Iterable[str]) -> None:
+        """Replace the revoked peers, and end the calls of new ones, even those that wait for the peer."""
+        before, self.revoked = self.revoked, frozenset(peers)
+        for peer in self.revoked - before:
+            for context, handler in self._calls.get(peer, {}).items():
+                handler.cancel()  # gRPC sends no status for that, and leaves the stream open
+                self._aborting.add(aborting := asyncio.create_task(_abort(context)))
+                aborting.add_done_callback(self._aborting.discard)
+
+
+async def _abort(context: Any) -> None:
+    with contextlib.suppress(grpc.aio.BaseError):  # raised after success too
+        await context.abort(grpc.StatusCode.PERMISSION_DENIED, REVOKED)
