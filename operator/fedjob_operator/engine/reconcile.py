@@ -292,7 +292,7 @@ class Reconciler:
         found = await self.cluster.find(names.KINDS[manifest["kind"]], metadata["namespace"], metadata["name"])
         if found is None:
             return False
-        if "ownerReferences" in metadata and owner_uid(found) != raw["metadata"]["uid"]:
+        if owner_uid(manifest) and owner_uid(found) != raw["metadata"]["uid"]:
             self.store.add_foreign(key, manifest["kind"], found)
             return False
         self.store.see(manifest["kind"], found)

@@ -17,6 +17,7 @@ from fedjob.telemetry.records import Contribution, Status
 from fedjob.text.sanitize import one_line
 
 from .. import names
+from ..controllers.federatedjob.revocation import is_revoked
 from ..resources.observed import Raw, stamp
 from ..resources.plan import Manifest
 
@@ -114,14 +115,17 @@ def _counts(**given: int | None) -> dict[str, int]:
 
 
 def answer(job: Raw, attempt: int) -> dict[str, Any]:
-    """Return the response to a report: whether to pause, whether to wait for sites, and which sites have departed.
+    """Return the response to a report: whether to pause, whether to wait for sites, and which sites are out.
 
-    attempt: the server's. The status of another attempt says nothing about its sites.
+    attempt: the server's. The status of another attempt says nothing about departed sites, but a revocation
+    holds for all attempts. Revoked sites are among the departed too, which is all that older servers read.
     """
     status: Raw = job.get("status") or {}
     sites = status.get("sites") or () if status.get("attempt") == attempt else ()
     gone = {site["name"]: _why_gone(site) for site in sites if site.get("state") in ("Failed", "Finished", "Refused")}
-    return {"suspend": bool(job["spec"].get("suspend")), "waiting": "waitingTime" in status, "gone": gone}
+    told = {"suspend": bool(job["spec"].get("suspend")), "waiting": "waitingTime" in status, "gone": gone}
+    judged = [site for site in status.get("sites") or () if "state" in site]  # none: the server keeps what it knows
+    return told | ({"revoked": [site["name"] for site in judged if is_revoked(site)]} if judged else {})
 
 
 def _why_gone(site: Raw) -> str:

@@ -115,6 +115,7 @@ class Store:
     last_error: dict[Key, str] = field(default_factory=dict)  # the API server's error that ended the last reconcile
     unsigned: dict[Key, tuple[str, str]] = field(default_factory=dict)  # why the hub did not sign a certificate
     forbidden: dict[str, str] = field(default_factory=dict)  # namespaces that deny access, and why: see `access`
+    _policies: dict[str, str] = field(default_factory=dict)  # as in `Observed`
     site_job_changed: Callable[[str], None] = lambda _: None  # called with the site's name
 
     # ------------------------------------------------------------------------------------------------ in
@@ -129,7 +130,11 @@ class Store:
         seen = self._put(place, raw, version)
         if isinstance(seen.record, Site) and old is not None and (old.uid, old.record) == (seen.uid, seen.record):
             return ()  # a site can change its status often, and no job depends on it
-        return (*self._concerned(place, seen), *self._next_in_turn(place, old, seen))
+        return (
+            *self._concerned(place, seen),
+            *self._next_in_turn(place, old, seen),
+            *self._note_policy(place, seen.uid),
+        )
 
     def wrote(self, kind: str, raw: Raw) -> tuple[Key, ...]:
         """Store the response to our own write, which corrected any drift. Its echo from the watch changes nothing."""
@@ -148,7 +153,7 @@ class Store:
         if kind == names.POD.name and "status" in raw:
             seen.record = read_pod(raw).after(seen.record)  # its final state
         self._drop(place)
-        return (*self._concerned(place, seen), *self._next_in_turn(place, seen, None))
+        return (*self._concerned(place, seen), *self._next_in_turn(place, seen, None), *self._note_policy(place, ""))
 
     def listed(self, kind: str, raws: Iterable[Raw]) -> tuple[Key, ...]:
         """Store a page of a list. Return the keys that new or changed objects concern."""
@@ -173,7 +178,11 @@ class Store:
         for place in [p for p in missing if self._objects[p].version <= version]:
             seen = self._objects[place]
             self._drop(place)
-            found += (*self._concerned(place, seen), *self._next_in_turn(place, seen, None))
+            found += (
+                *self._concerned(place, seen),
+                *self._next_in_turn(place, seen, None),
+                *self._note_policy(place, ""),
+            )
         return tuple(found)
 
     def late(self, kind: str, raws: Iterable[Raw]) -> list[Raw]:
@@ -231,6 +240,7 @@ class Store:
         sites = {site.name: site for site in self._records(Site, (p for p in registered if p[2] in wanted))}
         others = self._records(Site, registered) if wanted - sites.keys() else ()
         foreign = self._foreign_owned.get(key)
+        spaces = {site.place(key.namespace) for site in sites.values()}
         return Observed(
             job=raw,
             server_jobs=self._jobs(server),
@@ -248,6 +258,7 @@ class Store:
             ahead=self._ahead(place) if self.jobs_at_once else 0,
             forbidden=dict(self.forbidden),
             operator=self.operator,
+            policies={space: self._policies[space] for space in spaces & self._policies.keys()},
         )
 
     def site_job(self, key: Key) -> ObservedSite | None:
@@ -367,6 +378,19 @@ class Store:
             return ()
         waiting = [place for entry, place in self._entries(job[1]) if entry.turn == "waits"]
         return tuple(Key(HUB, *place[1:]) for place in waiting[: self.jobs_at_once])
+
+    def _note_policy(self, place: Place, uid: str) -> tuple[Key, ...]:
+        """Note the UID of a site's policy, "" after its deletion. Return the keys of the jobs that a change concerns."""
+        kind, space, name = place
+        if (kind, name) != (names.SITE_POLICY.name, POLICY_NAME) or self._policies.get(space) == uid:
+            return ()
+        if not uid and space in self.forbidden:  # what is known of such a namespace proves no deletion
+            self._policies.pop(space, None)
+            return ()
+        self._policies[space] = uid
+        here = {site.name for site in self.sites() if site.namespace == space}
+        jobs = self._of_kind[names.FEDERATED_JOB.name]
+        return tuple(Key(HUB, p[1], p[2]) for p in jobs if p[1] == space or here & self._wanted(p))
 
     def _records(self, kind: type[R], places: Iterable[Place]) -> tuple[R, ...]:
         found = (self._objects[place].record for place in places)

@@ -219,6 +219,7 @@ class Observed:
     forbidden: Mapping[str, str] = field(default_factory=dict)  # its message for each namespace without access
     aggregator_jobs: tuple[BatchJob, ...] = ()
     aggregator_pods: tuple[Pod, ...] = ()
+    policies: Mapping[str, str] = field(default_factory=dict)  # UID by namespace of a site; "" if it was seen to go
 
     @property
     def raw(self) -> Raw:

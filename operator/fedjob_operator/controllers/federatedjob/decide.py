@@ -32,7 +32,7 @@ from ...settings import Settings
 from ..common import certificate
 from ..common.conditions import FALSE, TRUE, State
 from ..common.diff import differing, soonest
-from . import aggregators, end, participation, script, server_bounds, sites, waiting
+from . import aggregators, end, participation, revocation, script, server_bounds, sites, waiting
 from .manifests import aggregators as build_aggregators
 from .manifests import server as build
 from .manifests import site_job as build_site
@@ -180,6 +180,8 @@ def _run(case: Context, memory: PersistedState, accepted: State) -> Plan:
     if server.verdict is None and (refused := _refused(case, memory)) is not None:
         return compose(StatusInput(case.seen, memory, refused, case.now, job=case.job))
     views = sites.views(spec, case.seen, case.completed_rounds)
+    if server.ready.status == TRUE:
+        views = sites.unenforced(views, _long_absent(case))
     memory = waits(_begun(case, memory), case.now, held=waiting.is_held(memory.quorum, views))
     idle = waiting.idle_seconds(spec, memory, views, case.now, case.settings.server_idle_seconds)
     without = server.verdict is None and idle is not None and idle <= 0
@@ -267,16 +269,18 @@ def _assignments(
     case: Context, of: build.ServerContext, views: Iterable[SiteView], *, suspend: Callable[[SiteView], bool]
 ) -> list[Manifest]:
     """Return the SiteJobs of the sites that the job may use. suspend: whether a site may run no pods."""
-    here, found = case.job.metadata.namespace, []
+    here, known, found = case.job.metadata.namespace, case.known_sites, []
     for view in views:
-        site = case.seen.sites.get(view.name)
-        if site is None or not sites.open_to(site, here) or site.place(here) in case.seen.forbidden:
+        if revocation.of_site(view.name, case.seen, known.get(view.name, {})):
+            continue
+        site = case.seen.sites[view.name]
+        if (place := site.place(here)) in case.seen.forbidden:
             continue
         if site.remote:
             found.append(build_site.remote_site_job(of, view.name, forgiven=view.forgiven, suspend=suspend(view)))
         else:
-            place = site.place(here)
-            found.append(build_site.site_job(of, view.name, place, forgiven=view.forgiven, suspend=suspend(view)))
+            made = build_site.site_job(of, view.name, place, forgiven=view.forgiven, suspend=suspend(view))
+            found.append(build_site.under_policy(made, case.seen.policies.get(place, "")))
     return found
 
 
@@ -285,6 +289,14 @@ def _absent(case: Context, views: Sequence[SiteView], *, over: bool = False) -> 
     trains = over or case.completed_rounds > 0 or case.progress.get("state") == "Running"
     over_sampled = case.job.spec.workflow.close == "Quorum"
     return participation.absences([v for v in views if trains or v.out], over_sampled=over_sampled)
+
+
+def _long_absent(case: Context) -> dict[str, Raw]:
+    """Return the status entries of the sites that have been absent for several reports of the server."""
+    known = case.known_sites.items()
+    return {
+        name: entry for name, entry in known if case.now - (moment(entry.get("absentSince")) or case.now) >= _UNHEARD
+    }
 
 
 def _judging_seconds(case: Context, ready: State, views: Sequence[SiteView]) -> float | None:
@@ -459,7 +471,8 @@ def _after_the_end(case: Context, memory: PersistedState) -> Plan:
         return Plan(delete=(Delete(FEDERATED_JOB.name, metadata.namespace, metadata.name, case.uid),))
     # Aggregators never end by themselves, and hold updates.
     delete = [_gone(case, job.name, job.uid) for job in case.seen.aggregator_jobs if not job.leaving]
-    views = sites.views(spec, case.seen, case.completed_rounds)
+    serves = spec.clean_pod_policy == "None" and any(not job.finished for job in case.seen.server_jobs)
+    views = sites.views(spec, case.seen, case.completed_rounds, over=not serves)
     wanted: list[Manifest] = []
     grace = case.settings.finish_grace_seconds if memory.verdict and memory.verdict.complete else 0.0
     over = passed >= grace
@@ -474,7 +487,9 @@ def _after_the_end(case: Context, memory: PersistedState) -> Plan:
         delete += [_site_gone(s.namespace, s.name, s.uid) for s in _within_reach(case)]
     elif over and case.seen.site_jobs:
         stays = {"Running"} if spec.clean_pod_policy == "None" else set()  # running pods may stay; none restarts
-        wanted = _assignments(case, case.of(memory), views, suspend=lambda view: view.state not in stays)
+        assigned = {site_job.site for site_job in case.seen.site_jobs}  # a site that is approved again gets none
+        kept = [view for view in views if view.name in assigned]
+        wanted = _assignments(case, case.of(memory), kept, suspend=lambda view: view.state not in stays)
     told = end.ended_sites(views, case.known_sites)
     facts = StatusInput(case.seen, memory, State(TRUE, "Accepted"), case.now, job=case.job, views=told)
     again = soonest(None if over else grace - passed, None if ttl is None else ttl - passed)

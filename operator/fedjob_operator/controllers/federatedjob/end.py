@@ -9,10 +9,9 @@ from fedjob.api.result import JobResult
 
 from ...resources.observed import Raw
 from ..common.conditions import FALSE, State
-from .sites import SiteView, named, why
+from .sites import ENDS, SiteView, named, why
 
 _OVER = State(FALSE, "Finished")
-_ENDS = frozenset({"Finished", "Failed", "Refused", "Stopped"})
 _MESSAGE_CHARACTERS = 1500
 # Reasons that explain no failure: the site or server was held back by the hub, was running, or had ended.
 _MUTE = frozenset({"", "Accepted", "NotStarted", "NoSiteYet", "Suspended", "Running", "Finished", "Succeeded"})
@@ -48,9 +47,9 @@ def ended_sites(sites: Sequence[SiteView], before: Mapping[str, Raw]) -> tuple[S
 
 
 def _ended(site: SiteView, before: Raw) -> SiteView:
-    if site.state in _ENDS or site.state == "Running":  # a running script may still notice the end and exit by itself
+    if site.state in ENDS or site.state == "Running":  # a running script may still notice the end and exit by itself
         return site
-    if before.get("state") in _ENDS:
+    if before.get("state") in ENDS:
         return replace(site, state=before["state"], reason=before.get("reason", ""), message=before.get("message", ""))
     if before.get("state") != "Running" and site.reason not in _MUTE:
         return replace(site, state="Stopped")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable, Sequence
+from collections.abc import Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from difflib import get_close_matches
 from typing import Final
@@ -15,10 +15,12 @@ from fedjob.telemetry.records import Participation
 from fedjob.text.formatting import names_text
 
 from ...resources import diagnosis
-from ...resources.observed import Observed, Raw, Site, SiteJob
+from ...resources.observed import Observed, Raw, SiteJob
 from ..common.conditions import FALSE, TRUE, UNKNOWN, State
+from . import revocation
 
 _CONNECTED = frozenset({"Waiting", "Downloading", "Training", "Uploading", "Answered", "Declined", "Refused"})
+ENDS: Final = frozenset({"Finished", "Failed", "Refused", "Stopped"})
 _MAX_NAMED = 8
 _NO_ACCESS: Final = "the operator has no access to the site's namespace"
 SHUT: Final = f"{_NO_ACCESS} (install fedjob-site there with rbac.grant)"
@@ -49,6 +51,11 @@ class SiteView:
     rounds: Participation = field(default_factory=Participation)
     cpu_seconds: int = 0
     gpu_seconds: int = 0
+
+    @property
+    def revoked(self) -> bool:
+        """Whether the job's server must refuse the site."""
+        return self.state == "Refused" and self.reason in revocation.REASONS
 
 
 def admission(spec: JobSpec, namespace: str, seen: Observed) -> State | None:
@@ -91,24 +98,28 @@ def _forbidden(name: str, seen: Observed) -> str:
     return seen.forbidden.get(site.place(seen.job["metadata"]["namespace"]), "") if site is not None else ""
 
 
-def open_to(site: Site, namespace: str) -> bool:
-    """Return whether the hub's administrator allows jobs from `namespace` at the site."""
-    return site.approved and namespace in site.allowed
+def views(spec: JobSpec, seen: Observed, completed_rounds: int, *, over: bool = False) -> tuple[SiteView, ...]:
+    """Return every site of the job, in the order of the spec.
 
-
-def views(spec: JobSpec, seen: Observed, completed_rounds: int) -> tuple[SiteView, ...]:
-    """Return every site of the job, in the order of the spec."""
+    over: the job has ended and has no server, so that a site keeps its state if it is revoked or loses its SiteJob.
+    """
     there = {site_job.site: site_job for site_job in seen.site_jobs}
     status: Raw = seen.job.get("status") or {}
     before = {entry["name"]: entry for entry in status.get("sites") or ()}
-    found = (
-        _revoked(site.name, site.required, before.get(site.name) or {})
-        if site.name in seen.sites and not seen.sites[site.name].approved
-        else _unseen(site.name, site.required, before.get(site.name) or {}, words)
-        if (words := _forbidden(site.name, seen))
-        else _view(site.name, site.required, there.get(site.name), before.get(site.name) or {}, spec, completed_rounds)
-        for site in spec.sites
-    )
+
+    def view_of(name: str, required: bool) -> SiteView:
+        entry = before.get(name) or {}
+        revoked = revocation.of_site(name, seen, entry)
+        if over and (revoked or (name not in there and entry.get("state") in ENDS)):
+            return _as_before(name, required, entry)
+        if revoked:
+            kept = _as_before(name, required, entry)
+            return replace(kept, state="Refused", reason=revoked[0], message=revoked[1], out=True)
+        if words := _forbidden(name, seen):
+            return _unseen(name, required, entry, words)
+        return _view(name, required, there.get(name), entry, spec, completed_rounds)
+
+    found = (view_of(site.name, site.required) for site in spec.sites)
     return tuple(
         _with_usage(
             replace(
@@ -155,6 +166,19 @@ def unjudged(views: Sequence[SiteView], changing: Container[str]) -> tuple[SiteV
     )
 
 
+def unenforced(views: Sequence[SiteView], overdue: Mapping[str, Raw]) -> tuple[SiteView, ...]:
+    """Add to the views of revoked sites that the server ignores the revocation, as those of earlier releases do.
+
+    overdue: status entries of the sites of whose absence the server must have learned by now.
+    """
+    return tuple(
+        replace(view, message=f"{view.message}; {revocation.IGNORED}")
+        if view.revoked and overdue.get(view.name, {}).get("training") in _CONNECTED
+        else view
+        for view in views
+    )
+
+
 def without_pods(views: Iterable[SiteView]) -> tuple[SiteView, ...]:
     """Return the views for a suspended job: a site that would start pods has accepted the job."""
     return tuple(
@@ -174,29 +198,31 @@ def _view(
     return SiteView(name, required, state, reason, message, site_job.restarts, forgiven, at_round, out, connected)
 
 
-def _revoked(name: str, required: bool, before: Raw) -> SiteView:
-    """Return the view of a site whose approval was withdrawn. The server is told to admit it no longer."""
-    restarts, forgiven = int(before.get("restarts") or 0), int(before.get("forgiven") or 0)
-    why = "the hub's administrator has revoked the site's approval"
-    return SiteView(name, required, "Refused", "SiteNotApproved", why, restarts, forgiven, out=True)
-
-
-def _unseen(name: str, required: bool, before: Raw, words: str) -> SiteView:
-    """Return the last known view of a site without access to its namespace. Its pods may still be training."""
+def _as_before(name: str, required: bool, before: Raw) -> SiteView:
+    """Return the view that a site's entry in the status was made from."""
     state = str(before.get("state") or "Assigning")
-    over = state in ("Failed", "Finished", "Refused")
     return SiteView(
         name,
         required,
         state,
-        reason=str(before.get("reason") or "") if over else "SiteForbidden",
-        message=str(before.get("message") or "") if over else words,
+        reason=str(before.get("reason") or ""),
+        message=str(before.get("message") or ""),
         restarts=int(before.get("restarts") or 0),
         forgiven=int(before.get("forgiven") or 0),
         at_round=int(before.get("restartRound") or 0),
         out=state in ("Failed", "Refused"),
-        connected=state == "Running" and before.get("training") in _CONNECTED,
     )
+
+
+def _unseen(name: str, required: bool, before: Raw, words: str) -> SiteView:
+    """Return the last known view of a site without access to its namespace. Its pods may still be training."""
+    view = _as_before(name, required, before)
+    if view.revoked:  # and approved since
+        view = replace(view, state="Assigning", out=False)
+    if view.state in ("Failed", "Finished", "Refused"):
+        return view
+    connected = view.state == "Running" and before.get("training") in _CONNECTED
+    return replace(view, reason="SiteForbidden", message=words, connected=connected)
 
 
 def _early(before: Raw) -> str:

@@ -16,7 +16,7 @@ from ...resources.observed import Observed, Raw, Site, stamp
 from ...resources.plan import NOTHING, Event, Plan
 from ..common import readiness
 from ..common.conditions import FALSE, TRUE, UNKNOWN, State, settle, transitions
-from . import obstacles, participation, sites
+from . import obstacles, participation, revocation, sites
 from .end import last_word
 from .participation import Absence
 from .persisted import PersistedState
@@ -255,9 +255,13 @@ def _before(facts: StatusInput) -> Raw:
 
 
 def _sites_before(facts: StatusInput) -> list[dict[str, Any]]:
-    """Return the hub's fields of each entry, unchanged: server-side apply removes fields that are left out."""
-    entries = _before(facts).get("sites") or ()
-    return [{key: entry[key] for key in ("name", *_SITE_KEYS) if key in entry} for entry in entries if "state" in entry]
+    """Return the hub's fields of each entry: server-side apply removes those left out. Only a revocation changes one."""
+    found = []
+    for entry in (entry for entry in _before(facts).get("sites") or () if "state" in entry):
+        found.append({key: entry[key] for key in ("name", *_SITE_KEYS) if key in entry})
+        if revoked := revocation.of_site(entry["name"], facts.seen, entry):
+            found[-1] |= {"state": "Refused", "reason": revoked[0], "message": revoked[1]}
+    return found
 
 
 def _sites_by_name(facts: StatusInput) -> dict[str, Raw]:
@@ -270,16 +274,17 @@ def _sites(facts: StatusInput) -> list[dict[str, Any]]:
         absent = {name for name, entry in known.items() if "absentSince" in entry}
     since = {name: known.get(name, {}).get("absentSince") or stamp(facts.now) for name in absent}
     return [
-        _site(view, facts.seen) | ({"absentSince": since[view.name]} if view.name in absent else {})
+        _site(view, facts.seen, known.get(view.name, {}))
+        | ({"absentSince": since[view.name]} if view.name in absent else {})
         for view in facts.views
     ]
 
 
-def _site(view: SiteView, seen: Observed) -> dict[str, Any]:
+def _site(view: SiteView, seen: Observed, before: Raw) -> dict[str, Any]:
     site = seen.sites.get(view.name)
     return {
         "name": view.name,
-        **_place(site, seen),
+        **_place(site, seen, before),
         "state": view.state,
         **({"reason": view.reason} if view.reason else {}),
         "message": view.message[:1024],
@@ -291,10 +296,10 @@ def _site(view: SiteView, seen: Observed) -> dict[str, Any]:
     }
 
 
-def _place(site: Site | None, seen: Observed) -> dict[str, Any]:
-    """Return where the site's pods are."""
+def _place(site: Site | None, seen: Observed, before: Raw) -> dict[str, Any]:
+    """Return where the site's pods are, or were before it was deleted."""
     if site is None:
-        return {}
+        return {key: before[key] for key in ("remote", "namespace") if key in before}
     return {"remote": True} if site.remote else {"namespace": site.place(seen.job["metadata"]["namespace"])}
 
 

@@ -274,6 +274,10 @@ JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
                 "A site's policy refuses the job.",
                 "Ask the site's administrator; the message names the rule.",
             ),
+            "SiteRevoked": Reason(
+                "A site was revoked, deleted, closed to the job's namespace, or uninstalled.",
+                "The message says who can admit it again.",
+            ),
         },
     ),
     "Complete": Condition(
@@ -484,6 +488,22 @@ SITE_REASONS: Final[Mapping[str, Reason]] = {
         "The site's script is running, but rounds complete without its result; the message has the server's reason.",
         "See `fedjob logs JOB --site SITE`. A script without a connection cannot reach port 8443 of the job's "
         "server; for one that is too slow, raise spec.workflow.roundTimeoutSeconds.",
+    ),
+    "SiteNotApproved": Reason(
+        "The hub's administrator has revoked the site. The job's server refuses it.",
+        "The hub's administrator can admit it again: `fedjob site approve SITE`.",
+    ),
+    "SiteNotFound": Reason(
+        "The site's FederatedSite was deleted. The job's server refuses the site.",
+        "The hub's administrator can register the site again.",
+    ),
+    "SiteNotAllowed": Reason(
+        "The site was closed to the job's namespace. The job's server refuses it.",
+        "The hub's administrator can add the namespace to spec.allowedNamespaces of the FederatedSite.",
+    ),
+    "PolicyDeleted": Reason(
+        "The site's SitePolicy was deleted during the job, as by `helm uninstall`. The job's server refuses the site.",
+        "The site's administrator can install fedjob-site again.",
     ),
     "JobEnded": Reason("The job ended before the site's script did."),
 }

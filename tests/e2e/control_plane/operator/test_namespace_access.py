@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -12,8 +13,10 @@ import yaml
 
 from e2e.control_plane.operator.conftest import allow_all
 from fedjob_operator import names
+from fedjob_operator.hub_api.progress import answer
 from fedjob_operator.names import CLIENT, SERVER
-from harness.kubernetes.control_plane import LIMITED
+from harness.kubernetes.control_plane import ADMIN, LIMITED
+from harness.kubernetes.helm import Helm
 from harness.kubernetes.kube import RefusedError
 
 ROOT = Path(__file__).parents[4]
@@ -155,6 +158,38 @@ def test_a_job_survives_a_namespace_that_revokes_the_role_for_a_while(
     until("the site to run", lambda: (entry(job, site)["state"], entry(job, site).get("restarts")) == ("Running", 1))
     assert entry(job, site).get("reason") != "SiteForbidden"
     assert again[1].alive
+
+
+@pytest.mark.security
+def test_uninstalling_a_site_stops_its_clients_although_the_role_goes_first(
+    plane: Any, admin: Any, start: Any, submit: Any, kubelet: Any, hospital: Any, until: Any, tmp_path: Path
+) -> None:
+    site, helm = (
+        hospital.namespace,
+        Helm(Path(os.environ["FEDJOB_CONTROL_PLANE"], "helm"), tmp_path, plane.kubeconfig(ADMIN)),
+    )
+    rules = admin.get(names.SITE_POLICY, site, "default")["spec"]["rules"]
+    admin.delete(names.SITE_POLICY, site, "default")
+    values = "--set", f"site.name={site}", "--set-json", f"policy.rules={json.dumps(rules)}"
+    helm.run("install", "site", str(ROOT / "charts" / "fedjob-site"), "-n", site, *values)
+    subjects = {"subjects": [{"kind": "User", "name": "limited", "apiGroup": "rbac.authorization.k8s.io"}]}
+    admin.call(
+        "PATCH", f"{RBAC}/namespaces/{site}/rolebindings/fedjob-operator", subjects, "application/merge-patch+json"
+    )
+    start()
+    job = submit(sites=[{"name": f"a-{kubelet.namespace}"}, {"name": site}], workflow={"rounds": 3, "quorum": 1})
+    kubelet.run(SERVER, 1)
+    hospital.run(CLIENT, 1)
+    until("the site to run", lambda: entry(job, site).get("state") == "Running")
+
+    helm.run("uninstall", "site", "-n", site)
+    until(
+        "its client to be deleted",
+        lambda: all("deletionTimestamp" in pod["metadata"] for pod in hospital.pods(CLIENT)),
+        120.0,
+    )
+    assert not admin.list(names.JOB, site)
+    until("the server to be told", lambda: answer(job.raw, 1)["revoked"] == [site])
 
 
 def test_an_operator_without_permissions_in_its_own_namespace_exits_with_the_reason(

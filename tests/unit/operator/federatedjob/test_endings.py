@@ -27,12 +27,12 @@ def server_says(world: Any, key: Any, site: str, training: str, message: str) ->
 def test_the_server_learns_of_scripts_without_restarts_left(world: Any) -> None:
     key = world.submit(failurePolicy={"siteRestarts": 0}, workflow={"type": "FedAvg", "rounds": 3, "quorum": 1})
     world.up(key)
-    assert answer(job_of(world, key), 1) == {"suspend": False, "waiting": False, "gone": {}}
+    assert answer(job_of(world, key), 1) == {"suspend": False, "waiting": False, "gone": {}, "revoked": []}
     world.end_pod(world.script("a"), 0)
     world.end_pod(world.script("b"), 1, "ValueError: x")
     world.settle()
     gone = {"a": "ScriptEnded: ", "b": "RestartBudgetExhausted: ValueError: x (no restarts allowed)"}
-    assert answer(job_of(world, key), 1) == {"suspend": False, "waiting": False, "gone": gone}
+    assert answer(job_of(world, key), 1) == {"suspend": False, "waiting": False, "gone": gone, "revoked": []}
     assert answer(job_of(world, key), 2)["gone"] == {}
 
 

@@ -87,7 +87,7 @@ def test_a_job_that_has_not_started_says_why(world: Any, spec: dict[str, Any], r
 
 
 def test_the_state_stays_training(world: Any) -> None:
-    key = world.submit()
+    key = world.submit(workflow={"type": "FedAvg", "rounds": 3, "quorum": 1})
     world.up(key)
     assert state(world, key) == "Training"
     world.add_site("b", approved=False)  # the site is removed from the hub, and the job continues

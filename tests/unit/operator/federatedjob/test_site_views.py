@@ -40,6 +40,7 @@ def view(site_job: SiteJob | None = A, before: dict[str, Any] | None = None, rou
     """Return the view of site a."""
     status = {"sites": [{"name": "a", **(before or {})}]}
     there = (site_job,) if site_job is not None else ()
+    seen.setdefault("sites", {name: Site(name, True, allowed=("n",)) for name in "ab"})
     return sites.views(
         SPEC, Observed(job={"metadata": {"namespace": "n"}, "status": status}, site_jobs=there, **seen), rounds
     )[0]
@@ -121,7 +122,7 @@ def test_forgiven_restarts_are_restored_from_the_site_job() -> None:
 
 
 def test_an_inaccessible_site_keeps_its_last_state() -> None:
-    places = {"a": Site("a", True, "far"), "b": Site("b", True)}
+    places = {"a": Site("a", True, "far", ("n",)), "b": Site("b", True, "", ("n",))}
     before = {
         "state": "Running",
         "restarts": 2,

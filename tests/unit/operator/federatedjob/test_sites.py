@@ -7,7 +7,6 @@ from datetime import timedelta
 from typing import Any
 
 from fedjob_operator import names
-from fedjob_operator.hub_api.progress import answer
 from fedjob_operator.kube.client import ApiError
 from fedjob_operator.names import CLIENT, SERVER
 
@@ -204,14 +203,3 @@ def test_a_job_with_a_site_in_another_cluster_needs_a_gateway(world: Any) -> Non
     key = world.submit()
     world.settle()
     assert world.condition(key, "Accepted") == ("False", "NoGateway")
-
-
-def test_the_server_is_told_to_exclude_a_revoked_site(world: Any) -> None:
-    """Its certificate for the job is valid for days, and in another cluster its pods may go on."""
-    remote(world)
-    key = world.submit(workflow={"type": "FedAvg", "rounds": 3, "quorum": 1})
-    world.up(key)
-    world.put(names.FEDERATED_SITE, "fedjob-system", "b", spec={"type": "Remote", "allowedNamespaces": ["team-a"]})
-    world.settle()
-    job = world.objects[(names.FEDERATED_JOB.name, key.namespace, key.name)]
-    assert list(answer(job, job["status"]["attempt"])["gone"]) == ["b"]

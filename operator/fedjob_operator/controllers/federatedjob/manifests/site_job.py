@@ -51,6 +51,19 @@ def site_job(of: ServerContext, site: str, namespace: str, *, forgiven: int, sus
     )  # owner references cannot cross namespaces
 
 
+def under_policy(manifest: Manifest, policy_uid: str) -> Manifest:
+    """Return a SiteJob without an owner as one that Kubernetes deletes with the site's policy, if there is one.
+
+    Helm removes the operator's Role before the policy, so the operator cannot stop the clients of an uninstalled site.
+    """
+    if not policy_uid or "ownerReferences" in manifest["metadata"]:
+        return manifest
+    kind = names.SITE_POLICY
+    owner = {"apiVersion": kind.api_version, "kind": kind.name, "name": "default", "uid": policy_uid}
+    metadata = {key: value for key, value in manifest["metadata"].items() if key != "annotations"}
+    return signed({**manifest, "metadata": {**metadata, "ownerReferences": [owner]}})
+
+
 def _restarts(policy: FailurePolicy, forgiven: int) -> dict[str, Any]:
     found: dict[str, Any] = {"allowed": policy.site_restarts, "forgiven": forgiven}
     rules = [rule for rule in policy.rules if rule.role == "Client"]

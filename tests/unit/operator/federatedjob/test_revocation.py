@@ -1,0 +1,120 @@
+"""A site that a job may no longer use: what its server is told, and what becomes of the site's pods and status."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from datetime import timedelta
+
+import pytest
+
+from fedjob_operator import names
+from fedjob_operator.hub_api.progress import answer
+from fedjob_operator.names import CLIENT, SERVER
+
+SYSTEM, HOSPITAL = "fedjob-system", "hospital-b"
+WORKFLOW = {"type": "FedAvg", "rounds": 3, "quorum": 1}
+PLACES = {"local": {"type": "Local", "local": {"namespace": HOSPITAL}}, "remote": {"type": "Remote"}}
+REASONS = ["SiteNotApproved", "SiteNotAllowed", "SiteNotFound"]
+WAYS = [*((place, reason) for place in PLACES for reason in REASONS), ("local", "PolicyDeleted")]
+
+
+def admit(world, place, **changes):
+    world.settings = replace(world.settings, gateway="hub.example:443")
+    spec = {**PLACES[place], "approved": True, "allowedNamespaces": ["team-a"], **changes}
+    world.put(names.FEDERATED_SITE, SYSTEM, "b", spec=spec)
+    world.allow_all(HOSPITAL)
+
+
+def revoke(world, place, reason="SiteNotApproved"):
+    if reason == "SiteNotFound":
+        world.remove((names.FEDERATED_SITE.name, SYSTEM, "b"))
+    elif reason == "PolicyDeleted":
+        world.remove((names.SITE_POLICY.name, HOSPITAL, "default"))
+    else:
+        admit(world, place, **({"approved": False} if reason == "SiteNotApproved" else {"allowedNamespaces": []}))
+    world.settle()
+
+
+def training(world, place="local", **spec):
+    admit(world, place)
+    key = world.submit(workflow=WORKFLOW, **spec)
+    world.up(key)
+    return key
+
+
+def told(world, key, attempt=1):
+    return answer(world.objects[names.FEDERATED_JOB.name, key.namespace, key.name], attempt)
+
+
+def assigned(world):
+    return {raw["spec"]["site"] for (kind, *_), raw in world.objects.items() if kind == names.SITE_JOB.name}
+
+
+def entry(world, key):
+    return world.status(key)["sites"][1]
+
+
+@pytest.mark.parametrize(("place", "reason"), WAYS)
+def test_a_site_is_revoked_in_a_running_job_until_it_is_admitted_again(world, place, reason):
+    key = training(world, place)
+    revoke(world, place, reason)
+    assert (entry(world, key)["state"], entry(world, key)["reason"]) == ("Refused", reason)
+    assert told(world, key)["revoked"] == told(world, key, attempt=2)["revoked"] == ["b"]
+    assert list(told(world, key)["gone"]) == ["b"], "for the servers of earlier releases"
+    assert world.condition(key, "Degraded") == ("True", "SiteRevoked")
+    assert assigned(world) == {"a"}
+    admit(world, place)
+    world.settle()
+    assert (told(world, key)["revoked"], told(world, key)["gone"], assigned(world)) == ([], {}, {"a", "b"})
+
+
+def test_a_failed_site_is_not_revoked(world):
+    key = training(world, failurePolicy={"siteRestarts": 0})
+    world.end_pod(world.script("b"), 1)
+    world.settle()
+    assert (list(told(world, key)["gone"]), told(world, key)["revoked"]) == (["b"], [])
+
+
+def test_the_clients_of_an_uninstalled_site_end_without_the_operator(world):
+    key = training(world)
+    world.remove((names.SITE_POLICY.name, HOSPITAL, "default"))
+    world.store.forbidden[HOSPITAL] = "forbidden"
+    world.settle()
+    assert [job["metadata"]["namespace"] for job in world.jobs(CLIENT)] == ["team-a"]
+    assert told(world, key)["revoked"] == ["b"]
+
+
+def test_a_revocation_reaches_the_server_of_a_job_whose_spec_has_become_invalid(world):
+    key = training(world)
+    world.edit(key, fromANewerVersion=True)
+    revoke(world, "local")
+    assert (world.condition(key, "Accepted"), told(world, key)["revoked"]) == (("False", "Invalid"), ["b"])
+
+
+@pytest.mark.parametrize("clean", ["Running", "All", "None"])
+@pytest.mark.parametrize(("place", "reason"), WAYS)
+def test_a_finished_job_keeps_its_status(world, place, reason, clean):
+    key = training(world, place, cleanPodPolicy=clean)
+    for pod in (*world.pods(CLIENT), *world.pods(SERVER)):
+        world.end_pod(pod, 0)
+    world.settle()
+    world.now += timedelta(hours=1)
+    world.settle()
+    before = world.status(key)
+    assert before["state"] == "Complete"
+    revoke(world, place, reason)
+    assert world.status(key) == before
+    admit(world, place)
+    world.settle()
+    assert world.status(key) == before
+    assert all(world.finished(job) for job in world.jobs(CLIENT))
+
+
+def test_the_status_says_when_a_server_ignores_the_revocation(world):
+    key = training(world)
+    revoke(world, "local")
+    assert "too old" not in entry(world, key)["message"]
+    world.now += timedelta(seconds=21)
+    world.report(key)
+    world.settle()
+    assert "its image is too old to refuse it; suspend or delete the job" in entry(world, key)["message"]
