@@ -48,8 +48,19 @@ async def invite(cluster: Connection, name: str, namespaces: Sequence[str], vali
 
 
 async def approve(cluster: Connection, name: str, key: str) -> int:
-    """Approve the key with which a site has used its join code. key: its first digits, as the site shows them."""
+    """Approve the key with which a site has used its join code. key: its first digits, as the site shows them.
+
+    A site in the hub's own cluster has no key.
+    """
     site = await _found(cluster, name)
+    if site["spec"].get("type") != "Remote":
+        if key:
+            raise ClusterError(
+                f"{name} is in the hub's own cluster and has no key; run: {program()} site approve {name}"
+            )
+        await _written(cluster, name, {"approved": True})
+        say(f"{name} approved")
+        return 0
     enrolment = (site.get("status") or {}).get("enrolment") or {}
     asked = enrolment.get("requestedKey") or enrolment.get("key")
     if not asked:
@@ -70,7 +81,8 @@ async def revoke(cluster: Connection, name: str) -> int:
     """Stop trusting a site at once."""
     await _found(cluster, name)
     await _written(cluster, name, {"approved": False})
-    say(f"{name} revoked: the hub rejects its requests, and its jobs continue without it")
+    say(f"{name} revoked: the hub rejects its requests, and the servers of running jobs refuse it within 10 s")
+    say(f"Jobs that lack their quorum without it fail. To admit it again: {program()} site approve {name}", err=True)
     return 0
 
 

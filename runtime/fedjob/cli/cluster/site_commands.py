@@ -79,9 +79,10 @@ def approve(
     context: Context = None,
     kubeconfig: Kubeconfig = None,
 ) -> None:
-    """Approve a site that has used its join code. Without KEY, show the key and change nothing.
+    """Approve a site that has used its join code, or was revoked. Without KEY, show the key and change nothing.
 
-    Ask the site's administrator for the key: a different one means that the code was stolen.
+    Ask the site's administrator for the key: a different one means that the code was stolen. A site in the hub's
+    own cluster has no key, and is approved at once.
 
     Example: `fedjob site approve hospital-b 5f3a90c2be71`
     """
@@ -101,7 +102,7 @@ def revoke(
     context: Context = None,
     kubeconfig: Kubeconfig = None,
 ) -> None:
-    """Revoke the approval of a site. To connect it again, approve it again.
+    """Revoke the approval of a site, in running jobs too. `fedjob site approve` undoes this.
 
     Example: `fedjob site revoke hospital-b`
     """
