@@ -4,7 +4,8 @@
                      ▲                                  │
                      └───── a new join code ◄───────────┘   the present identity stays in use until the hub answers
 
-Whatever fails is retried; the clients of running jobs do not depend on this connection.
+Whatever fails is retried; the clients of running jobs do not depend on this connection. They are stopped only if
+the hub answers that it has revoked or deleted the site.
 """
 
 from __future__ import annotations
@@ -51,6 +52,7 @@ _RENEWAL_RETRY_SECONDS = 60.0  # after a failure, while the present certificate 
 _SIGNING_BURST_SECONDS = 120.0
 _SKEW_SECONDS = 30.0
 _IDENTITY_LOST = frozenset({"Superseded", "CertificateExpired"})
+_REVOKED = frozenset({"NotApproved", "SiteNotFound"})
 _WRONG_ADDRESS = frozenset(
     {"HubUnreachable", "NotAHub", "HubNotVerified", "TlsIntercepted", "ClockSkew", "ProxyRefused"}
 )
@@ -110,12 +112,12 @@ class HubLink:
 
     async def _reconnect(self) -> None:
         """Connect again and again, with pauses after errors."""
-        pauses = iter(_PAUSES)
+        pauses, refused = iter(_PAUSES), False
         while True:
             try:
                 await self._join()
                 await self._exchange()
-                pauses = iter(_PAUSES)
+                pauses, refused = iter(_PAUSES), False
                 continue
             except HubError as e:
                 self._doubted = e.reason in _IDENTITY_LOST and not self._doubted
@@ -125,6 +127,10 @@ class HubLink:
                 state = State(FALSE, shown.reason, shown.message)
                 if e.reason in _WRONG_ADDRESS:
                     self._try_the_other_address()
+                # With a new join code, the first refusal may mean that its key is approved: the next try enrols.
+                if e.reason in _REVOKED and (refused or not self._has_new_code()):
+                    await self.jobs.stop()
+                refused = e.reason in _REVOKED
             except ApiError as e:
                 pause, state = _PAUSES[-1], State(FALSE, "ApiFailed", str(e))
             except IdentityError as e:
@@ -169,6 +175,10 @@ class HubLink:
                 raise e from None
             self._not_joined = e
             log.warning("the new join code is not accepted yet", extra={"why": str(e)})
+
+    def _has_new_code(self) -> bool:
+        """Return whether the site has an identity, and a join code for another."""
+        return self._known is not None and (code := self._code()) is not None and code.digest != self._known.code
 
     async def _enrol(self, code: JoinCode, joining: Registration) -> None:
         client = self._client_of(joining)

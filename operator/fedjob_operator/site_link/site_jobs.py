@@ -12,12 +12,13 @@ from fedjob.api import limits
 from fedjob.text.sanitize import one_line
 
 from .. import names
+from ..controllers.common.conditions import TRUE
 from ..kube.cache import POLICY_NAME, Store
 from ..kube.client import ApiError, Cluster
 from ..rate import Rate
 from ..resources import link
 from ..resources.keys import Key
-from ..resources.observed import Raw
+from ..resources.observed import Raw, condition
 from ..resources.plan import Delete, Manifest
 from ..settings import Settings
 from . import assignments, reports
@@ -103,6 +104,10 @@ class SiteJobs:
         """Delete the SiteJobs of a former identity, which can get no more certificates, and forget its refusals."""
         self._refused.clear()  # the new join code may have the port that was refused
         await self._delete(lambda item: item.identity != (site, trust_domain))
+
+    async def stop(self) -> None:
+        """Delete the SiteJobs of a revoked site that may still have pods. Finished ones stay, with their logs."""
+        await self._delete(lambda item: condition(self.inventory.raw(item) or {}, "Finished")[0] != TRUE)
 
     async def _assign(self, given: link.Assignment, known: Registration) -> None:
         uid, items = assignments.job_uid(given), self.inventory.items()

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 import signal
 import subprocess
 import time
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime, timedelta
 from functools import partial
@@ -19,11 +21,13 @@ import yaml
 
 from fedjob.local.ports import reserve_port
 from fedjob.security import join_code
+from fedjob.telemetry.records import read_history
 from fedjob_operator import names
 from fedjob_operator.ca import pki
 from fedjob_operator.settings import Ports
 from harness import releases
 from harness.gateway import before_operator, proxy
+from harness.kubernetes import pod_processes
 from harness.kubernetes.control_plane import ADMIN, OPERATOR, ControlPlane, control_plane
 from harness.kubernetes.kube import Kube, until
 from harness.kubernetes.replica import Operator, begin
@@ -287,6 +291,97 @@ def test_a_revoked_site_is_refused_until_it_is_approved_again(hub: Hub, site: Si
     until("the site to be connected", lambda: site.connection()[0] == "Connected")
 
 
+# Whatever happens, it joins again. Each line of `events` has a time.
+STUBBORN = """
+import time
+import numpy as np
+import fedjob
+from fedjob.client.client import Client
+
+def note(what):
+    with open("events", "a") as events:
+        print(what, time.time(), file=events)
+
+while True:
+    try:
+        with Client({"w": np.zeros(1 << 18, np.float32)}) as client:
+            while (got := client.receive()) is not None:
+                note("received")
+                time.sleep(0.05)
+                if client.send(fedjob.FLModel(params=got.params)).accepted:
+                    note("sent")
+    except fedjob.FedJobError:
+        note("refused")
+        time.sleep(0.5)
+"""
+
+
+@pytest.mark.security
+def test_a_revoked_site_that_keeps_calling_is_cut_off_until_it_is_approved(
+    hub: Hub, site: Site, joined: str, admin: Kube, namespace: str, kubelet: Kubelet, tmp_path: Path
+) -> None:
+    """The server and the clients are real processes, which go on when their pods are deleted.
+
+    With `-s` it prints the seconds since the start of the command; REVOCATIONS=N repeats that.
+    """
+    near, port = sites_of(namespace)[0], reserve_port()
+    spec = {"workflow": {"rounds": 9999, "quorum": 1}, "trainer": {"files": {"train.py": "print()"}}}
+    admin.create(names.FEDERATED_JOB, namespace, "digits", spec={**spec, "sites": [{"name": joined}, {"name": near}]})
+    job, events = TheJob(admin, namespace, "digits"), tmp_path / "far" / "events"
+    [server] = kubelet.run(names.SERVER, 1)
+    clients = {"near": kubelet, "far": Kubelet(site.admin, site.namespace)}
+    path = f"v1alpha1/namespaces/{namespace}/federatedjobs/digits/progress"
+    report = {"url": f"https://127.0.0.1:{hub.ports.reports}/{path}", "server_name": "hub.test"}
+
+    def times(*kinds: str) -> list[float]:
+        lines = events.read_text().split("\n")[:-1] if events.exists() else []
+        return [float(line.split()[1]) for line in lines if line.startswith(kinds)]
+
+    def is_revoked_since() -> float | None:
+        return None if admin.get(names.FEDERATED_SITE, SYSTEM, joined)["spec"]["approved"] else time.time()
+
+    def contributors() -> list[set[str]]:
+        return [set(record.contributors) for record in read_history(tmp_path / "server" / "run" / "history.jsonl")]
+
+    with contextlib.ExitStack() as stack:
+        address, run = f"127.0.0.1:{port}", pod_processes.running
+        stack.enter_context(
+            run(admin, server, tmp_path / "server", "-m", "fedjob.server", listen=address, report=report)
+        )
+        for name, node in clients.items():
+            [pod] = node.run(names.CLIENT, 1)
+            stack.enter_context(run(node.kube, pod, tmp_path / name, "-c", STUBBORN, server=address))
+        until("both sites to train", lambda: {joined, near} in contributors())
+
+        for _ in range(int(os.environ.get("REVOCATIONS", "1"))):
+            refusals, began = len(times("refused")), time.time()
+            with ThreadPoolExecutor() as pool:
+                command = pool.submit(hub.run, "site", "revoke", joined)
+                stored = until("the revocation to be stored", is_revoked_since)
+            assert command.result().returncode == 0
+            cut = until("the server to refuse the site", lambda n=refusals: times("refused")[n:])[0]
+            rounds, last = len(contributors()) + 1, max(times("received", "sent"))
+            print(f"stored {stored - began:.1f} s, last transfer {last - began:.1f} s, cut off {cut - began:.1f} s")  # noqa: T201
+            until("the site to stop its client", lambda: not site.admin.list(names.JOB, site.namespace))
+            until("further calls", lambda n=refusals: len(times("refused")) > n + 2)
+            later = until("further rounds", lambda n=rounds: contributors()[n + 2 :] and contributors()[n:])
+            assert all(each == {near} for each in later)
+            assert max(times("received", "sent")) < cut
+            assert job.condition("Degraded") == ("True", "SiteRevoked")
+
+            key = hub.status(joined)["enrolment"]["key"]
+            assert hub.run("site", "approve", joined, key).returncode == 0
+            until("the site to train again", lambda: contributors()[-1] == {joined, near})
+            until("the site to have its job again", lambda: site.admin.list(names.JOB, site.namespace))
+
+    for verb, approves in (("revoke", False), ("approve", True)):
+        assert hub.run("site", verb, near).returncode == 0
+        assert admin.get(names.FEDERATED_SITE, SYSTEM, near)["spec"]["approved"] == approves
+    admin.delete(names.FEDERATED_SITE, SYSTEM, joined)
+    until("the deleted site to stop its client", lambda: not site.admin.list(names.JOB, site.namespace))
+    admin.delete(names.FEDERATED_JOB, namespace, "digits")
+
+
 SHORT = ("--certificate-seconds", "20", "--authority-seconds", "3600")
 
 
@@ -315,9 +410,9 @@ def test_certificates_renew_while_a_job_runs_also_after_a_restart_of_the_hub(
 
 
 def test_a_site_stays_connected_until_its_next_join_code_is_approved(
-    hub: Hub, site: Site, joined: str, namespace: str
+    hub: Hub, site: Site, joined: str, namespace: str, training: TheJob
 ) -> None:
-    before = hub.status(joined)["enrolment"]["key"]
+    before, [assigned] = hub.status(joined)["enrolment"]["key"], site.site_jobs()
     invited(hub, site, joined, namespace)
     until("the new key to be seen", lambda: hub.status(joined)["enrolment"].get("requestedKey") not in (None, before))
     code = site.code.read_text()
@@ -328,6 +423,7 @@ def test_a_site_stays_connected_until_its_next_join_code_is_approved(
     key = hub.status(joined)["enrolment"]["requestedKey"]
     assert hub.run("site", "approve", joined, key).returncode == 0
     until("the site to use it", lambda: hub.status(joined)["enrolment"]["key"] == key)
+    assert [each["metadata"]["uid"] for each in site.site_jobs()] == [assigned["metadata"]["uid"]], "its job goes on"
 
 
 def test_a_hub_that_is_built_anew_from_its_ca_and_manifests_gets_its_sites_back(
