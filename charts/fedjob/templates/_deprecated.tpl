@@ -32,6 +32,8 @@
 {{- $_ := set .Values.rbac "clusterWide" (and $old $wide (empty .Values.rbac.namespaces) (empty .Values.rbac.granted)) }}
 {{- end }}
 {{- if kindIs "invalid" .Values.jobsAtOnce }}{{ $_ := set .Values "jobsAtOnce" (ternary 0 50 $old) }}{{ end }}
+{{- /* Without the hub, the operator of 0.1 found no jobs. The present one would take itself for a remote site's. */}}
+{{- if and .Values.controllers (not (has "hub" .Values.controllers)) }}{{ $_ := set .Values "replicas" 0 }}{{ end }}
 {{- $image := .Values.serverImage }}
 {{- if and $old (not (or $image.registry $image.repository $image.tag $image.digest)) }}
 {{- $_ := set .Values "serverImage" .Values.runtimeImage }}

@@ -287,3 +287,4 @@ def test_without_a_cluster_the_values_select_the_defaults(helm: Helm, tmp_path: 
     assert rendered("--set", "compatibilityVersion=0.1") == rendered("-f", str(old)) == OF_0_1
     assert rendered("--set", f"compatibilityVersion=0.1,rbac.namespaces={{{TEAM}}}")["watch-namespaces"] == TEAM
     assert rendered("-f", str(old), "--set", "compatibilityVersion=0.2")["clusterWide"] is False
+    assert one(helm.template("fedjob", "--set", "controllers={site}"), "Deployment")["spec"]["replicas"] == 0
