@@ -131,7 +131,7 @@ def _delete_resources(admin: Kube, namespace: str) -> None:
         for job in admin.list(names.FEDERATED_JOB, namespace):
             admin.delete(names.FEDERATED_JOB, namespace, job["metadata"]["name"])
         for part in admin.list(names.SITE_JOB):
-            if part["spec"]["job"]["namespace"] == namespace:
+            if namespace in (part["metadata"]["namespace"], part["spec"]["job"]["namespace"]):
                 with contextlib.suppress(RefusedError):  # the garbage collector may have been faster
                     admin.delete(names.SITE_JOB, part["metadata"]["namespace"], part["metadata"]["name"])
         for site in admin.list(names.FEDERATED_SITE):
