@@ -26,6 +26,12 @@ def test_texts_use_the_terms_of_the_trade() -> None:
     assert offenders(avoided) == {}
 
 
+def test_pages_use_the_terms_of_the_trade() -> None:
+    """Except those for contributors, which list the words to avoid."""
+    pages = [p for p in (ROOT / "docs").rglob("*.md") if "contributing" not in p.relative_to(ROOT).parts]
+    assert offenders(AVOIDED.findall, [*pages, *ROOT.glob("*.md"), *ROOT.glob("examples/*/README.md")]) == {}
+
+
 @pytest.mark.parametrize("planted", ['log.info("site %s attends", name)', 'def f():\n    """Tell whoever asks."""'])
 def test_a_planted_one_is_found(planted: str) -> None:
     assert avoided(planted)

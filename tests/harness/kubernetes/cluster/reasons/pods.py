@@ -140,7 +140,7 @@ SCRIPTS = (
         spec={"code": scripts.HUNGRY, "trainer": limited("256Mi"), "failurePolicy": {"siteRestarts": 20}}, act=died,
     ),
     Case(
-        script("WaitingForQueue"), "a queue that admits nobody", (_SITE, "Kueue"),
+        script("WaitingForQueue"), "a queue that admits nothing", (_SITE, "Kueue"),
         spec={"scheduling": {"queueName": "gpus"}}, policy=policy(limits={"pod": {"queueNames": ["gpus"]}}),
     ),
 )  # fmt: skip
