@@ -58,10 +58,9 @@ def degraded(absent: Sequence[Absence], views: Sequence[SiteView]) -> State:
     """Return the condition Degraded."""
     if not absent:
         return State(FALSE, "AllSites")
-    states = {view.name: "Revoked" if view.revoked else view.state for view in views}
+    states = {view.name: view.state for view in views}
     out = {states[each.site] for each in absent}
-    alike = "SiteRefused" if out == {"Refused"} else "SiteRevoked" if out == {"Revoked"} else "SiteAbsent"
-    reason = "SiteFailed" if "Failed" in out else alike
+    reason = "SiteFailed" if "Failed" in out else "SiteRefused" if out == {"Refused"} else "SiteAbsent"
     return State(TRUE, reason, text(absent))
 
 

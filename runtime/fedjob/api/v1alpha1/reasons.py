@@ -271,12 +271,9 @@ JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
                 "See the site's message in status.sites.",
             ),
             "SiteRefused": Reason(
-                "A site's policy refuses the job.",
-                "Ask the site's administrator; the message names the rule.",
-            ),
-            "SiteRevoked": Reason(
-                "A site was revoked, deleted, closed to the job's namespace, or uninstalled.",
-                "The message says who can admit it again.",
+                "A site's policy refuses the job, or the site was revoked, deleted, closed to the job's namespace or "
+                "uninstalled.",
+                "The message says which. The site's administrator changes a policy; the hub's undoes a revocation.",
             ),
         },
     ),

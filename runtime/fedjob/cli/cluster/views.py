@@ -14,7 +14,7 @@ from rich.progress_bar import ProgressBar
 from rich.table import Table
 from rich.text import Text
 
-from ...api.v1alpha1.reasons import DERIVED, JOB_CONDITIONS, SITE_JOB_CONDITIONS, Condition
+from ...api.v1alpha1.reasons import DERIVED, JOB_CONDITIONS, SITE_JOB_CONDITIONS, SITE_REASONS, Condition
 from ...telemetry import contribution
 from ...telemetry.records import Contribution, from_json
 from ...text.formatting import bytes_text, count_text, seconds_text
@@ -218,8 +218,14 @@ def _site_remedies(sites: Sequence[Raw]) -> list[Text]:
     return [
         Text(f"  → {', '.join(names[:4])}{' …' if len(names) > 4 else ''}: {text}", style="cyan")
         for reason, names in troubled.items()
-        if (text := next(filter(None, (remedy(kind, reason, SITE_JOB_CONDITIONS) for kind in SITE_JOB_CONDITIONS)), ""))
+        if (text := _site_remedy(reason))
     ]
+
+
+def _site_remedy(reason: str) -> str:
+    """Return the remedy for a reason of a SiteJob, or for one that the hub gives a site."""
+    of_hub = SITE_REASONS[reason].remedy if reason in SITE_REASONS else ""
+    return next(filter(None, (remedy(kind, reason, SITE_JOB_CONDITIONS) for kind in SITE_JOB_CONDITIONS)), of_hub)
 
 
 def _standing(site: Raw) -> str:

@@ -367,7 +367,7 @@ def test_a_revoked_site_that_keeps_calling_is_cut_off_until_it_is_approved(
             later = until("further rounds", lambda n=rounds: contributors()[n + 2 :] and contributors()[n:])
             assert all(each == {near} for each in later)
             assert max(times("received", "sent")) < cut
-            assert job.condition("Degraded") == ("True", "SiteRevoked")
+            assert job.condition("Degraded") == ("True", "SiteRefused")
 
             key = hub.status(joined)["enrolment"]["key"]
             assert hub.run("site", "approve", joined, key).returncode == 0

@@ -64,6 +64,10 @@ def test_a_healthy_job_has_no_obstacles() -> None:
     assert verdict(job()) is None
 
 
+def test_a_revoked_site_is_shown_with_the_command_that_admits_it() -> None:
+    assert "fedjob site approve" in shown(job(sites=[{"name": "b", "state": "Refused", "reason": "SiteNotApproved"}]))
+
+
 def test_a_job_that_completed_early_says_why() -> None:
     early = shown(job(condition("Complete", "True", "EarlyStopped", "loss is 0.1")))
     assert "Complete: EarlyStopped: loss is 0.1" in early

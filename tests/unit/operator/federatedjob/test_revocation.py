@@ -61,7 +61,7 @@ def test_a_site_is_revoked_in_a_running_job_until_it_is_admitted_again(world, pl
     assert (entry(world, key)["state"], entry(world, key)["reason"]) == ("Refused", reason)
     assert told(world, key)["revoked"] == told(world, key, attempt=2)["revoked"] == ["b"]
     assert list(told(world, key)["gone"]) == ["b"], "for the servers of earlier releases"
-    assert world.condition(key, "Degraded") == ("True", "SiteRevoked")
+    assert world.condition(key, "Degraded") == ("True", "SiteRefused")
     assert assigned(world) == {"a"}
     admit(world, place)
     world.settle()

@@ -28,7 +28,6 @@ NOT_HERE: Final = {
     Told("SiteJob", "Running", "KmsUnavailable"): _KMS,
     Told("FederatedJob", "Accepted", "NoGateway"): _FAR,
     Told("SiteJob", "Running", "HubUnreachable"): _FAR,
-    Told("FederatedJob", "Degraded", "SiteRevoked"): _FAR,
     **{
         Told("FederatedSite", kind, reason): _FAR
         for kind in ("Enrolled", "Connected")
