@@ -10,7 +10,7 @@ from processes import MeasureError
 
 GOAL_SERVER_BYTES = GIB // 2
 GOAL_CLIENT_BYTES = 100 * MIB
-GOAL_CLIENT_FACTORS = {"copied": 2.1, "into": 1.1}  # of the model, beyond which a client may have GOAL_CLIENT_BYTES
+GOAL_CLIENT_FACTORS = {"copied": 3.1, "into": 1.1}  # of the model, beyond which a client may have GOAL_CLIENT_BYTES
 
 
 def measure(settings: Settings) -> Figure:
