@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import dis
 import importlib
 import inspect
+import itertools
 import warnings
 from collections.abc import Callable
+from types import FrameType
 from typing import Any
 
 _IN_JOBFILE = (
@@ -39,11 +42,25 @@ def forwarding(module: str) -> Callable[[str], Any]:
         old = f"{module}.{name}"
         if old not in NAMES:
             raise AttributeError(f"module {module!r} has no attribute {name!r}")
-        warn(old)
+        if not _in_star_import(inspect.currentframe()):  # it fetches every name, whether the script uses it or not
+            warn(old)
         owner, _, new = NAMES[old].rpartition(".")
         return getattr(importlib.import_module(owner), new)
 
     return forward
+
+
+def _in_star_import(callee: FrameType | None) -> bool:
+    """Return whether a function was called by `from … import *`."""
+    frame = callee.f_back if callee else None
+    while frame and frame.f_code.co_filename.startswith("<frozen importlib"):
+        frame = frame.f_back
+    if frame is None:
+        return False
+    begun = [one for one in dis.get_instructions(frame.f_code) if one.offset <= frame.f_lasti]
+    # The statement loads ("*",), imports the module and copies its names; the last two steps fetch each name.
+    last = [one for one in begun if one.opname != "EXTENDED_ARG"][-3:]
+    return any(a.argval == ("*",) and b.opname == "IMPORT_NAME" for a, b in itertools.pairwise(last))
 
 
 def warn(old: str, instead: str = "") -> None:
