@@ -48,7 +48,7 @@ async def invite(cluster: Connection, name: str, namespaces: Sequence[str], vali
 
 
 async def approve(cluster: Connection, name: str, key: str) -> int:
-    """Approve the key with which a site has used its join code. key: its first digits, as the site shows them.
+    """Approve the key that has used a site's join code, or its enrolled one. key: the first digits that it shows.
 
     A site in the hub's own cluster has no key.
     """
@@ -61,20 +61,35 @@ async def approve(cluster: Connection, name: str, key: str) -> int:
         await _written(cluster, name, {"approved": True})
         say(f"{name} approved")
         return 0
-    enrolment = (site.get("status") or {}).get("enrolment") or {}
-    asked = enrolment.get("requestedKey") or enrolment.get("key")
-    if not asked:
+    keys = keys_of(site)
+    if not keys:
         raise ClusterError(f"{name} has not used a join code yet; create one with: {program()} site invite {name}")
     if not key:
-        say(f"{name} asks to join with the key {asked}", err=True)
+        say(f"{name} asks to join with the key {keys[0]}", err=True)
         say("Compare it with the one that the site shows: kubectl describe sitepolicy default", err=True)
-        say(f"If they are equal: {program()} site approve {name} {asked}", err=True)
+        say(f"If they are equal: {program()} site approve {name} {keys[0]}", err=True)
+        for former in keys[1:]:
+            say(f"To admit the installation that enrolled earlier instead, approve its key: {former}", err=True)
         return EXIT_USAGE
-    if len(key) < _LEAST_DIGITS or not asked.startswith(key.lower()):
-        raise ClusterError(f"{name} asks to join with another key, {asked}; do not approve a key that the site denies")
-    await _written(cluster, name, {"approved": True, "remote": {"approvedKey": asked}})
+    await _written(cluster, name, {"approved": True, "remote": {"approvedKey": named_key(name, keys, key)}})
     say(f"{name} approved")
     return 0
+
+
+def keys_of(site: Raw) -> list[str]:
+    """Return the keys of a FederatedSite that can be approved: the one that asks to join, then the enrolled one."""
+    enrolment = (site.get("status") or {}).get("enrolment") or {}
+    return list(dict.fromkeys(filter(None, (enrolment.get("requestedKey"), enrolment.get("key")))))
+
+
+def named_key(name: str, keys: Sequence[str], digits: str) -> str:
+    """Return the key of the site `name` that begins with these digits. Raises ClusterError."""
+    if len(digits) < _LEAST_DIGITS:
+        raise ClusterError(f"KEY has {len(digits)} digits; give at least the first {_LEAST_DIGITS}")
+    for key in keys:
+        if key.startswith(digits.lower()):
+            return key
+    raise ClusterError(f"{name} asks to join with another key, {keys[0]}; do not approve a key that the site denies")
 
 
 async def revoke(cluster: Connection, name: str) -> int:
