@@ -67,11 +67,12 @@ def test_a_script_finds_what_is_beside_the_job_and_keeps_the_model_that_it_holds
 
 
 @pytest.mark.integration
-def test_a_file_further_up_names_the_option_that_finds_it(tmp_path):
+def test_a_file_further_up_or_named_like_a_site_names_the_option_that_finds_it(tmp_path):
     (tmp_path / "far").write_text("0")
     folder = project(tmp_path / "project", "open('../../far')\n" + SCRIPT)
     said = releases.fedjob(releases.ROOT, folder, "run", "job.json", code=1)
     assert "run the job with --in-place" in " ".join(said.split())
+    assert "scripts do not see ../a beside the job file's folder" in " ".join(said.split())
     releases.fedjob(releases.ROOT, folder, "run", "job.json", "--in-place")
 
 

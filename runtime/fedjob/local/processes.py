@@ -315,6 +315,12 @@ def _working_folders(run: Run) -> tuple[dict[str, Path], Path]:
     if not texts:
         for parent in {folder.parent for folder in needed}:
             site_folder.link_parent(parent, run.source)
+        if hidden := site_folder.hidden_neighbours(run.source, sites):
+            log.warning(
+                "scripts do not see %s beside the job file's folder: these paths lead to the sites' working folders; "
+                "to read them, use absolute paths or --in-place",
+                ", ".join(f"../{name}" for name in hidden),
+            )
     return folders, scratch
 
 

@@ -10,7 +10,7 @@ import contextlib
 import os
 import shutil
 import stat
-from collections.abc import Container, Iterator, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -75,7 +75,8 @@ def fill(folder: Path, what: JobFolder) -> None:
             shutil.copy2(source, target)
     for name in what.links:
         target = folder / name
-        if not (target.is_symlink() or target.exists()):
+        if not target.exists():
+            target.unlink(missing_ok=True)  # a link to where the job file's folder was before it was moved
             target.symlink_to(what.source / name)
 
 
@@ -94,6 +95,11 @@ def link_parent(parent: Path, source: Path) -> None:
         for _, name in folders_first[:_NEIGHBOURS]:
             with contextlib.suppress(FileExistsError):
                 (parent / name).symlink_to(source.parent / name)
+
+
+def hidden_neighbours(source: Path, sites: Iterable[str]) -> list[str]:
+    """Return what `link_parent` cannot link, as the working folder of a site has its name."""
+    return [name for name in sites if name != source.name and os.access(source.parent / name, os.F_OK)]
 
 
 def unlink_parent(parent: Path, source: Path, sites: Container[str]) -> None:

@@ -115,3 +115,12 @@ def test_a_pipe_is_not_reported_as_too_large(tmp_path: Path) -> None:
     os.mkfifo(job / "pipe")
     what = beside(job, job / "runs" / "x-01")
     assert (what.links, what.shared) == ((Path("pipe"),), [])
+
+
+def test_links_follow_a_job_folder_that_was_moved_with_its_runs(tmp_path: Path) -> None:
+    job = made(tmp_path, {"data/all.bin": WORKING_BYTES.value + 1, ".env": 3})
+    filled(job, "a")
+    moved = job.rename(tmp_path / "moved")
+    folder = filled(moved, "a")
+    for name in ("data/all.bin", ".env"):
+        assert (folder / name).samefile(moved / name)
