@@ -132,6 +132,15 @@ def test_a_record_of_a_newer_version_is_refused(file, tmp_path):
     assert re.search(f"{file}.*: version 2, this program reads 1; upgrade fedjob", done.output)
 
 
+def test_a_report_that_cannot_be_written_is_named_in_one_line(tmp_path):
+    folder = restored(RELEASES[0], "finished", tmp_path)
+    (folder / "report.html").unlink(missing_ok=True)
+    (folder / "report.html").mkdir()  # unlike a read-only folder, this stops root too
+    done = CliRunner().invoke(app, ["report", str(folder)])
+    assert done.exit_code == 2
+    assert "cannot build the report: Is a directory; copy the folder" in " ".join(done.output.split())
+
+
 @pytest.mark.parametrize("own", [formats.RUN, formats.SITE], ids=["run", "site"])
 def test_a_folder_states_its_formats_and_each_newer_one_is_refused(own, tmp_path):
     path = tmp_path / formats.FILE

@@ -193,6 +193,8 @@ def report(
             page = build(Path(run))
         except ValueError as e:  # a file that is damaged, or of a newer version
             _refuse(str(e))
+        except OSError as e:
+            _refuse(f"{run}: cannot build the report: {e.strerror or e}; copy the folder to a place that you can write")
         say(page)
         return
     if here and is_run(_RUNS / run):
