@@ -131,7 +131,7 @@ class HubClient:
             return HubError("ClockSkew", why)
         issuer = shown.issuer.rfc4514_string() if shown is not None else "another CA"
         why = f"the certificate at {self.address} was issued by {issuer}, not by the hub's CA"
-        todo = "a proxy or firewall probably opens TLS connections; exempt this address from inspection"
+        todo = "a proxy or firewall probably intercepts TLS connections; exempt this address from inspection"
         return HubError("TlsIntercepted", f"{why}; {todo}")
 
     async def _shown(self, name: str) -> x509.Certificate | None:

@@ -603,7 +603,7 @@ POLICY_CONDITIONS: Final[Mapping[str, Condition]] = {
                 "The certificate at the hub's address is not the hub's.", "Check the address and the proxy."
             ),
             "TlsIntercepted": Reason(
-                "A proxy or firewall opens TLS connections and replaces the hub's certificate by its own.",
+                "A proxy or firewall intercepts TLS connections and replaces the hub's certificate by its own.",
                 "Exempt the address in the message from TLS inspection. If the hub has replaced its CA, ask for a "
                 "new join code.",
             ),
