@@ -23,7 +23,9 @@ RECOVERY = timedelta(days=30)
 
 INVALID = "the join code is not valid for this site; ask the hub for a new one"
 _REPLACED = "the hub has approved another key for this site, which came with a new join code"
-_DISPLACED = "the hub has registered this site again, and another key has asked to join; ask the hub for a new join code"
+_DISPLACED = (
+    "the hub has registered this site again, and another key has asked to join; ask the hub for a new join code"
+)
 _FORKED = "two installations use the identity of this site; uninstall one, and enrol the other with a new join code"
 
 
