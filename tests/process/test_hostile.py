@@ -27,6 +27,8 @@ from harness.patience import scale
 if TYPE_CHECKING:
     from conftest import Hosted, Puppet
 
+pytestmark = pytest.mark.security
+
 ZEROS = {"w": np.zeros(4, np.float32)}
 MALLORY = {"name": "mallory"}
 RESETTABLE = (

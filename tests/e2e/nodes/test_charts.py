@@ -80,6 +80,7 @@ def _discover(cluster: Cluster, path: Path) -> dict[str, Any]:
     return scraping.by_annotations(scraping.write(path, targets))
 
 
+@pytest.mark.nightly
 @pytest.mark.measure("C3")
 def test_a_prometheus_in_the_cluster_finds_and_reads_operator_server_and_clients(
     cluster: Cluster, hub: Helm, tmp_path: Path
@@ -147,6 +148,7 @@ def test_what_the_install_page_says_leads_to_a_model(
     assert load_file(volume / "run" / "model.safetensors")["w"].tolist() == [3.0] * 10
 
 
+@pytest.mark.nightly
 def test_a_job_goes_on_without_the_operator_and_the_next_one_finds_how_it_ended(
     cluster: Cluster, hub: Helm, images: Images
 ) -> None:

@@ -11,6 +11,8 @@ from harness.kubernetes.cluster.job_fixture import HOSPITALS, TEAM
 from harness.kubernetes.cluster.slow_dns import late_names
 from harness.kubernetes.helm import Helm
 
+pytestmark = pytest.mark.nightly
+
 ROUNDS = 3
 
 

@@ -97,6 +97,7 @@ def test_two_processes_of_a_site_train_together(send: Send) -> None:
     assert np.all(load_file(together.run / "model.safetensors")["w"] == 2 * ROUNDS)
 
 
+@pytest.mark.nightly
 def test_a_job_that_asks_for_a_gpu_waits_for_one_and_says_so(team: Cluster, send: Send) -> None:
     asking = send(job("asking", job_fixture.TOGETHER, processesPerNode=2, resources={"limits": {GPU: "1"}}))
     assert GPU in told(asking, "Unschedulable")

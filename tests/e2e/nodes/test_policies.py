@@ -24,6 +24,8 @@ from harness.kubernetes.cluster.strangers import stranger
 from harness.kubernetes.helm import Helm
 from harness.kubernetes.kube import until
 
+pytestmark = pytest.mark.security
+
 OUTSIDE = "elsewhere"
 
 # What each pod reaches. It also reaches itself, which shows that a port is open where others are blocked.

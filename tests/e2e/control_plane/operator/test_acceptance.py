@@ -9,6 +9,8 @@ import pytest
 from fedjob_operator import names
 from fedjob_operator.names import CLIENT, SERVER
 
+pytestmark = pytest.mark.security
+
 RULE: dict[str, Any] = {
     "name": "all",
     "images": [{"repository": "example/runtime"}],

@@ -15,6 +15,8 @@ from harness.kubernetes.control_plane import OPERATOR, ControlPlane
 from harness.kubernetes.kube import APPLY, MERGE, Kube, RefusedError, until
 from harness.kubernetes.samples import sample
 
+pytestmark = pytest.mark.security
+
 LABELS = {"app.kubernetes.io/managed-by": "fedjob"}
 JOB_SPEC: dict[str, Any] = {
     "template": {

@@ -25,6 +25,8 @@ from fedjob_operator.ca import pki
 from fedjob_operator.names import CLIENT, SERVER
 from harness.kubernetes.kube import until
 
+pytestmark = pytest.mark.security
+
 SYSTEM = "fedjob-system"
 LIFE_SECONDS = 30.0  # lifetime of a certificate; renewed after 17 to 23
 LATE_SECONDS = 2.0  # delay until a pod reads its Secret again

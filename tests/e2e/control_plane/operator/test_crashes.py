@@ -170,6 +170,7 @@ def stage(admin: Any, start_operator: Any, submit: Any, kubelet: Any, proxy: Any
     return Stage(admin, start_operator, submit, kubelet, proxy)
 
 
+@pytest.mark.nightly
 @pytest.mark.measure("O3")
 @pytest.mark.timeout(600)
 def test_an_operator_killed_after_each_write_reaches_the_same_outcome(stage: Stage, measured: Any) -> None:

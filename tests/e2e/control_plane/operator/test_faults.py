@@ -196,6 +196,7 @@ def test_every_fourth_request_fails_in_some_way(world: dict[str, Any]) -> None:
     under(list(CALLS.values()), 0.25, False, **world)
 
 
+@pytest.mark.nightly
 def test_two_of_three_watches_fail_in_some_way(world: dict[str, Any]) -> None:
     under(list(WATCHES.values()), 0.67, True, **world)
 
@@ -224,6 +225,7 @@ def test_watches_that_stop_delivering(world: dict[str, Any]) -> None:
     under([Silence(400)], 1.0, True, **world)
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("code", [409, 429, 500])
 def test_writes_that_always_fail_are_retried_with_back_off(
     admin: Any, keep_operator: Any, submit: Any, kubelet: Any, proxy: Any, timed: Any, until: Any, code: int

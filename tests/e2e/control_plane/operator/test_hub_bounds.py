@@ -5,8 +5,12 @@ from __future__ import annotations
 import json
 from typing import Any
 
+import pytest
+
 from fedjob_operator import names
 from fedjob_operator.names import SERVER, Kind
+
+pytestmark = pytest.mark.security
 
 PRIORITY = Kind("PriorityClass", "scheduling.k8s.io", "v1", "priorityclasses")
 

@@ -156,6 +156,7 @@ def test_a_rotation_keeps_the_old_key_until_the_kms_signs(vault: Vault, start: A
     assert "PRIVATE" in stored(admin)["tls.key"]
 
 
+@pytest.mark.nightly
 def test_a_hub_restored_from_its_backup_gets_its_remote_site_back(
     vault: Vault,
     start: Any,

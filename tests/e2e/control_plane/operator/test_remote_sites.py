@@ -223,6 +223,7 @@ def test_a_job_runs_at_a_site_in_another_cluster(training: TheJob, site: Site, k
     assert assigned["spec"]["server"]["name"].endswith(f".{training.namespace}.jobs.fedjob.local")
 
 
+@pytest.mark.security
 def test_no_script_outlives_the_release_of_the_site(training: TheJob, site: Site) -> None:
     """Uninstalling removes the operator and the policy. This SiteJob is older than the policy."""
     [assigned] = site.site_jobs()
@@ -246,6 +247,7 @@ def test_a_job_deleted_while_the_site_is_away_ends_there_on_its_return(training:
     until("its Jobs to go", lambda: not site.admin.list(names.JOB, site.namespace))
 
 
+@pytest.mark.nightly
 def test_a_job_that_a_restored_hub_does_not_know_continues_for_a_while(
     training: TheJob, site: Site, hub: Hub, joined: str
 ) -> None:
@@ -385,6 +387,7 @@ def test_a_revoked_site_that_keeps_calling_is_cut_off_until_it_is_approved(
 SHORT = ("--certificate-seconds", "20", "--authority-seconds", "3600")
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("joined", [SHORT], indirect=True)
 def test_certificates_renew_while_a_job_runs_also_after_a_restart_of_the_hub(
     hub: Hub, site: Site, joined: str, training: TheJob
@@ -409,6 +412,7 @@ def test_certificates_renew_while_a_job_runs_also_after_a_restart_of_the_hub(
     until("the site to be connected", lambda: site.connection()[0] == "Connected")
 
 
+@pytest.mark.security
 def test_a_site_stays_connected_until_its_next_join_code_is_approved(
     hub: Hub, site: Site, joined: str, namespace: str, training: TheJob
 ) -> None:
@@ -426,6 +430,7 @@ def test_a_site_stays_connected_until_its_next_join_code_is_approved(
     assert [each["metadata"]["uid"] for each in site.site_jobs()] == [assigned["metadata"]["uid"]], "its job goes on"
 
 
+@pytest.mark.nightly
 def test_a_hub_that_is_built_anew_from_its_ca_and_manifests_gets_its_sites_back(
     hub: Hub, site: Site, joined: str, admin: Kube
 ) -> None:
@@ -439,6 +444,7 @@ def test_a_hub_that_is_built_anew_from_its_ca_and_manifests_gets_its_sites_back(
     approved(hub, site, joined)
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("joined", [SHORT], indirect=True)
 def test_a_rotation_of_the_ca_waits_for_a_site_that_is_away(hub: Hub, site: Site, joined: str, admin: Kube) -> None:
     site.operators[-1].kill()
@@ -461,6 +467,7 @@ def test_a_rotation_of_the_ca_waits_for_a_site_that_is_away(hub: Hub, site: Site
     until("the site to be connected", lambda: site.connection()[0] == "Connected")
 
 
+@pytest.mark.security
 def test_each_fault_of_a_join_code_has_its_reason(
     hub: Hub, new_site: Callable[[], Site], namespace: str, admin: Kube
 ) -> None:
@@ -503,6 +510,7 @@ def test_a_site_connects_through_a_proxy_that_asks_for_a_password(
         assert through.connections(before_operator.ADDRESS)
 
 
+@pytest.mark.nightly
 def test_a_stopped_replica_of_a_site_does_no_harm_when_it_wakes(training: TheJob, site: Site) -> None:
     """Another leads by then. The hub knows one of them, and the script is started once."""
     [before] = site.admin.list(names.JOB, site.namespace)
@@ -572,6 +580,7 @@ def test_hub_and_site_change_their_versions_in_any_order_while_a_job_runs(
     answer(training, "Running")
 
 
+@pytest.mark.security
 def test_a_site_joins_again_after_a_leaked_ca_was_replaced(
     hub: Hub, site: Site, joined: str, admin: Kube, namespace: str
 ) -> None:

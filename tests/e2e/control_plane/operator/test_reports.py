@@ -18,6 +18,8 @@ from fedjob_operator import names
 from fedjob_operator.hub_api.progress import MAX_BYTES
 from fedjob_operator.names import CLIENT, SERVER
 
+pytestmark = pytest.mark.security
+
 
 @pytest.fixture
 def keys(admin: Any, tmp_path: Path) -> Callable[..., Path]:

@@ -15,11 +15,10 @@ from fedjob_operator.names import CLIENT, SERVER
 WRITES = ("create", "update", "patch", "delete")
 
 
+@pytest.mark.nightly
 @pytest.mark.measure("O1")
 @pytest.mark.timeout(1800)
-@pytest.mark.parametrize(
-    ("jobs", "seconds", "relist"), [(5, 40.0, 15.0), pytest.param(100, 600.0, 300.0, marks=pytest.mark.nightly)]
-)
+@pytest.mark.parametrize(("jobs", "seconds", "relist"), [(5, 40.0, 15.0), (100, 600.0, 300.0)])
 def test_a_steady_state_causes_no_writes(
     plane: Any, admin: Any, namespace: str, start_operator: Any, submit: Any, kubelet: Any, until: Any, measured: Any,
     jobs: int, seconds: float, relist: float,
