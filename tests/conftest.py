@@ -18,6 +18,14 @@ settings.load_profile("untimed")
 # Idle threads of numpy's BLAS spin: a tenth of a second in each of the processes that tests start.
 os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")
 
+# Results must not depend on the user's terminal, proxy or cluster.
+for name in ("COLUMNS", "LINES", "FORCE_COLOR", "NO_COLOR", "PY_COLORS", "TTY_COMPATIBLE", "GITHUB_ACTIONS"):
+    os.environ.pop(name, None)
+if {"http_proxy", "https_proxy", "all_proxy", "grpc_proxy"} & {name.lower() for name in os.environ}:
+    for name in ("no_proxy", "NO_PROXY", "no_grpc_proxy"):
+        os.environ[name] = f"localhost,127.0.0.1,::1,{os.environ.get(name, '')}".rstrip(",")
+os.environ["KUBECONFIG"] = str(tiers.ROOT / "build" / "no-kubeconfig")
+
 SLOWEST = ("chaos", "benchmarks", "examples", "process")  # folders
 
 

@@ -92,7 +92,12 @@ OUT_OF_STEP = """[rank1]: Traceback (most recent call last):
 def test_the_error_in_pythons_output_is_found(script: str, words: str, tmp_path: Path) -> None:
     with (tmp_path / "log").open("wb") as log:
         subprocess.run(
-            [sys.executable, "-c", script], stdin=subprocess.DEVNULL, stdout=log, stderr=log, check=False, timeout=60
+            [sys.executable, "-u", "-c", script],
+            stdin=subprocess.DEVNULL,
+            stdout=log,
+            stderr=log,
+            check=False,
+            timeout=60,
         )
     assert last_error_of(tmp_path / "log") == words
 

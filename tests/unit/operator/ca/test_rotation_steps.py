@@ -200,10 +200,13 @@ def test_a_step_preserves_the_rest_of_the_secret() -> None:
     raw = pki.to_secret(made, "system")
     signer = pki.new_signer("fedjob.local", NOW, AGE)
     noted = {names.FOLLOWED_ANNOTATION: "2030-01-01T00:00:00.000000Z"}
-    metadata = {**raw["metadata"], "annotations": noted}
+    metadata = {**raw["metadata"], "annotations": raw["metadata"]["annotations"] | noted}
     assert stepped(raw, made, Move.FOLLOWED, NOW) == {**raw, "metadata": metadata}
     introduced = stepped({**raw, "metadata": metadata}, made, Move.INTRODUCE, NOW, signer)
-    assert introduced["metadata"] == {**metadata, "annotations": {names.ROTATED_ANNOTATION: ""}}
+    assert introduced["metadata"] == {
+        **metadata,
+        "annotations": raw["metadata"]["annotations"] | {names.ROTATED_ANNOTATION: ""},
+    }
     following = pki.from_secret(introduced, "fedjob.local").next
     assert following is not None
     assert following.certificate == signer.certificate
