@@ -183,7 +183,7 @@ def _handshake_failure(exc: OSError, address: str, server_name: str, dates: Call
         return (
             f"the server at {address} accepts connections but does not respond to the TLS handshake. Check its health."
         )
-    if isinstance(exc, ssl.SSLEOFError | ConnectionError):
+    if isinstance(exc, ssl.SSLEOFError | ssl.SSLZeroReturnError | ConnectionError):  # by the version of Python
         return (
             f"{address} closed the connection during the TLS handshake. "
             "It is probably not this job's server but a proxy or gateway without a route to it."
