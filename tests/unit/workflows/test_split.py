@@ -161,6 +161,7 @@ def test_law_a_float16_wire_stays_close(relayed: list[bytes]) -> None:
 ONE_ROUND = {"rounds": 1}
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(("bottoms", "peers"), [("Sequential", "Relay"), ("Parallel", "Direct")])
 def test_law_a_killed_server_repeats_no_batch(bottoms: str, peers: str) -> None:
     calm = run(common=ONE_ROUND, bottoms=bottoms, peers=peers)

@@ -193,6 +193,7 @@ def test_the_number_of_sites_is_bounded() -> None:
     assert [len(list(swarm().broken_site_rules(["a"] * count))) for count in (100, 101)] == [0, 1]
 
 
+@pytest.mark.integration
 def test_a_leader_that_reaches_none_of_the_most_sites_gets_all_updates_through_the_server() -> None:
     sites = {f"s{k}": pulls(1 + k) for k in range(MAX_PEERS)}
     result = testing.run(swarm(), START, sites, faults=Faults(unreachable=frozenset(sites)))
