@@ -489,6 +489,7 @@ def test_each_fault_of_a_join_code_has_its_reason(
     until("the expired code", lambda: site.connection()[0] == "CodeExpired")
 
 
+@pytest.mark.nightly
 def test_a_site_connects_through_a_proxy_that_asks_for_a_password(
     hub: Hub, site: Site, namespace: str, tmp_path: Path
 ) -> None:
