@@ -69,7 +69,7 @@ def test_a_report_updates_the_status_and_the_response_requests_a_pause(
 ) -> None:
     operator, job = running
     folder = keys(job.namespace, server_secret(job))
-    assert push(report_of(operator, job), folder, status_of(job)) == HubReply()
+    assert push(report_of(operator, job), folder, status_of(job)) == HubReply(revoked=frozenset())
     job.wait("Progressing", "True", "Training")
     job.wait("QuorumReached", "True", "Reached")
     until("the sites' pods to be shown", lambda: all(site["state"] == "Running" for site in job.status["sites"]))
