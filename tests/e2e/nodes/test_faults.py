@@ -1,6 +1,6 @@
 """A job on a real cluster under a seeded schedule of faults: it completes with the same bytes as an undisturbed run.
 
-SEED=… repeats the schedule of an earlier run. FULL=1 adds longer schedules and outages.
+SEED=… repeats the schedule of an earlier run. CI runs three kills; `make nightly` runs all faults.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Faults between the operator and the API server: the outcome equals that of an undisturbed run, without request loops.
 
-One test mixes all faults of requests, one all faults of watches; with FULL=1, each fault also has its own
+One test mixes all faults of requests, one all faults of watches; in `make nightly`, each fault also has its own
 test. Request loops are detected at the proxy: a failed request, other than a conflict, must not be retried
 within a second, and no request may be sent more than once a second on average, with a few to spare.
 """
