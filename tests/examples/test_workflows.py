@@ -18,7 +18,7 @@ def test_every_workflow_has_an_example():
     assert set(WORKFLOWS) <= {spec["workflow"]["type"] for spec in JOBS.values()}
 
 
-@pytest.mark.integration
+@pytest.mark.nightly
 @pytest.mark.timeout(600)
 def test_scaffold_learns_with_the_shared_script(tmp_path):
     two_sites = {"sites": JOBS["scaffold"]["sites"][:2]}

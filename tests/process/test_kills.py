@@ -133,6 +133,7 @@ def test_killed_while_an_update_is_on_its_way(
     assert trainings(job)[1, "b"] == trainings(job)[1, "c"] == 1
 
 
+@pytest.mark.nightly
 def test_a_seeded_schedule_of_kills(
     new_job: Callable[..., Job], undisturbed: Started, until: Callable[..., Any]
 ) -> None:

@@ -82,6 +82,7 @@ while flare.is_running():
 """
 
 
+@pytest.mark.nightly
 def test_scaffold_computes_algorithm_1_of_its_paper(new_job: Callable[..., Job]) -> None:
     job = new_job(NOTE + SCAFFOLD, "ab", workflow={"rounds": 10}, model={"exchange": {"include": ["w"]}})
     run = job.run()

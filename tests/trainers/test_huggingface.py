@@ -15,7 +15,11 @@ pytestmark = pytest.mark.timeout(400)
 
 
 @pytest.mark.parametrize(
-    ("processes", "length", "kind"), [(1, 2, ""), (1, 9, "LORA STEPS"), (2, 1, ""), (2, 1, "FSDP")]
+    ("processes", "length", "kind"),
+    [
+        (1, 9, "LORA STEPS"),
+        *(pytest.param(*case, marks=pytest.mark.nightly) for case in [(1, 2, ""), (2, 1, ""), (2, 1, "FSDP")]),
+    ],
 )
 def test_rounds_train_like_one_train(
     same_in_rounds: Callable[..., Any], processes: int, length: int, kind: str

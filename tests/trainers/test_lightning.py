@@ -20,7 +20,14 @@ pytestmark = pytest.mark.timeout(400)
 
 
 @pytest.mark.parametrize(
-    ("package", "processes", "epochs"), [("lightning", 1, 2), ("pytorch_lightning", 1, 1), ("lightning", 2, 1)]
+    ("package", "processes", "epochs"),
+    [
+        ("lightning", 1, 2),
+        *(
+            pytest.param(*case, marks=pytest.mark.nightly)
+            for case in [("pytorch_lightning", 1, 1), ("lightning", 2, 1)]
+        ),
+    ],
 )
 def test_rounds_train_like_one_fit(
     same_in_rounds: Callable[..., Any], package: str, processes: int, epochs: int
@@ -33,6 +40,7 @@ def test_rounds_train_like_one_fit(
     assert ("val_loss" in logged, "epoch" in logged) == (bool(logger), False)
 
 
+@pytest.mark.nightly
 def test_rounds_with_fsdp_train_like_one_fit(same_in_rounds: Callable[..., Any]) -> None:
     same_in_rounds("lightning_job.py", 2, FSDP="1")
 

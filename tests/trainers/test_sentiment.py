@@ -10,13 +10,18 @@ from pathlib import Path
 import pytest
 
 EXAMPLE = Path(__file__).parents[2] / "examples" / "sentiment"
-LONG = [("job.yaml", 1, 1), ("job.yaml", 2, 1), ("llm-lora.yaml", 0, 1), ("llm-p-tuning.yaml", 0, 2)]
+CASES = [
+    ("job.yaml", 0, 1),
+    ("job.yaml", 1, 1),
+    ("job.yaml", 2, 1),
+    ("llm-lora.yaml", 0, 1),
+    ("llm-p-tuning.yaml", 0, 2),
+]
 
 
 @pytest.mark.timeout(3600)
-@pytest.mark.parametrize(
-    ("job", "seed", "first"), [("job.yaml", 0, 1), *(pytest.param(*case, marks=pytest.mark.nightly) for case in LONG)]
-)
+@pytest.mark.nightly
+@pytest.mark.parametrize(("job", "seed", "first"), CASES)
 def test_what_all_learn_is_better_than_what_each_learns_alone(job: str, seed: int, first: int, tmp_path: Path) -> None:
     """The common model must be better after this many rounds, and after each later one."""
     command = [sys.executable, "-m", "fedjob.cli.main", "run", str(EXAMPLE / job), "--set", f"workflow.seed={seed}"]
