@@ -148,6 +148,10 @@ class Hub:
         self.sealed = ""
         self.done = asyncio.Event()
 
+    def is_revoked(self, _: str) -> bool:
+        """Return False: there is no hub."""
+        return False
+
     def connect(self, *_: Any) -> None:
         """Ignore a new control stream."""
 
