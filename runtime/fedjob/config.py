@@ -39,6 +39,7 @@ PROXY_VARIABLE = "FEDJOB_PROXY_URL"  # URL of the HTTP proxy to the server, whic
 NAMESPACE_VARIABLE = "FEDJOB_JOB_NAMESPACE"  # not a field: older images would reject the configuration for a mere label
 PEER_HOST_VARIABLE = "FEDJOB_PEER_HOST"  # IP address at which other sites reach this one: that of the pod
 LAST_WORDS_VARIABLE = "FEDJOB_LAST_WORDS"  # limits.exchange.lastWords of the site's policy, if it is ExitCode
+GPU_VARIABLE = "FEDJOB_GPU"  # nvidia or amd, if the pod has requested such a GPU
 OWN_PREFIX = "FEDJOB_"
 _SESSION_VARIABLE = "FEDJOB_SESSION"  # ID of the process that has joined the job; its child processes inherit it
 # Variables with which launchers describe a process's rank, and others that torchrun reads.
@@ -177,6 +178,11 @@ def read_site(path: str | None = None) -> SiteConfig:
 def proxy_url() -> str:
     """Return the URL of the HTTP proxy through which the server is reached, "" for a direct connection."""
     return os.environ.get(PROXY_VARIABLE, "")
+
+
+def gpu_vendor() -> str:
+    """Return the vendor of the GPU that this pod has requested, "" without one."""
+    return os.environ.get(GPU_VARIABLE, "")
 
 
 def keeps_words() -> bool:

@@ -1,5 +1,7 @@
 """What a script's tensors hold after each `receive`, and after its loop."""
 
+import sys
+
 import numpy as np
 import pytest
 import torch
@@ -59,3 +61,19 @@ def test_only_a_script_that_uses_a_local_model_after_its_loop_is_told(host, scri
         assert script(client, {"w": np.zeros(1)}) in (None, 2)
     assert server.wait() == 0
     assert [warning["reason"] for warning in server.status["warnings"]] == warned
+
+
+@pytest.mark.parametrize(("imported", "warned"), [(True, ["GpuUnusable"]), (False, [])])
+def test_a_gpu_that_pytorch_cannot_use_is_reported(host, monkeypatch, imported, warned):
+    monkeypatch.setenv("FEDJOB_GPU", "nvidia")
+    monkeypatch.setenv("CUDA_VISIBLE_DEVICES", "")
+    if imported:
+        pytest.importorskip("torch")
+    else:
+        monkeypatch.delitem(sys.modules, "torch", raising=False)
+    server = host(["a"], workflow={"rounds": 2})
+    with joined(server, {"w": np.zeros(1)}) as client:
+        loop(client, {"w": np.zeros(1)})
+    assert server.wait() == 0
+    assert [warning["reason"] for warning in server.status["warnings"]] == warned
+    assert ("torch" in sys.modules) == imported

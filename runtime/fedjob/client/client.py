@@ -55,7 +55,7 @@ class Client:
         self, model: Weights | None = None, *, rank: int | str | None = None, config_file: str | None = None
     ) -> None:
         check_offer(model)
-        from ..config import enter_session, leave_session
+        from ..config import enter_session, gpu_vendor, leave_session
         from .warnings import SiteWarnings
 
         self.config, self.ranks = self._settings(config_file, rank)
@@ -81,6 +81,7 @@ class Client:
         self._unknown: Unknown | None = None
         self._received_at = 0.0  # monotonic
         self._warnings = SiteWarnings(self.config.work, self._tell_warning if self.ranks.rank == 0 else None)
+        self._unchecked_gpu = gpu_vendor()
         self._unsent = 0  # values logged after the end
         self._workflow_runs = False  # its part at this site
         self._kinds: Mapping[str, TaskKind] = {}  # that the script may get
@@ -354,6 +355,7 @@ class Client:
         self._check_open()
         self._promised = self._offers_later = False
         task = self.group.share_task(self._ask_server, timeout) if self.group else self._ask_server(timeout)
+        self._check_gpu()
         self._warnings.collect()
         if task is None:
             self._mind_final_model()
@@ -362,6 +364,16 @@ class Client:
         if self._connection is not None and task is not None:
             self._connection.counters.round = task.key.round
         return task
+
+    def _check_gpu(self) -> None:
+        """Warn if PyTorch cannot use the pod's GPU, once the script has imported it."""
+        torch = sys.modules.get("torch")
+        if self._unchecked_gpu and hasattr(torch, "cuda") and hasattr(torch, "version"):
+            from .gpu_check import unusable
+
+            vendor, self._unchecked_gpu = self._unchecked_gpu, ""
+            if message := unusable(vendor, torch):
+                self.warn("GpuUnusable", message)
 
     def _ask_server(self, timeout: float | None) -> Task | None:
         connection = self._connection
