@@ -273,8 +273,8 @@ spec:
                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                   stateClaim:
                     description: 'PersistentVolumeClaim for what scripts keep between rounds, such as the state of an optimizer. Each SiteJob
-                      has a folder of its name there. Default: the state is lost with the pod. Allowed: a DNS name of lower-case letters, digits,
-                      ''-'' and ''.''.'
+                      has a folder of its name there. Unless the claim is also in data, the kubelet may change the group of all its files to the
+                      pods'' fsGroup. Default: the state is lost with the pod. Allowed: a DNS name of lower-case letters, digits, ''-'' and ''.''.'
                     type: string
                     minLength: 1
                     maxLength: 253
@@ -443,11 +443,12 @@ spec:
                       maxLength: 1024
                       pattern: ^[A-Za-z0-9_-][A-Za-z0-9_.-]*(/[A-Za-z0-9_-][A-Za-z0-9_.-]*)*$
                     readOnly:
-                      description: Whether the volume is mounted read-only.
+                      description: Whether the volume is mounted read-only. If not, the pods' user or one of their groups needs permission to
+                        write; see fsGroup.
                       type: boolean
                       default: true
                     supplementalGroups:
-                      description: Supplemental groups of the pods, such as the group that may read an NFS export. The pods run as user 65532.
+                      description: Supplemental groups of the pods, such as the group that may read an NFS export.
                       type: array
                       maxItems: 16
                       items:
@@ -456,6 +457,27 @@ spec:
                         minimum: 1
                         maximum: 2147483647
                       x-kubernetes-list-type: atomic
+                    runAsUser:
+                      description: 'User of the pods, for files that only their owner may read. Default: that of the installation, normally 65532.'
+                      type: integer
+                      format: int64
+                      minimum: 1
+                      maximum: 2147483647
+                    runAsGroup:
+                      description: 'Primary group of the pods, which owns the files that they create. Default: that of the installation, normally
+                        65532.'
+                      type: integer
+                      format: int64
+                      minimum: 1
+                      maximum: 2147483647
+                    fsGroup:
+                      description: 'fsGroup of the pods, such as 65532 to write to an empty volume. Warning: unless the volume is read-only, the
+                        kubelet gives all its files to this group and makes them group-writable, also outside subPath. Default: ownership and
+                        permissions stay as they are.'
+                      type: integer
+                      format: int64
+                      minimum: 1
+                      maximum: 2147483647
                 x-kubernetes-list-type: map
                 x-kubernetes-list-map-keys:
                 - name

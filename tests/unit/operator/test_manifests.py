@@ -482,6 +482,54 @@ def test_pods_get_the_supplemental_groups_of_the_data() -> None:
     assert "supplementalGroups" not in without
 
 
+def pod_with(data: dict[str, Any] | None, state_claim: str | None = None) -> dict[str, Any]:
+    """Return a client's pod at a site with the claims `scans` and `notes`. data: settings of the first, if used."""
+    entries = [{"name": "scans", "claim": "scans", **(data or {})}, {"name": "notes", "claim": "notes"}]
+    site = policy(data=entries, pods={"stateClaim": state_claim})
+    context = replace(at(), policy=site, data=None if data is None else site.data[0])
+    return dict(client.job(context, 1).manifest["spec"]["template"]["spec"])
+
+
+@pytest.mark.parametrize(
+    ("data", "state_claim", "fs_group"),
+    [
+        ({}, "state", 65532),
+        ({"readOnly": False}, None, None),
+        ({"readOnly": False}, "state", None),
+        ({}, "scans", None),
+        (None, "scans", None),
+        ({"readOnly": False, "fsGroup": 5000}, "state", 5000),
+        ({"fsGroup": 5000}, "scans", 5000),
+        ({"fsGroup": 5000}, "notes", None),
+    ],
+)
+def test_the_kubelet_changes_the_group_of_data_only_on_request(
+    data: dict[str, Any] | None, state_claim: str | None, fs_group: int | None
+) -> None:
+    pod = pod_with(data, state_claim)
+    assert pod["securityContext"].get("fsGroup") == fs_group
+    [key] = [volume["secret"] for volume in pod["volumes"] if "secret" in volume]
+    assert key["defaultMode"] == (0o440 if fs_group else 0o444)
+
+
+def test_read_only_data_is_so_at_its_source_and_no_claim_is_two_volumes() -> None:
+    def claims(pod: dict[str, Any]) -> list[dict[str, Any]]:
+        return [volume["persistentVolumeClaim"] for volume in pod["volumes"] if "persistentVolumeClaim" in volume]
+
+    assert claims(pod_with({})) == [{"claimName": "scans", "readOnly": True}]
+    shared = pod_with({}, "scans")
+    assert claims(shared) == [{"claimName": "scans"}]
+    assert {"name": "state", "mountPath": names.DATA_FOLDER, "readOnly": True} in shared["containers"][0][
+        "volumeMounts"
+    ]
+
+
+def test_a_site_chooses_user_and_groups_for_its_data() -> None:
+    chosen = {"readOnly": False, "runAsUser": 1234, "runAsGroup": 5000, "supplementalGroups": [6000]}
+    found = pod_with(chosen)["securityContext"]
+    assert (found["runAsUser"], found["runAsGroup"], found["supplementalGroups"]) == (1234, 5000, [6000, 65532])
+
+
 def test_shared_memory_defaults_to_the_memory_limit() -> None:
     def size(**trainer: Any) -> str:
         volumes = client.job(at(trainer={"files": {"train.py": ""}, **trainer}), 1).manifest["spec"]["template"][
@@ -627,6 +675,12 @@ def variables_of(made: Any) -> list[dict[str, str]]:
         ({}, "void"),
         ({"nvidia.com/gpu": "0"}, "void"),
         ({"rdma/hca": "1"}, "void"),
+        ({"nvidia.com/mig-1g.5gb": "0"}, "void"),
+        ({"amd.com/gpu": "1"}, "void"),
+        ({"gpu.intel.com/i915": "1"}, "void"),
+        ({"nvidia.com/hostdev": "1", "nvidia.com/roce_gdr": "1"}, "void"),
+        ({"nvidia.com/a100": "1"}, None),
+        ({"volcano.sh/vgpu-number": "1"}, None),
         ({"nvidia.com/gpu": "1"}, None),  # the device plugin sets it
         ({"nvidia.com/mig-1g.5gb": "1"}, None),
     ],
@@ -637,6 +691,33 @@ def test_a_script_sees_only_the_gpus_that_it_requests(limits: dict[str, str], vi
     assert variables_of(client.job(context, 1))[0].get("NVIDIA_VISIBLE_DEVICES") == visible
     sharing = replace(context, policy=policy(pods={"env": env}))
     assert variables_of(client.job(sharing, 1))[0]["NVIDIA_VISIBLE_DEVICES"] == "all"
+
+
+def test_a_job_cannot_unhide_gpus_with_a_reference() -> None:
+    env = [{"name": "NVIDIA_VISIBLE_DEVICES", "valueFrom": {"configMapKeyRef": {"name": "study", "key": "fold"}}}]
+    [variables] = variables_of(client.job(at(trainer={"files": {"train.py": ""}, "env": env}), 1))
+    assert variables["NVIDIA_VISIBLE_DEVICES"] == "void"
+
+
+@pytest.mark.parametrize(
+    ("limits", "vendor"),
+    [
+        ({"nvidia.com/gpu": "1"}, "nvidia"),
+        ({"nvidia.com/mig-1g.5gb": "1"}, "nvidia"),
+        ({"amd.com/gpu": "1", "nvidia.com/gpu": "0"}, "amd"),
+        ({"nvidia.com/hostdev": "1"}, None),
+    ],
+)
+def test_a_client_is_told_whose_gpu_it_has(limits: dict[str, str], vendor: str | None) -> None:
+    context = at(trainer={"files": {"train.py": ""}, "resources": {"limits": limits}})
+    assert variables_of(client.job(context, 1))[0].get("FEDJOB_GPU") == vendor
+
+
+def test_every_container_has_a_user_name_and_a_job_can_set_its_own() -> None:
+    made = [server.job(of(model={"initial": {"object": "train:model"}}), 1), client.job(at(), 1)]
+    assert [(each["USER"], each["HOME"]) for job in made for each in variables_of(job)] == [("nonroot", "/tmp")] * 4
+    own = at(trainer={"files": {"train.py": ""}, "env": [{"name": "USER", "value": "trial"}]})
+    assert variables_of(client.job(own, 1))[0]["USER"] == "trial"
 
 
 def test_a_server_and_its_initial_model_see_no_gpu() -> None:

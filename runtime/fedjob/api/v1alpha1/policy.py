@@ -24,6 +24,7 @@ from fedjob.api.v1alpha1.fields import (
     ResourceName,
     Sha256,
     Timestamp,
+    UserId,
     Word,
     repeated,
 )
@@ -126,7 +127,8 @@ class SitePods(Part):
     state_claim: DnsName | None = Field(
         default=None,
         description="PersistentVolumeClaim for what scripts keep between rounds, such as the state of an optimizer. "
-        "Each SiteJob has a folder of its name there. Default: the state is lost with the pod.",
+        "Each SiteJob has a folder of its name there. Unless the claim is also in data, the kubelet may change the group "
+        "of all its files to the pods' fsGroup. Default: the state is lost with the pod.",
     )
     node_selector: dict[LabelKey, LabelValue] = Field(
         default_factory=dict,
@@ -200,13 +202,32 @@ class DataVolume(Part):
         title="a relative path without '..'",
         description="Folder in the volume. Default: the whole volume.",
     )
-    read_only: bool = Field(default=True, description="Whether the volume is mounted read-only.")
+    read_only: bool = Field(
+        default=True,
+        description="Whether the volume is mounted read-only. If not, the pods' user or one of their groups needs "
+        "permission to write; see fsGroup.",
+    )
     supplemental_groups: tuple[GroupId, ...] = Field(
         default=(),
         strict=False,
         max_length=16,
-        description="Supplemental groups of the pods, such as the group that may read an NFS export. The pods "
-        "run as user 65532.",
+        description="Supplemental groups of the pods, such as the group that may read an NFS export.",
+    )
+    run_as_user: UserId | None = Field(
+        default=None,
+        description="User of the pods, for files that only their owner may read. Default: that of the installation, "
+        "normally 65532.",
+    )
+    run_as_group: GroupId | None = Field(
+        default=None,
+        description="Primary group of the pods, which owns the files that they create. Default: that of the "
+        "installation, normally 65532.",
+    )
+    fs_group: GroupId | None = Field(
+        default=None,
+        description="fsGroup of the pods, such as 65532 to write to an empty volume. Warning: unless the volume is "
+        "read-only, the kubelet gives all its files to this group and makes them group-writable, also outside subPath. "
+        "Default: ownership and permissions stay as they are.",
     )
 
 

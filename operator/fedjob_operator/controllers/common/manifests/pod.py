@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from fedjob.api.quantity import number
 from fedjob.api.v1alpha1.policy import SitePods
 
 from .... import names
 from ....settings import Settings
+from .gpus import visible_gpus
 
 _GRACE_SECONDS = 30
 _FOLDER_LIMIT = "100Gi"  # for a script's downloads and caches, and for models in transfer
@@ -55,8 +54,6 @@ def _tcp_buffers(most_bytes: int) -> list[dict[str, str]]:
 
 SCRAPED_TAGS = {names.METRICS_LABEL: "job"}
 """Labels of a pod whose metrics may be scraped, for a PodMonitor's selector."""
-VISIBLE_GPUS = "NVIDIA_VISIBLE_DEVICES"
-_GPU = re.compile("nvidia|gpu|cuda")  # also in the resources of plugins that share GPUs, such as volcano.sh/vgpu-number
 _SCRAPED_NOTES = {"prometheus.io/scrape": "true", "prometheus.io/port": str(names.METRICS_PORT)}
 UNSCRAPED_NOTES = {"prometheus.io/scrape": "false"}
 
@@ -117,13 +114,12 @@ def container(name: str, image: str, command: Sequence[str], resources: Mapping[
     }
 
 
-def visible_gpus(limits: Mapping[str, str]) -> dict[str, str]:
-    """Return the variable that hides a node's GPUs from a container that requests none.
+def base_variables(limits: Mapping[str, str]) -> dict[str, str]:
+    """Return the variables of every container with these limits.
 
-    NVIDIA's images ask its container runtime for all of them; the device plugin overrides that only for a request.
+    An image may not list the pod's user, and libraries such as PyTorch then fail to look up its name and home.
     """
-    requested = any(_GPU.search(name) and number(amount) > 0 for name, amount in limits.items())
-    return {} if requested else {VISIBLE_GPUS: "void"}
+    return {"HOME": names.SCRATCH_FOLDER, "USER": "nonroot", **visible_gpus(limits)}
 
 
 def empty_folder(resources: Mapping[str, Any]) -> dict[str, Any]:
@@ -135,12 +131,14 @@ def empty_folder(resources: Mapping[str, Any]) -> dict[str, Any]:
     return {"emptyDir": {"sizeLimit": limit or _FOLDER_LIMIT}}
 
 
-def volumes(owned: str, state: Mapping[str, Any], resources: Mapping[str, Any]) -> list[dict[str, Any]]:
+def volumes(
+    owned: str, state: Mapping[str, Any], resources: Mapping[str, Any], key_mode: int = 0o440
+) -> list[dict[str, Any]]:
     """Return the volumes of a pod: configuration and certificate (ConfigMap and Secret `owned`), state, and /tmp."""
     items = [{"key": names.CONFIG_FILE, "path": names.CONFIG_FILE}]
     return [
         {"name": "config", "configMap": {"name": owned, "items": items}},
-        {"name": "tls", "secret": {"secretName": owned, "defaultMode": 0o440}},
+        {"name": "tls", "secret": {"secretName": owned, "defaultMode": key_mode}},
         {"name": "state", **state},
         {"name": "scratch", **empty_folder(resources)},
     ]

@@ -24,6 +24,7 @@ from ...common.manifests import ca_bundle, code, network
 from ...common.manifests.meta import Owner, child, labels
 from ...common.manifests.pod import (
     SCRAPED_TAGS,
+    base_variables,
     container,
     empty_folder,
     environment,
@@ -35,7 +36,6 @@ from ...common.manifests.pod import (
     pod,
     scraped_notes,
     template,
-    visible_gpus,
     volumes,
 )
 
@@ -266,7 +266,7 @@ def main_container(of: ServerContext) -> dict[str, Any]:
         **container(names.SERVER, of.settings.server_image, command, resources(of, of.settings.server_limits)),
         "env": environment(
             {**SERVER_ENVIRONMENT, **MALLOC_ENVIRONMENT, "GRPC_TRACE": "handshaker", "PYTHONUNBUFFERED": "1"}
-            | visible_gpus(of.job.spec.server.resources.limits)
+            | base_variables(of.job.spec.server.resources.limits)
         ),
         "ports": [{"name": "grpc", "containerPort": names.JOB_PORT, "protocol": "TCP"}, metrics_port()],
         # The port opens after the state is read, which may be large: allow 30 minutes, later one minute without answer.
@@ -286,8 +286,7 @@ def _initial_model(of: ServerContext) -> dict[str, Any]:
     spec, bundle = of.job.spec, of.settings.ca_bundle
     variables = {
         "PYTHONDONTWRITEBYTECODE": "1",
-        "HOME": names.SCRATCH_FOLDER,
-        **visible_gpus(spec.server.resources.limits),
+        **base_variables(spec.server.resources.limits),
         **of.settings.job_pods.variables,
         **(ca_bundle.variables() if bundle else {}),
     }
@@ -315,7 +314,7 @@ def _taken_over(of: ServerContext) -> dict[str, Any]:
     command = deprecated.copying_model(["python", "-m", "fedjob.server.model_from_code", "copy", _MADE, _INITIAL])
     return {
         **container("take-model", of.settings.server_image, command, resources(of, of.settings.server_limits)),
-        "env": environment({"PYTHONDONTWRITEBYTECODE": "1", **visible_gpus(of.job.spec.server.resources.limits)}),
+        "env": environment({"PYTHONDONTWRITEBYTECODE": "1", **base_variables(of.job.spec.server.resources.limits)}),
         "volumeMounts": [mount(_FIRST, names.FIRST_FOLDER), mount("state", names.STATE_FOLDER, read_only=False)],
     }
 

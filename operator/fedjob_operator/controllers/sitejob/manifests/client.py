@@ -31,11 +31,12 @@ from .... import names
 from ....resources.plan import Create, Issue, Manifest
 from ....settings import Settings
 from ...common.manifests import ca_bundle, code, network
+from ...common.manifests.gpus import VISIBLE_GPUS, expected_gpu
 from ...common.manifests.meta import Owner, child, labels
 from ...common.manifests.pod import (
     SCRAPED_TAGS,
     UNSCRAPED_NOTES,
-    VISIBLE_GPUS,
+    base_variables,
     container,
     empty_folder,
     environment,
@@ -44,11 +45,12 @@ from ...common.manifests.pod import (
     mounts,
     pod,
     scraped_notes,
+    security,
     template,
-    visible_gpus,
     volumes,
 )
 from ..limits import accelerators, hides_last_words
+from . import ownership
 
 _MIG = re.compile(r"^nvidia\.com/mig-.*")  # a part of a GPU, such as nvidia.com/mig-1g.5gb
 _SHARED_MEMORY = "1Gi"  # /dev/shm without a memory limit: PyTorch's data loaders pass batches through it
@@ -203,12 +205,11 @@ def job(at: ClientContext, run: int) -> Create:
 
 def _pod(at: ClientContext, job_name: str) -> dict[str, Any]:
     scheduling, pods = at.spec.scheduling, at.policy.pods
-    made = pod([_container(at, job_name)], _volumes(at), at.settings)
+    user = ownership.for_data(security(at.settings), at.policy, at.data)
+    key_mode = 0o440 if "fsGroup" in user else 0o444  # without an fsGroup, the key belongs to root and its group
+    made = pod([_container(at, job_name)], _volumes(at, key_mode), at.settings) | {"securityContext": user}
     if at.spec.trainer.nodes > 1:
         made["subdomain"] = at.owner.name
-    if at.data is not None and at.data.supplemental_groups:
-        groups = list(at.data.supplemental_groups)
-        made["securityContext"] = {**made["securityContext"], "supplementalGroups": groups}
     asked = [toleration.model_dump(exclude_none=True) for toleration in scheduling.tolerations]
     made["tolerations"] += [*_with_accelerators(at.spec.trainer), *asked]
     placed = {
@@ -239,17 +240,17 @@ def _on_gpus(at: ClientContext) -> dict[str, Any] | None:
     return {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": required}}
 
 
-def _volumes(at: ClientContext) -> list[dict[str, Any]]:
+def _volumes(at: ClientContext, key_mode: int) -> list[dict[str, Any]]:
     trainer, bundle = at.spec.trainer, at.policy.ca_bundle
     resources = trainer.resources.model_dump()
     memory = trainer.shared_memory or trainer.resources.limits.get("memory") or _SHARED_MEMORY
     kept = at.policy.pods.state_claim
     state = {"persistentVolumeClaim": {"claimName": kept}} if kept else empty_folder(resources)
-    found = volumes(at.owner.name, state, resources)
+    found = volumes(at.owner.name, state, resources, key_mode)
     found.append({"name": "shm", "emptyDir": {"medium": "Memory", "sizeLimit": memory}})
     if trainer.files:
         found.append(code.volume(trainer.files, at.owner.name))
-    if at.data is not None:
+    if at.data is not None and at.data.claim != kept:
         claim = {"claimName": at.data.claim, "readOnly": at.data.read_only}
         found.append({"name": "data", "persistentVolumeClaim": claim})
     if bundle is not None:
@@ -266,20 +267,21 @@ def _state_folder(at: ClientContext) -> str:
 
 def _container(at: ClientContext, job_name: str) -> dict[str, Any]:
     trainer, bundle = at.spec.trainer, at.policy.ca_bundle
-    of_the_site = {variable.name: variable.value_from for variable in trainer.env if variable.value_from}
-    of_the_job = {variable.name: variable.value for variable in trainer.env if variable.value is not None}
+    asked = [variable for variable in trainer.env if variable.name != VISIBLE_GPUS]
+    of_the_site = {variable.name: variable.value_from for variable in asked if variable.value_from}
+    of_the_job = {variable.name: variable.value for variable in asked if variable.value is not None}
     rendezvous = f"{job_name}-0.{at.owner.name}"
     command = code.command(trainer.command, trainer.processes_per_node, trainer.nodes, rendezvous)
     variables = {
         **MALLOC_ENVIRONMENT,
         "PYTHONUNBUFFERED": "1",
         "PYTHONDONTWRITEBYTECODE": "1",
-        "HOME": names.SCRATCH_FOLDER,
-        **visible_gpus(trainer.resources.limits),
+        **base_variables(trainer.resources.limits),
         **at.settings.job_pods.variables,
         **{variable.name: variable.value for variable in at.policy.pods.env},
         **(ca_bundle.variables() if bundle is not None else {}),
-        **{name: value for name, value in of_the_job.items() if name != VISIBLE_GPUS},
+        **of_the_job,
+        **expected_gpu(trainer.resources.limits),
         **({TERMINATION_VARIABLE: names.TERMINATION_FILE} if trainer.processes_per_node * trainer.nodes > 1 else {}),
         CONFIG_VARIABLE: f"{names.CONFIG_FOLDER}/{names.CONFIG_FILE}",
         NAMESPACE_VARIABLE: at.spec.job.namespace,
@@ -296,7 +298,8 @@ def _container(at: ClientContext, job_name: str) -> dict[str, Any]:
         made["volumeMounts"].append(ca_bundle.mounted())
     if at.data is not None:
         read_only, folder = at.data.read_only, at.data.sub_path or ""
-        made["volumeMounts"].append(mount("data", names.DATA_FOLDER, read_only=read_only, sub_path=folder))
+        volume = "state" if at.data.claim == at.policy.pods.state_claim else "data"  # a kubelet mounts a claim once
+        made["volumeMounts"].append(mount(volume, names.DATA_FOLDER, read_only=read_only, sub_path=folder))
         variables[DATA_VARIABLE] = names.DATA_FOLDER
     plain = {name: value for name, value in variables.items() if name not in of_the_site}
     references = [
