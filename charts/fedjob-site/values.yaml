@@ -48,7 +48,8 @@ policy:
   rules: []
 
 # Datasets of the site: name (as jobs refer to it), claim (a PersistentVolumeClaim in this namespace),
-# version, subPath, readOnly (default true), supplementalGroups (group IDs that may read the files). The
+# version, subPath, readOnly (default true), supplementalGroups (group IDs that may read the files), runAsUser,
+# runAsGroup, fsGroup (lets the kubelet change the group and mode of every file of a writable volume). The
 # hub sees only names and versions.
 data: []
 
@@ -101,6 +102,10 @@ imagePullSecrets: []
 # at a round trip of 200 ms. Sets sysctls of the pod, which requires Kubernetes 1.32. 0: as on the node.
 tcpBufferMiB: 0
 
+# Set no user and group IDs on the pods of the site's operator and of jobs, for a platform that assigns them, such as
+# OpenShift. Only for a hub in another cluster.
+omitUserIDs: false
+
 proxy:
   # HTTP proxy through which the site's operator and the clients of jobs reach the hub, such as
   # http://proxy.example:3128. It must allow CONNECT to the hub's address. Empty: no proxy.
@@ -110,11 +115,13 @@ proxy:
   secret: ""
 
 networkPolicy:
-  # DNS servers that the pods of jobs may query, as peers of a NetworkPolicy. Empty: none.
+  # DNS servers that the pods of jobs may query, as peers of a NetworkPolicy. The kube-dns entry stands for the cluster's
+  # DNS service, including NodeLocal DNSCache, Cloud DNS for GKE and OpenShift's. If names do not resolve, add an ipBlock
+  # with the nameserver in a pod's /etc/resolv.conf. Empty: none.
   dns:
     - namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: kube-system}}
       podSelector: {matchLabels: {k8s-app: kube-dns}}
-  # Ports of the DNS pods, not of the Service in front of them, over UDP and TCP. On OpenShift: [5353].
+  # Ports of the DNS pods, not of the Service in front of them, over UDP and TCP.
   dnsPorts: [53]
   # Addresses of the hub or of the proxy, to which the pods of jobs may connect, such as 203.0.113.7/32. Empty: any
   # address, but only at the port of the hub or of the proxy.

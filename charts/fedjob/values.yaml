@@ -212,8 +212,8 @@ gateway:
     # API 1.5 or later. Empty: no TLSRoute is created.
     parentRefs: []
   # CIDRs of the cluster's Services. The gateway connects sites to no other addresses. The default has the
-  # private ranges; GKE may use 34.118.224.0/20.
-  serviceCIDRs: [10.0.0.0/8, 172.16.0.0/12, 192.168.0.0/16, 100.64.0.0/10, "fc00::/7"]
+  # private ranges and that of GKE.
+  serviceCIDRs: [10.0.0.0/8, 172.16.0.0/12, 192.168.0.0/16, 100.64.0.0/10, "fc00::/7", 34.118.224.0/20]
   # DNS domain of the cluster.
   clusterDomain: cluster.local
   # Largest send and receive buffer of a connection, in MiB, for far sites: 64 fills 1 Gbit/s at a round trip of
@@ -302,15 +302,16 @@ networkPolicy:
   enabled: true
   # Ports of the cluster's API server.
   apiServerPorts: [443, 6443]
-  # DNS servers that the operator, the gateway and the pods of jobs may query, as peers of a NetworkPolicy. For NodeLocal
-  # DNSCache: {ipBlock: {cidr: 169.254.20.10/32}}; for DNS servers in the nodes' network, the CIDR of that
-  # network. Empty: none.
+  # DNS servers that the operator, the gateway and the pods of jobs may query, as peers of a NetworkPolicy. The kube-dns
+  # entry stands for the cluster's DNS service, including NodeLocal DNSCache, Cloud DNS for GKE and OpenShift's. If names
+  # do not resolve, add an ipBlock with the nameserver in a pod's /etc/resolv.conf. Empty: none.
   dns:
     - namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: kube-system}}
       podSelector: {matchLabels: {k8s-app: kube-dns}}
-  # Ports of the DNS pods, not of the Service in front of them, over UDP and TCP. On OpenShift: [5353].
+  # Ports of the DNS pods, not of the Service in front of them, over UDP and TCP.
   dnsPorts: [53]
-  # CIDRs of the API server itself, not of its Service, such as 10.0.0.1/32. Empty: any address.
+  # CIDRs of the API server itself, not of its Service, such as 10.0.0.1/32. Cilium does not match nodes by
+  # CIDR by default. Empty: any address.
   apiServerCIDRs: []
   # Additional egress rules of the operator's NetworkPolicy.
   extraEgress: []

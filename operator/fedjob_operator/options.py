@@ -14,7 +14,7 @@ from typing import Any
 
 from fedjob.api.quantity import number
 
-from . import names
+from . import cluster_dns, names
 from .bounds import ServerBounds, server_bounds
 from .ca.rotation_steps import LEAST_LIFE
 from .settings import (
@@ -186,7 +186,7 @@ def read(arguments: Sequence[str]) -> tuple[Settings, Ports, str]:
         image_pull_secrets=_names(given.image_pull_secrets),
         ca_bundle=CaBundle(given.ca_bundle, given.ca_bundle_key) if given.ca_bundle else None,
         scrape_from=_names(given.scrape_from),
-        dns=given.dns,
+        dns=cluster_dns.peers(given.dns, _resolv_conf(), given.namespace),
         dns_ports=given.dns_ports,
         job_pods=given.job_pods,
         tcp_buffer_mib=given.tcp_buffer_mib,
@@ -220,6 +220,13 @@ def _server_bounds(text: str) -> ServerBounds:
         return server_bounds(text)
     except ValueError as e:
         raise argparse.ArgumentTypeError(str(e)) from None
+
+
+def _resolv_conf() -> str:
+    try:
+        return Path("/etc/resolv.conf").read_text(encoding="ascii", errors="replace")
+    except OSError:
+        return ""
 
 
 def _names(text: str) -> tuple[str, ...]:

@@ -56,6 +56,9 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- if and .Values.tcpBufferMiB (not (include "fedjob-site.remote" .)) -}}
 {{- fail "tcpBufferMiB: only for a hub in another cluster; in the hub's cluster, set jobs.tcpBufferMiB of its chart" -}}
 {{- end -}}
+{{- if and .Values.omitUserIDs (not (include "fedjob-site.remote" .)) -}}
+{{- fail "omitUserIDs: only for a hub in another cluster; in the hub's cluster, set jobs.podSecurityContext of its chart" -}}
+{{- end -}}
 {{- if not (or (include "fedjob-site.remote" .) .Values.site.name) -}}
 {{- fail "site.name: must be set: --set site.name=NAME, or joinCode for a hub in another cluster" -}}
 {{- end -}}

@@ -58,7 +58,13 @@ spec:
       serviceAccountName: {{ $name | quote }}
       automountServiceAccountToken: true
       enableServiceLinks: false
-      securityContext: {runAsNonRoot: true, runAsUser: 65532, runAsGroup: 65532, seccompProfile: {type: RuntimeDefault}}
+      securityContext:
+        runAsNonRoot: true
+        seccompProfile: {type: RuntimeDefault}
+        {{- if not .Values.omitUserIDs }}
+        runAsUser: 65532
+        runAsGroup: 65532
+        {{- end }}
       {{- with .Values.imagePullSecrets }}
       imagePullSecrets:
         {{- range . }}
@@ -73,8 +79,12 @@ spec:
           args:
             - --controllers=site
             - --join-code-file=/etc/fedjob/joinCode
-            - {{ printf "--dns=%s" (toJson .Values.networkPolicy.dns | replace "$" "$$") | quote }}
-            - {{ printf "--dns-ports=%s" (include "fedjob-site.numbers" .Values.networkPolicy.dnsPorts) | quote }}
+            {{- $dns := include "fedjob-site.dns" . | fromYaml }}
+            - {{ printf "--dns=%s" (toJson $dns.peers | replace "$" "$$") | quote }}
+            - {{ printf "--dns-ports=%s" (include "fedjob-site.numbers" $dns.ports) | quote }}
+            {{- if .Values.omitUserIDs }}
+            - '--job-pods={"security": {"fsGroupChangePolicy": "OnRootMismatch"}}'
+            {{- end }}
             {{- with .Values.networkPolicy.hubCIDRs }}
             - {{ printf "--hub-cidrs=%s" (join "," .) | quote }}
             {{- end }}

@@ -100,18 +100,6 @@ capabilities: {drop: [ALL]}
 {{- $allowed | toJson | replace "$" "$$" }}
 {{- end }}
 
-{{/* Egress rule of a NetworkPolicy to the cluster's DNS servers. */}}
-{{- define "fedjob.dnsEgress" -}}
-{{- with .Values.networkPolicy.dns }}
-- to: {{- toYaml . | nindent 4 }}
-  ports:
-    {{- range $.Values.networkPolicy.dnsPorts }}
-    - {protocol: UDP, port: {{ . | int64 }}}
-    - {protocol: TCP, port: {{ . | int64 }}}
-    {{- end }}
-{{- end }}
-{{- end }}
-
 {{/* Namespaces that may scrape, as peers of a NetworkPolicy. */}}
 {{- define "fedjob.scrapers" -}}
 {{- range .Values.metrics.scrapeFrom }}

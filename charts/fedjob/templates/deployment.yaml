@@ -80,8 +80,9 @@ spec:
             {{- with .Values.metrics.scrapeFrom }}
             - {{ printf "--scrape-from=%s" (join "," .) | quote }}
             {{- end }}
-            - {{ printf "--dns=%s" (toJson .Values.networkPolicy.dns | replace "$" "$$") | quote }}
-            - {{ printf "--dns-ports=%s" (include "fedjob.numbers" .Values.networkPolicy.dnsPorts) | quote }}
+            {{- $dns := include "fedjob.dns" . | fromYaml }}
+            - {{ printf "--dns=%s" (toJson $dns.peers | replace "$" "$$") | quote }}
+            - {{ printf "--dns-ports=%s" (include "fedjob.numbers" $dns.ports) | quote }}
             - {{ printf "--job-pods=%s" (include "fedjob.jobPods" .) | quote }}
             {{- with .Values.jobs.tcpBufferMiB }}
             {{- include "fedjob.requireSysctls" (list $ "jobs.tcpBufferMiB") }}

@@ -6,17 +6,18 @@ import json
 
 import pytest
 
+from fedjob_operator.cluster_dns import NODE_LOCAL_DNS
 from fedjob_operator.options import read
 from fedjob_operator.settings import KUBE_DNS
 
 NEEDED = ("--runtime-image", "runtime:1", "--server-image", "server:1")
 
 
-@pytest.mark.parametrize("peers", [[], [{"ipBlock": {"cidr": "169.254.20.10/32"}}, dict(KUBE_DNS)]])
+@pytest.mark.parametrize("peers", [[], [{"ipBlock": {"cidr": "169.254.20.10/32"}}]])
 def test_dns_servers_are_network_policy_peers(peers: list[object]) -> None:
     settings, _, _ = read([*NEEDED, f"--dns={json.dumps(peers)}"])
     assert settings.dns == tuple(peers)
-    assert read(NEEDED)[0].dns == (KUBE_DNS,)
+    assert read(NEEDED)[0].dns[:2] == (KUBE_DNS, NODE_LOCAL_DNS)
 
 
 def test_dns_ports_are_a_list() -> None:

@@ -56,7 +56,7 @@ spec:
             - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
             - {name: TRUST_DOMAIN, value: {{ .Values.trustDomain | quote }}}
             - {name: CLUSTER_DOMAIN, value: {{ .Values.gateway.clusterDomain | quote }}}
-            - {name: SERVICE_CIDRS, value: {{ join " " .Values.gateway.serviceCIDRs | quote }}}
+            - {name: SERVICE_CIDRS, value: {{ include "fedjob.serviceCIDRs" . | quote }}}
             - {name: OPERATOR, value: {{ printf "%s-metrics.%s.svc.%s" (include "fedjob.operator" .) .Release.Namespace .Values.gateway.clusterDomain | quote }}}
           ports:
             - {name: sites, containerPort: 8443, protocol: TCP}

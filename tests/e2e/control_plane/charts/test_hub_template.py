@@ -10,6 +10,7 @@ import pytest
 import yaml
 
 from fedjob_operator.bounds import ServerBounds
+from fedjob_operator.cluster_dns import NODE_LOCAL_DNS
 from fedjob_operator.names import METRICS_LABEL
 from fedjob_operator.settings import KUBE_DNS, SERVER_LIMITS, SERVER_REQUESTS, CaBundle, Settings
 from harness.kubernetes.helm import Helm, HelmError, one
@@ -457,11 +458,14 @@ def test_names_are_asked_of_the_clusters_name_servers_by_the_operator_and_by_job
     for options, peers in (((), kube_dns), (("--set-json", f"networkPolicy.dns={json.dumps(block)}"), block)):
         found = helm.template("fedjob", *options)
         rules = one(found, "NetworkPolicy")["spec"]["egress"]
-        assert [rule["to"] for rule in rules if {"protocol": "UDP", "port": 53} in rule["ports"]] == [peers]
+        [allowed] = [rule["to"] for rule in rules if {"protocol": "UDP", "port": 53} in rule["ports"]]
+        assert allowed == block if options else allowed[:2] == [KUBE_DNS, NODE_LOCAL_DNS]
         arguments = one(found, "Deployment")["spec"]["template"]["spec"]["containers"][0]["args"]
         assert [json.loads(a.removeprefix("--dns=")) for a in arguments if a.startswith("--dns=")] == [peers]
     moved = helm.template("fedjob", "--set-json", "networkPolicy.dnsPorts=[53,5353]")
-    [ports] = [rule["ports"] for rule in one(moved, "NetworkPolicy")["spec"]["egress"] if rule.get("to") == kube_dns]
+    [ports] = [
+        rule["ports"] for rule in one(moved, "NetworkPolicy")["spec"]["egress"] if KUBE_DNS in rule.get("to", ())
+    ]
     assert ports == [{"protocol": p, "port": n} for n in (53, 5353) for p in ("UDP", "TCP")]
     assert "--dns-ports=53,5353" in one(moved, "Deployment")["spec"]["template"]["spec"]["containers"][0]["args"]
     nobody = helm.template("fedjob", "--set-json", "networkPolicy.dns=[]")
