@@ -40,7 +40,7 @@ policy:
   # What the site adds to the pods of every job: runtimeClassName, nodeSelector, gpuTypes, env, labels,
   # annotations, stateClaim.
   pods: {}
-  # Namespaces that may scrape the metrics of jobs' pods (scrapeFrom). Empty: none.
+  # Namespaces that may scrape the metrics of jobs' pods (scrapeFrom). Unset: those of `metrics.scrapeFrom`.
   metrics: {}
   # Sites of this cluster with which clients of the same job may connect directly (namespaces). Empty: none.
   peers: {}
@@ -114,7 +114,42 @@ proxy:
   # user and password (http://USER:PASSWORD@HOST:PORT).
   secret: ""
 
+metrics:
+  # Namespaces whose pods may scrape the site's operator and the clients of jobs, typically that of your Prometheus.
+  # Empty: those of `policy.metrics.scrapeFrom`.
+  scrapeFrom: []
+  # Put prometheus.io/scrape annotations on the pods of the site's operator and of its jobs: Always, Never, or Auto,
+  # which adds them if a namespace may scrape and no monitor below finds the pods. In the hub's cluster, the hub's
+  # chart decides.
+  annotations: Auto
+  serviceMonitor:
+    # Create a Service and a ServiceMonitor for the site's operator, if the site has one. Requires the Prometheus
+    # operator.
+    enabled: false
+    # Labels of the ServiceMonitor; Prometheus may select monitors by them.
+    labels: {}
+    # Scrape interval.
+    interval: 30s
+  podMonitor:
+    # Create a PodMonitor for the clients of jobs. Requires the Prometheus operator.
+    enabled: false
+    # Labels of the PodMonitor.
+    labels: {}
+    # Scrape interval.
+    interval: 30s
+  prometheusRule:
+    # Create a PrometheusRule with the alerts of this site. Requires the Prometheus operator.
+    enabled: false
+    # Labels of the PrometheusRule.
+    labels: {}
+    # URL of your copy of docs/guides/on-call/site-alerts.md. Each alert's runbook_url is this URL plus the anchor of
+    # the alert. Empty: no runbook_url.
+    runbookUrl: ""
+
 networkPolicy:
+  # Admit no connections to the site's operator except scrapes from `metrics.scrapeFrom`. Its own connections are not
+  # restricted. The pods of jobs always have a NetworkPolicy.
+  enabled: true
   # DNS servers that the pods of jobs may query, as peers of a NetworkPolicy. The kube-dns entry stands for the cluster's
   # DNS service, including NodeLocal DNSCache, Cloud DNS for GKE and OpenShift's. If names do not resolve, add an ipBlock
   # with the nameserver in a pod's /etc/resolv.conf. Empty: none.

@@ -9,6 +9,7 @@ from collections import defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from datetime import datetime
+from functools import partial
 
 from . import names
 from .ca.keys import Keys
@@ -24,6 +25,7 @@ from .hub_api.enrolment import EnrolmentApi
 from .hub_api.registry import Registry
 from .hub_api.server import Endpoint
 from .hub_api.sites import SiteApi
+from .hub_metrics import site_series
 from .replica import Program, Replica
 from .resources.observed import Raw, SiteJob
 from .resources.plan import Issue, Manifest
@@ -62,6 +64,10 @@ def program(replica: Replica, ports: Ports) -> Program:
         await rotation.find()
         await listener.listen()
 
+    async def take_over() -> None:
+        await rotation.find()  # the CA that this replica read before may be outdated
+        sites.begin()
+
     controllers: Controllers = {
         HUB: Controller(store.job, federatedjob.desired_state, orphans.sweep_of),
         SITE: Controller(store.site_job, sitejob.desired_state),
@@ -70,11 +76,12 @@ def program(replica: Replica, ports: Ports) -> Program:
         controllers={name: found for name, found in controllers.items() if name in settings.controllers},
         signer=LocalSigner(authority, is_assigned, keys),
         start=listen,
-        refresh=rotation.find,  # the CA that this replica read before may be outdated
+        refresh=take_over,
         resynced=orphans.sweep,
         always=(rotation.follow_for_ever, listener.serve_for_ever),
         leading=(rotation.turn_for_ever,),
         statuses=Statuses(registry, sites).changed,
+        series=partial(site_series, store, sites),
     )
 
 

@@ -15,6 +15,8 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Any
 
+from prometheus_client.core import Metric
+
 from . import names
 from .engine.controller import Controllers, Signer
 from .engine.reconcile import Reconciler
@@ -34,6 +36,7 @@ from .settings import Settings
 from .site_status import SiteStatusWriter
 from .telemetry.health import Health
 from .telemetry.metrics import Metrics, QueueGauges
+from .telemetry.sites import LeaderCollector
 
 log = logging.getLogger(__name__)
 
@@ -48,6 +51,7 @@ class Program:
     start: called before the replica is ready. refresh: called by a new leader before it lists all objects.
     resynced: called after each relist. always: tasks of every replica. leading: tasks of the leader once it has listed
     all objects. statuses: returns objects of which only a status is kept, each with a new one or None.
+    series: returns the leader's metrics about sites.
     """
 
     controllers: Controllers
@@ -58,6 +62,7 @@ class Program:
     always: tuple[Task, ...]
     leading: tuple[Task, ...]
     statuses: Callable[[datetime], Iterable[tuple[Raw, Manifest | None]]]
+    series: Callable[[datetime], Iterable[Metric]]
 
 
 class Replica:
@@ -101,6 +106,7 @@ class Replica:
         self.health.before_scrape = self._measure
         self.health.leading = lambda: self.leading
         self.metrics.observe_store(self.store)
+        self.metrics.registry.register(LeaderCollector(lambda: self.leading, program.series))
         port = await self.health.serve(metrics_port)
         await program.start()
         self.health.ready = True

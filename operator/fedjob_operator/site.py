@@ -5,9 +5,12 @@ It shares no store, no CA and no API server with the hub. What the hub assigns b
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from datetime import datetime
 
+from prometheus_client.core import Metric
+
+from .controllers.common.conditions import TRUE
 from .controllers.sitejob import decide as sitejob
 from .controllers.sitepolicy.status import with_connection
 from .engine.controller import Controller
@@ -18,17 +21,23 @@ from .settings import SITE
 from .site_link.connection import HubLink
 from .site_link.site_jobs import SiteJobs
 from .site_status import policy_statuses
+from .telemetry.sites import Assigned, approvals, hub_connection
 
 
 def program(replica: Replica) -> Program:
     """Return the site's program."""
     settings, store = replica.settings, replica.store
     jobs = SiteJobs(replica.cluster, store, settings, replica.queue.add)
-    hub = HubLink(replica.cluster, settings, jobs, replica.reconcile_all)
+    hub = HubLink(replica.cluster, settings, jobs, replica.reconcile_all, replica.metrics.ends)
     store.site_job_changed = hub.site_job_changed
 
     def statuses(now: datetime) -> Iterable[tuple[Raw, Manifest | None]]:
         return ((raw, with_connection(raw, status, hub.state, now)) for raw, status in policy_statuses(store))
+
+    def series(now: datetime) -> Iterator[Metric]:
+        yield from hub_connection(connected=hub.state.status == TRUE, reason=hub.state.reason)
+        if settings.namespace not in store.forbidden:
+            yield from approvals([Assigned(hub.site, settings.namespace, tuple(store.site_jobs()))], now)
 
     return Program(
         controllers={SITE: Controller(store.site_job, sitejob.desired_state)},
@@ -39,6 +48,7 @@ def program(replica: Replica) -> Program:
         always=(),
         leading=(hub.follow, hub.report),
         statuses=statuses,
+        series=series,
     )
 
 

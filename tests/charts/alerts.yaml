@@ -43,6 +43,41 @@ tests:
       - {expr: 'count(ALERTS{alertstate="firing"})', eval_time: 25m, exp_samples: []}
       - {expr: count(ALERTS), eval_time: 55m, exp_samples: []}
 
+  - name: sites that go away, never come, are revoked or deleted, with a change of leader in minutes 8 to 10
+    interval: 1m
+    input_series:
+      - {series: 'fedjob_site_connected{namespace="sys", pod="a", site="away"}', values: 1x1 0x5 stale}
+      - {series: 'fedjob_site_connected{namespace="sys", pod="b", site="away"}', values: _x10 0x9 1x9}
+      - {series: 'fedjob_site_last_contact_timestamp_seconds{namespace="sys", pod="a", site="away"}', values: 60x7 stale}
+      - {series: 'fedjob_site_last_contact_timestamp_seconds{namespace="sys", pod="b", site="away"}', values: _x10 90x19}
+      - {series: 'fedjob_site_connected{namespace="sys", site="invited"}', values: 0x30}
+      - {series: 'fedjob_site_connected{namespace="sys", site="revoked"}', values: 0x30}
+      - {series: 'fedjob_site_last_contact_timestamp_seconds{namespace="sys", site="revoked"}', values: 0x30}
+      - {series: 'fedjob_site_approved{namespace="sys", site="revoked"}', values: 0x30}
+      - {series: 'fedjob_site_connected{namespace="sys", site="deleted"}', values: 0x3 stale}
+      - {series: 'fedjob_site_last_contact_timestamp_seconds{namespace="sys", site="deleted"}', values: 0x3 stale}
+    alert_rule_test:
+      - {alertname: FedjobRemoteSiteDisconnected, eval_time: 11m, exp_alerts: []}
+      - alertname: FedjobRemoteSiteDisconnected
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: sys, site: away}
+            exp_annotations:
+              summary: Site away is not connected to the hub.
+              description: Running jobs continue, but the site gets no new jobs and cannot renew its certificates.
+      - {alertname: FedjobRemoteSiteDisconnected, eval_time: 20m, exp_alerts: []}
+
+  - name: the operator of a site does not stand in for the hub's
+    interval: 1m
+    input_series:
+      - {series: 'fedjob_operator_build_info{namespace="site", pod="leader"}', values: 1x10}
+      - {series: 'fedjob_operator_build_info{namespace="site", pod="standby"}', values: 1x10}
+      - {series: 'fedjob_hub_connected{namespace="site", pod="leader"}', values: 1x10}
+    promql_expr_test:
+      - expr: ALERTS
+        eval_time: 6m
+        exp_samples: [{labels: 'ALERTS{alertname="FedjobOperatorAbsent", alertstate="firing", severity="critical"}', value: 1}]
+
   - name: no operator
     interval: 1m
     input_series: []

@@ -16,6 +16,8 @@ import yaml
 ROOT = Path(__file__).parents[2]
 FILES = ROOT / "charts" / "fedjob" / "files"
 ALERTS, DASHBOARD = FILES / "alerts.yaml", FILES / "dashboard.json"
+# By the name of their runbook and of their promtool tests.
+RULES = {"alerts": ALERTS, "site-alerts": ROOT / "charts" / "fedjob-site" / "files" / "alerts.yaml"}
 _PAGE = runpy.run_path(str(ROOT / "hack" / "metrics-page"))
 families, SUFFIXES = _PAGE["families"], _PAGE["SUFFIXES"]
 needs_promtool = pytest.mark.skipif(
@@ -35,11 +37,15 @@ def named(text: str) -> set[str]:
     return set(re.findall(r"(?<![\w.])fedjob_[a-z_]+[a-z](?![\w./])", text)) - {"fedjob_operator"}
 
 
+def alerts(name: str) -> dict[str, str]:
+    """Return the queries of a chart's alerts, by alert."""
+    groups = yaml.safe_load(RULES[name].read_text())["groups"]
+    return {rule["alert"]: rule["expr"] for group in groups for rule in group["rules"]}
+
+
 def expressions() -> dict[str, str]:
     """Return all queries by their place."""
-    found = {}
-    for group in yaml.safe_load(ALERTS.read_text())["groups"]:
-        found |= {f"alert {rule['alert']}": rule["expr"] for rule in group["rules"]}
+    found = {f"alert {alert}": expr for name in RULES for alert, expr in alerts(name).items()}
     for panel in json.loads(DASHBOARD.read_text())["panels"]:
         found |= {f"panel {panel['title']} {t['refId']}": t["expr"] for t in panel.get("targets", ())}
     return found
@@ -61,23 +67,29 @@ def test_pages_mention_existing_series(page: Path) -> None:
     assert named(page.read_text()) - known() - bare == set()
 
 
-def test_the_runbook_covers_exactly_the_alerts() -> None:
-    alerts = {where.removeprefix("alert ") for where in expressions() if where.startswith("alert ")}
-    told = set(re.findall(r"^### (Fedjob\w+)", (ROOT / "docs" / "guides/on-call/alerts.md").read_text(), re.M))
-    assert told == alerts
+@pytest.mark.parametrize("name", RULES)
+def test_the_runbook_covers_exactly_the_alerts(name: str) -> None:
+    told = set(re.findall(r"^### (Fedjob\w+)", (ROOT / "docs" / f"guides/on-call/{name}.md").read_text(), re.M))
+    assert told == alerts(name).keys()
 
 
 @pytest.mark.integration
 @needs_promtool
-def test_alerts_pass_their_promtool_tests() -> None:
-    subprocess.run(["promtool", "test", "rules", str(ROOT / "tests" / "charts" / "alerts.yaml")], check=True)
+@pytest.mark.parametrize("name", RULES)
+def test_alerts_pass_their_promtool_tests(name: str) -> None:
+    subprocess.run(["promtool", "test", "rules", str(ROOT / "tests" / "charts" / f"{name}.yaml")], check=True)
 
 
-def test_every_alert_has_a_promtool_test() -> None:
-    tried = (ROOT / "tests" / "charts" / "alerts.yaml").read_text()
-    for where in expressions():
-        if where.startswith("alert "):
-            assert where.removeprefix("alert ") in tried
+@pytest.mark.parametrize("name", RULES)
+def test_every_alert_has_a_promtool_test(name: str) -> None:
+    tried = (ROOT / "tests" / "charts" / f"{name}.yaml").read_text()
+    assert [alert for alert in alerts(name) if alert not in tried] == []
+
+
+def test_every_selector_of_a_sites_alerts_has_the_namespace_that_the_chart_replaces() -> None:
+    for alert, expr in alerts("site-alerts").items():
+        series = re.findall(r"\b(?:fedjob|process)_\w+", expr)
+        assert len(re.findall(r'\{(?:site_)?namespace="fedjob"\}', expr)) == len(series), alert
 
 
 @pytest.mark.integration

@@ -18,6 +18,9 @@
 also erased a stored `floor`, and Helm 3 sends no field that is unchanged in the manifest: it returns as `limits`. */}}
 {{- define "fedjob-site.policy" -}}
 {{- $policy := omit .Values.policy "floor" }}
+{{- with (include "fedjob-site.metrics" . | fromYaml).clientsFrom }}{{ $_ := set $policy "metrics" (dict "scrapeFrom" .) }}{{ end }}
+{{- /* Server-side apply turns an object that loses its last field into null, which the API server rejects. */}}
+{{- if not $policy.metrics }}{{ $_ := unset $policy "metrics" }}{{ end }}
 {{- with .Values.policy.floor }}
 {{- $name := "floor" }}
 {{- if and $.Release.IsUpgrade (empty $policy.limits) }}

@@ -3,6 +3,7 @@ files/site-role.yaml links to operator/site-role.yaml. */}}
 {{- if include "fedjob-site.remote" . }}
 {{- $labels := include "fedjob-site.labels" . | fromYaml }}
 {{- $name := include "fedjob-site.operator" . }}
+{{- $metrics := include "fedjob-site.metrics" . | fromYaml }}
 {{- if .Values.joinCode }}
 apiVersion: v1
 kind: Secret
@@ -54,6 +55,9 @@ spec:
   template:
     metadata:
       labels: {{- merge (include "fedjob-site.selector" . | fromYaml) $labels | toYaml | nindent 8 }}
+      {{- if $metrics.annotateOperator }}
+      annotations: {prometheus.io/scrape: "true", prometheus.io/port: "8080"}
+      {{- end }}
     spec:
       serviceAccountName: {{ $name | quote }}
       automountServiceAccountToken: true
@@ -96,6 +100,9 @@ spec:
             {{- end }}
             {{- with .Values.tcpBufferMiB }}
             - {{ printf "--tcp-buffer-mib=%d" (int64 .) | quote }}
+            {{- end }}
+            {{- if not $metrics.annotateClients }}
+            - --scrape-annotations=no
             {{- end }}
             {{- with .Values.operator.extraArgs }}
             {{- toYaml . | nindent 12 }}

@@ -4,7 +4,7 @@ groups:
   - name: fedjob-operator
     rules:
       - alert: FedjobOperatorAbsent
-        expr: absent(fedjob_operator_build_info)
+        expr: absent(fedjob_operator_build_info unless on (namespace) fedjob_hub_connected)  # not that of a site
         for: 5m
         labels: {severity: critical}
         annotations:
@@ -87,6 +87,17 @@ groups:
         annotations:
           summary: The rotation of the hub's CA is waiting for {{ $value }} certificates.
           description: The operator should reissue them within minutes.
+      - alert: FedjobRemoteSiteDisconnected
+        # Only the leader has these series; last_over_time bridges a change of leader.
+        expr: |
+          max by (namespace, site) (last_over_time(fedjob_site_connected[5m])) == 0
+            and on (namespace, site) last_over_time(fedjob_site_last_contact_timestamp_seconds[5m])
+            unless on (namespace, site) last_over_time(fedjob_site_approved[5m]) == 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: Site {{ $labels.site }} is not connected to the hub.
+          description: Running jobs continue, but the site gets no new jobs and cannot renew its certificates.
   - name: fedjob-jobs
     # These alerts carry the job's `namespace`, not the scrape target's, so that they reach the job's team.
     rules:

@@ -107,6 +107,7 @@ class Reconciler:
             self.queue.forget(key)
             self.store.rejected_site_jobs.pop(key, None)
             self.store.unsigned.pop(key, None)
+            self.store.certificates.pop((key.namespace, key.name), None)  # of a SiteJob, whose Secret has its name
             self._fresh.discard(key)
             await self.controllers[key.controller].gone(key)
             return None

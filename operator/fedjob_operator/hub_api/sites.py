@@ -51,11 +51,16 @@ class SiteApi:
     reconcile: Callable[[Key], None]
     contacts: dict[str, float] = field(default_factory=dict)
     _began: float = 0.0
+    _heard: dict[str, float] = field(default_factory=dict)  # by site: when its last request arrived
     _news: defaultdict[str, asyncio.Event] = field(default_factory=lambda: defaultdict(asyncio.Event))
     _waiting: dict[str, object] = field(default_factory=dict)  # the request of each site that may wait
     _unreadable: dict[str, int] = field(default_factory=dict)  # by UID: version of a SiteJob that cannot be sent
 
     def __post_init__(self) -> None:
+        self.begin()
+
+    def begin(self) -> None:
+        """Count silence from now: no site could reach this replica while it was on standby."""
         self._began = self.clock()
 
     def routes(self) -> list[web.RouteDef]:
@@ -68,6 +73,10 @@ class SiteApi:
         if silence < _SILENT_SECONDS:
             return State(TRUE, "Connected") if site in self.contacts else None
         return State(FALSE, "Disconnected", "the site does not connect; see the status of its SitePolicy")
+
+    def silent_seconds(self, site: str) -> float:
+        """Return the time since a site's last request, or since `begin` if there was none."""
+        return self.clock() - self._heard.get(site, self._began)
 
     def changed(self, site: str) -> None:
         """Wake the site's waiting request, as one of its assignments has changed."""
@@ -126,7 +135,8 @@ class SiteApi:
 
     async def _changes(self, site: str, peer: Peer, asked: link.Sync, held: Mapping[str, str]) -> link.Synced:
         """Return what the site has to change. Waits for it at most as long as the site asks for."""
-        until = self.clock() + asked.wait
+        self._heard[site] = self.clock()
+        until = self._heard[site] + asked.wait
         self.contacts[site] = max(until, self.contacts.get(site, 0.0))
         turn = object()
         if asked.wait:
@@ -248,7 +258,9 @@ class SiteApi:
     def _jobs(self, site: str) -> list[SiteJob]:
         """Return the SiteJobs that a site should have: those of ended jobs stay for a while, for their logs."""
         jobs = sorted(self.registry.store.remote_jobs(site), key=lambda job: job.created, reverse=True)
-        return [*_running(jobs), *[job for job in jobs if job.over][:_MOST_ENDED]]
+        # A site cannot tell an ended job from a suspended one, and would ask for its approval for ever.
+        ended = [job for job in jobs if job.over and job.accepted[1] != "NeedsApproval"]
+        return [*_running(jobs), *ended[:_MOST_ENDED]]
 
     def _assignments(self, jobs: Iterable[SiteJob]) -> Iterator[link.Assignment]:
         """Yield as many assignments as a reply takes, without those that this version cannot read."""

@@ -183,6 +183,11 @@ class SiteJob:
     created: str = ""
     usage: Usage = NOTHING_USED
 
+    @property
+    def needs_approval(self) -> bool:
+        """Whether the job waits for a person at the site."""
+        return self.accepted[1] == "NeedsApproval" and not self.over
+
 
 @dataclass(frozen=True, slots=True)
 class Entry:

@@ -63,13 +63,14 @@ class HubLink:
     """The connection of a site's leading replica. Implements `engine.controller.Signer`.
 
     cluster: writes only while this replica leads. changed: called when the hub's trust bundle has changed.
-    state: the condition Connected, for people.
+    ends: receives the expiry of the site's certificate and of the hub's CA. state: the condition Connected, for people.
     """
 
     cluster: Cluster
     settings: Settings
     jobs: SiteJobs
     changed: Callable[[], None]
+    ends: dict[str, float] = field(default_factory=dict)
     state: State = field(default_factory=lambda: State(FALSE, "Connecting"))
     _known: Registration | None = None
     _joining: Registration | None = None
@@ -89,6 +90,11 @@ class HubLink:
     )
     _signing_seconds: Rate = field(default_factory=lambda: Rate(limits.SIGNING_WAIT.value, _SIGNING_BURST_SECONDS))
 
+    @property
+    def site(self) -> str:
+        """The site's name at its hub, "" until it is enrolled."""
+        return self._known.site if self._known is not None else ""
+
     async def load(self) -> None:
         """Read the site's identity, before its jobs are reconciled."""
         place = self.settings.namespace
@@ -97,6 +103,7 @@ class HubLink:
             found = registration.from_secret(raw) if raw is not None else None
             if name == names.SITE_SECRET:
                 self._known = found
+                self.ends.update(found.ends() if found is not None else {})
             else:
                 self._joining = found
         space = await self.cluster.get(names.NAMESPACE, "", place)
@@ -250,6 +257,7 @@ class HubLink:
         await self._saves.wait()
         await self.cluster.apply(registration.to_secret(known, self.settings.namespace))
         before, self._known = self._known, known
+        self.ends.update(known.ends())
         if before is not None and before.trust != known.trust:
             self.changed()
 

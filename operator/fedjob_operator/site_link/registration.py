@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import base64
+import contextlib
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+
+from cryptography import x509
 
 from fedjob.security import certificates
 from fedjob.security.certificates import Credentials
 from fedjob.security.join_code import JoinCode
 
 from .. import names
-from ..kube.certificate_secret import CA, CERT, FORMAT, KEY, check_format, encoded
+from ..kube.certificate_secret import CA, CERT, FORMAT, KEY, check_format, encoded, fingerprint
 from ..resources.observed import Raw
 from ..resources.plan import Manifest
 from ..resources.trust import Trust
@@ -47,6 +50,16 @@ class Registration:
     def credentials(self) -> Credentials:
         """The credentials of the site's operator."""
         return Credentials(self.key, self.certificate, self.trust.bundle.encode())
+
+    def ends(self) -> dict[str, float]:
+        """Return when the site's certificate and the hub's current CA expire, in Unix time by role."""
+        found = {}
+        with contextlib.suppress(ValueError):  # of a damaged Secret, which the condition Connected reports
+            found["site-operator"] = certificates.not_after(self.certificate).timestamp()
+            for authority in x509.load_pem_x509_certificates(self.trust.bundle.encode()):
+                if fingerprint(authority) == self.trust.issuer:
+                    found["authority"] = authority.not_valid_after_utc.timestamp()
+        return found
 
 
 def first(code: JoinCode) -> Registration:

@@ -77,7 +77,7 @@ class Metrics:
         )
         self.events = Counter("fedjob_events_emitted", "Kubernetes events posted.", ("type", "reason"), registry=r)
         self.issued = Counter("fedjob_certificates_issued", "Certificates issued.", ("role",), registry=r)
-        self.ends: dict[str, float] = {}  # expiry of certificates outside jobs: the CA's and the hub's
+        self.ends: dict[str, float] = {}  # expiry of certificates outside jobs: the CA's and the operator's
         self.authority_phase = Gauge(
             "fedjob_authority_rotation", "1 for the current phase of the CA rotation.", ("phase",), registry=r
         )

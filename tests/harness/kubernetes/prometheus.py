@@ -55,6 +55,10 @@ class Prometheus:
         mine = [a for a in alerts if a["labels"].get("namespace", namespace) == namespace]
         return {a["labels"]["alertname"]: str(a["annotations"]["summary"]) for a in mine}
 
+    def holds(self, alert: str) -> bool:
+        """Return whether the expression of an alert is true, however briefly so far."""
+        return any(a["labels"]["alertname"] == alert for a in self.ask("alerts")["alerts"])
+
 
 def fixed(*targets: str) -> dict[str, Any]:
     """Return a configuration that scrapes fixed targets, as host:port."""
@@ -68,14 +72,14 @@ def listed(*files: Path) -> dict[str, Any]:
 
 @contextmanager
 def prometheus(
-    folder: Path, *scrapes: dict[str, Any], enter: Sequence[str] = (), host: str = "127.0.0.1"
+    folder: Path, *scrapes: dict[str, Any], enter: Sequence[str] = (), host: str = "127.0.0.1", rules: Path = ALERTS
 ) -> Iterator[Prometheus]:
     """Run Prometheus inside the block. enter: command prefix for another network. host: its address there."""
     binary = shutil.which("prometheus")
     assert binary, "prometheus is missing; run `hack/packages metrics`"
     config = {
         "global": {"scrape_interval": _SCRAPE, "evaluation_interval": "500ms", "scrape_timeout": _SCRAPE},
-        "rule_files": [str(ALERTS)],
+        "rule_files": [str(rules)],
         "scrape_configs": list(scrapes),
     }
     (folder / "prometheus.yaml").write_text(yaml.safe_dump(config))

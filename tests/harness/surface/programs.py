@@ -90,7 +90,7 @@ def signals(root: Path) -> Iterator[Entry]:
     for row in re.finditer(r"^\| `(fedjob_\w+)` \| (\w+) \|(.*?)\|", (root / _METRICS_PAGE).read_text("utf-8"), re.M):
         yield f"metric {row[1]}", {"kind": row[2]}
         yield from ((f"metric {row[1]} label {label}", {}) for label in re.findall(r"\w+", row[3]))
-    alerts = (root / "charts/fedjob/files/alerts.yaml").read_text("utf-8")
+    alerts = "".join(path.read_text("utf-8") for path in sorted(root.glob("charts/*/files/alerts.yaml")))
     yield from ((f"alert {name}", {}) for name in re.findall(r"- alert: (\w+)", alerts))
     for table in (name for name in vars(reasons) if name.endswith("_CONDITIONS")):
         for kind, condition in getattr(reasons, table).items():

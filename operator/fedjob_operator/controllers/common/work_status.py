@@ -24,7 +24,7 @@ def work_status(before: Raw, jobs: list[SiteJob]) -> dict[str, Any]:
     open_to_all = [job for job in jobs if not job.over]
     return {
         "activeJobs": sum(job.running[0] == TRUE for job in open_to_all),
-        "waitingForApproval": sum(job.accepted[1] == "NeedsApproval" for job in open_to_all),
+        "waitingForApproval": sum(job.needs_approval for job in jobs),
         **last_refusal(before, jobs),
     }
 

@@ -28,6 +28,10 @@ from harness.kubernetes.prometheus import ROOT, Prometheus, fixed, listed, prome
 
 pytestmark = pytest.mark.measure("C3")
 
+# These need a site in another cluster; test_remote_sites.py has them.
+OF_A_SITE = {"fedjob_hub_connected", "fedjob_hub_connection_info"}
+REMOTE_PANELS = ("Sites in other clusters", "Time since last contact")
+
 # In the second round, b sends NaN. In the third of four, b waits while a file exists.
 SCRIPT = """
 import os
@@ -102,6 +106,7 @@ def test_prometheus_receives_every_metric_family(
         of_the_operator(watching, job.namespace, until)
         of_the_run(watching, read_history(run_folder / "history.jsonl"), until)
         page = set(re.findall(r"^\| `(fedjob_[a-z_]+)`", (ROOT / "docs" / "reference/metrics.md").read_text(), re.M))
+        page -= OF_A_SITE
         told = watching.known()
         missing = {name for name in page if name not in told and name.removesuffix("_total") not in told}  # by format
         measured(
@@ -148,7 +153,7 @@ def monitors(folder: Path) -> list[Any]:
 def on_the_dashboard(watching: Prometheus, until: Any, namespace: str = ".*") -> None:
     """Check that every panel of the dashboard has data for the jobs of a namespace."""
     board = json.loads((ROOT / "charts" / "fedjob" / "files" / "dashboard.json").read_text())
-    for panel in board["panels"]:
+    for panel in (panel for panel in board["panels"] if panel["title"] not in REMOTE_PANELS):
         for target in panel.get("targets", ()):
             query = target["expr"].replace("$__range", "1m").replace("$namespace", namespace).replace("$job", ".*")
             until(f"data for {panel['title']}", lambda q=query: watching.query(q))

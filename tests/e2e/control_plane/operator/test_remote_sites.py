@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import shutil
 import signal
 import subprocess
 import time
@@ -29,8 +30,11 @@ from harness import releases
 from harness.gateway import before_operator, proxy
 from harness.kubernetes import pod_processes
 from harness.kubernetes.control_plane import ADMIN, OPERATOR, ControlPlane, control_plane
+from harness.kubernetes.helm import Helm
 from harness.kubernetes.kube import Kube, until
+from harness.kubernetes.prometheus import Prometheus
 from harness.kubernetes.replica import Operator, begin
+from harness.kubernetes.site_monitoring import hub_and_site
 
 from ...conftest import BINARIES, install
 from .conftest import RBAC, ROOT, SYSTEM, Kubelet, TheJob, allow_all, sites_of
@@ -281,8 +285,40 @@ def test_a_join_code_works_for_one_key_and_a_copied_identity_in_one_place(
     until("the original to be connected", lambda: hub.condition(joined, "Connected") == "Connected")
 
 
-def test_a_revoked_site_is_refused_until_it_is_approved_again(hub: Hub, site: Site, joined: str) -> None:
+def watched(hub: Hub, site: Site) -> contextlib.AbstractContextManager[Prometheus]:
+    """Return a Prometheus that scrapes the running replicas of both."""
+    ports = [hub.ports.metrics], [one.metrics for one in site.operators if one.alive]
+    return hub_and_site(Helm(Path(os.environ[BINARIES], "helm"), site.folder), *ports, site.namespace)
+
+
+@pytest.fixture
+def watching(hub: Hub, site: Site, joined: str) -> Iterator[Prometheus]:
+    """A Prometheus that has seen the site connected, at both ends."""
+    with watched(hub, site) as found:
+        until("both ends in Prometheus", lambda: connected(found, joined) == [1, 1])
+        yield found
+
+
+def connected(watching: Prometheus, name: str) -> list[float]:
+    """Return the samples of a site's connection: the hub's, then the site's."""
+    queries = f'fedjob_site_connected{{site="{name}"}}', "fedjob_hub_connected"
+    return [value for query in queries for value in watching.query(query).values()]
+
+
+def test_a_revoked_site_is_refused_until_it_is_approved_again(
+    hub: Hub, site: Site, joined: str, watching: Prometheus
+) -> None:
+    board = json.loads((ROOT / "charts" / "fedjob" / "files" / "dashboard.json").read_text())
+    panels = {panel["title"]: panel["targets"][0]["expr"] for panel in board["panels"] if "targets" in panel}
+    assert watching.query(panels["Sites in other clusters"])[joined,] == 1
+    assert -1 < watching.query(panels["Time since last contact"])[joined,] < 60
+    left = watching.query('min by (role) (fedjob_certificate_not_after_timestamp_seconds{pod=~"site.*"}) - time()')
+    assert 6.9 * 86400 < left["site-operator",] < 7 * 86400 < left["authority",]
+    assert not watching.query('{__name__=~"fedjob_(site|hub)_.*", exported_namespace!=""}')
     assert hub.run("site", "revoke", joined).returncode == 0
+    until("the site's alert", lambda: watching.holds("FedjobHubDisconnected") and connected(watching, joined) == [0, 0])
+    assert watching.query("sum by (reason) (fedjob_hub_connection_info)") == {("NotApproved",): 1}
+    assert not watching.holds("FedjobRemoteSiteDisconnected")
     until("the site to learn it", lambda: site.connection()[0] == "NotApproved")
     until("the hub to show it", lambda: hub.condition(joined, "Enrolled") == "NotApproved")
     listed = json.loads(hub.run("site", "list", "-o", "json").stdout)["items"]
@@ -291,6 +327,51 @@ def test_a_revoked_site_is_refused_until_it_is_approved_again(hub: Hub, site: Si
     assert (wrong.returncode, "another key" in wrong.stderr) == (3, True)
     assert hub.run("site", "approve", joined, hub.status(joined)["enrolment"]["key"][:12]).returncode == 0
     until("the site to be connected", lambda: site.connection()[0] == "Connected")
+    until("the alert to end", lambda: not watching.holds("FedjobHubDisconnected"))
+
+
+@pytest.mark.nightly
+def test_the_alerts_of_a_site_follow_approvals_a_silent_hub_a_new_leader_and_an_outage(
+    training: TheJob, hub: Hub, site: Site, joined: str
+) -> None:
+    first, [assigned] = site.operators[0], site.site_jobs()
+    second, name = site.start(identity="site-2"), assigned["metadata"]["name"]
+    waiting = f'fedjob_site_waiting_approvals{{site="{joined}"}}'
+    with watched(hub, site) as watching:
+        until("three replicas", lambda: watching.query("sum(up)") == {(): 3})
+        until("one sample from each end", lambda: connected(watching, joined) == [1, 1])
+        until("no alert", lambda: not watching.ask("alerts")["alerts"])
+
+        [rule] = site.admin.get(names.SITE_POLICY, site.namespace, "default")["spec"]["rules"]
+        manual = {"spec": {"rules": [{**rule, "approval": "Manual"}]}}
+        site.admin.patch(names.SITE_POLICY, site.namespace, "default", manual)
+        until("both ends to count the job", lambda: list(watching.query(waiting).values()) == [1, 1])
+        assert not watching.holds("FedjobApprovalWaiting")
+        earlier = f"{datetime.now(UTC) - timedelta(hours=2):%Y-%m-%dT%H:%M:%SZ}"
+        conditions = [{**one, "lastTransitionTime": earlier} for one in site.site_jobs()[0]["status"]["conditions"]]
+        site.admin.patch(names.SITE_JOB, site.namespace, name, {"status": {"conditions": conditions}}, "/status")
+        until("the alert", lambda: "for 2h" in watching.firing(site.namespace).get("FedjobApprovalWaiting", ""))
+
+        first.kill()
+        of_the_second = f'fedjob_site_approval_wait_seconds{{pod="site-{second.metrics}"}} > 7200'
+        until("the new leader to know the age", lambda: watching.query(of_the_second), 60)
+        until("it to be connected", lambda: connected(watching, joined) == [1, 1])
+        training.kube.delete(names.FEDERATED_JOB, training.namespace, training.name)
+        until("the alert to end", lambda: not watching.holds("FedjobApprovalWaiting"))
+
+        os.kill(hub.operators[-1].pid, signal.SIGSTOP)  # connections stay open, and nothing answers
+        until("the site to notice", lambda: watching.query('fedjob_hub_connection_info{reason="HubUnreachable"}'), 90)
+        until("the hub to be missed", lambda: watching.holds("FedjobOperatorAbsent"))
+        hub.operators[-1].kill()
+        assert not watching.holds("FedjobSiteOperatorAbsent")
+        second.kill()
+        until("the site to be missed", lambda: watching.holds("FedjobSiteOperatorAbsent"))
+    hub.start()
+    shutil.rmtree(site.folder / "tsdb")
+    with watched(hub, site) as watching:
+        until("the new hub to miss the site", lambda: watching.holds("FedjobRemoteSiteDisconnected"), 90)
+        training.kube.delete(names.FEDERATED_SITE, SYSTEM, joined)
+        until("its series to vanish", lambda: not watching.query(f'{{__name__=~"fedjob_.*", site="{joined}"}}'))
 
 
 # Whatever happens, it joins again. Each line of `events` has a time.

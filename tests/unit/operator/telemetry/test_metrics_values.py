@@ -144,4 +144,8 @@ def test_the_metrics_page_lists_exactly_these_series() -> None:
         PAGE.read_text().partition("<!-- written by hack/metrics-page: operator -->")[2].partition("<!-- end -->")[0]
     )
     page = set(re.findall(r"^\| `(fedjob_[a-z_]+)`", table, re.M))
+    page -= {  # test_site_series.py has their values
+        "fedjob_hub_connected", "fedjob_hub_connection_info", "fedjob_site_approval_wait_seconds",
+        "fedjob_site_connected", "fedjob_site_last_contact_timestamp_seconds", "fedjob_site_waiting_approvals",
+    }  # fmt: skip
     assert page == {name.removesuffix("_sum").removesuffix("_count") for name in EXPECTED}
