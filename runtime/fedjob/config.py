@@ -49,6 +49,8 @@ _PLACES = re.compile(
 )
 _sessions: list[int] = []  # the process of each open session; a fork inherits those of its parent
 LogFormat = Literal["text", "json"]
+# Not a field of ServerConfig, as the servers of earlier releases reject unknown ones.
+COMPLETED_ROUNDS_VARIABLE = "FEDJOB_COMPLETED_ROUNDS"
 _MALLOC_BYTES = (1 << 31) - 1  # glibc's largest threshold
 MALLOC_ENVIRONMENT: Mapping[str, str] = {
     "MALLOC_ARENA_MAX": "1",

@@ -135,7 +135,10 @@ class Inbox:
     def answered(self, result: wire.Announce, stream: int) -> None:
         """Record that the server has decided on the result of a task. stream: the newest one now."""
         if not result.HasField("rule"):  # else it is a task of this site, which may be among the receivers
-            self._answered[name(result.key)] = stream
+            key = name(result.key)
+            # After an earlier round, later ones come again: the server has gone back to an older state.
+            self._answered = {known: at for known, at in self._answered.items() if known[1] <= key[1]}
+            self._answered[key] = stream
 
     def done(self, key: wire.Key) -> None:
         """Remove a task, unless a newer one has replaced it."""

@@ -299,7 +299,7 @@ class Machine:
         key, outer = event.key, self.tasks.get(event.key.parent)
         if key in self.tasks:
             return self._effects.append(Receipt(True))  # from an earlier process of the site, or the receipt was lost
-        if outer is None and self._comes_again(key.parent):
+        if outer is None and self._comes_again(key.parent, event.site):
             return self._effects.append(Wait(0.0))
         if outer is None or not outer.waits_for(event.site):
             return self._refuse("PastRound", f"{key.parent.text} is over for this site")
@@ -333,7 +333,7 @@ class Machine:
             if task.answered[site] == event.upload:
                 return self._effects.append(Receipt(True))  # the first receipt was lost on its way
             return self._refuse("AlreadyAnswered", f"{key.text} already has this site's {key.kind} result")
-        if task is None and self._comes_again(key):
+        if task is None and self._comes_again(key, site):
             return self._effects.append(Wait(0.0))
         if task and task.waits_for(site):
             return None
@@ -343,11 +343,14 @@ class Machine:
         self._log("warning", site, f"refused {site}: PastRound: {why}")
         return self._refuse("PastRound", why)
 
-    def _comes_again(self, key: TaskKey) -> bool:
+    def _comes_again(self, key: TaskKey, site: str) -> bool:
         """Return whether a restarted server has yet to reach this task, which an earlier process sent."""
         if key.sender and key.parent in self.tasks:
             return False
         if self._kinds[key.kind].once and any(not self._kinds[open_.kind].once for open_ in self.tasks):
+            return False
+        # The server has gone back to an older state, and cannot reach the task without this site's earlier results.
+        if any(task.key.round < key.round and task.waits_for(site) for task in self.tasks.values()):
             return False
         return self.end is None and key.round > self._saved
 

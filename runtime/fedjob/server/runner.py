@@ -56,7 +56,16 @@ from ..text.formatting import plural, round_text
 from ..workflows import algorithm_for, custom, finite, holding
 from ..workflows.algorithm import AnyAlgorithm, State
 from ..workflows.early_stopping import reached, unsent
-from . import EXIT_COMPLETE, EXIT_FAILED, EXIT_INTERRUPTED, EXIT_SOFTWARE, buffer_checks, final_model, initial_model
+from . import (
+    EXIT_COMPLETE,
+    EXIT_FAILED,
+    EXIT_INTERRUPTED,
+    EXIT_SOFTWARE,
+    buffer_checks,
+    earlier_rounds,
+    final_model,
+    initial_model,
+)
 from .best_model import BestKeeper
 from .statistics_file import statistics_file
 from .status import JobProgress
@@ -225,6 +234,7 @@ def drive(run: JobRun, sync: type[checkpoint.BackgroundSync] = checkpoint.Backgr
     algorithm = algorithm_of(run.config)
     checkpoint.tidy(folder)
     state = _saved(run)
+    earlier_rounds.check(state.round if state else None, run.config.state, run.coordinator.warn)
     background = sync(folder, [run.config.run / HISTORY_FILE], run.coordinator.recycled)
     workflow, reason = _remaining(spec.workflow.model_copy(update={"quorum": spec.effective_quorum}), run.progress)
     if state is None:
