@@ -1295,7 +1295,7 @@ spec:
                 type: boolean
                 default: false
               ttlSecondsAfterFinished:
-                description: 'Seconds after which a finished job is deleted. Default: never.'
+                description: 'Seconds after which a finished job is deleted, with its server''s volume and the model on it. Default: never.'
                 type: integer
                 format: int64
                 minimum: 0
@@ -1785,6 +1785,11 @@ spec:
                     minimum: 0
                   countedRound:
                     description: Number of completed rounds at the last counted restart.
+                    type: integer
+                    format: int64
+                    minimum: 0
+                  completedRounds:
+                    description: Number of rounds that were complete when the current run started.
                     type: integer
                     format: int64
                     minimum: 0

@@ -21,7 +21,7 @@ from . import names
 from .engine.controller import Controllers, Signer
 from .engine.reconcile import Reconciler
 from .engine.workqueue import WorkQueue
-from .kube import watch
+from .kube import children_check, watch
 from .kube.access_check import AccessCheck
 from .kube.cache import Store
 from .kube.client import ApiError, Cluster
@@ -145,6 +145,7 @@ class Replica:
             watch.watch(self.access, self._hear, self.metrics.watch_restarts.inc),
             self.relist.follow(),
             self._access_check.follow(),
+            children_check.poll_for_ever(self.relist),
             SiteStatusWriter(self.cluster, self.access, program.statuses).tell_for_ever(),
             *(self.queue.work(one_pass) for _ in range(self.settings.workers)),
             self._resync_for_ever(program.resynced),

@@ -275,7 +275,12 @@ class Reconciler:
         except ApiError as e:
             if e.conflict:
                 raise Outdated from e
-            raise
+            if e.status != 403 or target.kind != names.SITE_JOB.name or target.namespace == key.namespace:
+                raise
+            # An uninstalled site has removed the Role, which is no error of the job. Its policy owns the SiteJob.
+            log.warning("cannot delete a SiteJob", extra={"key": str(key), "object": target.name, "error": str(e)})
+            self.doubt()
+            return
         log.info("deleted", extra={"key": str(key), "kind": target.kind, "object": target.name})
 
     async def _check_alone(self, key: Key, labels: Any) -> None:

@@ -22,6 +22,7 @@ from typing import TypeVar
 
 from .. import names
 from ..names import Kind
+from ..resources.claim import Claim, read_claim
 from ..resources.keys import Key, keys
 from ..resources.observed import (
     BatchJob,
@@ -47,7 +48,7 @@ from ..settings import HUB, SITE
 
 Place = tuple[str, str, str]  # kind, namespace, name
 File = tuple[str, str, str]  # UID of the FederatedJob, role, site; for SiteJobs the role is _ASSIGNED
-Record = BatchJob | Pod | Site | SiteJob | Entry
+Record = BatchJob | Pod | Site | SiteJob | Entry | Claim
 
 _ASSIGNED = "assigned"
 _WHOLE = frozenset({names.FEDERATED_JOB.name, names.FEDERATED_SITE.name, names.SITE_JOB.name, names.SITE_POLICY.name})
@@ -56,7 +57,7 @@ _STATUS = frozenset({names.JOB.name, names.POD.name})
 
 _READERS: dict[str, Callable[[Raw], Record]] = {
     names.FEDERATED_JOB.name: read_entry, names.FEDERATED_SITE.name: read_site, names.SITE_JOB.name: read_site_job,
-    names.JOB.name: read_job, names.POD.name: read_pod,
+    names.JOB.name: read_job, names.POD.name: read_pod, names.VOLUME_CLAIM.name: read_claim,
 }  # fmt: skip
 _OF_THE_HUB = frozenset({names.FEDERATED_SITE, names.FEDERATED_JOB, names.VOLUME_CLAIM, names.DISRUPTION_BUDGET})
 _CHILDREN = (
@@ -230,6 +231,7 @@ class Store:
             return None
         raw = self._parse(place)
         uid = raw["metadata"]["uid"]
+        base = names.base(key.name, uid)
         server, aggregators = (
             [p for p in sorted(self._files.get((uid, role, ""), ())) if p[1] == key.namespace]
             for role in (names.SERVER, names.AGGREGATOR)
@@ -245,13 +247,14 @@ class Store:
             job=raw,
             server_jobs=self._jobs(server),
             pods=self._pods(server),
+            claim=next((claim for claim in self._records(Claim, server) if claim.name == base), None),
             aggregator_jobs=self._jobs(aggregators),
             aggregator_pods=self._pods(aggregators),
             sites=sites,
             usable=tuple(sorted(s.name for s in others if s.approved and key.namespace in s.allowed)),
             site_jobs=self._records(SiteJob, assigned),
             children=(*self._children([*server, *aggregators, *assigned], uid), *((foreign,) if foreign else ())),
-            certificate=self.certificates.get((key.namespace, names.base(key.name, uid))),
+            certificate=self.certificates.get((key.namespace, base)),
             last_error=self.last_error.get(key, ""),
             unsigned=self.unsigned.get(key),
             rejected_site_jobs=dict(self.rejected_site_jobs.get(key, {})),
@@ -332,6 +335,16 @@ class Store:
     def assigned_by(self, job: Key) -> list[Raw]:
         """Return the SiteJobs that name this FederatedJob."""
         return [self._parse(p) for p in list(self._of_kind[names.SITE_JOB.name]) if job in self._objects[p].keys]
+
+    def namespaces_of(self, kind: str) -> set[str]:
+        """Return the namespaces that have objects of a kind."""
+        return {place[1] for place in self._of_kind[kind]}
+
+    def busy_namespaces(self) -> set[str]:
+        """Return the namespaces of the FederatedJobs that have not ended, and of the Jobs that have not."""
+        jobs = (p for p in self._of_kind[names.FEDERATED_JOB.name] if not self._records(Entry, (p,))[0].over)
+        runs = (p for p in self._of_kind[names.JOB.name] if not self._records(BatchJob, (p,))[0].finished)
+        return {place[1] for place in (*jobs, *runs)}
 
     def sizes(self) -> dict[str, int]:
         """Return the number of objects of each kind."""

@@ -13,7 +13,7 @@ from __future__ import annotations
 import asyncio
 import itertools
 import logging
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
 
 from .. import names
@@ -132,16 +132,30 @@ class Relist:
         self.access.admits(space)
         self._add(*self.store.all_keys())
 
+    async def take(self, kind: Kind, spaces: Collection[str]) -> None:
+        """List a kind in those of the namespaces that are watched. Raises ApiError."""
+        for space in self.access.spaces() if spaces else ():
+            try:
+                if not space or space in spaces:
+                    await self._take_one(kind, space)
+            except ApiError as e:
+                if not self.access.forbids(space, e):
+                    raise
+
+    def _accept(self, kind: Kind) -> str:
+        """Return how much to list of a kind: of most children, decisions need only the metadata."""
+        return METADATA if kind in children(self._controllers) and kind is not names.VOLUME_CLAIM else JSON
+
     async def _take_one(self, kind: Kind, space: str) -> None:
-        accept = METADATA if kind in children(self._controllers) else JSON
         places, version = await self._patiently(
-            kind, space, accept, lambda page: self._add(*self.store.listed(kind.name, page))
+            kind, space, self._accept(kind), lambda page: self._add(*self.store.listed(kind.name, page))
         )
         self._add(*self.store.keep(kind.name, [space], places, version))
 
     async def _take_all(self, kind: Kind) -> None:
-        accept = METADATA if kind in children(self._controllers) else JSON
-        self._add(*await self._walk(kind, accept, lambda page: self._add(*self.store.listed(kind.name, page))))
+        self._add(
+            *await self._walk(kind, self._accept(kind), lambda page: self._add(*self.store.listed(kind.name, page)))
+        )
 
     async def _compare(self, kind: Kind) -> None:
         late: list[Raw] = []

@@ -18,6 +18,7 @@ from fedjob.text.sanitize import one_line
 
 from ..names import FEDERATED_JOB, HASH_ANNOTATION, REMOTE_LABEL, ROLE_LABEL, RUN_LABEL, SITE_LABEL
 from . import diagnosis
+from .claim import Claim
 from .usage import NOTHING_HELD, NOTHING_USED, Holding, Usage
 
 Raw = Mapping[str, Any]
@@ -222,6 +223,7 @@ class Observed:
     ahead: int = 0
     operator: str = ""  # the operator's own namespace
     forbidden: Mapping[str, str] = field(default_factory=dict)  # its message for each namespace without access
+    claim: Claim | None = None
     aggregator_jobs: tuple[BatchJob, ...] = ()
     aggregator_pods: tuple[Pod, ...] = ()
     policies: Mapping[str, str] = field(default_factory=dict)  # UID by namespace of a site; "" if it was seen to go

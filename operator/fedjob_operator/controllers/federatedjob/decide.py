@@ -32,7 +32,7 @@ from ...settings import Settings
 from ..common import certificate
 from ..common.conditions import FALSE, TRUE, State
 from ..common.diff import differing, soonest
-from . import aggregators, end, participation, revocation, script, server_bounds, sites, waiting
+from . import aggregators, end, participation, revocation, script, server_bounds, sites, volume, waiting
 from .manifests import aggregators as build_aggregators
 from .manifests import server as build
 from .manifests import site_job as build_site
@@ -83,14 +83,18 @@ class Context:
             runtime_image=memory.image or self.settings.runtime_image,
             server_image=memory.server_image or self.settings.server_image,
         )
-        return build.ServerContext(self.job, self.uid, memory.attempt, settings, memory.quorum, memory.storage_class)
+        rounds = volume.completed_rounds(self.seen.job)
+        return build.ServerContext(
+            self.job, self.uid, memory.attempt, settings, memory.quorum, memory.storage_class, rounds
+        )
 
 
 def desired_state(seen: Observed, now: datetime, settings: Settings, trust: Trust) -> Plan:
     """Return the plan for a job."""
     metadata, now = seen.job["metadata"], now.replace(microsecond=0)  # the status has whole seconds
     if "deletionTimestamp" in metadata:
-        return NOTHING  # the garbage collector deletes its children
+        # The garbage collector deletes the rest, but no SiteJobs in other namespaces, and a finalizer may hold it up.
+        return Plan(delete=tuple(_site_gone(s.namespace, s.name, s.uid) for s in _within_reach(seen)))
     version = deprecated.compatibility_version(seen.job, settings.compatibility_version)
     settings = replace(settings, compatibility_version=version)
     seen = replace(seen, pods=deprecated.with_reasons(seen.pods, version))
@@ -189,7 +193,9 @@ def _run(case: Context, memory: PersistedState, accepted: State) -> Plan:
         server = ServerStep(memory.server, waiting.NO_SERVER)
     server = replace(server, ready=aggregators.readiness(case.of(memory), case.seen, server.ready))
     issue, certified = ((), None) if without else _certificate(case, memory)
-    first = memory.server.run == 0
+    first, replaced = memory.server.run == 0, volume.is_replaced(case.seen)
+    if server.start:
+        memory = replace(memory, completed_rounds=max(memory.completed_rounds, case.completed_rounds))
     memory = replace(memory, server=server.server, released=memory.released or server.ready.status == TRUE)
     of, queued = case.of(memory), spec.scheduling.queue_name is not None  # a queue admits only Jobs that exist
     assigned = _assignments(case, of, views, suspend=lambda _: not (memory.released or queued))
@@ -204,13 +210,15 @@ def _run(case: Context, memory: PersistedState, accepted: State) -> Plan:
     judging = _judging_seconds(case, server.ready, views)
     hopeless = _hopeless(case, memory, views) if judging is None else None
     by_rule = sites.ended_by_rule(spec.failure_policy.rules, views)
-    verdict = server.verdict or by_rule or hopeless or _late(case, memory, server.ready)
+    verdict = server.verdict or volume.failure(case.seen) or by_rule or hopeless or _late(case, memory, server.ready)
     if verdict is not None:
         return _finish(case, facts, verdict)
     wanted = [*(_supporting_objects(of) if memory.server.run else ()), *assigned]
     create = aggregators.to_create(of, case.seen) if memory.server.run and not without else ()
-    create += (_run_of(of, memory.server.run, first=first),) if server.start else ()
+    create += (_run_of(of, memory.server.run, first=first),) if server.start and not replaced else ()
     delete = [*_old_runs(case, memory), *(_active(case) if without else ())]
+    if replaced:  # pods hold a claim even after their end
+        delete = [_gone(case, job.name, job.uid) for job in case.seen.server_jobs if not job.leaving]
     again = soonest(_issue_seconds(case) if issue else None if without else _renewal(case), server.again,
                      *_deadlines(case, memory),
                      -silent if silent is not None and silent < 0 else None, None if without else idle,
@@ -484,7 +492,7 @@ def _after_the_end(case: Context, memory: PersistedState) -> Plan:
             if not job.leaving and (everything or not job.finished)
         ]
     if over and spec.clean_pod_policy == "All":
-        delete += [_site_gone(s.namespace, s.name, s.uid) for s in _within_reach(case)]
+        delete += [_site_gone(s.namespace, s.name, s.uid) for s in _within_reach(case.seen)]
     elif over and case.seen.site_jobs:
         stays = {"Running"} if spec.clean_pod_policy == "None" else set()  # running pods may stay; none restarts
         assigned = {site_job.site for site_job in case.seen.site_jobs}  # a site that is approved again gets none
@@ -518,23 +526,23 @@ def _plan(
             *delete,
             *(
                 _site_gone(s.namespace, s.name, s.uid)
-                for s in _within_reach(case)
+                for s in _within_reach(case.seen)
                 if (s.namespace, s.name) not in assigned
             ),
         ]
     return replace(
         told,
         issue=issue,
-        apply=tuple(differing(wanted, case.seen.children)),
+        apply=tuple(differing(volume.applicable(wanted, case.seen), case.seen.children)),
         create=create,
         delete=tuple(delete),
         again=again,
     )
 
 
-def _within_reach(case: Context) -> list[SiteJob]:
+def _within_reach(seen: Observed) -> list[SiteJob]:
     """Return the SiteJobs in namespaces that the operator has access to."""
-    return [found for found in case.seen.site_jobs if found.namespace not in case.seen.forbidden]
+    return [found for found in seen.site_jobs if found.namespace not in seen.forbidden]
 
 
 def _gone(case: Context, name: str, uid: str) -> Delete:

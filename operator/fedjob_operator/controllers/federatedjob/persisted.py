@@ -28,6 +28,7 @@ class PersistedState:
     storage_class: of the server's volume, which cannot change even if the installation's default does.
     quorum: the fewest results with which a round counts; 0 if the spec is invalid.
     compatibility_version: the earlier version whose defaults the job keeps, "" for none.
+    completed_rounds: the most that were reported before the server's present run.
     """
 
     attempt: int = 1
@@ -46,6 +47,7 @@ class PersistedState:
     quorum: int = 0
     server_image: str = ""
     compatibility_version: str = ""
+    completed_rounds: int = 0
 
     def active_seconds(self, now: datetime) -> float:
         """Return the seconds since the start, without the time suspended or waiting for admission of the sites."""
@@ -90,6 +92,7 @@ def remember(job: Raw, spec: JobSpec | None, compatibility_version: str = "") ->
         # Version 0.1 had one image for scripts and servers.
         server_image=str(server.get("image") or status.get("runtimeImage") or ""),
         compatibility_version=compatibility_version,
+        completed_rounds=int(server.get("completedRounds") or 0),
     )
 
 

@@ -16,7 +16,7 @@ from ...resources.observed import Observed, Raw, Site, stamp
 from ...resources.plan import NOTHING, Event, Plan
 from ..common import readiness
 from ..common.conditions import FALSE, TRUE, UNKNOWN, State, settle, transitions
-from . import obstacles, participation, revocation, sites
+from . import obstacles, participation, revocation, sites, volume
 from .end import last_word
 from .participation import Absence
 from .persisted import PersistedState
@@ -63,7 +63,7 @@ def compose(facts: StatusInput) -> Plan:
     """Return a plan with the status and the events for changes, or an empty one if nothing has changed."""
     before: Raw = facts.seen.job.get("status") or {}
     known = before.get("conditions") or ()
-    states = _conditions(facts)
+    states = _conditions(facts) | volume.conditions(facts.seen)
     states |= readiness.of_job(states)
     conditions = settle(known, states, facts.seen.job["metadata"]["generation"], facts.now)
     status = {**_numbers(facts), "conditions": conditions}
@@ -219,6 +219,8 @@ def _state(facts: StatusInput) -> str:
 def _hindrance(facts: StatusInput) -> str:
     """Return the reason that blocks the job, the likeliest cause first: the server, its missing reports, the sites."""
     progressing, server, admitted = _progressing(facts), facts.server, _admitted(facts)
+    if (lost := volume.trouble(facts.seen)) is not None:
+        return lost.reason
     if progressing.status != TRUE and admitted.status == FALSE and facts.seen.last_error:
         return facts.accepted.reason if admitted.reason == "NotAccepted" else admitted.reason
     if facts.certified is not None and facts.certified.status == FALSE and facts.seen.unsigned:
@@ -240,6 +242,7 @@ def _server(facts: StatusInput) -> dict[str, Any]:
         "restarts": server.restarts,
         "counted": server.budget.used,
         "countedRound": server.budget.at_round,
+        **({"completedRounds": memory.completed_rounds} if memory.completed_rounds else {}),
         "job": names.server_job(metadata["name"], metadata["uid"], server.run) if server.run else "",
         "endpoint": f"{names.service_host(names.base(metadata['name'], metadata['uid']), metadata['namespace'])}"
         f":{names.JOB_PORT}",

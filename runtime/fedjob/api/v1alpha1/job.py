@@ -613,7 +613,11 @@ class JobSpec(Part):
         "The job keeps its state, and false resumes it.",
     )
     ttl_seconds_after_finished: int | None = Field(
-        default=None, ge=0, le=MAX_SECONDS, description="Seconds after which a finished job is deleted. Default: never."
+        default=None,
+        ge=0,
+        le=MAX_SECONDS,
+        description="Seconds after which a finished job is deleted, with its server's volume and the model on it. "
+        "Default: never.",
     )
     clean_pod_policy: Literal["Running", "All", "None"] = Field(
         default="Running",

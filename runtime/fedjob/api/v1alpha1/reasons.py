@@ -277,6 +277,22 @@ JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
             ),
         },
     ),
+    "VolumeReady": Condition(
+        "The server's volume, with the job's state and model, is available. Set only once it has not been.",
+        {
+            "VolumeAvailable": Reason("A claim of the same name exists again."),
+            "VolumeDeleting": Reason(
+                "The server's PersistentVolumeClaim is being deleted. A running server continues, but no other pod "
+                "can mount the volume, which goes with the last pod that refers to it.",
+                "Do not delete the job's pods. While the server runs, `fedjob download JOB --latest` saves the model "
+                "of the last round. To keep the volume, see docs/guides/hub-admin/deletion.md.",
+            ),
+            "VolumeLost": Reason(
+                "The server's PersistentVolumeClaim or its PersistentVolume no longer exists.",
+                "Restore the claim from a backup (docs/guides/hub-admin/deletion.md), or submit the job again.",
+            ),
+        },
+    ),
     "Complete": Condition(
         "The job has ended with a final model.",
         {
@@ -336,6 +352,10 @@ JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
             "WorkflowFailed": Reason(
                 "The job's own workflow (spec.workflow.file) or its options are invalid, or it raised an exception.",
                 "Correct the line or the option that the message names, and submit the job again.",
+            ),
+            "StateLost": Reason(
+                "The server's volume was deleted, emptied or replaced; the message says how many rounds it had.",
+                "Submit the job again. It then trains from the start.",
             ),
             "StateDamaged": Reason(
                 "A file of the server's state is corrupt.", "Submit the job again, on a healthy volume."

@@ -187,6 +187,9 @@ class ServerState(Part):
     counted_round: Count | None = Field(
         default=None, description="Number of completed rounds at the last counted restart."
     )
+    completed_rounds: Count | None = Field(
+        default=None, description="Number of rounds that were complete when the current run started."
+    )
     job: str | None = Field(
         default=None, max_length=63, title="text", description="Name of the Kubernetes Job of the current run."
     )

@@ -19,7 +19,7 @@ COMPLETE = json.dumps({"reason": "RoundsCompleted", "message": ""})
 def test_the_first_reconcile_sets_every_condition(world: Any) -> None:
     key = world.submit()
     world.one_pass(key)
-    assert [c["type"] for c in world.status(key)["conditions"]] == list(JOB_CONDITIONS)
+    assert [c["type"] for c in world.status(key)["conditions"]] == [c for c in JOB_CONDITIONS if c != "VolumeReady"]
     assert world.status(key)["observedGeneration"] == 1
 
 
@@ -219,7 +219,7 @@ def test_certificates_ready_is_false_only_without_a_certificate(world: Any) -> N
     assert world.condition(key, "CertificatesReady") == ("False", "Issuing")
 
 
-def test_a_deleted_job_is_left_to_the_garbage_collector(world: Any) -> None:
+def test_a_deleted_job_loses_its_sites_and_leaves_the_rest_to_the_garbage_collector(world: Any) -> None:
     key = world.submit()
     world.up(key)
     raw = world.objects[(names.FEDERATED_JOB.name, "team-a", "digits")]
@@ -227,7 +227,7 @@ def test_a_deleted_job_is_left_to_the_garbage_collector(world: Any) -> None:
     world.put(names.FEDERATED_JOB, "team-a", "digits", metadata=metadata)
     world.writes.clear()
     world.one_pass(key)
-    assert world.writes == []
+    assert world.writes == ["delete SiteJob"] * 2
 
 
 def test_external_exposure_is_unsupported(world: Any) -> None:

@@ -13,7 +13,7 @@ from typing import Any
 
 from fedjob.api import FederatedJob
 from fedjob.api.v1alpha1.workflows.custom import code_in
-from fedjob.config import MALLOC_ENVIRONMENT, Report, ServerConfig, text
+from fedjob.config import COMPLETED_ROUNDS_VARIABLE, MALLOC_ENVIRONMENT, Report, ServerConfig, text
 from fedjob.security.tls import SERVER_ENVIRONMENT
 
 from .... import names
@@ -54,6 +54,7 @@ class ServerContext:
     settings: Settings
     quorum: int
     storage_class: str = ""  # of the existing volume; "" for the cluster's default
+    completed_rounds: int | None = None  # that the volume must have; None if it may be empty
 
     @property
     def base(self) -> str:
@@ -267,6 +268,7 @@ def main_container(of: ServerContext) -> dict[str, Any]:
         "env": environment(
             {**SERVER_ENVIRONMENT, **MALLOC_ENVIRONMENT, "GRPC_TRACE": "handshaker", "PYTHONUNBUFFERED": "1"}
             | base_variables(of.job.spec.server.resources.limits)
+            | ({} if of.completed_rounds is None else {COMPLETED_ROUNDS_VARIABLE: str(of.completed_rounds)})
         ),
         "ports": [{"name": "grpc", "containerPort": names.JOB_PORT, "protocol": "TCP"}, metrics_port()],
         # The port opens after the state is read, which may be large: allow 30 minutes, later one minute without answer.

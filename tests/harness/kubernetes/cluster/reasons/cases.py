@@ -23,6 +23,7 @@ FOLLOW: Final = frozenset({
 """Reasons that only refer to another condition, which has the cause. The cases of that condition show them too."""
 _FAR: Final = "it needs another cluster: tests/e2e/control_plane/operator/test_remote_sites.py"
 _KMS: Final = "it needs a KMS: tests/e2e/control_plane/operator/test_kms.py"
+_DELETION: Final = "it takes several steps: tests/e2e/nodes/test_deletion.py"
 NOT_HERE: Final = {
     Told("FederatedJob", "CertificatesReady", "KmsUnavailable"): _KMS,
     Told("SiteJob", "Running", "KmsUnavailable"): _KMS,
@@ -42,7 +43,10 @@ NOT_HERE: Final = {
         "FederatedJob", "Failed", "WorkflowFailed"
     ): "this hub denies such code: tests/process/test_custom_workflow.py",
     server("ConfigMissing"): "no variable of a server's pod comes from a Secret or ConfigMap",
-    server("VolumeNotFound"): "the operator makes the claim, and makes it again",
+    server("VolumeNotFound"): "the operator makes the claim, and reports its loss as VolumeReady",
+    Told("FederatedJob", "VolumeReady", "VolumeDeleting"): _DELETION,
+    Told("FederatedJob", "VolumeReady", "VolumeLost"): _DELETION,
+    Told("FederatedJob", "Failed", "StateLost"): _DELETION,
     admitted("PodSecurity"): "it judges pods alone",
 }
 """Reasons without a case, and why."""
