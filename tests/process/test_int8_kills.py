@@ -54,7 +54,9 @@ def undisturbed(shared_job: Callable[..., Job]) -> Started:
 def test_an_update_has_a_quarter_of_the_bytes(undisturbed: Started) -> None:
     last = undisturbed.history[-1]
     assert 0.25 < last.sites["a"].bytes_up / last.bytes_included < 0.26
-    assert "dtype saved 25" in saving_text(undisturbed.folder)
+    saved = saving_text(undisturbed.folder)
+    assert "Int8Diff saved 25" in saved
+    assert "dtype" not in saved
 
 
 def test_kills_around_an_upload_change_no_byte(

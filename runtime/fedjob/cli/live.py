@@ -457,7 +457,7 @@ def saving_text(run_folder: Path) -> str:
     if travel.whole == travel.moved:
         return ""
     # Frozen layers stay at the sites without any `include`.
-    savings = ("partial exchange", travel.include), ("dtype", travel.dtype)
+    savings = ("partial exchange", travel.include), ("dtype", travel.dtype - travel.int8), ("Int8Diff", travel.int8)
     choices = [(name, count) for name, count in savings if count]
     names = " and ".join(name for name, _ in choices)
     saved = ", ".join(f"{name} saved {bytes_text(count)}" for name, count in choices)

@@ -35,13 +35,14 @@ class Travel:
     """Traffic of a site in bytes, both ways over its rounds, and what `model.exchange` saved of it.
 
     moved: transferred. dtype: saved by the wire dtype of included tensors, and by int8 updates.
-    include: saved by excluded tensors.
+    include: saved by excluded tensors. int8: the part of dtype that int8 updates saved.
     """
 
     rounds: int = 0
     moved: int = 0
     dtype: int = 0
     include: int = 0
+    int8: int = 0
 
     @property
     def whole(self) -> int:
@@ -55,7 +56,7 @@ class Travel:
 
     def __add__(self, other: "Travel") -> "Travel":
         dtype, include = self.dtype + other.dtype, self.include + other.include
-        return Travel(max(self.rounds, other.rounds), self.moved + other.moved, dtype, include)
+        return Travel(max(self.rounds, other.rounds), self.moved + other.moved, dtype, include, self.int8 + other.int8)
 
 
 @dataclass(frozen=True)
@@ -263,13 +264,15 @@ def _travel(name: str, records: Sequence[RoundRecord]) -> Travel:
     whole = max((part.bytes_whole for part in parts), default=0)  # 0 in an evaluation, which sends no model
     # The server knows no size of a model that stays at the sites.
     ways = [(2 if record.kind == "Train" else 1) if record.bytes_included else 0 for record in records]
+    int8 = sum(record.bytes_wire - record.bytes_int8 for record in records if record.bytes_int8)
     return Travel(
         rounds=len(records),
         moved=sum(part.bytes_down + part.bytes_up for part in parts),
         dtype=sum(
             n * max(record.bytes_included - record.bytes_wire, 0) for n, record in zip(ways, records, strict=True)
         )
-        + sum(record.bytes_wire - record.bytes_int8 for record in records if record.bytes_int8),
+        + int8,
+        int8=int8,
         include=sum(
             n * max(whole - record.bytes_included, 0) for n, record in zip(ways, records, strict=True) if whole
         ),
