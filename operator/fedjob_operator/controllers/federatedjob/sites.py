@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import textwrap
 from collections.abc import Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from difflib import get_close_matches
@@ -21,6 +22,7 @@ from . import revocation
 
 _CONNECTED = frozenset({"Waiting", "Downloading", "Training", "Uploading", "Answered", "Declined", "Refused"})
 ENDS: Final = frozenset({"Finished", "Failed", "Refused", "Stopped"})
+_MAX_WHY: Final = 120  # characters of a site's message in a list
 _MAX_NAMED = 8
 _NO_ACCESS: Final = "the operator has no access to the site's namespace"
 SHUT: Final = f"{_NO_ACCESS} (install fedjob-site there with rbac.grant)"
@@ -301,7 +303,8 @@ def quorum(needed: int, sites: Sequence[SiteView]) -> State:
 
 def why(site: SiteView) -> str:
     """Format a site and its reason for a list."""
-    return f"{site.name} ({site.reason or site.state}{': ' + site.message[:120] if site.message else ''})"
+    said = textwrap.shorten(site.message, _MAX_WHY, placeholder=" …")  # by words: half a digest would look whole
+    return f"{site.name} ({site.reason or site.state}{': ' + said if said else ''})"
 
 
 def named(names: Iterable[str]) -> str:
