@@ -375,6 +375,45 @@ spec:
                     x-kubernetes-validations:
                     - rule: self.all(name, size(name) <= 317 && name.matches(r'^([a-z0-9]([-a-z0-9.]{0,251}[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))
                       message: each key must be a Kubernetes label key, such as team or example.com/team, at most 317 characters
+                  imageMirrors:
+                    description: 'Mirrors to pull images from; the longest matching source applies. Rules and approvals see the name in the job.
+                      Each source occurs once, and no mirror is within another. Default: none.'
+                    type: array
+                    maxItems: 16
+                    items:
+                      description: A registry from which the site pulls the images of another one.
+                      type: object
+                      required:
+                      - source
+                      - mirror
+                      properties:
+                        source:
+                          description: 'Start of the images'' names in jobs, up to a /, such as registry.example.com/team or docker.io. Allowed:
+                            HOST[:PORT][/PATH] in lower case, without scheme, tag or final /, such as registry.example.com/team.'
+                          type: string
+                          minLength: 1
+                          maxLength: 255
+                          pattern: ^(localhost|[a-z0-9-]+(\.[a-z0-9-]+)+|[a-z0-9.-]+:[0-9]{1,5})(/[a-z0-9]+([._-]+[a-z0-9]+)*)*$
+                        mirror:
+                          description: 'Replacement of source, such as mirror.example.com/team. Tags and digests stay as they are. Allowed: HOST[:PORT][/PATH]
+                            in lower case, without scheme, tag or final /, such as registry.example.com/team.'
+                          type: string
+                          minLength: 1
+                          maxLength: 255
+                          pattern: ^(localhost|[a-z0-9-]+(\.[a-z0-9-]+)+|[a-z0-9.-]+:[0-9]{1,5})(/[a-z0-9]+([._-]+[a-z0-9]+)*)*$
+                        pullSecret:
+                          description: 'Pull secret for the mirror, in the policy''s namespace. Default: none. Allowed: a DNS name of lower-case
+                            letters, digits, ''-'' and ''.''.'
+                          type: string
+                          minLength: 1
+                          maxLength: 253
+                          pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                    x-kubernetes-list-type: atomic
+                    x-kubernetes-validations:
+                    - rule: self.all(entry, self.exists_one(other, other.source == entry.source))
+                      message: 'source: must be unique'
+                    - rule: self.all(entry, self.exists_one(other, (entry.mirror + '/').startsWith(other.mirror + '/')))
+                      message: 'mirror: must be a path outside of the other mirrors, so that each image there has one source'
               metrics:
                 description: Access to the metrics of the site's pods.
                 type: object

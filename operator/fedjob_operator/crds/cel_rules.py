@@ -294,6 +294,13 @@ POLICY: Final[Mapping[str, tuple[Rule, ...]]] = {
         Rule("self.metadata.name == 'default'", "metadata.name: must be default, because a namespace has one policy"),
     ),
     "spec.rules": (Rule("self.all(rule, self.exists_one(other, other.name == rule.name))", "name: must be unique"),),
+    "spec.pods.imageMirrors": (
+        Rule("self.all(entry, self.exists_one(other, other.source == entry.source))", "source: must be unique"),
+        Rule(
+            "self.all(entry, self.exists_one(other, (entry.mirror + '/').startsWith(other.mirror + '/')))",
+            "mirror: must be a path outside of the other mirrors, so that each image there has one source",
+        ),
+    ),
     "spec.rules[].secrets[]": (Rule(_NOT_OWN, _OTHERS),),
     "spec.rules[].configMaps[]": (Rule(_NOT_OWN, _OTHERS),),
     "spec.limits.pod.tolerations[]": _TOLERATION,

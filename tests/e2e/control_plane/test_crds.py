@@ -255,6 +255,8 @@ OTHER_RULES = [
     (SITE_POLICY, "spec/pods/nodeSelector", {"a b": "1"}, "a Kubernetes label key"),
     (SITE_POLICY, "spec/pods/gpuTypes/0/nodeLabels", {"a b": ["1"]}, "a Kubernetes label key"),
     (SITE_POLICY, "spec/pods/gpuTypes", [{"name": "a", "nodeLabels": {"a": ["b"]}}] * 2, "Duplicate value"),
+    (SITE_POLICY, "spec/pods/imageMirrors", [{"source": "a.io", "mirror": f"m.io/{n}"} for n in "ab"], "source: must be unique"),
+    (SITE_POLICY, "spec/pods/imageMirrors", [{"source": f"{n[-1]}.io", "mirror": n} for n in ("m.io", "m.io/b")], "outside of the other"),
     (SITE_POLICY, "spec/rules/0/secrets", ["fj-a"], "must not be an object owned by fedjob"),
     (SITE_POLICY, "spec/rules/0/configMaps", ["fj-a"], "must not be an object owned by fedjob"),
     (SITE_POLICY, "spec/data/0/subPath", "../b", "should match"),

@@ -6,6 +6,9 @@ from fedjob.api import Toleration
 from fedjob.api.globs import fits_path
 from fedjob.api.v1alpha1.policy import AllowedImage
 
+# The chart's default image of scripts, up to 0.2.0 and since. An entry for the former allows the latter.
+_RENAMED_DEFAULT = ("fedjob-runtime", "localhost/fedjob-runtime")
+
 
 def covers(entry: Toleration, toleration: Toleration) -> bool:
     """Return whether `entry` tolerates every taint that `toleration` does."""
@@ -18,10 +21,15 @@ def covers(entry: Toleration, toleration: Toleration) -> bool:
 
 def image_fits(entry: AllowedImage, image: str) -> bool:
     """Return whether an entry allows an image. If it lists digests, the image must have one of them, not just a tag."""
-    repository, _, given = image.partition("@")
-    if ":" in repository.rpartition("/")[2]:
-        repository = repository.rpartition(":")[0]
-    return fits_path(entry.repository, repository) and (not entry.digests or given in entry.digests)
+    repository = repository_of(image)
+    named = fits_path(entry.repository, repository) or (entry.repository, repository) == _RENAMED_DEFAULT
+    return named and (not entry.digests or image.partition("@")[2] in entry.digests)
+
+
+def repository_of(image: str) -> str:
+    """Return an image's reference without tag and digest."""
+    name = image.partition("@")[0]
+    return name.rpartition(":")[0] if ":" in name.rpartition("/")[2] else name
 
 
 def taint(toleration: Toleration) -> str:

@@ -170,6 +170,15 @@ ImagePattern = Annotated[
         title="a repository without tag or digest; after the first /, * matches any text without /",
     ),
 ]
+ImagePrefix = Annotated[
+    str,
+    Field(
+        min_length=1,
+        max_length=255,
+        pattern=r"^(localhost|[a-z0-9-]+(\.[a-z0-9-]+)+|[a-z0-9.-]+:[0-9]{1,5})(/[a-z0-9]+([._-]+[a-z0-9]+)*)*$",
+        title="HOST[:PORT][/PATH] in lower case, without scheme, tag or final /, such as registry.example.com/team",
+    ),
+]
 ImageName = Annotated[
     str, Field(min_length=1, max_length=512, pattern=r"^[^\s\x00]+$", title="an image reference without spaces")
 ]

@@ -17,6 +17,7 @@ from fedjob.api.v1alpha1.fields import (
     EnvValue,
     GroupId,
     ImagePattern,
+    ImagePrefix,
     LabelKey,
     LabelValue,
     Part,
@@ -116,6 +117,20 @@ class SiteVariable(Part):
     value: EnvValue = Field(description="Value of the variable.")
 
 
+class ImageMirror(Part):
+    """A registry from which the site pulls the images of another one."""
+
+    source: ImagePrefix = Field(
+        description="Start of the images' names in jobs, up to a /, such as registry.example.com/team or docker.io."
+    )
+    mirror: ImagePrefix = Field(
+        description="Replacement of source, such as mirror.example.com/team. Tags and digests stay as they are."
+    )
+    pull_secret: DnsName | None = Field(
+        default=None, description="Pull secret for the mirror, in the policy's namespace. Default: none."
+    )
+
+
 class SitePods(Part):
     """Settings that the site adds to the pods of every job."""
 
@@ -158,6 +173,22 @@ class SitePods(Part):
     annotations: dict[LabelKey, AnnotationValue] = Field(
         default_factory=dict, max_length=16, description="Annotations of the pods. They cannot replace fedjob's own."
     )
+    image_mirrors: tuple[ImageMirror, ...] = Field(
+        default=(),
+        strict=False,
+        max_length=16,
+        description="Mirrors to pull images from; the longest matching source applies. Rules and approvals see the "
+        "name in the job. Each source occurs once, and no mirror is within another. Default: none.",
+    )
+
+    def _broken_rules(self) -> Iterator[Broken]:
+        # With a shared mirror, a job could run the images of one source by the allowed name of another.
+        for at, entry in enumerate(self.image_mirrors):
+            others = self.image_mirrors[:at] + self.image_mirrors[at + 1 :]
+            if any(entry.source == other.source for other in self.image_mirrors[:at]):
+                yield Broken(("imageMirrors", at, "source"), entry.source, "a source that no other entry has")
+            if any(f"{entry.mirror}/".startswith(f"{other.mirror}/") for other in others):
+                yield Broken(("imageMirrors", at, "mirror"), entry.mirror, "a path outside of the other mirrors")
 
 
 class SiteMetrics(Part):

@@ -59,17 +59,17 @@ _PODS: Final = {
     "PodRefused": Reason("The API server rejects the pod.", "See the message from the API server."),
     "ImagePull": Reason(
         "The image cannot be pulled; the message is from the kubelet.",
-        "Check the image name in spec.trainer.image, and that the nodes can reach its registry. The pull is "
-        "retried automatically.",
+        "Check the image name in spec.trainer.image, and that the nodes can reach its registry or a mirror "
+        "(spec.pods.imageMirrors of the SitePolicy). The pull is retried automatically.",
     ),
     "ImageNotFound": Reason(
         "The image does not exist in its registry.",
-        "Push the image, or correct its name and tag in spec.trainer.image.",
+        "Push the image, also to a site's mirror, or correct its name and tag in spec.trainer.image.",
     ),
     "ImagePullDenied": Reason(
         "The registry denies access to the image: it requires other credentials, or the image does not exist.",
-        "Add a pull secret of the pod's namespace to imagePullSecrets of the hub's chart, or correct the name "
-        "in spec.trainer.image.",
+        "Add a pull secret of the pod's namespace to imagePullSecrets of the operator's chart, or to the site's "
+        "mirror (spec.pods.imageMirrors of the SitePolicy), or correct the name in spec.trainer.image.",
     ),
     "InvalidImageName": Reason(
         "The image name is invalid.",

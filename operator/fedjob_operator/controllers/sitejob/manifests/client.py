@@ -50,6 +50,7 @@ from ...common.manifests.pod import (
     volumes,
 )
 from ..limits import accelerators, hides_last_words
+from ..mirrors import mirrored
 from . import ownership
 
 _MIG = re.compile(r"^nvidia\.com/mig-.*")  # a part of a GPU, such as nvidia.com/mig-1g.5gb
@@ -207,7 +208,10 @@ def _pod(at: ClientContext, job_name: str) -> dict[str, Any]:
     scheduling, pods = at.spec.scheduling, at.policy.pods
     user = ownership.for_data(security(at.settings), at.policy, at.data)
     key_mode = 0o440 if "fsGroup" in user else 0o444  # without an fsGroup, the key belongs to root and its group
-    made = pod([_container(at, job_name)], _volumes(at, key_mode), at.settings) | {"securityContext": user}
+    image, secret = mirrored(at.spec.trainer.image, pods.image_mirrors)
+    made = pod([_container(at, job_name, image)], _volumes(at, key_mode), at.settings) | {"securityContext": user}
+    if secret and secret not in at.settings.image_pull_secrets:
+        made["imagePullSecrets"] = [*made.get("imagePullSecrets", ()), {"name": secret}]
     if at.spec.trainer.nodes > 1:
         made["subdomain"] = at.owner.name
     asked = [toleration.model_dump(exclude_none=True) for toleration in scheduling.tolerations]
@@ -265,7 +269,7 @@ def _state_folder(at: ClientContext) -> str:
     return f"{at.owner.name}/{names.digest(json.dumps(asked, sort_keys=True), 64)}"
 
 
-def _container(at: ClientContext, job_name: str) -> dict[str, Any]:
+def _container(at: ClientContext, job_name: str, image: str) -> dict[str, Any]:
     trainer, bundle = at.spec.trainer, at.policy.ca_bundle
     asked = [variable for variable in trainer.env if variable.name != VISIBLE_GPUS]
     of_the_site = {variable.name: variable.value_from for variable in asked if variable.value_from}
@@ -288,7 +292,7 @@ def _container(at: ClientContext, job_name: str) -> dict[str, Any]:
         **({LAST_WORDS_VARIABLE: "ExitCode"} if hides_last_words(at.policy) else {}),
         **({PROXY_VARIABLE: at.settings.proxy_url} if at.settings.proxy_url and not at.settings.proxy_secret else {}),
     }
-    made = container(names.CLIENT, trainer.image, command, trainer.resources.model_dump(exclude_defaults=True))
+    made = container(names.CLIENT, image, command, trainer.resources.model_dump(exclude_defaults=True))
     state = _state_folder(at) if at.policy.pods.state_claim else ""
     made["volumeMounts"] = [*mounts(state), mount("shm", "/dev/shm", read_only=False)]
     if trainer.files:
