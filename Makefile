@@ -6,7 +6,7 @@ PIPENV := $(if $(WHEELS),PIP_FIND_LINKS="$(abspath $(WHEELS)) $$PIP_FIND_LINKS" 
 unexport PYTHONDONTWRITEBYTECODE  # tests start thousands of processes; each would compile every module
 
 .DEFAULT_GOAL := help
-.PHONY: help demo test test-gpu integration trainers nightly e2e docs wheel images cluster-up cluster-down bench chaos fuzz mutants lint surface lock clean
+.PHONY: help demo test test-gpu integration trainers nightly e2e docs wheel images release cluster-up cluster-down bench chaos fuzz mutants lint surface lock clean
 
 help:  ## show this help
 	@grep -hE '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 14
@@ -57,6 +57,9 @@ wheel: $(VENV)/.installed  ## build a wheel in build/wheel
 
 images:  ## build the images in build/images: make images ACCELERATOR=cuda
 	hack/images
+
+release:  ## push the images and charts to a registry: make release REGISTRY=registry.example.com/team
+	$(PIPENV) $(wildcard $(PY)) hack/release "$$REGISTRY"
 
 cluster-up: $(VENV)/.installed  ## create a local Kubernetes cluster (Linux, root): make cluster-up NAME=hub NODES=2
 	hack/cluster $(VENV)/bin up $(or $(NAME),hub) $(if $(NODES),--nodes $(NODES))

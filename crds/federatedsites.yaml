@@ -345,6 +345,38 @@ spec:
                           maxLength: 63
                           pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                     x-kubernetes-list-type: atomic
+              chart:
+                description: The Helm chart that a site in another cluster installs.
+                type: object
+                properties:
+                  reference:
+                    description: 'Address of the chart, oci://…. Unset if the hub was installed from a clone. Allowed: an image reference without
+                      spaces.'
+                    type: string
+                    minLength: 1
+                    maxLength: 512
+                    pattern: ^[^\s\x00]+$
+                  version:
+                    description: Version of the chart.
+                    type: string
+                    maxLength: 64
+                    default: ''
+                  plainHttp:
+                    description: Whether its registry has no TLS.
+                    type: boolean
+                    default: false
+                  image:
+                    description: Values of operator.image that the site must set.
+                    type: object
+                    maxProperties: 4
+                    additionalProperties:
+                      type: string
+                      minLength: 1
+                      maxLength: 512
+                      pattern: ^[^\s\x00]+$
+                    x-kubernetes-validations:
+                    - rule: self.all(name, size(name) <= 63 && name.matches(r'^[a-z0-9]([-a-z0-9]*[a-z0-9])?$'))
+                      message: each key must be lower-case letters, digits and '-', starting and ending with a letter or digit, at most 63 characters
         x-kubernetes-validations:
         - rule: size(self.metadata.name) <= 63 && self.metadata.name.matches('^[a-z0-9]([-a-z0-9]*[a-z0-9])?$')
           message: 'metadata.name: must have at most 63 lower-case letters, digits and ''-'', starting and ending with a letter or digit'

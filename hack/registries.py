@@ -14,7 +14,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[1]
-VERSION = re.findall(r'^__version__.*"(.*)"', (ROOT / "runtime/fedjob/__init__.py").read_text("utf-8"), re.MULTILINE)[0]
+_PACKAGE = (ROOT / "runtime/fedjob/__init__.py").read_text(encoding="utf-8")
+VERSION = re.findall(r'^__version__.*"(.*)"', _PACKAGE, re.MULTILINE)[0]
 SITE_CHART = "fedjob-site"  # pushed last, so its tag marks a complete release
 
 _PART = r"[a-z0-9]+(?:(?:[._]|__|-+)[a-z0-9]+)*"

@@ -38,7 +38,7 @@ policy:
   # Deprecated: use `limits`. If both set a field, the stricter value applies.
   floor: {}
   # What the site adds to the pods of every job: runtimeClassName, nodeSelector, gpuTypes, env, labels,
-  # annotations, stateClaim.
+  # annotations, imageMirrors (which also apply to `operator.image`), stateClaim.
   pods: {}
   # Namespaces that may scrape the metrics of jobs' pods (scrapeFrom). Unset: those of `metrics.scrapeFrom`.
   metrics: {}
@@ -78,7 +78,8 @@ operator:
   # Replicas. One of them works, the others take over if it fails.
   replicas: 1
   image:
-    # Registry of the operator's image, such as registry.example/team. Empty: the container runtime's default.
+    # Registry of the operator's image, such as registry.example/team. Empty: that of the released chart, or in a
+    # clone localhost, as `make images` names them; none for a repository other than fedjob's own.
     registry: ""
     # Repository of the operator's image.
     repository: fedjob-operator

@@ -17,7 +17,8 @@ replicas: 2
 commonLabels: {}
 
 image:
-  # Registry of the operator's image, such as registry.example/team. Empty: the container runtime's default.
+  # Registry of the operator's image, such as registry.example/team. Empty: that of the released chart, or in a
+  # clone localhost, as `make images` names them; none for a repository other than fedjob's own.
   registry: ""
   # Repository of the operator's image.
   repository: fedjob-operator

@@ -128,7 +128,7 @@ class Statuses:
     def changed(self, now: datetime) -> Iterator[tuple[Raw, Manifest | None]]:
         """Yield the objects that may need a new status, each with one or with None."""
         store, settings = self.registry.store, self.registry.settings
-        hub = Hub(settings.gateway, settings.trust_domain, self.registry.authority().trust.bundle)
+        hub = Hub(settings.gateway, settings.trust_domain, self.registry.authority().trust.bundle, settings.site_chart)
         assigned: defaultdict[str, list[SiteJob]] = defaultdict(list)
         for job in store.site_jobs():
             assigned[job.site].append(job)

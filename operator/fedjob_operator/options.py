@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from fedjob.api.quantity import number
+from fedjob.api.v1alpha1.site import SiteChart
 
 from . import cluster_dns, names
 from .bounds import ServerBounds, server_bounds
@@ -100,6 +101,7 @@ def _parser() -> argparse.ArgumentParser:
 def _add_link(add: Callable[..., object]) -> None:
     """Add the options of a hub with sites in other clusters, and of such a site."""
     add("--gateway-address", default="", help="HOST:PORT at which sites in other clusters reach the hub; default: none")
+    add("--site-chart", type=SiteChart.model_validate_json, help="chart that such sites install, as JSON")
     add(
         "--hub-cidrs",
         default="",
@@ -176,6 +178,7 @@ def read(arguments: Sequence[str]) -> tuple[Settings, Ports, str]:
         trust_domain=given.trust_domain,
         kms=_kms(parser, given),
         gateway=given.gateway_address,
+        site_chart=given.site_chart,
         join_code_file=given.join_code_file,
         proxy_url=given.proxy_url,
         proxy_secret=given.proxy_secret,

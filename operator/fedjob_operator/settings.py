@@ -9,6 +9,8 @@ from datetime import timedelta
 from pathlib import Path
 from typing import Any
 
+from fedjob.api.v1alpha1.site import SiteChart
+
 from .bounds import ServerBounds
 
 HUB, SITE = "hub", "site"
@@ -100,6 +102,7 @@ class Settings:
     runtime_image: default image of scripts. server_image: image of servers.
     namespaces: the watched namespaces; empty for all.
     gateway: host:port at which sites in other clusters reach the hub, "" without such sites.
+    site_chart: the chart that such sites install, for their invitations.
     join_code_file: at such a site, the join code. proxy_url: of the HTTP proxy through which it reaches the hub.
     proxy_secret: name of the Secret that has this URL under the key url, if it has a password.
     unknown_job_seconds: how long a job continues that the hub does not know, perhaps because it was restored.
@@ -124,12 +127,13 @@ class Settings:
     namespace: str
     runtime_image: str
     identity: str
-    server_image: str = "fedjob-server"
+    server_image: str = "localhost/fedjob-server"
     controllers: frozenset[str] = frozenset({HUB, SITE})
     namespaces: tuple[str, ...] = ()
     trust_domain: str = "fedjob.local"
     kms: Kms | None = None
     gateway: str = ""
+    site_chart: SiteChart | None = None
     join_code_file: Path | None = None
     proxy_url: str = ""
     proxy_secret: str = ""

@@ -36,13 +36,6 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 {{- define "fedjob-site.codeSecret" -}}{{ .Values.joinCodeSecret | default (printf "%s-join-code" (include "fedjob-site.operator" .)) }}{{- end }}
 
-{{- define "fedjob-site.image" -}}
-{{- $image := .Values.operator.image -}}
-{{- with $image.registry }}{{ . }}/{{ end -}}
-{{ $image.repository }}
-{{- if $image.digest }}@{{ $image.digest }}{{ else }}:{{ $image.tag | default .Chart.AppVersion }}{{ end -}}
-{{- end }}
-
 {{/* Integers as an argument, separated by commas. */}}
 {{- define "fedjob-site.numbers" -}}
 {{- $found := list }}{{ range . }}{{ $found = append $found (printf "%d" (int64 .)) }}{{ end -}}

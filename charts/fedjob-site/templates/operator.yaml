@@ -69,7 +69,8 @@ spec:
         runAsUser: 65532
         runAsGroup: 65532
         {{- end }}
-      {{- with .Values.imagePullSecrets }}
+      {{- $pull := include "fedjob-site.pull" . | fromJson }}
+      {{- with $pull.secrets }}
       imagePullSecrets:
         {{- range . }}
         - name: {{ . | quote }}
@@ -77,7 +78,7 @@ spec:
       {{- end }}
       containers:
         - name: operator
-          image: {{ include "fedjob-site.image" . | quote }}
+          image: {{ $pull.image | quote }}
           imagePullPolicy: {{ .Values.operator.image.pullPolicy | quote }}
           command: [python, -m, fedjob_operator]
           args:

@@ -32,10 +32,17 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | 
 
 {{- define "fedjob.gatewayLabels" -}}{{ merge (include "fedjob.gatewaySelector" . | fromYaml) (include "fedjob.labels" . | fromYaml) | toYaml }}{{- end }}
 
-{{/* Full name of an image. Takes a list: the image's values, a fallback registry, the chart. */}}
+{{/* Registry of a released chart, else empty. Takes the chart. hack/release writes it as an annotation, because
+`helm upgrade --reuse-values` would keep a default value of the previous chart. */}}
+{{- define "fedjob.released" -}}{{ index (.Annotations | default dict) "fedjob.dev/registry" | default "" }}{{- end }}
+
+{{/* Full name of an image. Takes a list: the image's values, a fallback registry, the chart. Without a registry,
+fedjob's own names would mean Docker Hub; any other repository stays as the user wrote it. */}}
 {{- define "fedjob.image" -}}
 {{- $image := index . 0 -}}
-{{- with (coalesce $image.registry (index . 1)) }}{{ . }}/{{ end -}}
+{{- $own := regexMatch "^fedjob-(operator|server|gateway|runtime|examples)$" $image.repository -}}
+{{- $default := ternary (include "fedjob.released" (index . 2) | default "localhost") "" $own -}}
+{{- with (coalesce $image.registry (index . 1) $default) }}{{ . }}/{{ end -}}
 {{ $image.repository }}
 {{- if $image.digest }}@{{ $image.digest }}{{ else }}:{{ $image.tag | default (index . 2).AppVersion }}{{ end -}}
 {{- end }}
@@ -44,6 +51,22 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | 
 {{- define "fedjob.serverImage" -}}{{ include "fedjob.image" (list .Values.serverImage .Values.image.registry .Chart) }}{{- end }}
 {{- define "fedjob.runtimeImage" -}}{{ include "fedjob.image" (list .Values.runtimeImage .Values.image.registry .Chart) }}{{- end }}
 {{- define "fedjob.gatewayImage" -}}{{ include "fedjob.image" (list .Values.gateway.image .Values.image.registry .Chart) }}{{- end }}
+
+{{/* The chart that sites in other clusters install, as JSON for the operator. From a clone, they use the hub's image. */}}
+{{- define "fedjob.siteChart" -}}
+{{- $chart := dict "version" .Chart.Version }}
+{{- with include "fedjob.released" .Chart }}
+{{- $_ := set $chart "reference" (printf "oci://%s/fedjob-site" .) }}
+{{- $_ := set $chart "plainHttp" (eq (index $.Chart.Annotations "fedjob.dev/plain-http") "true") }}
+{{- else }}
+{{- $image := dict }}
+{{- range $name, $value := pick .Values.image "registry" "repository" "tag" "digest" }}
+{{- if and $value (ne (toString $value) "fedjob-operator") }}{{ $_ := set $image $name (toString $value) }}{{ end }}
+{{- end }}
+{{- $_ := set $chart "image" $image }}
+{{- end }}
+{{- toJson $chart }}
+{{- end }}
 
 {{/* Namespaces that the operator watches, separated by commas; empty: all. */}}
 {{- define "fedjob.watched" -}}

@@ -55,6 +55,7 @@ spec:
             - {{ printf "--hub-url=https://%s.%s.svc:8443" (include "fedjob.hub" .) .Release.Namespace | quote }}
             {{- with .Values.gateway.address }}
             - {{ printf "--gateway-address=%s" . | quote }}
+            - {{ printf "--site-chart=%s" (include "fedjob.siteChart" $) | quote }}
             {{- end }}
             {{- if .Values.kms.address }}
             - {{ printf "--kms-address=%s" .Values.kms.address | quote }}

@@ -22,3 +22,9 @@ def pasted(page: str, command: str) -> str:
 def blocks(page: str) -> list[str]:
     """Return the page's shell blocks, each to be pasted as a whole."""
     return re.findall(r"^```sh\n(.*?)^```$", read(page), re.M | re.S)
+
+
+def blocks_under(page: str, heading: str, language: str = "sh") -> list[str]:
+    """Return the blocks between a heading and the next one."""
+    [section] = re.findall(rf"^##+ {re.escape(heading)}\n(.*?)(?=^##+ |\Z)", read(page), re.M | re.S)
+    return re.findall(rf"^```{language}\n(.*?)^```$", section, re.M | re.S)

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from datetime import datetime
 
 from fedjob.api import SiteSpec
-from fedjob.api.v1alpha1.site import Enrolment
+from fedjob.api.v1alpha1.site import Enrolment, SiteChart
 
 from ...names import enrolment_host
 from ...resources.observed import Raw, Site, SiteJob, moment
@@ -29,6 +29,7 @@ class Hub:
     gateway: str
     trust_domain: str
     bundle: str
+    chart: SiteChart | None = None
 
 
 def remote_site_status(
@@ -48,6 +49,8 @@ def remote_site_status(
     known_before = {key: value for key, value in (before.get("connection") or {}).items() if key not in reach}
     connection = {**known_before, **(reach if hub.gateway else {}), "caBundle": hub.bundle}
     parts = {key: before[key] for key in ("enrolment",) if key in before}
+    if hub.chart is not None:
+        parts["chart"] = hub.chart.model_dump(exclude_none=True)
     conditions = settle(before.get("conditions") or (), states, raw["metadata"]["generation"], now)
     return changed(
         raw, {**parts, "connection": connection, "conditions": conditions, **work_status(before, list(jobs))}

@@ -5,7 +5,18 @@ from typing import Literal
 
 from pydantic import Field
 
-from fedjob.api.v1alpha1.fields import Address, Broken, Count, DnsLabel, Part, ServerName, Sha256Hex, Timestamp, Uid
+from fedjob.api.v1alpha1.fields import (
+    Address,
+    Broken,
+    Count,
+    DnsLabel,
+    ImageName,
+    Part,
+    ServerName,
+    Sha256Hex,
+    Timestamp,
+    Uid,
+)
 from fedjob.api.v1alpha1.job import SERVER_NAME
 from fedjob.api.v1alpha1.metadata import ObjectMetadata
 from fedjob.api.v1alpha1.work import WorkStatus
@@ -137,11 +148,25 @@ class Connection(Part):
     )
 
 
+class SiteChart(Part):
+    """The Helm chart that a site in another cluster installs."""
+
+    reference: ImageName | None = Field(
+        default=None, description="Address of the chart, oci://…. Unset if the hub was installed from a clone."
+    )
+    version: str = Field(default="", max_length=64, title="text", description="Version of the chart.")
+    plain_http: bool = Field(default=False, description="Whether its registry has no TLS.")
+    image: dict[DnsLabel, ImageName] = Field(
+        default_factory=dict, max_length=4, description="Values of operator.image that the site must set."
+    )
+
+
 class SiteStatus(WorkStatus):
     """Observed state of the site."""
 
     enrolment: Enrolment | None = Field(default=None, description="Identity of a site in another cluster.")
     connection: Connection | None = Field(default=None, description="Connection of a site in another cluster.")
+    chart: SiteChart | None = Field(default=None, description="The Helm chart that a site in another cluster installs.")
 
 
 class FederatedSite(Part):

@@ -9,6 +9,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Any
 
 from ...api.v1alpha1.names import FEDERATED_SITE
+from ...api.v1alpha1.site import SiteChart
 from ...security import join_code
 from ...security.join_code import JoinCode
 from ..terminal import emit, say
@@ -17,9 +18,12 @@ from .client import MERGE, Connection
 from .errors import ApiFailure, ClusterError
 from .objects import listed, print_objects
 from .runner import EXIT_USAGE, program
+from .site_install import instructions
 
 _PUBLISHED_SECONDS = 15.0  # the operator needs a few
+_UPGRADE_SECONDS = 45.0  # for new replicas to start and take the lease
 _PAUSE_SECONDS = 0.5
+_HUB_NAMESPACE = "fedjob-system"
 _LEAST_DIGITS = 12  # of a key, to name it
 
 Raw = dict[str, Any]
@@ -34,13 +38,15 @@ async def invite(cluster: Connection, name: str, namespaces: Sequence[str], vali
     if namespaces:
         spec["allowedNamespaces"] = list(namespaces)
     site = await _written(cluster, name, spec)
-    hub = await _published(cluster, name)
+    status = await _published(cluster, name)
+    hub = status["connection"]
     code = JoinCode(name, hub["address"], hub["serverNames"][0], hub["caBundle"], secret)
     say(f"Join code for {name}, valid until {invitation['expiresAt']}. Keep it secret.", err=True)
-    say("At the site: kubectl apply --server-side -f crds/sitejobs.yaml -f crds/sitepolicies.yaml", err=True)
-    install = "helm install site charts/fedjob-site -n fedjob --create-namespace"
-    say(f"             {install} --set-file joinCode=FILE", err=True)
-    say(f"Then here:   {program()} site approve {name}", err=True)
+    chart = SiteChart.model_validate(status.get("chart") or {}, extra="ignore")  # the hub may be newer
+    for line in instructions(chart, hub.get("version")):
+        say(line, err=True)
+    place = "" if cluster.namespace == _HUB_NAMESPACE else f" -n {cluster.namespace}"
+    say(f"Then here: {program()} site approve {name}{place}", err=True)
     if not site["spec"].get("allowedNamespaces"):
         say("No namespace may use the site yet; repeat with --allow NAMESPACE.", err=True)
     emit(join_code.write(code) + "\n")
@@ -144,16 +150,23 @@ async def _written(cluster: Connection, name: str, spec: Raw) -> Raw:
 
 
 async def _published(cluster: Connection, name: str) -> Raw:
-    """Wait for the operator to publish how sites reach the hub."""
+    """Return a site's status once it tells how sites reach the hub. After an upgrade, the old operator may still lead."""
     loop = asyncio.get_running_loop()
-    until = loop.time() + _PUBLISHED_SECONDS
+    until, processed = loop.time() + _PUBLISHED_SECONDS, False
     while loop.time() < until:
-        connection: Raw = ((await _found(cluster, name)).get("status") or {}).get("connection") or {}
+        status: Raw = (await _found(cluster, name)).get("status") or {}
+        connection: Raw = status.get("connection") or {}
         if connection.get("address") and connection.get("caBundle"):
-            return connection
-        if connection.get("caBundle"):
-            raise ClusterError("the hub is not reachable from other clusters; set gateway.address in its Helm release")
+            return status
+        if connection.get("caBundle") and not processed:
+            say("The hub has no gateway.address yet; waiting in case an upgrade is in progress.", err=True)
+            until, processed = loop.time() + _UPGRADE_SECONDS, True
         await asyncio.sleep(_PAUSE_SECONDS)
+    if processed:
+        raise ClusterError(
+            "the hub is not reachable from other clusters; set gateway.address in its Helm release. If it is set, "
+            f"wait for the upgrade: kubectl -n {cluster.namespace} rollout status deployment"
+        )
     raise ClusterError(
         f"no operator has processed the site {name}; check that one runs in namespace {cluster.namespace} "
         "(-n names another)"

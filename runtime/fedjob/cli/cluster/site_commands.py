@@ -34,8 +34,9 @@ def invite(
     """Print a join code, with which a site in another cluster connects to this hub.
 
     The code has the hub's address and CA, and a secret for one site. Send it as you would send a password.
+    The commands that install the site go to standard error.
 
-    Example: `fedjob site invite hospital-b --allow team-a > code.txt`
+    Example: `fedjob site invite hospital-b --allow team-a > join-code.txt`
     """
 
     async def work(cluster: Connection) -> int:

@@ -430,7 +430,7 @@ def test_a_chart_of_charts_may_hold_it_and_switch_it_off(helm: Helm, tmp_path: P
 def test_a_digest_takes_the_place_of_the_tag(helm: Helm) -> None:
     digest = "sha256:" + "0" * 64
     found = helm.template("fedjob", "--set", f"image.digest={digest},image.tag=x")
-    assert _container(found)["image"] == f"fedjob-operator@{digest}"
+    assert _container(found)["image"] == f"localhost/fedjob-operator@{digest}"
 
 
 def test_one_replica_has_no_budget_that_would_stop_a_drain(helm: Helm) -> None:

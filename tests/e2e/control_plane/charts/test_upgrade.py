@@ -148,11 +148,11 @@ def summary(objects: list[Any]) -> dict[str, Any]:
 
 
 OF_0_1 = {
-    "watch-namespaces": None, "jobs-at-once": None, "compatibility-version": "0.1", "server": "fedjob-runtime",
+    "watch-namespaces": None, "jobs-at-once": None, "compatibility-version": "0.1", "server": "localhost/fedjob-runtime",
     "unrestricted": 6, "clusterWide": True,
 }  # fmt: skip
 CURRENT = {
-    "watch-namespaces": f"{TEAM},{SITE}", "jobs-at-once": "50", "compatibility-version": None, "server": "fedjob-server",
+    "watch-namespaces": f"{TEAM},{SITE}", "jobs-at-once": "50", "compatibility-version": None, "server": "localhost/fedjob-server",
     "unrestricted": 0, "clusterWide": False,
 }  # fmt: skip
 

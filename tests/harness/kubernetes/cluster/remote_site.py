@@ -10,7 +10,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
@@ -30,6 +30,7 @@ from .installation import SYSTEM
 NAME = "hospital-north"  # in the guides
 NAMESPACE = "fedjob"  # of the site's release, in its own cluster
 PORT = 30443
+HUB_GUIDE, SITE_GUIDE = "guides/hub-admin/connect-a-site.md", "guides/site-admin/connect-to-a-hub.md"
 
 _SECONDS = "120s"
 
@@ -98,17 +99,33 @@ class RemoteSite:
     cluster: Cluster
     helm: Helm
     seconds: float = 0.0
+    environment: dict[str, str] = field(default_factory=dict)  # of pasted commands
 
     def paste(self, cluster: Cluster, folder: Path, commands: str) -> str:
         """Run commands of a page in a shell, as the administrator of a cluster. Return their output."""
         path = os.pathsep.join((str(Path(sys.executable).parent), str(cluster.plane.binaries), os.environ["PATH"]))
         environment = {**os.environ, "PATH": path, "KUBECONFIG": str(cluster.kubeconfig), "HOME": str(folder)}
+        environment |= self.environment
         command = ["bash", "-euo", "pipefail", "-c", commands]
         done = subprocess.run(
             command, cwd=folder, env=environment, capture_output=True, text=True, check=False, timeout=180 * SCALE
         )
         assert done.returncode == 0, f"{commands}{done.stdout}{done.stderr}"
         return done.stdout
+
+    def invite(self, folder: Path) -> str:
+        """Invite the site as the hub's guide does. Return the commands that this prints for the site."""
+        [invite] = pages.blocks_under(HUB_GUIDE, "Invite")
+        return "".join(re.findall(r"^  (.*\n)", self.paste(self.hub, folder, f"exec 2>&1\n{invite}"), re.M))
+
+    def approve(self, folder: Path) -> None:
+        """Approve the installed site as the guides do, and wait until it is connected."""
+        until(f"{NAME} to ask for approval", lambda: self.connection()[0] == "NeedsApproval")
+        shown = self.paste(self.cluster, folder, *pages.blocks_under(SITE_GUIDE, "Tell the hub your key"))
+        [key] = re.findall(rf"fedjob site approve {NAME} ([0-9a-f]{{64}})", shown)
+        self.paste(self.hub, folder, pages.blocks_under(HUB_GUIDE, "Approve")[0].replace("KEY", key))
+        until(f"{NAME} to be connected", lambda: self.connection()[0] == "Connected")
+        assert NAME in self.paste(self.hub, folder, *pages.blocks_under(HUB_GUIDE, "Watch"))
 
     def connection(self) -> tuple[str, str]:
         """Return reason and message of the condition Connected, as the site's administrator sees it."""
@@ -118,36 +135,29 @@ class RemoteSite:
 
 
 def join(hub: Cluster, site: Cluster, images: Images, folder: Path) -> RemoteSite:
-    """Connect a site by the commands of the two guides. Its name is theirs."""
+    """Connect a site from a clone, by the commands of the invitation and the two guides. Its name is theirs."""
     made = RemoteSite(NAME, hub, site, Helm(site.plane.binaries / "helm", site.layout.folder, site.kubeconfig))
-    invite, approve, watch, _ = pages.blocks("guides/hub-admin/connect-a-site.md")
-    install, show, jobs, upgrade, _ = pages.blocks("guides/site-admin/connect-to-a-hub.md")
     rule = {
         "name": "all", "images": [{"repository": f"{images.registry}/*"}], "inlineCode": "Allow", "approval": "Automatic",
         "env": ["ROUND_SECONDS"], "workflows": ["FedAvg", "Swarm"],
     }  # fmt: skip
-    image = {"registry": images.registry, "tag": images.tag}
     values = {
         "policy": {"rules": [rule], "pods": {"stateClaim": "state"}},
         "claims": [{"name": "state", "size": "1Gi", "accessModes": ["ReadWriteOnce"]}],
         "networkPolicy": {"hubCIDRs": [f"{hub.nodes[0].address}/32"]},
-        "operator": {"image": image},
     }
     (folder / "site.yaml").write_text(yaml.safe_dump(values))
     for name in ("charts", "crds"):
         (folder / name).symlink_to(ROOT / name)
-    made.paste(hub, folder, invite)
+    (folder / "fedjob-site").symlink_to(ROOT / "charts" / "fedjob-site")
+    install = made.invite(folder)
     began = time.monotonic()
     made.paste(site, folder, install)
-    until(f"{NAME} to ask for approval", lambda: made.connection()[0] == "NeedsApproval")
-    shown = made.paste(site, folder, show)
-    [key] = re.findall(rf"fedjob site approve {NAME} ([0-9a-f]{{64}})", shown)
-    made.paste(hub, folder, approve.replace("KEY", key))
-    until(f"{NAME} to be connected", lambda: made.connection()[0] == "Connected")
-    assert NAME in made.paste(hub, folder, watch)
+    made.approve(folder)
     seconds = round(time.monotonic() - began, 1)
-    made.paste(site, folder, jobs)
-    made.paste(site, folder, upgrade)
+    made.paste(site, folder, *pages.blocks_under(SITE_GUIDE, "Watch the jobs"))
+    [upgrade] = pages.blocks_under(SITE_GUIDE, "Upgrade")
+    made.paste(site, folder, upgrade[upgrade.index("kubectl") :])  # with the chart of the clone
     return replace(made, seconds=seconds)
 
 

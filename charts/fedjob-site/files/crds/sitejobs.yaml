@@ -1,0 +1,1 @@
+../../../../crds/sitejobs.yaml
