@@ -41,6 +41,10 @@ _NOT_FINAL = (
     "with spec.workflow.options.evaluate: true, sites receive the final model in a last task. Else load the job's "
     "model.safetensors with fedjob.load"
 )
+_UNWRITABLE = (
+    "the script may not write to {}, where it keeps state between rounds; in a cluster, the site must make the root "
+    "folder of its pods.stateClaim writable for the pod's group, or set fsGroup for the job's data"
+)
 _TEXT = 2000  # characters of a farewell
 
 
@@ -111,6 +115,8 @@ class Client:
             connection, renewal = _connect(self.config)
             self._opened.callback(renewal.close)
             self._connection, self._peer_link = connection, partial(self._listen, connection)
+            if self.config.work.exists() and not os.access(self.config.work, os.W_OK):
+                self.warn("StateUnwritable", _UNWRITABLE.format(self.config.work))
 
     def _listen(self, connection: ServerConnection) -> Link | None:
         if self.config.peer_port is None:
