@@ -639,6 +639,22 @@ spec:
                         x-kubernetes-validations:
                         - rule: self.all(name, size(name) <= 128 && name.matches(r'^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?$'))
                           message: each key must be a Kubernetes resource name, such as cpu, memory or nvidia.com/gpu, at most 128 characters
+                    x-kubernetes-validations:
+                    - rule: '[oldSelf] == [optional.of(self)] || !has(self.requests) || self.requests.all(name, !(name.contains(''/'') && !name.contains(''kubernetes.io/'')
+                        || name.startsWith(''hugepages-'')) || name in self.?limits.orValue({}) && quantity(string(self.requests[name])).compareTo(quantity(string(self.limits[name])))
+                        == 0)'
+                      message: 'limits: must equal requests for a GPU, any other extended resource and huge pages; set only the limit, such as
+                        limits: {nvidia.com/gpu: 1}'
+                      optionalOldSelf: true
+                    - rule: '[oldSelf] == [optional.of(self)] || !has(self.requests) || self.requests.all(name, (name.contains(''/'') && !name.contains(''kubernetes.io/'')
+                        || name.startsWith(''hugepages-'')) || !(name in self.?limits.orValue({})) || quantity(string(self.requests[name])).compareTo(quantity(string(self.limits[name])))
+                        <= 0)'
+                      message: 'requests: must be at most the limit of the same resource'
+                      optionalOldSelf: true
+                    - rule: '[oldSelf] == [optional.of(self)] || !has(self.limits) || self.limits.all(name, !name.contains(''/'') || name.contains(''kubernetes.io/'')
+                        || double(int(quantity(string(self.limits[name])).asApproximateFloat())) == quantity(string(self.limits[name])).asApproximateFloat())'
+                      message: 'limits: must be a whole number for a GPU or any other extended resource'
+                      optionalOldSelf: true
                   gpuType:
                     description: 'GPU type, by the name that the sites use for it, such as a100. A site without it refuses the job. Default: any
                       type that the site has. Allowed: lower-case letters, digits and ''-'', starting and ending with a letter or digit.'
@@ -837,6 +853,22 @@ spec:
                           x-kubernetes-validations:
                           - rule: self.all(name, size(name) <= 128 && name.matches(r'^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?$'))
                             message: each key must be a Kubernetes resource name, such as cpu, memory or nvidia.com/gpu, at most 128 characters
+                      x-kubernetes-validations:
+                      - rule: '[oldSelf] == [optional.of(self)] || !has(self.requests) || self.requests.all(name, !(name.contains(''/'') && !name.contains(''kubernetes.io/'')
+                          || name.startsWith(''hugepages-'')) || name in self.?limits.orValue({}) && quantity(string(self.requests[name])).compareTo(quantity(string(self.limits[name])))
+                          == 0)'
+                        message: 'limits: must equal requests for a GPU, any other extended resource and huge pages; set only the limit, such
+                          as limits: {nvidia.com/gpu: 1}'
+                        optionalOldSelf: true
+                      - rule: '[oldSelf] == [optional.of(self)] || !has(self.requests) || self.requests.all(name, (name.contains(''/'') && !name.contains(''kubernetes.io/'')
+                          || name.startsWith(''hugepages-'')) || !(name in self.?limits.orValue({})) || quantity(string(self.requests[name])).compareTo(quantity(string(self.limits[name])))
+                          <= 0)'
+                        message: 'requests: must be at most the limit of the same resource'
+                        optionalOldSelf: true
+                      - rule: '[oldSelf] == [optional.of(self)] || !has(self.limits) || self.limits.all(name, !name.contains(''/'') || name.contains(''kubernetes.io/'')
+                          || double(int(quantity(string(self.limits[name])).asApproximateFloat())) == quantity(string(self.limits[name])).asApproximateFloat())'
+                        message: 'limits: must be a whole number for a GPU or any other extended resource'
+                        optionalOldSelf: true
                     gpuType:
                       description: 'GPU type at this site. Default: that of the trainer. Allowed: lower-case letters, digits and ''-'', starting
                         and ending with a letter or digit.'
@@ -1019,6 +1051,22 @@ spec:
                         x-kubernetes-validations:
                         - rule: self.all(name, size(name) <= 128 && name.matches(r'^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?$'))
                           message: each key must be a Kubernetes resource name, such as cpu, memory or nvidia.com/gpu, at most 128 characters
+                    x-kubernetes-validations:
+                    - rule: '[oldSelf] == [optional.of(self)] || !has(self.requests) || self.requests.all(name, !(name.contains(''/'') && !name.contains(''kubernetes.io/'')
+                        || name.startsWith(''hugepages-'')) || name in self.?limits.orValue({}) && quantity(string(self.requests[name])).compareTo(quantity(string(self.limits[name])))
+                        == 0)'
+                      message: 'limits: must equal requests for a GPU, any other extended resource and huge pages; set only the limit, such as
+                        limits: {nvidia.com/gpu: 1}'
+                      optionalOldSelf: true
+                    - rule: '[oldSelf] == [optional.of(self)] || !has(self.requests) || self.requests.all(name, (name.contains(''/'') && !name.contains(''kubernetes.io/'')
+                        || name.startsWith(''hugepages-'')) || !(name in self.?limits.orValue({})) || quantity(string(self.requests[name])).compareTo(quantity(string(self.limits[name])))
+                        <= 0)'
+                      message: 'requests: must be at most the limit of the same resource'
+                      optionalOldSelf: true
+                    - rule: '[oldSelf] == [optional.of(self)] || !has(self.limits) || self.limits.all(name, !name.contains(''/'') || name.contains(''kubernetes.io/'')
+                        || double(int(quantity(string(self.limits[name])).asApproximateFloat())) == quantity(string(self.limits[name])).asApproximateFloat())'
+                      message: 'limits: must be a whole number for a GPU or any other extended resource'
+                      optionalOldSelf: true
                   scheduling:
                     description: Scheduling of the server pod.
                     type: object
@@ -2005,103 +2053,94 @@ spec:
         - rule: size(self.metadata.name) <= 40 && self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')
           message: 'metadata.name: must have at most 40 lower-case letters, digits and ''-'', starting with a letter and ending with a letter
             or digit'
-        - rule: '!(has(oldSelf.status) && has(oldSelf.status.completionTime)) || (((has(self.spec.workflow) && has(self.spec.workflow.type)) ==
-            (has(oldSelf.spec.workflow) && has(oldSelf.spec.workflow.type)) && (!(has(self.spec.workflow) && has(self.spec.workflow.type)) ||
-            self.spec.workflow.type == oldSelf.spec.workflow.type)) && ((has(self.spec.workflow) && has(self.spec.workflow.rounds)) == (has(oldSelf.spec.workflow)
-            && has(oldSelf.spec.workflow.rounds)) && (!(has(self.spec.workflow) && has(self.spec.workflow.rounds)) || self.spec.workflow.rounds
-            == oldSelf.spec.workflow.rounds)) && ((has(self.spec.workflow) && has(self.spec.workflow.quorum)) == (has(oldSelf.spec.workflow) &&
-            has(oldSelf.spec.workflow.quorum)) && (!(has(self.spec.workflow) && has(self.spec.workflow.quorum)) || self.spec.workflow.quorum ==
-            oldSelf.spec.workflow.quorum)) && ((has(self.spec.workflow) && has(self.spec.workflow.clientsPerRound)) == (has(oldSelf.spec.workflow)
-            && has(oldSelf.spec.workflow.clientsPerRound)) && (!(has(self.spec.workflow) && has(self.spec.workflow.clientsPerRound)) || self.spec.workflow.clientsPerRound
-            == oldSelf.spec.workflow.clientsPerRound)) && ((has(self.spec.workflow) && has(self.spec.workflow.close)) == (has(oldSelf.spec.workflow)
-            && has(oldSelf.spec.workflow.close)) && (!(has(self.spec.workflow) && has(self.spec.workflow.close)) || self.spec.workflow.close ==
-            oldSelf.spec.workflow.close)) && ((has(self.spec.workflow) && has(self.spec.workflow.roundTimeoutSeconds)) == (has(oldSelf.spec.workflow)
-            && has(oldSelf.spec.workflow.roundTimeoutSeconds)) && (!(has(self.spec.workflow) && has(self.spec.workflow.roundTimeoutSeconds)) ||
-            self.spec.workflow.roundTimeoutSeconds == oldSelf.spec.workflow.roundTimeoutSeconds)) && ((has(self.spec.workflow) && has(self.spec.workflow.seed))
-            == (has(oldSelf.spec.workflow) && has(oldSelf.spec.workflow.seed)) && (!(has(self.spec.workflow) && has(self.spec.workflow.seed))
-            || self.spec.workflow.seed == oldSelf.spec.workflow.seed)) && ((has(self.spec.workflow) && has(self.spec.workflow.stopWhen)) == (has(oldSelf.spec.workflow)
-            && has(oldSelf.spec.workflow.stopWhen)) && (!(has(self.spec.workflow) && has(self.spec.workflow.stopWhen)) || self.spec.workflow.stopWhen
-            == oldSelf.spec.workflow.stopWhen)) && ((has(self.spec.workflow) && has(self.spec.workflow.file)) == (has(oldSelf.spec.workflow) &&
-            has(oldSelf.spec.workflow.file)) && (!(has(self.spec.workflow) && has(self.spec.workflow.file)) || self.spec.workflow.file == oldSelf.spec.workflow.file))
-            && ((has(self.spec.workflow) && has(self.spec.workflow.customOptions)) == (has(oldSelf.spec.workflow) && has(oldSelf.spec.workflow.customOptions))
-            && (!(has(self.spec.workflow) && has(self.spec.workflow.customOptions)) || self.spec.workflow.customOptions == oldSelf.spec.workflow.customOptions))
-            && ((has(self.spec.workflow) && has(self.spec.workflow.maxExamples)) ? self.spec.workflow.maxExamples : 1000000000) == ((has(oldSelf.spec.workflow)
-            && has(oldSelf.spec.workflow.maxExamples)) ? oldSelf.spec.workflow.maxExamples : 1000000000) && (self.spec.workflow.type != ''FedAvg''
-            ? ((has(self.spec.workflow) && has(self.spec.workflow.options)) == (has(oldSelf.spec.workflow) && has(oldSelf.spec.workflow.options))
-            && (!(has(self.spec.workflow) && has(self.spec.workflow.options)) || self.spec.workflow.options == oldSelf.spec.workflow.options))
-            : ((has(self.spec.workflow) && has(self.spec.workflow.options) && has(self.spec.workflow.options.evaluate)) ? self.spec.workflow.options.evaluate
-            : false) == ((has(oldSelf.spec.workflow) && has(oldSelf.spec.workflow.options) && has(oldSelf.spec.workflow.options.evaluate)) ? oldSelf.spec.workflow.options.evaluate
-            : false) && ((has(self.spec.workflow) && has(self.spec.workflow.options) && has(self.spec.workflow.options.weighting)) ? self.spec.workflow.options.weighting
-            : ''Examples'') == ((has(oldSelf.spec.workflow) && has(oldSelf.spec.workflow.options) && has(oldSelf.spec.workflow.options.weighting))
-            ? oldSelf.spec.workflow.options.weighting : ''Examples'')) && ((has(self.spec.trainer)) == (has(oldSelf.spec.trainer)) && (!(has(self.spec.trainer))
-            || self.spec.trainer == oldSelf.spec.trainer)) && ((has(self.spec.sites)) == (has(oldSelf.spec.sites)) && (!(has(self.spec.sites))
-            || self.spec.sites == oldSelf.spec.sites)) && ((has(self.spec.model)) == (has(oldSelf.spec.model)) && (!(has(self.spec.model)) ||
-            self.spec.model == oldSelf.spec.model)) && ((has(self.spec.scheduling)) == (has(oldSelf.spec.scheduling)) && (!(has(self.spec.scheduling))
-            || self.spec.scheduling == oldSelf.spec.scheduling)) && ((has(self.spec.server) && has(self.spec.server.resources)) == (has(oldSelf.spec.server)
-            && has(oldSelf.spec.server.resources)) && (!(has(self.spec.server) && has(self.spec.server.resources)) || self.spec.server.resources
-            == oldSelf.spec.server.resources)) && ((has(self.spec.server) && has(self.spec.server.scheduling)) == (has(oldSelf.spec.server) &&
-            has(oldSelf.spec.server.scheduling)) && (!(has(self.spec.server) && has(self.spec.server.scheduling)) || self.spec.server.scheduling
-            == oldSelf.spec.server.scheduling)) && ((has(self.spec.server) && has(self.spec.server.exposure)) == (has(oldSelf.spec.server) &&
-            has(oldSelf.spec.server.exposure)) && (!(has(self.spec.server) && has(self.spec.server.exposure)) || self.spec.server.exposure ==
-            oldSelf.spec.server.exposure)) && ((has(self.spec.server) && has(self.spec.server.aggregators)) == (has(oldSelf.spec.server) && has(oldSelf.spec.server.aggregators))
-            && (!(has(self.spec.server) && has(self.spec.server.aggregators)) || self.spec.server.aggregators == oldSelf.spec.server.aggregators))
-            && ((has(self.spec.server) && has(self.spec.server.summation)) == (has(oldSelf.spec.server) && has(oldSelf.spec.server.summation))
-            && (!(has(self.spec.server) && has(self.spec.server.summation)) || self.spec.server.summation == oldSelf.spec.server.summation)) &&
-            ((has(self.spec.server) && has(self.spec.server.storage) && has(self.spec.server.storage.storageClassName)) == (has(oldSelf.spec.server)
-            && has(oldSelf.spec.server.storage) && has(oldSelf.spec.server.storage.storageClassName)) && (!(has(self.spec.server) && has(self.spec.server.storage)
-            && has(self.spec.server.storage.storageClassName)) || self.spec.server.storage.storageClassName == oldSelf.spec.server.storage.storageClassName)))'
+        - rule: '!(has(oldSelf.status) && has(oldSelf.status.completionTime)) || self.spec.sites == oldSelf.spec.sites || [self.spec.sites.map(s,
+            [dyn(s.?name), dyn(s.?required.orValue(false)), dyn(s.?data), dyn(s.?dataVersion), dyn(s.?args.orValue([])), dyn(s.?env.orValue([])),
+            dyn(s.?resources.?limits.orValue({})), dyn(s.?resources.?requests.orValue({})), dyn(s.?gpuType), dyn(has(s.resources))])] == [oldSelf.spec.sites.map(s,
+            [dyn(s.?name), dyn(s.?required.orValue(false)), dyn(s.?data), dyn(s.?dataVersion), dyn(s.?args.orValue([])), dyn(s.?env.orValue([])),
+            dyn(s.?resources.?limits.orValue({})), dyn(s.?resources.?requests.orValue({})), dyn(s.?gpuType), dyn(has(s.resources))])]'
           message: 'spec: the job has ended and cannot run again; create a job with another name, or delete this one first. Its workflow, trainer,
             sites, model, scheduling and server (except server.storage.size) are fixed'
-        - rule: '!(has(oldSelf.status) && has(oldSelf.status.startTime) && !has(oldSelf.status.completionTime)) || (self.spec.workflow.type ==
-            oldSelf.spec.workflow.type && ((has(self.spec.model)) == (has(oldSelf.spec.model)) && (!(has(self.spec.model)) || self.spec.model
-            == oldSelf.spec.model)) && ((has(self.spec.server) && has(self.spec.server.storage) && has(self.spec.server.storage.storageClassName))
-            == (has(oldSelf.spec.server) && has(oldSelf.spec.server.storage) && has(oldSelf.spec.server.storage.storageClassName)) && (!(has(self.spec.server)
-            && has(self.spec.server.storage) && has(self.spec.server.storage.storageClassName)) || self.spec.server.storage.storageClassName ==
-            oldSelf.spec.server.storage.storageClassName)) && ((has(self.spec.server) && has(self.spec.server.aggregators)) == (has(oldSelf.spec.server)
-            && has(oldSelf.spec.server.aggregators)) && (!(has(self.spec.server) && has(self.spec.server.aggregators)) || self.spec.server.aggregators
-            == oldSelf.spec.server.aggregators)) && self.spec.sites.map(site, site.name) == oldSelf.spec.sites.map(site, site.name))'
+        - rule: self.spec == oldSelf.spec || !(has(oldSelf.status) && has(oldSelf.status.completionTime) || has(oldSelf.status) && has(oldSelf.status.startTime)
+            && !has(oldSelf.status.completionTime) && true) || [self.spec.?workflow.?type.orValue('FedAvg')] == [oldSelf.spec.?workflow.?type.orValue('FedAvg')]
+            && [self.spec.?model.?initial.?path] == [oldSelf.spec.?model.?initial.?path] && [self.spec.?model.?initial.?object] == [oldSelf.spec.?model.?initial.?object]
+            && [self.spec.?model.?exchange.?params.orValue('Full')] == [oldSelf.spec.?model.?exchange.?params.orValue('Full')] && [self.spec.?model.?exchange.?include.orValue([])]
+            == [oldSelf.spec.?model.?exchange.?include.orValue([])] && [self.spec.?model.?exchange.?buffers] == [oldSelf.spec.?model.?exchange.?buffers]
+            && [self.spec.?model.?exchange.?dtype.orValue('Keep')] == [oldSelf.spec.?model.?exchange.?dtype.orValue('Keep')] && [self.spec.?model.?exchange.?filters.orValue([])]
+            == [oldSelf.spec.?model.?exchange.?filters.orValue([])] && [self.spec.?model.?exchange.?maxBytes.orValue('256Gi')] == [oldSelf.spec.?model.?exchange.?maxBytes.orValue('256Gi')]
+            && [self.spec.?model.?best.?metric] == [oldSelf.spec.?model.?best.?metric] && [self.spec.?model.?best.?goal] == [oldSelf.spec.?model.?best.?goal]
+            && [self.spec.?server.?storage.?storageClassName] == [oldSelf.spec.?server.?storage.?storageClassName] && [self.spec.?server.?aggregators.orValue(0)]
+            == [oldSelf.spec.?server.?aggregators.orValue(0)] && self.spec.sites.map(site, site.name) == oldSelf.spec.sites.map(site, site.name)
           message: 'spec: workflow.type, model, the names of sites, server.aggregators and server.storage.storageClassName cannot be changed once
             the job has started; create a new job'
-        - rule: '!(has(oldSelf.status) && has(oldSelf.status.startTime) && !has(oldSelf.status.completionTime)) || (self.spec.suspend && oldSelf.spec.suspend)
-            || (((has(self.spec.workflow) && has(self.spec.workflow.type)) == (has(oldSelf.spec.workflow) && has(oldSelf.spec.workflow.type))
-            && (!(has(self.spec.workflow) && has(self.spec.workflow.type)) || self.spec.workflow.type == oldSelf.spec.workflow.type)) && ((has(self.spec.workflow)
-            && has(self.spec.workflow.rounds)) == (has(oldSelf.spec.workflow) && has(oldSelf.spec.workflow.rounds)) && (!(has(self.spec.workflow)
-            && has(self.spec.workflow.rounds)) || self.spec.workflow.rounds == oldSelf.spec.workflow.rounds)) && ((has(self.spec.workflow) &&
-            has(self.spec.workflow.quorum)) == (has(oldSelf.spec.workflow) && has(oldSelf.spec.workflow.quorum)) && (!(has(self.spec.workflow)
-            && has(self.spec.workflow.quorum)) || self.spec.workflow.quorum == oldSelf.spec.workflow.quorum)) && ((has(self.spec.workflow) &&
-            has(self.spec.workflow.clientsPerRound)) == (has(oldSelf.spec.workflow) && has(oldSelf.spec.workflow.clientsPerRound)) && (!(has(self.spec.workflow)
-            && has(self.spec.workflow.clientsPerRound)) || self.spec.workflow.clientsPerRound == oldSelf.spec.workflow.clientsPerRound)) && ((has(self.spec.workflow)
-            && has(self.spec.workflow.close)) == (has(oldSelf.spec.workflow) && has(oldSelf.spec.workflow.close)) && (!(has(self.spec.workflow)
-            && has(self.spec.workflow.close)) || self.spec.workflow.close == oldSelf.spec.workflow.close)) && ((has(self.spec.workflow) && has(self.spec.workflow.roundTimeoutSeconds))
-            == (has(oldSelf.spec.workflow) && has(oldSelf.spec.workflow.roundTimeoutSeconds)) && (!(has(self.spec.workflow) && has(self.spec.workflow.roundTimeoutSeconds))
-            || self.spec.workflow.roundTimeoutSeconds == oldSelf.spec.workflow.roundTimeoutSeconds)) && ((has(self.spec.workflow) && has(self.spec.workflow.seed))
-            == (has(oldSelf.spec.workflow) && has(oldSelf.spec.workflow.seed)) && (!(has(self.spec.workflow) && has(self.spec.workflow.seed))
-            || self.spec.workflow.seed == oldSelf.spec.workflow.seed)) && ((has(self.spec.workflow) && has(self.spec.workflow.stopWhen)) == (has(oldSelf.spec.workflow)
-            && has(oldSelf.spec.workflow.stopWhen)) && (!(has(self.spec.workflow) && has(self.spec.workflow.stopWhen)) || self.spec.workflow.stopWhen
-            == oldSelf.spec.workflow.stopWhen)) && ((has(self.spec.workflow) && has(self.spec.workflow.file)) == (has(oldSelf.spec.workflow) &&
-            has(oldSelf.spec.workflow.file)) && (!(has(self.spec.workflow) && has(self.spec.workflow.file)) || self.spec.workflow.file == oldSelf.spec.workflow.file))
-            && ((has(self.spec.workflow) && has(self.spec.workflow.customOptions)) == (has(oldSelf.spec.workflow) && has(oldSelf.spec.workflow.customOptions))
-            && (!(has(self.spec.workflow) && has(self.spec.workflow.customOptions)) || self.spec.workflow.customOptions == oldSelf.spec.workflow.customOptions))
-            && ((has(self.spec.workflow) && has(self.spec.workflow.maxExamples)) ? self.spec.workflow.maxExamples : 1000000000) == ((has(oldSelf.spec.workflow)
-            && has(oldSelf.spec.workflow.maxExamples)) ? oldSelf.spec.workflow.maxExamples : 1000000000) && (self.spec.workflow.type != ''FedAvg''
-            ? ((has(self.spec.workflow) && has(self.spec.workflow.options)) == (has(oldSelf.spec.workflow) && has(oldSelf.spec.workflow.options))
-            && (!(has(self.spec.workflow) && has(self.spec.workflow.options)) || self.spec.workflow.options == oldSelf.spec.workflow.options))
-            : ((has(self.spec.workflow) && has(self.spec.workflow.options) && has(self.spec.workflow.options.evaluate)) ? self.spec.workflow.options.evaluate
-            : false) == ((has(oldSelf.spec.workflow) && has(oldSelf.spec.workflow.options) && has(oldSelf.spec.workflow.options.evaluate)) ? oldSelf.spec.workflow.options.evaluate
-            : false) && ((has(self.spec.workflow) && has(self.spec.workflow.options) && has(self.spec.workflow.options.weighting)) ? self.spec.workflow.options.weighting
-            : ''Examples'') == ((has(oldSelf.spec.workflow) && has(oldSelf.spec.workflow.options) && has(oldSelf.spec.workflow.options.weighting))
-            ? oldSelf.spec.workflow.options.weighting : ''Examples'')) && self.spec.trainer == oldSelf.spec.trainer && ((has(self.spec.scheduling))
-            == (has(oldSelf.spec.scheduling)) && (!(has(self.spec.scheduling)) || self.spec.scheduling == oldSelf.spec.scheduling)) && ((has(self.spec.server)
-            && has(self.spec.server.resources)) == (has(oldSelf.spec.server) && has(oldSelf.spec.server.resources)) && (!(has(self.spec.server)
-            && has(self.spec.server.resources)) || self.spec.server.resources == oldSelf.spec.server.resources)) && ((has(self.spec.server) &&
-            has(self.spec.server.summation)) == (has(oldSelf.spec.server) && has(oldSelf.spec.server.summation)) && (!(has(self.spec.server) &&
-            has(self.spec.server.summation)) || self.spec.server.summation == oldSelf.spec.server.summation)) && ((has(self.spec.server) && has(self.spec.server.scheduling))
-            == (has(oldSelf.spec.server) && has(oldSelf.spec.server.scheduling)) && (!(has(self.spec.server) && has(self.spec.server.scheduling))
-            || self.spec.server.scheduling == oldSelf.spec.server.scheduling)) && ((has(self.spec.server) && has(self.spec.server.exposure)) ==
-            (has(oldSelf.spec.server) && has(oldSelf.spec.server.exposure)) && (!(has(self.spec.server) && has(self.spec.server.exposure)) ||
-            self.spec.server.exposure == oldSelf.spec.server.exposure)))'
+          messageExpression: 'has(oldSelf.status) && has(oldSelf.status.completionTime) ? ''spec: the job has ended and cannot run again; create
+            a job with another name, or delete this one first. Its workflow, trainer, sites, model, scheduling and server (except server.storage.size)
+            are fixed'' : ''spec: workflow.type, model, the names of sites, server.aggregators and server.storage.storageClassName cannot be changed
+            once the job has started; create a new job'''
+        - rule: 'self.spec == oldSelf.spec || !(has(oldSelf.status) && has(oldSelf.status.completionTime) || has(oldSelf.status) && has(oldSelf.status.startTime)
+            && !has(oldSelf.status.completionTime) && !(self.spec.suspend && oldSelf.spec.suspend)) || [self.spec.?workflow.?type.orValue(''FedAvg'')]
+            == [oldSelf.spec.?workflow.?type.orValue(''FedAvg'')] && [self.spec.?workflow.?rounds] == [oldSelf.spec.?workflow.?rounds] && [self.spec.?workflow.?quorum]
+            == [oldSelf.spec.?workflow.?quorum] && [self.spec.?workflow.?clientsPerRound.orValue(0)] == [oldSelf.spec.?workflow.?clientsPerRound.orValue(0)]
+            && [self.spec.?workflow.?close.orValue(''Deadline'')] == [oldSelf.spec.?workflow.?close.orValue(''Deadline'')] && [self.spec.?workflow.?roundTimeoutSeconds.orValue(3600)]
+            == [oldSelf.spec.?workflow.?roundTimeoutSeconds.orValue(3600)] && [self.spec.?workflow.?maxExamples.orValue(1000000000)] == [oldSelf.spec.?workflow.?maxExamples.orValue(1000000000)]
+            && [self.spec.?workflow.?seed.orValue(0)] == [oldSelf.spec.?workflow.?seed.orValue(0)] && [self.spec.?workflow.?stopWhen.?metric]
+            == [oldSelf.spec.?workflow.?stopWhen.?metric] && [self.spec.?workflow.?stopWhen.?goal.orValue(''Maximize'')] == [oldSelf.spec.?workflow.?stopWhen.?goal.orValue(''Maximize'')]
+            && [self.spec.?workflow.?stopWhen.?value] == [oldSelf.spec.?workflow.?stopWhen.?value] && [self.spec.?workflow.?stopWhen.?patienceRounds]
+            == [oldSelf.spec.?workflow.?stopWhen.?patienceRounds] && [self.spec.?workflow.?options.?evaluate.orValue(self.spec.workflow.type in
+            [''CrossSiteEvaluation''] ? true : false)] == [oldSelf.spec.?workflow.?options.?evaluate.orValue(oldSelf.spec.workflow.type in [''CrossSiteEvaluation'']
+            ? true : false)] && [self.spec.?workflow.?options.?weighting.orValue(''Examples'')] == [oldSelf.spec.?workflow.?options.?weighting.orValue(''Examples'')]
+            && [self.spec.?workflow.?options.?buffers.orValue([''*running_mean'', ''*running_var''])] == [oldSelf.spec.?workflow.?options.?buffers.orValue([''*running_mean'',
+            ''*running_var''])] && [self.spec.?workflow.?options.?learningRate.orValue(1.0)] == [oldSelf.spec.?workflow.?options.?learningRate.orValue(1.0)]
+            && [self.spec.?workflow.?options.?maxStaleness.orValue(16)] == [oldSelf.spec.?workflow.?options.?maxStaleness.orValue(16)] && [self.spec.?workflow.?options.?stalenessExponent.orValue(0.5)]
+            == [oldSelf.spec.?workflow.?options.?stalenessExponent.orValue(0.5)] && [self.spec.?workflow.?options.?order.orValue(''Fixed'')] ==
+            [oldSelf.spec.?workflow.?options.?order.orValue(''Fixed'')] && [self.spec.?workflow.?options.?peers.orValue(''Auto'')] == [oldSelf.spec.?workflow.?options.?peers.orValue(''Auto'')]
+            && [self.spec.?workflow.?options.?replicas.orValue(2)] == [oldSelf.spec.?workflow.?options.?replicas.orValue(2)] && [self.spec.?workflow.?options.?publish.orValue(true)]
+            == [oldSelf.spec.?workflow.?options.?publish.orValue(true)] && [self.spec.?workflow.?options.?neighbors.orValue(1)] == [oldSelf.spec.?workflow.?options.?neighbors.orValue(1)]
+            && [self.spec.?workflow.?options.?top.orValue(''top'')] == [oldSelf.spec.?workflow.?options.?top.orValue(''top'')] && [self.spec.?workflow.?options.?topTensors.orValue([''top.*''])]
+            == [oldSelf.spec.?workflow.?options.?topTensors.orValue([''top.*''])] && [self.spec.?workflow.?options.?bottoms.orValue(''Sequential'')]
+            == [oldSelf.spec.?workflow.?options.?bottoms.orValue(''Sequential'')] && [self.spec.?workflow.?options.?batchTimeoutSeconds.orValue(600)]
+            == [oldSelf.spec.?workflow.?options.?batchTimeoutSeconds.orValue(600)] && [self.spec.?workflow.?options.?drift.orValue(false)] ==
+            [oldSelf.spec.?workflow.?options.?drift.orValue(false)] && [self.spec.?workflow.?options.?mu.orValue(self.spec.workflow.type in [''FedProx'']
+            ? 0.01 : self.spec.workflow.type in [''FedNova''] ? 0.0 : 0.1)] == [oldSelf.spec.?workflow.?options.?mu.orValue(oldSelf.spec.workflow.type
+            in [''FedProx''] ? 0.01 : oldSelf.spec.workflow.type in [''FedNova''] ? 0.0 : 0.1)] && [self.spec.?workflow.?options.?optimizer.orValue(''Adam'')]
+            == [oldSelf.spec.?workflow.?options.?optimizer.orValue(''Adam'')] && [self.spec.?workflow.?options.?serverLearningRate.orValue(self.spec.workflow.type
+            in [''FedOpt''] ? 0.01 : 1.0)] == [oldSelf.spec.?workflow.?options.?serverLearningRate.orValue(oldSelf.spec.workflow.type in [''FedOpt'']
+            ? 0.01 : 1.0)] && [self.spec.?workflow.?options.?beta1.orValue(0.9)] == [oldSelf.spec.?workflow.?options.?beta1.orValue(0.9)] && [self.spec.?workflow.?options.?beta2.orValue(0.99)]
+            == [oldSelf.spec.?workflow.?options.?beta2.orValue(0.99)] && [self.spec.?workflow.?options.?tau.orValue(0.001)] == [oldSelf.spec.?workflow.?options.?tau.orValue(0.001)]
+            && [self.spec.?workflow.?options.?biasCorrection.orValue(false)] == [oldSelf.spec.?workflow.?options.?biasCorrection.orValue(false)]
+            && [self.spec.?workflow.?options.?momentum.orValue(0.9)] == [oldSelf.spec.?workflow.?options.?momentum.orValue(0.9)] && [self.spec.?workflow.?options.?alpha.orValue(0.01)]
+            == [oldSelf.spec.?workflow.?options.?alpha.orValue(0.01)] && [self.spec.?workflow.?options.?attackers.orValue(1)] == [oldSelf.spec.?workflow.?options.?attackers.orValue(1)]
+            && [self.spec.?workflow.?options.?select.orValue(1)] == [oldSelf.spec.?workflow.?options.?select.orValue(1)] && [self.spec.?workflow.?options.?iterations.orValue(self.spec.workflow.type
+            in [''RFA''] ? 1000 : 1)] == [oldSelf.spec.?workflow.?options.?iterations.orValue(oldSelf.spec.workflow.type in [''RFA''] ? 1000 :
+            1)] && [self.spec.?workflow.?options.?smoothing.orValue(1e-06)] == [oldSelf.spec.?workflow.?options.?smoothing.orValue(1e-06)] &&
+            [self.spec.?workflow.?options.?radius.orValue(1.0)] == [oldSelf.spec.?workflow.?options.?radius.orValue(1.0)] && [self.spec.?workflow.?options.?features]
+            == [oldSelf.spec.?workflow.?options.?features] && [self.spec.?workflow.?options.?bins.orValue(16)] == [oldSelf.spec.?workflow.?options.?bins.orValue(16)]
+            && [self.spec.?workflow.?options.?minCount.orValue(10)] == [oldSelf.spec.?workflow.?options.?minCount.orValue(10)] && [self.spec.?workflow.?options.?quantiles.orValue([0.25,
+            0.5, 0.75])] == [oldSelf.spec.?workflow.?options.?quantiles.orValue([0.25, 0.5, 0.75])] && [self.spec.?workflow.?file] == [oldSelf.spec.?workflow.?file]
+            && [self.spec.?workflow.?customOptions.optMap(v, dyn(v)).orValue({})] == [oldSelf.spec.?workflow.?customOptions.optMap(v, dyn(v)).orValue({})]
+            && [self.spec.?trainer.?image] == [oldSelf.spec.?trainer.?image] && [self.spec.?trainer.?files.orValue({})] == [oldSelf.spec.?trainer.?files.orValue({})]
+            && [self.spec.?trainer.?command.orValue([''python'', ''train.py''])] == [oldSelf.spec.?trainer.?command.orValue([''python'', ''train.py''])]
+            && [self.spec.?trainer.?env.orValue([])] == [oldSelf.spec.?trainer.?env.orValue([])] && [self.spec.?trainer.?gpuType] == [oldSelf.spec.?trainer.?gpuType]
+            && [self.spec.?trainer.?processesPerNode.orValue(1)] == [oldSelf.spec.?trainer.?processesPerNode.orValue(1)] && [self.spec.?trainer.?nodes.orValue(1)]
+            == [oldSelf.spec.?trainer.?nodes.orValue(1)] && [self.spec.?trainer.?sharedMemory] == [oldSelf.spec.?trainer.?sharedMemory] && [self.spec.?server.?summation.orValue(''Parallel'')]
+            == [oldSelf.spec.?server.?summation.orValue(''Parallel'')] && [self.spec.?server.?exposure.?type.orValue(''ClusterIP'')] == [oldSelf.spec.?server.?exposure.?type.orValue(''ClusterIP'')]
+            && [self.spec.?server.?exposure.?annotations.orValue({})] == [oldSelf.spec.?server.?exposure.?annotations.orValue({})] && (!(has(oldSelf.status)
+            && has(oldSelf.status.completionTime)) && oldSelf.status.?state.orValue('''') in [''QuotaExceeded'', ''LimitRange'', ''PodSecurity'',
+            ''WebhookDenied'', ''PodRefused'', ''Forbidden'', ''Unschedulable'', ''NodesTainted'', ''NodesUnsuitable''] || [self.spec.?trainer.?resources.?limits.orValue({})]
+            == [oldSelf.spec.?trainer.?resources.?limits.orValue({})] && [self.spec.?trainer.?resources.?requests.orValue({})] == [oldSelf.spec.?trainer.?resources.?requests.orValue({})]
+            && [self.spec.?scheduling.?queueName] == [oldSelf.spec.?scheduling.?queueName] && [self.spec.?scheduling.?priorityClassName] == [oldSelf.spec.?scheduling.?priorityClassName]
+            && [self.spec.?scheduling.?runtimeClassName] == [oldSelf.spec.?scheduling.?runtimeClassName] && [self.spec.?scheduling.?tolerations.orValue([])]
+            == [oldSelf.spec.?scheduling.?tolerations.orValue([])]) && (!(has(oldSelf.status) && has(oldSelf.status.completionTime)) && oldSelf.status.?state.orValue('''')
+            in [''QuotaExceeded'', ''LimitRange'', ''PodSecurity'', ''WebhookDenied'', ''PodRefused'', ''Forbidden'', ''Unschedulable'', ''NodesTainted'',
+            ''NodesUnsuitable''] && !oldSelf.status.?server.?ready.orValue(false) || [self.spec.?server.?resources.?limits.orValue({})] == [oldSelf.spec.?server.?resources.?limits.orValue({})]
+            && [self.spec.?server.?resources.?requests.orValue({})] == [oldSelf.spec.?server.?resources.?requests.orValue({})] && [self.spec.?server.?scheduling.?nodeSelector.orValue({})]
+            == [oldSelf.spec.?server.?scheduling.?nodeSelector.orValue({})] && [self.spec.?server.?scheduling.?tolerations.orValue([])] == [oldSelf.spec.?server.?scheduling.?tolerations.orValue([])]
+            && [self.spec.?server.?scheduling.?priorityClassName] == [oldSelf.spec.?server.?scheduling.?priorityClassName])'
           message: 'spec: workflow, trainer, scheduling and server (except server.storage.size) can only be changed while the job is paused; set
             suspend to true first'
+          messageExpression: 'has(oldSelf.status) && has(oldSelf.status.completionTime) ? ''spec: the job has ended and cannot run again; create
+            a job with another name, or delete this one first. Its workflow, trainer, sites, model, scheduling and server (except server.storage.size)
+            are fixed'' : ''spec: workflow, trainer, scheduling and server (except server.storage.size) can only be changed while the job is paused;
+            set suspend to true first'''
     subresources:
       status: {}
     additionalPrinterColumns:

@@ -107,8 +107,6 @@ spec:
                     maxLength: 64
                     pattern: ^[0-9a-f]{64}$
             x-kubernetes-validations:
-            - rule: ((has(self.local)) == (has(oldSelf.local)) && (!(has(self.local)) || self.local == oldSelf.local))
-              message: 'local: is immutable, because SiteJobs may exist there; recreate the site instead'
             - rule: self.type == oldSelf.type
               message: 'type: is immutable, because SiteJobs may exist there; recreate the site instead'
           status:
@@ -382,6 +380,8 @@ spec:
           message: 'metadata.name: must have at most 63 lower-case letters, digits and ''-'', starting and ending with a letter or digit'
         - rule: self.metadata.name != 'server'
           message: 'metadata.name: must not be server, which is reserved for the server of each job'
+        - rule: '[self.spec.?local.?__namespace__] == [oldSelf.spec.?local.?__namespace__]'
+          message: 'spec.local: is immutable, because SiteJobs may exist there; recreate the site instead'
     subresources:
       status: {}
     additionalPrinterColumns:

@@ -1,7 +1,8 @@
 """CEL validation rules of the CustomResourceDefinitions, by the path of the value that they check.  PURE
 
 The rules within a FederatedJob repeat those of `fedjob.api`, so that the API server rejects the same jobs as a
-local run. Only the API server has rules with `oldSelf`, because only it sees both versions.
+local run. Only the API server has rules with `oldSelf`, because only it sees both versions, and those on the resources of
+pods, which a local run ignores.
 """
 
 from __future__ import annotations
@@ -10,17 +11,24 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from fedjob.api.v1alpha1.job import AVERAGING
+from fedjob.api import FederatedJob, FederatedSite
+from fedjob.api.v1alpha1.job import AVERAGING, Trainer
 from fedjob.api.v1alpha1.names import AUTHORITY_SECRET, CHILD_PREFIX, JOINING_SECRET, SITE_SECRET
-from fedjob.api.v1alpha1.workflow import Workflow
+
+from .unchanged import unchanged
 
 
 @dataclass(frozen=True)
 class Rule:
-    """A CEL expression that must hold, and the error message if it does not."""
+    """A CEL expression that must hold, and the error message if it does not.
+
+    message_expression: CEL that chooses the message. on_create: `oldSelf` is optional, so that new values are checked too.
+    """
 
     expression: str
     message: str
+    message_expression: str = ""
+    on_create: bool = False
 
 
 _REQUIRED: Final = "size(self.sites.filter(site, site.required))"
@@ -32,20 +40,30 @@ _LEAST: Final = (  # `fedjob.api.v1alpha1.workflow.least_results`
 _FLAT: Final = "!has(self.server) || self.server.aggregators == 0"
 _ENDED: Final = "has(oldSelf.status) && has(oldSelf.status.completionTime)"
 _STARTED: Final = "has(oldSelf.status) && has(oldSelf.status.startTime) && !has(oldSelf.status.completionTime)"
-_SETTLED: Final = (  # fields that, with the workflow, record how an ended job has trained its model
-    "trainer", "sites", "model", "scheduling", "server.resources", "server.scheduling", "server.exposure",
-    "server.aggregators", "server.summation", "server.storage.storageClassName",
-)  # fmt: skip
 _PAUSED: Final = "self.spec.suspend && oldSelf.spec.suspend"
+_UNPLACED: Final = [  # states of a job whose pods are refused or fit no node; the operator replaces them after an edit
+    "QuotaExceeded", "LimitRange", "PodSecurity", "WebhookDenied", "PodRefused", "Forbidden", "Unschedulable",
+    "NodesTainted", "NodesUnsuitable",
+]  # fmt: skip
+_STUCK: Final = f"oldSelf.status.?state.orValue('') in {_UNPLACED}"
+_SERVER_STUCK: Final = f"{_STUCK} && !oldSelf.status.?server.?ready.orValue(false)"
+_ENDED_MESSAGE: Final = (
+    "spec: the job has ended and cannot run again; create a job with another name, or delete this one first. Its "
+    "workflow, trainer, sites, model, scheduling and server (except server.storage.size) are fixed"
+)
 
 
-def _same(path: str) -> str:
-    """Return an expression for an unchanged value at `path`. Every part of the path except spec may be missing.
+def _same(*paths: str) -> str:
+    return unchanged(FederatedJob, *paths)
 
-    It is explicit because the API server cannot bound the cost of comparing optional values (`self.?a == oldSelf.?a`).
-    """
-    new, old = present("self", path), present("oldSelf", path)
-    return f"({new} == {old} && (!{new} || self.{path} == oldSelf.{path}))"
+
+def _fixed(when: str, same: str, message: str) -> Rule:
+    """Return the rule that `same` holds for a job that has ended, and for one that has started while `when` holds."""
+    return Rule(
+        f"self.spec == oldSelf.spec || !({_ENDED} || {_STARTED} && {when}) || {same}",
+        message,
+        f"{_ENDED} ? {_ENDED_MESSAGE!r} : {message!r}",
+    )
 
 
 def present(root: str, path: str) -> str:
@@ -58,22 +76,7 @@ def present(root: str, path: str) -> str:
     return f"({' && '.join(found)})"
 
 
-def _same_or(path: str, default: str) -> str:
-    """Return an expression for an unchanged value at `path`, where a missing one counts as `default`."""
-    new, old = (f"({present(root, path)} ? {root}.{path} : {default})" for root in ("self", "oldSelf"))
-    return f"{new} == {old}"
-
-
-# Earlier definitions stored defaults for maxExamples and the options of FedAvg. The same manifest no longer gets
-# them from `kubectl replace`, which must not count as a change.
-_COMMON: Final = [str(field.alias) for name, field in Workflow.model_fields.items() if name != "max_examples"]
-_SAME_WORKFLOW: Final = (
-    f"{' && '.join(_same(f'spec.workflow.{name}') for name in (*_COMMON, 'file', 'customOptions'))}"
-    f" && {_same_or('spec.workflow.maxExamples', '1000000000')}"
-    f" && (self.spec.workflow.type != 'FedAvg' ? {_same('spec.workflow.options')} :"
-    f" {_same_or('spec.workflow.options.evaluate', 'false')}"
-    f""" && {_same_or("spec.workflow.options.weighting", "'Examples'")})"""
-)
+_SCRIPT: Final = [f"trainer.{field.alias}" for name, field in Trainer.model_fields.items() if name != "resources"]
 _WORKFLOW: Final[Mapping[str, tuple[Rule, ...]]] = {
     "workflow.stopWhen": (
         Rule("has(self.value) || has(self.patienceRounds)", "must set value, patienceRounds or both"),
@@ -84,6 +87,30 @@ _TOLERATION: Final = (
     Rule(
         "!has(self.value) || self.value == '' || self.operator == 'Equal'",
         "value: must be empty if operator is Exists",
+    ),
+)
+_EXCLUSIVE: Final = "(name.contains('/') && !name.contains('kubernetes.io/') || name.startsWith('hugepages-'))"
+_LIMITED: Final = "name in self.?limits.orValue({})"
+_EXCESS: Final = "quantity(string(self.requests[name])).compareTo(quantity(string(self.limits[name])))"
+_KEPT: Final = "[oldSelf] == [optional.of(self)]"  # earlier definitions accepted such a value, so a job may have it
+_RESOURCES: Final = (  # as Kubernetes checks them in a pod
+    Rule(
+        f"{_KEPT} || !has(self.requests) || self.requests.all(name, !{_EXCLUSIVE} || {_LIMITED} && {_EXCESS} == 0)",
+        "limits: must equal requests for a GPU, any other extended resource and huge pages; set only the limit, such "
+        "as limits: {nvidia.com/gpu: 1}",
+        on_create=True,
+    ),
+    Rule(
+        f"{_KEPT} || !has(self.requests) || self.requests.all(name, {_EXCLUSIVE} || !({_LIMITED}) || {_EXCESS} <= 0)",
+        "requests: must be at most the limit of the same resource",
+        on_create=True,
+    ),
+    Rule(
+        f"{_KEPT} || !has(self.limits) || self.limits.all(name, !name.contains('/') || name.contains('kubernetes.io/')"
+        " || double(int(quantity(string(self.limits[name])).asApproximateFloat()))"
+        " == quantity(string(self.limits[name])).asApproximateFloat())",
+        "limits: must be a whole number for a GPU or any other extended resource",
+        on_create=True,
     ),
 )
 _SECRETS: Final = f"['{AUTHORITY_SECRET}', '{SITE_SECRET}', '{JOINING_SECRET}']"
@@ -151,25 +178,19 @@ JOB: Final[Mapping[str, tuple[Rule, ...]]] = {
             "metadata.name: must have at most 40 lower-case letters, digits and '-', starting with a letter and "
             "ending with a letter or digit",
         ),
-        Rule(
-            f"!({_ENDED}) || ({_SAME_WORKFLOW}"
-            f" && {' && '.join(_same(f'spec.{name}') for name in _SETTLED)})",
-            "spec: the job has ended and cannot run again; create a job with another name, or delete this one "
-            "first. Its workflow, trainer, sites, model, scheduling and server (except server.storage.size) are fixed",
-        ),
-        Rule(
-            f"!({_STARTED}) || (self.spec.workflow.type == oldSelf.spec.workflow.type"
-            f" && {_same('spec.model')} && {_same('spec.server.storage.storageClassName')}"
-            f" && {_same('spec.server.aggregators')}"
-            " && self.spec.sites.map(site, site.name) == oldSelf.spec.sites.map(site, site.name))",
+        Rule(f"!({_ENDED}) || self.spec.sites == oldSelf.spec.sites || {_same('sites')}", _ENDED_MESSAGE),
+        _fixed(
+            "true",
+            f"{_same('workflow.type', 'model', 'server.storage.storageClassName', 'server.aggregators')}"
+            " && self.spec.sites.map(site, site.name) == oldSelf.spec.sites.map(site, site.name)",
             "spec: workflow.type, model, the names of sites, server.aggregators and server.storage.storageClassName "
             "cannot be changed once the job has started; create a new job",
         ),
-        Rule(
-            f"!({_STARTED}) || ({_PAUSED}) || ({_SAME_WORKFLOW}"
-            f" && self.spec.trainer == oldSelf.spec.trainer && {_same('spec.scheduling')}"
-            f" && {_same('spec.server.resources')} && {_same('spec.server.summation')}"
-            f" && {_same('spec.server.scheduling')} && {_same('spec.server.exposure')})",
+        _fixed(
+            f"!({_PAUSED})",
+            f"{_same('workflow', *_SCRIPT, 'server.summation', 'server.exposure')}"
+            f" && (!({_ENDED}) && {_STUCK} || {_same('trainer.resources', 'scheduling')})"
+            f" && (!({_ENDED}) && {_SERVER_STUCK} || {_same('server.resources', 'server.scheduling')})",
             "spec: workflow, trainer, scheduling and server (except server.storage.size) can only be changed while "
             "the job is paused; set suspend to true first",
         ),
@@ -224,6 +245,7 @@ JOB: Final[Mapping[str, tuple[Rule, ...]]] = {
             "command: must start with python or python3, because torchrun starts it",
         ),
     ),
+    **dict.fromkeys(("spec.trainer.resources", "spec.sites[].resources", "spec.server.resources"), _RESOURCES),
     "spec.sites[]": (Rule("has(self.data) || !has(self.dataVersion)", "dataVersion: must not be set without data"),),
     "spec.sites[].name": (
         Rule("self != 'server'", "must not be server, which is reserved for the job's server"),
@@ -253,12 +275,12 @@ SITE: Final[Mapping[str, tuple[Rule, ...]]] = {
             "self.metadata.name != 'server'",
             "metadata.name: must not be server, which is reserved for the server of each job",
         ),
+        Rule(
+            unchanged(FederatedSite, "local"),
+            "spec.local: is immutable, because SiteJobs may exist there; recreate the site instead",
+        ),
     ),
     "spec": (
-        Rule(
-            _same("local"),
-            "local: is immutable, because SiteJobs may exist there; recreate the site instead",
-        ),
         Rule(
             "self.type == oldSelf.type",
             "type: is immutable, because SiteJobs may exist there; recreate the site instead",

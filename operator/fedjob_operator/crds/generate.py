@@ -230,7 +230,7 @@ class _Structural:
         found = (*self._rules.get(path, ()), *more)
         if path in self._rules:
             self.used.add(path)
-        told = [{"rule": rule.expression, "message": rule.message} for rule in found]
+        told = [_validation(rule) for rule in found]
         return {"x-kubernetes-validations": told} if told else {}
 
     def part(self, node: Schema, path: str) -> Schema:
@@ -254,6 +254,11 @@ class _Structural:
         if "items" in node:
             return {"items": self.part(node["items"], f"{path}[]"), **_merging(node, path.rpartition(".")[2])}
         return {}
+
+
+def _validation(rule: Rule) -> Schema:
+    optional = {"messageExpression": rule.message_expression, "optionalOldSelf": rule.on_create}
+    return {"rule": rule.expression, "message": rule.message, **{key: one for key, one in optional.items() if one}}
 
 
 def _kind(node: Schema, path: str) -> str:

@@ -301,6 +301,72 @@ def test_a_job_that_says_nothing_of_its_server_can_start_and_go_on(admin: Kube, 
     )
 
 
+SMALLEST = {"workflow": {"rounds": 3}, "trainer": {"files": {"train.py": ""}}, "sites": [{"name": "a"}]}
+
+
+def in_state(admin: Kube, namespace: str, name: str, spec: Any, **status: Any) -> Any:
+    """Create a job that has started, with more fields of its status."""
+    document = {**job(), "metadata": {"name": name}, "spec": spec}
+    make(admin, namespace, document)
+    admin.patch(FEDERATED_JOB, namespace, name, {"status": {"startTime": NOW, **status}}, "/status")
+    return document
+
+
+@pytest.mark.parametrize("status", [{}, {"completionTime": NOW}], ids=["started", "ended"])
+def test_absent_and_default_values_are_equal(admin: Kube, namespace: str, status: Any) -> None:
+    needs = {"Statistics": {"rounds": 1, "options": {"features": [{"name": "age"}]}}, "Custom": {"file": "train.py"}}
+    for kind in (find(WORKFLOW) or {})[VARIANTS]:
+        workflow = {"type": kind, "rounds": 0 if kind == "CrossSiteEvaluation" else 3, **needs.get(kind, {})}
+        spec = {**SMALLEST, "workflow": workflow, "sites": [{"name": name} for name in ("top", *"abcd")]}
+        bare = in_state(admin, namespace, kind.lower(), spec, **status)
+        explicit = validate(bare).spec.model_dump(mode="json", exclude_none=True)
+        remake(admin, namespace, {**bare, "spec": explicit})
+        remake(admin, namespace, bare)
+        admin.patch(FEDERATED_JOB, namespace, kind.lower(), {"spec": {"server": {"storage": {"size": "100Gi"}}}})
+
+
+def test_the_default_of_an_option_is_that_of_its_workflow(admin: Kube, namespace: str) -> None:
+    document = in_state(admin, namespace, "ditto", {**SMALLEST, "workflow": {"type": "Ditto", "rounds": 3}})
+    assert PAUSED in refusal(admin, namespace, changed(document, "spec/workflow/options", {"mu": 0.01}), remake)
+
+
+def test_an_empty_place_of_a_site_is_none(admin: Kube, namespace: str) -> None:
+    admin.create(FEDERATED_SITE, namespace, "a", spec={})
+    for local in ({}, None):
+        admin.patch(FEDERATED_SITE, namespace, "a", {"spec": {"local": local}})
+
+
+@pytest.mark.parametrize("ready", [False, True])
+def test_the_resources_of_refused_pods_may_be_edited_without_a_pause(admin: Kube, namespace: str, ready: bool) -> None:
+    document = in_state(admin, namespace, "refused", SMALLEST, state="QuotaExceeded", server={"ready": ready})
+    assert PAUSED in refusal(admin, namespace, changed(document, "spec/trainer/image", "other"), remake)
+    document = changed(document, "spec/trainer/resources", {"limits": {"cpu": 1}})
+    remake(admin, namespace, document)
+    document = changed(document, "spec/server", {"resources": {"limits": {"cpu": 1}}})
+    if ready:
+        assert PAUSED in refusal(admin, namespace, document, remake)
+    else:
+        remake(admin, namespace, document)
+
+
+GPU = "nvidia.com/gpu"
+WRONG_RESOURCES = [
+    ({"requests": {GPU: 1}}, "must equal requests for a GPU"),
+    ({"requests": {"example.com/fpga": "1"}, "limits": {"example.com/fpga": 2}}, "must equal requests for a GPU"),
+    ({"requests": {"hugepages-2Mi": "4Mi"}, "limits": {"cpu": 1}}, "must equal requests for a GPU"),
+    ({"requests": {"memory": "1025Mi"}, "limits": {"memory": "1Gi"}}, "must be at most the limit"),
+    ({"limits": {GPU: "500m"}}, "must be a whole number"),
+]
+
+
+@pytest.mark.parametrize("part", ["trainer", "sites/0", "server"])
+def test_resources_that_no_pod_may_have_are_refused(admin: Kube, namespace: str, part: str) -> None:
+    for resources, why in WRONG_RESOURCES:
+        assert why in refusal(admin, namespace, changed(job(), f"spec/{part}/resources", resources))
+    right = {"requests": {GPU: "1000m", "cpu": "500m", "memory": "1Gi"}, "limits": {GPU: 1, "cpu": 1}}
+    make(admin, namespace, changed(job(), f"spec/{part}/resources", right))
+
+
 NEVER = "cannot be changed once the job has started"
 PAUSED = "can only be changed while the job is paused"
 JOB_EDITS = [
@@ -590,7 +656,11 @@ def test_kubectl_finds_every_kind_by_its_category(plane: ControlPlane, admin: Ku
 def test_every_rule_has_been_shown_refusing_an_object() -> None:
     """Each rule's message is expected in a case above."""
     cases: dict[str, list[str]] = {
-        FEDERATED_JOB.name: [*(why for _, _, why in (*JOB_RULES, *JOB_EDITS)), OVER],
+        FEDERATED_JOB.name: [
+            *(why for _, _, why in (*JOB_RULES, *JOB_EDITS)),
+            OVER,
+            *(why for _, why in WRONG_RESOURCES),
+        ],
         **{kind.name: [] for kind in (FEDERATED_SITE, SITE_JOB, SITE_POLICY)},
     }
     for kind, _, _, why in (*OTHER_RULES, *EDITS):
