@@ -1,27 +1,32 @@
 {{- $_ := include "fedjob.completeValues" . -}}
-{{- /* `helm test`: a pod that checks the API server and the operator, without changing anything. */}}
+{{- /* `helm test`: a pod that checks the API server and the operator, without changing anything. It is
+configured like the operator's, to pass the same quotas and admission rules. */}}
 {{- $name := printf "%s-test" (include "fedjob.fullname" .) }}
-{{- define "fedjob.testHook" -}}
-helm.sh/hook: test
-helm.sh/hook-weight: "-1"
-helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
-{{- end }}
+{{- /* `helm test --logs` takes every test hook for a pod. So the account and its Role are hooks, of the pod's name,
+only where the release may create none. */}}
+{{- $lasting := and .Values.rbac.create .Values.serviceAccount.create }}
+{{- $account := ternary (printf "%s-check" (include "fedjob.fullname" .)) $name $lasting }}
+{{- $hook := dict "helm.sh/hook" "test" "helm.sh/hook-weight" "-1" "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" }}
 apiVersion: v1
 kind: ServiceAccount
 metadata:
-  name: {{ $name | quote }}
+  name: {{ $account | quote }}
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "fedjob.labels" . | nindent 4 }}
-  annotations: {{- include "fedjob.testHook" . | nindent 4 }}
+  {{- if not $lasting }}
+  annotations: {{- toYaml $hook | nindent 4 }}
+  {{- end }}
 automountServiceAccountToken: false
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
-  name: {{ $name | quote }}
+  name: {{ $account | quote }}
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "fedjob.labels" . | nindent 4 }}
-  annotations: {{- include "fedjob.testHook" . | nindent 4 }}
+  {{- if not $lasting }}
+  annotations: {{- toYaml $hook | nindent 4 }}
+  {{- end }}
 rules:
 - {apiGroups: [fedjob.dev], resources: [federatedjobs], verbs: [create]}
 - {apiGroups: [coordination.k8s.io], resources: [leases], resourceNames: [fedjob-operator], verbs: [get]}
@@ -29,13 +34,15 @@ rules:
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
-  name: {{ $name | quote }}
+  name: {{ $account | quote }}
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "fedjob.labels" . | nindent 4 }}
-  annotations: {{- include "fedjob.testHook" . | nindent 4 }}
-roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name | quote }}}
+  {{- if not $lasting }}
+  annotations: {{- toYaml $hook | nindent 4 }}
+  {{- end }}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $account | quote }}}
 subjects:
-- {kind: ServiceAccount, name: {{ $name | quote }}, namespace: {{ .Release.Namespace | quote }}}
+- {kind: ServiceAccount, name: {{ $account | quote }}, namespace: {{ .Release.Namespace | quote }}}
 ---
 apiVersion: v1
 kind: Pod
@@ -43,14 +50,12 @@ metadata:
   name: {{ $name | quote }}
   namespace: {{ .Release.Namespace | quote }}
   {{- $own := dict "fedjob.dev/test" .Release.Name "app.kubernetes.io/name" "fedjob-test" "app.kubernetes.io/managed-by" .Release.Service }}
-  labels: {{- merge $own .Values.commonLabels | toYaml | nindent 4 }}
-  annotations:
-    helm.sh/hook: test
-    helm.sh/hook-delete-policy: before-hook-creation
+  labels: {{- merge $own .Values.podLabels .Values.commonLabels (include "fedjob.own" . | fromYaml) | toYaml | nindent 4 }}
+  {{- $test := dict "helm.sh/hook" "test" "helm.sh/hook-delete-policy" "before-hook-creation" }}
+  annotations: {{- merge $test .Values.podAnnotations | toYaml | nindent 4 }}
 spec:
   restartPolicy: Never
-  activeDeadlineSeconds: 120
-  serviceAccountName: {{ $name | quote }}
+  serviceAccountName: {{ $account | quote }}
   automountServiceAccountToken: true
   enableServiceLinks: false
   securityContext: {{- include "fedjob.podSecurity" . | nindent 4 }}
@@ -71,7 +76,5 @@ spec:
         - {{ printf "--operator=http://%s-metrics.%s.svc:8080" (include "fedjob.operator" .) .Release.Namespace | quote }}
       env:
         - {name: PYTHONDONTWRITEBYTECODE, value: "1"}
-      resources:
-        requests: {cpu: 50m, memory: 64Mi}
-        limits: {memory: 256Mi}
+      resources: {{- toYaml .Values.resources | nindent 8 }}
       securityContext: {{- include "fedjob.containerSecurity" . | nindent 8 }}

@@ -143,12 +143,13 @@ def test_the_charts_own_test_sees_what_works_and_what_does_not(
     plane: ControlPlane, admin: Kube, helm: Helm, release: str, replica: Replica, tmp_path: Path
 ) -> None:
     """What the pod of `helm test` runs, with the rights that its own objects give."""
-    for found in helm.template("fedjob", namespace=release):
-        if (found["metadata"].get("annotations") or {}).get("helm.sh/hook") == "test" and found["kind"] != "Pod":
-            group = "/api/v1" if found["kind"] == "ServiceAccount" else "/apis/rbac.authorization.k8s.io/v1"
-            admin.call("POST", f"{group}/namespaces/{release}/{found['kind'].lower()}s", found)
+    hooks = {
+        found["kind"]: (found["metadata"].get("annotations") or {}).get("helm.sh/hook")
+        for found in helm.template("fedjob")
+    }
+    assert [kind for kind, hook in hooks.items() if hook == "test"] == ["Pod"], "--logs prints once for each hook"
     token = tmp_path / "token"
-    token.write_text(account_token(admin, release, "fedjob-test"))
+    token.write_text(account_token(admin, release, "fedjob-check"))
     until("the Lease", lambda: admin.get(names.LEASE, release, "fedjob-operator"))
     until("the operator to be ready", lambda: _check(plane, token, release, replica.metrics).returncode == 0)
     assert not admin.list(names.FEDERATED_JOB, release)
