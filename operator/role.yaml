@@ -13,6 +13,7 @@ rules:
 - {apiGroups: [""], resources: [services, configmaps, persistentvolumeclaims], verbs: [list, create, patch]}
 - {apiGroups: [""], resources: [secrets], verbs: [get, create, patch]}
 - {apiGroups: [""], resources: [events], verbs: [list, create]}
+- {apiGroups: [""], resources: [limitranges], verbs: [list]}  # to name the one that refuses a pod
 - {apiGroups: [policy], resources: [poddisruptionbudgets], verbs: [list, create, patch]}
 - {apiGroups: [networking.k8s.io], resources: [networkpolicies], verbs: [list, create, patch]}
 ---

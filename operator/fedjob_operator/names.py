@@ -15,9 +15,11 @@ from fedjob.api.v1alpha1.names import (
     FEDERATED_SITE as FEDERATED_SITE,
     GROUP as GROUP,
     IMAGE_ANNOTATION as IMAGE_ANNOTATION,
+    JOB as JOB,
     JOB_LABEL as JOB_LABEL,
     JOINING_SECRET as JOINING_SECRET,
     LEASE as LEASE,
+    LIMIT_RANGE as LIMIT_RANGE,
     OPERATOR_LEASE as OPERATOR_LEASE,
     PLACEMENT_ANNOTATION as PLACEMENT_ANNOTATION,
     POD as POD,
@@ -31,6 +33,7 @@ from fedjob.api.v1alpha1.names import (
     SITE_LABEL as SITE_LABEL,
     SITE_SECRET as SITE_SECRET,
     STATE_FOLDER as STATE_FOLDER,
+    TEMPLATE_ANNOTATION as TEMPLATE_ANNOTATION,
     UID_LABEL as UID_LABEL,
     USER as USER,
     VOLUME_CLAIM as VOLUME_CLAIM,
@@ -83,7 +86,6 @@ TERMINATION_FILE: Final = "/dev/termination-log"
 
 
 SITE_POLICY = Kind("SitePolicy", GROUP, "v1alpha1", "sitepolicies")
-JOB = Kind("Job", "batch", "v1", "jobs")
 SERVICE = Kind("Service", "", "v1", "services")
 CONFIG_MAP = Kind("ConfigMap", "", "v1", "configmaps")
 SECRET = Kind("Secret", "", "v1", "secrets")

@@ -18,7 +18,7 @@ from typing import Any
 from fedjob.security import certificates
 
 from .. import names
-from ..kube import certificate_secret, events
+from ..kube import certificate_secret, events, limit_ranges
 from ..kube.cache import Store
 from ..kube.client import ApiError, Cluster
 from ..kube.concurrency import gather_all
@@ -113,10 +113,13 @@ class Reconciler:
             return None
         plan = self._decide(key, seen)
         try:
-            await self._act(key, seen, plan)
+            unchanged = await self._act(key, seen, plan)
         except Outdated:
             await self._look_again(seen.raw["kind"], seen.raw)
             raise
+        if unchanged:
+            await self._complain(key, await limit_ranges.named(self.cluster, key.namespace, unchanged))
+            return min(plan.again or _REFUSED_SECONDS, _REFUSED_SECONDS)
         if self.store.last_error.pop(key, None):
             return 0.1  # the status still shows the error
         if key in self.store.rejected_site_jobs:
@@ -147,18 +150,26 @@ class Reconciler:
 
     # ------------------------------------------------------------------------------------------------ acting
 
-    async def _act(self, key: Key, seen: Snapshot, plan: Plan) -> None:
+    async def _act(self, key: Key, seen: Snapshot, plan: Plan) -> str:
+        """Execute a plan. Return why the existing volume was not changed, if so: pods can start and stop all the same."""
         raw = seen.raw
         if plan.status is not None and not await self._write_status(key, raw, plan.status):
             raise Outdated
         known = {(child.kind, child.name) for child in seen.children}
         refused: dict[str, str] = {}
+        unchanged = ""
 
         async def apply(manifest: Manifest, *, known: bool) -> None:
+            nonlocal unchanged
             if manifest["kind"] == names.SITE_JOB.name:
                 await self._assign(key, raw, manifest, refused, known=known)
-            else:
+                return
+            try:
                 await self._apply(key, raw, manifest, known=known)
+            except ApiError as e:
+                if not (known and e.refused and manifest["kind"] == names.VOLUME_CLAIM.name):
+                    raise
+                unchanged = str(e)
 
         await gather_all(
             *(events.tell(self.cluster, self.metrics, raw, event) for event in plan.events),
@@ -169,6 +180,7 @@ class Reconciler:
         for create in plan.create:
             await self._create(key, raw, create)
         await gather_all(*(self._delete(key, target) for target in plan.delete))
+        return unchanged
 
     async def _look_again(self, kind: str, raw: Raw) -> None:
         """Refresh an object in the store from the API server, as the watch may be slow or dead."""
@@ -315,8 +327,9 @@ class Reconciler:
             self.doubt()
         if error.refused:
             least = max(least, _REFUSED_SECONDS)
-            await self._complain(key, str(error))
-        self.queue.failed(key, at_least=least, advanced=key in self._advanced)
+            await self._complain(key, await limit_ranges.named(self.cluster, key.namespace, str(error)))
+        # The back-off of a refusal does not grow, as a correction of the job waits for its end.
+        self.queue.failed(key, at_least=least, advanced=error.refused or key in self._advanced)
 
     async def _complain(self, key: Key, why: str) -> None:
         if self.store.last_error.get(key) == why:

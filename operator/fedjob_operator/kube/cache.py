@@ -203,7 +203,7 @@ class Store:
         self._foreign_owned.clear()
 
     def podless_jobs(self) -> frozenset[str]:
-        """Return the UIDs of the Jobs that should have pods but have none."""
+        """Return the UIDs of the Jobs that lack some or all of their pods."""
         jobs = self._records(BatchJob, self._of_kind[names.JOB.name])
         return frozenset(job.uid for job in jobs if job.unborn and not (job.suspended or job.leaving))
 
@@ -410,7 +410,8 @@ class Store:
         return tuple(record for record in found if isinstance(record, kind))
 
     def _jobs(self, places: Iterable[Place]) -> tuple[BatchJob, ...]:
-        return tuple(replace(job, refused=self._refused.get(job.uid, "")) for job in self._records(BatchJob, places))
+        jobs = self._records(BatchJob, places)
+        return tuple(replace(job, refused=self._refused.get(job.uid, "")) if job.unborn else job for job in jobs)
 
     def _pods(self, places: Collection[Place]) -> tuple[Pod, ...]:
         """Return the existing pods, and the deleted ones that are remembered."""

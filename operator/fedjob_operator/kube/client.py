@@ -55,7 +55,8 @@ class ApiError(Exception):
     def refused(self) -> bool:
         """Whether a retry is pointless until permissions, a quota, an admission rule or the namespace changes."""
         writes = self.what.startswith(("PATCH", "POST"))  # their 404 means that the namespace is missing
-        return self.status in (401, 403, 422) or (writes and self.status in (400, 404))
+        no_webhook = self.status == 500 and "failed calling webhook" in self.message
+        return self.status in (401, 403, 422) or (writes and (self.status in (400, 404) or no_webhook))
 
 
 class Calls(Protocol):

@@ -21,6 +21,7 @@ from ..names import Kind
 from ..resources.keys import Key
 from ..resources.observed import Raw, read_mount_failure, read_refusal
 from ..telemetry.metrics import Metrics
+from . import limit_ranges
 from .cache import Place, Store, children, place_of, watched
 from .client import JSON, METADATA, ApiError, Cluster
 from .concurrency import gather_all
@@ -99,8 +100,11 @@ class Relist:
         unmounted = self.store.unmounted_pods()
         stuck, self._unmounted = unmounted & self._unmounted, unmounted
         found: dict[str, str] = {}
-        if self.store.podless_jobs():
-            found |= {uid: read_refusal(events) for uid, events in (await self._events(_REFUSALS)).items()}
+        if podless := self.store.podless_jobs():
+            for uid, events in (await self._events(_REFUSALS)).items():
+                if uid in podless:
+                    space = events[0]["involvedObject"]["namespace"]
+                    found[uid] = await limit_ranges.named(self.cluster, space, read_refusal(events))
         if stuck:
             found |= {uid: read_mount_failure(events) for uid, events in (await self._events(_MOUNTS)).items()}
         self._add(*self.store.refusals(found))

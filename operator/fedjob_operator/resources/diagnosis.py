@@ -12,14 +12,10 @@ from typing import Any, Final
 
 from fedjob.text.sanitize import one_line
 
+from . import capacity
+
 Patterns = Sequence[tuple[str, re.Pattern[str]]]
 
-_REFUSALS: Final[Patterns] = (
-    ("QuotaExceeded", re.compile("exceeded quota|failed quota")),
-    ("LimitRange", re.compile(r"(maximum|minimum) \S+ usage per |max limit to request ratio")),
-    ("PodSecurity", re.compile("violates PodSecurity")),
-    ("WebhookDenied", re.compile("admission webhook")),
-)
 _IMAGES: Final[Patterns] = (
     ("InvalidImageName", re.compile("InvalidImageName|invalid reference format|couldn't parse image")),
     ("ImagePullDenied", re.compile("(?i)denied|unauthori[sz]ed|authorization|forbidden|no basic auth")),
@@ -50,7 +46,8 @@ def pod(raw: Mapping[str, Any]) -> tuple[str, str]:
         claims = [
             v["persistentVolumeClaim"]["claimName"] for v in spec.get("volumes") or () if "persistentVolumeClaim" in v
         ]
-        return scheduling(one_line(str(scheduled.get("message", ""))), raw["metadata"]["namespace"], claims)
+        said = capacity.explained(one_line(str(scheduled.get("message", ""))), spec)
+        return scheduling(said, raw["metadata"]["namespace"], claims)
     for one in (*(status.get("initContainerStatuses") or ()), *(status.get("containerStatuses") or ())):
         state = one.get("state") or {}
         told = state.get("waiting") or state.get("terminated") or {}
@@ -67,11 +64,6 @@ def container(reason: str, words: str) -> str:
     if reason in _NO_CONTAINER | _NEVER_RAN:
         return "ConfigMissing" if _NO_CONFIG.search(words) else "ContainerError"
     return ""
-
-
-def refusal(words: str, otherwise: str) -> str:
-    """Return why the API server rejected an object; `otherwise` for an unknown message."""
-    return _first(_REFUSALS, words, otherwise)
 
 
 def scheduling(words: str, namespace: str, claims: Iterable[str]) -> tuple[str, str]:

@@ -94,7 +94,7 @@ class BatchJob:
 
     finished: "", Complete or Failed. started_at: the earliest time at which it may have had pods.
     suspended: its queue has not admitted it.
-    unborn: the Job controller has counted no pods, neither active nor finished ones.
+    unborn: the Job controller has counted fewer pods than it needs, active or finished. digest: of its manifest.
     refused: the API server's message if it rejects the Job's pods, else "".
     """
 
@@ -110,6 +110,8 @@ class BatchJob:
     leaving: bool = False
     unborn: bool = False
     refused: str = ""
+    role: str = ""
+    digest: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -298,6 +300,7 @@ def read_job(raw: Raw) -> BatchJob:
     status = raw.get("status") or {}
     ends = [c for c in status.get("conditions") or () if c["type"] in ("Complete", "Failed") and c["status"] == "True"]
     end = ends[0] if ends else {}
+    counted = sum(status.get(count) or 0 for count in ("active", "succeeded", "failed", "terminating"))
     return BatchJob(
         name=raw["metadata"]["name"],
         uid=raw["metadata"]["uid"],
@@ -309,7 +312,9 @@ def read_job(raw: Raw) -> BatchJob:
         message=end.get("message", ""),
         suspended=bool((raw.get("spec") or {}).get("suspend")),
         leaving="deletionTimestamp" in raw["metadata"],
-        unborn=not ends and not any(status.get(count) for count in ("active", "succeeded", "failed", "terminating")),
+        unborn=not ends and counted < (raw.get("spec") or {}).get("parallelism", 1),
+        role=label(raw, ROLE_LABEL),
+        digest=(raw["metadata"].get("annotations") or {}).get(HASH_ANNOTATION, ""),
     )
 
 

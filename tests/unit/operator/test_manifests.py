@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from fedjob.api import FederatedJob, PolicySpec, SiteJobSpec
 from fedjob.api.v1alpha1.policy import DataVolume
-from fedjob.cli.cluster import pod_files as volume
+from fedjob.cli.cluster import reader_pod
 from fedjob.config import ServerConfig, SiteConfig
 from fedjob.jobfile import validate
 from fedjob_operator import names
@@ -172,16 +172,15 @@ def test_server_placement_is_recorded_on_the_volume() -> None:
     assert pod["priorityClassName"] == "high"
     assert toleration in pod["tolerations"]
     assert len(pod["tolerations"]) == 3, "those for lost nodes as well"
-    note = server.volume_claim(placed)["metadata"]["annotations"][names.PLACEMENT_ANNOTATION]
-    read = volume.reader(
-        {"metadata": {"name": "digits", "uid": UID}}, "claim", "runtime:1", {}, volume.placement(note)
-    )  # fmt: skip
-    assert (read["spec"]["nodeSelector"], read["spec"]["tolerations"], read["spec"]["imagePullSecrets"]) == (
-        where["nodeSelector"], [toleration], [{"name": "pull"}],
-    )  # fmt: skip
+    notes = server.volume_claim(placed)["metadata"]["annotations"]
+    job = {"metadata": {"name": "digits", "uid": UID}, "spec": {"server": {"scheduling": where}}}
+    for template in (reader_pod.recorded(notes, names.TEMPLATE_ANNOTATION), reader_pod.former_template(job, notes)):
+        for read in reader_pod.candidates(job, "claim", "runtime:1", template):
+            assert read["spec"]["nodeSelector"] == where["nodeSelector"]
+            assert read["spec"]["priorityClassName"] == "high"
+            assert toleration in read["spec"]["tolerations"]
+            assert read["spec"]["imagePullSecrets"] == [{"name": "pull"}]
     assert names.PLACEMENT_ANNOTATION not in server.volume_claim(of())["metadata"]["annotations"]
-    assert volume.placement("not json") == {}
-    assert volume.placement('{"hostNetwork": true}') == {}
 
 
 def test_a_volume_keeps_its_storage_class() -> None:

@@ -12,8 +12,8 @@ from fedjob.api.endings import by_rule, exited, for_good
 from fedjob.api.restart_policy import Budget, Decision, End, decide, delay_seconds
 from fedjob.text.last_error import names_a_cause
 
-from ...resources import diagnosis
 from ...resources.observed import STOPPED, BatchJob, Pod
+from . import refused
 from .conditions import FALSE, State
 
 _LONG = timedelta(minutes=10)  # runs longer than this reset the restart back-off
@@ -50,6 +50,8 @@ def run_condition(job: BatchJob, pods: Sequence[Pod], good: State, said: State) 
     """
     if job.suspended:
         return State(FALSE, "WaitingForQueue", f"Kueue has not admitted Job {job.name}, or has evicted it")
+    if job.refused:
+        return refused.condition(job.refused, job.role, "PodRefused")
     if any(pod.ready or pod.exit_code == 0 for pod in pods):
         return good
     live = [pod for pod in pods if pod.live]
@@ -58,8 +60,6 @@ def run_condition(job: BatchJob, pods: Sequence[Pod], good: State, said: State) 
             return State(FALSE, pod.problem, f"pod {pod.name}: {pod.words}")
     if live:
         return since_death(State(FALSE, "Pending", f"pod {live[0].name} is starting"), said)
-    if job.refused:
-        return State(FALSE, diagnosis.refusal(job.refused, "PodRefused"), job.refused)
     return said if pods and said.reason else since_death(_NOT_STARTED, said)
 
 

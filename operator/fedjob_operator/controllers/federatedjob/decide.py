@@ -32,7 +32,7 @@ from ...settings import Settings
 from ..common import certificate
 from ..common.conditions import FALSE, TRUE, State
 from ..common.diff import differing, soonest
-from . import aggregators, end, participation, revocation, script, server_bounds, sites, volume, waiting
+from . import aggregators, end, participation, replacement, revocation, script, server_bounds, sites, volume, waiting
 from .manifests import aggregators as build_aggregators
 from .manifests import server as build
 from .manifests import site_job as build_site
@@ -191,7 +191,8 @@ def _run(case: Context, memory: PersistedState, accepted: State) -> Plan:
     without = server.verdict is None and idle is not None and idle <= 0
     if without:
         server = ServerStep(memory.server, waiting.NO_SERVER)
-    server = replace(server, ready=aggregators.readiness(case.of(memory), case.seen, server.ready))
+    ready = replacement.readiness(case.seen, server.server.run, server.ready)
+    server = replace(server, ready=aggregators.readiness(case.of(memory), case.seen, ready))
     issue, certified = ((), None) if without else _certificate(case, memory)
     first, replaced = memory.server.run == 0, volume.is_replaced(case.seen)
     if server.start:
@@ -215,8 +216,9 @@ def _run(case: Context, memory: PersistedState, accepted: State) -> Plan:
         return _finish(case, facts, verdict)
     wanted = [*(_supporting_objects(of) if memory.server.run else ()), *assigned]
     create = aggregators.to_create(of, case.seen) if memory.server.run and not without else ()
-    create += (_run_of(of, memory.server.run, first=first),) if server.start and not replaced else ()
-    delete = [*_old_runs(case, memory), *(_active(case) if without else ())]
+    create += (_run_of(of, memory.server.run, ready, first=first),) if server.start and not replaced else ()
+    outdated = [_gone(case, job.name, job.uid) for job in replacement.outdated(of, case.seen, memory.server.run, ready)]
+    delete = [*_old_runs(case, memory), *(_active(case) if without else outdated)]
     if replaced:  # pods hold a claim even after their end
         delete = [_gone(case, job.name, job.uid) for job in case.seen.server_jobs if not job.leaving]
     again = soonest(_issue_seconds(case) if issue else None if without else _renewal(case), server.again,
@@ -241,8 +243,8 @@ def _supporting_objects(of: build.ServerContext) -> list[Manifest]:
     return [*build.supporting_objects(of), *build_aggregators.supporting_objects(of)]
 
 
-def _run_of(of: build.ServerContext, number: int, *, first: bool) -> Create:
-    made = build.job(of, number)
+def _run_of(of: build.ServerContext, number: int, ready: State, *, first: bool) -> Create:
+    made = replacement.server_job(of, number, ready)
     return made.the_first() if first else made
 
 

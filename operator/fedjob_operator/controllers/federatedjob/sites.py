@@ -8,14 +8,13 @@ from dataclasses import dataclass, field, replace
 from difflib import get_close_matches
 from typing import Final
 
-from fedjob.api import JobSpec
+from fedjob.api import JobSpec, refusal
 from fedjob.api.endings import SCRIPT_ENDED, unreachable
 from fedjob.api.result import JobResult
 from fedjob.api.v1alpha1.job import FailureRule
 from fedjob.telemetry.records import Participation
 from fedjob.text.formatting import names_text
 
-from ...resources import diagnosis
 from ...resources.observed import Observed, Raw, SiteJob
 from ..common.conditions import FALSE, TRUE, UNKNOWN, State
 from . import revocation
@@ -152,7 +151,7 @@ def _unassigned(view: SiteView, why: str) -> SiteView:
     """Add the API server's refusal of a SiteJob to the site's view, unless its script is running already."""
     if not why or view.out or view.state in ("Running", "Finished"):
         return view
-    return replace(view, state="Assigning", reason=diagnosis.refusal(why, "Forbidden"), message=why)
+    return replace(view, state="Assigning", reason=refusal.reason(why, "Forbidden"), message=why)
 
 
 def unjudged(views: Sequence[SiteView], changing: Container[str]) -> tuple[SiteView, ...]:

@@ -11,10 +11,9 @@ from fedjob.api import FederatedJob
 from fedjob.text.formatting import seconds_text
 
 from ... import names
-from ...resources import diagnosis
 from ...resources.observed import Observed, Raw, Site, stamp
 from ...resources.plan import NOTHING, Event, Plan
-from ..common import readiness
+from ..common import readiness, refused
 from ..common.conditions import FALSE, TRUE, UNKNOWN, State, settle, transitions
 from . import obstacles, participation, revocation, sites, volume
 from .end import last_word
@@ -138,7 +137,7 @@ def _as_before(facts: StatusInput) -> dict[str, State]:
 
 def _admitted(facts: StatusInput) -> State:
     if facts.seen.last_error and facts.accepted.reason != "NameConflict":  # else only its consequence
-        return State(FALSE, diagnosis.refusal(facts.seen.last_error, "Forbidden"), facts.seen.last_error)
+        return refused.condition(facts.seen.last_error, names.SERVER)
     if facts.job is not None and facts.job.spec.suspend:  # a job that never started
         return State(FALSE, "Suspended", "spec.suspend is true")
     return State(TRUE, "Admitted") if facts.accepted.status == TRUE else State(FALSE, "NotAccepted")

@@ -29,12 +29,12 @@ from fedjob.jobfile.schema import as_written
 from fedjob.security.spiffe import Identity, spiffe
 
 from ... import names
-from ...resources import deprecated, diagnosis
+from ...resources import deprecated
 from ...resources.observed import BatchJob, ObservedSite, Raw, condition, read_usage, stamp
 from ...resources.plan import NOTHING, Create, Delete, Issue, Plan
 from ...resources.trust import Trust
 from ...settings import Settings
-from ..common import certificate, readiness
+from ..common import certificate, readiness, refused
 from ..common.conditions import FALSE, TRUE, State, present, settle, transitions
 from ..common.diff import differing
 from ..common.manifests.meta import Owner
@@ -121,7 +121,7 @@ def _with_pods(at: build.ClientContext, seen: ObservedSite, accepted: State, now
         issue=issue,
         apply=tuple(differing(build.supporting_objects(at), seen.children)),
         create=create,
-        delete=tuple(_old_runs(seen, found.script, attempt)),
+        delete=(*_old_runs(seen, found.script, attempt), *_outdated(at, seen, found.script.run)),
         again=min(soon, default=None),
     )
 
@@ -169,7 +169,7 @@ def step(script: Script, seen: ObservedSite, spec: SiteJobSpec, now: datetime) -
     if job is None or job.leaving:
         running = stands or since_death(State(FALSE, "NotStarted"), present(seen.site_job, "Running"))
         if seen.last_error:
-            running = State(FALSE, diagnosis.refusal(seen.last_error, "Forbidden"), seen.last_error)
+            running = refused.condition(seen.last_error, names.CLIENT)
         return SiteStep(script, running, start=job is None and stands is None, again=5.0)
     if job.finished == "":
         return SiteStep(script, _running(job, seen, script, spec.restarts.forgiven))
@@ -243,6 +243,12 @@ def _old_runs(seen: ObservedSite, script: Script, attempt: int) -> list[Delete]:
     over = {job.run for job in seen.jobs if not job.finished and (job.run != script.run or script.attempt != attempt)}
     old = [job for job in seen.jobs if job.run in over or job.run not in (script.run, script.run - 1)]
     return [_delete(seen, job) for job in old if not job.leaving]
+
+
+def _outdated(at: build.ClientContext, seen: ObservedSite, run: int) -> list[Delete]:
+    """Return the present Job if its pods cannot start and the assignment or the policy has changed them since."""
+    stuck = (job for job in seen.jobs if job.run == run and refused.is_stuck(job, seen.pods))
+    return [_delete(seen, job) for job in stuck if refused.is_outdated(job, build.job(at, run))]
 
 
 def _delete(seen: ObservedSite, job: BatchJob) -> Delete:

@@ -14,6 +14,9 @@ SITE_LABEL: Final = f"{GROUP}/site"
 REFERENCES_LABEL: Final = f"{GROUP}/references"  # on a Job whose script reads the site's Secrets or ConfigMaps
 RUN_LABEL: Final = f"{GROUP}/run"  # number of the server's or a site's run: 1, 2, …
 # Annotations of the server's volume, for a pod that reads it after the job.
+TEMPLATE_ANNOTATION: Final = (
+    f"{GROUP}/pod-template"  # of the server, as JSON; earlier versions know only the next three
+)
 PLACEMENT_ANNOTATION: Final = f"{GROUP}/placement"  # where the pod may run, and its pull secrets, as JSON
 IMAGE_ANNOTATION: Final = f"{GROUP}/runtime-image"  # the image that can read the files
 SECURITY_ANNOTATION: Final = f"{GROUP}/pod-security"  # the user that wrote the files, if not USER, as JSON
@@ -63,6 +66,8 @@ FEDERATED_JOB = Kind("FederatedJob", GROUP, "v1alpha1", "federatedjobs")
 FEDERATED_SITE = Kind("FederatedSite", GROUP, "v1alpha1", "federatedsites")
 SITE_JOB = Kind("SiteJob", GROUP, "v1alpha1", "sitejobs")
 POD = Kind("Pod", "", "v1", "pods")
+JOB = Kind("Job", "batch", "v1", "jobs")
+LIMIT_RANGE = Kind("LimitRange", "", "v1", "limitranges")
 LEASE = Kind("Lease", "coordination.k8s.io", "v1", "leases")
 OPERATOR_LEASE: Final = "fedjob-operator"  # in the operator's namespace; its holder is the leader
 VOLUME_CLAIM = Kind("PersistentVolumeClaim", "", "v1", "persistentvolumeclaims")

@@ -31,21 +31,20 @@ class Condition:
 
 _REFUSED: Final = {
     "QuotaExceeded": Reason(
-        "A pod or volume exceeds a ResourceQuota of the namespace; the message names the quota.",
-        "Lower the requested resources (for the server's volume: spec.server.storage.size), free some of the "
-        "quota, or have it raised.",
+        "A ResourceQuota of the namespace refuses an object, or demands limits; the message names it and the field.",
+        "Set the field that the message names, free some of the quota, or have it changed.",
     ),
     "LimitRange": Reason(
-        "A pod or volume violates a LimitRange of the namespace; the message states the allowed amount.",
-        "Request an allowed amount, or have the LimitRange changed.",
+        "A pod or volume violates a LimitRange of the namespace; the message names it, the field and the allowed amount.",
+        "Set the field that the message names, or have the LimitRange changed: `kubectl describe limitranges` in its "
+        "namespace shows it.",
     ),
     "PodSecurity": Reason(
-        "The pod violates the Pod Security Standard that the namespace enforces.",
-        "See the message from the API server.",
+        "The pod violates the Pod Security Standard that the namespace enforces.", "Change what the message names."
     ),
     "WebhookDenied": Reason(
         "An admission webhook rejects an object of the job.",
-        "Ask the administrator of the webhook that the message names.",
+        "Set the field that the message names, or ask the administrator of that webhook.",
     ),
 }
 
@@ -82,7 +81,7 @@ _PODS: Final = {
     "ContainerError": Reason("The kubelet cannot start the container.", "See the message from the kubelet."),
     "Unschedulable": Reason(
         "No node has room for the pod; the scheduler's message counts the nodes that each cause rules out.",
-        "Lower the requested resources, or free, add or restore a node.",
+        "If no node has the resource, follow the message. Otherwise wait, request less, or free, add or restore a node.",
     ),
     "NodesTainted": Reason(
         "The nodes that may have room have a taint that the pod does not tolerate.",

@@ -8,33 +8,37 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import json
-from collections.abc import AsyncGenerator, Mapping
+from collections.abc import AsyncGenerator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
+from ...api import refusal
 from ...api.v1alpha1.names import (
-    FEDERATED_JOB,
     IMAGE_ANNOTATION,
-    JOB_LABEL,
-    PLACEMENT_ANNOTATION,
+    JOB,
+    LIMIT_RANGE,
     POD,
     ROLE_LABEL,
     RUN_FOLDER,
-    SECURITY_ANNOTATION,
     SERVER,
-    STATE_FOLDER,
+    TEMPLATE_ANNOTATION,
     UID_LABEL,
-    USER,
     VOLUME_CLAIM,
+    Kind,
 )
+from ...text.sanitize import one_line
+from . import reader_pod
 from .client import FIELD_MANAGER, Connection, ExecFailed
 from .errors import ApiFailure, ClusterError, StreamCut
 from .read_file import EXIT_NO_FILE
+from .reader_pod import READER
+from .rights import missing
 
-READER = "reader"
-_LIFE_SECONDS = 4 * 3600  # deadline of a temporary pod whose command was killed before it could delete it
 _START_SECONDS = 300.0
+_QUOTA_SECONDS = 20.0  # a quota counts a pod for a moment after its end
+_KILLED = 137  # exit code of a command whose pod is deleted
+# The settings of a job that has ended are fixed, so that only the namespace's rules can change.
+_FIELDS = refusal.Fields("", {"image": "--image"})
 _READ = ("python", "-m", "fedjob.cli.cluster.read_file")
 _READ_IN_0_1 = ("python", "-m", "fedjob.reader")  # a volume keeps the image of the version that has written it
 
@@ -51,6 +55,7 @@ class Volume:
     job: Mapping[str, Any]
     image: str = ""
     _reader: str = field(default="", init=False)
+    _shared: bool = field(default=False, init=False)  # the reader belongs to another command
     _program: tuple[str, ...] = field(default=_READ, init=False)
 
     async def read(self, name: str, offset: int = 0) -> AsyncGenerator[bytes]:
@@ -64,6 +69,8 @@ class Volume:
         except ExecFailed as e:
             if e.exit_code == EXIT_NO_FILE:
                 raise NoSuchFile(f"the server of {self.job['metadata']['name']} has not written {name}") from None
+            if e.exit_code == _KILLED:
+                raise StreamCut(f"the command in pod {pod} was killed") from e
             if self._program != _READ or "No module named" not in e.words:
                 raise ClusterError(f"cannot read {name} in pod {pod}: exit code {e.exit_code}: {e.words}") from None
             self._program = _READ_IN_0_1
@@ -82,11 +89,11 @@ class Volume:
         await self._remove_reader()
 
     async def _remove_reader(self) -> None:
-        if self._reader:
-            with contextlib.suppress(ApiFailure, ClusterError):  # the pod has a deadline
+        if self._reader and not self._shared:
+            with contextlib.suppress(ApiFailure, ClusterError):  # the pod ends by itself
                 path = POD.path(self._namespace, self._reader)
                 await self.cluster.call("DELETE", path, "delete the reader pod")
-            self._reader = ""
+        self._reader = ""
 
     @property
     def _namespace(self) -> str:
@@ -127,14 +134,69 @@ class Volume:
         image = self.image or notes.get(IMAGE_ANNOTATION, "")
         if not image:
             raise ClusterError(f"volume {claim['name']} does not record the server's image; name one with --image")
-        what = f"create a pod that reads the volume in namespace {self._namespace} (create pods)"
-        written_by = json.loads(notes[SECURITY_ANNOTATION]) if SECURITY_ANNOTATION in notes else USER
-        body = reader(self.job, claim["name"], image, written_by, placement(notes.get(PLACEMENT_ANNOTATION, "")))
-        _, made = await self.cluster.call(
-            "POST", POD.path(self._namespace), what, query=[("fieldManager", FIELD_MANAGER)], body=body
-        )
-        self._reader = made["metadata"]["name"]
+        template = await self._template(notes, query)
+        await self._admit(reader_pod.candidates(self.job, claim["name"], image, template))
         await self._await_reader()
+
+    async def _template(self, notes: Mapping[str, str], query: list[tuple[str, str]]) -> Mapping[str, Any]:
+        """Return the server's pod template: as the volume records it, else of its last Job, else what is known."""
+        if (found := reader_pod.recorded(notes, TEMPLATE_ANNOTATION)).get("spec", {}).get("containers"):
+            return found
+        jobs = sorted(await self._list(JOB, query), key=lambda job: job["metadata"]["creationTimestamp"])
+        return jobs[-1]["spec"]["template"] if jobs else reader_pod.former_template(self.job, notes)
+
+    async def _list(self, kind: Kind, query: Sequence[tuple[str, str]] = ()) -> list[Any]:
+        """Return objects that the command can do without: none if the user may not list them."""
+        try:
+            return list((await self.cluster.get(kind.path(self._namespace), f"list {kind.plural}", query))["items"])
+        except ApiFailure as e:
+            if e.status != 403:
+                raise
+            return []
+
+    async def _admit(self, pods: Sequence[Mapping[str, Any]]) -> None:
+        """Create the first of these pods that the namespace admits. Wait a while for a quota that is used up."""
+        loop = asyncio.get_running_loop()
+        until = loop.time() + _QUOTA_SECONDS
+        while (refused := await self._create_one(pods)) is not None:
+            words = one_line(refused.message)
+            if "exceeded quota" not in words or loop.time() > until:
+                words = refusal.explained(refusal.with_limit_ranges(words, await self._list(LIMIT_RANGE)), _FIELDS)
+                raise ClusterError(
+                    f"namespace {self._namespace} refuses a pod like the server to read its volume: {words}"
+                )
+            if await self._share_reader():
+                return
+            await asyncio.sleep(1.0)
+
+    async def _create_one(self, pods: Sequence[Mapping[str, Any]]) -> ApiFailure | None:
+        """Create the first pod that is admitted. Return the last refusal if none is."""
+        what = f"create a pod that reads the volume in namespace {self._namespace} (create pods)"
+        path, refused = POD.path(self._namespace), None
+        for pod in pods:
+            try:
+                _, made = await self.cluster.call("POST", path, what, query=[("fieldManager", FIELD_MANAGER)], body=pod)
+            except ApiFailure as e:
+                if e.status not in (400, 403, 422) or missing(e.message):
+                    raise
+                refused = e
+            else:
+                self._reader, self._shared = made["metadata"]["name"], False
+                return None
+        return refused
+
+    async def _share_reader(self) -> bool:
+        """Use the pod of another command, which may be what fills the quota. Delete those whose time is over."""
+        query = [("labelSelector", f"{UID_LABEL}={self.job['metadata']['uid']},{ROLE_LABEL}={READER}")]
+        for pod in await self._list(POD, query):
+            if "deletionTimestamp" not in pod["metadata"]:
+                self._reader, self._shared = pod["metadata"]["name"], _runs(pod, READER)
+                if self._shared:
+                    return True
+                if _ended(pod):
+                    await self._remove_reader()
+        self._reader = ""
+        return False
 
     async def _await_reader(self) -> None:
         loop = asyncio.get_running_loop()
@@ -143,85 +205,35 @@ class Volume:
             pod = await self.cluster.get(path, "get the reader pod")
             if _runs(pod, READER):
                 return
-            if loop.time() > until or pod["status"].get("phase") in ("Failed", "Succeeded"):
+            if loop.time() > until or _ended(pod):
                 raise ClusterError(f"pod {self._reader}, which reads the volume, did not start: {_why(pod)}")
             await asyncio.sleep(0.5)
 
 
-def placement(note: str) -> dict[str, Any]:
-    """Return nodeSelector, tolerations and pull secrets from the volume's annotation; nothing if it is invalid."""
-    try:
-        found = json.loads(note or "{}")
-    except ValueError:
-        return {}
-    return {key: found[key] for key in ("nodeSelector", "tolerations", "imagePullSecrets") if key in found}
-
-
-def reader(
-    job: Mapping[str, Any], claim: str, image: str, user: Mapping[str, Any], placed: Mapping[str, Any]
-) -> dict[str, Any]:
-    """Return a pod that mounts a volume read-only and conforms to the Pod Security Standard "restricted".
-
-    user: the server pod's user, as fields of a securityContext. placed: its nodeSelector, tolerations and pull secrets.
-
-    The job owns the pod, which is thus deleted with it. It lacks the labels by which the operator finds servers.
-    """
-    metadata = job["metadata"]
-    owner = {
-        "apiVersion": FEDERATED_JOB.api_version,
-        "kind": FEDERATED_JOB.name,
-        "name": metadata["name"],
-        "uid": metadata["uid"],
-    }
-    labels = {JOB_LABEL: metadata["name"], UID_LABEL: metadata["uid"], ROLE_LABEL: READER}
-    container = {
-        "name": READER,
-        "image": image,
-        "command": ["python", "-c", "import time; time.sleep(1 << 20)"],
-        "env": [{"name": "PYTHONDONTWRITEBYTECODE", "value": "1"}],
-        "resources": {"requests": {"cpu": "100m", "memory": "64Mi"}, "limits": {"cpu": "2", "memory": "256Mi"}},
-        "securityContext": {
-            "allowPrivilegeEscalation": False,
-            "readOnlyRootFilesystem": True,
-            "capabilities": {"drop": ["ALL"]},
-        },
-        "volumeMounts": [{"name": "state", "mountPath": STATE_FOLDER, "readOnly": True}],
-    }
-    spec = {
-        "restartPolicy": "Never",
-        "automountServiceAccountToken": False,
-        "enableServiceLinks": False,
-        "activeDeadlineSeconds": _LIFE_SECONDS,
-        "terminationGracePeriodSeconds": 1,
-        "securityContext": {
-            **user,
-            "runAsNonRoot": True,
-            "seccompProfile": {"type": "RuntimeDefault"},
-        },
-        "containers": [container],
-        "volumes": [{"name": "state", "persistentVolumeClaim": {"claimName": claim, "readOnly": True}}],
-        **placed,
-    }
-    prefix = f"{claim[:50]}-read-"
-    return {
-        "apiVersion": POD.api_version,
-        "kind": POD.name,
-        "metadata": {"generateName": prefix, "labels": labels, "ownerReferences": [owner]},
-        "spec": spec,
-    }
+def _state(pod: Mapping[str, Any], container: str) -> Mapping[str, Any]:
+    statuses = (pod.get("status") or {}).get("containerStatuses") or ()
+    return next((entry.get("state") or {} for entry in statuses if entry["name"] == container), {})
 
 
 def _runs(pod: Mapping[str, Any], container: str) -> bool:
-    statuses = (pod.get("status") or {}).get("containerStatuses") or ()
-    return any(entry["name"] == container and "running" in (entry.get("state") or {}) for entry in statuses)
+    return "running" in _state(pod, container)
+
+
+def _ended(reader: Mapping[str, Any]) -> bool:
+    """Return whether a reader has ended. An injected container may keep its pod running."""
+    return "terminated" in _state(reader, READER) or reader["status"].get("phase") in ("Failed", "Succeeded")
 
 
 def _why(pod: Mapping[str, Any]) -> str:
     status = pod.get("status") or {}
-    for container in status.get("containerStatuses") or ():
-        for state in (container.get("state") or {}).values():
+    blocking = [each for each in status.get("initContainerStatuses") or () if not each.get("ready")]
+    for name, states in (
+        *((each["name"], each.get("state") or {}) for each in blocking),
+        (READER, _state(pod, READER)),
+    ):
+        for state in states.values():
             if text := ": ".join(filter(None, (state.get("reason"), state.get("message")))):
-                return text
+                return f"container {name}: {text}"
     for condition in status.get("conditions") or ():
         if condition["status"] == "False" and condition.get("message"):
             return f"{condition.get('reason')}: {condition['message']}"

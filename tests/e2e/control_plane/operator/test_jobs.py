@@ -304,7 +304,9 @@ def test_a_site_with_rejected_pods_reports_the_api_servers_error(
         return [site["message"] for site in sites if site.get("reason") == "PodRefused"]
 
     said = until("both sites to report it", lambda: len(found := refused()) == 2 and found)
-    assert said == ["no PriorityClass with name nowhere was found"] * 2
+    assert (
+        said == ["no PriorityClass with name nowhere was found; set spec.scheduling.priorityClassName accordingly"] * 2
+    )
     assert (
         "PodRefused: no PriorityClass"
         in next(c for c in job.status["conditions"] if c["type"] == "QuorumReached")["message"]

@@ -86,7 +86,7 @@ def test_causes_are_shown_with_remedies_and_consequences_are_not() -> None:
     )
     (only,) = obstacles(refused)
     assert only.text == "ServerReady: QuotaExceeded: exceeded quota: small"
-    assert "Lower the requested resources" in only.remedy
+    assert "free some of the quota" in only.remedy
     page = shown(refused)
     assert "digits  QuotaExceeded  namespace team-a" in page
     assert "→ Lower the requested resources (for the server's volume: spec.server.storage.size)" in page

@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from fedjob.api import refusal
 from fedjob.api.v1alpha1.reasons import JOB_CONDITIONS, SITE_JOB_CONDITIONS
 from fedjob_operator.resources import diagnosis
 
@@ -16,7 +17,7 @@ NO_PREEMPTION = (
 PULL = 'failed to pull and unpack image "{0}": failed to resolve reference "{0}": '
 
 SCHEDULERS = [
-    (NODES + "3 Insufficient cpu." + NO_PREEMPTION, "Unschedulable"),
+    (NODES + "3 Insufficient cpu.", "Unschedulable"),
     (NODES + "1 Insufficient memory, 2 node(s) had untolerated taint(s).", "Unschedulable"),
     (NODES + "3 node(s) were unschedulable.", "Unschedulable"),
     (NODES + "3 node(s) had untolerated taint(s)." + NO_PREEMPTION, "NodesTainted"),
@@ -96,7 +97,7 @@ def test_kubelet_messages(state: str, words: str, reason: str, image: str) -> No
 
 @pytest.mark.parametrize(("words", "reason"), API_SERVERS)
 def test_api_server_messages(words: str, reason: str) -> None:
-    assert diagnosis.refusal(words, "Forbidden") == reason
+    assert refusal.reason(words, "Forbidden") == reason
 
 
 def test_each_reason_is_in_the_tables_of_its_conditions() -> None:

@@ -55,6 +55,7 @@ class ServerContext:
     quorum: int
     storage_class: str = ""  # of the existing volume; "" for the cluster's default
     completed_rounds: int | None = None  # that the volume must have; None if it may be empty
+    limits_initial_model: bool = False  # the namespace demands limits, also for the code that creates the initial model
 
     @property
     def base(self) -> str:
@@ -171,7 +172,14 @@ def volume_claim(of: ServerContext) -> Manifest:
         notes[names.SECURITY_ANNOTATION] = json.dumps(dict(user), sort_keys=True)
     if placement := _placement(of):
         notes[names.PLACEMENT_ANNOTATION] = json.dumps(placement)
+    notes[names.TEMPLATE_ANNOTATION] = json.dumps(_template(of), sort_keys=True)
     return child(names.VOLUME_CLAIM, of.base, of.owner, of.labels, notes, spec=spec)
+
+
+def _template(of: ServerContext) -> dict[str, Any]:
+    """Return the server's pod template without what only its process needs: what the namespace's rules have admitted."""
+    own = {key: value for key, value in main_container(of).items() if key not in ("env", "ports", "volumeMounts")}
+    return template(of.labels, pod([own], [], of.settings) | placed(of), of.settings)
 
 
 def _placement(of: ServerContext) -> dict[str, Any]:
@@ -296,8 +304,9 @@ def _initial_model(of: ServerContext) -> dict[str, Any]:
     assert initial is not None
     command = ["python", "-m", "fedjob.server.model_from_code", "make", literal(str(initial.object)), _MADE]
     command = deprecated.making_model(command)
+    limits = of.settings.server_limits if of.limits_initial_model else ()
     made = {
-        **container("initial-model", spec.trainer.image or of.settings.runtime_image, command, resources(of, ())),
+        **container("initial-model", spec.trainer.image or of.settings.runtime_image, command, resources(of, limits)),
         "env": environment(variables),
         "volumeMounts": [
             mount(_FIRST, names.FIRST_FOLDER, read_only=False),

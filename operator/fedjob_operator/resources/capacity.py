@@ -1,0 +1,30 @@
+"""Resources that no node has, according to the scheduler's message.  PURE
+
+Since Kubernetes 1.34, the scheduler says that preemption is "not helpful" on a node whose whole capacity is below a
+request. Earlier versions do not tell such a node from a busy one.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from typing import Any, Final
+
+_LACKING: Final = re.compile(r"Insufficient ([A-Za-z0-9._/-]*[A-Za-z0-9])")
+_HOPELESS: Final = re.compile(r"preemption: 0/(\d+) nodes are available: \1 Preemption is not helpful")
+
+
+def explained(words: str, pod_spec: Mapping[str, Any]) -> str:
+    """Return the scheduler's message, preceded by what no node has even when it is idle."""
+    lacking = list(dict.fromkeys(_LACKING.findall(words)))
+    if not lacking or not _HOPELESS.search(words):
+        return words
+    containers = pod_spec.get("containers") or ()
+    asked = {
+        name: amount for c in containers for name, amount in ((c.get("resources") or {}).get("requests") or {}).items()
+    }
+    node = "no node that the pod may use" if "node(s)" in words else "no node"
+    if len(lacking) == 1 and "/" in lacking[0] and asked.get(lacking[0]) == "1":
+        return f"{node} has {lacking[0]} at all; add such a node or its device plugin, or remove the request: {words}"
+    amounts = " and ".join(f"{asked.get(name, 'enough')} {name}" for name in lacking)
+    return f"{node} has {amounts} even when idle; add a node that has, or request what a node has: {words}"

@@ -1,0 +1,216 @@
+"""Refusals by the API server: their reason, the object that caused them, and the field to set.  PURE
+
+The API server's messages are not a stable API. An unknown one is passed on as it is.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass
+from typing import Any, Final
+
+from .quantity import number
+
+_MOST_CHARACTERS: Final = 600  # of the API server's words, so that the advice fits into a site's message
+_SIZE: Final = "spec.server.storage.size"
+_CHART: Final = "of the hub's chart"
+_UNSPECIFIED: Final = re.compile(r"failed quota: (\S+): must specify (.*)")
+_AMOUNT: Final = re.compile(r"(?:^|[;,] ?)((?:limits\.|requests\.)?(?:cpu|memory))\b")
+_EXCEEDED: Final = re.compile(r"exceeded quota: (\S+), requested: (\S+[^\s,])")
+_BOUND: Final = re.compile(
+    r"(?P<side>maximum|minimum) (?P<name>\S+) usage per (?P<type>\w+) is (?P<amount>[^\s,]+?)[.,]\s+(?:but|No) (?P<of>\w+)"
+)
+_RATIO: Final = re.compile(r"(?P<name>[\w./-]+) max limit to request ratio per (?P<type>\w+) is (?P<amount>[^\s,]+)")
+_ABOVE_DEFAULT: Final = re.compile(r"must be less than or equal to (?P<name>\S+) limit(?: of (?P<amount>[\w.]*\w))?")
+_UNEQUAL: Final = re.compile(r"non overcommitable resources|must be equal to \S+ limit")
+_RULE: Final = re.compile("denied (?:the )?request(.*)", re.DOTALL)
+_REASONS: Final = (
+    ("QuotaExceeded", re.compile("exceeded quota|failed quota|insufficient quota")),
+    ("LimitRange", re.compile(r"(maximum|minimum) \S+ usage per |max limit to request ratio|^LimitRange ")),
+    ("PodSecurity", re.compile("violates PodSecurity")),
+    ("WebhookDenied", re.compile("admission webhook")),
+)
+_TOPICS: Final = {  # what the words of a rule may be about
+    "labels": r"(?<!node )label",
+    "annotations": "annotation",
+    "pull secrets": "pull ?secret",
+    "image": r"image(?! ?pull)|registr",
+    "runtime class": "runtime ?class",
+    "node selector": "node ?(label )?selector",
+    "tolerations": "toleration",
+    "priority class": "priority ?class",
+    "queue": "queue",
+    "resources": r"\b(limits?|requests|cpu|memory|ephemeral)\b",
+    "storage class": "storage ?class",
+    "user": "runAs(User|Group)|fsGroup",
+    "sysctls": "sysctl",
+}
+
+
+@dataclass(frozen=True)
+class Fields:
+    """Where the pods of a role are configured. resources: path in the job, "" if they cannot change. others: by topic of a rule."""
+
+    resources: str
+    others: Mapping[str, str]
+
+
+SERVER: Final = Fields(
+    "spec.server.resources",
+    {
+        "labels": f"jobs.podLabels {_CHART}",
+        "annotations": f"jobs.podAnnotations {_CHART}",
+        "pull secrets": f"imagePullSecrets {_CHART}",
+        "image": f"serverImage {_CHART} (for an initial model: spec.trainer.image)",
+        "node selector": "spec.server.scheduling.nodeSelector",
+        "tolerations": "spec.server.scheduling.tolerations",
+        "priority class": "spec.server.scheduling.priorityClassName",
+        "storage class": "spec.server.storage.storageClassName",
+        "user": f"jobs.podSecurityContext {_CHART}",
+        "sysctls": f"jobs.tcpBufferMiB {_CHART}",
+    },
+)
+CLIENT: Final = Fields(
+    "spec.trainer.resources",
+    {
+        "labels": "spec.pods.labels of the SitePolicy",
+        "annotations": "spec.pods.annotations of the SitePolicy",
+        "pull secrets": "imagePullSecrets of the service account default",
+        "image": "spec.trainer.image",
+        "runtime class": "spec.pods.runtimeClassName of the SitePolicy",
+        "node selector": "spec.pods.nodeSelector of the SitePolicy",
+        "tolerations": "spec.scheduling.tolerations",
+        "priority class": "spec.scheduling.priorityClassName",
+        "queue": "spec.scheduling.queueName",
+        "user": "jobs.podSecurityContext of the operator's chart",
+        "sysctls": "jobs.tcpBufferMiB of the operator's chart",
+    },
+)
+
+
+def reason(words: str, otherwise: str) -> str:
+    """Return the reason of a condition for the API server's message; `otherwise` for an unknown one."""
+    return next((found for found, pattern in _REASONS if pattern.search(words)), otherwise)
+
+
+def explained(words: str, fields: Fields) -> str:
+    """Return the API server's message, followed by what to change if that is known."""
+    advice = "; ".join(dict.fromkeys(_advice(words, fields)))
+    return f"{words[:_MOST_CHARACTERS].rstrip(' .')}; {advice}" if advice else words
+
+
+def may_be_of_limit_range(words: str) -> bool:
+    """Return whether a LimitRange may have caused a refusal. The API server does not name it."""
+    return any(_limits(words))
+
+
+def with_limit_ranges(words: str, ranges: Iterable[Mapping[str, Any]]) -> str:
+    """Return the message, preceded by the names of those of the namespace's LimitRanges that caused it."""
+    broken = list(_limits(words))
+    found = sorted(
+        each["metadata"]["name"]
+        for each in ranges
+        if any(_has(item, *limit) for item in each["spec"].get("limits") or () for limit in broken)
+    )
+    return f"LimitRange {' and '.join(found)}: {words}" if found else words
+
+
+def _limits(words: str) -> Iterator[tuple[str, str, str, str | None]]:
+    """Yield type, key, resource and amount of each entry of a LimitRange that the message refers to."""
+    for found in _BOUND.finditer(words):
+        yield found["type"], found["side"][:3], found["name"], found["amount"]
+    for found in _RATIO.finditer(words):
+        yield found["type"], "maxLimitRequestRatio", found["name"], found["amount"]
+    for found in _ABOVE_DEFAULT.finditer(words):
+        yield "Container", "default", found["name"], found["amount"]
+
+
+def _has(item: Mapping[str, Any], kind: str, key: str, name: str, amount: str | None) -> bool:
+    own = (item.get(key) or {}).get(name)
+    if item.get("type") != kind or own is None:
+        return False
+    try:
+        return amount is None or number(own) == number(amount)
+    except ValueError:
+        return own == amount
+
+
+def _advice(words: str, fields: Fields) -> Iterator[str]:
+    if not fields.resources and (found := _UNSPECIFIED.search(words) or _EXCEEDED.search(words)):
+        free = (
+            "wait for other pods to end, or raise"
+            if found.re is _EXCEEDED
+            else "add a LimitRange with defaults, or change"
+        )
+        yield f"{free} spec.hard of ResourceQuota {found[1]}"
+    elif not fields.resources and may_be_of_limit_range(words):
+        yield "change spec.limits of the LimitRange"
+    elif found := _UNSPECIFIED.search(words):
+        wanted = " and ".join(dict.fromkeys(_field(key, fields) for key in _AMOUNT.findall(found[2])))
+        yield f"for ResourceQuota {found[1]}, set {wanted or fields.resources}, or add a LimitRange with defaults"
+    elif found := _EXCEEDED.search(words):
+        keys = [each.partition("=")[0] for each in found[2].split(",")]
+        lower = " and ".join(dict.fromkeys(filter(None, (_field(key, fields) for key in keys))))
+        first = f"lower {lower}" if lower else "delete jobs that are no longer needed"
+        yield f"for ResourceQuota {found[1]}, {first}, or raise {' and '.join(keys)} in its spec.hard"
+    elif "insufficient quota to match these scopes" in words:
+        yield f"add a ResourceQuota with these scopes, or change {fields.others.get('priority class', 'those it has')}"
+    elif may_be_of_limit_range(words):
+        yield from _for_limit_ranges(words, fields)
+    elif _UNEQUAL.search(words):
+        yield f"set {fields.resources}.limits to the requested amount of each GPU or other extended resource"
+    elif "volume" in words and "resize" in words:
+        yield f"set allowVolumeExpansion of the volume's StorageClass, or restore {_SIZE}"
+    elif "can not be less than" in words:
+        yield f"a volume cannot shrink: restore {_SIZE}"
+    elif "for bound claims" in words:
+        yield f"the volume gets the new {_SIZE} once it is bound"
+    elif "violates PodSecurity" in words:
+        own = ("sysctl" in words and fields.others.get("sysctls")) or "what a webhook adds to the pod"
+        yield f"change {own}, or the namespace's label pod-security.kubernetes.io/enforce"
+    elif "failed calling webhook" in words:
+        yield "repair that webhook, or exempt the namespace from it"
+    else:
+        yield from _for_a_rule(words, fields)
+
+
+def _field(key: str, fields: Fields) -> str:
+    """Return the job's field for a key of a ResourceQuota, "" for one that counts objects."""
+    if key.endswith("requests.storage"):
+        return _SIZE
+    if key in ("cpu", "memory", "ephemeral-storage") or key.startswith("hugepages-"):
+        key = f"requests.{key}"
+    kind, _, name = key.partition(".")
+    if kind not in ("limits", "requests"):
+        return ""
+    return f"{fields.resources}.limits[{name}]" if "/" in name else f"{fields.resources}.{key}"
+
+
+def _for_limit_ranges(words: str, fields: Fields) -> Iterator[str]:
+    for found in _BOUND.finditer(words):
+        of_volume = found["type"] == "PersistentVolumeClaim"
+        field = _SIZE if of_volume else _field(f"{found['of']}s.{found['name']}", fields)
+        yield f"set {field} to at {'most' if found['side'] == 'maximum' else 'least'} {found['amount']}"
+    for found in _RATIO.finditer(words):
+        name = found["name"]
+        yield f"set {fields.resources}.limits.{name} to at most {found['amount']} times requests.{name}"
+    for found in _ABOVE_DEFAULT.finditer(words):
+        yield f"set {fields.resources}.limits.{found['name']} to at least the request"
+
+
+def _for_a_rule(words: str, fields: Fields) -> Iterator[str]:
+    """Yield the fields that a policy, a webhook or another admission plugin may mean. Its own name does not count."""
+    rule = _RULE.search(words)
+    if rule is None and not re.search("PriorityClass|RuntimeClass|node label selector|tolerations", words):
+        return
+    said = rule[1] if rule else words
+    topics = [topic for topic, pattern in _TOPICS.items() if re.search(pattern, said, re.IGNORECASE)]
+    known = {**fields.others, "resources": fields.resources}
+    if re.match("(PATCH|POST) ", words):  # not a pod, which the Job controller creates, nor its template in a Job
+        about_pods = words.startswith("POST jobs")
+        known = {topic: field for topic, field in known.items() if about_pods or topic == "storage class"}
+    if found := [known[topic] for topic in topics if known.get(topic)]:
+        yield f"set {' or '.join(found)} accordingly"
+    elif rule:
+        yield "if no field of the job meets this rule, have objects with the label fedjob.dev/job exempted from it"
