@@ -22,7 +22,7 @@ FILES = st.dictionaries(
     st.sampled_from(["train.py", "lib", "lib/net.py", "../a", "a//b", ".a", "a b"]), st.text(max_size=5)
 )
 LIMITS = st.dictionaries(
-    st.sampled_from(["cpu", "nvidia.com/gpu", "a b", "-a"]), st.sampled_from(["1", "500m", "1.5Gi", "-1", ""])
+    st.sampled_from(["cpu", "kubernetes.io/x", "a b", "-a"]), st.sampled_from(["1", "500m", "1.5Gi", "-1", ""])
 )
 
 

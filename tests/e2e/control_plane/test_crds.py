@@ -312,11 +312,18 @@ def in_state(admin: Kube, namespace: str, name: str, spec: Any, **status: Any) -
     return document
 
 
-@pytest.mark.parametrize("status", [{}, {"completionTime": NOW}], ids=["started", "ended"])
+@pytest.mark.parametrize(
+    "status", [pytest.param({}, marks=pytest.mark.nightly), {"completionTime": NOW}], ids=["started", "ended"]
+)
 def test_absent_and_default_values_are_equal(admin: Kube, namespace: str, status: Any) -> None:
     needs = {"Statistics": {"rounds": 1, "options": {"features": [{"name": "age"}]}}, "Custom": {"file": "train.py"}}
     for kind in (find(WORKFLOW) or {})[VARIANTS]:
-        workflow = {"type": kind, "rounds": 0 if kind == "CrossSiteEvaluation" else 3, **needs.get(kind, {})}
+        workflow = {
+            "type": kind,
+            "quorum": 5,
+            "rounds": 0 if kind == "CrossSiteEvaluation" else 3,
+            **needs.get(kind, {}),
+        }
         spec = {**SMALLEST, "workflow": workflow, "sites": [{"name": name} for name in ("top", *"abcd")]}
         bare = in_state(admin, namespace, kind.lower(), spec, **status)
         explicit = validate(bare).spec.model_dump(mode="json", exclude_none=True)

@@ -89,7 +89,7 @@ def test_causes_are_shown_with_remedies_and_consequences_are_not() -> None:
     assert "free some of the quota" in only.remedy
     page = shown(refused)
     assert "digits  QuotaExceeded  namespace team-a" in page
-    assert "→ Lower the requested resources (for the server's volume: spec.server.storage.size)" in page
+    assert "→ Set the field that the message names" in page
 
 
 def test_missing_sites_are_a_cause_only_once_the_server_is_ready() -> None:

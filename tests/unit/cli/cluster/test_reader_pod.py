@@ -1,0 +1,33 @@
+"""The pod that reads a server's volume."""
+
+from __future__ import annotations
+
+from fedjob.cli.cluster import reader_pod
+
+JOB = {"metadata": {"name": "digits", "uid": "u"}, "spec": {}}
+RESOURCES = {"limits": {"cpu": 1, "memory": "64Gi", "ephemeral-storage": "1Gi", "nvidia.com/gpu": "1"}}
+
+
+def test_a_small_reader_is_tried_before_one_like_the_server() -> None:
+    server = {"resources": RESOURCES, "livenessProbe": {"tcpSocket": {"port": "grpc"}}}
+    template = {
+        "metadata": {"annotations": {"owner": "a"}},
+        "spec": {"runtimeClassName": "gvisor", "containers": [server]},
+    }
+    small, like = reader_pod.candidates(JOB, "claim", "image", template)
+    limits = {"cpu": "1", "memory": "256Mi", "ephemeral-storage": "1Gi"}
+    assert small["spec"]["containers"][0]["resources"]["limits"] == limits
+    assert like["spec"]["containers"][0]["resources"] == RESOURCES
+    assert "activeDeadlineSeconds" in small["spec"].keys() - like["spec"].keys()
+    for pod in (small, like):
+        assert (pod["spec"]["runtimeClassName"], pod["metadata"]["annotations"]["owner"]) == ("gvisor", "a")
+        assert "exec" in pod["spec"]["containers"][0]["livenessProbe"]
+
+
+def test_an_edited_annotation_gives_a_reader_no_rights() -> None:
+    container = {"securityContext": {"privileged": True}, "envFrom": [{"secretRef": {"name": "a"}}]}
+    spec = {"hostNetwork": True, "serviceAccountName": "admin", "initContainers": [container], "containers": [container] * 2,
+            "volumes": [{"hostPath": {"path": "/"}}]}  # fmt: skip
+    pods = str(reader_pod.candidates(JOB, "claim", "image", {"spec": spec}))
+    assert [word for word in ("host", "admin", "privileged", "secretRef") if word in pods] == []
+    assert reader_pod.recorded({"a": "not json"}, "a") == reader_pod.recorded({"a": "[]"}, "a") == {}
