@@ -160,7 +160,7 @@ def _advice(words: str, fields: Fields) -> Iterator[str]:
         yield from _for_limit_ranges(words, fields)
     elif _UNEQUAL.search(words):
         yield f"set {fields.resources}.limits to the requested amount of each GPU or other extended resource"
-    elif "volume" in words and "resize" in words:
+    elif "must support resize" in words:
         yield f"set allowVolumeExpansion of the volume's StorageClass, or restore {_SIZE}"
     elif "can not be less than" in words:
         yield f"a volume cannot shrink: restore {_SIZE}"

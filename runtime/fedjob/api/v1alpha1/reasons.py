@@ -247,7 +247,7 @@ JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
             ),
             "NotReported": Reason(
                 "The server is ready but has not reported to the hub. It may be running rounds nevertheless.",
-                "See the server's log, the hub's Service and NetworkPolicies, and --hub-url. `fedjob logs` "
+                "See the server's log, the hub's Service and NetworkPolicies, and --hub-url. `fedjob logs JOB` "
                 "shows the rounds.",
             ),
             "DiskFull": Reason(
@@ -301,7 +301,7 @@ JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
             "EvaluationIncomplete": Reason(
                 "All rounds are complete and the model is available, but some sites did not evaluate it; the "
                 "message names them and the reasons.",
-                "See the logs of those sites. `fedjob report` shows the metrics of the others.",
+                "See the logs of those sites. `fedjob report JOB -n NAMESPACE` shows the metrics of the others.",
             ),
             "Failed": Reason("The job has failed.", "See the condition Failed."),
         },

@@ -111,7 +111,8 @@ async def _complete(cluster: Connection, name: str) -> Raw:
     end = verdict(job)
     if end is None:
         raise ClusterError(
-            f"{name} has no final model yet: {line(job)}; wait for it with: {program()} status {name} --wait"
+            f"{name} has no final model yet: {line(job)}; "
+            f"wait for it with: {program()} status {name} -n {cluster.namespace} --wait"
         )
     if not end[0]:
         raise ClusterError(f"{name} has no final model: {end[1]}")
