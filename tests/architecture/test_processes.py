@@ -9,6 +9,8 @@ import pytest
 from harness.sources import nodes, offenders
 
 STARTERS = {
+    "runtime/fedjob/cli/image/engine.py": "the container engine, which is waited for and ended with the command",
+    "runtime/fedjob/cli/image/install.py": "pip, inside a build, which the engine ends",
     "runtime/fedjob/local/supervisor.py": "server and scripts, each behind the subreaper",
     "runtime/fedjob/local/subreaper.py": "what it watches, and ends with all that came of it",
     "runtime/fedjob/local/processes.py": "the first model's code, which is waited for and has a deadline",

@@ -19,6 +19,7 @@ from ..jobfile import JobFileError, cluster_only, json_schema, load, parse_overr
 from . import export
 from .cluster import commands as cluster_commands
 from .cluster import options as cluster_options
+from .image import commands as image_commands
 from .main import EXIT_INTERRUPTED
 from .options import Output, OutputOption, Overrides
 from .terminal import emit, say, say_error
@@ -226,6 +227,7 @@ def _last_of(file: str) -> str:
 
 app.command(epilog=export.EXIT_CODES)(export.export)
 cluster_commands.register(app)
+app.add_typer(image_commands.app, name="image")
 
 
 def _version(wanted: bool) -> None:

@@ -1,0 +1,1 @@
+"""`fedjob image build`: a training image from the folder of a job."""

@@ -1,0 +1,90 @@
+"""What a job and the sites' policies need to run a new image.  PURE"""
+
+from __future__ import annotations
+
+import json
+import shlex
+from collections.abc import Collection, Sequence
+from posixpath import normpath
+from typing import Any
+
+import yaml
+
+from ...api import Custom, FederatedJob
+from ...api.v1alpha1.policy import DEFAULT_WORKFLOWS
+from .install import APP
+
+
+def trainer_fields(job: FederatedJob, image: str, files: Collection[str]) -> dict[str, Any]:
+    """Return the fields of spec.trainer to set. files: those in the image."""
+    trainer = job.spec.trainer
+    if not _has_inline_code(job):
+        return {"image": image}
+    # Such a job starts in the folder of its own files, where relative paths miss the image's.
+    in_image = [word for word in trainer.command if normpath(word) in files and normpath(word) not in trainer.files]
+    command = [str(APP / word) if word in in_image else word for word in trainer.command]
+    return {"image": image, "command": command} if in_image else {"image": image}
+
+
+def rule(job: FederatedJob, trainer: dict[str, Any], namespace: str) -> dict[str, Any]:
+    """Return the narrowest rule of a SitePolicy that matches the job with these fields of spec.trainer."""
+    spec = job.spec
+    repository, _, digest = trainer["image"].partition("@")
+    commands = dict.fromkeys((*trainer.get("command", spec.trainer.command), *site.args) for site in spec.sites)
+    sources = [variable.value_from for variable in spec.trainer.env if variable.value_from]
+    fields = {
+        "name": f"{job.metadata.name[:54].replace('.', '-')}-{digest[7:15]}",  # unique, also beside an earlier build's
+        "from": {"namespaces": [namespace]} if namespace else None,
+        "images": [{"repository": repository, "digests": [digest]}],
+        "commands": [list(command) for command in commands],
+        "inlineCode": "Allow" if _has_inline_code(job) else None,
+        "workflows": None if spec.workflow.type in DEFAULT_WORKFLOWS else [spec.workflow.type],
+        "env": [variable.name for variable in spec.trainer.env],
+        "secrets": sorted({source.secret_key_ref.name for source in sources if source.secret_key_ref}),
+        "configMaps": sorted({source.config_map_key_ref.name for source in sources if source.config_map_key_ref}),
+    }
+    return {name: value for name, value in fields.items() if value} | {
+        "data": sorted({site.data for site in spec.sites if site.data})
+    }
+
+
+def submit_options(job: FederatedJob, trainer: dict[str, Any]) -> list[str]:
+    """Return the options with which `submit` runs the unchanged job file with the image."""
+    values = {name: value if isinstance(value, str) else json.dumps(value) for name, value in trainer.items()}
+    options = [word for name, value in values.items() for word in ("--set", f"trainer.{name}={value}")]
+    workflow = job.spec.workflow
+    unsent = isinstance(workflow, Custom) and workflow.file not in job.spec.trainer.files
+    return [*options, "--files", workflow.file] if isinstance(workflow, Custom) and unsent else options
+
+
+def text(path: str, trainer: dict[str, Any], policy_rule: dict[str, Any], submit: Sequence[str]) -> str:
+    """Return the instructions for people."""
+    return (
+        f"{trainer['image']}\n\n"
+        f"Add this rule to the policy of each site (spec.rules, or policy.rules of its chart):\n\n{_yaml([policy_rule])}\n"
+        f"Set in {path}:\n\n{_yaml({'spec': {'trainer': trainer}})}\n"
+        f"Or leave the file as it is, and run:\n\n{shlex.join(submit)}\n"
+    )
+
+
+def _has_inline_code(job: FederatedJob) -> bool:
+    return bool(job.spec.trainer.files) or isinstance(job.spec.workflow, Custom)
+
+
+class _Dumper(yaml.SafeDumper):
+    """Writes lists of words on one line, and every word in quotes: YAML 1.1 and 1.2 disagree on 1e-3, y and 0o7."""
+
+    def represent_list(self, data: Any) -> yaml.SequenceNode:
+        node = super().represent_list(data)
+        if all(isinstance(item, yaml.ScalarNode) for item in node.value):
+            node.flow_style = True
+            for item in node.value:
+                item.style = '"'
+        return node
+
+
+_Dumper.add_representer(list, _Dumper.represent_list)
+
+
+def _yaml(document: object) -> str:
+    return yaml.dump(document, Dumper=_Dumper, sort_keys=False, width=10_000)
