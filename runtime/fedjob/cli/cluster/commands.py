@@ -43,6 +43,10 @@ Files = Annotated[
     list[str] | None,
     typer.Option(metavar="PATTERN", help="Files to include from the job file's folder, e.g. 'lib/*.py'. Repeatable."),
 ]
+Include = Annotated[
+    list[str] | None,
+    typer.Option(metavar="PATTERN", help="Text files to send besides the code, e.g. 'conf/*.json'. Repeatable."),
+]
 
 
 def manifest(
@@ -53,6 +57,7 @@ def manifest(
         str | None,
         typer.Option(help="Image of the training script. Default: the job's own.", show_default=False),
     ] = None,
+    include: Include = None,
 ) -> None:
     """Print a job and its code as one YAML file, for `kubectl apply`, GitOps and `fedjob run`.
 
@@ -61,7 +66,7 @@ def manifest(
     from ...jobfile import JobFileError
     from .manifest import needs_server_side, one_file
 
-    source = _parsed(job, files, overrides)
+    source = _parsed(job, files, include, overrides, image)
     try:
         document = one_file(source, image)
     except JobFileError as e:
@@ -84,12 +89,13 @@ def submit(
     namespace: Namespace = None,
     context: Context = None,
     kubeconfig: Kubeconfig = None,
+    include: Include = None,
 ) -> None:
     """Submit a job to a cluster. The job file is the same as for `fedjob run`.
 
     By default, the job includes the Python files in its folder, and the scripts and configuration files that its
     command names; with an image or files of its own, it includes neither. Other files, such as data, are sent only if
-    --files selects them.
+    --include or --files selects them. For packages and more code, see `fedjob image build`.
 
     Example: `fedjob submit job.yaml -n team-a --watch`
 
@@ -99,7 +105,7 @@ def submit(
 
     if check and watch:
         refuse("--check: does not start the job, so there is nothing for --watch")
-    source = _parsed(job, files, overrides)
+    source = _parsed(job, files, include, overrides)
 
     async def work(cluster: Connection) -> int:
         from .lifecycle import existing
@@ -131,17 +137,19 @@ async def _submit(cluster: Connection, document: dict[str, Any], *, check: bool,
     return 0
 
 
-def _parsed(job: Path, files: list[str] | None, overrides: list[str] | None) -> Source:
-    """Return the job file with its code. Exits with one line if a cluster cannot run it; warns of code left behind."""
+def _parsed(
+    job: Path, files: list[str] | None, include: list[str] | None, overrides: list[str] | None, image: str | None = None
+) -> Source:
+    """Return the job file with its code. Exits with one line if a cluster cannot run it; names what is left out."""
     from ...jobfile import JobFileError, parse_override
-    from .manifest import Refused, left_behind, parsed
+    from .manifest import Refused, omissions, parsed
 
     try:
-        source = parsed(job, files or [], [parse_override(text) for text in overrides or []])
+        source = parsed(job, files or [], [parse_override(text) for text in overrides or []], include or [])
     except (JobFileError, Refused) as e:
         refuse(str(e))
-    if script := left_behind(source):
-        say(f"{job}: names an image, so {script} is not sent; to include it, add --files '*.py'", err=True)
+    for line in omissions(source, image):
+        say(line, err=True)
     return source
 
 

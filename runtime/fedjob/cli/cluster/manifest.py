@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-import os
+import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -15,12 +15,12 @@ from ...api import FederatedJob
 from ...api.v1alpha1.job import MAX_FILES_BYTES
 from ...jobfile import Override, load, validate
 from ...jobfile.load import dumped
+from ..job_folder import REQUIREMENT_FILES, files_text, is_job_file, is_worth_naming, walk
 from .errors import ClusterError
 
 _MAX_FILES = 64
 _ANNOTATION_BYTES = 262_144  # the API server's limit for all annotations of an object
 _CODE = frozenset({".py", ".sh", ".json", ".yaml", ".yml", ".toml", ".ini", ".cfg"})  # no data formats such as CSV
-_LEFT_OUT = frozenset({"__pycache__", "runs", "node_modules", "site-packages"})
 
 
 class Refused(ClusterError):  # noqa: N818 - a state
@@ -38,10 +38,12 @@ class Source:
     code: Mapping[str, str]
 
 
-def parsed(path: Path, patterns: Sequence[str], overrides: Sequence[Override] = ()) -> Source:
+def parsed(
+    path: Path, patterns: Sequence[str], overrides: Sequence[Override] = (), include: Sequence[str] = ()
+) -> Source:
     """Load a job file and its code. patterns: globs of files to include; without one, see `_code`.
 
-    overrides: fields of the job file to change.
+    overrides: fields of the job file to change. include: globs of files to add to the others.
 
     Raises JobFileError for an invalid file, Refused for a job that a cluster cannot run as it is.
     """
@@ -49,7 +51,7 @@ def parsed(path: Path, patterns: Sequence[str], overrides: Sequence[Override] = 
     initial = job.spec.model.initial
     if initial is not None and initial.path is not None:
         raise Refused(f"{path}: spec.model.initial.path: not available on a cluster; use spec.model.initial.object")
-    source = Source(path, job, _code(job, path, patterns))
+    source = Source(path, job, _code(job, path, patterns, include))
     validate(_document(source), str(path))  # again, as the added files have rules of their own
     return source
 
@@ -95,6 +97,40 @@ def left_behind(source: Source) -> str:
     return next((word for word in trainer.command if _is_code(folder, word)), "")
 
 
+def omissions(source: Source, image: str | None = None) -> Iterator[str]:
+    """Yield a line for what the folder has and the job's pods will lack. image: replaces the job's."""
+    path, trainer, folder = source.path, source.job.spec.trainer, source.path.resolve().parent
+    if script := left_behind(source):
+        yield (
+            f"{path}: names an image, so {script} is not sent and the image's copy runs; after a change, build the "
+            "image again, or send the code with --files '*.py'"
+        )
+    if not source.code:  # the folder of a self-contained job file may be any folder
+        return
+    unsent = (name for name in walk(folder) if name not in source.code and name not in trainer.files)
+    names = [name for name in unsent if is_worth_naming(name) and name not in REQUIREMENT_FILES]
+    if names := [name for name in names if "/" in name or not is_job_file(folder / name)]:
+        yield f"{path}: not sent: {files_text(names)}; add what the script needs, but no data, with --include PATTERN"
+    lists = [name for name in REQUIREMENT_FILES if _lists_packages(folder / name)]
+    if lists and not (image or trainer.image):
+        yield (
+            f"{path}: the packages of {' and '.join(lists)} are not installed, and the default image has only fedjob, "
+            f"PyTorch and NumPy; build an image: {_image_build(path)}"
+        )
+
+
+def _lists_packages(path: Path) -> bool:
+    """Whether a file exists and may list packages. Many a pyproject.toml only configures tools."""
+    try:
+        return path.is_file() and (path.suffix != ".toml" or b"dependencies" in path.read_bytes())
+    except OSError:
+        return True
+
+
+def _image_build(path: Path) -> str:
+    return f"fedjob image build {shlex.quote(str(path))} REGISTRY/REPOSITORY"
+
+
 def _without(given: Mapping[str, Any], key: str) -> dict[str, Any]:
     return {name: value for name, value in given.items() if name != key}
 
@@ -107,44 +143,36 @@ def _document(source: Source) -> dict[str, Any]:
     return document
 
 
-def _code(job: FederatedJob, path: Path, patterns: Sequence[str]) -> dict[str, str]:
+def _code(job: FederatedJob, path: Path, patterns: Sequence[str], include: Sequence[str]) -> dict[str, str]:
     """Return the files that match the patterns; without patterns, the code in the job file's folder.
 
     Only code is included by default: other files may be data, which must not leave the site.
     """
     trainer, folder = job.spec.trainer, path.resolve().parent
     if patterns:
-        found = {name for pattern in patterns for name in _matching(folder, pattern)}
-    elif trainer.files or trainer.image is not None:
-        return {}
+        found = {name for pattern in patterns for name in _matching(folder, pattern, "--files")}
+    elif trainer.files or (trainer.image is not None and not include):
+        found = set()
     else:
         words = (*trainer.command, *(word for site in job.spec.sites for word in site.args))
-        found = set(_python_files(folder)) | {word for word in words if _is_code(folder, word)}
+        found = {name for name in walk(folder) if name.endswith(".py")}
+        found |= {word for word in words if _is_code(folder, word)}
         script = next((word for word in trainer.command if word.endswith(".py")), None)
         if script is not None and script not in found:
             raise Refused(
                 f"{path}: spec.trainer.command: {script} is not in {folder}; add it, or name an image that contains it"
             )
+    found |= {name for pattern in include for name in _matching(folder, pattern, "--include")}
     return _texts(path, folder, sorted(found))
 
 
-def _matching(folder: Path, pattern: str) -> list[str]:
+def _matching(folder: Path, pattern: str, option: str) -> list[str]:
     if pattern.startswith("/") or ".." in Path(pattern).parts:
-        raise Refused(f"--files {pattern}: expected a path relative to the job file's folder, e.g. lib/*.py")
+        raise Refused(f"{option} {pattern}: expected a path relative to the job file's folder, e.g. lib/*.py")
     found = [file.relative_to(folder).as_posix() for file in folder.glob(pattern) if file.is_file()]
     if not found:
-        raise Refused(f"--files {pattern}: matches no file in {folder}")
+        raise Refused(f"{option} {pattern}: matches no file in {folder}")
     return found
-
-
-def _python_files(folder: Path) -> Iterator[str]:
-    """Yield the Python files below a folder, without hidden folders, virtual environments and tool output."""
-    for place, folders, files in os.walk(folder):
-        if Path(place, "pyvenv.cfg").exists():
-            folders.clear()
-            continue
-        folders[:] = sorted(name for name in folders if not name.startswith(".") and name not in _LEFT_OUT)
-        yield from (Path(place, name).relative_to(folder).as_posix() for name in files if name.endswith(".py"))
 
 
 def _is_code(folder: Path, word: str) -> bool:
@@ -158,12 +186,16 @@ def _texts(path: Path, folder: Path, names: Sequence[str]) -> dict[str, str]:
     size = sum((folder / name).stat().st_size for name in names)
     if len(names) > _MAX_FILES or size > MAX_FILES_BYTES:
         how = f"{len(names)} files, {size} bytes; limit: {_MAX_FILES} files, {MAX_FILES_BYTES} bytes"
-        raise Refused(f"{path}: too much code in {folder} ({how}); select files with --files, or build an image")
+        remedy = f"select files with --files, or build an image: {_image_build(path)}"
+        raise Refused(f"{path}: too much code in {folder} ({how}); {remedy}")
     texts = {}
     for name in names:
         try:
             texts[name] = (folder / name).read_bytes().decode()  # read_text would convert CRLF to LF
-        except (OSError, UnicodeDecodeError) as e:
+        except UnicodeDecodeError:
+            remedy = f"put it into an image: {_image_build(path)} --include {shlex.quote(name)}"
+            raise Refused(f"{folder / name}: cannot be included: it is not UTF-8 text; {remedy}") from None
+        except OSError as e:
             raise Refused(f"{folder / name}: cannot be included: {e}") from None
     return texts
 

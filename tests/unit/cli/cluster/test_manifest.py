@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from fedjob.cli.cluster.manifest import Refused, addressed, code_text, left_behind, one_file, parsed
+from fedjob.cli.cluster.manifest import Refused, addressed, code_text, left_behind, omissions, one_file, parsed
 from fedjob.jobfile import JobFileError, Override, load, loads, validate
 
 JOB = """apiVersion: fedjob.dev/v1alpha1
@@ -226,3 +226,30 @@ def test_an_unsupported_file_is_one_line(folder: Path) -> None:
     (folder / "net.py").write_bytes(b"\xff\xfe")
     with pytest.raises(Refused, match=r"net\.py: cannot be included"):
         sent(folder)
+
+
+def test_files_that_are_not_sent_are_named_without_noise_and_within_a_bound(folder: Path) -> None:
+    for name in ("conf/defaults.json", "README.md", ".env", *(f"scans/{n}.dcm" for n in range(50))):
+        (folder / name).parent.mkdir(exist_ok=True)
+        (folder / name).write_text("{}")
+    [line] = omissions(parsed(folder / "job.yaml", ()))
+    assert "not sent: scans/ (50 files), patients.csv, conf/defaults.json;" in line
+    for n in range(50):
+        (folder / f"table-{n}.csv").touch()
+    source = parsed(folder / "job.yaml", (), include=["conf/*.json"])
+    assert {"train.py", "lib/layers.py", "conf/defaults.json"} <= source.code.keys()
+    [line] = omissions(source)
+    assert "and 42 more" in line
+    assert "defaults" not in line
+
+
+def test_requirements_that_nothing_installs_are_named_with_the_fix(folder: Path) -> None:
+    (folder / "patients.csv").unlink()
+    (folder / "pyproject.toml").write_text("[tool.ruff]")
+    source = parsed(folder / "job.yaml", ())
+    assert not list(omissions(source))
+    (folder / "requirements.txt").write_text("monai")
+    [line] = omissions(source)
+    assert "requirements.txt are not installed" in line
+    assert f"fedjob image build {folder / 'job.yaml'}" in line
+    assert not list(omissions(source, "registry.example.com/own:1"))
