@@ -3,7 +3,9 @@
 Usage: llm.py ADAPTER, with lora or p-tuning.
 """
 
+import os
 import sys
+import tempfile
 
 import data
 import torch
@@ -14,9 +16,10 @@ from trl import SFTConfig, SFTTrainer
 
 import fedjob
 
-name = "HuggingFaceTB/SmolLM2-135M-Instruct"
-steps = 4  # in each round
-messages = 48  # at each site, and for the scores
+# Pods cannot reach Hugging Face: there, the base model is on the volume that the job names in sites[].data.
+name = os.environ.get("FEDJOB_DATA", "HuggingFaceTB/SmolLM2-135M-Instruct")
+steps = int(os.environ.get("STEPS", "4"))  # in each round
+messages = int(os.environ.get("MESSAGES", "48"))  # at each site, and for the scores
 
 adapters = {
     "lora": (LoraConfig(r=8, target_modules="all-linear", task_type="CAUSAL_LM"), 1e-3),
@@ -34,7 +37,7 @@ def examples(which):
 def new_trainer(max_steps, **options):
     set_seed(0)  # all sites begin with the same adapter
     arguments = SFTConfig(
-        "out",
+        tempfile.gettempdir(),  # nothing is saved; in a pod, no other folder is writable
         max_steps=max_steps,
         per_device_train_batch_size=8,
         learning_rate=learning_rate,
