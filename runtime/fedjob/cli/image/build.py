@@ -83,8 +83,8 @@ def architecture(platform: str) -> str:
     return _ARCHITECTURES.get(found[1], found[1])
 
 
-def built(engine: Engine, found: Sources, base: str, image: Reference, platform: str) -> tuple[str, list[str]]:
-    """Build and push; return the digest and the build's notes. Raises ConfigError, BuildError and PushError."""
+def built(engine: Engine, found: Sources, base: str, image: Reference, platform: str) -> str:
+    """Build and push; return the image's name with its digest. Raises ConfigError, BuildError and PushError."""
     packages, arch = found.packages, architecture(platform)
     secrets = pip_settings.secrets(os.environ, [*packages.options, *packages.lines, *packages.constraints])
     with tempfile.TemporaryDirectory(prefix="fedjob-image-") as name:  # only its owner can enter it
@@ -95,7 +95,10 @@ def built(engine: Engine, found: Sources, base: str, image: Reference, platform:
         notes = engine.build(
             scratch / "context", {secret: scratch / secret for secret in secrets}, base, image, platform
         )
-        return engine.push(image, scratch), notes
+        digest = engine.push(image, scratch)
+    for note in notes:  # again, as pip's output has buried them
+        engine.tell(f"note      {note}")
+    return f"{image.repository}@{digest}"
 
 
 def _size(contents: Contents, names: Sequence[str]) -> str:

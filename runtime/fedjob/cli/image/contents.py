@@ -18,7 +18,7 @@ from pathspec import GitIgnoreSpec
 from ...errors import ConfigError
 from ...text.formatting import bytes_text
 from ..job_folder import files_text, is_job_file, is_worth_naming, walk
-from .text_files import read_text
+from .text_files import decoded
 
 MAX_FILES = 10_000
 MAY_BE_DATA, IGNORED, SECRET, OUTSIDE = "may be data", "ignored", "may be secret", "links out of the folder"
@@ -163,7 +163,7 @@ def _ignore_rules(folder: Path, names: Sequence[str]) -> Callable[[str], bool]:
 
 def _rules(path: Path, *, anchored: bool) -> GitIgnoreSpec:
     """Read an ignore file. anchored: patterns begin at the folder, as Docker's do."""
-    lines = [line.strip() for line in read_text(path).splitlines() if line.strip() and not line.startswith("#")]
+    lines = [line.strip() for line in decoded(path).splitlines() if line.strip() and not line.startswith("#")]
     if anchored:
         lines = [
             f"{'!' * line.startswith('!')}/{line.removeprefix('!').removeprefix('./').strip('/')}" for line in lines

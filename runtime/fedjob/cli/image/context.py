@@ -12,7 +12,7 @@ from .contents import Contents
 from .install import APP
 from .pip_settings import SECRETS
 from .requirements import INPUTS, Packages
-from .text_files import read_text, without_credentials
+from .text_files import decoded, without_credentials
 
 _WITH_URLS = ("pyproject.toml", "setup.cfg", "setup.py", "uv.toml")
 
@@ -70,7 +70,7 @@ def write(context: Path, text: str, contents: Contents, packages: Packages, arch
         source, copy = packages.folder / name, app / name
         copy.parent.mkdir(parents=True, exist_ok=True)
         if source.name in _WITH_URLS or source.resolve() in packages.read:
-            copy.write_text(without_credentials(read_text(source)), encoding="utf-8")
+            copy.write_text(without_credentials(decoded(source)), encoding="utf-8")
         else:
             shutil.copyfile(source, copy)
         copy.chmod(0o755 if source.stat().st_mode & 0o100 else 0o644)  # pods do not run as the owner

@@ -117,7 +117,7 @@ def build_failure(engine: str, lines: Sequence[str], said: Sequence[str], base: 
 
 
 def push_failure(engine: str, lines: Sequence[str], host: str) -> str:
-    """Return the engine's last words about a registry, with the remedy."""
+    """Return the engine's error about a registry, with the remedy."""
     last = lines[-1] if lines else f"{engine} failed"
     if _DENIED.search(last):
         return f"{last}; log in with `{engine} login {host}`, as a user with access to this repository"

@@ -78,6 +78,9 @@ def _add_code(before: dict[str, str], plan: dict[str, Any]) -> None:
         ]
         if projects:
             _install(before, *(["--no-deps", "--ignore-requires-python"] if static else []), *projects)
+    for package in (path.parent.name for path in APP.glob("src/*/__init__.py")):
+        if Path(sysconfig.get_path("purelib"), package, "__init__.py").exists():
+            sys.exit(f"fedjob: an installed package hides src/{package}; remove it from the requirements")
     if not compileall.compile_dir(APP, quiet=1):
         _say(f"the files above cannot be imported with the image's Python {platform.python_version()}")
 

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 
 from ...errors import ConfigError
-from .text_files import read_text
+from .text_files import decoded
 
 SECRETS = ("variables", "cert", "client-cert", "netrc")
 _OF_PIP = ("index-url", "extra-index-url", "trusted-host", "proxy", "timeout", "default-timeout", "retries")
@@ -49,7 +49,7 @@ def _configured(environment: Mapping[str, str], home: Path) -> Iterator[tuple[st
     parser = configparser.RawConfigParser()
     for path in filter(Path.is_file, paths) if environment.get("PIP_CONFIG_FILE") != "/dev/null" else ():
         try:
-            parser.read_string(read_text(path))
+            parser.read_string(decoded(path))
         except configparser.Error:  # its message would quote a line, maybe with a password
             raise ConfigError(f"{path}: not a valid configuration of pip; `pip config list` shows the fault") from None
     for section in filter(parser.has_section, ("global", "install")):

@@ -13,7 +13,7 @@ from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
 from ...errors import ConfigError
-from .text_files import read_text
+from .text_files import decoded
 
 _POETRY_CLAUSE = re.compile(r"(\^|~=|~|[<>!=]=|[<>=])?\s*(\d[\w.*+!-]*)")
 Table = Mapping[str, Any]
@@ -140,7 +140,7 @@ class Project:
 def read(path: Path) -> Project:
     """Read a pyproject.toml. Raises ConfigError."""
     try:
-        return Project(path, tomllib.loads(read_text(path)))
+        return Project(path, tomllib.loads(decoded(path)))
     except tomllib.TOMLDecodeError as e:
         raise ConfigError(f"{path}: invalid TOML: {e}") from None
 

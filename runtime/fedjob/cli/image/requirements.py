@@ -15,7 +15,7 @@ from packaging.utils import canonicalize_name
 
 from ...errors import ConfigError
 from . import pyproject
-from .text_files import read_text, without_credentials
+from .text_files import decoded, without_credentials
 
 INPUTS = "/build"  # where the build mounts what this module collects
 _ARCHIVES = (".whl", ".tar.gz", ".tgz", ".zip")
@@ -85,12 +85,15 @@ class _Reader:
         self.found = Packages(folder)
         self.fedjob_extras: set[str] = set()
         self._seen: set[object] = set()
+        self._own = folder / "pyproject.toml"
+        with _blamed(self._own):
+            self._own_name = pyproject.read(self._own).name if self._own.is_file() else ""
 
     def file(self, path: Path, *, constrains: bool) -> None:
         """Add a requirements file and those that it includes."""
         if self._is_repeated(path.resolve(), constrains):
             return
-        text = _FROZEN_FEDJOB.sub(lambda found: "\n" * found[0].count("\n"), read_text(path))
+        text = _FROZEN_FEDJOB.sub(lambda found: "\n" * found[0].count("\n"), decoded(path))
         self.found.read.append(path.resolve())
         for number, line in _logical_lines(text):
             where = f"{path}, line {number}"
@@ -148,6 +151,9 @@ class _Reader:
         extras = [extra.strip() for extra in ((named and named[2]) or "").strip("[]").split(",") if extra.strip()]
         if _name(text) == "fedjob":
             self.fedjob_extras.update(extras)
+        elif self._own_name and _name(text) == self._own_name:  # `pip freeze` names an old commit, or a stranger's
+            if not constrains:
+                self.project(self._own, extras, install=True)
         elif target and (target.startswith("file:") or "://" not in target):
             self._path(target, extras, line[len(text) :], where, base)
         else:
@@ -204,7 +210,7 @@ def _blamed(path: Path) -> Iterator[None]:
 
 def _has_hashes(paths: Sequence[Path]) -> bool:
     """Whether a file has hashes, maybe after the line that is being read: exports begin with `-e .`."""
-    return any("--hash" in read_text(path) for path in paths)
+    return any("--hash" in decoded(path) for path in paths)
 
 
 def _logical_lines(text: str) -> Iterator[tuple[int, str]]:

@@ -11,7 +11,7 @@ from ...errors import ConfigError
 _CREDENTIALS = re.compile(r"(?<=://)(?!git@)[^/\s\"']+@")
 
 
-def read_text(path: Path) -> str:
+def decoded(path: Path) -> str:
     """Return a file in UTF-8, or in UTF-16 as PowerShell writes it. Raises ConfigError."""
     try:
         data = path.read_bytes()

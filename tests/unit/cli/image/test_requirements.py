@@ -70,6 +70,12 @@ def test_extras_of_fedjob_are_kept_without_a_version(project):
         ({"pyproject.toml": OWN, "requirements.txt": "peft"}, ["peft", "monai>=1"], {}),
         ({"pyproject.toml": OWN, "requirements.txt": f"-e .\na==1 {HASH}"}, [f"a==1 {HASH}"], {".": True}),
         ({"pyproject.toml": '[project]\nname = "a"\ndynamic = ["dependencies"]'}, [], {".": False}),
+        ({"pyproject.toml": OWN, "requirements.txt": "my_net==0.1"}, ["monai>=1"], {".": True}),
+        (
+            {"pyproject.toml": OWN, "requirements.txt": "-e git+ssh://git@example.com/a@1#egg=my_net"},
+            ["monai>=1"],
+            {".": True},
+        ),
         ({"setup.py": ""}, [], {".": False}),
         ({"setup.py": "", "requirements.txt": "-e .[gpu]"}, [], {".[gpu]": False}),
     ],
