@@ -1831,6 +1831,11 @@ spec:
                     type: integer
                     format: int64
                     minimum: 0
+                  aggregatorRestarts:
+                    description: Number of restarts of the aggregator with the most, plus evictions of any of them.
+                    type: integer
+                    format: int64
+                    minimum: 0
                   countedRound:
                     description: Number of completed rounds at the last counted restart.
                     type: integer

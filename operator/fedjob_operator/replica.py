@@ -28,6 +28,7 @@ from .kube.client import ApiError, Cluster
 from .kube.lease import Leadership
 from .kube.namespace_access import NamespaceAccess
 from .kube.relist import Relist
+from .kube.unbound_claims import UnboundClaims
 from .names import Kind
 from .resources.keys import Key
 from .resources.observed import Raw
@@ -163,10 +164,13 @@ class Replica:
                 log.warning("relist failed; retrying in %.0f s", self.settings.resync_seconds, extra={"error": str(e)})
 
     async def _look_for_refusals_for_ever(self) -> None:
+        claims = UnboundClaims(self.cluster, self.store)
         while True:
             await asyncio.sleep(_REFUSALS_SECONDS)
             try:
                 await self.relist.look_for_refusals()
+                for key in await claims.check():
+                    self.queue.add(key)
             except ApiError as e:
                 log.warning("cannot list events; retrying in %.0f s", _REFUSALS_SECONDS, extra={"error": str(e)})
 

@@ -108,6 +108,7 @@ class Store:
     certificates: dict[tuple[str, str], Certificate] = field(default_factory=dict)
     # UID of a Job without pods, or of a pod without its volumes: the reason, which only events tell.
     _refused: dict[str, str] = field(default_factory=dict)
+    _unbound: dict[str, str] = field(default_factory=dict)  # likewise for a pod whose claim has no volume
     # UIDs of objects deleted since the last relist began. Its pages may still have them, which is no missed event.
     recently_deleted: set[str] = field(default_factory=set)
     rejected_site_jobs: dict[Key, dict[str, str]] = field(
@@ -210,6 +211,18 @@ class Store:
     def unmounted_pods(self) -> frozenset[str]:
         """Return the UIDs of the pods that wait for their volumes."""
         return frozenset(pod.uid for pod in self._records(Pod, self._of_kind[names.POD.name]) if pod.mounting)
+
+    def unscheduled_pods(self) -> list[tuple[str, Pod]]:
+        """Return the pods that may wait for a volume to be provisioned, each with its namespace."""
+        found = ((place[1], self._objects[place].record) for place in self._of_kind[names.POD.name])
+        pods = ((space, pod) for space, pod in found if isinstance(pod, Pod))
+        return [(space, pod) for space, pod in pods if _may_wait_for_a_volume(pod)]
+
+    def unbound(self, found: Mapping[str, str]) -> tuple[Key, ...]:
+        """Set why the claims of pods are not bound, by the pod's UID. Return the keys that a change concerns."""
+        before, self._unbound = self._unbound, dict(found)
+        pods = (self._objects[place] for place in self._of_kind[names.POD.name])
+        return tuple(key for seen in pods if found.get(seen.uid, "") != before.get(seen.uid, "") for key in seen.keys)
 
     def refusals(self, found: Mapping[str, str]) -> tuple[Key, ...]:
         """Set why Jobs have no pods and pods no volumes, by UID. Return the keys that a change concerns."""
@@ -409,13 +422,14 @@ class Store:
         found = (self._objects[place].record for place in places)
         return tuple(record for record in found if isinstance(record, kind))
 
-    def _jobs(self, places: Iterable[Place]) -> tuple[BatchJob, ...]:
-        jobs = self._records(BatchJob, places)
+    def _jobs(self, places: Collection[Place]) -> tuple[BatchJob, ...]:
+        pods = self._pods(places)
+        jobs = (job.by_processes(pods) for job in self._records(BatchJob, places))
         return tuple(replace(job, refused=self._refused.get(job.uid, "")) if job.unborn else job for job in jobs)
 
     def _pods(self, places: Collection[Place]) -> tuple[Pod, ...]:
         """Return the existing pods, and the deleted ones that are remembered."""
-        there = self._records(Pod, places)
+        there = [self._with_its_claim(pod) for pod in self._records(Pod, places)]
         found = ((pod, self._refused.get(pod.uid, "") if pod.mounting else "") for pod in there)
         known = {pod.uid for pod in there}
         gone = (pod for job in self._records(BatchJob, places) for pod in self._deleted_pods.get(job.uid, ()))
@@ -423,6 +437,10 @@ class Store:
             *(replace(pod, problem="MountFailed", words=why) if why else pod for pod, why in found),
             *(pod for pod in gone if pod.uid not in known),
         )
+
+    def _with_its_claim(self, pod: Pod) -> Pod:
+        why = self._unbound.get(pod.uid) if _may_wait_for_a_volume(pod) else ""
+        return replace(pod, problem="VolumeNotBound", words=why) if why else pod
 
     def _children(self, places: Iterable[Place], uid: str) -> tuple[Child, ...]:
         return tuple(
@@ -517,6 +535,10 @@ def children(controllers: Container[str]) -> tuple[Kind, ...]:
 def place_of(kind: str, raw: Raw) -> Place:
     """Return the place of an object in the store."""
     return kind, raw["metadata"].get("namespace", ""), raw["metadata"]["name"]
+
+
+def _may_wait_for_a_volume(pod: Pod) -> bool:
+    return bool(pod.claims) and pod.live and pod.problem in ("", "VolumeNotBound")
 
 
 def _turn_of(job: _Seen | None) -> str:

@@ -12,7 +12,8 @@ from typing import Any, Final
 
 from fedjob.text.sanitize import one_line
 
-from . import capacity
+from ..names import OWN_INIT_CONTAINERS
+from . import capacity, containers
 
 Patterns = Sequence[tuple[str, re.Pattern[str]]]
 
@@ -31,30 +32,45 @@ _NO_CONFIG: Final = re.compile('(secret|configmap) "[^"]+" not found|couldn\'t f
 _NAMES: Final = re.compile(r'"[^"]*"|\S*/\S*')  # image names and addresses, with or without quotes
 _MISSING_CLAIM: Final = re.compile(r'persistentvolumeclaim "([^"]+)" (not found|is being deleted)')
 _UNBOUND: Final = re.compile("unbound immediate PersistentVolumeClaims")
+_NO_VOLUME: Final = re.compile(
+    "binding volumes: [^,.]*|didn't find available persistent volumes to bind|did not have enough free storage"
+)
 _LACKING: Final = re.compile(r"Insufficient ([a-z0-9./-]+)")
 _TAINT: Final = re.compile("untolerated taint|had taints? ")
 _TAINT_KEY: Final = re.compile(r"taints? \{([^:}]+)")
 _HELD_BY_VOLUME: Final = re.compile("PersistentVolume's node affinity|volume node affinity conflict")
+_NODE_LOW: Final = re.compile("low on resource: (memory|ephemeral-storage)")
+_OWN_DISK: Final = re.compile(
+    'Pod ephemeral local storage usage|EmptyDir volume "(scratch|state|first-model|first-scratch)"'
+    "|Container (server|client|aggregator) exceeded its local ephemeral"
+)
 _OTHER_LABELS: Final = re.compile("didn't match (Pod's )?node (affinity|selector)")
 
 
 def pod(raw: Mapping[str, Any]) -> tuple[str, str]:
     """Return reason and message of what keeps a pod from running, according to its status; both "" if nothing does."""
-    spec, status = raw.get("spec") or {}, raw.get("status") or {}
+    status = raw.get("status") or {}
     scheduled: Mapping[str, Any] = next((c for c in status.get("conditions") or () if c["type"] == "PodScheduled"), {})
-    if scheduled.get("status") == "False" and scheduled.get("reason") == "Unschedulable":
-        claims = [
-            v["persistentVolumeClaim"]["claimName"] for v in spec.get("volumes") or () if "persistentVolumeClaim" in v
-        ]
-        said = capacity.explained(one_line(str(scheduled.get("message", ""))), spec)
-        return scheduling(said, raw["metadata"]["namespace"], claims)
-    for one in (*(status.get("initContainerStatuses") or ()), *(status.get("containerStatuses") or ())):
+    words = str(scheduled.get("message", ""))
+    if scheduled.get("status") == "False" and (scheduled.get("reason") == "Unschedulable" or _NO_VOLUME.search(words)):
+        return scheduling(
+            capacity.explained(one_line(words), raw.get("spec") or {}), raw["metadata"]["namespace"], claims(raw)
+        )
+    inside = containers.read(raw)
+    for one in (*inside.before, inside.own):  # a sidecar that cannot start keeps nothing from running
         state = one.get("state") or {}
         told = state.get("waiting") or state.get("terminated") or {}
         if reason := container(str(told.get("reason", "")), str(told.get("message", ""))):
             words = f"{one.get('image', '')}: {told['reason']}: {told.get('message', '')}"
-            return reason, one_line(words)
+            injected = one is not inside.own and one["name"] not in OWN_INIT_CONTAINERS
+            return reason, one_line(f"injected container {one['name']}: {words}" if injected else words)
     return "", ""
+
+
+def claims(raw: Mapping[str, Any]) -> tuple[str, ...]:
+    """Return the names of a pod's PersistentVolumeClaims."""
+    volumes = (raw.get("spec") or {}).get("volumes") or ()
+    return tuple(v["persistentVolumeClaim"]["claimName"] for v in volumes if "persistentVolumeClaim" in v)
 
 
 def container(reason: str, words: str) -> str:
@@ -66,12 +82,22 @@ def container(reason: str, words: str) -> str:
     return ""
 
 
+def evicted_for(words: str) -> str:
+    """Return the field of `resources` that prevents an eviction, "" if it is none of the job's. words: the kubelet's."""
+    if low := _NODE_LOW.search(words):
+        return f"requests.{low[1]}"
+    return "limits.ephemeral-storage" if _OWN_DISK.search(words) else ""
+
+
 def scheduling(words: str, namespace: str, claims: Iterable[str]) -> tuple[str, str]:
     """Return reason and message of a pod that cannot be scheduled. claims: the pod's PersistentVolumeClaims."""
     if missing := _MISSING_CLAIM.search(words):
         return "VolumeNotFound", f"PersistentVolumeClaim {missing[1]} in namespace {namespace} {_tidy(missing[2])}"
+    unbound = f"PersistentVolumeClaim {' or '.join(claims)} in namespace {namespace} is not bound"
     if _UNBOUND.search(words):
-        return "VolumeNotBound", f"PersistentVolumeClaim {' or '.join(claims)} in namespace {namespace} is not bound"
+        return "VolumeNotBound", unbound
+    if _NO_VOLUME.search(words) and not _LACKING.search(words):
+        return "VolumeNotBound", f"{unbound}: {words}"
     return _nodes(words), words
 
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
 from typing import Any, Final, Literal
@@ -17,7 +17,7 @@ from fedjob.text.last_error import last_error
 from fedjob.text.sanitize import one_line
 
 from ..names import FEDERATED_JOB, HASH_ANNOTATION, REMOTE_LABEL, ROLE_LABEL, RUN_LABEL, SITE_LABEL
-from . import diagnosis
+from . import containers, diagnosis, final_report
 from .claim import Claim
 from .usage import NOTHING_HELD, NOTHING_USED, Holding, Usage
 
@@ -29,6 +29,7 @@ _WITHOUT_PODS = frozenset({"Suspended", "WaitingForTurn"})  # reasons of the con
 _MAX_WORDS = 1000
 _UNKNOWN = ("Unknown", "", "")
 _RUN_DIGITS = 9
+_KILLS = frozenset({"Evicted", "DeadlineExceeded"})  # reasons of a pod; a drain, a preemption or a shutdown has others
 _COMBINED = "(combined from similar events): "
 _TIME_HAS_PASSED = "Unable to attach or mount volumes"
 _GPU = re.compile(r"^gpu\.|/gpu|/mig-")  # nvidia.com/gpu, nvidia.com/mig-1g.5gb, amd.com/gpu, gpu.intel.com/xe
@@ -39,12 +40,17 @@ _FORBIDDEN_POD = re.compile(r'^pods "[^"]*" is forbidden: ')  # the pod's name d
 class Pod:
     """A pod of a server or a client.
 
-    exit_code: of the server's or script's container, None before its end.
+    phase, ready: of the server's or script's container, whatever its sidecars do.
+    exit_code: of that container, None before its end. lingers: it has ended, and a sidecar keeps the pod running.
+    killed, killed_for: reason and message if the kubelet ended the pod for its use of resources or time.
+    awaited: the injected init container that has to finish first, else "".
+    claims: its PersistentVolumeClaims, until it has a node. report: a server's figures at its end.
+    restarts, previous: of a container that the kubelet restarts in its pod: how often it did, and its last end.
     problem: why the pod does not run, a reason such as ImagePull or NodeLost, else "".
     words: the message for `problem`, or the termination message of a container.
     verdict: the reason in the termination message, if a fedjob server wrote it.
     disrupted: terminated by an eviction, a preemption or the loss of its node.
-    deleted: deleted before its process ended. out_of_memory: a container was OOM-killed.
+    deleted: deleted before its process ended. out_of_memory: one of fedjob's containers was OOM-killed.
     mounting: its volumes or its network are not ready.
     """
 
@@ -64,16 +70,30 @@ class Pod:
     problem: str = ""
     words: str = ""
     holding: Holding = NOTHING_HELD
+    lingers: bool = False
+    killed: str = ""
+    killed_for: str = ""
+    awaited: str = ""
+    claims: tuple[str, ...] = ()
+    report: final_report.FinalReport | None = None
+    restarts: int = 0
+    previous: Pod | None = None
 
     @property
     def live(self) -> bool:
-        """Whether one of its processes may be alive, as far as the API server knows."""
+        """Whether its process may be alive, as far as the API server knows."""
         return self.phase not in ("Succeeded", "Failed")
+
+    @property
+    def succeeded(self) -> bool:
+        """Whether its process did its work. A script may also answer the SIGTERM of an eviction with exit code 0."""
+        return self.exit_code == 0 and (bool(self.verdict) or not (self.killed or self.disrupted or self.deleted))
 
     @property
     def failed_by_itself(self) -> bool:
         """Whether it failed without being told to stop."""
-        return self.phase == "Failed" and not (self.disrupted or self.deleted or self.exit_code == STOPPED)
+        told = self.disrupted or self.deleted or self.exit_code == STOPPED
+        return bool(self.killed) or (self.phase == "Failed" and not told)
 
     def after(self, before: object) -> Pod:
         """Return this pod with `deleted` from its earlier state: a kubelet's last update changes the deletion time."""
@@ -84,7 +104,7 @@ class Pod:
     def gone(self) -> Pod:
         """Return the pod as remembered after it disappeared: if it had not ended, it was deleted."""
         if not self.live:
-            return self
+            return replace(self, lingers=False)
         return replace(self, phase="Failed", ready=False, mounting=False, problem="", deleted=True)
 
 
@@ -96,6 +116,7 @@ class BatchJob:
     suspended: its queue has not admitted it.
     unborn: the Job controller has counted fewer pods than it needs, active or finished. digest: of its manifest.
     refused: the API server's message if it rejects the Job's pods, else "".
+    completions: number of its pods. lingers: it has finished, and sidecars keep pods of it running.
     """
 
     name: str
@@ -112,6 +133,22 @@ class BatchJob:
     refused: str = ""
     role: str = ""
     digest: str = ""
+    completions: int = 1
+    lingers: bool = False
+
+    def by_processes(self, pods: Sequence[Pod]) -> BatchJob:
+        """Return the Job as finished by the processes in its pods; the Job controller counts sidecars too."""
+        own = [pod for pod in pods if pod.run == self.run]
+        ended = [pod for pod in own if not pod.live]
+        complete = sum(pod.succeeded for pod in ended) >= self.completions
+        if self.finished:
+            cut_short = any(pod.exit_code == 0 and not pod.succeeded for pod in ended)
+            return replace(self, finished="Complete" if complete else "Failed" if cut_short else self.finished)
+        held = [pod for pod in ended if pod.lingers and not pod.deleted]  # the Job controller reports the others
+        if self.suspended or not held or not (complete or any(not pod.succeeded for pod in held)):
+            return self
+        at = max((pod.holding.until for pod in held if pod.holding.until), default=None)
+        return replace(self, finished="Complete" if complete else "Failed", finished_at=at, lingers=True)
 
 
 @dataclass(frozen=True, slots=True)
@@ -315,32 +352,35 @@ def read_job(raw: Raw) -> BatchJob:
         unborn=not ends and counted < (raw.get("spec") or {}).get("parallelism", 1),
         role=label(raw, ROLE_LABEL),
         digest=(raw["metadata"].get("annotations") or {}).get(HASH_ANNOTATION, ""),
+        completions=int((raw.get("spec") or {}).get("completions") or 1),
     )
 
 
 def read_refusal(events: Iterable[Raw]) -> str:
     """Return why a Job's pods are rejected: the message of its newest FailedCreate event, without the pod's name."""
-    newest = max(events, key=_told_at, default=None)
+    newest = max(events, key=event_time, default=None)
     if newest is None:
         return ""
-    return _FORBIDDEN_POD.sub("", _words(newest).removeprefix("Error creating: "))[:_MAX_WORDS]
+    return _FORBIDDEN_POD.sub("", event_words(newest).removeprefix("Error creating: "))[:_MAX_WORDS]
 
 
 def read_mount_failure(events: Iterable[Raw]) -> str:
     """Return why a volume is not mounted: the newest of a pod's FailedMount events that is not just a timeout."""
 
     def weight(event: Raw) -> tuple[bool, str]:
-        return not _words(event).startswith(_TIME_HAS_PASSED), _told_at(event)
+        return not event_words(event).startswith(_TIME_HAS_PASSED), event_time(event)
 
     newest = max(events, key=weight, default=None)
-    return _words(newest)[:_MAX_WORDS] if newest is not None else ""
+    return event_words(newest)[:_MAX_WORDS] if newest is not None else ""
 
 
-def _words(event: Raw) -> str:
+def event_words(event: Raw) -> str:
+    """Return the message of an event."""
     return one_line(str(event.get("message") or "").removeprefix(_COMBINED))
 
 
-def _told_at(event: Raw) -> str:
+def event_time(event: Raw) -> str:
+    """Return when an event was last seen, as a sort key."""
     series = (event.get("series") or {}).get("lastObservedTime")
     return str(series or event.get("lastTimestamp") or event.get("eventTime") or "")
 
@@ -349,33 +389,65 @@ def read_pod(raw: Raw) -> Pod:
     """Parse a pod."""
     status = raw.get("status") or {}
     conditions = {c["type"]: c for c in status.get("conditions") or ()}
-    containers = [*(status.get("initContainerStatuses") or ()), *(status.get("containerStatuses") or ())]
     leaving = "deletionTimestamp" in raw["metadata"]
-    ends = {c["name"]: c["state"]["terminated"] for c in containers if "terminated" in (c.get("state") or {})}
-    own = ends.pop(label(raw, ROLE_LABEL), {})
-    other = next((name for name, end in ends.items() if end.get("exitCode")), "")
+    inside = containers.read(raw)
+    own = containers.ended(inside.own)
+    phase, lingers = _phase(raw, inside)
+    killed = status["reason"] if status.get("reason") in _KILLS else ""
     node = (raw.get("spec") or {}).get("nodeName") or ""
     silent = _silent(status, conditions, leaving)
     problem, words = ("NodeLost", f"node {node} does not respond") if silent else diagnosis.pod(raw)
     verdict, said = _last_words(own)
-    return Pod(
+    said, of_the_pod = _of_an_init_container(inside.failed_init) or said, _of_the_pod(status, conditions)
+    ready = inside.own.get("ready", conditions.get("Ready", {}).get("status") == "True")
+    found = Pod(
         name=raw["metadata"]["name"],
         uid=raw["metadata"]["uid"],
         run=_run_number(raw),
-        phase=status.get("phase", "Pending"),
-        ready=conditions.get("Ready", {}).get("status") == "True" and not leaving,
+        phase=phase,
+        ready=bool(ready) and not (leaving or silent),
         leaving=leaving,
         node=node,
-        exit_code=own.get("exitCode"),
+        exit_code=None if inside.failed_init else own.get("exitCode"),
         verdict=verdict,
         disrupted=conditions.get("DisruptionTarget", {}).get("status") == "True",
         deleted=leaving and _asked_first(raw["metadata"], own),
-        out_of_memory=(own or ends.get(other, {})).get("reason") == "OOMKilled",
+        out_of_memory=inside.out_of_memory,
         mounting=_mounting(status, conditions) and not leaving and not problem,
         problem=problem,
-        words=words or "; ".join(filter(None, (_of_the_pod(status, conditions), said or _of_another(ends, other)))),
+        words=words or "; ".join(filter(None, (of_the_pod, said))),
         holding=_holding(raw, conditions.get("PodScheduled", {}), own),
+        lingers=lingers,
+        killed=killed,
+        killed_for=of_the_pod if killed else "",
+        awaited=inside.awaited,
+        claims=() if node else diagnosis.claims(raw),
+        report=final_report.read(own["message"]) if verdict else None,
     )
+    return _with_restarts(found, inside.own) if _restarts_in_place(raw) else found
+
+
+def _restarts_in_place(raw: Raw) -> bool:
+    return (raw.get("spec") or {}).get("restartPolicy") == "OnFailure"
+
+
+def _with_restarts(pod: Pod, own: Raw) -> Pod:
+    end = containers.ended(own) or (own.get("lastState") or {}).get("terminated")
+    if not end or not pod.live:
+        return replace(pod, restarts=int(own.get("restartCount") or 0))
+    killed, words = end.get("reason") == "OOMKilled", _last_words(end)[1]
+    previous = Pod(pod.name, pod.uid, pod.run, "Failed", exit_code=end["exitCode"], out_of_memory=killed, words=words)
+    return replace(pod, restarts=int(own.get("restartCount") or 0), previous=previous)
+
+
+def _phase(raw: Raw, inside: containers.Containers) -> tuple[str, bool]:
+    """Return the phase that the pod would have without sidecars, and whether they keep it from ending."""
+    phase, end = (raw.get("status") or {}).get("phase", "Pending"), containers.ended(inside.own)
+    over = phase in ("Succeeded", "Failed")
+    lingers = bool(end) and not (over or _restarts_in_place(raw) or all(map(containers.ended, inside.sidecars)))
+    if end and (over or lingers):
+        return "Failed" if end.get("exitCode") else "Succeeded", lingers
+    return "Running" if not over and "running" in (inside.own.get("state") or {}) else phase, False
 
 
 def _holding(raw: Raw, scheduled: Raw, end: Raw) -> Holding:
@@ -414,12 +486,13 @@ def _of_the_pod(status: Raw, conditions: Mapping[str, Raw]) -> str:
     return one_line(str(said)[:_MAX_WORDS])
 
 
-def _of_another(ends: Mapping[str, Raw], name: str) -> str:
-    """Return the message of another failed container, such as the one that creates the initial model."""
-    if not name:
+def _of_an_init_container(failed: Raw) -> str:
+    """Return the message of a failed init container, such as the one that creates the initial model; "" for none."""
+    if not failed:
         return ""
-    words = _last_words(ends[name])[1]
-    return f"container {name} ended with exit code {ends[name]['exitCode']}" + (f": {words}" if words else "")
+    end = containers.ended(failed)
+    words = _last_words(end)[1]
+    return f"container {failed['name']} ended with exit code {end['exitCode']}" + (f": {words}" if words else "")
 
 
 def _mounting(status: Raw, conditions: Mapping[str, Raw]) -> bool:

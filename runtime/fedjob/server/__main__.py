@@ -247,7 +247,9 @@ async def _say_how_it_ended(config: ServerConfig, progress: JobProgress, coordin
     last = status(progress, coordinator)
     try:
         if config.termination is not None and progress.reason:
-            config.termination.write_bytes(termination_message(progress.reason, progress.message))
+            config.termination.write_bytes(
+                termination_message(progress.reason, progress.message, hub_reporter.figures(last))
+            )
         write_status(config.run / STATUS_FILE, last)
     except OSError as e:
         log.error("cannot write the final status: %s", e)

@@ -32,6 +32,7 @@ PERIOD_SECONDS = 5.0
 _RETRY_SECONDS = 1.0  # after one failure, so that a revocation is not a whole period late
 _TIMEOUT_SECONDS = 10.0
 _FAREWELL_TRIES = 3
+_METRICS_BYTES = 1500  # of the 4 KiB that a termination message may have
 _FAILURES = (OSError, http.client.HTTPException, ValueError, IdentityError)
 _TRY_AGAIN = frozenset({429, 500, 502, 503, 504})
 
@@ -77,6 +78,28 @@ async def report_end(report: Report, tls: Path, status: Status) -> None:
             await asyncio.to_thread(push, report, tls, status)
             return
         await asyncio.sleep(1.0)
+
+
+def figures(status: Status) -> dict[str, object]:
+    """Return the gist of the last report for the termination message, which an operator that was away still finds."""
+    progress = status.progress
+    found: dict[str, object] = {
+        "progress": {
+            "state": status.state,
+            "currentRound": progress.current_round,
+            "completedRounds": progress.completed_rounds,
+            "totalRounds": progress.total_rounds,
+            "bytesIn": status.bytes.in_,
+            "bytesOut": status.bytes.out,
+        }
+    }
+    if status.model.digest:
+        found["model"] = {"digest": status.model.digest, "size": status.model.size}
+    metrics = [
+        {"name": "_".join(one_line(name, NAME.value).split(" ")) or "_", "value": f"{value:.6g}"}
+        for name, value in list(status.metrics.items())[: HUB_METRICS.value]
+    ]
+    return found | ({"metrics": metrics} if len(json.dumps(metrics)) <= _METRICS_BYTES else {})
 
 
 def body(status: Status) -> bytes:

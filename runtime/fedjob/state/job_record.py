@@ -136,11 +136,14 @@ def _digest(job: str) -> str:
     return blake3(job.encode()).hexdigest()
 
 
-def termination_message(reason: str, message: str) -> bytes:
-    """Return reason and message as JSON, cut to 4 KiB. The kubelet would keep only the end of a longer message."""
+def termination_message(reason: str, message: str, figures: Mapping[str, object] | None = None) -> bytes:
+    """Return reason and message as JSON, cut to 4 KiB. The kubelet would keep only the end of a longer message.
+
+    figures: further keys, of at most 2 KiB.
+    """
     most = _MOST_CHARACTERS
     while True:
-        said = {"reason": reason[:most], "message": message[:most]}
+        said = {"reason": reason[:most], "message": message[:most], **(figures or {})}
         text = json.dumps(said, ensure_ascii=False).encode(errors="replace")
         if len(text) <= _TERMINATION_BYTES:
             return text

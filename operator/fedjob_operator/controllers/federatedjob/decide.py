@@ -29,7 +29,7 @@ from ...resources.observed import Observed, Raw, SiteJob, moment
 from ...resources.plan import NOTHING, Create, Delete, Issue, Manifest, Plan
 from ...resources.trust import Trust
 from ...settings import Settings
-from ..common import certificate
+from ..common import certificate, sidecars
 from ..common.conditions import FALSE, TRUE, State
 from ..common.diff import differing, soonest
 from . import aggregators, end, participation, replacement, revocation, script, server_bounds, sites, volume, waiting
@@ -192,7 +192,7 @@ def _run(case: Context, memory: PersistedState, accepted: State) -> Plan:
     if without:
         server = ServerStep(memory.server, waiting.NO_SERVER)
     ready = replacement.readiness(case.seen, server.server.run, server.ready)
-    server = replace(server, ready=aggregators.readiness(case.of(memory), case.seen, ready))
+    server = aggregators.added_to(replace(server, ready=ready), case.of(memory), case.seen, case.completed_rounds)
     issue, certified = ((), None) if without else _certificate(case, memory)
     first, replaced = memory.server.run == 0, volume.is_replaced(case.seen)
     if server.start:
@@ -407,7 +407,9 @@ def _stalled(case: Context, silent: float | None) -> State | None:
 def _old_runs(case: Context, memory: PersistedState) -> list[Delete]:
     """Return the Jobs of runs before the previous one: their pods have ended, their last messages are in the status."""
     keep = {memory.server.run, memory.server.run - 1}
-    old = [job for job in case.seen.server_jobs if job.run not in keep]
+    old = [
+        job for job in case.seen.server_jobs if job.run not in keep or (job.lingers and job.run != memory.server.run)
+    ]
     old += [job for job in case.seen.aggregator_jobs if job.run != memory.attempt or job.finished]
     return [_gone(case, job.name, job.uid) for job in old if not job.leaving]
 
@@ -415,7 +417,7 @@ def _old_runs(case: Context, memory: PersistedState) -> list[Delete]:
 def _active(case: Context) -> list[Delete]:
     """Return the Jobs of the server and its aggregators that may have a pod."""
     jobs = (*case.seen.server_jobs, *case.seen.aggregator_jobs)
-    return [_gone(case, job.name, job.uid) for job in jobs if not job.finished and not job.leaving]
+    return [_gone(case, job.name, job.uid) for job in jobs if (job.lingers or not job.finished) and not job.leaving]
 
 
 # ----------------------------------------------------------------------------------------------- suspension, end
@@ -481,6 +483,8 @@ def _after_the_end(case: Context, memory: PersistedState) -> Plan:
         return Plan(delete=(Delete(FEDERATED_JOB.name, metadata.namespace, metadata.name, case.uid),))
     # Aggregators never end by themselves, and hold updates.
     delete = [_gone(case, job.name, job.uid) for job in case.seen.aggregator_jobs if not job.leaving]
+    lingering, later = sidecars.after_the_end(case.seen.server_jobs, case.job.metadata.namespace, case.now)
+    delete += lingering if spec.clean_pod_policy != "All" else []
     serves = spec.clean_pod_policy == "None" and any(not job.finished for job in case.seen.server_jobs)
     views = sites.views(spec, case.seen, case.completed_rounds, over=not serves)
     wanted: list[Manifest] = []
@@ -502,7 +506,7 @@ def _after_the_end(case: Context, memory: PersistedState) -> Plan:
         wanted = _assignments(case, case.of(memory), kept, suspend=lambda view: view.state not in stays)
     told = end.ended_sites(views, case.known_sites)
     facts = StatusInput(case.seen, memory, State(TRUE, "Accepted"), case.now, job=case.job, views=told)
-    again = soonest(None if over else grace - passed, None if ttl is None else ttl - passed)
+    again = soonest(None if over else grace - passed, None if ttl is None else ttl - passed, later)
     return _plan(case, facts, wanted, (), (), delete, again, strays=bool(over and spec.clean_pod_policy != "All"))
 
 

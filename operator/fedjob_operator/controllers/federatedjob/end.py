@@ -2,17 +2,24 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from fedjob.api.result import JobResult
+from fedjob.api.v1alpha1.reasons import site_remedy
 
 from ...resources.observed import Raw
 from ..common.conditions import FALSE, State
+from ..common.run import CURABLE, DEATHS
 from .sites import ENDS, SiteView, named, why
+from .waiting import NO_SERVER
 
 _OVER = State(FALSE, "Finished")
 _MESSAGE_CHARACTERS = 1500
+_SITE_CHARACTERS = 300
+_STARTING = re.compile(r"(pod \S+) is starting")
+_RESTARTED = "restarted: "  # begins the message of a running script whose previous run failed
 # Reasons that explain no failure: the site or server was held back by the hub, was running, or had ended.
 _MUTE = frozenset({"", "Accepted", "NotStarted", "NoSiteYet", "Suspended", "Running", "Finished", "Succeeded"})
 
@@ -28,14 +35,27 @@ def explained(verdict: JobResult, server: State, sites: Sequence[SiteView]) -> J
     parts = [verdict.message] if verdict.message else []
     if server.status == FALSE and server.message and server.reason not in _MUTE and is_news(server):
         parts.append(f"server: {server.reason}: {server.message}"[:_MESSAGE_CHARACTERS])
-    if waiting := [site for site in sites if site.reason not in _MUTE and is_news(site)]:
-        parts.append(f"sites: {named(map(why, waiting))}")
-    return replace(verdict, message="; ".join(parts))
+    if waiting := [site for site in sites if (site.reason not in _MUTE or _has_restarted(site)) and is_news(site)]:
+        parts.append(f"sites: {named(why(site, _SITE_CHARACTERS) for site in waiting)}")
+    message = _in_the_past("; ".join(parts))
+    causes = sorted(CURABLE & {server.reason, *(site.reason for site in sites)})
+    remedies = [text for cause in causes if (text := site_remedy(cause).rstrip(".")) not in message]
+    return replace(verdict, message=" → ".join((message, *remedies)))
+
+
+def _has_restarted(site: SiteView) -> bool:
+    return site.state == "Running" and site.message.startswith(_RESTARTED)
+
+
+def _in_the_past(message: str) -> str:
+    """Return a message of a running job for one that has ended, where nothing is about to start."""
+    return _STARTING.sub(r"\1 had not started", message).replace(NO_SERVER.message, "no site was admitted")
 
 
 def last_word(now: State, *, complete: bool) -> State:
     """Return a condition for a job that has ended. If the job failed, a condition that explains why is kept."""
-    return now if now.status == FALSE and now.message and not complete else _OVER
+    explains = now.status == FALSE and now.message and not complete
+    return replace(now, message=_in_the_past(now.message)) if explains else _OVER
 
 
 def ended_sites(sites: Sequence[SiteView], before: Mapping[str, Raw]) -> tuple[SiteView, ...]:
@@ -51,7 +71,8 @@ def _ended(site: SiteView, before: Raw) -> SiteView:
         return site
     if before.get("state") in ENDS:
         return replace(site, state=before["state"], reason=before.get("reason", ""), message=before.get("message", ""))
-    if before.get("state") != "Running" and site.reason not in _MUTE:
-        return replace(site, state="Stopped")
+    if (before.get("state") != "Running" or site.reason in DEATHS) and site.reason not in _MUTE:
+        return replace(site, state="Stopped", message=_in_the_past(site.message))
     when = "while the script was running" if before.get("state") == "Running" else "before the script started"
-    return replace(site, state="Stopped", reason="JobEnded", message=f"the job ended {when}")
+    earlier = f"; {said}" if (said := str(before.get("message") or "")).startswith(_RESTARTED) else ""
+    return replace(site, state="Stopped", reason="JobEnded", message=f"the job ended {when}{earlier}")

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from fedjob.api.v1alpha1.reasons import site_remedy
 from fedjob.telemetry.records import Participation
 from fedjob.text.formatting import names_text, plural
+from fedjob.text.promises import without_promises
 
 from ...resources.observed import Raw
 from ..common.conditions import FALSE, TRUE, State
@@ -20,8 +21,8 @@ _MOST_NAMED = 8
 _MESSAGE_CHARACTERS = 400
 # The script runs, starts or has ended: such a site is absent only if it misses rounds.
 _UNDER_WAY = frozenset({
-    "", "Accepted", "NotStarted", "Pending", "Running", "Restarting", "OOMKilled", "Suspended", "Finished", "Succeeded",
-    "JobEnded",
+    "", "Accepted", "NotStarted", "Pending", "Running", "Restarting", "OOMKilled", "Evicted", "Suspended", "Finished",
+    "Succeeded", "JobEnded",
 })  # fmt: skip
 _LATE = "DeadlineExceeded"  # a straggler: connected, without a result when the round closed
 
@@ -54,17 +55,17 @@ def _silent(rounds: Participation, *, over_sampled: bool) -> bool:
     return rounds.missed > 1 or (rounds.missed == 1 and rounds.answered == 0)
 
 
-def degraded(absent: Sequence[Absence], views: Sequence[SiteView]) -> State:
-    """Return the condition Degraded."""
+def degraded(absent: Sequence[Absence], views: Sequence[SiteView], *, over: bool = False) -> State:
+    """Return the condition Degraded. over: the job has ended."""
     if not absent:
         return State(FALSE, "AllSites")
     states = {view.name: view.state for view in views}
     out = {states[each.site] for each in absent}
     reason = "SiteFailed" if "Failed" in out else "SiteRefused" if out == {"Refused"} else "SiteAbsent"
-    return State(TRUE, reason, text(absent))
+    return State(TRUE, reason, text(absent, over=over))
 
 
-def text(absent: Sequence[Absence]) -> str:
+def text(absent: Sequence[Absence], *, over: bool = False) -> str:
     """Return a message with a clause per reason: the sites, the message of the first of them, and the remedy."""
     by_reason: dict[str, list[Absence]] = {}
     for each in absent:
@@ -72,7 +73,8 @@ def text(absent: Sequence[Absence]) -> str:
     clauses = []
     for reason, those in by_reason.items():
         said = ": ".join(filter(None, (reason, those[0].message[:_MESSAGE_CHARACTERS])))
-        remedy = site_remedy(reason)
+        remedy = without_promises(site_remedy(reason)) if over else site_remedy(reason)
+        remedy = "" if " → " in said else remedy  # the site has added that of the cause
         named = names_text([each.site for each in those], _MOST_NAMED)
         clauses.append(f"{named}: {said}" + (f" → {remedy.rstrip('.')}" if remedy else ""))
     return "; ".join(clauses)

@@ -84,6 +84,7 @@ def remember(job: Raw, spec: JobSpec | None, compatibility_version: str = "") ->
             restarts=int(server.get("restarts") or 0),
             budget=budget,
             last=str(server.get("lastTermination") or ""),
+            aggregator_restarts=int(server.get("aggregatorRestarts") or 0),
         ),
         verdict=_verdict(job),
         ended_at=moment(status.get("completionTime")),

@@ -2,7 +2,7 @@
 
 Each run of the server is a Job, numbered by `run`. Run n + 1 starts only when no pod of an earlier run can
 be alive, because the state on the volume has a single writer. Failures count against the restart budget,
-disruptions (eviction, preemption, a lost node, a deletion) do not. The count resets after `refillOnRounds`
+disruptions (a drain, preemption, a lost node, a deletion) do not. The count resets after `refillOnRounds`
 newly completed rounds.
 """
 
@@ -19,7 +19,7 @@ from fedjob.api.v1alpha1.reasons import FAILURES, SUCCESSES
 
 from ...resources.observed import BatchJob, Observed, Pod
 from ..common.conditions import FALSE, TRUE, State, present
-from ..common.run import limit_text, pause_seconds, previous_run_alive, run_condition, run_failure, since_death
+from ..common.run import Limits, between_runs, pause_seconds, previous_run_alive, run_condition, run_failure
 
 _FAILED, _UNUSABLE = 1, 2  # exit codes of the server process
 _NO_BUDGET = Budget(allowed=0, refill_rounds=1)
@@ -34,6 +34,7 @@ class Server:
     restarts: int = 0
     budget: Budget = _NO_BUDGET
     last: str = ""
+    aggregator_restarts: int = 0  # that have been judged
 
 
 NEVER_STARTED = Server()
@@ -59,7 +60,7 @@ def step(server: Server, seen: Observed, spec: JobSpec, completed_rounds: int, n
     pods = [pod for pod in seen.pods if pod.run == server.run]
     if job is None or job.leaving:  # not created yet, or deleted: create this run once no pod is alive
         stands = previous_run_alive(seen.pods)
-        return ServerStep(server, stands or since_death(_NO_POD, said), start=job is None and stands is None, again=5.0)
+        return ServerStep(server, between_runs(stands, said), start=job is None and stands is None, again=5.0)
     if job.finished == "":
         return ServerStep(server, run_condition(job, pods, State(TRUE, "Ready"), said))
     verdict = _verdict(job, _last(pods))
@@ -83,26 +84,30 @@ def _after_death(
     server: Server, job: BatchJob, seen: Observed, spec: JobSpec, completed_rounds: int, now: datetime
 ) -> ServerStep:
     pods = [pod for pod in seen.pods if pod.run == server.run]
-    memory = limit_text(spec.server.resources.limits, "spec.server.resources")
-    end = run_failure(job, pods, "Server", spec.failure_policy.rules, memory, server.budget, completed_rounds)
+    limits = Limits(spec.server.resources.limits, "spec.server.resources")
+    end = run_failure(job, pods, "Server", spec.failure_policy.rules, limits, server.budget, completed_rounds)
     if end.action == "FailJob":
         return ServerStep(
             server,
             State(FALSE, end.reason, end.message),
-            verdict=JobResult("Failed", "FailedByRule", f"server: {end.message}"),
+            verdict=JobResult("Failed", "FailedByRule", end.with_remedy(f"server: {end.message}")),
         )
     if end.action == "Exhausted":
-        return ServerStep(server, State(FALSE, end.reason, end.message), verdict=_exhausted(server, end.message))
-    if stands := previous_run_alive(seen.pods):
+        return ServerStep(
+            server, State(FALSE, end.reason, end.message), verdict=exhausted(server, end.with_remedy(end.message))
+        )
+    stands = previous_run_alive(seen.pods)
+    if stands and not job.lingers:  # a Job that lingers is deleted once the next run is counted
         return ServerStep(server, stands, again=15.0)
     left = pause_seconds(end, job, now)
     if left > 0:
         return ServerStep(server, State(FALSE, end.reason, end.message), again=left)
-    server = Server(server.run + 1, server.restarts + 1, end.decision.budget, end.message)
-    return ServerStep(server, State(FALSE, end.reason, end.message), start=True)
+    server = Server(server.run + 1, server.restarts + 1, end.decision.budget, end.message, server.aggregator_restarts)
+    return ServerStep(server, State(FALSE, end.reason, end.message), start=stands is None)
 
 
-def _exhausted(server: Server, words: str) -> JobResult:
+def exhausted(server: Server, words: str) -> JobResult:
+    """Return the failure of a job whose server has no restarts left. words: how its last process ended."""
     allowed = server.budget.allowed
     return JobResult("Failed", "RestartBudgetExhausted", f"{allowed} restarts used up without progress; {words}")
 

@@ -300,9 +300,9 @@ def quorum(needed: int, sites: Sequence[SiteView]) -> State:
     return State(FALSE, "WaitingForSites", text)
 
 
-def why(site: SiteView) -> str:
+def why(site: SiteView, most_characters: int = _MAX_WHY) -> str:
     """Format a site and its reason for a list."""
-    said = textwrap.shorten(site.message, _MAX_WHY, placeholder=" …")  # by words: half a digest would look whole
+    said = textwrap.shorten(site.message, most_characters, placeholder=" …")  # by words: half a digest would look whole
     return f"{site.name} ({site.reason or site.state}{': ' + said if said else ''})"
 
 

@@ -3,18 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime
 from typing import Any
 
 from fedjob.api import FederatedJob
 from fedjob.text.formatting import seconds_text
+from fedjob.text.promises import without_promises
 
 from ... import names
 from ...resources.observed import Observed, Raw, Site, stamp
 from ...resources.plan import NOTHING, Event, Plan
 from ..common import readiness, refused
 from ..common.conditions import FALSE, TRUE, UNKNOWN, State, settle, transitions
+from ..common.run import DEATHS
 from . import obstacles, participation, revocation, sites, volume
 from .end import last_word
 from .participation import Absence
@@ -30,6 +32,7 @@ _NOT_STARTED = State(FALSE, "NotStarted")
 _ALL_SITES = State(FALSE, "AllSites")
 _HINDRANCES = frozenset({"DiskFull"})  # conditions reported by a running server that block rounds
 _ENDED = frozenset({"Complete", "Failed"})  # final states in a server's report
+_REPORTED = ("progress", "metrics", "model")
 _SITE_KEYS = (
     "namespace", "state", "reason", "message", "restarts", "forgiven", "restartRound", "absentSince", "cpuSeconds",
     "gpuSeconds", "remote",
@@ -67,20 +70,32 @@ def compose(facts: StatusInput) -> Plan:
     conditions = settle(known, states, facts.seen.job["metadata"]["generation"], facts.now)
     status = {**_numbers(facts), "conditions": conditions}
     status = {key: status[key] for key in _KEYS if status.get(key) is not None}
-    if _same(status, before):
+    missed = _missed_report(facts)
+    if _same(status, before) and not missed:
         return NOTHING
+    if facts.memory.verdict is not None:  # server-side apply would remove what was taken from the server's pod
+        status |= {key: before[key] for key in _REPORTED if key in before} | missed
     others = [condition for condition in conditions if condition["type"] != "Degraded"]
     news = obstacles.news(before.get("sites") or (), status.get("sites") or ()) if facts.memory.verdict is None else ()
     events = (*transitions(known, others, _BAD_WHEN_TRUE, _QUIET), *news, *_absentees(facts))
+    if facts.memory.verdict is not None:
+        events = tuple(replace(event, remedy=without_promises(event.remedy)) for event in events)
     return Plan(status=status, events=events)
+
+
+def _missed_report(facts: StatusInput) -> dict[str, Any]:
+    """Return the fields of the server's last report if it did not arrive, as no operator was running."""
+    if facts.memory.verdict is None:
+        return {}
+    pods = (pod for pod in facts.seen.pods if pod.run == facts.memory.server.run)
+    return next((pod.report.over(dict(_before(facts))) for pod in pods if pod.report is not None), {})
 
 
 def _absentees(facts: StatusInput) -> tuple[Event, ...]:
     """Return an event for newly absent sites; Degraded may have been true before."""
     new = participation.newly(facts.absent, _sites_by_name(facts))
-    return (
-        (Event(participation.degraded(new, facts.views).reason, participation.text(new), warning=True),) if new else ()
-    )
+    told = participation.degraded(new, facts.views, over=facts.memory.verdict is not None)
+    return (Event(told.reason, told.message, warning=True),) if new else ()
 
 
 def _conditions(facts: StatusInput) -> dict[str, State]:
@@ -112,7 +127,8 @@ def _last_words(facts: StatusInput, *, complete: bool) -> dict[str, State]:
         kinds = ("Admitted", "ServerReady", "QuorumReached", "Progressing", "Degraded")
         return {kind: _kept_from(facts, kind, State(UNKNOWN, "Finished")) for kind in kinds}
     now = {"Admitted": _admitted(facts), **_of_the_pods(facts)}
-    return {kind: state if kind == "Degraded" else last_word(state, complete=complete) for kind, state in now.items()}
+    last = {kind: last_word(state, complete=complete) for kind, state in now.items()}
+    return last | {"Degraded": participation.degraded(facts.absent, facts.views, over=True)}
 
 
 def _of_the_pods(facts: StatusInput) -> dict[str, State]:
@@ -212,7 +228,8 @@ def _state(facts: StatusInput) -> str:
         return "Training"
     if before in ("Training", "Restarting"):
         return before  # between two runs of the server, or between the last round and the result
-    return "Restarting" if memory.server.run > 1 else "Starting"
+    restarted = memory.server.run > 1 or before in DEATHS or any(view.restarts for view in facts.views)
+    return "Restarting" if restarted else "Starting"
 
 
 def _hindrance(facts: StatusInput) -> str:
@@ -246,6 +263,7 @@ def _server(facts: StatusInput) -> dict[str, Any]:
         "endpoint": f"{names.service_host(names.base(metadata['name'], metadata['uid']), metadata['namespace'])}"
         f":{names.JOB_PORT}",
         "lastTermination": server.last,
+        **({"aggregatorRestarts": server.aggregator_restarts} if server.aggregator_restarts else {}),
         **({"image": memory.server_image} if memory.server_image else {}),
         **({"storageClassName": memory.storage_class} if memory.storage_class else {}),
     }

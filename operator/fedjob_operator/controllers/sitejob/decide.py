@@ -34,11 +34,11 @@ from ...resources.observed import BatchJob, ObservedSite, Raw, condition, read_u
 from ...resources.plan import NOTHING, Create, Delete, Issue, Plan
 from ...resources.trust import Trust
 from ...settings import Settings
-from ..common import certificate, readiness, refused
+from ..common import certificate, readiness, refused, sidecars
 from ..common.conditions import FALSE, TRUE, State, present, settle, transitions
 from ..common.diff import differing
 from ..common.manifests.meta import Owner
-from ..common.run import limit_text, pause_seconds, previous_run_alive, run_condition, run_failure, since_death
+from ..common.run import Limits, between_runs, pause_seconds, previous_run_alive, run_condition, run_failure
 from .approval import assignment_digest
 from .limits import hides_last_words
 from .manifests import client as build
@@ -96,8 +96,11 @@ def desired_state(seen: ObservedSite, now: datetime, settings: Settings, trust: 
     kept = deprecated.kept_approval(seen.site_job, spec, assignment_digest)
     seen = replace(seen, pods=deprecated.with_reasons(seen.pods, settings.compatibility_version), kept_approval=kept)
     accepted, data = judge(policy, spec, now, kept)
-    if policy is None or accepted.status != TRUE or spec.suspend:
+    if policy is None or accepted.status != TRUE:
         return _without_pods(seen, accepted, now)
+    seen = _speechless(seen) if hides_last_words(policy) else seen
+    if spec.suspend:
+        return _without_pods(seen, accepted, now, _final_step(seen, spec, now))
     owner = Owner(names.SITE_JOB, metadata["namespace"], metadata["name"], metadata["uid"])
     return _with_pods(build.ClientContext(owner, spec, settings, policy, data), seen, accepted, now, trust)
 
@@ -106,13 +109,14 @@ def _with_pods(at: build.ClientContext, seen: ObservedSite, accepted: State, now
     script, attempt = _remember(seen.site_job), at.spec.job.attempt
     if condition(seen.site_job, "Finished")[0] == TRUE and script.attempt == attempt:
         if seen.kept_approval is None or "approvedDigest" in seen.site_job["status"]:
-            return NOTHING
+            lingering, later = sidecars.after_the_end(seen.jobs, at.owner.namespace, now)
+            return Plan(delete=tuple(lingering), again=later)
         ended = SiteStep(script, present(seen.site_job, "Running"), present(seen.site_job, "Finished"))
         return _told(seen, ended, accepted, now)
     issue, renewal = _certificate(at, seen, now, trust)
     if issue and not issue[0].renews and seen.unsigned is not None:
         return replace(_unsigned(seen, script, accepted, now), issue=issue, again=_CERTIFICATE_SECONDS)
-    found = step(script, _speechless(seen) if hides_last_words(at.policy) else seen, at.spec, now)
+    found = step(script, seen, at.spec, now)
     told = _told(seen, found, accepted, now, stops=script.attempt != attempt)
     create = (_run_of(at, found.script.run, first=script.run == 0),) if found.start else ()
     soon = [s for s in (renewal, found.again) if s is not None]
@@ -167,7 +171,7 @@ def step(script: Script, seen: ObservedSite, spec: SiteJobSpec, now: datetime) -
         return SiteStep(replace(script, attempt=attempt, run=script.run + 1), State(FALSE, "NotStarted"), start=True)
     job = next((job for job in seen.jobs if job.run == script.run), None)
     if job is None or job.leaving:
-        running = stands or since_death(State(FALSE, "NotStarted"), present(seen.site_job, "Running"))
+        running = between_runs(stands, present(seen.site_job, "Running"))
         if seen.last_error:
             running = refused.condition(seen.last_error, names.CLIENT)
         return SiteStep(script, running, start=job is None and stands is None, again=5.0)
@@ -181,22 +185,23 @@ def step(script: Script, seen: ObservedSite, spec: SiteJobSpec, now: datetime) -
 def _after_death(script: Script, job: BatchJob, seen: ObservedSite, spec: SiteJobSpec, now: datetime) -> SiteStep:
     pods, budget = [pod for pod in seen.pods if pod.run == script.run], spec.restarts
     left = Budget(budget.allowed, _HUB_REFILLS, script.restarts - budget.forgiven)
-    memory = limit_text(spec.trainer.resources.limits, "spec.trainer.resources")
-    end = run_failure(job, pods, "Client", budget.rules, memory, left)
+    limits = Limits(spec.trainer.resources.limits, "spec.trainer.resources")
+    end = run_failure(job, pods, "Client", budget.rules, limits, left)
     over = State(FALSE, "Finished")
     if end.action in ("FailSite", "FailJob"):
         reason = "SiteFailedByRule" if end.action == "FailSite" else "JobFailedByRule"
-        return SiteStep(replace(script, last=end.message), over, State(TRUE, reason, end.how))
+        return SiteStep(replace(script, last=end.message), over, State(TRUE, reason, end.with_remedy(end.how)))
     if end.action == "Exhausted":
-        why = for_good(end.how, spent(budget.allowed))
+        why = end.with_remedy(for_good(end.how, spent(budget.allowed)))
         return SiteStep(replace(script, last=end.message), over, State(TRUE, "RestartBudgetExhausted", why))
-    if stands := previous_run_alive(seen.pods):
+    stands = previous_run_alive(seen.pods)
+    if stands and not job.lingers:  # a Job that lingers is deleted once the next run is counted
         return SiteStep(script, stands, again=15.0)
     pause = pause_seconds(end, job, now)
     if pause > 0:
         return SiteStep(script, State(FALSE, end.reason, end.message), again=pause)
     script = replace(script, run=script.run + 1, restarts=script.restarts + (end.action == "Restart"), last=end.message)
-    return SiteStep(script, State(FALSE, end.reason, end.message), start=True)
+    return SiteStep(script, State(FALSE, end.reason, end.message), start=stands is None)
 
 
 def _running(job: BatchJob, seen: ObservedSite, script: Script, forgiven: int) -> State:
@@ -205,12 +210,19 @@ def _running(job: BatchJob, seen: ObservedSite, script: Script, forgiven: int) -
     return run_condition(job, pods, State(TRUE, "Running", again), present(seen.site_job, "Running"))
 
 
-def _without_pods(seen: ObservedSite, accepted: State, now: datetime) -> Plan:
+def _final_step(seen: ObservedSite, spec: SiteJobSpec, now: datetime) -> SiteStep | None:
+    """Return the final end of a script that the status does not have yet, as the hub suspended it at the same time."""
+    found = step(_remember(seen.site_job), seen, spec, now)
+    return found if found.finished.status == TRUE and condition(seen.site_job, "Finished")[0] != TRUE else None
+
+
+def _without_pods(seen: ObservedSite, accepted: State, now: datetime, final: SiteStep | None = None) -> Plan:
     running = State(FALSE, "Suspended") if accepted.status == TRUE else State(FALSE, "NotStarted")
     status, reason, message = condition(seen.site_job, "Finished")
     finished = State(TRUE, reason, message) if status == TRUE else _UNFINISHED
-    told = _told(seen, SiteStep(_remember(seen.site_job), running, finished), accepted, now)
-    return replace(told, delete=tuple(_delete(seen, job) for job in seen.jobs if not job.finished and not job.leaving))
+    told = _told(seen, final or SiteStep(_remember(seen.site_job), running, finished), accepted, now)
+    active = [job for job in seen.jobs if (job.lingers or not job.finished) and not job.leaving]
+    return replace(told, delete=tuple(_delete(seen, job) for job in active))
 
 
 def _unsigned(seen: ObservedSite, script: Script, accepted: State, now: datetime) -> Plan:
@@ -240,7 +252,8 @@ def _certificate(
 
 def _old_runs(seen: ObservedSite, script: Script, attempt: int) -> list[Delete]:
     """Return the Jobs to delete: those of old runs, and active ones of a finished run or attempt."""
-    over = {job.run for job in seen.jobs if not job.finished and (job.run != script.run or script.attempt != attempt)}
+    active = (job for job in seen.jobs if job.lingers or not job.finished)
+    over = {job.run for job in active if job.run != script.run or script.attempt != attempt}
     old = [job for job in seen.jobs if job.run in over or job.run not in (script.run, script.run - 1)]
     return [_delete(seen, job) for job in old if not job.leaving]
 

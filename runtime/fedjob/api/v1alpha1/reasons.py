@@ -100,10 +100,11 @@ _PODS: Final = {
         "pod then starts automatically.",
     ),
     "VolumeNotBound": Reason(
-        "The PersistentVolumeClaim that the pod mounts is not bound: its StorageClass is missing or "
-        "provisions no volume.",
-        "Create the StorageClass or a default one, or name another in spec.server.storage.storageClassName. "
-        "`kubectl describe pvc` shows details.",
+        "The PersistentVolumeClaim that the pod mounts is not bound: its StorageClass is missing, or its provisioner "
+        "is missing, fails or is slow.",
+        "Install or repair the provisioner of the claim's StorageClass, or create the StorageClass or a default one. "
+        "A new job can name another for its server in spec.server.storage.storageClassName. The pod starts "
+        "automatically once the claim is bound.",
     ),
     "MountFailed": Reason(
         "A volume of the pod cannot be mounted: a ConfigMap or its key is missing (for the volume ca-bundle: "
@@ -127,6 +128,11 @@ _PODS: Final = {
         "The process exceeded its container's memory limit and was killed. It is restarted after a back-off "
         "while it has restarts left.",
         "Raise the limit that the message names, or use less memory.",
+    ),
+    "Evicted": Reason(
+        "The kubelet evicted the pod, which exceeded a limit of its disk or ran on a node short of memory or disk. "
+        "The process is restarted after a back-off while it has restarts left.",
+        "Raise the amount that the message names, or use less.",
     ),
 }
 

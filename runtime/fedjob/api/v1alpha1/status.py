@@ -184,6 +184,9 @@ class ServerState(Part):
     counted: Count | None = Field(
         default=None, description="Number of restarts that count against failurePolicy.serverRestarts."
     )
+    aggregator_restarts: Count | None = Field(
+        default=None, description="Number of restarts of the aggregator with the most, plus evictions of any of them."
+    )
     counted_round: Count | None = Field(
         default=None, description="Number of completed rounds at the last counted restart."
     )

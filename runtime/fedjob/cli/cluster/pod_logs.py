@@ -19,6 +19,7 @@ from .rights import missing
 _LOOK_SECONDS = 2.0  # between two searches for new pods
 _LAST_WORDS_SECONDS = 15.0  # for the logs to end after the job has
 _MOST_NAMED = 8
+_OWN = ("server", "client")  # containers; the log of an injected sidecar does not end with the job
 
 
 @dataclass(frozen=True)
@@ -138,7 +139,7 @@ def sources(found: Iterable[Raw], wanted: Wanted) -> list[Source]:
             state = container.get("state") or {}
             if "running" not in state and "terminated" not in state:
                 continue
-            suffix = "" if container["name"] in ("server", "client") else f"/{container['name']}"
+            suffix = "" if container["name"] in _OWN else f"/{container['name']}"
             node = f"/{index}" if index not in ("", "0") else ""
             place = pod["metadata"]["namespace"], pod["metadata"]["name"]
             made.append(Source(*place, container["name"], f"{who}{node}{suffix}", "running" in state))
@@ -207,8 +208,8 @@ class Follower:
                 await self._look()
                 await asyncio.wait([end, *self._tasks.values()], timeout=_LOOK_SECONDS, return_when="FIRST_COMPLETED")
             end.result()
-            if self._tasks:
-                await asyncio.wait(self._tasks.values(), timeout=_LAST_WORDS_SECONDS)
+            if ending := [task for source, task in self._tasks.items() if source.container in _OWN]:
+                await asyncio.wait(ending, timeout=_LAST_WORDS_SECONDS)
             await self._last_words()
         finally:
             for task in (end, *self._tasks.values()):
@@ -276,6 +277,10 @@ def _stamp(nanoseconds: int) -> str:
 def nothing_yet(found: Sequence[Raw], job: Raw) -> str:
     """Return why there are no logs. found: the selected pods."""
     status: Any = job.get("status") or {}
+    if verdict(job) is not None:
+        name = job["metadata"]["name"]
+        why = "its pods never started" if found else "its pods are gone"
+        return f"no logs: {name} has ended and {why}; `fedjob status {name}` shows how each process ended"
     if not found:
         return f"no logs yet: {job['metadata']['name']} is {status.get('state') or 'Pending'} and has no pods"
     names = ", ".join(pod["metadata"]["name"] for pod in found[:4])

@@ -18,6 +18,7 @@ from ...api.v1alpha1.reasons import DERIVED, JOB_CONDITIONS, SITE_JOB_CONDITIONS
 from ...telemetry import contribution
 from ...telemetry.records import Contribution, from_json
 from ...text.formatting import bytes_text, count_text, plural, seconds_text, warning_text
+from ...text.promises import without_promises
 from ...text.sanitize import one_line
 
 Raw = Mapping[str, Any]
@@ -61,7 +62,8 @@ def obstacles(job: Raw) -> list[Obstacle]:
             continue
         if reason == "WaitingForSites" and not _ready(job):
             continue  # sites cannot connect before the server is ready
-        found.append(Obstacle(kind, reason, one_line(condition.get("message") or ""), remedy(kind, reason)))
+        todo = _still(job, remedy(kind, reason))
+        found.append(Obstacle(kind, reason, one_line(condition.get("message") or ""), todo))
     said = {obstacle.message for obstacle in found}
     for told in _progress(job).get("conditions") or ():  # conditions that the job's server reports
         message = one_line(told.get("message") or "")
@@ -74,6 +76,11 @@ def remedy(kind: str, reason: str, conditions: Mapping[str, Condition] = JOB_CON
     """Return the remedy for a condition's reason; "" if there is none or a newer version added the reason."""
     found = conditions[kind].reasons.get(reason) if kind in conditions else None
     return found.remedy if found else ""
+
+
+def _still(job: Raw, todo: str) -> str:
+    """Return what still holds of a remedy: nothing of a job that has ended will start."""
+    return without_promises(todo) if (job.get("status") or {}).get("state") in ("Complete", "Failed") else todo
 
 
 def _ready(job: Raw) -> bool:
@@ -129,7 +136,7 @@ def render(job: Raw) -> RenderableType:
     if course := _course(_progress(job)):
         parts.append(Text(f"last round: {'  '.join(course)}"))
     if sites := _sites(job):
-        parts += [Text(""), _site_table(sites), *_site_remedies(sites)]
+        parts += [Text(""), _site_table(sites), *_site_remedies(job, sites)]
     if found := obstacles(job):
         parts += [Text(""), *(_obstacle(obstacle) for obstacle in found)]
     if warnings := _warnings(job):
@@ -223,7 +230,7 @@ def _site_table(sites: list[Raw]) -> Table:
     return table
 
 
-def _site_remedies(sites: Sequence[Raw]) -> list[Text]:
+def _site_remedies(job: Raw, sites: Sequence[Raw]) -> list[Text]:
     """Return the remedies for sites that do not run, one line per reason."""
     troubled: dict[str, list[str]] = {}
     for site in sites:
@@ -232,7 +239,7 @@ def _site_remedies(sites: Sequence[Raw]) -> list[Text]:
     return [
         Text(f"  → {', '.join(names[:4])}{' …' if len(names) > 4 else ''}: {text}", style="cyan")
         for reason, names in troubled.items()
-        if (text := _site_remedy(reason))
+        if (text := _still(job, _site_remedy(reason)))
     ]
 
 

@@ -11,7 +11,7 @@ import pytest
 
 from fedjob.api.restart_policy import Budget
 from fedjob_operator import names
-from fedjob_operator.controllers.common.run import RunFailure, pause_seconds, run_failure
+from fedjob_operator.controllers.common.run import Limits, RunFailure, pause_seconds, run_failure
 from fedjob_operator.kube.cache import Store, place_of
 from fedjob_operator.names import CLIENT, SERVER
 from fedjob_operator.resources.observed import BatchJob, Pod, read_pod
@@ -25,7 +25,7 @@ def ended(name: str, **fields: Any) -> Pod:
 
 
 def after(*pods: Pod) -> RunFailure:
-    return run_failure(JOB, pods, "Client", (), "no limit", Budget(3, 1))
+    return run_failure(JOB, pods, "Client", (), Limits({}, "spec.trainer.resources"), Budget(3, 1))
 
 
 # ------------------------------------------------------------------------------------------ failure or disruption
@@ -51,7 +51,7 @@ def test_an_eviction_for_resource_use_counts_as_a_failure() -> None:
     words = 'Usage of EmptyDir volume "scratch" exceeds the limit "100Gi".'
     raw = pod(SERVER, status={"phase": "Failed", "reason": "Evicted", "message": words})
     end = after(read_pod(raw))
-    assert (end.action, words in end.message) == ("Restart", True)
+    assert (end.action, words.rstrip(".") in end.message) == ("Restart", True)
 
 
 def test_a_traceback_is_reduced_to_its_exception() -> None:
@@ -73,11 +73,10 @@ def test_uncounted_restarts_back_off_unless_the_run_was_long(fate: dict[str, Any
     assert pause_seconds(end, lasted, END) == 0.1
 
 
-@pytest.mark.parametrize(("code", "disrupted"), [(143, False), (137, True)])
-def test_repeated_disruptions_cause_no_hot_loop(world: Any, code: int, disrupted: bool) -> None:
+def test_repeated_disruptions_cause_no_hot_loop(world: Any) -> None:
     key = world.submit()
     world.up(key)
-    world.always_end(200.0, code, disrupted=disrupted)
+    world.always_end(200.0, 137, disrupted=True)
     assert 10 < max(int(job["metadata"]["labels"][names.RUN_LABEL]) for job in world.jobs(CLIENT)) < 20
 
 

@@ -95,3 +95,23 @@ def test_the_hub_bounds_them_also_when_they_are_replaced_beside_a_running_server
     assert world.jobs(AGGREGATOR) == []
     assert world.condition(other, "Accepted") == ("False", "ServerNotAllowed")
     assert "spec.server.aggregators: 2 exceeds 1 (server.allowed.maxAggregators" in message(world, key, "ServerReady")
+
+
+def test_restarts_of_an_aggregator_are_explained_and_count_against_the_servers_budget(world: Any) -> None:
+    key = up(world, failurePolicy={"serverRestarts": 1})
+    for restarts in (1, 2):
+        own = {
+            "name": AGGREGATOR,
+            "ready": False,
+            "restartCount": restarts,
+            "state": {"waiting": {"reason": "CrashLoopBackOff"}},
+            "lastState": {"terminated": {"exitCode": 137, "reason": "OOMKilled"}},
+        }
+        for raw in world.pods(AGGREGATOR):
+            status = {"phase": "Running", "containerStatuses": [own]}
+            world.put(names.POD, "team-a", raw["metadata"]["name"], spec={"restartPolicy": "OnFailure"}, status=status)
+            world.settle()
+        assert world.status(key)["state"] == ("OOMKilled" if restarts == 1 else "Failed")
+    assert world.condition(key, "Failed") == ("True", "RestartBudgetExhausted")
+    assert "aggregator: pod " in message(world, key, "Failed")
+    assert "spec.server.resources.limits.memory" in message(world, key, "Failed")

@@ -66,7 +66,8 @@ def pod(scheduled: str = "", waiting: tuple[str, str] | None = None, image: str 
         state = {"waiting": {"reason": waiting[0], "message": waiting[1]}}
         status["containerStatuses"] = [{"name": "client", "image": image, "state": state}]
     volumes = [{"name": "tmp", "emptyDir": {}}, {"name": "data", "persistentVolumeClaim": {"claimName": "scans"}}]
-    return {"metadata": {"name": "p", "namespace": "hospital-a"}, "spec": {"volumes": volumes}, "status": status}
+    metadata = {"name": "p", "namespace": "hospital-a", "labels": {"fedjob.dev/role": "client"}}
+    return {"metadata": metadata, "spec": {"volumes": volumes}, "status": status}
 
 
 @pytest.mark.parametrize(("words", "reason"), SCHEDULERS)

@@ -284,7 +284,7 @@ def test_code_changed_during_a_suspension_needs_a_new_approval(world: Any) -> No
     rule = {"name": "reviewed", "images": [{"repository": "fedjob-runtime"}], "inlineCode": "Allow"}
     world.put(names.SITE_POLICY, "team-a", "default", spec={"rules": [rule]})
     key = world.submit(trainer={"files": {"train.py": "honest()"}})
-    world.up(key)
+    world.settle()
     assert world.jobs(CLIENT) == []
     world.approve_all()
     world.up(key)

@@ -146,7 +146,7 @@ def service(of: ServerContext) -> Manifest:
         "type": exposure.type,
         "selector": of.pods(names.SERVER),
         "ports": [port],
-        "publishNotReadyAddresses": False,
+        "publishNotReadyAddresses": True,  # else an injected sidecar that is not ready would cut the server off
     }
     return child(names.SERVICE, of.base, of.owner, of.labels, notes=exposure.annotations, spec=spec)
 
@@ -306,7 +306,9 @@ def _initial_model(of: ServerContext) -> dict[str, Any]:
     command = deprecated.making_model(command)
     limits = of.settings.server_limits if of.limits_initial_model else ()
     made = {
-        **container("initial-model", spec.trainer.image or of.settings.runtime_image, command, resources(of, limits)),
+        **container(
+            names.INITIAL_MODEL, spec.trainer.image or of.settings.runtime_image, command, resources(of, limits)
+        ),
         "env": environment(variables),
         "volumeMounts": [
             mount(_FIRST, names.FIRST_FOLDER, read_only=False),
@@ -324,7 +326,7 @@ def _taken_over(of: ServerContext) -> dict[str, Any]:
     """Return the init container that moves the initial model to the state volume, once. It runs no code of the job."""
     command = deprecated.copying_model(["python", "-m", "fedjob.server.model_from_code", "copy", _MADE, _INITIAL])
     return {
-        **container("take-model", of.settings.server_image, command, resources(of, of.settings.server_limits)),
+        **container(names.TAKE_MODEL, of.settings.server_image, command, resources(of, of.settings.server_limits)),
         "env": environment({"PYTHONDONTWRITEBYTECODE": "1", **base_variables(of.job.spec.server.resources.limits)}),
         "volumeMounts": [mount(_FIRST, names.FIRST_FOLDER), mount("state", names.STATE_FOLDER, read_only=False)],
     }

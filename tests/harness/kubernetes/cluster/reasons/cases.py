@@ -47,6 +47,7 @@ NOT_HERE: Final = {
     Told("FederatedJob", "VolumeReady", "VolumeDeleting"): _DELETION,
     Told("FederatedJob", "VolumeReady", "VolumeLost"): _DELETION,
     Told("FederatedJob", "Failed", "StateLost"): _DELETION,
+    server("Evicted"): "a server writes only to its volume: tests/unit/operator/common/test_restart_causes.py",
     admitted("PodSecurity"): "it judges pods alone",
 }
 """Reasons without a case, and why."""

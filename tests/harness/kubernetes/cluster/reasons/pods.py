@@ -140,6 +140,15 @@ SCRIPTS = (
         spec={"code": scripts.HUNGRY, "trainer": limited("256Mi"), "failurePolicy": {"siteRestarts": 20}}, act=died,
     ),
     Case(
+        script("Evicted"), "a script that writes more than its limit",
+        (_SITE, "1Mi", "spec.trainer.resources.limits.ephemeral-storage"),
+        spec={
+            "code": scripts.FILLS_DISK, "trainer": {"resources": {"limits": {"ephemeral-storage": "1Mi"}}},
+            "failurePolicy": {"siteRestarts": 20},
+        },
+        act=died,
+    ),
+    Case(
         script("WaitingForQueue"), "a queue that admits nothing", (_SITE, "Kueue"),
         spec={"scheduling": {"queueName": "gpus"}}, policy=policy(limits={"pod": {"queueNames": ["gpus"]}}),
     ),

@@ -38,6 +38,7 @@ import fedjob
 fedjob.init({"w": 0.0})
 held = [b"x" * (1 << 20) for _ in range(1000)]
 """
+FILLS_DISK = _BEGIN + '    open("/tmp/cache", "wb").write(bytes(8 << 20))\n    time.sleep(1000)' + _SEND
 MAKES_INITIAL = """
 import numpy as np
 

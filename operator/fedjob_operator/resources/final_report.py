@@ -1,0 +1,56 @@
+"""The figures in a server's termination message, which stand in for a last report that no operator received.  PURE"""
+
+from __future__ import annotations
+
+import json
+from dataclasses import dataclass
+from typing import Any
+
+from pydantic import ValidationError
+
+from fedjob.api.v1alpha1.status import FinalModel, Metric, Progress
+
+
+@dataclass(frozen=True, slots=True)
+class FinalReport:
+    """Parts of a job's status. metrics: None if they had no room in the message."""
+
+    progress: Progress
+    model: FinalModel | None
+    metrics: tuple[Metric, ...] | None
+
+    def over(self, status: dict[str, Any]) -> dict[str, Any]:
+        """Return the fields of a status that this report replaces; none if the server's last report has arrived."""
+        before = status.get("progress") or {}
+        if (before.get("state"), before.get("completedRounds")) == (
+            self.progress.state,
+            self.progress.completed_rounds,
+        ):
+            return {}
+        rounds, total = self.progress.completed_rounds or 0, self.progress.total_rounds or 1
+        known = {"percent": min(round(100 * rounds / total), 100), "etaSeconds": 0}
+        found: dict[str, Any] = {"progress": {**before, **_written(self.progress), **known}}
+        if self.model is not None:
+            found["model"] = _written(self.model)
+        if self.metrics is not None:
+            found["metrics"] = [_written(metric) for metric in self.metrics]
+        return found
+
+
+def read(message: str) -> FinalReport | None:
+    """Parse a termination message. None if it has no figures, as from earlier servers, or invalid ones."""
+    try:
+        said = json.loads(message)
+        progress = Progress.model_validate(said["progress"])
+        model = FinalModel.model_validate(said["model"]) if "model" in said else None
+    except (ValueError, KeyError, TypeError, RecursionError):
+        return None
+    try:
+        metrics = tuple({m.name: m for m in map(Metric.model_validate, said["metrics"])}.values())
+    except (ValidationError, KeyError, TypeError):
+        return FinalReport(progress, model, None)
+    return FinalReport(progress, model, metrics)
+
+
+def _written(part: Progress | FinalModel | Metric) -> dict[str, Any]:
+    return part.model_dump(mode="json", by_alias=True, exclude_none=True)
