@@ -32,6 +32,7 @@ _MAX_CONFIGURATION_BYTES = 64 * 1024
 _MAX_JSON_FILES = 10  # in one folder; more look like one for each patient
 _SECRET_NAME = re.compile(r"\.env.*|.*\.env|\.netrc|\.pypirc|\.git-credentials|pip\.(conf|ini)|.*\.(p12|pfx|jks)")
 _SECRET_CONFIGURATION = re.compile(r"secret|credential|password|kubeconfig|\b(token|auth|keys?)\.")
+_PASSWORD_IN_URL = re.compile(rb"://[^/\s:@]*:[^/\s@${]+@")
 _SECRET_TEXT = re.compile(rb"-----BEGIN [A-Z ]*PRIVATE KEY-----[\sa-z\\]*[A-Za-z0-9+/]{20}|client-key-data:\s+\w")
 
 
@@ -72,6 +73,8 @@ def chosen(folder: Path, patterns: Sequence[str], needed: Collection[str], max_b
                 return MAY_BE_DATA
             if is_ignored(name):
                 return IGNORED
+            if name not in needed and _has_password(path):
+                return SECRET
         return SECRET if _holds_secret(path) else ""
 
     files, links, left_out = {}, {}, defaultdict(list)
@@ -131,6 +134,11 @@ def _holds_records(path: Path) -> bool:
 def _is_secret_name(name: str) -> bool:
     path = PurePosixPath(name.lower())
     return path.suffix not in _CODE and bool(_SECRET_CONFIGURATION.search(str(path)))
+
+
+def _has_password(path: Path) -> bool:
+    """Whether a configuration file has a URL with a password."""
+    return path.suffix in _CONFIGURATION and path.is_file() and bool(_PASSWORD_IN_URL.search(path.read_bytes()))
 
 
 def _holds_secret(path: Path) -> bool:

@@ -16,7 +16,7 @@ from .reference import Reference
 from .text_files import without_credentials
 
 ENGINES = ("buildah", "podman", "docker")  # as `make images`, so that a base that it has built is found
-_ANSWER_SECONDS = 30
+_ANSWER_SECONDS = 10
 _OF_INSTALL = re.compile(r"(?:#\d+ )?(?:[\d.]+ )?fedjob: (.*)")  # docker puts step and time first
 _DENIED = re.compile(r"unauthorized|denied|authentication required|invalid username|no basic auth|\b40[13]\b", re.I)
 
@@ -87,7 +87,7 @@ class Engine:
 
 
 def working(asked: str | None) -> str:
-    """Return the first engine that answers. Raises ConfigError."""
+    """Return the first engine that works. Raises ConfigError."""
     faults = []
     for name in [asked] if asked else ENGINES:
         if not shutil.which(name):
@@ -95,7 +95,9 @@ def working(asked: str | None) -> str:
             continue
         try:
             subprocess.run([name, "info"], capture_output=True, timeout=_ANSWER_SECONDS, check=True)
-        except (subprocess.SubprocessError, OSError):
+        except subprocess.TimeoutExpired:
+            return name  # busy: another build holds the lock of its store
+        except (subprocess.CalledProcessError, OSError):
             faults.append(f"`{name} info` fails")
         else:
             return name

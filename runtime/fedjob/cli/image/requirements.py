@@ -102,6 +102,7 @@ class _Reader:
                 continue
             name, value = option[1], option[2].strip("\"'")
             if name in ("-e", "--editable"):  # an editable clone would keep its .git, with the credentials
+                value = f"./{value}" if _NAME.fullmatch(value) else value  # a folder, not a package of an index
                 self._requirement(value, where, self.found.folder, constrains=constrains)
             elif name in ("-r", "--requirement", "-c", "--constraint") and "://" not in value:
                 self.file(path.parent / value.replace("\\", "/"), constrains=name in ("-c", "--constraint"))

@@ -45,8 +45,9 @@ def test_what_may_be_data_is_named_and_goes_in_only_when_asked_for(project, file
 
 def test_keys_stay_out_even_if_a_pattern_matches_them(project):
     folder = project({"a/account.json": f'{{"key": "{KEY}"}}', "a/.env": "A=1", "a/id": KEY, "secrets.yaml": "a: 1"})
+    project({"tox.ini": "index = https://me:password@example.com"})
     found = contents(folder, "a")
-    assert (found.files, len(found.left_out[SECRET])) == ({}, 4)
+    assert (found.files, len(found.left_out[SECRET])) == ({}, 5)
 
 
 @pytest.mark.parametrize(

@@ -76,6 +76,7 @@ def test_extras_of_fedjob_are_kept_without_a_version(project):
             ["monai>=1"],
             {".": True},
         ),
+        ({"lib/setup.py": "", "requirements.txt": "-e lib"}, [], {"lib": False}),
         ({"setup.py": ""}, [], {".": False}),
         ({"setup.py": "", "requirements.txt": "-e .[gpu]"}, [], {".[gpu]": False}),
     ],
