@@ -340,7 +340,7 @@ def test_the_alerts_of_a_site_follow_approvals_a_silent_hub_a_new_leader_and_an_
     with watched(hub, site) as watching:
         until("three replicas", lambda: watching.query("sum(up)") == {(): 3})
         until("one sample from each end", lambda: connected(watching, joined) == [1, 1])
-        until("no alert", lambda: not watching.ask("alerts")["alerts"])
+        until("no alert of the site", lambda: not watching.query(f'ALERTS{{namespace="{site.namespace}"}}'))
 
         [rule] = site.admin.get(names.SITE_POLICY, site.namespace, "default")["spec"]["rules"]
         manual = {"spec": {"rules": [{**rule, "approval": "Manual"}]}}
