@@ -79,7 +79,7 @@ rbac:
   admission: true
   # Extend the cluster's default roles: view reads fedjob's resources, edit manages jobs, admin manages site
   # policies and approvals. Also lets every authenticated user read the operator's Lease, by which `fedjob
-  # status` knows that an operator is running.
+  # status` knows that an operator is running, and the operator get Namespaces, to notice deleted ones.
   aggregate: true
 
 serviceAccount:

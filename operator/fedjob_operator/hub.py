@@ -26,6 +26,7 @@ from .hub_api.registry import Registry
 from .hub_api.server import Endpoint
 from .hub_api.sites import SiteApi
 from .hub_metrics import site_series
+from .kube.deleted_namespaces import DeletedNamespaces
 from .replica import Program, Replica
 from .resources.observed import Raw, SiteJob
 from .resources.plan import Issue, Manifest
@@ -45,7 +46,8 @@ def program(replica: Replica, ports: Ports) -> Program:
 
     keys = Keys(Transit(settings.kms) if settings.kms else None)
     rotation = Rotation(replica.cluster, replica.free, store, settings, metrics, trust_changed, keys)
-    authority, orphans = rotation.authority, Orphans(replica.cluster, store)
+    authority = rotation.authority
+    orphans = Orphans(replica.cluster, replica.access, DeletedNamespaces(replica.cluster, store, replica.queue.add))
     registry = Registry(replica.cluster, store, settings, authority, lambda: replica.leading, keys)
     sites = SiteApi(registry, time.monotonic, replica.queue.add)
     store.site_job_changed = sites.changed
@@ -79,7 +81,7 @@ def program(replica: Replica, ports: Ports) -> Program:
         refresh=take_over,
         resynced=orphans.sweep,
         always=(rotation.follow_for_ever, listener.serve_for_ever),
-        leading=(rotation.turn_for_ever,),
+        leading=(rotation.turn_for_ever, lambda: orphans.follow(sites.sent_namespaces, sites.wake_all)),
         statuses=Statuses(registry, sites).changed,
         series=partial(site_series, store, sites),
     )
@@ -136,7 +138,7 @@ class Statuses:
             place = names.FEDERATED_SITE.name, settings.namespace, site.name
             jobs = tuple(job for job in assigned[site.name] if job.remote == site.remote)
             connected = self.sites.connected(site.name) if site.remote else None
-            closed = store.forbidden.get(site.namespace)
+            closed = store.why_forbidden(site.namespace)
             facts = store.version(*place), jobs, connected, hub, closed, now.replace(second=0, microsecond=0)
             if self._known.get(site.name) == facts or (raw := store.raw(*place)) is None:
                 continue  # parsing hundreds of sites every few seconds costs more than all else about them
@@ -144,6 +146,6 @@ class Statuses:
             if site.remote:
                 yield raw, remote_site_status(raw, jobs, hub, connected, now)
             else:
-                yield raw, site_status(raw, placed(site, jobs), store.forbidden, now)
+                yield raw, site_status(raw, placed(site, jobs), {site.namespace: closed} if closed else {}, now)
         if SITE in settings.controllers:
             yield from policy_statuses(store)

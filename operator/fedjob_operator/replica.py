@@ -52,6 +52,7 @@ class Program:
     start: called before the replica is ready. refresh: called by a new leader before it lists all objects.
     resynced: called after each relist. always: tasks of every replica. leading: tasks of the leader once it has listed
     all objects. statuses: returns objects of which only a status is kept, each with a new one or None.
+    stopping: called after a signal, while the tasks still run.
     series: returns the leader's metrics about sites.
     """
 
@@ -64,6 +65,7 @@ class Program:
     leading: tuple[Task, ...]
     statuses: Callable[[datetime], Iterable[tuple[Raw, Manifest | None]]]
     series: Callable[[datetime], Iterable[Metric]]
+    stopping: Task | None = None
 
 
 class Replica:
@@ -114,7 +116,7 @@ class Replica:
         log.info("listening", extra={"metrics": port, "identity": self.settings.identity})
         try:
             await _until_one_ends(
-                self._lead(program), stop.wait(), self.health.beat(), *(task() for task in program.always)
+                self._lead(program), _stopped(stop, program), self.health.beat(), *(task() for task in program.always)
             )
         finally:  # release the lease, so that another replica can lead at once
             await self.leadership.release()
@@ -187,6 +189,12 @@ class Replica:
     def _measure(self) -> None:
         self.metrics.queue_depth.set(self.queue.depth())
         self.metrics.queue_oldest.set(self.queue.oldest_seconds())
+
+
+async def _stopped(stop: asyncio.Event, program: Program) -> None:
+    await stop.wait()
+    if program.stopping is not None:
+        await program.stopping()
 
 
 async def _ended(task: asyncio.Task[None]) -> None:

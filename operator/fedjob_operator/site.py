@@ -48,6 +48,7 @@ def program(replica: Replica) -> Program:
         always=(),
         leading=(hub.follow, hub.report),
         statuses=statuses,
+        stopping=hub.farewell,
         series=series,
     )
 

@@ -121,6 +121,8 @@ spec:
             {{- end }}
           ports:
             - {name: metrics, containerPort: 8080, protocol: TCP}
+          lifecycle:  # time to see the rest of an uninstall, and to tell the hub
+            preStop: {sleep: {seconds: 5}}
           startupProbe:
             httpGet: {path: /healthz, port: metrics}
             periodSeconds: 2

@@ -75,6 +75,20 @@ fedjob's own names would mean Docker Hub; any other repository stays as the user
 {{- else if $named -}}{{ fail "rbac.clusterWide: true includes every namespace; leave rbac.namespaces and rbac.granted empty, or set it to false" }}{{ end -}}
 {{- end }}
 
+{{/* Those of rbac.namespaces that an upgrade finds deleted, as JSON. Only an installer of ClusterRoles is known to be
+able to read namespaces; `helm template` finds none, not even the release's. */}}
+{{- define "fedjob.deletedNamespaces" -}}
+{{- $found := list }}
+{{- if and .Release.IsUpgrade .Values.rbac.aggregate .Values.rbac.namespaces }}
+{{- if lookup "v1" "Namespace" "" .Release.Namespace }}
+{{- range .Values.rbac.namespaces }}
+{{- if ne (lookup "v1" "Namespace" "" . | dig "status" "phase" "") "Active" }}{{ $found = append $found . }}{{ end }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- toJson $found }}
+{{- end }}
+
 {{/* Pod security context: Pod Security level "restricted", user and group. */}}
 {{- define "fedjob.podSecurity" -}}
 runAsNonRoot: true

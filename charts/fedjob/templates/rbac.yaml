@@ -18,6 +18,7 @@ metadata:
 automountServiceAccountToken: false
 {{- end }}
 {{- if .Values.rbac.create }}
+{{- $deleted := include "fedjob.deletedNamespaces" . | fromJsonArray }}
 {{- range $document := .Files.Get "files/role.yaml" | splitList "\n---\n" }}
 {{- $role := $document | fromYaml }}
 {{- $own := eq $role.kind "Role" }}
@@ -25,6 +26,7 @@ automountServiceAccountToken: false
 {{- if $own }}{{ $places = list $.Release.Namespace }}
 {{- else if not $.Values.rbac.clusterWide }}{{ $places = append $.Values.rbac.namespaces $.Release.Namespace | uniq }}{{ end }}
 {{- range $place := $places }}
+{{- if not (has $place $deleted) }}
 {{- $kind := ternary "Role" "ClusterRole" (ne $place "") }}
 {{- $metadata := dict "name" (ternary (printf "%s-own" $name) $name $own) "labels" $labels }}
 {{- if $place }}{{ $_ := set $metadata "namespace" $place }}{{ end }}
@@ -34,6 +36,26 @@ automountServiceAccountToken: false
 ---
 {{ dict "apiVersion" $role.apiVersion "kind" (printf "%sBinding" $kind) "metadata" $metadata "roleRef" $reference "subjects" $subjects | toYaml }}
 {{- end }}
+{{- end }}
+{{- end }}
+{{- if and .Values.rbac.aggregate (not .Values.rbac.clusterWide) }}
+---
+# The operator's Role is deleted with its namespace. This tells such a deletion from a revoked permission.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: {{ printf "%s-namespaces" $name | quote }}
+  labels: {{- toYaml $labels | nindent 4 }}
+rules:
+- {apiGroups: [""], resources: [namespaces], verbs: [get]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: {{ printf "%s-namespaces" $name | quote }}
+  labels: {{- toYaml $labels | nindent 4 }}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ printf "%s-namespaces" $name | quote }}}
+subjects: {{- toYaml $subjects | nindent 0 }}
 {{- end }}
 {{- end }}
 {{- if .Values.rbac.aggregate }}

@@ -1,19 +1,27 @@
-"""SiteJobs whose FederatedJob is gone: owner references do not work across namespaces."""
+"""SiteJobs whose FederatedJob is gone: owner references do not work across namespaces.
+
+A job that cannot be read is not gone: see `deleted_namespaces`.
+"""
 
 from __future__ import annotations
 
+import asyncio
 import logging
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
 from .. import names
 from ..kube.cache import Store
 from ..kube.client import ApiError, Cluster
+from ..kube.deleted_namespaces import DeletedNamespaces
+from ..kube.namespace_access import NamespaceAccess
 from ..resources.keys import Key
 from ..resources.observed import Raw, owner_uid
 from ..resources.plan import Delete
 
 log = logging.getLogger(__name__)
+
+_LOOK_SECONDS = 5.0
 
 
 @dataclass(frozen=True)
@@ -21,7 +29,32 @@ class Orphans:
     """Deletes them."""
 
     cluster: Cluster
-    store: Store
+    access: NamespaceAccess
+    namespaces: DeletedNamespaces
+
+    @property
+    def store(self) -> Store:
+        """The cached objects."""
+        return self.access.store
+
+    async def follow(self, sent: Callable[[], set[str]], wake_sites: Callable[[], None]) -> None:
+        """Look for deleted namespaces among those without access, until cancelled.
+
+        sent: returns the namespaces of the jobs that sites in other clusters may have. wake_sites: tells them news.
+        """
+        while True:
+            await asyncio.sleep(_LOOK_SECONDS)
+            if not self.access.limited:
+                continue
+            seen = set(self.access.spaces())
+            away = [job for job in self.store.site_jobs() if job.origin.partition("/")[0] not in seen]
+            of_sites = {site.namespace for site in self.store.sites()} & self.store.forbidden.keys()
+            spaces = {job.origin.partition("/")[0] for job in away} | of_sites | (sent() - seen)
+            if await self.namespaces.look(spaces):
+                wake_sites()
+            gone = (job for job in away if self.store.was_deleted(job.job, job.origin.partition("/")[0], job.created))
+            raws = (self.store.raw(names.SITE_JOB.name, job.namespace, job.name) for job in gone)
+            await self._sweep([raw for raw in raws if raw is not None])
 
     async def sweep_of(self, key: Key) -> None:
         """Delete the SiteJobs of a FederatedJob that was deleted."""
@@ -37,15 +70,13 @@ class Orphans:
 
         Skips SiteJobs without the operator's label: others made them, and an admission policy protects them.
         """
-        forbidden = self.store.forbidden.keys()
         for raw in site_jobs:
-            origin, metadata = raw["spec"]["job"], raw["metadata"]
+            metadata = raw["metadata"]
             ours = metadata.get("labels", {}).get(names.MANAGED_BY) == names.MANAGER
-            if not ours or owner_uid(raw) or {metadata["namespace"], origin["namespace"]} & forbidden:
+            if not ours or owner_uid(raw) or metadata["namespace"] in self.store.forbidden:
                 continue
             try:
-                there = await self.cluster.get(names.FEDERATED_JOB, origin["namespace"], origin["name"])
-                if there is None or there["metadata"]["uid"] != origin["uid"]:
+                if await self._is_orphan(raw):
                     await self.cluster.delete(
                         Delete(names.SITE_JOB.name, metadata["namespace"], metadata["name"], metadata["uid"])
                     )
@@ -53,3 +84,12 @@ class Orphans:
                 place = f"{metadata['namespace']}/{metadata['name']}"
                 facts = {"object": place, "error": str(e)}
                 log.warning("cannot delete orphaned SiteJob; retrying after the next relist", extra=facts)
+
+    async def _is_orphan(self, site_job: Raw) -> bool:
+        origin, created = site_job["spec"]["job"], site_job["metadata"].get("creationTimestamp") or ""
+        if self.store.was_deleted(origin["uid"], origin["namespace"], created):
+            return True
+        if origin["namespace"] in self.store.forbidden:
+            return False
+        there = await self.cluster.get(names.FEDERATED_JOB, origin["namespace"], origin["name"])
+        return there is None or there["metadata"]["uid"] != origin["uid"]

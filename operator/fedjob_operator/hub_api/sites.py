@@ -16,6 +16,7 @@ from datetime import UTC, datetime
 from aiohttp import web
 
 from fedjob.api import SiteJobSpec, limits
+from fedjob.api.v1alpha1.site import SentJob
 from fedjob.text.sanitize import one_line
 
 from .. import names
@@ -82,6 +83,15 @@ class SiteApi:
         """Wake the site's waiting request, as one of its assignments has changed."""
         if site in self._news:
             self._news[site].set()
+
+    def wake_all(self) -> None:
+        """Wake the waiting requests of all sites."""
+        for news in self._news.values():
+            news.set()
+
+    def sent_namespaces(self) -> set[str]:
+        """Return the namespaces of the jobs that sites may still have."""
+        return {namespace for site in self.registry.store.sites() for namespace in site.sent}
 
     async def sign(self, request: web.Request) -> link.Message:
         """Issue a site's certificate for one of its jobs."""
@@ -165,7 +175,7 @@ class SiteApi:
                 raise _superseded()
             # Never the site's own number: the largest one would leave none for the next connection.
             epoch = present if 0 < asked.epoch == present else present + 1
-            new = connection.model_copy(update={**facts, "epoch": epoch})
+            new = connection.model_copy(update={**facts, "epoch": epoch, "uninstalled": asked.uninstalled or None})
             if new == connection:
                 return epoch
             await self.registry.allowances[site].writes.wait()
@@ -227,13 +237,17 @@ class SiteApi:
             assign = tuple(self._assignments(job for uid, job in jobs.items() if held.get(uid) != job.digest))
         connection = there.connection
         sent = {job.uid: job.namespace for job in connection.jobs or ()}
-        hidden = {uid for uid, namespace in sent.items() if not self._sees(namespace)}
+        hidden = {job.uid for job in connection.jobs or () if self._is_hidden(job)}
         others = held.keys() - jobs.keys() - hidden
         remove, unknown = others & sent.keys(), others - sent.keys()
         keep = {uid: namespace for uid, namespace in sent.items() if uid in remove or uid in hidden}
         if (wanted := {**keep, **{uid: job.namespace for uid, job in jobs.items()}}) != sent:
             # Stored before the site gets a job, so that its removal is certain, also after a restart of the hub.
-            entries = tuple({"uid": uid, "namespace": namespace} for uid, namespace in sorted(wanted.items()))
+            times = {job.uid: job.created for job in connection.jobs or ()} | {u: j.created for u, j in jobs.items()}
+            entries = tuple(
+                {"uid": uid, "namespace": namespace, "created": times[uid] or None}
+                for uid, namespace in sorted(wanted.items())
+            )
             new = type(connection).model_validate({**connection.model_dump(), "jobs": entries})
             if not await self.registry.write(there, connection=new):
                 raise busy()
@@ -250,10 +264,12 @@ class SiteApi:
             address=gateway,
         )
 
-    def _sees(self, namespace: str) -> bool:
-        """Whether the store has the objects of a namespace: a job elsewhere may exist."""
-        watched = self.registry.settings.namespaces
-        return namespace not in self.registry.store.forbidden and (not watched or namespace in watched)
+    def _is_hidden(self, job: SentJob) -> bool:
+        """Whether a job may exist in a namespace whose objects the store lacks."""
+        watched, store = self.registry.settings.namespaces, self.registry.store
+        if job.namespace not in store.forbidden and (not watched or job.namespace in watched):
+            return False
+        return not store.was_deleted(job.uid, job.namespace, job.created or "")
 
     def _jobs(self, site: str) -> list[SiteJob]:
         """Return the SiteJobs that a site should have: those of ended jobs stay for a while, for their logs."""

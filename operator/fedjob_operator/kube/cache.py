@@ -13,8 +13,9 @@ object does not exist: see `reconcile`.
 from __future__ import annotations
 
 import json
+import sys
 import zlib
-from collections import defaultdict
+from collections import defaultdict, deque
 from collections.abc import Callable, Collection, Container, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from datetime import datetime
@@ -67,6 +68,8 @@ _WATCHED = (
     names.FEDERATED_SITE, names.SITE_POLICY, names.FEDERATED_JOB, names.SITE_JOB, names.JOB, names.POD,
 )  # fmt: skip
 POLICY_NAME = "default"
+GONE = "9999"  # in place of the creation time of a deleted namespace: later than that of any object
+_MOST_DELETED_JOBS = 4096
 _MOST_DELETED_PODS = 16  # that are remembered per Job
 
 R = TypeVar("R", bound=Record)
@@ -117,6 +120,9 @@ class Store:
     last_error: dict[Key, str] = field(default_factory=dict)  # the API server's error that ended the last reconcile
     unsigned: dict[Key, tuple[str, str]] = field(default_factory=dict)  # why the hub did not sign a certificate
     forbidden: dict[str, str] = field(default_factory=dict)  # namespaces that deny access, and why: see `access`
+    # Creation times of namespaces without access, as far as known: see `deleted_namespaces`.
+    namespace_since: dict[str, str] = field(default_factory=dict)
+    _deleted_jobs: deque[str] = field(default_factory=lambda: deque(maxlen=_MOST_DELETED_JOBS))  # UIDs
     _policies: dict[str, str] = field(default_factory=dict)  # as in `Observed`
     site_job_changed: Callable[[str], None] = lambda _: None  # called with the site's name
 
@@ -147,6 +153,8 @@ class Store:
         """Drop a deleted object. Return the keys to reconcile."""
         place = place_of(kind, raw)
         self.recently_deleted.add(raw["metadata"]["uid"])
+        if kind == names.FEDERATED_JOB.name:
+            self._deleted_jobs.append(raw["metadata"]["uid"])
         seen = self._objects.get(place)
         if seen is None:
             return keys(kind, raw)
@@ -186,6 +194,15 @@ class Store:
                 *self._note_policy(place, ""),
             )
         return tuple(found)
+
+    def forget_before(self, space: str, since: str) -> None:
+        """Drop the objects of a namespace without access if it is GONE, or was created after one of its jobs."""
+        if space not in self.forbidden:
+            return
+        if since == GONE or any(entry.since[0] < since for entry, _ in self._entries(space)):
+            for kind in list(self._of_kind):
+                self.keep(kind, [space], set(), sys.maxsize)
+            self._policies[space] = ""
 
     def late(self, kind: str, raws: Iterable[Raw]) -> list[Raw]:
         """Return the listed objects that are newer than the cached ones and have not been deleted since."""
@@ -272,7 +289,7 @@ class Store:
             unsigned=self.unsigned.get(key),
             rejected_site_jobs=dict(self.rejected_site_jobs.get(key, {})),
             ahead=self._ahead(place) if self.jobs_at_once else 0,
-            forbidden=dict(self.forbidden),
+            forbidden={space: self.why_forbidden(space) for space in self.forbidden},
             operator=self.operator,
             policies={space: self._policies[space] for space in spaces & self._policies.keys()},
         )
@@ -348,6 +365,23 @@ class Store:
     def assigned_by(self, job: Key) -> list[Raw]:
         """Return the SiteJobs that name this FederatedJob."""
         return [self._parse(p) for p in list(self._of_kind[names.SITE_JOB.name]) if job in self._objects[p].keys]
+
+    def why_forbidden(self, space: str) -> str:
+        """Return why the operator has no access to a namespace, "" if it has."""
+        gone = space in self.forbidden and self.namespace_since.get(space) == GONE
+        return f"namespace {space} does not exist" if gone else self.forbidden.get(space, "")
+
+    def was_deleted(self, uid: str, namespace: str, existed: str) -> bool:
+        """Whether a FederatedJob is known to be gone: it was seen to go, or its namespace is gone or newer.
+
+        existed: a time at which the job existed, "" if none is known.
+        """
+        since = self.namespace_since.get(namespace, "")
+        return uid in self._deleted_jobs or since == GONE or "" < existed < since
+
+    def has_lost_policy(self, space: str) -> bool:
+        """Whether the SitePolicy of a namespace was seen to go, and has not come back."""
+        return self._policies.get(space) == ""
 
     def namespaces_of(self, kind: str) -> set[str]:
         """Return the namespaces that have objects of a kind."""

@@ -69,5 +69,6 @@ class NamespaceAccess:
         """Watch a namespace again that grants access."""
         log.info("namespace grants access; watching it again", extra={"namespace": space})
         self.store.forbidden.pop(space, None)
+        self.store.namespace_since.pop(space, None)
         self.metrics.forbidden.labels(space).set(0)
         self.changed.set()

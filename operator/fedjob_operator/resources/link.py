@@ -140,7 +140,7 @@ class Sync(Message):
     """All that a site has. epoch: from the previous reply, 0 at the start of a connection.
 
     bundle: digest of its trust bundle. address: of the hub, as the site knows it. unknown: jobs that the last reply
-    called so. wait: seconds to wait for changes.
+    called so. wait: seconds to wait for changes. uninstalled: the site's release or namespace is being deleted.
     """
 
     epoch: Count = 0
@@ -151,6 +151,7 @@ class Sync(Message):
     held: Annotated[tuple[Held, ...], _valid_only(Held, MOST_JOBS)] = ()
     unknown: Jobs = ()
     wait: Annotated[float, Field(ge=0, le=60)] = 0
+    uninstalled: bool = False
 
 
 class Assignment(Message):

@@ -181,6 +181,7 @@ class Site:
     """A FederatedSite. namespace: of its SiteJobs, "" for the job's own. allowed: namespaces whose jobs it accepts.
 
     remote: it is in another cluster. For such a site, the hub's SiteJobs are copies, in the namespaces of the jobs.
+    uninstalled: by its operator's last word. sent: the namespaces of the jobs that it may have.
     """
 
     name: str
@@ -188,6 +189,8 @@ class Site:
     namespace: str = ""
     allowed: tuple[str, ...] = ()
     remote: bool = False
+    uninstalled: bool = False
+    sent: frozenset[str] = field(default=frozenset(), compare=False)  # no job depends on it
 
     def place(self, job_namespace: str) -> str:
         """Return the namespace of the site's SiteJob for a job in `job_namespace`."""
@@ -544,13 +547,15 @@ def _turn(raw: Raw) -> Literal["holds", "waits", ""]:
 
 def read_site(raw: Raw) -> Site:
     """Parse a FederatedSite."""
-    spec = raw.get("spec") or {}
+    spec, connection = raw.get("spec") or {}, (raw.get("status") or {}).get("connection") or {}
     return Site(
         name=raw["metadata"]["name"],
         approved=bool(spec.get("approved")),
         namespace=(spec.get("local") or {}).get("namespace") or "",
         allowed=tuple(spec.get("allowedNamespaces") or ()),
         remote=spec.get("type") == "Remote",
+        uninstalled=spec.get("type") == "Remote" and bool(connection.get("uninstalled")),
+        sent=frozenset(job["namespace"] for job in connection.get("jobs") or ()),
     )
 
 

@@ -36,7 +36,7 @@ from ..resources import link
 from ..resources.plan import KMS_UNAVAILABLE, Issue, NotSigned
 from ..resources.trust import Trust
 from ..settings import Settings
-from . import checks, registration
+from . import checks, registration, uninstall
 from .client import HubClient, HubError
 from .registration import Registration
 from .site_jobs import SiteJobs
@@ -51,6 +51,7 @@ _RENEWAL_PART = 0.1  # of a certificate's life: the least time between two renew
 _RENEWAL_RETRY_SECONDS = 60.0  # after a failure, while the present certificate works
 _SIGNING_BURST_SECONDS = 120.0
 _SKEW_SECONDS = 30.0
+_FAREWELL_SECONDS = 5.0
 _IDENTITY_LOST = frozenset({"Superseded", "CertificateExpired"})
 _REVOKED = frozenset({"NotApproved", "SiteNotFound"})
 _WRONG_ADDRESS = frozenset(
@@ -82,6 +83,7 @@ class HubLink:
     _epoch: int = 0  # kept while the hub is away, so that reconnecting costs it no write
     _online: bool = False
     _doubted: bool = False  # the hub does not accept the present certificate
+    _ending: bool = False  # the process was told to stop
     _cluster_uid: str = ""
     _announced: str = ""  # the hub's address by its own word, which it repeats until the site confirms it
     _news: asyncio.Event = field(default_factory=asyncio.Event)
@@ -315,6 +317,21 @@ class HubLink:
                 except Exception as e:  # noqa: BLE001 - `_reconnect` meets and shows the same error
                     log.info("cannot report now; the next sync has all", extra={"peer": "hub", "error": str(e)})
 
+    async def farewell(self) -> None:
+        """Tell the hub if the operator stops because the site is uninstalled."""
+        self._ending = True
+        try:
+            async with asyncio.timeout(_FAREWELL_SECONDS):
+                if self._epoch and self._known is not None and await self._is_uninstalled():
+                    await self._sync(self._known, 0)
+                    log.info("told the hub that the site is uninstalled")
+        except (HubError, TimeoutError) as e:
+            log.warning("cannot tell the hub why the operator stops", extra={"peer": "hub", "error": repr(e)})
+
+    async def _is_uninstalled(self) -> bool:
+        namespace = self.settings.namespace
+        return await uninstall.is_uninstalled(self.cluster, self.jobs.store, namespace, ending=self._ending)
+
     def site_job_changed(self, _: str) -> None:
         """Note that the status of a SiteJob may have changed."""
         self._news.set()
@@ -343,6 +360,7 @@ class HubLink:
         await self.jobs.follow(reply, wanted)
 
     async def _sync(self, known: Registration, wait: float) -> link.Synced:
+        uninstalled = await self._is_uninstalled()
         await self.jobs.inventory.refresh()
         report = self.jobs.report()
         wait = 0.0 if report.more else wait
@@ -355,6 +373,7 @@ class HubLink:
             held=report.held,
             unknown=self.jobs.unknown(),
             wait=wait,
+            uninstalled=uninstalled,
         )
         reply = await self._client_of(known).call(link.SYNC, asked, known.credentials, link.Synced, wait)
         if reply.epoch != self._epoch:  # the hub may have been restored from a backup, without what it was told

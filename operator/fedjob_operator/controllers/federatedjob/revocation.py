@@ -13,6 +13,7 @@ _MESSAGES: Final = {
     "SiteNotApproved": "the hub's administrator has revoked the site's approval",
     "SiteNotFound": "the site's FederatedSite was deleted",
     "SiteNotAllowed": "the site no longer allows jobs from this namespace",
+    "SiteUninstalled": "the site was uninstalled in its cluster",
     "PolicyDeleted": "the site's SitePolicy was deleted",
 }
 REASONS: Final = frozenset(_MESSAGES)
@@ -36,6 +37,8 @@ def _reason(name: str, seen: Observed, before: Raw) -> str:
         return "SiteNotApproved"
     if namespace not in site.allowed:
         return "SiteNotAllowed"
+    if site.uninstalled:
+        return "SiteUninstalled"
     # A policy that is merely unknown proves nothing: the operator may have no access to its namespace.
     policy = seen.policies.get(site.place(namespace))
     # The watch may deliver the deletion of the SiteJob before that of the policy that owns it.

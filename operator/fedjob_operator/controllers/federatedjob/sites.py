@@ -73,6 +73,8 @@ def admission(spec: JobSpec, namespace: str, seen: Observed) -> State | None:
         return State(FALSE, "SiteNotApproved", f"{named(waiting)}: not approved")
     if closed := [site.name for site in there if namespace not in site.allowed]:
         return State(FALSE, "SiteNotAllowed", f"{named(closed)}: does not allow jobs from namespace {namespace}")
+    if gone := [site.name for site in there if site.uninstalled]:
+        return State(FALSE, "SiteUninstalled", f"{named(gone)}: uninstalled")
     return None
 
 

@@ -44,6 +44,8 @@ def remote_site_status(
     states = {"Enrolled": enrolled(spec, Enrolment.model_validate(before.get("enrolment") or {}), now)}
     known = present(raw, "Connected")
     states["Connected"] = connected or (known if known.reason else State(FALSE, "Disconnected", "not connected yet"))
+    if (before.get("connection") or {}).get("uninstalled"):
+        states["Connected"] = State(FALSE, "SiteUninstalled", "the site's release or namespace was deleted")
     domain = hub.trust_domain
     reach = {"address": hub.gateway, "serverNames": [domain, enrolment_host(domain), f"*.jobs.{domain}"]}
     known_before = {key: value for key, value in (before.get("connection") or {}).items() if key not in reach}

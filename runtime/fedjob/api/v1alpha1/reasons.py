@@ -53,6 +53,11 @@ _KMS_UNAVAILABLE: Final = Reason(
     "Ask the hub's administrator: the operator's log has the cause. Valid certificates are not affected.",
 )
 
+_UNINSTALLED: Final = Reason(
+    "A site in another cluster has reported the deletion of its release or namespace. The servers of jobs refuse it.",
+    "The site's administrator can install fedjob-site again; in a new namespace, with a new join code.",
+)
+
 _PODS: Final = {
     **_REFUSED,
     "PodRefused": Reason("The API server rejects the pod.", "See the message from the API server."),
@@ -161,6 +166,7 @@ JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
                 "Install fedjob-site in that namespace with rbac.grant; the message is from the API server. "
                 "The job then starts automatically.",
             ),
+            "SiteUninstalled": _UNINSTALLED,
             "NoGateway": Reason(
                 "A site is in another cluster, and the hub has no gateway through which its clients can connect.",
                 "Set gateway.address in the Helm release of the hub.",
@@ -523,6 +529,7 @@ SITE_REASONS: Final[Mapping[str, Reason]] = {
         "The site was closed to the job's namespace. The job's server refuses it.",
         "The hub's administrator can add the namespace to spec.allowedNamespaces of the FederatedSite.",
     ),
+    "SiteUninstalled": _UNINSTALLED,
     "PolicyDeleted": Reason(
         "The site's SitePolicy was deleted during the job, as by `helm uninstall`. The job's server refuses the site.",
         "The site's administrator can install fedjob-site again.",
@@ -574,6 +581,7 @@ SITE_CONDITIONS: Final[Mapping[str, Condition]] = {
         "A site in another cluster is connected. Running jobs do not depend on it.",
         {
             "Connected": Reason("The site is connected."),
+            "SiteUninstalled": _UNINSTALLED,
             "Disconnected": Reason(
                 "The site does not connect.",
                 "See the condition Connected of the site's SitePolicy, which has the cause.",

@@ -114,6 +114,7 @@ class SentJob(Part):
 
     uid: Uid = Field(description="UID of the FederatedJob.")
     namespace: DnsLabel = Field(description="Namespace of the FederatedJob.")
+    created: Timestamp | None = Field(default=None, description="Time at which the job was assigned to the site.")
 
 
 class Connection(Part):
@@ -139,6 +140,9 @@ class Connection(Part):
     )
     trust_bundle: str | None = Field(
         default=None, max_length=64, title="text", description="Digest of the hub's CA certificates that the site has."
+    )
+    uninstalled: bool | None = Field(
+        default=None, description="Whether the site's operator has said that it is being uninstalled."
     )
     jobs: tuple[SentJob, ...] | None = Field(
         default=None,

@@ -143,7 +143,9 @@ def summary(objects: list[Any]) -> dict[str, Any]:
         **{name: options.get(name) for name in ("watch-namespaces", "jobs-at-once", "compatibility-version")},
         "server": options["server-image"].partition(":")[0],
         "unrestricted": len(json.loads(options["server-bounds"]).get("unrestricted", ())),
-        "clusterWide": any(each["kind"] == "ClusterRoleBinding" for each in objects),
+        "clusterWide": any(
+            o["kind"] == "ClusterRoleBinding" and o["roleRef"]["name"].endswith("operator") for o in objects
+        ),
     }
 
 

@@ -28,6 +28,7 @@ NOT_HERE: Final = {
     Told("FederatedJob", "CertificatesReady", "KmsUnavailable"): _KMS,
     Told("SiteJob", "Running", "KmsUnavailable"): _KMS,
     Told("FederatedJob", "Accepted", "NoGateway"): _FAR,
+    Told("FederatedJob", "Accepted", "SiteUninstalled"): _FAR,
     Told("SiteJob", "Running", "HubUnreachable"): _FAR,
     **{
         Told("FederatedSite", kind, reason): _FAR
