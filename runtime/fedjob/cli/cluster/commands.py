@@ -290,6 +290,9 @@ def download(
     context: Context = None,
     kubeconfig: Kubeconfig = None,
     best: Annotated[bool, BestOption] = False,
+    latest: Annotated[
+        bool, typer.Option("--latest", help="The model of the last completed round, also of a running or failed job.")
+    ] = False,
 ) -> None:
     """Download the final model of a job from its server's volume and verify its digest.
 
@@ -297,10 +300,17 @@ def download(
 
     Example: `fedjob download digits -o model.safetensors`
     """
+    if best and latest:
+        refuse("--best and --latest name different models; use one of them")
 
     async def work(cluster: Connection) -> int:
         from . import results
 
+        if latest:
+            from . import latest_model  # loads numpy
+
+            target = output or Path(f"{name}-latest.safetensors")
+            return await latest_model.download(cluster, name, target, image, force=force)
         target = output or Path(f"{name}{'-best' if best else ''}.safetensors")
         return await results.download(cluster, name, target, image, force=force, best=best)
 

@@ -28,6 +28,7 @@ from ...api.v1alpha1.names import (
 )
 from ...text.sanitize import one_line
 from . import reader_pod
+from .claim import mountable
 from .client import FIELD_MANAGER, Connection, ExecFailed
 from .errors import ApiFailure, ClusterError, StreamCut
 from .read_file import EXIT_NO_FILE
@@ -127,9 +128,7 @@ class Volume:
         claims = await self.cluster.get(
             VOLUME_CLAIM.path(self._namespace), f"list persistentvolumeclaims in namespace {self._namespace}", query
         )
-        if not claims["items"]:
-            raise ClusterError(f"{self.job['metadata']['name']} has no volume yet: its server has not started")
-        claim = claims["items"][0]["metadata"]
+        claim = mountable(self.job, claims["items"])["metadata"]
         notes = claim.get("annotations") or {}
         image = self.image or notes.get(IMAGE_ANNOTATION, "")
         if not image:
