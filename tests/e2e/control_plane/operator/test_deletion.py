@@ -1,4 +1,4 @@
-"""A job deleted while no operator runs: its leftovers at a site, and the documented command that removes them."""
+"""Deleted objects of a job, and the leftovers of a job that is deleted while no operator runs."""
 
 from __future__ import annotations
 
@@ -51,3 +51,25 @@ def test_the_documented_command_removes_a_deleted_jobs_leftovers(
     [command] = re.findall(r"^kubectl (delete sitejobs .*)$", pages.read("guides/hub-admin/maintenance.md"), re.M)
     plane.kubectl(*shlex.split(command))
     until("the site's namespace to be empty", lambda: not left(hospital.namespace))
+
+
+@pytest.mark.nightly
+def test_deleted_objects_are_made_again_but_the_claim_is_reported(
+    admin: Any, start_operator: Any, submit: Any, kubelet: Any, until: Any
+) -> None:
+    start_operator()
+    job = submit()
+    kubelet.run(SERVER, 1)
+    job.wait("ServerReady", "True", "Ready")
+    job.report()
+    name = names.base(job.name, job.raw["metadata"]["uid"])
+    kinds = names.SERVICE, names.CONFIG_MAP, names.NETWORK_POLICY
+    for kind in kinds:
+        admin.delete(kind, job.namespace, name)
+    until("them to return", lambda: all(admin.get(kind, job.namespace, name) for kind in kinds))
+    admin.patch(names.VOLUME_CLAIM, job.namespace, name, {"metadata": {"finalizers": ["test.dev/held"]}})
+    admin.delete(names.VOLUME_CLAIM, job.namespace, name)
+    job.wait("VolumeReady", "False", "VolumeDeleting")
+    admin.patch(names.VOLUME_CLAIM, job.namespace, name, {"metadata": {"finalizers": None}})
+    job.wait("Failed", "True", "StateLost")
+    assert admin.list(names.VOLUME_CLAIM, job.namespace) == []

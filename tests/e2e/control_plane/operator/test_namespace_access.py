@@ -15,6 +15,7 @@ from e2e.control_plane.operator.conftest import allow_all
 from fedjob_operator import names
 from fedjob_operator.hub_api.progress import answer
 from fedjob_operator.names import CLIENT, SERVER
+from harness.kubernetes import limited
 from harness.kubernetes.control_plane import ADMIN, LIMITED
 from harness.kubernetes.helm import Helm
 from harness.kubernetes.kube import RefusedError
@@ -189,6 +190,56 @@ def test_uninstalling_a_site_stops_its_clients_although_the_role_goes_first(
         120.0,
     )
     assert not admin.list(names.JOB, site)
+    until("the server to be told", lambda: answer(job.raw, 1)["revoked"] == [site])
+
+
+@pytest.fixture
+def reads_namespaces(admin: Any) -> Iterator[None]:
+    """Let the limited operator get Namespaces, as the hub's chart does."""
+    with limited.reading_namespaces(admin):
+        yield
+
+
+@pytest.mark.usefixtures("reads_namespaces")
+@pytest.mark.parametrize(
+    "recreated", [pytest.param(False, marks=pytest.mark.security), pytest.param(True, marks=pytest.mark.nightly)]
+)
+def test_a_sites_client_outlasts_a_revoked_role_but_not_the_namespace_of_its_job(
+    admin: Any, start: Any, submit: Any, kubelet: Any, hospital: Any, until: Any, recreated: bool
+) -> None:
+    site, team = hospital.namespace, kubelet.namespace
+    grant(admin, site, EVERYWHERE)
+    operator = start()
+    submit(sites=[{"name": site}])
+    kubelet.run(SERVER, 1)
+    hospital.run(CLIENT, 1)
+    operator.stop()
+    withdraw(admin, team)
+    if recreated:
+        limited.delete_namespace(admin, kubelet, again=True)
+    operator = start()
+    if not recreated:
+        until("a look at the namespace", lambda: 'resource="namespaces"' in operator.scrape())
+        assert admin.list(names.JOB, site)
+        admin.call("DELETE", f"/api/v1/namespaces/{team}")
+    until("the client's Job to go", lambda: not admin.list(names.SITE_JOB, site) and not admin.list(names.JOB, site))
+
+
+@pytest.mark.nightly
+@pytest.mark.usefixtures("reads_namespaces")
+def test_a_job_tells_of_a_sites_namespace_that_was_deleted_without_an_operator(
+    admin: Any, start: Any, submit: Any, kubelet: Any, hospital: Any, until: Any
+) -> None:
+    site = hospital.namespace
+    grant(admin, site, EVERYWHERE)
+    operator = start()
+    job = submit(sites=[{"name": site}])
+    kubelet.run(SERVER, 1)
+    hospital.run(CLIENT, 1)
+    until("the site to run", lambda: entry(job, site).get("state") == "Running")
+    operator.stop()
+    limited.delete_namespace(admin, hospital)
+    start()
     until("the server to be told", lambda: answer(job.raw, 1)["revoked"] == [site])
 
 

@@ -28,8 +28,8 @@ from fedjob_operator.ca import pki
 from fedjob_operator.settings import Ports
 from harness import releases
 from harness.gateway import before_operator, proxy
-from harness.kubernetes import pod_processes
-from harness.kubernetes.control_plane import ADMIN, OPERATOR, ControlPlane, control_plane
+from harness.kubernetes import limited, pod_processes
+from harness.kubernetes.control_plane import ADMIN, LIMITED, OPERATOR, ControlPlane, control_plane
 from harness.kubernetes.helm import Helm
 from harness.kubernetes.kube import Kube, until
 from harness.kubernetes.prometheus import Prometheus
@@ -38,6 +38,7 @@ from harness.kubernetes.site_monitoring import hub_and_site
 
 from ...conftest import BINARIES, install
 from .conftest import RBAC, ROOT, SYSTEM, Kubelet, TheJob, allow_all, sites_of
+from .test_namespace_access import EVERYWHERE, OWN, grant, withdraw
 
 pytestmark = pytest.mark.timeout(600)  # each wait has a deadline of its own
 
@@ -241,6 +242,42 @@ def test_no_script_outlives_the_release_of_the_site(training: TheJob, site: Site
     operator.kill()
     site.admin.delete(names.SITE_POLICY, site.namespace, "default")
     until("the Jobs to go", lambda: not site.admin.list(names.JOB, site.namespace), 120.0)
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("what", ["release", "namespace"])
+def test_the_hub_learns_of_an_uninstall_but_takes_no_restart_for_one(
+    training: TheJob, hub: Hub, site: Site, joined: str, what: str
+) -> None:
+    assert site.operators[-1].stop() == 0
+    assert "uninstalled" not in hub.status(joined)["connection"]
+    operator = site.start()
+    until("the site to connect", lambda: "connection to the hub: Connected" in operator.log.read_text())
+    if what == "release":  # in Helm's order
+        site.admin.call("DELETE", f"{RBAC}/namespaces/{site.namespace}/rolebindings/site")
+        site.admin.delete(names.SITE_POLICY, site.namespace, "default")
+        until("the SiteJob to go", lambda: not site.site_jobs())
+    else:
+        site.admin.call("DELETE", names.NAMESPACE.path("", site.namespace))
+    operator.stop()
+    until("the job to tell", lambda: training.status["sites"][0].get("reason") == "SiteUninstalled")
+    until("the site to tell", lambda: hub.condition(joined, "Connected") == "SiteUninstalled")
+
+
+@pytest.mark.nightly
+def test_a_job_ends_at_the_site_if_its_namespace_was_replaced_without_an_operator(
+    training: TheJob, hub: Hub, site: Site, admin: Kube, kubelet: Kubelet
+) -> None:
+    hub.operators[-1].stop()
+    limited.delete_namespace(admin, kubelet, again=True)
+    grant(admin, SYSTEM, EVERYWHERE, OWN)
+    try:
+        with limited.reading_namespaces(admin):
+            options = *before_operator.options(hub.ports), "--watch-namespaces", training.namespace
+            hub.begin(*options, token=LIMITED)
+            until("the SiteJob to go", lambda: not site.site_jobs())
+    finally:
+        withdraw(admin, SYSTEM)
 
 
 def test_a_job_deleted_while_the_site_is_away_ends_there_on_its_return(training: TheJob, site: Site) -> None:

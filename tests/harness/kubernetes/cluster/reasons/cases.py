@@ -23,7 +23,7 @@ FOLLOW: Final = frozenset({
 """Reasons that only refer to another condition, which has the cause. The cases of that condition show them too."""
 _FAR: Final = "it needs another cluster: tests/e2e/control_plane/operator/test_remote_sites.py"
 _KMS: Final = "it needs a KMS: tests/e2e/control_plane/operator/test_kms.py"
-_DELETION: Final = "it takes several steps: tests/e2e/nodes/test_deletion.py"
+_DELETION: Final = "it takes several steps: tests/e2e/control_plane/operator/test_deletion.py"
 NOT_HERE: Final = {
     Told("FederatedJob", "CertificatesReady", "KmsUnavailable"): _KMS,
     Told("SiteJob", "Running", "KmsUnavailable"): _KMS,
