@@ -45,6 +45,8 @@ def read(message: str) -> FinalReport | None:
         model = FinalModel.model_validate(said["model"]) if "model" in said else None
     except (ValueError, KeyError, TypeError, RecursionError):
         return None
+    if progress.state is None or progress.completed_rounds is None:
+        return None
     try:
         metrics = tuple({m.name: m for m in map(Metric.model_validate, said["metrics"])}.values())
     except (ValidationError, KeyError, TypeError):

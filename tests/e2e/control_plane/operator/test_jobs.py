@@ -26,6 +26,25 @@ def test_a_job_runs_and_completes(start_operator: Any, submit: Any, kubelet: Any
     assert job.status["observedGeneration"] == 1
 
 
+def test_a_server_that_ends_beside_a_sidecar_and_unheard_completes_its_job_and_loses_its_pod(
+    start_operator: Any, submit: Any, kubelet: Any, until: Any
+) -> None:
+    start_operator()
+    job = submit()
+    kubelet.run(SERVER, 1)
+    job.wait("ServerReady", "True", "Ready")
+    job.report()
+    figures = {"progress": {"state": "Complete", "completedRounds": 3}, "model": {"digest": "ab" * 32, "size": 40}}
+    end = {"exitCode": 0, "message": json.dumps(json.loads(COMPLETE) | figures), "finishedAt": "2020-01-01T00:00:00Z"}
+    states = {"agent": {"running": {}}, SERVER: {"terminated": end}}
+    common = {"image": "x", "imageID": "", "ready": False, "restartCount": 0}
+    containers = [{"name": name, "state": state, **common} for name, state in states.items()]
+    kubelet.write(kubelet.live(SERVER)[0], {"phase": "Running", "containerStatuses": containers})
+    job.wait("Complete", "True", "RoundsCompleted")
+    until("the pod's deletion", lambda: all("deletionTimestamp" in pod["metadata"] for pod in kubelet.pods(SERVER)))
+    assert (job.status["progress"]["completedRounds"], job.status["model"]) == (3, figures["model"])
+
+
 def test_pods_get_the_pull_secrets_of_their_namespaces_service_account(
     admin: Any, namespace: str, start_operator: Any, submit: Any, kubelet: Any, until: Any
 ) -> None:

@@ -42,7 +42,15 @@ def test_many_metrics_and_a_long_message_leave_room_for_the_model():
 
 
 @pytest.mark.parametrize(
-    "said", [{}, [], {"progress": 1}, {"progress": {"completedRounds": -1}}, {"progress": {}, "model": {"digest": "x"}}]
+    "said",
+    [
+        {},
+        [],
+        {"progress": 1},
+        {"progress": {}},
+        {"progress": {"completedRounds": -1}},
+        {"progress": {}, "model": {"digest": "x"}},
+    ],
 )
 def test_figures_that_the_api_server_would_reject_are_ignored(said):
     assert final_report.read(json.dumps(said)) is None
