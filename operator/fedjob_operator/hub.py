@@ -23,9 +23,9 @@ from .engine.controller import Controller, Controllers
 from .engine.orphans import Orphans
 from .hub_api.enrolment import EnrolmentApi
 from .hub_api.registry import Registry
+from .hub_api.series import site_series
 from .hub_api.server import Endpoint
 from .hub_api.sites import SiteApi
-from .hub_metrics import site_series
 from .kube.deleted_namespaces import DeletedNamespaces
 from .replica import Program, Replica
 from .resources.observed import Raw, SiteJob

@@ -8,8 +8,8 @@ import pytest
 
 from fedjob_operator import names
 from fedjob_operator.hub_api.registry import Registry
+from fedjob_operator.hub_api.series import site_series
 from fedjob_operator.hub_api.sites import SiteApi
-from fedjob_operator.hub_metrics import site_series
 from fedjob_operator.resources.observed import stamp
 from fedjob_operator.settings import Settings
 from fedjob_operator.telemetry.sites import LeaderCollector, hub_connection

@@ -8,13 +8,13 @@ from datetime import datetime
 
 from prometheus_client.core import Metric
 
-from . import names
-from .controllers.common.conditions import TRUE, present
-from .controllers.federatedsite.status import placed
-from .hub_api.sites import SiteApi
-from .kube.cache import Store
-from .resources.observed import Raw, SiteJob
-from .telemetry.sites import Assigned, Contact, approvals, site_connections
+from .. import names
+from ..controllers.common.conditions import TRUE, present
+from ..controllers.federatedsite.status import placed
+from ..kube.cache import Store
+from ..resources.observed import Raw, SiteJob
+from ..telemetry.sites import Assigned, Contact, approvals, site_connections
+from .sites import SiteApi
 
 
 def site_series(store: Store, api: SiteApi, now: datetime) -> Iterator[Metric]:
