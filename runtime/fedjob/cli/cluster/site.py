@@ -45,8 +45,7 @@ async def invite(cluster: Connection, name: str, namespaces: Sequence[str], vali
     chart = SiteChart.model_validate(status.get("chart") or {}, extra="ignore")  # the hub may be newer
     for line in instructions(chart, hub.get("version")):
         say(line, err=True)
-    place = "" if cluster.namespace == _HUB_NAMESPACE else f" -n {cluster.namespace}"
-    say(f"Then here: {program()} site approve {name}{place}", err=True)
+    say(f"Then here: {program()} site approve {name}{_place(cluster)}", err=True)
     if not site["spec"].get("allowedNamespaces"):
         say("No namespace may use the site yet; repeat with --allow NAMESPACE.", err=True)
     emit(join_code.write(code) + "\n")
@@ -62,18 +61,20 @@ async def approve(cluster: Connection, name: str, key: str) -> int:
     if site["spec"].get("type") != "Remote":
         if key:
             raise ClusterError(
-                f"{name} is in the hub's own cluster and has no key; run: {program()} site approve {name}"
+                f"{name} is in the hub's own cluster and has no key; run: {program()} site approve {name}{_place(cluster)}"
             )
         await _written(cluster, name, {"approved": True})
         say(f"{name} approved")
         return 0
     keys = keys_of(site)
     if not keys:
-        raise ClusterError(f"{name} has not used a join code yet; create one with: {program()} site invite {name}")
+        raise ClusterError(
+            f"{name} has not used a join code yet; create one with: {program()} site invite {name}{_place(cluster)}"
+        )
     if not key:
         say(f"{name} asks to join with the key {keys[0]}", err=True)
-        say("Compare it with the one that the site shows: kubectl describe sitepolicy default", err=True)
-        say(f"If they are equal: {program()} site approve {name} {keys[0]}", err=True)
+        say("Compare it with the one that the site shows: kubectl -n fedjob describe sitepolicy default", err=True)
+        say(f"If they are equal: {program()} site approve {name} {keys[0]}{_place(cluster)}", err=True)
         for former in keys[1:]:
             say(f"To admit the installation that enrolled earlier instead, approve its key: {former}", err=True)
         return EXIT_USAGE
@@ -103,7 +104,10 @@ async def revoke(cluster: Connection, name: str) -> int:
     await _found(cluster, name)
     await _written(cluster, name, {"approved": False})
     say(f"{name} revoked: the hub rejects its requests, and the servers of running jobs refuse it within 10 s")
-    say(f"Jobs that lack their quorum without it fail. To admit it again: {program()} site approve {name}", err=True)
+    say(
+        f"Jobs that lack their quorum without it fail. To admit it again: {program()} site approve {name}{_place(cluster)}",
+        err=True,
+    )
     return 0
 
 
@@ -115,10 +119,18 @@ async def show(cluster: Connection, output: str) -> int:
         return 0
     _, found = await cluster.call("GET", FEDERATED_SITE.path(cluster.namespace), what, accept=table.ACCEPT)
     if not found.get("rows"):
-        say(f"no sites in namespace {cluster.namespace}; invite one with: {program()} site invite NAME", err=True)
+        say(
+            f"no sites in namespace {cluster.namespace}; invite one with: {program()} site invite NAME{_place(cluster)}",
+            err=True,
+        )
         return 0
     say(table.text(table.rows(found, wide=output == "wide", namespaces=False)))
     return 0
+
+
+def _place(cluster: Connection) -> str:
+    """Return the option with which a printed command finds the same hub."""
+    return "" if cluster.namespace == _HUB_NAMESPACE else f" -n {cluster.namespace}"
 
 
 async def _found(cluster: Connection, name: str) -> Raw:
@@ -128,7 +140,9 @@ async def _found(cluster: Connection, name: str) -> Raw:
     except ApiFailure as e:
         if e.status != 404 or e.no_such_kind:
             raise
-        raise ClusterError(f"no site {name} in namespace {cluster.namespace}; see: {program()} site list") from e
+        raise ClusterError(
+            f"no site {name} in namespace {cluster.namespace}; see: {program()} site list{_place(cluster)}"
+        ) from e
     return found
 
 
