@@ -1,0 +1,340 @@
+"""Every command that a remedy or a page on alerts prints works, for a job with default values.
+
+A new command is collected by itself. If it changes something, it needs a step below that checks its effect.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import signal
+import subprocess
+import sys
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pytest
+import yaml
+
+from e2e.conftest import install
+from e2e.control_plane.operator.cli.conftest import COMPLETE, place
+from e2e.control_plane.operator.cli.test_results import Hands, volume  # noqa: F401 - a fixture
+from e2e.control_plane.operator.conftest import Kubelet, TheJob
+from fedjob.cli.cluster.rights import Missing
+from fedjob.objects.tensor_file import file_digest, open_tensor_file, read_values, write_values
+from fedjob.state import checkpoint
+from fedjob_operator import names
+from harness.kubernetes import remedies
+from harness.kubernetes.chart_operator import Replica
+from harness.kubernetes.control_plane import ADMIN, SCIENTIST, ControlPlane, control_plane
+from harness.kubernetes.fake_kubelet import KubeletPort, add_node, bind
+from harness.kubernetes.helm import ROOT, Helm
+from harness.kubernetes.kube import PATIENCE_SECONDS, Kube, until
+
+HUB, TEAM, SITE, REMOTE, KEY = "fedjob-system", "team-a", "fedjob", "far", "ab" * 32
+NODE = TEAM  # `place` binds a pod to the node that is named like a namespace
+JOB = {"workflow": {"rounds": 3}, "trainer": {"files": {"train.py": "print()"}}, "sites": [{"name": "hospital-a"}]}
+_NAME_ONLY = (
+    r"^(?!fedjob (get|site list))(kubectl|helm|fedjob)( image| site)? [a-z]+( --?[a-z-]+| yaml)*$"  # `kubectl drain`
+)
+_READS = (
+    r"^(kubectl (-n \S+ )?(get|describe|logs|config get-contexts)|helm (-n \S+ )?(status|list|history|get)"
+    r"|fedjob (get|status|logs|report|manifest|site list))\b(?!.*--wait)"
+)
+_WATCHES = re.compile(r" (-w|--watch|-f)$")
+
+
+@dataclass
+class State:
+    """What a server's checkpoint has."""
+
+    round: int
+    model: Any
+
+
+@dataclass
+class Installation:
+    """A hub, a site and a running job under the names that the pages use. left: commands that have not run yet."""
+
+    plane: ControlPlane
+    admin: Kube
+    folder: Path
+    job: TheJob
+    left: dict[str, str] = field(default_factory=remedies.collected)
+    failed: list[BaseException] = field(default_factory=list)
+
+    def filled(self, command: str) -> str:
+        """Return a command with values for its placeholders."""
+        of_a_remote_site = re.search(r"site invite|site approve .*(KEY|key)", command)
+        site = REMOTE if of_a_remote_site else "hospital-a"
+        space = HUB if re.search(f"{HUB}|fedjob site|get pods$|rollout", command) else TEAM
+        pods = sorted(pod["metadata"]["name"] for pod in Kubelet(self.admin, space).live(names.SERVER) or self.admin.list(names.POD, space))  # fmt: skip
+        values = {
+            r"\{(code.site)\}|\bSITE\b": site,
+            r"\{(name|job\['metadata'\]\['name'\])\}|\b(NAME|JOB)\b": site if "fedjob site" in command else "digits",
+            r"\{(cluster\.)?namespace\}|\bNAMESPACE\b": space,
+            r"\{_place\(cluster\)\}": "",
+            r"\{key(s\[0\])?\}|\bKEY\b": KEY,
+            r"\bNODE\b": NODE,
+            r"\bPOD\b": pods[0] if pods else "",
+            r"fj-digits-0a1b2c3d": names.base("digits", (self.job.raw or {"metadata": {"uid": ""}})["metadata"]["uid"]),
+        }
+        for pattern, value in values.items():
+            command = re.sub(pattern, value, command)
+        assert not re.search(r"\{[a-z_]|(?<![=,] )\b[A-Z]{3,}\b(?![:=])", command), (
+            f"{command}: give its placeholder a value"
+        )
+        return command
+
+    def run(self, command: str, source: str = "") -> str:
+        """Run a command in a shell, and return its output. One that watches is stopped at its first line."""
+        # The command line knows the namespace, so what it prints must not rely on that of the context.
+        context = "default" if source.endswith(".py") else TEAM
+        path = f"{Path(sys.executable).parent}:{self.plane.binaries}:{os.environ['PATH']}"
+        environment = {**os.environ, "PATH": path, "HOME": str(self.folder), "KUBECONFIG": str(self.folder / context)}
+        line = self.filled(command)
+        with subprocess.Popen(
+            ["bash", "-o", "pipefail", "-c", line], cwd=self.folder, env=environment, text=True, start_new_session=True,
+            stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE,
+        ) as process:  # fmt: skip
+            try:
+                if _WATCHES.search(line) and (first := process.stdout.readline()):
+                    return first
+                out, err = process.communicate(timeout=PATIENCE_SECONDS)
+            finally:
+                if process.poll() is None:
+                    os.killpg(process.pid, signal.SIGKILL)
+        assert process.returncode == 0, f"{source}: {line}\n{out}{err}"
+        assert out.strip(), f"{source}: {line} shows nothing\n{err}"
+        return out
+
+    def each(self, pattern: str) -> Iterator[Callable[..., str]]:
+        """Yield a function that runs it for each command that matches. It takes further arguments of the command."""
+        for command in [command for command in self.left if re.search(pattern, command)]:
+            source = self.left.pop(command)
+            yield lambda more="", command=command, source=source: self.run(command + more, source)
+
+    def all(self, pattern: str, more: str = "") -> None:
+        """Run the commands that match, two at a time, and note those that fail."""
+        with ThreadPoolExecutor(2) as pool:
+            self.failed += filter(
+                None, [done.exception() for done in [pool.submit(run, more) for run in self.each(pattern)]]
+            )
+
+    def site(self, name: str) -> Any:
+        """Return the spec of a FederatedSite."""
+        return self.admin.get(names.FEDERATED_SITE, HUB, name)["spec"]
+
+    def node(self) -> Any:
+        """Return the spec of the node."""
+        return self.admin.call("GET", f"/api/v1/nodes/{NODE}")["spec"]
+
+
+@pytest.fixture
+def own_plane() -> Iterator[ControlPlane]:
+    with control_plane(Path(os.environ["FEDJOB_CONTROL_PLANE"])) as plane:
+        yield plane
+
+
+@pytest.fixture
+def node(own_plane: ControlPlane) -> Iterator[KubeletPort]:
+    port = KubeletPort()
+    port.start(own_plane.folder / "server.crt", own_plane.folder / "server.key")
+    add_node(own_plane.user(ADMIN), NODE, port.port)
+    yield port
+    port.stop()
+
+
+@pytest.fixture
+def there(own_plane: ControlPlane, helm: Helm, node: KubeletPort, tmp_path: Path) -> Iterator[Installation]:
+    admin, installer = own_plane.user(ADMIN), Helm(helm.binary, helm.folder, own_plane.kubeconfig(ADMIN))
+    for space in (HUB, TEAM, SITE):
+        admin.call("POST", "/api/v1/namespaces", {"metadata": {"name": space}})
+    values = (
+        f"rbac.namespaces={{{TEAM},{SITE}}},gateway.address=hub.example.com:443,image.registry=registry.example.com"
+    )
+    installer.run("install", "fedjob", str(ROOT / "charts" / "fedjob"), "-n", HUB, "--set", values)
+    replica = Replica(own_plane, admin, HUB, tmp_path / "operator.log")
+    try:
+        made = Installation(own_plane, admin, tmp_path, TheJob(admin, TEAM, "digits"))
+        _prepare(made, installer)
+        _start_pods(made, node)
+        yield made
+    finally:
+        replica.process.kill()
+        replica.process.wait(10)
+
+
+def _prepare(there: Installation, installer: Helm) -> None:
+    """Create files, the site and the job. The site runs jobs as a local one, and has the objects of a remote one."""
+    admin, config = there.admin, yaml.safe_load(there.plane.kubeconfig(ADMIN).read_text())
+    for context in ("default", TEAM):
+        config["contexts"][0]["context"]["namespace"] = context
+        (there.folder / context).write_text(yaml.safe_dump(config))
+    (there.folder / "crds").symlink_to(ROOT / "crds")
+    document = {"apiVersion": names.API_VERSION, "kind": "FederatedJob", "metadata": {"name": "other"}}
+    (there.folder / "job.yaml").write_text(yaml.safe_dump({**document, "spec": {**JOB, "suspend": True}}))
+    default = {"name": "disks", "annotations": {"storageclass.kubernetes.io/is-default-class": "true"}}
+    storage = {"metadata": default, "provisioner": "example.com/disks", "allowVolumeExpansion": True}
+    admin.call("POST", "/apis/storage.k8s.io/v1/storageclasses", storage)
+    admin.create(names.LIMIT_RANGE, TEAM, "large", spec={"limits": [{"type": "Pod", "min": {"cpu": "1m"}}]})
+    version = {"name": "v1", "served": True, "storage": True, "schema": {"openAPIV3Schema": {"type": "object"}}}
+    queue = {"group": "example.com", "scope": "Namespaced", "names": {"kind": "Workload", "plural": "workloads"}}
+    install(
+        admin, {"metadata": {"name": "workloads.example.com"}, "spec": {**queue, "versions": [version]}}
+    )  # for Kueue's
+    admin.create(names.Kind("Workload", "example.com", "v1", "workloads"), TEAM, "waiting")
+    (there.folder / "code").write_text(there.run(f"fedjob site invite {REMOTE}"))
+    rule = {"name": "all", "images": [{"repository": "registry.example.com/fedjob-runtime"}], "inlineCode": "Allow", "approval": "Automatic"}  # fmt: skip
+    (there.folder / "site.yaml").write_text(yaml.safe_dump({"policy": {"rules": [rule]}}))
+    given = ("-f", str(there.folder / "site.yaml"), "--set-file", f"joinCode={there.folder / 'code'}")
+    image = ("--set", "operator.image.registry=registry.example.com")
+    installer.run("install", "site", str(ROOT / "charts" / "fedjob-site"), "-n", SITE, *given, *image)
+    admin.create(names.LEASE, SITE, names.OPERATOR_LEASE, spec={})
+    local = {"approved": True, "allowedNamespaces": [TEAM], "local": {"namespace": SITE}}
+    admin.create(names.FEDERATED_SITE, HUB, "hospital-a", spec=local)
+    admin.create(names.FEDERATED_JOB, TEAM, "digits", spec=JOB)
+
+
+def _start_pods(there: Installation, node: KubeletPort) -> None:
+    admin = there.admin
+    for space, role in ((TEAM, names.SERVER), (SITE, names.CLIENT)):
+        until(f"the {role}'s pod", lambda space=space, role=role: Kubelet(admin, space).live(role))
+        for pod in [*admin.list(names.POD, space), *(admin.list(names.POD, HUB) if space == TEAM else ())]:
+            container = pod["spec"]["containers"][0]["name"]
+            place(admin, NODE, pod, container)
+            node.write(pod["metadata"]["name"], container, "started")
+    there.job.wait("ServerReady", "True", "Ready")
+    there.job.report()
+    (claim,) = admin.list(names.VOLUME_CLAIM, TEAM)
+    owner = {key: claim["metadata"][key] for key in ("namespace", "name", "uid")}
+    disk = {"capacity": {"storage": "20Gi"}, "accessModes": ["ReadWriteOnce"], "storageClassName": "disks",
+            "claimRef": owner, "csi": {"driver": "example.com", "volumeHandle": "a"}}  # fmt: skip
+    admin.call("POST", "/api/v1/persistentvolumes", {"metadata": {"name": "disk"}, "spec": disk})
+    admin.patch(names.VOLUME_CLAIM, TEAM, owner["name"], {"spec": {"volumeName": "disk"}})
+    until("the claim to be bound", lambda: admin.list(names.VOLUME_CLAIM, TEAM)[0]["status"]["phase"] == "Bound")
+
+
+def _change_the_job(there: Installation) -> None:
+    admin, job = there.admin, there.job
+    for run in there.each(r'patch .*"size": "100Gi"'):
+        run()
+        until("the claim to grow", lambda: "100Gi" in str(admin.list(names.VOLUME_CLAIM, TEAM)[0]["spec"]))
+    pauses, resumes = there.each(r'"suspend": true|fedjob suspend'), there.each(r'"suspend": false|fedjob resume')
+    for runs, suspended in ((pauses, True), (resumes, False)):
+        for run in runs:
+            job.edit(suspend=not suspended)
+            run()
+            assert job.raw["spec"]["suspend"] is suspended
+            job.wait("Admitted", *(("False", "Suspending") if suspended else ("True", "Admitted")))
+    for run in there.each(r'patch .*"resources"'):
+        job.edit(suspend=True)  # as good as being stuck, which `test_namespace_rules` tries
+        run()
+        assert job.raw["spec"]["server"]["resources"]
+        job.edit(suspend=False)
+    for run in there.each(r"fedjob submit"):
+        run()
+        admin.delete(names.FEDERATED_JOB, TEAM, "other")
+
+
+def _change_sites(there: Installation) -> None:
+    admin = there.admin
+    for run in there.each(r"fedjob site invite"):
+        before = there.site(REMOTE)["remote"]["invitation"]
+        run()
+        assert there.site(REMOTE)["remote"]["invitation"] != before
+    for run in there.each(r"fedjob site approve .*(KEY|key)"):
+        admin.patch(names.FEDERATED_SITE, HUB, REMOTE, {"spec": {"approved": False}})
+        admin.patch(names.FEDERATED_SITE, HUB, REMOTE, {"status": {"enrolment": {"requestedKey": KEY}}}, "/status")
+        run()
+        assert (there.site(REMOTE)["approved"], there.site(REMOTE)["remote"]["approvedKey"]) == (True, KEY)
+    for run in there.each(r"fedjob site approve"):
+        admin.patch(names.FEDERATED_SITE, HUB, "hospital-a", {"spec": {"approved": False}})
+        run()
+        assert there.site("hospital-a")["approved"]
+    for run in there.each(r"kubectl apply .*crds/"):
+        assert "applied" in run()
+
+
+def _grant_rights(there: Installation) -> None:
+    """These commands are assembled from a denial by the API server."""
+    there.run(Missing("scientist", "get", "pods/log", SITE).commands_for_logs())
+    there.run(Missing("scientist", "create", "pods", TEAM).command("edit"))
+    there.run(Missing("scientist", "list", "federatedjobs.fedjob.dev", "").command("view"))
+    for right in (("get", "pods", "--subresource=log", "-n", SITE), ("create", "fj", "-n", TEAM), ("list", "fj", "-A")):
+        assert there.plane.kubectl("auth", "can-i", *right, token=SCIENTIST) == "yes\n"
+
+
+def _test_the_chart(there: Installation, node: KubeletPort) -> None:
+    with ThreadPoolExecutor(1) as pool:
+        for run in there.each(r"helm .*\btest\b"):
+            done = pool.submit(run)
+            pod = until("the test's pod", lambda: there.admin.get(names.POD, HUB, "fedjob-test"))
+            node.write("fedjob-test", "check", "all is well")
+            bind(there.admin, pod, NODE)
+            Kubelet(there.admin, HUB).end(pod, 0)
+            assert done.result().count("all is well") == 1
+
+
+def _end_the_job(there: Installation, model: Path) -> None:
+    admin, kubelet = there.admin, Kubelet(there.admin, TEAM)
+    kubelet.end(kubelet.live(names.SERVER)[0], 0, COMPLETE)
+    there.job.wait("Complete", "True", "RoundsCompleted")
+    there.all(r"fedjob status .*--wait")
+    made, folder = write_values(there.folder / "3", {"w": np.ones(3)}), model.parents[1] / "state" / "checkpoint"
+    checkpoint.save(folder, State(3, open_tensor_file(made.path, made.digest)), 0.0)
+    checkpoint.make_durable(folder)
+    with Hands(admin, TEAM):
+        for run in there.each(r"fedjob download .*--latest"):
+            assert list(read_values(there.folder / run().strip())["w"]) == [1, 1, 1]
+        for run in there.each(r"fedjob download"):
+            assert file_digest(there.folder / run().strip()) == file_digest(model)
+
+
+def _lose_the_node(there: Installation) -> None:
+    admin = there.admin
+    for run in there.each(r"delete pod POD"):
+        name = there.filled("POD")
+        run()
+        assert admin.get(names.POD, TEAM, name) is None
+    for run in there.each(r"fedjob cancel"):
+        run(" --yes")
+        until("the job to be gone", lambda: there.job.raw is None)
+    for space in (HUB, SITE):  # on the only node, their disruption budgets would hold the drain for ever
+        admin.call("DELETE", names.DISRUPTION_BUDGET.path(space))
+    with ThreadPoolExecutor(1) as pool:
+        for run in there.each(r"kubectl drain NODE"):
+            done = pool.submit(run)
+            until("the drain", lambda done=done: [Kubelet(admin, space).bury() for space in (HUB, TEAM, SITE)] and done.done())  # fmt: skip
+            assert "drained" in done.result()
+            assert there.node()["unschedulable"]
+    for run in there.each(r"kubectl uncordon"):
+        run()
+        assert not there.node().get("unschedulable")
+    for run in there.each(r"kubectl taint"):
+        run()
+        assert "node.kubernetes.io/out-of-service" in str(there.node()["taints"])
+    for run in there.each(r"kubectl delete node"):
+        run()
+        assert admin.call("GET", "/api/v1/nodes")["items"] == []
+
+
+@pytest.mark.timeout(600)
+def test_every_command_of_a_remedy_works(there: Installation, node: KubeletPort, volume: Path) -> None:  # noqa: F811
+    assert len(there.left) > 50
+    there.all(_NAME_ONLY, " --help")
+    there.all(_READS)
+    assert not there.failed, "\n".join(map(str, there.failed))
+    _change_the_job(there)
+    _test_the_chart(there, node)
+    for run in there.each(r"kubectl .*rollout status"):
+        assert "successfully" in run()
+    _grant_rights(there)
+    _end_the_job(there, volume / "run" / "model.safetensors")
+    _change_sites(there)
+    _lose_the_node(there)
+    assert there.left == {}, "add a step that runs these commands and checks their effect"
