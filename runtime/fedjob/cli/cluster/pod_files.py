@@ -27,6 +27,7 @@ from ...api.v1alpha1.names import (
     Kind,
 )
 from ...text.sanitize import one_line
+from ..terminal import say
 from . import reader_pod
 from .claim import mountable
 from .client import FIELD_MANAGER, Connection, ExecFailed
@@ -36,7 +37,7 @@ from .reader_pod import READER
 from .rights import missing
 
 _START_SECONDS = 300.0
-_QUOTA_SECONDS = 20.0  # a quota counts a pod for a moment after its end
+_QUOTA_SECONDS = 90.0  # a sidecar may keep the server's pod, and its share of a quota, for a minute after its end
 _KILLED = 137  # exit code of a command whose pod is deleted
 # The settings of a job that has ended are fixed, so that only the namespace's rules can change.
 _FIELDS = refusal.Fields("", {"image": "--image"})
@@ -156,7 +157,7 @@ class Volume:
     async def _admit(self, pods: Sequence[Mapping[str, Any]]) -> None:
         """Create the first of these pods that the namespace admits. Wait a while for a quota that is used up."""
         loop = asyncio.get_running_loop()
-        until = loop.time() + _QUOTA_SECONDS
+        until, told = loop.time() + _QUOTA_SECONDS, False
         while (refused := await self._create_one(pods)) is not None:
             words = one_line(refused.message)
             if "exceeded quota" not in words or loop.time() > until:
@@ -166,6 +167,9 @@ class Volume:
                 )
             if await self._share_reader():
                 return
+            if not told:
+                say(f"waiting up to {_QUOTA_SECONDS:.0f} s for room to start a pod: {words}", err=True)
+                told = True
             await asyncio.sleep(1.0)
 
     async def _create_one(self, pods: Sequence[Mapping[str, Any]]) -> ApiFailure | None:

@@ -278,9 +278,11 @@ def nothing_yet(found: Sequence[Raw], job: Raw) -> str:
     """Return why there are no logs. found: the selected pods."""
     status: Any = job.get("status") or {}
     if verdict(job) is not None:
-        name = job["metadata"]["name"]
+        name, namespace = job["metadata"]["name"], job["metadata"]["namespace"]
         why = "its pods never started" if found else "its pods are gone"
-        return f"no logs: {name} has ended and {why}; `fedjob status {name}` shows how each process ended"
+        return (
+            f"no logs: {name} has ended and {why}; `fedjob status {name} -n {namespace}` shows how each process ended"
+        )
     if not found:
         return f"no logs yet: {job['metadata']['name']} is {status.get('state') or 'Pending'} and has no pods"
     names = ", ".join(pod["metadata"]["name"] for pod in found[:4])

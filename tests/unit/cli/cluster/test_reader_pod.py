@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from fedjob.cli.cluster import reader_pod
+from fedjob.cli.cluster.pod_files import _ended, _runs, _why
 
 JOB = {"metadata": {"name": "digits", "uid": "u"}, "spec": {}}
 RESOURCES = {"limits": {"cpu": 1, "memory": "64Gi", "ephemeral-storage": "1Gi", "nvidia.com/gpu": "1"}}
@@ -31,3 +32,13 @@ def test_an_edited_annotation_gives_a_reader_no_rights() -> None:
     pods = str(reader_pod.candidates(JOB, "claim", "image", {"spec": spec}))
     assert [word for word in ("host", "admin", "privileged", "secretRef") if word in pods] == []
     assert reader_pod.recorded({"a": "not json"}, "a") == reader_pod.recorded({"a": "[]"}, "a") == {}
+
+
+def test_a_reader_beside_a_sidecar_is_judged_by_its_own_container() -> None:
+    def pod(own: object, injected: object) -> dict[str, object]:
+        statuses = [{"name": "proxy", "state": injected}, {"name": reader_pod.READER, "state": own}]
+        return {"status": {"phase": "Running", "containerStatuses": statuses}}
+
+    assert _runs(pod({"running": {}}, {"waiting": {"reason": "CrashLoopBackOff"}}), reader_pod.READER)
+    assert _ended(pod({"terminated": {}}, {"running": {}}))
+    assert _why(pod({"waiting": {"reason": "ErrImagePull"}}, {"waiting": {"reason": "Other"}})).endswith("ErrImagePull")
