@@ -56,9 +56,9 @@ def failure(seen: Observed) -> JobResult | None:
     """Return the failure of a job whose state is out of reach. A server that has the volume mounted may continue."""
     found = trouble(seen)
     run = int(((seen.job.get("status") or {}).get("server") or {}).get("run") or 0)
-    # A pod that has succeeded counts: the job's result follows.
-    mounted = any(pod.run == run and (pod.phase == "Running" or pod.exit_code == 0) for pod in seen.pods)
-    if found is None or (seen.claim is not None and mounted):
+    # A run counts until its Job ends. The job's end would delete that Job, and with its pod the last hold on the claim.
+    job, started = seen.run(run), any(pod.run == run and pod.phase != "Pending" for pod in seen.pods)
+    if found is None or (seen.claim is not None and started and job is not None and not job.finished):
         return None
     return JobResult("Failed", "StateLost", found.message)
 

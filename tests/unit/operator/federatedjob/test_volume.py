@@ -85,6 +85,14 @@ def test_a_running_server_goes_on_with_a_warning_but_has_no_successor(world, key
     assert world.jobs(CLIENT) == []
 
 
+def test_a_crashed_server_keeps_its_hold_on_the_claim(world, key):
+    terminate(world)
+    [pod] = world.pods(SERVER)
+    world.put(names.POD, key.namespace, pod["metadata"]["name"], status={"phase": "Failed"})  # before its Job
+    world.settle()
+    assert len(world.jobs(SERVER)) == 1
+
+
 def test_a_claim_that_is_gone_fails_the_job_and_is_not_made_again(world, key):
     remove(world)
     world.settle()
