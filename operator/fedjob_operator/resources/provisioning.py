@@ -1,4 +1,4 @@
-"""Why nobody provisions a PersistentVolumeClaim, according to its events.  PURE
+"""Why a PersistentVolumeClaim is not provisioned, according to its events.  PURE
 
 Nothing else tells: while the scheduler waits for a volume, up to ten minutes, the pod has no condition and no event.
 """

@@ -1,4 +1,4 @@
-"""A volume that nobody provisions is named, with what its claim's events say."""
+"""An unprovisioned volume is named, with what its claim's events say."""
 
 from __future__ import annotations
 
