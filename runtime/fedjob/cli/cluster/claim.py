@@ -11,7 +11,7 @@ _GUIDE = "docs/guides/hub-admin/deletion.md"
 
 
 def mountable(job: Raw, claims: Sequence[Raw]) -> Raw:
-    """Return the job's claim. claims: those with its labels. Raises ClusterError where a pod would wait for ever."""
+    """Return the job's claim. claims: those with its labels. Raises ClusterError where a pod would never start."""
     name, status = job["metadata"]["name"], job.get("status") or {}
     if not claims:
         if status.get("progress") or condition(job, "Complete").get("status") == "True":
