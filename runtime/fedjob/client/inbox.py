@@ -136,7 +136,7 @@ class Inbox:
         """Record that the server has decided on the result of a task. stream: the newest one now."""
         if not result.HasField("rule"):  # else it is a task of this site, which may be among the receivers
             key = name(result.key)
-            # After an earlier round, later ones come again: the server has gone back to an older state.
+            # After an earlier round, later ones are repeated: the server has gone back to an older state.
             self._answered = {known: at for known, at in self._answered.items() if known[1] <= key[1]}
             self._answered[key] = stream
 
