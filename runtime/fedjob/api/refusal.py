@@ -32,19 +32,19 @@ _REASONS: Final = (
     ("WebhookDenied", re.compile("admission webhook")),
 )
 _TOPICS: Final = {  # what the words of a rule may be about
-    "labels": r"(?<!node )label",
-    "annotations": "annotation",
-    "pull secrets": "pull ?secret",
-    "image": r"image(?! ?pull)|registr",
-    "runtime class": "runtime ?class",
-    "node selector": "node ?(label )?selector",
-    "tolerations": "toleration",
-    "priority class": "priority ?class",
-    "queue": "queue",
-    "resources": r"\b(limits?|requests|cpu|memory|ephemeral)\b",
-    "storage class": "storage ?class",
-    "user": "runAs(User|Group)|fsGroup",
-    "sysctls": "sysctl",
+    "labels": re.compile(r"(?<!node )label", re.IGNORECASE),
+    "annotations": re.compile("annotation", re.IGNORECASE),
+    "pull secrets": re.compile("pull ?secret", re.IGNORECASE),
+    "image": re.compile(r"image(?! ?pull)|registr", re.IGNORECASE),
+    "runtime class": re.compile("runtime ?class", re.IGNORECASE),
+    "node selector": re.compile("node ?(label )?selector", re.IGNORECASE),
+    "tolerations": re.compile("toleration", re.IGNORECASE),
+    "priority class": re.compile("priority ?class", re.IGNORECASE),
+    "queue": re.compile("queue", re.IGNORECASE),
+    "resources": re.compile(r"\b(limits?|requests|cpu|memory|ephemeral)\b", re.IGNORECASE),
+    "storage class": re.compile("storage ?class", re.IGNORECASE),
+    "user": re.compile("runAs(User|Group)|fsGroup", re.IGNORECASE),
+    "sysctls": re.compile("sysctl", re.IGNORECASE),
 }
 
 
@@ -205,7 +205,7 @@ def _for_a_rule(words: str, fields: Fields) -> Iterator[str]:
     if rule is None and not re.search("PriorityClass|RuntimeClass|node label selector|tolerations", words):
         return
     said = rule[1] if rule else words
-    topics = [topic for topic, pattern in _TOPICS.items() if re.search(pattern, said, re.IGNORECASE)]
+    topics = [topic for topic, pattern in _TOPICS.items() if pattern.search(said)]
     known = {**fields.others, "resources": fields.resources}
     if re.match("(PATCH|POST) ", words):  # not a pod, which the Job controller creates, nor its template in a Job
         about_pods = words.startswith("POST jobs")
