@@ -36,6 +36,8 @@ def delete_namespace(admin: Kube, kubelet: Any, *, again: bool = False) -> None:
     admin.call("DELETE", names.NAMESPACE.path("", kubelet.namespace))
 
     def is_gone() -> bool:
+        for pod in (*kubelet.live(names.SERVER), *kubelet.live(names.CLIENT)):
+            kubelet.end(pod, 143)  # the Job controller's finalizer holds a pod until it has ended
         kubelet.bury()
         return admin.get(names.NAMESPACE, "", kubelet.namespace) is None
 
