@@ -25,12 +25,12 @@ from harness.registry import BASIC, HTPASSWD, registry, self_signed
 
 NAMES = ("operator", "server", "gateway", "runtime", "examples")
 WHEEL = f"fedjob-{__version__}-py3-none-any.whl"
+MONITORS = "metrics.scrapeFrom={monitoring}," + ",".join(
+    f"metrics.{kind}.enabled=true" for kind in ("serviceMonitor", "podMonitor", "prometheusRule")
+)
 EVERYTHING = {
-    "fedjob": (
-        "gateway.address=hub.example:443,kms.address=https://vault.example:8200,metrics.scrapeFrom={monitoring},"
-        "metrics.serviceMonitor.enabled=true,metrics.podMonitor.enabled=true"
-    ),
-    "fedjob-site": "joinCodeSecret=code",
+    "fedjob": f"gateway.address=hub.example:443,kms.address=https://vault.example:8200,{MONITORS}",
+    "fedjob-site": f"joinCodeSecret=code,{MONITORS}",
 }
 
 needs_registry = pytest.mark.skipif(
