@@ -18,7 +18,8 @@ def main() -> int:
     up = commands.add_parser("up", help="start a cluster, unless it runs already")
     up.add_argument("name")
     up.add_argument("--nodes", type=int, default=1, help="number of nodes; default: 1")
-    up.add_argument("--image", action="append", default=[], type=Path, help="OCI archive to import; may be repeated")
+    up.add_argument("--image", action="append", default=[], type=Path, help="image archive to import; may be repeated")
+    up.add_argument("--no-policies", dest="policies", action="store_false", help="do not enforce NetworkPolicies")
     down = commands.add_parser("down", help="remove a cluster")
     which = down.add_mutually_exclusive_group(required=True)
     which.add_argument("name", nargs="?")
@@ -27,16 +28,16 @@ def main() -> int:
     if given.command == "down":
         return _down(cluster.names() if given.all else [given.name])
     binaries = Path(os.environ.get("FEDJOB_CONTROL_PLANE", "."))
-    if why := host.lacking(binaries):
+    if why := host.lacking(binaries, policies=given.policies):
         print(why, file=sys.stderr)
         return 2
-    return _up(given.name, binaries, given.nodes, given.image)
+    return _up(given.name, binaries, given.nodes, given.image, policies=given.policies)
 
 
-def _up(name: str, binaries: Path, nodes: int, images: list[Path]) -> int:
+def _up(name: str, binaries: Path, nodes: int, images: list[Path], *, policies: bool) -> int:
     began = time.monotonic()
     try:
-        made = cluster.up(name, binaries, nodes)
+        made = cluster.up(name, binaries, nodes, policies=policies)
     except (ValueError, cluster.InUseError) as e:
         print(e, file=sys.stderr)
         return 2

@@ -98,9 +98,10 @@ class Cluster:
         return Path(self.admin.call("GET", f"/api/v1/persistentvolumes/{volume}")["spec"]["hostPath"]["path"])
 
 
-def up(name: str, binaries: Path, nodes: int = 1) -> Cluster:
+def up(name: str, binaries: Path, nodes: int = 1, *, policies: bool = True) -> Cluster:
     """Start a cluster that outlives this program. Return it, also if it runs already.
 
+    policies: whether it enforces NetworkPolicies.
     Raises ValueError for an invalid name or number of nodes, InUseError, and AssertionError if a component
     does not start.
     """
@@ -111,8 +112,8 @@ def up(name: str, binaries: Path, nodes: int = 1) -> Cluster:
                 raise ValueError(f"cluster {name} exists with {len(there.nodes)} nodes, not {nodes}; remove it first")
             return there
         _remove(name)
-        of = addresses.reserve(name, nodes)
-    return _start(_place(of, binaries, lasting=True))
+        of = _reserve(name, nodes)
+    return _start(_place(of, binaries, lasting=True), policies=policies)
 
 
 @contextlib.contextmanager
@@ -122,7 +123,7 @@ def running(name: str, binaries: Path, nodes: int = 1) -> Iterator[Cluster]:
     with _locked():
         _check_use(name)
         _remove(name)
-        made = _place(addresses.reserve(name, nodes), binaries, lasting=False)
+        made = _place(_reserve(name, nodes), binaries, lasting=False)
         made.plane.processes.claim()
     try:
         yield _start(made)
@@ -138,6 +139,14 @@ def down(name: str) -> bool:
     with _locked():
         _check_use(name)
         return _remove(name)
+
+
+def _reserve(name: str, nodes: int) -> Layout:
+    """Reserve addresses and create the bridge that all clusters share. Call it with the lock."""
+    of = addresses.reserve(name, nodes)
+    host.prepare()
+    network.create_bridge()
+    return of
 
 
 def _check_use(name: str) -> None:
@@ -200,9 +209,8 @@ def _plane(of: Layout, binaries: Path, processes: Processes) -> ControlPlane:
     return ControlPlane(of.folder, binaries, processes, of.inside, ETCD_PORT, PORT, users, more)
 
 
-def _start(made: Cluster) -> Cluster:
+def _start(made: Cluster, *, policies: bool = True) -> Cluster:
     of, plane = made.layout, made.plane
-    host.prepare()
     network.create(of)
     authority = plane.start((of.inside, of.control.address, f"kubernetes.default.svc.{addresses.DOMAIN}"))
     shutil.copy(plane.kubeconfig(ADMIN), made.kubeconfig)
@@ -218,7 +226,8 @@ def _start(made: Cluster) -> Cluster:
 
     for node in made.nodes:
         until(f"the node {node.name} to be ready", partial(ready, made, node), NODE_SECONDS)
-        firewall.start(of, node, plane, made.processes[node])
+        if policies:
+            firewall.start(of, node, plane, made.processes[node])
     until("DNS to be ready", lambda: dns.ready(made.admin, len(made.nodes)), NODE_SECONDS)
     (of.folder / _READY).touch()
     return made

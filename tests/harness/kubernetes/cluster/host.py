@@ -11,7 +11,7 @@ from pathlib import Path
 from harness import proc
 
 PROGRAMS = ("kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubelet", "kube-proxy", "kubectl", "helm",
-            "coredns", "local-path-provisioner", "kube-router")  # fmt: skip
+            "coredns", "local-path-provisioner")  # fmt: skip
 COMMANDS = ("etcd", "containerd", "runc", "conntrack", "iptables", "ipset", "nft", "ip", "nsenter", "umount")
 FILES = ("/usr/lib/cni/ptp", "/bin/busybox")
 
@@ -24,7 +24,7 @@ def prepare() -> None:
     os.environ["PATH"] = os.pathsep.join([*path, *(folder for folder in _SYSTEM if folder not in path)])
 
 
-def lacking(binaries: Path | None) -> str:
+def lacking(binaries: Path | None, *, policies: bool = True) -> str:
     """Return why this machine cannot run a cluster, "" if it can. binaries: the output of hack/control-plane."""
     prepare()
     if sys.platform != "linux" or os.geteuid() != 0:
@@ -33,7 +33,8 @@ def lacking(binaries: Path | None) -> str:
     absent += [path for path in FILES if not Path(path).exists()]
     if absent:
         return f"missing on this machine: {', '.join(absent)}; run `hack/packages cluster`"
-    built = [name for name in PROGRAMS if binaries is None or not (binaries / name).exists()]
+    programs = (*PROGRAMS, "kube-router") if policies else PROGRAMS
+    built = [name for name in programs if binaries is None or not (binaries / name).exists()]
     return f"not built: {', '.join(built)}; run `hack/control-plane {' '.join(built)}`" if built else ""
 
 

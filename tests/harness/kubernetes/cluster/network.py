@@ -21,12 +21,16 @@ def namespaces() -> set[str]:
     return {line.split()[0] for line in ip("netns", "list").splitlines()}
 
 
-def create(of: Layout) -> None:
-    """Create the network of the control plane, and for the first cluster the bridge."""
+def create_bridge() -> None:
+    """Create the bridge, unless another cluster has."""
     if WAN not in namespaces():
         ip("netns", "add", WAN)
         ip("-n", WAN, "link", "add", "wan", "type", "bridge")
         ip("-n", WAN, "link", "set", "wan", "up")
+
+
+def create(of: Layout) -> None:
+    """Create the network of the control plane."""
     control = of.control
     _add(of, control)
     ip("link", "add", of.wire, "type", "veth", "peer", "name", "host0", "netns", control.namespace)
