@@ -83,6 +83,8 @@ def plane(pytestconfig: pytest.Config) -> Iterator[ControlPlane]:
             install(admin, yaml.safe_load(path.read_text()))
         pytestconfig.stash[_PLANE] = made
         yield made
+        if kept := os.environ.get("FEDJOB_AUDIT"):  # for test_rights.py
+            shutil.copy(made.folder / "audit.log", Path(kept, f"{os.getpid()}.log"))
 
 
 def install(admin: Kube, definition: dict[str, Any]) -> None:

@@ -128,6 +128,7 @@ def message(job: Submitted) -> str:
     return f"{found.get('reason', '')}: {found.get('message', '')}"
 
 
+@pytest.mark.nightly  # the kubelet doubles its pause after each failed mount
 def test_a_script_reaches_what_a_private_authority_vouches_for_once_its_site_has_named_it(
     team: Cluster, send: Callable[[str, str], Submitted], store: str, trusting: None, tmp_path: Path
 ) -> None:

@@ -96,9 +96,7 @@ class ControlPlane:
 
     def audit(self, user: str) -> list[Any]:
         """Return a user's requests from the audit log, oldest first. It has none of the administrator."""
-        lines = (self.folder / "audit.log").read_text().splitlines()
-        events = [json.loads(line) for line in lines if line.endswith("}")]  # the last line may be incomplete
-        return [event for event in events if event["user"].get("username") == user]  # rejected tokens have no name
+        return requests_of(user, self.folder / "audit.log")
 
     def start(self, hosts: tuple[str, ...] = ()) -> certificates.Authority:
         """Start the processes. Return the CA once the API server is ready.
@@ -201,6 +199,13 @@ _AUDIT_POLICY = {
 # Pods have no node here. The pod garbage collector marks such pods as failed when they are deleted, before the test
 # can write their status.
 _NO_NODES = {"kube-controller-manager": ("--controllers=*,-pod-garbage-collector-controller",)}
+
+
+def requests_of(user: str, audit_log: Path) -> list[Any]:
+    """Return a user's requests from an audit log, oldest first."""
+    lines = audit_log.read_text().splitlines()
+    events = [json.loads(line) for line in lines if line.endswith("}")]  # the last line may be incomplete
+    return [event for event in events if event["user"].get("username") == user]  # rejected tokens have no name
 
 
 @contextlib.contextmanager

@@ -30,11 +30,6 @@ RBAC = "/apis/rbac.authorization.k8s.io/v1"
 ADMISSION = "/apis/admissionregistration.k8s.io/v1"
 
 
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Move the test of unused permissions to the end: it reads what all others have left in the audit log."""
-    items.sort(key=lambda item: item.path == Path(__file__).with_name("test_rights.py"))
-
-
 @pytest.fixture(scope="session", autouse=True)
 def rights(request: pytest.FixtureRequest) -> None:
     """Create the operator's namespace, and apply `operator/role.yaml` and `operator/admission.yaml`."""
