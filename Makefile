@@ -6,10 +6,10 @@ PIPENV := $(if $(WHEELS),PIP_FIND_LINKS="$(abspath $(WHEELS)) $$PIP_FIND_LINKS" 
 unexport PYTHONDONTWRITEBYTECODE  # tests start thousands of processes; each would compile every module
 
 .DEFAULT_GOAL := help
-.PHONY: help demo test test-gpu integration trainers nightly e2e docs wheel images release cluster-up cluster-down bench chaos fuzz mutants lint surface lock clean
+.PHONY: help demo cluster-demo cluster-demo-down test test-gpu integration trainers nightly e2e docs wheel images release cluster-up cluster-down bench chaos fuzz mutants lint surface lock clean
 
 help:  ## show this help
-	@grep -hE '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 14
+	@grep -hE '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 19
 
 # Reinstall only if declared or locked dependencies have changed.
 $(VENV)/.installed: pyproject.toml hack/constraints.txt
@@ -22,6 +22,12 @@ $(VENV)/.trainers: $(VENV)/.installed
 
 demo: $(VENV)/.installed  ## train a model on MNIST with three hospitals as local processes
 	$(VENV)/bin/fedjob run examples/mnist/job.yaml
+
+cluster-demo:  ## train the same model on Kubernetes: on a new cluster, or with CONTEXT=NAME [REGISTRY=HOST/PATH] on yours
+	$(PIPENV) hack/cluster-demo up
+
+cluster-demo-down:  ## remove the cluster of the demo, or with CONTEXT=NAME the demo from your cluster
+	hack/cluster-demo down
 
 test: $(VENV)/.installed  ## run linters, type checks and the quick tests
 	hack/test $(VENV)/bin
@@ -55,7 +61,7 @@ wheel: $(VENV)/.installed  ## build a wheel in build/wheel
 	$(PY) -m pip wheel --quiet --disable-pip-version-check --no-deps --wheel-dir build/wheel .
 	@ls build/wheel/*.whl
 
-images:  ## build the images in build/images: make images ACCELERATOR=cuda
+images:  ## build the images in build/images: make images ACCELERATOR=cuda PLATFORM=linux/arm64
 	hack/images
 
 release:  ## push the images and charts to a registry: make release REGISTRY=registry.example.com/team

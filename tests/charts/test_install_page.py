@@ -58,14 +58,12 @@ def test_every_block_is_valid_shell(block: str) -> None:
 
 
 def test_each_kind_of_cluster_has_a_block_that_loads_all_images_and_sets_the_registry() -> None:
-    assert set(_clusters()) == {"kind", "k3s", "EKS"}
+    assert set(_clusters()) == {"kind", "k3s", "registry"}
     assert set((ROOT / "hack" / "images").read_text().partition("${*:-")[2].partition("}")[0].split()) == BUILT
     for name, block in _clusters().items():
-        [names] = re.findall(r"for name in (.*); do", block)
+        [names] = re.findall(r"(?:for name in|build/images) ([a-z ]+)", block)
         assert set(names.split()) == BUILT, name
-        assert "build/images/$name.oci.tar" in block
         assert len(re.findall(r"^REGISTRY=", block, re.M)) == 1
-    assert f":{__version__}\n" in _clusters()["EKS"]
 
 
 def test_the_example_can_use_an_image_from_a_registry() -> None:

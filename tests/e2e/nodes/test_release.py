@@ -6,8 +6,7 @@ import json
 import os
 import subprocess
 import sys
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
@@ -17,33 +16,16 @@ from fedjob import __version__
 from fedjob_operator.names import POD
 from harness.kubernetes import pages
 from harness.kubernetes.cluster import job_fixture, remote_site
-from harness.kubernetes.cluster.cluster import Cluster, running
+from harness.kubernetes.cluster.cluster import running
 from harness.kubernetes.cluster.images import Images
+from harness.kubernetes.cluster.node_registry import on_the_node
 from harness.kubernetes.cluster.remote_site import NAMESPACE, SITE_GUIDE, RemoteSite
 from harness.kubernetes.helm import ROOT, Helm
-from harness.kubernetes.kube import until
-from harness.kubernetes.processes import Processes
 from harness.registry import BASIC, HTPASSWD, PASSWORD, USER, registry, self_signed
 
 from .conftest import NAME
 
 RELEASE_GUIDE, MIRROR_GUIDE = "guides/hub-admin/release.md", "guides/site-admin/mirror.md"
-
-
-@contextmanager
-def on_the_node(cluster: Cluster, folder: Path, address: str) -> Iterator[None]:
-    """Serve the registry of a folder at the same address in the node's network, where containerd expects no TLS."""
-    config = json.loads((folder / "config.yml").read_text())
-    own = folder / "node"
-    own.mkdir()
-    (own / "config.yml").write_text(json.dumps({**config, "http": {"addr": address}}))
-    processes = Processes(own, cluster.nodes[0].enter)
-    processes.start("docker-registry", "serve", str(own / "config.yml"))
-    try:
-        until("the registry to listen", lambda: "listening on" in (own / "docker-registry.log").read_text())
-        yield
-    finally:
-        processes.stop()
 
 
 @pytest.mark.nightly
