@@ -133,7 +133,7 @@ def _has(item: Mapping[str, Any], kind: str, key: str, name: str, amount: str | 
     try:
         return amount is None or number(own) == number(amount)
     except ValueError:
-        return own == amount
+        return bool(own == amount)
 
 
 def _advice(words: str, fields: Fields) -> Iterator[str]:

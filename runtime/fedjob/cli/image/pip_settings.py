@@ -43,7 +43,7 @@ def secrets(environment: Mapping[str, str], lines: Iterable[str]) -> dict[str, b
 
 def _configured(environment: Mapping[str, str], home: Path) -> Iterator[tuple[str, str]]:
     """Yield the settings in pip's configuration files, the strongest last."""
-    folders = ["/etc/xdg/pip", "/etc", home / ".pip", home / "Library/Application Support/pip"]
+    folders: list[str | Path] = ["/etc/xdg/pip", "/etc", home / ".pip", home / "Library/Application Support/pip"]
     folders += [Path(environment.get("XDG_CONFIG_HOME") or home / ".config", "pip"), environment.get("VIRTUAL_ENV", "")]
     paths = [*(Path(folder, "pip.conf") for folder in folders if folder), Path(environment.get("PIP_CONFIG_FILE", ""))]
     parser = configparser.RawConfigParser()
