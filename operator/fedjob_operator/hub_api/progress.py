@@ -8,12 +8,13 @@ from __future__ import annotations
 
 import math
 import re
+from dataclasses import replace
 from datetime import datetime
 from typing import Any
 
 from fedjob.api.endings import SCRIPT_ENDED
 from fedjob.api.limits import HUB_METRICS, HUB_REPORT, NAME, STATUS_WARNINGS, WARNING_TEXT
-from fedjob.telemetry.records import Contribution, Status
+from fedjob.telemetry.records import Contribution, Progress, Status
 from fedjob.text.sanitize import one_line
 
 from .. import names
@@ -37,7 +38,7 @@ def manifest(job: Raw, report: Status, now: datetime) -> Manifest:
     now: when the report arrived. The first report of a round sets the round's time.
     """
     before: Raw = (job.get("status") or {}).get("progress") or {}
-    progress = report.progress
+    progress = _progress(report, before)
     word = _is_word(report.reason)  # a stop condition that was met is a sentence
     said = report.message if word else "; ".join(filter(None, (report.reason, report.message)))
     told: dict[str, Any] = {
@@ -77,6 +78,14 @@ def manifest(job: Raw, report: Status, now: datetime) -> Manifest:
         "metadata": {part: job["metadata"][part] for part in ("namespace", "name", "uid", "resourceVersion")},
         "status": status,
     }
+
+
+def _progress(report: Status, before: Raw) -> Progress:
+    """Return the progress to show. A restarted server reports no rounds until it has read its checkpoint."""
+    if report.progress.completed_rounds or not before.get("completedRounds"):
+        return report.progress
+    rounds = before["completedRounds"]
+    return replace(report.progress, current_round=before.get("currentRound", rounds), completed_rounds=rounds)
 
 
 def _sites(report: Status) -> list[dict[str, Any]]:

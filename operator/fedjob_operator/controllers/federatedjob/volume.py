@@ -23,7 +23,7 @@ CONDITION = "VolumeReady"
 def completed_rounds(job: Raw) -> int | None:
     """Return the most rounds that a server of the job has reported, None if none has begun to train.
 
-    The first report of a restarted server has no rounds, so each restart records them in status.server.
+    A server may go back to an older checkpoint, so each restart records the rounds in status.server.
     """
     status: Raw = job.get("status") or {}
     reported = int((status.get("progress") or {}).get("completedRounds") or 0)

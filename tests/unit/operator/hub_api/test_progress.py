@@ -103,3 +103,9 @@ def test_the_time_of_a_round_is_that_of_the_first_report_of_it() -> None:
     assert manifest(after(REPORT), next_round, later)["status"]["progress"]["lastRoundTime"] == "2030-01-01T00:01:00Z"
     none_yet = replace(REPORT, progress=replace(REPORT.progress, completed_rounds=0))
     assert "lastRoundTime" not in manifest(JOB, none_yet, NOW)["status"]["progress"]
+
+
+def test_the_rounds_stay_while_a_restarted_server_has_not_read_its_checkpoint() -> None:
+    restarted = replace(REPORT, progress=Progress(0, 0, 10))
+    shown = manifest(after(REPORT), restarted, NOW + timedelta(minutes=1))["status"]["progress"]
+    assert (shown["completedRounds"], shown["percent"], shown["lastRoundTime"]) == (3, 30, "2030-01-01T00:00:00Z")
