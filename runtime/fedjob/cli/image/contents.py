@@ -30,9 +30,14 @@ _DATA_FOLDERS = frozenset({"data", "dataset", "datasets"})
 _CONFIGURATION_FOLDERS = frozenset({"conf", "config", "configs"})
 _MAX_CONFIGURATION_BYTES = 64 * 1024
 _MAX_JSON_FILES = 10  # in one folder; more look like one for each patient
-_SECRET_NAME = re.compile(r"\.env.*|.*\.env|\.netrc|\.pypirc|\.git-credentials|pip\.(conf|ini)|.*\.(p12|pfx|jks)")
+_SECRET_NAME = re.compile(
+    r"\.env.*|.*\.env|\.netrc|\.pypirc|\.git-credentials|pip\.(conf|ini)|kaggle\.json|.*\.(p12|pfx|jks)"
+)
 _SECRET_CONFIGURATION = re.compile(r"secret|credential|password|kubeconfig|\b(token|auth|keys?)\.")
-_PASSWORD_IN_URL = re.compile(rb"://[^/\s:@]*:[^/\s@${]+@")
+_PASSWORD = re.compile(
+    rb"://[^/\s:@]*:[^/\s@${]+@|(?:passw(?:or)?d|(?:api|secret|access)[_-]?(?:key|token))[\"']?[ \t]*[:=][ \t]*[\"']?\w\S{5}",
+    re.IGNORECASE,
+)
 _SECRET_TEXT = re.compile(rb"-----BEGIN [A-Z ]*PRIVATE KEY-----[\sa-z\\]*[A-Za-z0-9+/]{20}|client-key-data:\s+\w")
 
 
@@ -137,8 +142,8 @@ def _is_secret_name(name: str) -> bool:
 
 
 def _has_password(path: Path) -> bool:
-    """Whether a configuration file has a URL with a password."""
-    return path.suffix in _CONFIGURATION and path.is_file() and bool(_PASSWORD_IN_URL.search(path.read_bytes()))
+    """Whether a configuration file has a password or an API key, as a value or in a URL."""
+    return path.suffix in _CONFIGURATION and path.is_file() and bool(_PASSWORD.search(path.read_bytes()))
 
 
 def _holds_secret(path: Path) -> bool:

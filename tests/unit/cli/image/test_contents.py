@@ -43,6 +43,13 @@ def test_what_may_be_data_is_named_and_goes_in_only_when_asked_for(project, file
     assert sorted(contents(folder, next(iter(files)).partition("/")[0]).not_code) == sorted(files)
 
 
+def test_configuration_with_a_password_stays_out(project):
+    harmless = {"model.yaml": 'pad_token: "[PAD]"\npassword: ${DB_PASSWORD}\napi_key: null\n'}
+    secret = {"db.yaml": "password: hunter22", "app.json": '{"apiKey": "0123456789"}', "kaggle.json": "{}"}
+    found = contents(project(harmless | secret))
+    assert (list(found.files), sorted(found.left_out[SECRET])) == (list(harmless), sorted(secret))
+
+
 def test_keys_stay_out_even_if_a_pattern_matches_them(project):
     folder = project({"a/account.json": f'{{"key": "{KEY}"}}', "a/.env": "A=1", "a/id": KEY, "secrets.yaml": "a: 1"})
     project({"tox.ini": "index = https://me:password@example.com"})
