@@ -194,7 +194,7 @@ def _for_limit_ranges(words: str, fields: Fields) -> Iterator[str]:
         yield f"set {field} to at {'most' if found['side'] == 'maximum' else 'least'} {found['amount']}"
     for found in _RATIO.finditer(words):
         name = found["name"]
-        yield f"set {fields.resources}.limits.{name} to at most {found['amount']} times requests.{name}"
+        yield f"set {fields.resources}.limits.{name} to at most {float(number(found['amount'])):g} times requests.{name}"
     for found in _ABOVE_DEFAULT.finditer(words):
         yield f"set {fields.resources}.limits.{found['name']} to at least the request"
 

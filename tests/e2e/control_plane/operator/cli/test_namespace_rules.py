@@ -77,7 +77,7 @@ def test_a_refused_server_is_corrected_and_its_reader_passes_the_same_rules(
     quota(admin, namespace, "no-deadlines", {"pods": "0"}, scopes=["Terminating"])
     start_operator("--job-pods", json.dumps({"labels": {"team": "a"}}))
     job, model = submit(), volume / "run" / "model.safetensors"
-    told(job, "LimitRange tight: ", "set spec.server.resources.limits.memory to at most 1500m times requests.memory")
+    told(job, "LimitRange tight: ", "set spec.server.resources.limits.memory to at most 1.5 times requests.memory")
     job.edit(server={"resources": {"limits": {"memory": "512Mi", "cpu": "500m"}}})
     finished(kubelet, admin, job, namespace, file_digest(model))
     with Hands(admin, namespace) as hands:
