@@ -368,11 +368,9 @@ spec:
                     description: Version of the chart.
                     type: string
                     maxLength: 64
-                    default: ''
                   plainHttp:
                     description: Whether its registry has no TLS.
                     type: boolean
-                    default: false
                   image:
                     description: Values of operator.image that the site must set.
                     type: object

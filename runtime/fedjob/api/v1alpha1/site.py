@@ -158,8 +158,8 @@ class SiteChart(Part):
     reference: ImageName | None = Field(
         default=None, description="Address of the chart, oci://…. Unset if the hub was installed from a clone."
     )
-    version: str = Field(default="", max_length=64, title="text", description="Version of the chart.")
-    plain_http: bool = Field(default=False, description="Whether its registry has no TLS.")
+    version: str | None = Field(default=None, max_length=64, title="text", description="Version of the chart.")
+    plain_http: bool | None = Field(default=None, description="Whether its registry has no TLS.")
     image: dict[DnsLabel, ImageName] = Field(
         default_factory=dict, max_length=4, description="Values of operator.image that the site must set."
     )

@@ -17,15 +17,16 @@ def instructions(chart: SiteChart, installed: str | None = None) -> list[str]:
 
     installed: the version of a site that has been connected.
     """
+    version = chart.version or ""
     if chart.reference:
-        where, source = "in any folder", _source(chart, chart.version)
+        where, source = "in any folder", _source(chart, version)
         definitions = [
             f"helm pull {source}",
-            f"tar -xzf {shlex.quote(f'fedjob-site-{chart.version}.tgz')}",
+            f"tar -xzf {shlex.quote(f'fedjob-site-{version}.tgz')}",
             "kubectl apply --server-side -f fedjob-site/files/crds/",
         ]
     else:
-        where, source = f"in a clone of fedjob {chart.version}".rstrip(), _source(chart, "")
+        where, source = f"in a clone of fedjob {version}".rstrip(), _source(chart, "")
         definitions = ["kubectl apply --server-side -f crds/sitejobs.yaml -f crds/sitepolicies.yaml"]
     image = [f"--set-string {shlex.quote(f'operator.image.{key}={value}')}" for key, value in chart.image.items()]
     install = [f"helm install {_RELEASE} {source} -n {_NAMESPACE} --create-namespace", *image, _CODE]
