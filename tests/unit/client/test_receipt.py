@@ -20,7 +20,7 @@ def at_work(connection: Any) -> Client:
     joined = Client.__new__(Client)
     joined.config = cast(Any, SimpleNamespace(site="a", include=()))
     joined.closed, joined.group, joined._connection = False, None, connection
-    joined._workflow_runs, joined._offers_later = True, False
+    joined._workflow_runs, joined._offers_later, joined._unchecked_gpu = True, False, ""
     joined._not_final = joined._offered = joined._task = joined._model = None
     return joined
 

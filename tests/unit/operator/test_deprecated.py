@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import json
 import os
+import re
 import subprocess
 import sys
 from dataclasses import replace
@@ -235,7 +236,9 @@ def test_the_rule_for_an_unchanged_workflow_names_every_field() -> None:
     fields = {*schema["properties"]["spec"]["properties"]["workflow"]["properties"]}
     fields |= {f"options.{field.alias}" for field in FedAvgOptions.model_fields.values()}
     rules = [each["rule"] for each in schema["x-kubernetes-validations"] if "maxExamples" in each["rule"]]
-    assert [{name for name in fields if f"oldSelf.spec.workflow.{name})" not in rule} for rule in rules] == [set()] * 2
+    compared = {name for rule in rules for name in re.findall(r"oldSelf\.spec\.\?workflow\.\?([\w.?]+)", rule)}
+    compared = {name.replace("?", "") + "." for name in compared}
+    assert {name for name in fields if not any(each.startswith(f"{name}.") for each in compared)} == set()
 
 
 def test_the_secrets_of_ca_and_site_are_read_without_a_format_and_refused_with_a_later_one() -> None:

@@ -169,10 +169,10 @@ def test_a_site_cannot_end_the_job_by_a_rule_that_the_job_does_not_have() -> Non
 
 
 def test_the_quorum_needs_enough_sites_and_every_required_one() -> None:
-    away = SiteView("c", False, "Starting", "Pending", "x" * 200)
+    away = SiteView("c", False, "Starting", "Pending", f"approve {'x' * 200}")
     two = [GOOD, replace(GOOD, name="b")]
     assert sites.quorum(2, two) == State("True", "Reached", "2 of 2 sites connected, 2 needed")
-    said = f"2 of 3 sites connected, 2 needed; missing: c (Pending: {'x' * 120})"
+    said = "2 of 3 sites connected, 2 needed; missing: c (Pending: approve …)"  # half a digest would look whole
     assert sites.quorum(2, [*two, away]) == State("True", "Reached", said)
     assert sites.quorum(2, [*two, replace(away, required=True)]).status == "False"
     bare = SiteView("c", False, "Starting")
