@@ -28,7 +28,7 @@ _FILE_VARIABLES = {
 }
 _MACHINES = {"amd64": "x86_64", "arm64": "aarch64"}
 _BUILT_FOR_ONE_TORCH = ("torchvision", "torchaudio")
-_TORCH_INDEX = "--extra-index-url https://download.pytorch.org/whl/cpu"
+_TORCH_INDEX = "https://download.pytorch.org/whl/cpu"
 
 
 def main(step: str) -> None:
@@ -108,7 +108,8 @@ def _install(before: dict[str, str], *arguments: str) -> None:
     _check_import("fedjob.client.client", "change the versions that replace those of the base image")
     for name in _BUILT_FOR_ONE_TORCH:
         if after.get(name) and any(after.get(each) != before.get(each) for each in (name, "torch")):
-            _check_import(name, f"it must come from the same index as torch {after.get('torch')}, e.g. {_TORCH_INDEX}")
+            links = f"--find-links {_TORCH_INDEX}/{name}/"
+            _check_import(name, f"it must come from the same index as torch {after.get('torch')}, e.g. {links}")
 
 
 def _check_import(module: str, remedy: str) -> None:
