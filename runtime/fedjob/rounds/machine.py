@@ -51,6 +51,7 @@ from .quorum import Closed, NotMet, Votes, Wait, decide
 from .task import TaskKey, TaskState
 
 _TICK_SECONDS = 10.0  # of a round's running time that a killed server may lose
+_LEFT_OUT = Absence("PeerLost", str(REVOKED))
 _NOT_ADMITTED = JobResult("Failed", "NotAdmitted", REVOKED.message)
 
 
@@ -275,6 +276,7 @@ class Machine:
             self._settle(task, name, "Answered")
             self._counts(task, name)
         self._exclude_revoked(task)
+        self._include_readmitted(task, now)
         for name in sorted(task.sites):
             site = self.sites[name]
             if site.stream is not None:
@@ -404,7 +406,16 @@ class Machine:
             if task.is_unused(name) and self._kinds[task.key.kind].trains:
                 self.sites[name].uncount(task.key.round)
             if task.is_unused(name) or task.waits_for(name):
-                self._out(task, name, Absence("PeerLost", str(REVOKED)))
+                self._out(task, name, _LEFT_OUT)
+
+    def _include_readmitted(self, task: TaskState, now: float) -> None:
+        """Ask sites again that were revoked before a restart and are admitted now, if the task fails without them."""
+        back = sorted(name for name, why in task.out.items() if why == _LEFT_OUT and name not in self.revoked)
+        if not back or task.closed or task.rule is None:
+            return
+        if isinstance(decide(task.rule, self.votes(task, now), self.running(task, now)), NotMet):
+            self._journal(task.key.round, "lost", ask=task.key.entry, sites=back)
+            task.reopen(back, self.elapsed(task.key.round, now))
 
     def _counts(self, task: TaskState, name: str) -> None:
         if self._kinds[task.key.kind].trains and not task.key.sender:

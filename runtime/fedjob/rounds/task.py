@@ -86,7 +86,8 @@ class TaskState:
             self.arrivals.pop(site, None)
 
     def reopen(self, lost: Collection[str], since: float) -> None:
-        """Wait again for the sites whose results are lost."""
+        """Wait again for the sites whose results are lost, or that were left out."""
+        self.out = {site: why for site, why in self.out.items() if site not in lost}
         self.answered = {site: upload for site, upload in self.answered.items() if site not in lost}
         self.closed, self.since = False, since
 
