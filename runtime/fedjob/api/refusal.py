@@ -152,7 +152,7 @@ def _advice(words: str, fields: Fields) -> Iterator[str]:
     elif found := _EXCEEDED.search(words):
         keys = [each.partition("=")[0] for each in found[2].split(",")]
         lower = " and ".join(dict.fromkeys(filter(None, (_field(key, fields) for key in keys))))
-        first = f"lower {lower}" if lower else "delete jobs that are no longer needed"
+        first = f"lower {lower}" if lower else "delete such objects that are no longer needed"
         yield f"for ResourceQuota {found[1]}, {first}, or raise {' and '.join(keys)} in its spec.hard"
     elif "insufficient quota to match these scopes" in words:
         yield f"add a ResourceQuota with these scopes, or change {fields.others.get('priority class', 'those it has')}"

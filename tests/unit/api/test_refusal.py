@@ -24,7 +24,7 @@ RANGES = [
     ("exceeded quota: q, requested: limits.ephemeral-storage=2Gi,pods=1, used: x", SERVER,
      "lower spec.server.resources.limits.ephemeral-storage, or raise limits.ephemeral-storage and pods in"),
     ("exceeded quota: q, requested: ssd.storageclass.storage.k8s.io/requests.storage=20Gi, used: x", SERVER, "lower spec.server.storage.size,"),
-    ("exceeded quota: q, requested: count/jobs.batch=1, used: x", SERVER, "delete jobs that are no longer needed, or raise count/jobs.batch"),
+    ("exceeded quota: q, requested: count/jobs.batch=1, used: x", SERVER, "delete such objects that are no longer needed, or raise count/jobs.batch"),
     ("insufficient quota to match these scopes: [{PriorityClass In [high]}]", SERVER, "spec.server.scheduling.priorityClassName"),
     ('violates PodSecurity "baseline:v1.30": forbidden sysctls (net.ipv4.tcp_rmem)', SERVER, "jobs.tcpBufferMiB"),
     ('violates PodSecurity "restricted:latest": container "mesh"', CLIENT, "label pod-security.kubernetes.io/enforce"),

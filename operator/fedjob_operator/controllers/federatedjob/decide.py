@@ -219,6 +219,8 @@ def _run(case: Context, memory: PersistedState, accepted: State) -> Plan:
     create += (_run_of(of, memory.server.run, ready, first=first),) if server.start and not replaced else ()
     outdated = [_gone(case, job.name, job.uid) for job in replacement.outdated(of, case.seen, memory.server.run, ready)]
     delete = [*_old_runs(case, memory), *(_active(case) if without else outdated)]
+    if in_the_way := replacement.in_the_way(case.seen, memory.server.run):
+        create, delete = (), [_gone(case, job.name, job.uid) for job in in_the_way]
     if replaced:  # pods hold a claim even after their end
         delete = [_gone(case, job.name, job.uid) for job in case.seen.server_jobs if not job.leaving]
     again = soonest(_issue_seconds(case) if issue else None if without else _renewal(case), server.again,

@@ -41,3 +41,9 @@ def outdated(of: ServerContext, seen: Observed, run: int, ready: State) -> list[
         limited = server.job(replace(of, limits_initial_model=True), run)
         found += [job] if is_outdated(job, server_job(of, run, ready), limited) else []
     return found
+
+
+def in_the_way(seen: Observed, run: int) -> list[BatchJob]:
+    """Return the Jobs of earlier runs, which stay for their logs, if a quota of Jobs has no room for the next one."""
+    full = "count/jobs.batch" in seen.last_error
+    return [job for job in seen.server_jobs if full and job.run < run and job.finished and not job.leaving]

@@ -62,6 +62,21 @@ def test_a_missed_start_deadline_names_the_api_servers_refusal(world: Any) -> No
     assert "exceeded quota: small" in conditions(world, key)["Admitted"][2]
 
 
+def test_the_previous_run_makes_room_in_a_quota_of_jobs(world: Any) -> None:
+    def runs() -> list[str]:
+        return sorted(name[-2:] for kind, _, name in world.objects if kind == names.JOB.name and name[-2] == "s")
+
+    key = world.submit()
+    world.up(key)
+    world.end_pod(world.pods(SERVER)[0], 70, "out of luck")
+    world.settle()
+    wait(world, 100)
+    assert runs() == ["s1", "s2"]
+    world.store.last_error[key] = "POST jobs: 403 Forbidden: exceeded quota: q, requested: count/jobs.batch=1"
+    wait(world, 1)
+    assert runs() == ["s2"]
+
+
 def test_a_missed_start_deadline_names_the_missing_sites(world: Any) -> None:
     world.add_site("b", namespace="hospital-b")
     key = world.submit(startDeadlineSeconds=100)
