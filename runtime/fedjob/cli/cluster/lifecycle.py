@@ -87,6 +87,9 @@ async def pause(cluster: Connection, name: str, *, suspend: bool) -> int:
     body = {"metadata": {"uid": job["metadata"]["uid"]}, "spec": {"suspend": suspend}}
     path, query = FEDERATED_JOB.path(namespace, name), [("fieldManager", FIELD_MANAGER)]
     await cluster.call("PATCH", path, what, query=query, body=body, content=MERGE)
+    if absent := await neglect(cluster, job):
+        say(f"{absent}\n{name} is {'suspended' if suspend else 'resumed'} only when an operator runs again", err=True)
+        return 0
     say(
         _paused(job, name, namespace)
         if suspend
@@ -115,7 +118,15 @@ async def delete(cluster: Connection, name: str, confirm: Callable[[str], bool])
     except ApiFailure as e:
         if e.status not in (404, 409):  # deleted already, or replaced by another job of this name
             raise
-    say(f"federatedjob.fedjob.dev/{name} deleted from namespace {namespace}; its pods stop within 30 s")
+    deleted = f"federatedjob.fedjob.dev/{name} deleted from namespace {namespace}"
+    if absent := await neglect(cluster, job):
+        say(deleted)
+        say(
+            f"{absent}\nits scripts may keep running until an operator runs again, or each site deletes its SiteJob",
+            err=True,
+        )
+    else:
+        say(f"{deleted}; its pods stop within 30 s")
     return 0
 
 

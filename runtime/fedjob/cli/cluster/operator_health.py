@@ -1,7 +1,7 @@
 """Detection of a missing operator, without which a job makes no progress and no status can say so.
 
 There are two signs, both timed by the API server's clock: a job whose latest change no operator has observed, and an
-expired Lease of the operator, which the chart makes readable to all users.
+expired or missing Lease of the operator, which the chart makes readable to all users.
 """
 
 from __future__ import annotations
@@ -34,8 +34,10 @@ async def neglect(cluster: Connection, job: Raw) -> str:
         return ""
     try:
         lease = await cluster.get(LEASE.path(namespace, OPERATOR_LEASE), "get the operator's Lease")
-    except (ApiFailure, Unreachable):
-        return ""  # not readable, or not at the moment
+    except ApiFailure as e:
+        return removed(namespace) if e.status == 404 else ""  # else not readable
+    except Unreachable:
+        return ""
     return lapsed(lease, cluster.now())
 
 
@@ -58,6 +60,11 @@ def unseen(job: Raw, waited: float, namespace: str) -> str:
         f"no operator has picked up {metadata['name']} for {seconds_text(waited)}: none is running, or none watches "
         f"namespace {metadata['namespace']}; an administrator can check with: {where}"
     )
+
+
+def removed(namespace: str) -> str:
+    """Return the message for an operator whose Lease is gone, as it is with its namespace."""
+    return f"no operator runs in namespace {namespace} any more, so this status is out of date; reinstall the hub"
 
 
 def lapsed(lease: Raw, now: float) -> str:

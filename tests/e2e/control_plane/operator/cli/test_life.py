@@ -16,7 +16,7 @@ from e2e.control_plane.operator.conftest import sites_of
 from fedjob_operator import names
 from fedjob_operator.names import SERVER
 from harness.kubernetes.api_proxy import Answer, Cut, Truncate
-from harness.kubernetes.control_plane import SCIENTIST, ControlPlane
+from harness.kubernetes.control_plane import ADMIN, SCIENTIST, ControlPlane
 
 pytestmark = pytest.mark.timeout(CLI_SECONDS)
 
@@ -163,6 +163,18 @@ def test_a_watch_ends_when_the_job_is_deleted(
     place = ("--kubeconfig", config, "-n", namespace)
     assert fedjob("status", "digits", "--watch", *place, code=3, where=False).stderr == "digits was deleted\n"
     deletes.join()
+
+
+def test_commands_say_that_the_hubs_namespace_is_gone(
+    submit: Any, fedjob: Fedjob, admin: Any, plane: ControlPlane
+) -> None:
+    job = submit()
+    status = {"status": {"observedGeneration": 1, "operatorNamespace": "gone"}}
+    admin.patch(names.FEDERATED_JOB, job.namespace, job.name, status, "/status")
+    place = ("--kubeconfig", str(plane.kubeconfig(ADMIN)), "-n", job.namespace)
+    cancelled = fedjob("cancel", job.name, "--yes", *place, where=False)
+    assert "no operator runs in namespace gone" in cancelled.stderr
+    assert "30 s" not in cancelled.stdout
 
 
 def test_errors_are_one_line(
