@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import os
 import subprocess
 
@@ -23,6 +24,10 @@ def make(target, folder, **variables):
     subprocess.run(["make", target], cwd=ROOT, env=environment, check=True)
 
 
+def digest(folder):
+    return hashlib.sha256((folder / "mnist.safetensors").read_bytes()).hexdigest()
+
+
 @pytest.fixture(scope="module")
 def expected(tmp_path_factory):
     return job_fixture.local_model(job_fixture.EXAMPLE, tmp_path_factory.mktemp("local"))
@@ -33,7 +38,7 @@ def test_the_demo_creates_a_cluster_and_removes_it(binaries, expected, tmp_path)
         make("cluster-demo", tmp_path)
     finally:
         make("cluster-demo-down", tmp_path)
-    assert (tmp_path / "mnist.safetensors").read_bytes() == expected
+    assert digest(tmp_path) == expected
     assert "fedjobdemo" not in clusters.names()
 
 
@@ -50,6 +55,6 @@ def test_the_demo_runs_twice_on_a_named_cluster_and_leaves_it_as_it_was(binaries
             for _ in range(2):
                 (tmp_path / "mnist.safetensors").unlink(missing_ok=True)
                 make("cluster-demo", tmp_path, REGISTRY=f"{address}/demo", IMAGES=str(images.folder), **named)
-                assert (tmp_path / "mnist.safetensors").read_bytes() == expected
+                assert digest(tmp_path) == expected
         make("cluster-demo-down", tmp_path, **named)
         assert objects() == before
