@@ -41,6 +41,7 @@ def test_jobs_under_faults_end_with_the_same_bytes(tmp_path: Path) -> None:
     assert report.struck > FAULTS // 2, said.getvalue()
 
 
+@pytest.mark.nightly
 @pytest.mark.timeout(300)
 def test_a_full_disk_only_delays_a_job(tmp_path: Path) -> None:
     """Skipped on machines that cannot mount a disk."""

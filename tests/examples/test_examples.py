@@ -82,6 +82,7 @@ def trained(net: ModuleType, images: np.ndarray, digits: np.ndarray, seed: tuple
     return model.state_dict()
 
 
+@pytest.mark.nightly
 def test_a_repeated_mnist_round_gives_the_same_bytes(mnist):
     _, net, images, digits = mnist
     rows = np.random.default_rng(0).permutation(5000)[:320]

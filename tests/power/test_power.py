@@ -31,7 +31,7 @@ def undisturbed(tmp_path_factory: pytest.TempPathFactory) -> str:
     return file_digest(folder / "run" / final_model.MODEL_FILE)
 
 
-@pytest.mark.parametrize("kept", KEPT)
+@pytest.mark.parametrize("kept", [pytest.param(k, marks=() if k == "some" else pytest.mark.nightly) for k in KEPT])
 def test_a_power_failure_at_any_change_costs_only_some_rounds(
     kept: Kept, power: PowerDisk, tmp_path: Path, undisturbed: str
 ) -> None:

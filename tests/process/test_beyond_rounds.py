@@ -8,6 +8,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 import numpy as np
+import pytest
 
 from fedjob.client.client import Client
 
@@ -45,6 +46,7 @@ while fedjob.receive(into=weights):
 """
 
 
+@pytest.mark.nightly
 def test_an_update_outlives_rounds_a_killed_server_and_an_interrupted_run(
     new_job: Callable[..., Job], until: Callable[..., Any]
 ) -> None:

@@ -225,6 +225,7 @@ note("optimized", sys.flags.optimize)
 """
 
 
+@pytest.mark.nightly
 def test_all_processes_of_a_site_get_the_same_torch_model(new_job: Callable[..., Job]) -> None:
     trainer = {"command": ["python", "-u", "-O", "-X", "utf8", "-m", "train"], "processesPerNode": 2}
     job = new_job(TORCH_SCRIPT, "a", workflow={"rounds": 2}, trainer=trainer)
@@ -265,6 +266,7 @@ while fedjob.is_running():
 """
 
 
+@pytest.mark.nightly
 def test_exchanging_differences_gives_the_same_model_up_to_rounding(new_job: Callable[..., Job]) -> None:
     models = []
     for exchange in ("Full", "Diff"):

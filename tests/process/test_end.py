@@ -115,6 +115,7 @@ def lives(run: Hosted, environment: Callable[[int], dict[str, str]]) -> int:
     return count
 
 
+@pytest.mark.nightly
 def test_a_job_that_stopped_early_ends_once_wherever_its_server_is_killed(
     host: Callable[..., Hosted], tmp_path: Path
 ) -> None:

@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import numpy as np
+import pytest
 
 from fedjob.model import FLModel
 from fedjob.wire import wire_pb2 as wire
@@ -71,6 +72,7 @@ def test_a_job_that_no_site_evaluates_is_complete(host: Callable[..., Hosted], u
     assert hosted.history[-1].metrics == {}
 
 
+@pytest.mark.nightly
 def test_a_job_whose_time_is_over_while_it_is_evaluated_is_complete(host: Callable[..., Hosted]) -> None:
     hosted, a, _ = trained(host, activeDeadlineSeconds=scale(10))
     a.task("Evaluate")

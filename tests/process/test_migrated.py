@@ -44,6 +44,7 @@ dist.destroy_process_group()
 """
 
 
+@pytest.mark.nightly
 def test_rank_0_alone_may_call(new_job: Callable[..., Job]) -> None:
     trainer = {"command": ["python", "train.py"], "processesPerNode": 2}
     model = {"initial": {"object": "builtins:dict(w=5.0)"}}

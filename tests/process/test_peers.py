@@ -94,6 +94,7 @@ def test_law_swarm_is_fedavg_with_leaders_and_the_server_killed(
     assert Counter(job.lines("tasks")) == Counter(fedavg.job.lines("tasks"))
 
 
+@pytest.mark.nightly
 def test_scripts_that_count_their_rounds_end_after_the_mean_and_a_run_can_be_extended(
     new_job: Callable[..., Job], fedavg: Started
 ) -> None:

@@ -160,6 +160,7 @@ def undisturbed(shared_job: Callable[..., Job]) -> Started:
     return shared_job(SCRIPT, SITES, workflow={"rounds": ROUNDS, "quorum": 2}).run()
 
 
+@pytest.mark.nightly
 def test_certificates_and_authority_are_renewed_while_answers_are_on_their_way(
     federate: Callable[..., tuple[Hosted, Federation]], undisturbed: Started, until: Callable[..., Any]
 ) -> None:

@@ -299,8 +299,9 @@ def test_resuming_a_job_that_never_ran_touches_no_run_of_another(tmp_path: Path)
 def test_a_full_stdout_prints_one_line(words: list[str], tmp_path: Path) -> None:
     (tmp_path / "job.yaml").write_text(JOB)
     (tmp_path / "train.py").write_text("")
-    (tmp_path / "run").mkdir()
-    append(tmp_path / "run" / HISTORY_FILE, RoundRecord(0, contributors=("a",), metrics={"loss": 1.0}))
+    if "report" in words:
+        (tmp_path / "run").mkdir()
+        append(tmp_path / "run" / HISTORY_FILE, RoundRecord(0, contributors=("a",), metrics={"loss": 1.0}))
     command = [sys.executable, "-m", "fedjob.cli.main", *words]
     with Path("/dev/full").open("w") as full:
         ended = subprocess.run(command, cwd=tmp_path, stdout=full, stderr=subprocess.PIPE, text=True, timeout=60)

@@ -64,6 +64,7 @@ def test_the_history_says_who_led_and_who_sent_to_whom() -> None:
     assert first.sites["c"].metrics == {"first": 0.0}
 
 
+@pytest.mark.nightly
 def test_law_a_server_killed_before_any_step_gives_the_same_bytes_with_one_training_each(crash_points) -> None:
     relayed = frozenset({THIRD})
     for k in crash_points(range(testing.run(swarm(), START, THREE, faults=Faults(unreachable=relayed)).calls)):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 from datetime import timedelta
 from typing import Any
 
@@ -78,7 +79,10 @@ LIMITED = {"failurePolicy": {"serverRestarts": 2, "refillOnRounds": 100}}
 
 
 @pytest.mark.integration
-@settings(max_examples=300, suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
+@settings(
+    max_examples=300 if "FULL" in os.environ else 100,
+    suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow],
+)
 @given(history=histories, spec=st.sampled_from([{}, LIMITED]))
 def test_invariants_hold_whatever_happens(
     empty_world: Any, history: list[tuple[str, int]], spec: dict[str, Any]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 from datetime import timedelta
 from typing import Any
 
@@ -172,7 +173,10 @@ happenings = st.lists(st.tuples(st.sampled_from("abc"), st.booleans()), min_size
 
 
 @pytest.mark.integration
-@settings(max_examples=60, suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
+@settings(
+    max_examples=60 if "FULL" in os.environ else 25,
+    suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow],
+)
 @given(history=happenings)
 def test_events_name_exactly_the_newly_absent_sites(empty_world: Any, history: list[tuple[str, bool]]) -> None:
     """Whatever rounds a site misses, each new absence in the status causes exactly one event."""
