@@ -345,13 +345,6 @@ spec:
                           minLength: 1
                           maxLength: 63
                           pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
-                        created:
-                          description: 'Time at which the job was assigned to the site. Allowed: an RFC 3339 time, such as 2026-01-31T12:00:00Z.'
-                          type: string
-                          minLength: 20
-                          maxLength: 35
-                          pattern: ^[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9]{2}:[0-9]{2}:[0-9]{2}(\.[0-9]{1,9})?(Z|[+-][0-9]{2}:[0-9]{2})$
-                          format: date-time
                     x-kubernetes-list-type: atomic
               chart:
                 description: The Helm chart that a site in another cluster installs.

@@ -243,11 +243,7 @@ class SiteApi:
         keep = {uid: namespace for uid, namespace in sent.items() if uid in remove or uid in hidden}
         if (wanted := {**keep, **{uid: job.namespace for uid, job in jobs.items()}}) != sent:
             # Stored before the site gets a job, so that its removal is certain, also after a restart of the hub.
-            times = {job.uid: job.created for job in connection.jobs or ()} | {u: j.created for u, j in jobs.items()}
-            entries = tuple(
-                {"uid": uid, "namespace": namespace, "created": times[uid] or None}
-                for uid, namespace in sorted(wanted.items())
-            )
+            entries = tuple({"uid": uid, "namespace": namespace} for uid, namespace in sorted(wanted.items()))
             new = type(connection).model_validate({**connection.model_dump(), "jobs": entries})
             if not await self.registry.write(there, connection=new):
                 raise busy()
@@ -269,7 +265,7 @@ class SiteApi:
         watched, store = self.registry.settings.namespaces, self.registry.store
         if job.namespace not in store.forbidden and (not watched or job.namespace in watched):
             return False
-        return not store.was_deleted(job.uid, job.namespace, job.created or "")
+        return not store.was_deleted(job.uid, job.namespace, "")
 
     def _jobs(self, site: str) -> list[SiteJob]:
         """Return the SiteJobs that a site should have: those of ended jobs stay for a while, for their logs."""

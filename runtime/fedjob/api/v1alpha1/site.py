@@ -114,7 +114,6 @@ class SentJob(Part):
 
     uid: Uid = Field(description="UID of the FederatedJob.")
     namespace: DnsLabel = Field(description="Namespace of the FederatedJob.")
-    created: Timestamp | None = Field(default=None, description="Time at which the job was assigned to the site.")
 
 
 class Connection(Part):
