@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -183,6 +184,13 @@ def test_uninstalling_a_site_stops_its_clients_although_the_role_goes_first(
     hospital.run(CLIENT, 1)
     until("the site to run", lambda: entry(job, site).get("state") == "Running")
 
+    def is_idle() -> bool:
+        """A refused write would end the operator's watch before it has seen the policy go."""
+        before = len([each for each in plane.audit("limited") if site in each["requestURI"]])
+        time.sleep(1)
+        return before == len([each for each in plane.audit("limited") if site in each["requestURI"]])
+
+    until("the operator to finish its writes", is_idle)
     helm.run("uninstall", "site", "-n", site)
     until(
         "its client to be deleted",
