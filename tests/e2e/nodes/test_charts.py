@@ -42,6 +42,7 @@ def _operators(cluster: Cluster) -> set[str]:
     return {pod["metadata"]["uid"] for pod in cluster.admin.list(names.POD, SYSTEM, installation.SELECTOR)}
 
 
+@pytest.mark.nightly
 @pytest.mark.measure("C4")
 def test_an_upgrade_and_a_rollback_in_the_middle_of_a_job_restart_none_of_its_pods(
     cluster: Cluster, hub: Helm, measured: Any

@@ -61,12 +61,13 @@ def test_a_schedule_is_a_function_of_its_seed_and_holds_every_strike() -> None:
 
 @pytest.mark.measure("C2")
 @pytest.mark.timeout(TEST_SECONDS)
+@pytest.mark.nightly
 @pytest.mark.parametrize(
     ("seed", "strikes", "more", "outage_seconds"),
     [
         pytest.param(SEED, ("server killed", "script killed", "operators killed"), 0, 20.0, id="kills"),
-        pytest.param(int(os.environ.get("SEED", SEED)), STRIKES, 0, 20.0, marks=pytest.mark.nightly, id="each-once"),
-        *(pytest.param(seed, STRIKES, 10, 60.0, marks=pytest.mark.nightly, id=f"longer-{seed}") for seed in (1, 2, 3)),
+        pytest.param(int(os.environ.get("SEED", SEED)), STRIKES, 0, 20.0, id="each-once"),
+        *(pytest.param(seed, STRIKES, 10, 60.0, id=f"longer-{seed}") for seed in (1, 2, 3)),
     ],
 )
 def test_a_job_under_faults_ends_with_the_bytes_of_an_undisturbed_run(

@@ -91,6 +91,7 @@ def gpus(cluster: Cluster, number: int) -> Iterator[None]:
         patch(op="remove")
 
 
+@pytest.mark.nightly
 def test_two_processes_of_a_site_train_together(send: Send) -> None:
     together = send(job("together", job_fixture.TOGETHER, processesPerNode=2))
     together.complete()

@@ -192,6 +192,7 @@ def world(
             "timed": timed, "until": until}  # fmt: skip
 
 
+@pytest.mark.nightly
 def test_every_fourth_request_fails_in_some_way(world: dict[str, Any]) -> None:
     under(list(CALLS.values()), 0.25, False, **world)
 

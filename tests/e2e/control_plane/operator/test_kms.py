@@ -196,6 +196,7 @@ def test_a_hub_restored_from_its_backup_gets_its_remote_site_back(
         Kubelet(site.admin, site.namespace).run(names.CLIENT, 1)  # it has a pod only with a certificate
 
 
+@pytest.mark.nightly
 def test_jobs_continue_while_the_kms_is_silent_even_with_a_new_replica(
     vault: Vault, start: Any, admin: Kube, submit: Any, kubelet: Kubelet, tmp_path: Path
 ) -> None:
