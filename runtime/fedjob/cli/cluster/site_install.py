@@ -30,7 +30,9 @@ def instructions(chart: SiteChart, installed: str | None = None) -> list[str]:
         definitions = ["kubectl apply --server-side -f crds/sitejobs.yaml -f crds/sitepolicies.yaml"]
     image = [f"--set-string {shlex.quote(f'operator.image.{key}={value}')}" for key, value in chart.image.items()]
     install = [f"helm install {_RELEASE} {source} -n {_NAMESPACE} --create-namespace", *image, _CODE]
-    commands = [*definitions, "touch site.yaml", f"{' '.join(install)} -f site.yaml --wait"]
+    # `helm --wait` would also wait for the site's claims, which may bind only with their first job.
+    wait = f"kubectl -n {_NAMESPACE} rollout status deployment/{_RELEASE}-operator --timeout 5m"
+    commands = [*definitions, "touch site.yaml", f"{' '.join(install)} -f site.yaml", wait]
     lines = [
         f"At the site, {where}, with the code in join-code.txt and the site's policy in site.yaml:",
         *(f"  {command}" for command in commands),
@@ -42,7 +44,7 @@ def instructions(chart: SiteChart, installed: str | None = None) -> list[str]:
         lines.append("The site's nodes need the images of `make images`; or set operator.image.registry in site.yaml.")
     if installed:  # in its own version, as an older chart could drop fields of its policy
         upgrade = f"helm upgrade {_RELEASE} {_source(chart, installed)} -n {_NAMESPACE} --reset-then-reuse-values"
-        lines.append(f"If it still has its installation, this is enough: {upgrade} {_CODE} --wait")
+        lines.append(f"If it still has its installation, this is enough: {upgrade} {_CODE}")
     return lines
 
 

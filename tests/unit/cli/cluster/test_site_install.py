@@ -26,7 +26,7 @@ def test_every_request_to_a_registry_without_tls_says_so() -> None:
 
 
 def test_from_a_clone_the_site_gets_the_image_of_the_hub() -> None:
-    install = commands(SiteChart(version="1.0.0", image={"registry": "registry.example.com:5000/a", "tag": "7"}))[-1]
+    install = commands(SiteChart(version="1.0.0", image={"registry": "registry.example.com:5000/a", "tag": "7"}))[-2]
     assert install.startswith("helm install site charts/fedjob-site ")
     assert (
         "--set-string operator.image.registry=registry.example.com:5000/a --set-string operator.image.tag=7" in install
