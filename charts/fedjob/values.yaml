@@ -213,8 +213,8 @@ gateway:
     # API 1.5 or later. Empty: no TLSRoute is created.
     parentRefs: []
   # CIDRs of the cluster's Services. The gateway connects sites to no other addresses. The default has the
-  # private ranges and that of GKE.
-  serviceCIDRs: [10.0.0.0/8, 172.16.0.0/12, 192.168.0.0/16, 100.64.0.0/10, "fc00::/7", 34.118.224.0/20]
+  # private ranges; unless it is changed, that of GKE is added.
+  serviceCIDRs: [10.0.0.0/8, 172.16.0.0/12, 192.168.0.0/16, 100.64.0.0/10, "fc00::/7"]
   # DNS domain of the cluster.
   clusterDomain: cluster.local
   # Largest send and receive buffer of a connection, in MiB, for far sites: 64 fills 1 Gbit/s at a round trip of

@@ -36,7 +36,7 @@ cache on the node or of a cloud's DNS, so this has the usual ones. The pods of j
 {{- end }}
 {{- end }}
 
-{{/* gateway.serviceCIDRs. `helm upgrade --reuse-values` keeps an earlier default, which lacked the range of GKE. */}}
+{{/* gateway.serviceCIDRs. The default also stands for the range of GKE, so that `helm upgrade --reuse-values` gets it. */}}
 {{- define "fedjob.serviceCIDRs" -}}
 {{- $cidrs := join " " .Values.gateway.serviceCIDRs }}
 {{- $cidrs }}{{ if eq $cidrs "10.0.0.0/8 172.16.0.0/12 192.168.0.0/16 100.64.0.0/10 fc00::/7" }} 34.118.224.0/20{{ end }}
