@@ -18,7 +18,7 @@ import time
 from pathlib import Path
 import numpy as np
 import fedjob
-from fedjob.client import quantization
+from fedjob.client.outbound import quantization
 from fedjob.client.connection import ServerConnection
 
 def stop_at(name):

@@ -21,7 +21,7 @@ from safetensors.numpy import load
 from fedjob import FLModel, config
 from fedjob.client import messages
 from fedjob.client.client import Client
-from fedjob.client.peer_link import PeerLink
+from fedjob.client.peers.peer_link import PeerLink
 from fedjob.errors import NotAdmitted, TransportError
 from fedjob.local import processes
 from fedjob.model.held import Held

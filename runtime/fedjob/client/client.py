@@ -28,12 +28,12 @@ if TYPE_CHECKING:
     from ..wire.wire_pb2 import Task, Upward
     from .connection import ServerConnection
     from .distributed import RankGroup
-    from .holder import Holder
     from .line import Connection
     from .memory import Into
     from .module_buffers import Unknown
     from .module_watch import ModuleWatch
-    from .peer_link import Link
+    from .peers.holder import Holder
+    from .peers.peer_link import Link
 
 log = logging.getLogger("fedjob")
 _NOT_FINAL = (
@@ -121,7 +121,7 @@ class Client:
     def _listen(self, connection: ServerConnection) -> Link | None:
         if self.config.peer_port is None:
             return None
-        from .peer_link import PeerLink
+        from .peers.peer_link import PeerLink
 
         link = PeerLink(self.config, connection.credentials, connection.counters, connection.admits)
         self._opened.callback(lambda: link.close() if self.process == os.getpid() else None)
@@ -252,9 +252,9 @@ class Client:
 
     def _download(self, task: Task, into: Into | None) -> FLModel | None:
         """Return a task's model on every rank, or None if its round closed during the download."""
-        from .local_rule import corrections
         from .memory import fresh
         from .messages import download, task_meta
+        from .outbound.local_rule import corrections
 
         parts: dict[str, Any] | None = {}
         memory = into.memory if into else fresh
@@ -305,8 +305,8 @@ class Client:
         if self._connection.is_over(task.key):
             where = round_text(task.key.round, task.key.kind)
             return self._put_aside(Receipt(False, "PastRound", f"{where} closed without this result"))
-        from . import kept_state
         from .messages import announcement
+        from .outbound import kept_state
 
         model = self.module_watch.outgoing(model)
         announce, parts = announcement(task, model, self._forms, self.config, whole, self._model, added)
@@ -412,13 +412,13 @@ class Client:
         algorithm = algorithm_for(self.config.workflow, self.config.workflow_code)
         self._kinds = for_script(algorithm.task_kinds)
         if at_sites := algorithm.at_sites:
-            from .holder import Holder
-            from .split_holder import SplitHolder
+            from .peers.holder import Holder
+            from .peers.split_holder import SplitHolder
 
             self._holder = (SplitHolder if at_sites.split else Holder)(connection, self.config, self._peer_link())
             self._holder.serve(at_sites.holder)
         if algorithm.client:
-            from .site_peers import SitePeers
+            from .peers.site_peers import SitePeers
 
             algorithm.client(SitePeers(connection, self.config))
 

@@ -27,9 +27,9 @@ from ..errors import OUT_OF_STEP, FedJobError, JobFailed, LocalProtocolError, Re
 from ..model.receipt import Receipt
 from ..tensors.safetensors import Decoder, flatten
 from ..wire.wire_pb2 import Task
-from . import kept_state
 from .default_group import DefaultGroup
 from .messages import Memory
+from .outbound import kept_state
 
 _TIMEOUT = timedelta(days=365)  # a rank that dies closes its connections, which ends the wait of the others
 _LATE_SECONDS = 300.0  # that rank 0 waits for the others before it warns

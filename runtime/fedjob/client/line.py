@@ -8,7 +8,7 @@ from ..telemetry.counters import ClientCounters
 from ..wire import wire_pb2 as wire
 from .connection import Take
 from .download_cache import DownloadCache
-from .site_peers import Line
+from .peers.site_peers import Line
 
 
 class Connection(Line, Protocol):

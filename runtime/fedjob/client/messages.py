@@ -30,9 +30,10 @@ from ..wire import wire_pb2 as wire
 from ..wire.channel import Gone
 from ..workflows.steps import minus
 from ..workflows.validation import mismatch
-from . import kept_state, local_rule, module_buffers, quantization
+from . import module_buffers
 from .connection import JobOver, Take
 from .download_cache import DownloadCache
+from .outbound import kept_state, local_rule, quantization
 
 Forms = MutableMapping[str, Mapping[str, str]]
 BUFFERS = "buffers"  # in `Forms`: the floating-point buffers of the received model

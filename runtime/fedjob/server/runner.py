@@ -53,8 +53,9 @@ from ..tensors.precision import wire_form
 from ..tensors.tree import Tree
 from ..text.absences import grouped
 from ..text.formatting import plural, round_text
-from ..workflows import algorithm_for, custom, finite, holding
+from ..workflows import algorithm_for, custom, finite
 from ..workflows.algorithm import AnyAlgorithm, State
+from ..workflows.decentralized import holding
 from ..workflows.early_stopping import reached, unsent
 from . import (
     EXIT_COMPLETE,

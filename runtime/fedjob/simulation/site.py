@@ -14,7 +14,7 @@ from greenlet import greenlet
 from ..api.limits import INLINE_BYTES
 from ..client.connection import Take, with_data
 from ..client.inbox import Inbox
-from ..client.peer_link import Address, Deliver, Find
+from ..client.peers.peer_link import Address, Deliver, Find
 from ..client.validation import validate_task
 from ..config import SiteConfig
 from ..errors import ReceiveTimeout, TransportError

@@ -13,7 +13,7 @@ from typing import Any
 
 import torch
 
-from ..client import local_rule
+from ..client.outbound import local_rule
 from ..config import SiteConfig
 
 

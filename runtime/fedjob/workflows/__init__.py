@@ -17,20 +17,16 @@ from . import (
     fednova,
     fedopt,
     fedprox,
-    gossip,
-    holding,
     krum,
     median,
     norm_clipping,
-    peer_cyclic,
     rfa,
     scaffold,
-    split,
     statistics,
-    swarm,
     trimmed_mean,
 )
 from .algorithm import Algorithm, AnyAlgorithm, AtSites
+from .decentralized import gossip, holding, peer_cyclic, split, swarm
 
 WORKFLOWS: dict[str, AnyAlgorithm] = {
     "FedAvg": Algorithm(fedavg.State, fedavg.start, fedavg.server, fedavg.TASK_KINDS, summed=True),

@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 import torch
 
-from fedjob.client import kept_state
+from fedjob.client.outbound import kept_state
 from fedjob.wire import wire_pb2 as wire
 
 

@@ -13,10 +13,10 @@ from typing import Any
 import numpy as np
 import pytest
 
-from fedjob.client.held_files import HeldFiles
 from fedjob.client.inbox import Inbox
-from fedjob.client.peer_downloads import PeerDownloads
-from fedjob.client.peer_link import Address, PeerLink
+from fedjob.client.peers.held_files import HeldFiles
+from fedjob.client.peers.peer_downloads import PeerDownloads
+from fedjob.client.peers.peer_link import Address, PeerLink
 from fedjob.config import SiteConfig
 from fedjob.errors import PeerFailed, StateError, TransportError
 from fedjob.model.header import Header, read_header

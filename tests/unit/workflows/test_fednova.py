@@ -9,7 +9,7 @@ import numpy as np
 import pytest
 from numpy.testing import assert_allclose
 
-from fedjob.client import local_rule
+from fedjob.client.outbound import local_rule
 from fedjob.testing import run
 from harness.quadratics import START, Site, at_least, error, optimum, sites, workflow
 

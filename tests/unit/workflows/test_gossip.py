@@ -16,7 +16,8 @@ from fedjob import FLModel, JobFailed, testing
 from fedjob.api import FedAvg, FedAvgOptions
 from fedjob.api.v1alpha1.workflows.gossip import Gossip, GossipOptions
 from fedjob.testing import Crash, Faults
-from fedjob.workflows import WORKFLOWS, gossip, holding
+from fedjob.workflows import WORKFLOWS
+from fedjob.workflows.decentralized import gossip, holding
 from harness.drifting import START, THREE, Network, declines, pulls
 
 VALUES = {"a": 1.0, "b": 2.0, "c": 6.0, "d": 11.0}

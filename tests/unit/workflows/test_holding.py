@@ -14,12 +14,13 @@ import pytest
 from fedjob import FLModel, JobFailed, testing
 from fedjob.api import Workflow
 from fedjob.api.limits import NAME, SENTENCE
-from fedjob.client.site_peers import SitePeers
+from fedjob.client.peers.site_peers import SitePeers
 from fedjob.model.held import MODEL, Held
 from fedjob.rounds.coordinator import Coordinator
 from fedjob.server import runner
 from fedjob.tensors.tree import in_memory
-from fedjob.workflows import WORKFLOWS, gossip, holding, leader
+from fedjob.workflows import WORKFLOWS
+from fedjob.workflows.decentralized import gossip, holding, leader
 from fedjob.workflows.peers import Handler, Message
 from harness.drifting import declines
 from harness.quadratics import at_least, workflow

@@ -9,7 +9,8 @@ import pytest
 
 from fedjob.model.held import MODEL, Held
 from fedjob.tensors.tree import in_memory
-from fedjob.workflows import WORKFLOWS, holding
+from fedjob.workflows import WORKFLOWS
+from fedjob.workflows.decentralized import holding
 from harness.quadratics import START, workflow
 
 

@@ -24,7 +24,8 @@ from fedjob.tensors import halves
 from fedjob.tensors.tree import in_memory
 from fedjob.testing import Crash, Faults
 from fedjob.wire.wire_pb2 import Downward, Packet
-from fedjob.workflows import WORKFLOWS, holding, split
+from fedjob.workflows import WORKFLOWS
+from fedjob.workflows.decentralized import holding, split
 
 RNG, LR = np.random.default_rng(0), np.float32(0.02)
 START = {"w": RNG.standard_normal((3, 4), np.float32), "top.w": RNG.standard_normal((4, 2), np.float32)}

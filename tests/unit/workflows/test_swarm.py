@@ -19,7 +19,8 @@ from fedjob.rounds.coordinator import Coordinator
 from fedjob.server import runner
 from fedjob.tensors.tree import in_memory
 from fedjob.testing import Crash, Faults
-from fedjob.workflows import WORKFLOWS, holding, leader
+from fedjob.workflows import WORKFLOWS
+from fedjob.workflows.decentralized import holding, leader
 from fedjob.workflows.sampling import rank
 from harness.drifting import START, THREE, Network, pulls
 

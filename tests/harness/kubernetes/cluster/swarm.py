@@ -29,7 +29,7 @@ _SCRIPT = f"""
 import sys
 import numpy as np
 import fedjob
-from fedjob.workflows import leader
+from fedjob.workflows.decentralized import leader
 {HOLD}
 def stall(*_):
     print("leading round", model.current_round)

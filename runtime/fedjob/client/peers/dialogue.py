@@ -9,9 +9,9 @@ holds one message in each direction, and of a site that it does not wait for, on
 
 from __future__ import annotations
 
-from ..api.limits import BATCH_BYTES, PACKET_BYTES, WINDOW_PACKETS
-from ..errors import CodecError
-from ..wire.wire_pb2 import Packet
+from ...api.limits import BATCH_BYTES, PACKET_BYTES, WINDOW_PACKETS
+from ...errors import CodecError
+from ...wire.wire_pb2 import Packet
 
 _WINDOW_BYTES = WINDOW_PACKETS.value * PACKET_BYTES.value
 

@@ -9,11 +9,11 @@ from collections.abc import Iterable
 from dataclasses import replace
 from pathlib import Path
 
-from ..errors import StateError
-from ..objects.chunks import Chunk
-from ..objects.files import atomic_writer, make_folder, sync_file, sync_folder, write_at
-from ..objects.tensor_file import TensorFile, open_tensor_file, write
-from ..tensors.tree import Tree, with_layout
+from ...errors import StateError
+from ...objects.chunks import Chunk
+from ...objects.files import atomic_writer, make_folder, sync_file, sync_folder, write_at
+from ...objects.tensor_file import TensorFile, open_tensor_file, write
+from ...tensors.tree import Tree, with_layout
 
 _ROUNDS = 3  # the open one, the one that made its model, and one more for a server that has lost power
 log = logging.getLogger("fedjob")

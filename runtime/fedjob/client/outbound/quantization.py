@@ -7,17 +7,17 @@ from __future__ import annotations
 
 import logging
 
-from ..config import SiteConfig
-from ..filters import passed, stages
-from ..filters.feedback import Feedback, residual_of
-from ..filters.stage import Update
-from ..model import ParamsType
-from ..model.task_kinds import TRAIN
-from ..tensors import int8
-from ..tensors.safetensors import Encoder
-from ..tensors.tree import Tree, to_encoder
-from ..wire import wire_pb2 as wire
-from ..workflows.validation import mismatch
+from ...config import SiteConfig
+from ...filters import passed, stages
+from ...filters.feedback import Feedback, residual_of
+from ...filters.stage import Update
+from ...model import ParamsType
+from ...model.task_kinds import TRAIN
+from ...tensors import int8
+from ...tensors.safetensors import Encoder
+from ...tensors.tree import Tree, to_encoder
+from ...wire import wire_pb2 as wire
+from ...workflows.validation import mismatch
 from . import kept_state
 
 _FOLDER = "residual"  # within the site's work folder

@@ -10,16 +10,17 @@ from collections.abc import Iterator
 from dataclasses import replace
 from functools import partial
 
-from ..api.result import Absence
-from ..api.v1alpha1.workflows.swarm import Swarm
-from ..errors import JobFailed
-from ..model.held import MODEL, Held
-from ..model.task_kinds import TRAIN
-from ..telemetry.records import Details
-from . import aggregation, holding, leader
+from ...api.result import Absence
+from ...api.v1alpha1.workflows.swarm import Swarm
+from ...errors import JobFailed
+from ...model.held import MODEL, Held
+from ...model.task_kinds import TRAIN
+from ...telemetry.records import Details
+from .. import aggregation
+from ..peers import Message, ServerPeers
+from ..sampling import rank, sample
+from . import holding, leader
 from .holding import State, by_site, replicated
-from .peers import Message, ServerPeers
-from .sampling import rank, sample
 
 TASK_KINDS = holding.task_kinds(leader.LEAD)
 start, gather, holder = holding.start, holding.gather, leader.holder

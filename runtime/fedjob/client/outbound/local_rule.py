@@ -12,19 +12,19 @@ from typing import Any
 
 import numpy as np
 
-from ..config import SiteConfig
-from ..errors import LocalProtocolError, RemoteProtocolError
-from ..model import FLModel
-from ..model.correction import Correction, LocalRule
-from ..model.header import Header, read_header
-from ..model.task_kinds import AT_REST, CONTROL, LEAST_REPORTED, TRAIN
-from ..tensors.conversion import widened
-from ..tensors.dtypes import FLOATS, numpy_dtype
-from ..tensors.precision import master_dtype
-from ..tensors.tree import Block, Tree, blocks, in_memory
-from ..wire import wire_pb2 as wire
-from ..workflows import WORKFLOWS
-from ..workflows.updates import SINCE, STATE_LOST, STEPS, TOTAL_RATE
+from ...config import SiteConfig
+from ...errors import LocalProtocolError, RemoteProtocolError
+from ...model import FLModel
+from ...model.correction import Correction, LocalRule
+from ...model.header import Header, read_header
+from ...model.task_kinds import AT_REST, CONTROL, LEAST_REPORTED, TRAIN
+from ...tensors.conversion import widened
+from ...tensors.dtypes import FLOATS, numpy_dtype
+from ...tensors.precision import master_dtype
+from ...tensors.tree import Block, Tree, blocks, in_memory
+from ...wire import wire_pb2 as wire
+from ...workflows import WORKFLOWS
+from ...workflows.updates import SINCE, STATE_LOST, STEPS, TOTAL_RATE
 from . import kept_state
 
 _FOLDER = "workflow"  # within the site's work folder, apart from the script's own state

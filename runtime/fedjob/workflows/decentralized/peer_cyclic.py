@@ -5,15 +5,15 @@ from __future__ import annotations
 from collections.abc import Iterator
 from functools import partial
 
-from ..api.result import Absence
-from ..api.v1alpha1.workflows.cyclic import PeerCyclic
-from ..model.held import MODEL, Held
-from ..model.task_kinds import TRAIN
-from ..telemetry.records import Details
+from ...api.result import Absence
+from ...api.v1alpha1.workflows.cyclic import PeerCyclic
+from ...model.held import MODEL, Held
+from ...model.task_kinds import TRAIN
+from ...telemetry.records import Details
+from ..cyclic import order, turns
+from ..peers import Message, ServerPeers
 from . import holding, leader
-from .cyclic import order, turns
 from .holding import State, by_site, replicated
-from .peers import Message, ServerPeers
 
 TASK_KINDS = holding.task_kinds(leader.LEAD)
 start, gather, holder = holding.start, holding.gather, leader.holder

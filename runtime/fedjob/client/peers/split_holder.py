@@ -5,16 +5,16 @@ from __future__ import annotations
 import uuid
 from collections.abc import Callable, Sequence
 
-from ..config import SiteConfig
-from ..errors import ConfigError, RoundRestarted
-from ..model.cut import Cut
-from ..tensors.safetensors import Encoder
-from ..wire import wire_pb2 as wire
-from ..workflows import peers
-from ..workflows.lockstep import INTERRUPTED, ROLL_CALL
+from ...config import SiteConfig
+from ...errors import ConfigError, RoundRestarted
+from ...model.cut import Cut
+from ...tensors.safetensors import Encoder
+from ...wire import wire_pb2 as wire
+from ...workflows import peers
+from ...workflows.decentralized.lockstep import INTERRUPTED, ROLL_CALL
+from ..messages import declined, task_meta
 from .crossing import Crossing
 from .holder import Holder
-from .messages import declined, task_meta
 from .peer_link import Link
 from .site_peers import Line, SitePeers
 

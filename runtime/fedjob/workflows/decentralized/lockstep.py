@@ -15,14 +15,14 @@ from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
 from typing import TypeVar
 
-from ..api.result import Absence
-from ..api.v1alpha1.workflows.split import Split
-from ..errors import JobFailed
-from ..model.held import MODEL, Held
-from ..model.task_kinds import EVALUATE, TRAIN, TaskKind
+from ...api.result import Absence
+from ...api.v1alpha1.workflows.split import Split
+from ...errors import JobFailed
+from ...model.held import MODEL, Held
+from ...model.task_kinds import EVALUATE, TRAIN, TaskKind
+from ..peers import Message, ServerPeers, Team
 from . import leader
 from .holding import by_site
-from .peers import Message, ServerPeers, Team
 
 T = TypeVar("T")
 ROLL_CALL = TaskKind("RollCall", aside=True)

@@ -10,26 +10,27 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
 
-from ..config import SiteConfig
-from ..errors import CodecError, OutOfRange, PeerFailed
-from ..model import ParamsType
-from ..model.cut import Cut
-from ..model.header import Header, read_header
-from ..model.held import MODEL, Held
-from ..model.task_kinds import OFFER, TRAIN
-from ..objects.chunks import CHUNK_BYTES
-from ..objects.tensor_file import TensorFile
-from ..tensors import model_buffers
-from ..tensors.precision import choosing, master_form, unmatched_patterns, wire_form
-from ..tensors.safetensors import Encoder
-from ..tensors.tree import Tree, from_encoder, with_layout
-from ..wire import wire_pb2 as wire
-from ..workflows import holding, peers
-from ..workflows.aggregation import stepped
-from ..workflows.validation import check_parts, check_range, largest_update
-from .connection import JobOver, Take
+from ...config import SiteConfig
+from ...errors import CodecError, OutOfRange, PeerFailed
+from ...model import ParamsType
+from ...model.cut import Cut
+from ...model.header import Header, read_header
+from ...model.held import MODEL, Held
+from ...model.task_kinds import OFFER, TRAIN
+from ...objects.chunks import CHUNK_BYTES
+from ...objects.tensor_file import TensorFile
+from ...tensors import model_buffers
+from ...tensors.precision import choosing, master_form, unmatched_patterns, wire_form
+from ...tensors.safetensors import Encoder
+from ...tensors.tree import Tree, from_encoder, with_layout
+from ...wire import wire_pb2 as wire
+from ...workflows import peers
+from ...workflows.aggregation import stepped
+from ...workflows.decentralized import holding
+from ...workflows.validation import check_parts, check_range, largest_update
+from ..connection import JobOver, Take
+from ..messages import declined
 from .held_files import HeldFiles
-from .messages import declined
 from .peer_downloads import PeerDownloads
 from .peer_link import Link
 from .site_peers import Line, SitePeers

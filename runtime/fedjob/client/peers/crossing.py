@@ -7,18 +7,18 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any, NoReturn
 
-from ..config import SiteConfig
-from ..errors import CodecError, PeerFailed, ReceiveTimeout, RoundRestarted, ServerLost, TransportError
-from ..model.header import Header, read_header
-from ..tensors.precision import wire_form
-from ..tensors.safetensors import Decoder
-from ..tensors.tree import from_bytes, in_memory, not_finite, to_encoder
-from ..wire import wire_pb2 as wire
-from ..workflows.lockstep import BAD_BATCH, FINISHED, INTERRUPTED
-from ..workflows.peers import Message
+from ...config import SiteConfig
+from ...errors import CodecError, PeerFailed, ReceiveTimeout, RoundRestarted, ServerLost, TransportError
+from ...model.header import Header, read_header
+from ...tensors.precision import wire_form
+from ...tensors.safetensors import Decoder
+from ...tensors.tree import from_bytes, in_memory, not_finite, to_encoder
+from ...wire import wire_pb2 as wire
+from ...workflows.decentralized.lockstep import BAD_BATCH, FINISHED, INTERRUPTED
+from ...workflows.peers import Message
+from ..inbox import Inbox
+from ..messages import declined, task_meta
 from .dialogue import Dialogue
-from .inbox import Inbox
-from .messages import declined, task_meta
 from .peer_downloads import PeerDownloads
 from .site_peers import Line, SitePeers
 

@@ -12,17 +12,18 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from functools import partial
 
-from ..api.v1alpha1.workflows.gossip import Gossip
-from ..errors import JobFailed, PeerFailed
-from ..model.held import MODEL, Held
-from ..model.task_kinds import TRAIN, TaskKind
-from ..telemetry.records import Details
-from ..tensors.precision import master_form
-from . import aggregation, finite, holding, leader
+from ...api.v1alpha1.workflows.gossip import Gossip
+from ...errors import JobFailed, PeerFailed
+from ...model.held import MODEL, Held
+from ...model.task_kinds import TRAIN, TaskKind
+from ...telemetry.records import Details
+from ...tensors.precision import master_form
+from .. import aggregation, finite
+from ..peers import Holdings, Message, ServerPeers, SitePeers
+from ..sampling import rank, sample
+from ..validation import check_parts
+from . import holding, leader
 from .holding import State, ask_each, by_site, replicated
-from .peers import Holdings, Message, ServerPeers, SitePeers
-from .sampling import rank, sample
-from .validation import check_parts
 
 MIX = TaskKind("Mix", holds=True, aside=True)
 TASK_KINDS, start = holding.task_kinds(leader.LEAD, MIX), holding.start

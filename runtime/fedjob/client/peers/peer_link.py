@@ -16,18 +16,18 @@ from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from typing import Any, Protocol
 
-from ..config import SiteConfig, peer_host
-from ..errors import IdentityError, TransportError
-from ..model.held import Held
-from ..objects import chunks
-from ..objects.chunks import Chunk, ChunkTable
-from ..objects.tensor_file import TensorFile
-from ..security import certificates
-from ..security.certificates import Credentials
-from ..security.spiffe import Identity
-from ..telemetry.counters import ClientCounters
-from ..wire import peer
-from ..wire.wire_pb2 import Packet
+from ...config import SiteConfig, peer_host
+from ...errors import IdentityError, TransportError
+from ...model.held import Held
+from ...objects import chunks
+from ...objects.chunks import Chunk, ChunkTable
+from ...objects.tensor_file import TensorFile
+from ...security import certificates
+from ...security.certificates import Credentials
+from ...security.spiffe import Identity
+from ...telemetry.counters import ClientCounters
+from ...wire import peer
+from ...wire.wire_pb2 import Packet
 
 Address = Mapping[str, Any]
 Find = Callable[[str], TensorFile | None]

@@ -16,12 +16,12 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import islice
 
-from ..api.v1alpha1.workflows.peer import PeerWorkflow
-from ..errors import PeerFailed
-from ..model.held import MODEL, Held, read_held
-from ..model.task_kinds import EVALUATE, OFFER, TRAIN, TaskKind, table
-from ..tensors.tree import Tree
-from .peers import Holdings, Message, ServerPeers, SitePeers
+from ...api.v1alpha1.workflows.peer import PeerWorkflow
+from ...errors import PeerFailed
+from ...model.held import MODEL, Held, read_held
+from ...model.task_kinds import EVALUATE, OFFER, TRAIN, TaskKind, table
+from ...tensors.tree import Tree
+from ..peers import Holdings, Message, ServerPeers, SitePeers
 
 SEED = TaskKind("Seed", holds=True, aside=True)  # take a model from the server
 HOLD = TaskKind("Hold", aside=True)  # keep copies of files

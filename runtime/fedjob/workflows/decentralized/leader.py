@@ -5,17 +5,18 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
 
-from ..api.limits import NAME, SENTENCE
-from ..api.result import Absence
-from ..errors import JobFailed, PeerFailed
-from ..model.held import MODEL, Held
-from ..model.task_kinds import TaskKind
-from ..tensors.precision import master_form
-from ..text.absences import grouped
-from ..text.sanitize import one_line
-from . import finite, holding
-from .aggregation import normalized, uniform, weighted_mean
-from .peers import Holdings, Message, ServerPeers, SitePeers
+from ...api.limits import NAME, SENTENCE
+from ...api.result import Absence
+from ...errors import JobFailed, PeerFailed
+from ...model.held import MODEL, Held
+from ...model.task_kinds import TaskKind
+from ...tensors.precision import master_form
+from ...text.absences import grouped
+from ...text.sanitize import one_line
+from .. import finite
+from ..aggregation import normalized, uniform, weighted_mean
+from ..peers import Holdings, Message, ServerPeers, SitePeers
+from . import holding
 
 LEAD = TaskKind("Lead", aside=True)
 LOST = "ModelLost"  # no holder of a file could deliver it

@@ -9,15 +9,15 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from typing import TypeVar
 
-from ..errors import CodecError, PeerFailed, StateError, TransportError
-from ..model.held import MODEL, Held
-from ..objects.chunks import Chunk
-from ..objects.tensor_file import TensorFile
-from ..wire.channel import Gone
-from ..wire.wire_pb2 import Packet
-from ..workflows.holding import LOCATE, RELAY
-from ..workflows.leader import LOST
-from ..workflows.peers import Message, SitePeers
+from ...errors import CodecError, PeerFailed, StateError, TransportError
+from ...model.held import MODEL, Held
+from ...objects.chunks import Chunk
+from ...objects.tensor_file import TensorFile
+from ...wire.channel import Gone
+from ...wire.wire_pb2 import Packet
+from ...workflows.decentralized.holding import LOCATE, RELAY
+from ...workflows.decentralized.leader import LOST
+from ...workflows.peers import Message, SitePeers
 from .held_files import HeldFiles
 from .peer_link import Address, Deliver, Link
 

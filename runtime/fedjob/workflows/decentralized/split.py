@@ -12,16 +12,17 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 
-from ..api.v1alpha1.workflows.split import Split
-from ..errors import CodecError, JobFailed, PeerFailed
-from ..model.held import MODEL, Held
-from ..model.task_kinds import EVALUATE, TRAIN, TaskKind
-from ..telemetry.records import Details
-from ..tensors import halves
-from . import aggregation, holding, leader
+from ...api.v1alpha1.workflows.split import Split
+from ...errors import CodecError, JobFailed, PeerFailed
+from ...model.held import MODEL, Held
+from ...model.task_kinds import EVALUATE, TRAIN, TaskKind
+from ...telemetry.records import Details
+from ...tensors import halves
+from .. import aggregation
+from ..peers import Holdings, Message, ServerPeers, SitePeers
+from . import holding, leader
 from .holding import State, ask_first, replicated
 from .lockstep import FINISHED, ROLL_CALL, Aborted, Term, in_terms
-from .peers import Holdings, Message, ServerPeers, SitePeers
 
 TOP = "^"  # no site has this name
 HALVE = TaskKind("Halve", holds=True, aside=True)  # cut the initial model

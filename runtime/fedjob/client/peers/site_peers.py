@@ -16,23 +16,23 @@ from functools import partial
 from types import MappingProxyType
 from typing import Protocol, TypeVar
 
-from ..api.v1alpha1.job import SERVER_NAME
-from ..config import SiteConfig
-from ..errors import CodecError, FedJobError, PeerFailed
-from ..model import ParamsType, values
-from ..model.header import Header, read_header
-from ..objects.files import read_at, write_at
-from ..objects.scratch_file import ScratchFile
-from ..tensors import precision, scratch
-from ..tensors.safetensors import Encoder
-from ..tensors.tree import Tree, from_bytes, from_reader, to_encoder
-from ..wire import wire_pb2 as wire
-from ..workflows.aggregation import stepped
-from ..workflows.holding import LOCATE, RELAY
-from ..workflows.peers import Close, Handler, Message
-from .connection import Take
-from .inbox import Inbox, Name, name
-from .messages import declined, enclosed
+from ...api.v1alpha1.job import SERVER_NAME
+from ...config import SiteConfig
+from ...errors import CodecError, FedJobError, PeerFailed
+from ...model import ParamsType, values
+from ...model.header import Header, read_header
+from ...objects.files import read_at, write_at
+from ...objects.scratch_file import ScratchFile
+from ...tensors import precision, scratch
+from ...tensors.safetensors import Encoder
+from ...tensors.tree import Tree, from_bytes, from_reader, to_encoder
+from ...wire import wire_pb2 as wire
+from ...workflows.aggregation import stepped
+from ...workflows.decentralized.holding import LOCATE, RELAY
+from ...workflows.peers import Close, Handler, Message
+from ..connection import Take
+from ..inbox import Inbox, Name, name
+from ..messages import declined, enclosed
 
 T = TypeVar("T")
 log = logging.getLogger("fedjob")

@@ -12,12 +12,12 @@ import mmap
 from pathlib import Path
 from typing import Any
 
-from ..errors import StateError
-from ..objects.files import remove_temporary
-from ..objects.tensor_file import TensorFile, open_tensor_file, read_values, write
-from ..tensors.safetensors import view
-from ..tensors.tree import Tree, in_memory
-from ..wire import wire_pb2 as wire
+from ...errors import StateError
+from ...objects.files import remove_temporary
+from ...objects.tensor_file import TensorFile, open_tensor_file, read_values, write
+from ...tensors.safetensors import view
+from ...tensors.tree import Tree, in_memory
+from ...wire import wire_pb2 as wire
 
 _SAVED = 2  # a server that has lost power may go back by one round
 _MAPPED_BYTES = 16 << 20  # a smaller file is read, because a mapping holds a file descriptor

@@ -1,0 +1,1 @@
+"""What leaves a site, and the state that a site keeps with it."""

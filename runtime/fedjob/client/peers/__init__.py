@@ -1,0 +1,1 @@
+"""A site's exchange with the other sites of its job."""

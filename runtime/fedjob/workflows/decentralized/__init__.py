@@ -1,0 +1,1 @@
+"""Workflows whose models stay at the sites."""
