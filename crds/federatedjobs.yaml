@@ -1421,6 +1421,25 @@ spec:
                       - rule: '!has(self.value) || self.value == '''' || self.operator == ''Equal'''
                         message: 'value: must be empty if operator is Exists'
                     x-kubernetes-list-type: atomic
+              privacy:
+                description: What the job keeps from its server.
+                type: object
+                properties:
+                  peerEncryption:
+                    description: 'End-to-end encryption of messages between sites. Preferred: encrypted unless a site or the server runs an earlier
+                      release, which causes the warning NotEncrypted. Required: never unencrypted.'
+                    type: string
+                    enum:
+                    - Preferred
+                    - Required
+                    default: Preferred
+                  metrics:
+                    description: Whether sites send metrics, logged values and meta, or keep them.
+                    type: string
+                    enum:
+                    - Send
+                    - Withhold
+                    default: Send
             x-kubernetes-validations:
             - rule: '!has(self.workflow.quorum) || self.workflow.quorum <= size(self.sites)'
               message: 'workflow.quorum: must be at most the number of sites'

@@ -658,6 +658,25 @@ spec:
                     maxLength: 32
                     pattern: ^[0-9]+(\.[0-9]+)?(k|[MGTPE]|[KMGTPE]i)?$
                     default: 256Gi
+              privacy:
+                description: What the job keeps from its server.
+                type: object
+                properties:
+                  peerEncryption:
+                    description: 'End-to-end encryption of messages between sites. Preferred: encrypted unless a site or the server runs an earlier
+                      release, which causes the warning NotEncrypted. Required: never unencrypted.'
+                    type: string
+                    enum:
+                    - Preferred
+                    - Required
+                    default: Preferred
+                  metrics:
+                    description: Whether sites send metrics, logged values and meta, or keep them.
+                    type: string
+                    enum:
+                    - Send
+                    - Withhold
+                    default: Send
               trainer:
                 description: The training script at the site.
                 type: object

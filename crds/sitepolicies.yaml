@@ -151,6 +151,28 @@ spec:
                         - Full
                         - ExitCode
                         default: Full
+                      minSites:
+                        description: Fewest sites whose updates must be combined before another site receives the result.
+                        type: integer
+                        format: int64
+                        minimum: 1
+                        maximum: 256
+                        default: 1
+                      metrics:
+                        description: Whether scripts' metrics, logged values and meta leave the site.
+                        type: string
+                        enum:
+                        - Send
+                        - Withhold
+                        default: Send
+                      peerEncryption:
+                        description: 'End-to-end encryption of messages between sites. Required: the client exchanges nothing with other sites
+                          unencrypted, and workflows whose server hands on single models are refused.'
+                        type: string
+                        enum:
+                        - Preferred
+                        - Required
+                        default: Preferred
               floor:
                 description: 'Deprecated: use limits. If both set a field, the stricter value applies, and a list allows only what is in both.'
                 type: object
@@ -260,6 +282,28 @@ spec:
                         - Full
                         - ExitCode
                         default: Full
+                      minSites:
+                        description: Fewest sites whose updates must be combined before another site receives the result.
+                        type: integer
+                        format: int64
+                        minimum: 1
+                        maximum: 256
+                        default: 1
+                      metrics:
+                        description: Whether scripts' metrics, logged values and meta leave the site.
+                        type: string
+                        enum:
+                        - Send
+                        - Withhold
+                        default: Send
+                      peerEncryption:
+                        description: 'End-to-end encryption of messages between sites. Required: the client exchanges nothing with other sites
+                          unencrypted, and workflows whose server hands on single models are refused.'
+                        type: string
+                        enum:
+                        - Preferred
+                        - Required
+                        default: Preferred
               pods:
                 description: Settings that the site adds to the pods of every job. Changes do not affect running pods.
                 type: object
@@ -429,7 +473,7 @@ spec:
                       pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                     x-kubernetes-list-type: atomic
               peers:
-                description: Direct connections to other sites of this cluster.
+                description: Direct connections to other sites, and their pinned keys.
                 type: object
                 properties:
                   namespaces:
@@ -442,6 +486,33 @@ spec:
                       minLength: 1
                       maxLength: 63
                       pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                    x-kubernetes-list-type: atomic
+                  keys:
+                    description: 'Pinned keys of other sites; list a site twice while it changes its key. With any entry, the client exchanges
+                      messages only with pinned sites, and only encrypted. Default: the hub vouches for other sites.'
+                    type: array
+                    maxItems: 256
+                    items:
+                      description: The site key of another site.
+                      type: object
+                      required:
+                      - site
+                      - fingerprint
+                      properties:
+                        site:
+                          description: 'Name of the site. Allowed: lower-case letters, digits and ''-'', starting and ending with a letter or
+                            digit.'
+                          type: string
+                          minLength: 1
+                          maxLength: 63
+                          pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                        fingerprint:
+                          description: 'Fingerprint of its key, from status.siteKey of its SitePolicy. Get it from that site''s administrator,
+                            not through the hub. Allowed: sha256: followed by 64 hexadecimal digits.'
+                          type: string
+                          minLength: 71
+                          maxLength: 71
+                          pattern: ^sha256:[0-9a-f]{64}$
                     x-kubernetes-list-type: atomic
               data:
                 description: Data volumes of the site, each name once. Hubs see only names and versions.

@@ -29,7 +29,8 @@ from pydantic import (
 from pydantic_core import ErrorDetails
 
 from . import __version__
-from .api import Exchange, FederatedJob, Filter
+from .api import Exchange, FederatedJob, Filter, PolicySpec, Privacy, Workflow
+from .api.v1alpha1.privacy import ENCRYPTED, PeerKey
 from .errors import ConfigError
 
 T = TypeVar("T", bound=BaseModel)
@@ -140,6 +141,28 @@ class SiteConfig(_Config):
     peer_port: int | None = None  # on which other sites may connect; 0: any; None: no direct connections
     metrics: str | None = None  # host:port of the Prometheus endpoint
     log: LogFormat = "text"  # applies to fedjob's log lines, not to those of the script
+    # What the site's policy or the job demands of the client. An image that cannot keep it rejects the field.
+    withhold_words: bool = False  # texts of errors, warnings and declined tasks stay at the site
+    withhold_metrics: bool = False
+    min_sites: int = 1
+    require_encryption: bool = False
+    peer_keys: tuple[PeerKey, ...] = ()
+
+
+def restrictions(workflow: Workflow, privacy: Privacy, policy: PolicySpec | None = None) -> dict[str, Any]:
+    """Return the fields of a SiteConfig that restrict what leaves: the stricter of the job's and the policy's."""
+    policy = policy or PolicySpec()
+    limits = [each.exchange for each in (policy.limits, policy.floor) if each is not None]
+    found: dict[str, Any] = {
+        "withhold_words": any(each.last_words == "ExitCode" for each in limits),
+        "withhold_metrics": "Withhold" in (privacy.metrics, *(each.metrics for each in limits)),
+    }
+    if workflow.type in ENCRYPTED:
+        asked = (privacy.peer_encryption, *(each.peer_encryption for each in limits))
+        found["require_encryption"] = "Required" in asked or bool(policy.peers.keys)
+        found["peer_keys"] = policy.peers.keys
+        found["min_sites"] = max(each.min_sites for each in limits)
+    return found
 
 
 def exchanged(exchange: Exchange) -> dict[str, Any]:

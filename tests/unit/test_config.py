@@ -103,7 +103,7 @@ def test_an_older_reader_takes_a_plain_job_and_refuses_only_what_it_could_not_do
 @pytest.mark.parametrize(
     ("change", "field"),
     [
-        ({"job": {"spec": {"privacy": {"epsilon": 1}}}}, "spec.privacy"),
+        ({"job": {"spec": {"billing": {"account": 1}}}}, "spec.billing"),
         ({"job": {"spec": {"workflow": {"mu": 0.1}}}}, "spec.workflow.mu"),
         ({"job": {"spec": {"workflow": {"type": "FedNext"}}}}, "spec.workflow.type"),
         ({"compression": "zstd"}, "compression"),

@@ -425,6 +425,7 @@ def _site_process(run: Run, site: Site, directory: Path) -> Process:
         workflow=spec.workflow.model_dump(mode="json", by_alias=True),
         workflow_code=site_folder.workflow_code(spec, run.source),
         **configuration.exchanged(spec.model.exchange),
+        **configuration.restrictions(spec.workflow, spec.privacy),
         server=run.address_for(site.name),
         server_name="localhost",
         tls=run.keys / site.name,

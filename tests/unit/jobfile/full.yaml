@@ -86,3 +86,4 @@ spec:
     tolerations:
       - {key: example.com/spot, operator: Equal, value: "yes", effect: NoSchedule}
       - {operator: Exists}
+  privacy: {peerEncryption: Preferred, metrics: Send}

@@ -42,6 +42,7 @@ from fedjob.api.v1alpha1.fields import (
 )
 from fedjob.api.v1alpha1.metadata import ObjectMetadata
 from fedjob.api.v1alpha1.names import CHILD_PREFIX, is_own
+from fedjob.api.v1alpha1.privacy import Privacy, broken_privacy_rules
 from fedjob.api.v1alpha1.workflow import broken_round_rules, least_results
 from fedjob.api.v1alpha1.workflows import AnyWorkflow
 from fedjob.api.v1alpha1.workflows.peer import PeerWorkflow
@@ -625,6 +626,7 @@ class JobSpec(Part):
         "have ended, with their logs. None: no pods.",
     )
     scheduling: Scheduling = Field(default_factory=Scheduling, description="Scheduling of the site pods.")
+    privacy: Privacy = Field(default_factory=Privacy, description="What the job keeps from its server.")
 
     @property
     def required_sites(self) -> tuple[str, ...]:
@@ -676,6 +678,7 @@ class JobSpec(Part):
         of_rounds = broken_round_rules(self.workflow, len(self.sites), len(self.required_sites))
         for rule in (*of_rounds, *self.workflow.broken_site_rules([site.name for site in self.sites])):
             yield Broken(("workflow", *rule.path), rule.given, rule.allowed)
+        yield from broken_privacy_rules(self.privacy, self.workflow)
         if self.workflow.type == "Split":
             if filters := [each.model_dump(exclude_none=True) for each in self.model.exchange.filters]:
                 yield Broken(("model", "exchange", "filters"), filters, "none; Split's activations would bypass them")

@@ -32,6 +32,7 @@ from fedjob.api.v1alpha1.fields import (
 from fedjob.api.v1alpha1.job import OTHER_THAN_OWN, Toleration
 from fedjob.api.v1alpha1.metadata import ObjectMetadata
 from fedjob.api.v1alpha1.names import is_own
+from fedjob.api.v1alpha1.privacy import Metrics, PeerEncryption, PeerKey
 from fedjob.api.v1alpha1.work import WorkStatus
 
 POLICY_NAME = "default"
@@ -86,6 +87,20 @@ class ExchangeLimits(Part):
         description="What the status of a SiteJob and its job reveals about a failed script. ExitCode: its "
         "exit code and the cluster's message about the pod. Full: also the end of its log, at most 1000 "
         "characters. With ExitCode, a warning of the site leaves without its text too.",
+    )
+    min_sites: int = Field(
+        default=1,
+        ge=1,
+        le=256,
+        description="Fewest sites whose updates must be combined before another site receives the result.",
+    )
+    metrics: Metrics = Field(
+        default="Send", description="Whether scripts' metrics, logged values and meta leave the site."
+    )
+    peer_encryption: PeerEncryption = Field(
+        default="Preferred",
+        description="End-to-end encryption of messages between sites. Required: the client exchanges nothing with "
+        "other sites unencrypted, and workflows whose server hands on single models are refused.",
     )
 
 
@@ -204,7 +219,7 @@ class SiteMetrics(Part):
 
 
 class DirectPeers(Part):
-    """Direct connections to other sites of this cluster, for workflows whose models stay at the sites."""
+    """Other sites, for workflows whose sites send each other messages."""
 
     namespaces: tuple[DnsLabel, ...] = Field(
         default=(),
@@ -212,6 +227,13 @@ class DirectPeers(Part):
         max_length=256,
         description="Namespaces of the sites whose clients may connect to this site's client of the same job, and it "
         "to them. Default: none; models then travel through the job's server.",
+    )
+    keys: tuple[PeerKey, ...] = Field(
+        default=(),
+        strict=False,
+        max_length=256,
+        description="Pinned keys of other sites; list a site twice while it changes its key. With any entry, the client "
+        "exchanges messages only with pinned sites, and only encrypted. Default: the hub vouches for other sites.",
     )
 
 
@@ -397,7 +419,7 @@ class PolicySpec(Part):
     )
     metrics: SiteMetrics = Field(default_factory=SiteMetrics, description="Access to the metrics of the site's pods.")
     peers: DirectPeers = Field(
-        default_factory=DirectPeers, description="Direct connections to other sites of this cluster."
+        default_factory=DirectPeers, description="Direct connections to other sites, and their pinned keys."
     )
     data: tuple[DataVolume, ...] = Field(
         default=(),

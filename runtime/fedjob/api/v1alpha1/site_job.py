@@ -25,6 +25,7 @@ from fedjob.api.v1alpha1.fields import (
 )
 from fedjob.api.v1alpha1.job import EnvVar, Exchange, FailureRule, Resources, Scheduling
 from fedjob.api.v1alpha1.metadata import ObjectMetadata
+from fedjob.api.v1alpha1.privacy import Privacy
 from fedjob.api.v1alpha1.workflows import AnyWorkflow
 
 
@@ -125,6 +126,7 @@ class SiteJobSpec(Part):
     exchange: Exchange = Field(
         default_factory=Exchange, description="Tensors that the site and the server exchange, and their format."
     )
+    privacy: Privacy = Field(default_factory=Privacy, description="What the job keeps from its server.")
     trainer: AssignedTrainer = Field(description="The training script at the site.")
     data: DnsLabel | None = Field(
         default=None, description="Logical name of the training data, which the site's policy maps to a volume."

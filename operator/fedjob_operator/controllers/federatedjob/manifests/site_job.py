@@ -40,6 +40,7 @@ def site_job(of: ServerContext, site: str, namespace: str, *, forgiven: int, sus
         "restarts": _restarts(spec.failure_policy, forgiven),
         "serverLostSeconds": spec.failure_policy.server_lost_seconds,
         **entry.model_dump(by_alias=True, include={"data", "data_version"}, exclude_none=True),
+        **spec.model_dump(by_alias=True, include={"privacy"}, exclude_defaults=True),
     }
     tags = {**of.labels, names.ROLE_LABEL: names.CLIENT, names.SITE_LABEL: site}
     manifest = child(names.SITE_JOB, names.site_job(metadata.name, of.uid, site), of.owner, tags, spec=body)

@@ -23,6 +23,7 @@ from fedjob.config import (
     PROXY_VARIABLE,
     SiteConfig,
     exchanged,
+    restrictions,
     text,
 )
 from fedjob.text.last_error import TERMINATION_VARIABLE
@@ -113,6 +114,7 @@ def config_map(at: ClientContext) -> Manifest:
         workflow=spec.workflow.model_dump(mode="json", exclude_none=True),
         workflow_code=code_in(spec.trainer.files, spec.workflow),  # never from the image: inlineCode covers it
         **exchanged(spec.exchange),
+        **restrictions(spec.workflow, spec.privacy, at.policy),
         server=spec.server.address,
         server_name=spec.server.name,
         tls=Path(names.TLS_FOLDER),
