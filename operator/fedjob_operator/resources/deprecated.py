@@ -13,8 +13,8 @@ from typing import Final
 
 from pydantic import BaseModel
 
-from fedjob.api import FederatedJob, PolicySpec, SiteJobSpec
-from fedjob.api.v1alpha1.policy import Limits
+from fedjob.api import FederatedJob, SiteJobSpec
+from fedjob.policy.approval import FORMER_MAX_EXAMPLES
 
 from .observed import Pod, Raw, condition
 
@@ -38,9 +38,6 @@ NAMESPACE_LABELED: Final = frozenset({
     "fedjob_job_server_restarts", "fedjob_job_sites",
 })  # fmt: skip
 """Metrics that have the label `namespace` beside `job_namespace`."""
-
-FORMER_MAX_EXAMPLES: Final = 10**9
-"""The default of workflow.maxExamples in 0.2.0, whose definitions stored it in every job and assignment."""
 
 _SERVER_LOST_SECONDS: Final = 600
 _SHORT_DIGITS: Final = 16
@@ -73,11 +70,6 @@ if not os.path.exists(target):
         os.fsync(copied.fileno())
     os.replace(target + ".part", target)
 """
-
-
-def limits(policy: PolicySpec) -> dict[str, Limits]:
-    """Return the limits of a policy by the name of their field. An assignment must satisfy all of them."""
-    return {"limits": policy.limits} | ({"floor": policy.floor} if policy.floor is not None else {})
 
 
 def compatibility_version(job: Raw, of_the_hub: str) -> str:

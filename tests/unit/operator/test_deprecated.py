@@ -16,11 +16,12 @@ from typing import Any
 import pytest
 
 from fedjob.api import PolicySpec, SiteJobSpec
+from fedjob.api.v1alpha1.policy import Rule
 from fedjob.api.v1alpha1.workflows.fedavg import FedAvgOptions
+from fedjob.policy import approval, limits
 from fedjob_operator import names
 from fedjob_operator.bounds import server_bounds
 from fedjob_operator.ca import pki
-from fedjob_operator.controllers.sitejob import approval, limits
 from fedjob_operator.crds.generate import definitions
 from fedjob_operator.kube.certificate_secret import UnknownFormatError
 from fedjob_operator.options import read
@@ -111,9 +112,9 @@ def approved_in_0_1(*, rounds: int = 10, generation: int = 4, accepted: str = "T
 
 def runs(site_job: dict[str, Any]) -> bool:
     spec = SiteJobSpec.model_validate(site_job["spec"])
-    return (
-        approval.word("r", spec, deprecated.kept_approval(site_job, spec, approval.assignment_digest)).status == "True"
-    )
+    rule = Rule.model_validate({"name": "r", "images": [{"repository": "i"}]})
+    kept = deprecated.kept_approval(site_job, spec, approval.assignment_digest)
+    return approval.word(rule, spec, kept).status == "True"
 
 
 @pytest.mark.security

@@ -12,9 +12,9 @@ from collections.abc import Iterable, Iterator
 from fedjob.api import JobSpec
 from fedjob.api.globs import fits_path
 from fedjob.api.quantity import number
+from fedjob.policy.allow_list import covers, image_fits, taint
 
 from ...bounds import ServerBounds
-from ..common.allow_list import covers, image_fits, taint
 
 _PLAIN = frozenset({"cpu", "memory", "ephemeral-storage"})  # every container uses them: unbounded by default
 

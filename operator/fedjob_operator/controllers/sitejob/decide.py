@@ -26,11 +26,12 @@ from fedjob.api.restart_policy import Budget
 from fedjob.errors import IdentityError
 from fedjob.jobfile.errors import dotted
 from fedjob.jobfile.schema import as_written
+from fedjob.policy.limits import hides_last_words
 from fedjob.security.spiffe import Identity, spiffe
 
 from ... import names
 from ...resources import deprecated
-from ...resources.observed import BatchJob, ObservedSite, Raw, condition, read_usage, stamp
+from ...resources.observed import BatchJob, ObservedSite, Raw, condition, moment, read_usage, stamp
 from ...resources.plan import NOTHING, Create, Delete, Issue, Plan
 from ...resources.trust import Trust
 from ...settings import Settings
@@ -40,7 +41,6 @@ from ..common.diff import differing
 from ..common.manifests.meta import Owner
 from ..common.run import Limits, between_runs, pause_seconds, previous_run_alive, run_condition, run_failure
 from .approval import assignment_digest
-from .limits import hides_last_words
 from .manifests import client as build
 from .policy import judge
 
@@ -95,7 +95,7 @@ def desired_state(seen: ObservedSite, now: datetime, settings: Settings, trust: 
         return _without_pods(seen, State(FALSE, "Refused", f"spec.job.uid: {e}"), now)
     kept = deprecated.kept_approval(seen.site_job, spec, assignment_digest)
     seen = replace(seen, pods=deprecated.with_reasons(seen.pods, settings.compatibility_version), kept_approval=kept)
-    accepted, data = judge(policy, spec, now, kept)
+    accepted, data = judge(policy, spec, now, kept, moment(metadata.get("creationTimestamp")))
     if policy is None or accepted.status != TRUE:
         return _without_pods(seen, accepted, now)
     seen = _speechless(seen) if hides_last_words(policy) else seen

@@ -8,8 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from fedjob.api.v1alpha1.policy import ImageMirror
-
-from ..common.allow_list import repository_of
+from fedjob.policy.allow_list import repository_of
 
 _DOCKER_HUB = "docker.io"
 

@@ -172,7 +172,7 @@ def test_a_rule_may_be_limited_to_some_data(world: Any) -> None:
         workflow={"type": "FedAvg", "rounds": 3, "quorum": 1},
     )
     told = {raw["spec"]["site"]: raw["status"]["conditions"][0] for raw in assignments(world)}
-    assert (told["a"]["reason"], "data labs is not allowed (data: xrays)" in told["a"]["message"]) == ("Refused", True)
+    assert (told["a"]["reason"], "data labs is not allowed (data)" in told["a"]["message"]) == ("Refused", True)
     assert told["b"]["reason"] == "Accepted"
     assert [job["metadata"]["labels"][names.SITE_LABEL] for job in scripts(world)] == ["b"]
 

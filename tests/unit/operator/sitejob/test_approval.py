@@ -13,7 +13,7 @@ from pydantic import ValidationError
 from fedjob.api import PolicySpec, SiteJobSpec
 from fedjob_operator import names
 from fedjob_operator.controllers.common.conditions import State
-from fedjob_operator.controllers.sitejob.approval import assignment_digest, word
+from fedjob_operator.controllers.sitejob.approval import assignment_digest
 from fedjob_operator.controllers.sitejob.policy import judge
 from fedjob_operator.names import CLIENT, SERVER
 from harness.kubernetes.samples import sample
@@ -276,7 +276,7 @@ HOW = f"set spec.approval to {{decision: Approved, digest: {DIGEST}}}, or decisi
 def test_messages_of_an_assignment_that_needs_approval(
     spec: dict[str, Any], status: str, reason: str, message: str
 ) -> None:
-    assert word("trial", SiteJobSpec.model_validate(spec)) == State(status, reason, message)
+    assert judge(POLICY, SiteJobSpec.model_validate(spec), NOW)[0] == State(status, reason, message)
 
 
 def test_code_changed_during_a_suspension_needs_a_new_approval(world: Any) -> None:

@@ -9,8 +9,8 @@ import pytest
 
 from fedjob.api import PolicySpec, SiteJobSpec
 from fedjob.api.v1alpha1.policy import DataVolume
+from fedjob.policy.limits import objections
 from fedjob_operator.controllers.common.conditions import State
-from fedjob_operator.controllers.sitejob.limits import objections
 from fedjob_operator.controllers.sitejob.policy import judge
 
 NOW = datetime(2030, 1, 1, tzinfo=UTC)
@@ -36,6 +36,7 @@ RULE: dict[str, Any] = {
     "inlineCode": "Allow",
     "approval": "Automatic",
 }
+NO_RULE = "the SitePolicy has no rule for namespace team-a of hub hub.example"
 OTHER_IMAGE = {**RULE, "name": "other", "images": [{"repository": "elsewhere"}]}
 
 
@@ -72,9 +73,9 @@ def read_from(kind: str, name: str) -> dict[str, Any]:
         ({}, {}, ""),
         ({"from": {}}, {}, ""),
         ({"from": {"hubs": ["x", "hub.example"]}}, {}, ""),
-        ({"from": {"hubs": ["x", "y"]}}, {}, "hub hub.example is not allowed (from.hubs: x, y)"),
+        ({"from": {"hubs": ["x", "y"]}}, {}, NO_RULE),
         ({"from": {"namespaces": ["team-a"]}}, {}, ""),
-        ({"from": {"namespaces": ["team-b"]}}, {}, "namespace team-a is not allowed (from.namespaces: team-b)"),
+        ({"from": {"namespaces": ["team-b"]}}, {}, NO_RULE),
         ({"workflows": ["FedAvg"]}, {}, ""),
         ({"workflows": ["Cyclic"]}, {}, "workflow FedAvg is not allowed (workflows: Cyclic)"),
         ({"data": []}, {}, ""),
@@ -161,7 +162,7 @@ def test_data_must_be_allowed_by_the_rule_and_exist_at_the_site(
     state, found = judged({"rules": [rule], "data": VOLUMES}, spec)
     assert (state.reason, found) == (reason, DataVolume.model_validate(entry) if entry else None)
     if reason == "Refused":
-        assert state.message == f"rule trial: data xrays is not allowed (data: {', '.join(listed or ()) or 'none'})"
+        assert state.message == f"rule trial: data xrays is not allowed ({'data' if listed else 'data: none'})"
     if reason == "DataNotFound":
         assert (state.status, state.message) == ("False", "spec.data of the SitePolicy has no entry gone")
 
@@ -247,7 +248,8 @@ def test_images_match_by_repository_and_digest(entry: dict[str, Any], image: str
 
 def floored(policy: dict[str, Any], **spec: Any) -> list[str]:
     """Return the violations of the limits."""
-    return list(objections(PolicySpec.model_validate(policy), SiteJobSpec.model_validate({**SPEC, **spec})))
+    found = objections(PolicySpec.model_validate(policy), SiteJobSpec.model_validate({**SPEC, **spec}))
+    return [each.message for each in found]
 
 
 def most(**amounts: str) -> dict[str, Any]:
@@ -350,7 +352,7 @@ def test_tolerations_covered_by_a_listed_one(entry: dict[str, str], asked: dict[
 )
 def test_unlisted_scheduling_options_are_refused(field: str, policy: dict[str, Any], where: str) -> None:
     assert floored(policy) == floored(policy, scheduling={}) == floored(policy, scheduling={field: "own"}) == []
-    assert floored(policy, scheduling={field: "x"}) == [f"scheduling.{field}: x is not allowed ({where}: own)"]
+    assert floored(policy, scheduling={field: "x"}) == [f"scheduling.{field}: x is not allowed ({where})"]
     assert floored({}, scheduling={field: "x"}) == [f"scheduling.{field}: x is not allowed ({where}: none)"]
 
 

@@ -26,6 +26,7 @@ from fedjob.config import (
     restrictions,
     text,
 )
+from fedjob.policy.limits import accelerators, hides_last_words
 from fedjob.text.last_error import TERMINATION_VARIABLE
 
 from .... import names
@@ -50,7 +51,6 @@ from ...common.manifests.pod import (
     template,
     volumes,
 )
-from ..limits import accelerators, hides_last_words
 from ..mirrors import mirrored
 from . import ownership
 

@@ -7,25 +7,24 @@ tolerations affect other workloads of the site's cluster, and a runtime class de
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from typing import Any
 
 from pydantic.alias_generators import to_camel
 
 from fedjob.api import PolicySpec, SiteJobSpec
 from fedjob.api.quantity import number
-from fedjob.api.v1alpha1.policy import ExchangeLimits
+from fedjob.api.v1alpha1.policy import ExchangeLimits, Limits
 from fedjob.api.v1alpha1.site_job import AssignedTrainer
 from fedjob.api.v1alpha1.workflows.peer import PeerOptions, PeerWorkflow
+from fedjob.policy.allow_list import covers, taint
+from fedjob.policy.verdict import Objection, unlisted
 
-from ...resources import deprecated
-from ..common.allow_list import covers, taint
 
-
-def objections(policy: PolicySpec, assignment: SiteJobSpec) -> Iterator[str]:
+def objections(policy: PolicySpec, assignment: SiteJobSpec) -> Iterator[Objection]:
     """Yield the violations of an assignment, each with the field of the policy's spec."""
     pods, trainer, asked = policy.pods, assignment.trainer, assignment.scheduling
-    for name, limits in deprecated.limits(policy).items():
+    for name, limits in sections(policy).items():
         yield from _amounts(limits.pod.max_per_job, trainer, name)
         yield from _exchange(limits.exchange, assignment, name)
     if isinstance(assignment.workflow, PeerWorkflow):
@@ -36,62 +35,68 @@ def objections(policy: PolicySpec, assignment: SiteJobSpec) -> Iterator[str]:
         yield from unlisted("scheduling.priorityClassName:", asked.priority_class_name, field, listed)
     for field, listed in _lists(policy, "queue_names"):
         yield from unlisted("scheduling.queueName:", asked.queue_name, field, listed)
-    yield from unlisted("trainer.gpuType:", trainer.gpu_type, "pods.gpuTypes", [gpu.name for gpu in pods.gpu_types])
+    gpu_types = [gpu.name for gpu in pods.gpu_types]
+    yield from unlisted("trainer.gpuType:", trainer.gpu_type, "pods.gpuTypes", gpu_types, public=True)
     if trainer.gpu_type is not None and not accelerators(trainer):
-        yield f"trainer.gpuType: {trainer.gpu_type} needs a GPU in trainer.resources.limits, such as nvidia.com/gpu"
+        yield Objection(
+            f"trainer.gpuType: {trainer.gpu_type} needs a GPU in trainer.resources.limits, such as nvidia.com/gpu"
+        )
     for field, listed in _lists(policy, "tolerations"):
         for toleration in asked.tolerations:
             if not any(covers(entry, toleration) for entry in listed):
-                yield f"scheduling.tolerations: {taint(toleration)} is not allowed ({field})"
+                yield Objection(f"scheduling.tolerations: {taint(toleration)} is not allowed ({field})")
+
+
+def sections(policy: PolicySpec) -> dict[str, Limits]:
+    """Return the limits of a policy by the name of their field, with the deprecated one. An assignment must satisfy all of them."""
+    return {"limits": policy.limits} | ({"floor": policy.floor} if policy.floor is not None else {})
 
 
 def hides_last_words(policy: PolicySpec) -> bool:
     """Return whether the end of a failed script's log must stay at the site."""
-    return any(limits.exchange.last_words == "ExitCode" for limits in deprecated.limits(policy).values())
+    return any(limits.exchange.last_words == "ExitCode" for limits in sections(policy).values())
 
 
 def _lists(policy: PolicySpec, attribute: str) -> list[tuple[str, tuple[Any, ...]]]:
     """Return path and entries of each allow list that the policy sets for a scheduling option, or an empty one."""
     field = f"pod.{to_camel(attribute)}"
-    pods = {name: limits.pod for name, limits in deprecated.limits(policy).items()}
+    pods = {name: limits.pod for name, limits in sections(policy).items()}
     given = [
         (f"{name}.{field}", getattr(pod, attribute)) for name, pod in pods.items() if attribute in pod.model_fields_set
     ]
     return given or [(f"limits.{field}", ())]
 
 
-def _exchange(most: ExchangeLimits, assignment: SiteJobSpec, name: str) -> Iterator[str]:
+def _exchange(most: ExchangeLimits, assignment: SiteJobSpec, name: str) -> Iterator[Objection]:
     rounds = assignment.workflow.rounds
     if most.max_rounds is not None and rounds > most.max_rounds:
-        yield f"workflow.rounds: {rounds} exceeds {most.max_rounds} ({name}.exchange.maxRounds)"
+        yield Objection(f"workflow.rounds: {rounds} exceeds {most.max_rounds} ({name}.exchange.maxRounds)")
     norm = min((math.hypot(each.clip, each.buffer_clip or 0) for each in assignment.exchange.filters), default=None)
     if most.max_norm is not None and (norm is None or norm > most.max_norm):
         clipped = "not clipped" if norm is None else f"clipped to {norm:g}"
-        yield f"exchange.filters: updates are {clipped}, allowed is {most.max_norm:g} ({name}.exchange.maxNorm)"
+        yield Objection(
+            f"exchange.filters: updates are {clipped}, allowed is {most.max_norm:g} ({name}.exchange.maxNorm)"
+        )
 
 
-def unlisted(what: str, value: str | None, field: str, listed: Collection[str] | None) -> Iterator[str]:
-    """Yield a violation if `value` is set and not in the policy's `field`. listed: its entries, None to allow all."""
-    if value is not None and listed is not None and value not in listed:
-        yield f"{what} {value} is not allowed ({field}: {', '.join(listed) or 'none'})"
-
-
-def _holding(policy: PolicySpec, options: PeerOptions) -> Iterator[str]:
+def _holding(policy: PolicySpec, options: PeerOptions) -> Iterator[Objection]:
     """Check what a workflow needs whose models stay at the sites."""
     if options.peers == "Direct" and not policy.peers.namespaces:
-        yield "workflow.options.peers: Direct is not allowed, use Auto or Relay (peers.namespaces: none)"
+        yield Objection("workflow.options.peers: Direct is not allowed, use Auto or Relay (peers.namespaces: none)")
     if not options.publish and policy.pods.state_claim is None:
-        yield "workflow.options.publish: false needs a volume, or a suspension would lose the model (pods.stateClaim)"
+        yield Objection(
+            "workflow.options.publish: false needs a volume, or a suspension would lose the model (pods.stateClaim)"
+        )
 
 
-def _amounts(most_of: Mapping[str, str], trainer: AssignedTrainer, field: str) -> Iterator[str]:
+def _amounts(most_of: Mapping[str, str], trainer: AssignedTrainer, field: str) -> Iterator[Objection]:
     for name, most in most_of.items():
         asked = trainer.resources.limits.get(name)
         if asked is None:
             if "/" not in name:
-                yield f"trainer.resources.limits: {name} is required, at most {most} ({field}.pod.maxPerJob)"
+                yield Objection(f"trainer.resources.limits: {name} is required, at most {most} ({field}.pod.maxPerJob)")
         elif number(asked) * trainer.nodes > number(most):
-            yield f"{name}: {asked} on {trainer.nodes} nodes exceeds {most} ({field}.pod.maxPerJob)"
+            yield Objection(f"{name}: {asked} on {trainer.nodes} nodes exceeds {most} ({field}.pod.maxPerJob)")
 
 
 def accelerators(trainer: AssignedTrainer) -> list[str]:

@@ -1,0 +1,1 @@
+"""Evaluation of a SitePolicy, for the operator and the command line alike.  PURE"""

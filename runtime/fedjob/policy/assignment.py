@@ -1,0 +1,51 @@
+"""The part of a site's assignment that a job's author writes. The hub adds the job's identity and its server.  PURE"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from fedjob.api import FailurePolicy, JobSpec, Site
+
+
+def requested(spec: JobSpec, site: str, default_image: str, forgiven: int = 0) -> dict[str, Any]:
+    """Return those fields of a SiteJob's spec that follow from a job's spec. forgiven: restarts that do not count."""
+    entry = next(entry for entry in spec.sites if entry.name == site)
+    return {
+        "site": site,
+        "sites": sorted(entry.name for entry in spec.sites),
+        "workflow": spec.workflow.model_dump(mode="json", by_alias=True, exclude_none=True),
+        "exchange": spec.model.exchange.model_dump(mode="json", by_alias=True, exclude_none=True),
+        "trainer": _trainer(spec, entry, default_image),
+        "scheduling": spec.scheduling.model_dump(mode="json", by_alias=True, exclude_none=True),
+        "restarts": _restarts(spec.failure_policy, forgiven),
+        "serverLostSeconds": spec.failure_policy.server_lost_seconds,
+        **entry.model_dump(by_alias=True, include={"data", "data_version"}, exclude_none=True),
+        **spec.model_dump(by_alias=True, include={"privacy"}, exclude_defaults=True),
+    }
+
+
+def _restarts(policy: FailurePolicy, forgiven: int) -> dict[str, Any]:
+    found: dict[str, Any] = {"allowed": policy.site_restarts, "forgiven": forgiven}
+    rules = [rule for rule in policy.rules if rule.role == "Client"]
+    if rules:
+        found["rules"] = [rule.model_dump(mode="json", by_alias=True, exclude_none=True) for rule in rules]
+    return found
+
+
+def _trainer(spec: JobSpec, site: Site, default_image: str) -> dict[str, Any]:
+    """Return the job's trainer, with the site's arguments, environment, resources and GPU type."""
+    trainer = spec.trainer
+    env = {variable.name: variable for variable in (*trainer.env, *site.env)}
+    resources = site.resources if site.resources is not None else trainer.resources
+    gpu_type = site.gpu_type or trainer.gpu_type
+    return {
+        "image": trainer.image or default_image,
+        "command": [*trainer.command, *site.args],
+        "files": dict(trainer.files),
+        "env": [variable.model_dump(mode="json", by_alias=True, exclude_none=True) for variable in env.values()],
+        "resources": resources.model_dump(exclude_defaults=True),
+        **({"gpuType": gpu_type} if gpu_type else {}),
+        "processesPerNode": trainer.processes_per_node,
+        "nodes": trainer.nodes,
+        **({"sharedMemory": trainer.shared_memory} if trainer.shared_memory is not None else {}),
+    }

@@ -1,0 +1,90 @@
+"""The decision of a SitePolicy: whether an assignment may run at a site.  PURE
+
+Without a policy nothing runs, and a denial comes before everything else. The first matching rule decides, within
+the policy's limits, which hold for every assignment. A refusal lists every objection that concerns the job's origin,
+so that one request to the site's administrator is enough.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from datetime import datetime
+
+from fedjob.api import PolicySpec, SiteJobSpec
+from fedjob.api.v1alpha1.policy import DataVolume, Rule
+from fedjob.policy import approval, limits, rules
+from fedjob.policy.rules import Match
+from fedjob.policy.verdict import Objection, Verdict
+
+
+@dataclass(frozen=True)
+class Decision:
+    """A verdict and its explanation. Only the verdict may leave the site.
+
+    limits: the objections of the policy's limits. matches: the rules that were tried, in order. rule: the one that
+    decided. data: the policy's entry for the job's data, None if the job names none.
+    """
+
+    verdict: Verdict
+    limits: tuple[Objection, ...] = ()
+    matches: tuple[Match, ...] = ()
+    rule: Rule | None = None
+    data: DataVolume | None = None
+
+
+def decide(
+    policy: PolicySpec | None,
+    spec: SiteJobSpec,
+    now: datetime,
+    kept_approval: str | None = None,
+    created: datetime | None = None,
+) -> Decision:
+    """Return a site's decision on an assignment.
+
+    kept_approval: the full digest that a short one in spec.approval stands for. created: when the SiteJob was created;
+    default: now.
+    """
+    if denied := approval.denial(spec):
+        return Decision(denied)
+    if policy is None:
+        why = "this namespace has no SitePolicy named default; no job runs without one"
+        return Decision(Verdict("Unknown", "NoPolicy", why))
+    if policy.suspend:
+        return Decision(Verdict("False", "SiteSuspended", "the site is suspended (spec.suspend of the SitePolicy)"))
+    exceeded, matches = tuple(limits.objections(policy, spec)), tuple(rules.tried(policy, spec, now, created or now))
+    if exceeded or not (matches and matches[-1].fits):
+        return Decision(Verdict("False", "Refused", _refusal(spec, exceeded, matches)), exceeded, matches)
+    rule = matches[-1].rule
+    decision = Decision(approval.word(rule, spec, kept_approval), (), matches, rule)
+    entry = next((entry for entry in policy.data if entry.name == spec.data), None)
+    if missing := _missing(entry, spec):
+        return replace(decision, verdict=Verdict("False", "DataNotFound", missing))
+    return replace(decision, data=entry)
+
+
+def _refusal(spec: SiteJobSpec, exceeded: Sequence[Objection], matches: Sequence[Match]) -> str:
+    """Return what the hub is told. Rules for other origins have no part in it."""
+    if not (exceeded or matches):
+        return "the SitePolicy has no rules"
+    told = [each.message for each in exceeded] or list(dict.fromkeys(filter(None, map(_told, matches))))
+    return (
+        "; ".join(told) or f"the SitePolicy has no rule for namespace {spec.job.namespace} of hub {spec.trust_domain}"
+    )
+
+
+def _told(match: Match) -> str:
+    if match.origin:
+        return ""
+    if match.submitter:  # the rule may be for other people, so its name and its other objections stay here
+        return ", ".join(each.message for each in match.submitter)
+    return f"rule {match.rule.name}: {', '.join(each.message for each in match.objections)}"
+
+
+def _missing(entry: DataVolume | None, spec: SiteJobSpec) -> str:
+    if spec.data is not None and entry is None:
+        return f"spec.data of the SitePolicy has no entry {spec.data}"
+    if entry is not None and spec.data_version not in (None, entry.version):
+        has = f"version {entry.version}" if entry.version else "no version"
+        return f"data {entry.name} has {has}, expected {spec.data_version}"
+    return ""

@@ -1,0 +1,103 @@
+"""Rules of a SitePolicy: what each one has against an assignment.  PURE"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from datetime import datetime
+
+from fedjob.api import PolicySpec, SiteJobSpec
+from fedjob.api.globs import fits_path
+from fedjob.api.v1alpha1.policy import DEFAULT_WORKFLOWS, Rule
+from fedjob.api.v1alpha1.site_job import AssignedTrainer
+from fedjob.policy.allow_list import image_fits
+from fedjob.policy.verdict import Objection, unlisted
+
+_MAX_SHOWN = 200  # characters of a command in a message
+
+
+@dataclass(frozen=True)
+class Match:
+    """What one rule has against an assignment.
+
+    origin: the rule is for other hubs or namespaces; the hub learns nothing of it. submitter: the job does not prove
+    that one of the rule's people asks; the hub is told only this. objections: all others.
+    """
+
+    rule: Rule
+    origin: tuple[Objection, ...]
+    submitter: tuple[Objection, ...]
+    objections: tuple[Objection, ...]
+
+    @property
+    def fits(self) -> bool:
+        """Whether the rule matches the assignment."""
+        return not (self.origin or self.submitter or self.objections)
+
+
+def tried(policy: PolicySpec, spec: SiteJobSpec, now: datetime, created: datetime) -> Iterator[Match]:
+    """Yield the result of each rule, up to the first that matches. created: when the SiteJob was created."""
+    for rule in policy.rules:
+        origin = tuple(_origin(rule, spec))
+        unproven = () if origin else _identify(policy, rule, spec, created)
+        match = Match(rule, origin, unproven, tuple(_objections(rule, spec, now)))
+        yield match
+        if match.fits:
+            return
+
+
+def _identify(policy: PolicySpec, rule: Rule, spec: SiteJobSpec, at: datetime) -> tuple[Objection, ...]:  # noqa: ARG001
+    """Return the objections against the job's submitter. No rule asks for one yet."""
+    return ()
+
+
+def _origin(rule: Rule, spec: SiteJobSpec) -> Iterator[Objection]:
+    yield from unlisted("hub", spec.trust_domain, "from.hubs", rule.from_.hubs)
+    yield from unlisted("namespace", spec.job.namespace, "from.namespaces", rule.from_.namespaces)
+
+
+def _objections(rule: Rule, spec: SiteJobSpec, now: datetime) -> Iterator[Objection]:
+    trainer = spec.trainer
+    if rule.valid_until is not None and now >= datetime.fromisoformat(rule.valid_until):
+        yield Objection(f"expired at {rule.valid_until}")
+    yield from unlisted("workflow", spec.workflow.type, "workflows", rule.workflows or DEFAULT_WORKFLOWS, public=True)
+    yield from unlisted("data", spec.data, "data", rule.data)
+    if not any(image_fits(entry, trainer.image) for entry in rule.images):
+        yield Objection(f"image {trainer.image} is not allowed (images)")
+    yield from _code(rule, trainer)
+    if refused := [variable.name for variable in trainer.env if variable.name not in rule.env]:
+        yield Objection(f"variables {', '.join(refused)} are not allowed (env)")
+    yield from _references(rule, trainer)
+
+
+def _references(rule: Rule, trainer: AssignedTrainer) -> Iterator[Objection]:
+    """Check variables with values from the site's objects. The models refuse fedjob's own, with keys and code."""
+    for variable in trainer.env:
+        if (source := variable.value_from) is None:
+            continue
+        for kind, reference, field, listed in (
+            ("Secret", source.secret_key_ref, "secrets", rule.secrets),
+            ("ConfigMap", source.config_map_key_ref, "configMaps", rule.config_maps),
+        ):
+            if reference is not None and reference.name not in listed:
+                yield Objection(f"variable {variable.name}: {kind} {reference.name} is not allowed ({field})")
+
+
+def _code(rule: Rule, trainer: AssignedTrainer) -> Iterator[Objection]:
+    """Check the code beside the image: files, and commands, as `python -c TEXT` contains code too."""
+    denied = rule.inline_code == "Deny"
+    if trainer.files and denied:
+        yield Objection("code in the job (trainer.files) is not allowed (inlineCode)")
+    if rule.commands is None and not denied:
+        return
+    if not any(_command_fits(entry, trainer.command) for entry in rule.commands or ()):
+        given = json.dumps(trainer.command, ensure_ascii=False)
+        shown = given if len(given) <= _MAX_SHOWN else f"{given[:_MAX_SHOWN]}…"
+        yield Objection(
+            f"command {shown} is not allowed (commands" + (", required by inlineCode: Deny)" if denied else ")")
+        )
+
+
+def _command_fits(entry: Sequence[str], command: Sequence[str]) -> bool:
+    return len(entry) == len(command) and all(map(fits_path, entry, command))
