@@ -472,6 +472,18 @@ spec:
                       maxLength: 63
                       pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                     x-kubernetes-list-type: atomic
+              audit:
+                description: Storage of the clients' audit logs.
+                type: object
+                properties:
+                  claim:
+                    description: 'PersistentVolumeClaim for the logs, with a folder for each SiteJob. With it, a client sends nothing that it
+                      cannot record, and images of fedjob 0.2.0 and earlier do not run. Default: pods.stateClaim, without these guarantees; without
+                      either claim, entries are only in the pods'' logs. Allowed: a DNS name of lower-case letters, digits, ''-'' and ''.''.'
+                    type: string
+                    minLength: 1
+                    maxLength: 253
+                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
               peers:
                 description: Direct connections to other sites, and their pinned keys.
                 type: object

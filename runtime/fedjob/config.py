@@ -40,6 +40,7 @@ PROXY_VARIABLE = "FEDJOB_PROXY_URL"  # URL of the HTTP proxy to the server, whic
 NAMESPACE_VARIABLE = "FEDJOB_JOB_NAMESPACE"  # not a field: older images would reject the configuration for a mere label
 PEER_HOST_VARIABLE = "FEDJOB_PEER_HOST"  # IP address at which other sites reach this one: that of the pod
 LAST_WORDS_VARIABLE = "FEDJOB_LAST_WORDS"  # limits.exchange.lastWords of the site's policy, if it is ExitCode
+AUDIT_VARIABLE = "FEDJOB_AUDIT_FILE"  # the client's audit log; empty: only the pod's log. Older images ignore it
 GPU_VARIABLE = "FEDJOB_GPU"  # nvidia or amd, if the pod has requested such a GPU
 OWN_PREFIX = "FEDJOB_"
 _SESSION_VARIABLE = "FEDJOB_SESSION"  # ID of the process that has joined the job; its child processes inherit it
@@ -147,6 +148,7 @@ class SiteConfig(_Config):
     min_sites: int = 1
     require_encryption: bool = False
     peer_keys: tuple[PeerKey, ...] = ()
+    require_audit: bool = False  # nothing leaves unless it is in the file of AUDIT_VARIABLE
 
 
 def restrictions(workflow: Workflow, privacy: Privacy, policy: PolicySpec | None = None) -> dict[str, Any]:
@@ -156,6 +158,7 @@ def restrictions(workflow: Workflow, privacy: Privacy, policy: PolicySpec | None
     found: dict[str, Any] = {
         "withhold_words": any(each.last_words == "ExitCode" for each in limits),
         "withhold_metrics": "Withhold" in (privacy.metrics, *(each.metrics for each in limits)),
+        "require_audit": policy.audit.claim is not None,
     }
     if workflow.type in ENCRYPTED:
         asked = (privacy.peer_encryption, *(each.peer_encryption for each in limits))
@@ -203,6 +206,11 @@ def read_site(path: str | None = None) -> SiteConfig:
 def proxy_url() -> str:
     """Return the URL of the HTTP proxy through which the server is reached, "" for a direct connection."""
     return os.environ.get(PROXY_VARIABLE, "")
+
+
+def audit_file() -> str | None:
+    """Return the path of the client's audit log; "" if it has only the process's log, None if it has no audit log."""
+    return os.environ.get(AUDIT_VARIABLE)
 
 
 def gpu_vendor() -> str:

@@ -52,6 +52,10 @@ class StateError(FedJobError):
     """A file of the job's state is missing, truncated or altered."""
 
 
+class AuditUnwritable(FedJobError):  # noqa: N818 - what was found
+    """The site requires an audit log, and an entry cannot be stored."""
+
+
 class ExportError(FedJobError):
     """A registry cannot be reached, or refuses a model."""
 

@@ -785,6 +785,25 @@ REPORT_NAMES: Final = Limit(
     "Further names are counted; history.jsonl and metrics.jsonl have all",
 )
 
+_AUDIT: Final = "Audit log of a site"
+
+AUDIT_TEXT: Final = Limit(
+    _AUDIT,
+    "Length of a text in an entry",
+    1000,
+    "bytes of UTF-8",
+    "Enough for a warning, or the reasons of a refusal",
+    "The text is truncated and marked with …",
+)
+AUDIT_ENTRY: Final = Limit(
+    _AUDIT,
+    "Size of an entry",
+    32_768,
+    "bytes",
+    "Enough for the names of 256 sites",
+    "Its largest fields are replaced by …",
+)
+
 
 def table() -> tuple[Limit, ...]:
     """Return all limits of this module, in order of definition."""

@@ -23,6 +23,7 @@ from ..api import EnvVar, FederatedJob, Site, Trainer
 from ..api.restart_policy import Budget
 from ..api.result import JobResult
 from ..api.v1alpha1.workflows.peer import PeerWorkflow
+from ..audit import AUDIT_FOLDER
 from ..errors import ConfigError, StateError
 from ..jobfile import JobFileError, changes, load, to_yaml
 from ..objects.adapter_files import WEIGHTS_FILE
@@ -451,6 +452,7 @@ def _site_process(run: Run, site: Site, directory: Path) -> Process:
     }
     environment[configuration.CONFIG_VARIABLE] = str(path)
     environment[configuration.NAMESPACE_VARIABLE] = run.job.metadata.namespace
+    environment[configuration.AUDIT_VARIABLE] = str(run.folder / AUDIT_FOLDER / f"{site.name}.jsonl")
     if spec.trainer.processes_per_node > 1:
         environment[TERMINATION_VARIABLE] = str(run.keys / f"{site.name}.error")
     if site.data is not None:

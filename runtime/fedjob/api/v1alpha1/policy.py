@@ -218,6 +218,17 @@ class SiteMetrics(Part):
     )
 
 
+class SiteAudit(Part):
+    """Storage of the clients' audit logs."""
+
+    claim: DnsName | None = Field(
+        default=None,
+        description="PersistentVolumeClaim for the logs, with a folder for each SiteJob. With it, a client sends "
+        "nothing that it cannot record, and images of fedjob 0.2.0 and earlier do not run. Default: pods.stateClaim, "
+        "without these guarantees; without either claim, entries are only in the pods' logs.",
+    )
+
+
 class DirectPeers(Part):
     """Other sites, for workflows whose sites send each other messages."""
 
@@ -418,6 +429,7 @@ class PolicySpec(Part):
         description="Settings that the site adds to the pods of every job. Changes do not affect running pods.",
     )
     metrics: SiteMetrics = Field(default_factory=SiteMetrics, description="Access to the metrics of the site's pods.")
+    audit: SiteAudit = Field(default_factory=SiteAudit, description="Storage of the clients' audit logs.")
     peers: DirectPeers = Field(
         default_factory=DirectPeers, description="Direct connections to other sites, and their pinned keys."
     )
