@@ -32,6 +32,7 @@ if TYPE_CHECKING:
     from .memory import Into
     from .module_buffers import Unknown
     from .module_watch import ModuleWatch
+    from .outbound.gate import Gate
     from .peers.holder import Holder
     from .peers.peer_link import Link
 
@@ -67,7 +68,7 @@ class Client:
         self.process = os.getpid()
         self.thread_failure = ""  # for the farewell
         self.exiting = False  # the process exits: its last lines are those of the script
-        self._connection: Connection | None = None  # only on rank 0
+        self._connection: Gate | None = None  # only on rank 0
         self._holder: Holder | None = None  # if the models stay at the sites
         self._peer_link: Callable[[], Link | None] = lambda: None  # opens direct connections to other sites
         self._opened = contextlib.ExitStack()
@@ -114,9 +115,15 @@ class Client:
         if self.ranks.rank == 0:
             connection, renewal = _connect(self.config)
             self._opened.callback(renewal.close)
-            self._connection, self._peer_link = connection, partial(self._listen, connection)
+            self._attach(connection, partial(self._listen, connection))
             if self.config.work.exists() and not os.access(self.config.work, os.W_OK):
                 self.warn("StateUnwritable", _UNWRITABLE.format(self.config.work))
+
+    def _attach(self, connection: Connection, peer_link: Callable[[], Link | None]) -> None:
+        """Use a connection from now on, but only through the gate."""
+        from .outbound.gate import Gate
+
+        self._connection, self._peer_link = Gate(connection, self.config), peer_link
 
     def _listen(self, connection: ServerConnection) -> Link | None:
         if self.config.peer_port is None:
@@ -405,7 +412,7 @@ class Client:
         self._offered = None  # the server has an initial model now; free this copy
         return task
 
-    def _start_workflow(self, connection: Connection) -> None:
+    def _start_workflow(self, connection: Gate) -> None:
         """Start what the workflow does at a site beside the script, if anything."""
         from ..workflows import algorithm_for
 

@@ -1,4 +1,4 @@
-"""What a `Client` needs of its connection: a `ServerConnection`, or a site in memory."""
+"""What a `Gate` needs of its connection: a `ServerConnection`, or a site in memory."""
 
 from __future__ import annotations
 
@@ -8,11 +8,11 @@ from ..telemetry.counters import ClientCounters
 from ..wire import wire_pb2 as wire
 from .connection import Take
 from .download_cache import DownloadCache
-from .peers.site_peers import Line
+from .peers.site_peers import Messaging
 
 
-class Connection(Line, Protocol):
-    """A `Line` that also carries the script's own tasks."""
+class Connection(Messaging, Protocol):
+    """`Messaging` that also carries the script's own tasks."""
 
     counters: ClientCounters
 

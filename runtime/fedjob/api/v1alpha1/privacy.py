@@ -15,6 +15,8 @@ ENCRYPTED = ("Swarm", "Gossip", "PeerCyclic", "Split", "PeerCrossSiteEvaluation"
 """Workflows whose sites send each other messages that the server cannot read."""
 THROUGH_THE_SERVER = {"Cyclic": "PeerCyclic", "CrossSiteEvaluation": "PeerCrossSiteEvaluation"}
 """Workflows whose server reads one site's model and hands it to another, each with its encrypted form."""
+SCORING = ("CrossSiteEvaluation", "PeerCrossSiteEvaluation", "Statistics")
+"""Workflows whose purpose is what the sites measure."""
 
 
 class Privacy(Part):
@@ -28,6 +30,13 @@ class Privacy(Part):
     metrics: Metrics = Field(
         default="Send", description="Whether sites send metrics, logged values and meta, or keep them."
     )
+
+
+def needs_metrics(workflow: Workflow) -> str:
+    """Return why a workflow cannot run at a site that withholds its metrics, with the field; "" if it can."""
+    if workflow.type in SCORING:
+        return f"spec.workflow.type is {workflow.type}, whose result is what the sites measure"
+    return "spec.workflow.stopWhen reads a metric of the sites" if workflow.stop_when else ""
 
 
 def broken_privacy_rules(privacy: Privacy, workflow: Workflow) -> Iterator[Broken]:

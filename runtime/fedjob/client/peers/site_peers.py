@@ -33,13 +33,14 @@ from ...workflows.peers import Close, Handler, Message
 from ..connection import Take
 from ..inbox import Inbox, Name, name
 from ..messages import declined, enclosed
+from ..outbound.purposes import Purpose
 
 T = TypeVar("T")
 log = logging.getLogger("fedjob")
 
 
-class Line(Protocol):
-    """What `SitePeers` needs of a connection: a `ServerConnection`, or a site in memory."""
+class Messaging(Protocol):
+    """The exchange of tasks and results: a `ServerConnection`, a site in memory, or a wrapper of one."""
 
     def submit(self, announce: wire.Announce, parts: Sequence[Encoder]) -> wire.Verdict:
         """See `ServerConnection.submit`."""
@@ -70,6 +71,13 @@ class Line(Protocol):
 
     def tell(self, event: wire.Upward) -> None:
         """See `ServerConnection.tell`."""
+
+
+class Line(Messaging, Protocol):
+    """What a workflow's part at a site needs of a connection: its `Gate`."""
+
+    def release(self, purpose: Purpose, receiver: str, round: int, digest: str, size_bytes: int) -> None:  # noqa: A002
+        """See `Gate.release`."""
 
 
 class SitePeers:

@@ -1,0 +1,73 @@
+"""The purposes for which something may leave a site, and which of them a workflow has.  PURE
+
+docs/guides/site-admin/what-leaves.md has a row for each; a test compares the two.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from enum import StrEnum
+
+from ...model.task_kinds import EVALUATE, FOR_SCRIPTS, OFFER, SUBMIT, SUMMARIZE, TRAIN, TaskKind
+from ...workflows import WORKFLOWS
+from ...workflows.decentralized.holding import COLLECT, RELAY
+
+CUSTOM = "Custom"
+
+
+class Purpose(StrEnum):
+    """Why something leaves a site."""
+
+    INITIAL_MODEL = "InitialModel"
+    UPDATE = "Update"
+    EVALUATION = "Evaluation"
+    LOCAL_MODEL = "LocalModel"
+    STATISTICS = "Statistics"
+    PEER_MODEL = "PeerModel"  # a held file for another site, directly or relayed
+    PUBLISHED_MODEL = "PublishedModel"  # a held file for the server
+    ACTIVATIONS = "Activations"
+    COORDINATION = "Coordination"  # digests, addresses and refusals of a built-in workflow; no tensors
+    CUSTOM_MESSAGE = "CustomMessage"
+    LOGGED_VALUE = "LoggedValue"
+    WARNING = "Warning"
+    DECLINED_TASK = "DeclinedTask"
+    FAREWELL = "Farewell"
+
+
+_OF_KIND = {
+    OFFER.name: Purpose.INITIAL_MODEL,
+    TRAIN.name: Purpose.UPDATE,
+    EVALUATE.name: Purpose.EVALUATION,
+    SUBMIT.name: Purpose.LOCAL_MODEL,
+    SUMMARIZE.name: Purpose.STATISTICS,
+    RELAY.name: Purpose.PEER_MODEL,
+    COLLECT.name: Purpose.PUBLISHED_MODEL,
+}
+_ALWAYS = frozenset({Purpose.LOGGED_VALUE, Purpose.WARNING, Purpose.DECLINED_TASK, Purpose.FAREWELL})
+
+
+def task_kinds(workflow: str) -> Mapping[str, TaskKind]:
+    """Return the kinds of tasks that a site answers in a workflow of this type; for Custom, those of the script."""
+    if workflow == CUSTOM:
+        return FOR_SCRIPTS
+    kinds = WORKFLOWS[workflow].task_kinds
+    return kinds if SUMMARIZE.name in kinds else {OFFER.name: OFFER, **kinds}
+
+
+def purpose_of(workflow: str, kind: str, *, result: bool) -> Purpose | None:
+    """Return the purpose of a task's result, or of a task for other sites; None if the workflow has no such thing."""
+    if workflow == CUSTOM:
+        return _OF_KIND[kind] if result and kind in FOR_SCRIPTS else Purpose.CUSTOM_MESSAGE
+    if (known := task_kinds(workflow).get(kind)) is None or not (result or known.within):
+        return None
+    return _OF_KIND.get(kind, Purpose.COORDINATION) if result else Purpose.COORDINATION
+
+
+def purposes(workflow: str) -> frozenset[Purpose]:
+    """Return all purposes of a workflow of this type."""
+    found = {purpose_of(workflow, kind, result=True) for kind in task_kinds(workflow)}
+    if workflow == CUSTOM:
+        found.add(Purpose.CUSTOM_MESSAGE)
+    elif (at_sites := WORKFLOWS[workflow].at_sites) and at_sites.split:
+        found.add(Purpose.ACTIVATIONS)
+    return _ALWAYS | {each for each in found if each}
