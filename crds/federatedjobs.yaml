@@ -876,6 +876,12 @@ spec:
                       minLength: 1
                       maxLength: 63
                       pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                    token:
+                      description: 'JSON Web Token that proves to this site who asks for the job, written by `fedjob sign`. No other site receives
+                        it. Default: none.'
+                      type: string
+                      minLength: 1
+                      maxLength: 16384
                   x-kubernetes-validations:
                   - rule: has(self.data) || !has(self.dataVersion)
                     message: 'dataVersion: must not be set without data'
@@ -1440,6 +1446,13 @@ spec:
                     - Send
                     - Withhold
                     default: Send
+              submitter:
+                description: 'Kubernetes user who submits the job, written by `fedjob submit`. Only this user may set it, or change what the sites
+                  are asked to run. Default: sites are told no name. Allowed: text without control characters.'
+                type: string
+                minLength: 1
+                maxLength: 512
+                pattern: ^[^\x00-\x1f\x7f]+$
             x-kubernetes-validations:
             - rule: '!has(self.workflow.quorum) || self.workflow.quorum <= size(self.sites)'
               message: 'workflow.quorum: must be at most the number of sites'
@@ -2079,9 +2092,10 @@ spec:
             or digit'
         - rule: '!(has(oldSelf.status) && has(oldSelf.status.completionTime)) || self.spec.sites == oldSelf.spec.sites || [self.spec.sites.map(s,
             [dyn(s.?name), dyn(s.?required.orValue(false)), dyn(s.?data), dyn(s.?dataVersion), dyn(s.?args.orValue([])), dyn(s.?env.orValue([])),
-            dyn(s.?resources.?limits.orValue({})), dyn(s.?resources.?requests.orValue({})), dyn(s.?gpuType), dyn(has(s.resources))])] == [oldSelf.spec.sites.map(s,
-            [dyn(s.?name), dyn(s.?required.orValue(false)), dyn(s.?data), dyn(s.?dataVersion), dyn(s.?args.orValue([])), dyn(s.?env.orValue([])),
-            dyn(s.?resources.?limits.orValue({})), dyn(s.?resources.?requests.orValue({})), dyn(s.?gpuType), dyn(has(s.resources))])]'
+            dyn(s.?resources.?limits.orValue({})), dyn(s.?resources.?requests.orValue({})), dyn(s.?gpuType), dyn(s.?token), dyn(has(s.resources))])]
+            == [oldSelf.spec.sites.map(s, [dyn(s.?name), dyn(s.?required.orValue(false)), dyn(s.?data), dyn(s.?dataVersion), dyn(s.?args.orValue([])),
+            dyn(s.?env.orValue([])), dyn(s.?resources.?limits.orValue({})), dyn(s.?resources.?requests.orValue({})), dyn(s.?gpuType), dyn(s.?token),
+            dyn(has(s.resources))])]'
           message: 'spec: the job has ended and cannot run again; create a job with another name, or delete this one first. Its workflow, trainer,
             sites, model, scheduling and server (except server.storage.size) are fixed'
         - rule: self.spec == oldSelf.spec || !(has(oldSelf.status) && has(oldSelf.status.completionTime) || has(oldSelf.status) && has(oldSelf.status.startTime)

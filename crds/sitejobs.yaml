@@ -1042,6 +1042,17 @@ spec:
                 minimum: 1
                 maximum: 2592000
                 default: 600
+              submitter:
+                description: 'Kubernetes user who has submitted the job, by the hub''s word. Default: unknown. Allowed: text without control characters.'
+                type: string
+                minLength: 1
+                maxLength: 512
+                pattern: ^[^\x00-\x1f\x7f]+$
+              token:
+                description: JSON Web Token that proves who asks for the job.
+                type: string
+                minLength: 1
+                maxLength: 16384
               approval:
                 description: Decision of the site's administrator, if the policy requires approval.
                 type: object
@@ -1183,6 +1194,26 @@ spec:
                 minLength: 64
                 maxLength: 64
                 pattern: ^[0-9a-f]{64}$
+              signedBy:
+                description: Who asks for the job, if the matching rule has from.issuers and so has verified it.
+                type: object
+                required:
+                - name
+                - issuer
+                properties:
+                  name:
+                    description: 'Name in the token. Allowed: text without control characters.'
+                    type: string
+                    minLength: 1
+                    maxLength: 512
+                    pattern: ^[^\x00-\x1f\x7f]+$
+                  issuer:
+                    description: 'Name of the issuer in the site''s policy. Allowed: lower-case letters, digits and ''-'', starting and ending
+                      with a letter or digit.'
+                    type: string
+                    minLength: 1
+                    maxLength: 63
+                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
               certificateNotAfter:
                 description: 'Expiry time of the site''s certificate for this job. Allowed: an RFC 3339 time, such as 2026-01-31T12:00:00Z.'
                 type: string
@@ -1221,6 +1252,14 @@ spec:
     - name: Restarts
       jsonPath: .status.restarts
       type: integer
+    - name: Submitter
+      jsonPath: .spec.submitter
+      type: string
+      priority: 1
+    - name: Signer
+      jsonPath: .status.signedBy.name
+      type: string
+      priority: 1
     - name: Site
       jsonPath: .spec.site
       type: string

@@ -624,6 +624,52 @@ spec:
                     maxLength: 253
                     pattern: ^[A-Za-z0-9_-][A-Za-z0-9_.-]*$
                     default: ca.crt
+              issuers:
+                description: 'Issuers of the tokens that rules can require, each name once. Default: none.'
+                type: array
+                maxItems: 32
+                items:
+                  description: An OpenID Connect provider or a person's key, whose tokens the site accepts.
+                  type: object
+                  required:
+                  - name
+                  - issuer
+                  - audience
+                  - jwks
+                  properties:
+                    name:
+                      description: 'Name that rules use in from.issuers. Allowed: lower-case letters, digits and ''-'', starting and ending with
+                        a letter or digit.'
+                      type: string
+                      minLength: 1
+                      maxLength: 63
+                      pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                    issuer:
+                      description: Exact value of the claim iss in its tokens.
+                      type: string
+                      minLength: 1
+                      maxLength: 512
+                    audience:
+                      description: Value that the claim aud must contain, such as the client ID of fedjob at the provider.
+                      type: string
+                      minLength: 1
+                      maxLength: 512
+                    jwks:
+                      description: Its public keys, as the JSON text of a JSON Web Key Set. The site never fetches keys. Removing a key stops
+                        the jobs that it has signed.
+                      type: string
+                      minLength: 1
+                      maxLength: 65536
+                    usernameClaim:
+                      description: Claim with the submitter's name. With email, a token whose email_verified is not true is refused, unless it
+                        lacks that claim.
+                      type: string
+                      minLength: 1
+                      maxLength: 256
+                      default: sub
+                x-kubernetes-list-type: map
+                x-kubernetes-list-map-keys:
+                - name
               rules:
                 description: 'Rules in order of evaluation, each name once. Default: none, so that nothing runs.'
                 type: array
@@ -667,6 +713,30 @@ spec:
                             minLength: 1
                             maxLength: 63
                             pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                          x-kubernetes-list-type: atomic
+                        issuers:
+                          description: 'Names in spec.issuers. The job needs a token for this site by one of them. Default: no token is needed,
+                            and none is read.'
+                          type: array
+                          minItems: 1
+                          maxItems: 32
+                          items:
+                            type: string
+                            minLength: 1
+                            maxLength: 63
+                            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                          x-kubernetes-list-type: atomic
+                        submitters:
+                          description: 'Names of submitters. With issuers, the name in the token counts; without, the Kubernetes user at the hub,
+                            for which the site has only the hub''s word. Default: anyone, also an unknown submitter.'
+                          type: array
+                          minItems: 1
+                          maxItems: 256
+                          items:
+                            type: string
+                            minLength: 1
+                            maxLength: 512
+                            pattern: ^[^\x00-\x1f\x7f]+$
                           x-kubernetes-list-type: atomic
                     images:
                       description: Images that may run. The job's image must match one of them.
@@ -797,6 +867,10 @@ spec:
                 x-kubernetes-validations:
                 - rule: self.all(rule, self.exists_one(other, other.name == rule.name))
                   message: 'name: must be unique'
+            x-kubernetes-validations:
+            - rule: '!has(self.rules) || self.rules.all(rule, !has(rule.from) || !has(rule.from.issuers) || has(self.issuers) && rule.from.issuers.all(name,
+                self.issuers.exists(issuer, issuer.name == name)))'
+              message: 'rules[].from.issuers: must name entries of issuers'
           status:
             description: Observed state. Written by fedjob.
             type: object

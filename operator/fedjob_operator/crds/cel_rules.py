@@ -315,6 +315,13 @@ POLICY: Final[Mapping[str, tuple[Rule, ...]]] = {
     "": (
         Rule("self.metadata.name == 'default'", "metadata.name: must be default, because a namespace has one policy"),
     ),
+    "spec": (
+        Rule(
+            "!has(self.rules) || self.rules.all(rule, !has(rule.from) || !has(rule.from.issuers) || has(self.issuers)"
+            " && rule.from.issuers.all(name, self.issuers.exists(issuer, issuer.name == name)))",
+            "rules[].from.issuers: must name entries of issuers",
+        ),
+    ),
     "spec.rules": (Rule("self.all(rule, self.exists_one(other, other.name == rule.name))", "name: must be unique"),),
     "spec.pods.imageMirrors": (
         Rule("self.all(entry, self.exists_one(other, other.source == entry.source))", "source: must be unique"),

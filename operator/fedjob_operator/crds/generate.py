@@ -47,6 +47,7 @@ _KEYED: Final = {
     "env": "name",
     "data": "name",
     "gpuTypes": "name",
+    "issuers": "name",
 }
 _DEFAULTED_LATER: Final = frozenset({"spec.failurePolicy.serverLostSeconds"})  # by the operator: it differs among hubs
 _SAYS_ITSELF: Final = "text"  # the title of a string with no other bound than its length
@@ -133,6 +134,8 @@ RESOURCES: Final = (
             Column("Running", _condition("Running")),
             Column("Finished", _condition("Finished", "reason")),
             Column("Restarts", ".status.restarts", "integer"),
+            Column("Submitter", ".spec.submitter", wide=True),
+            Column("Signer", ".status.signedBy.name", wide=True),
             Column("Site", ".spec.site", wide=True),
             Column("Image", ".spec.trainer.image", wide=True),
             Column("Why", _condition("Accepted", "message"), wide=True),

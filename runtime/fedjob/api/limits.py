@@ -188,6 +188,22 @@ ASSIGNMENT_BYTES: Final = Limit(
     "An API server accepts no more",
     "The site refuses this job",
 )
+TOKEN_CHARACTERS: Final = Limit(
+    _HUB,
+    "Length of a job's token for a site",
+    16_384,
+    "characters",
+    "Enough for an ID token with 200 groups",
+    "The job is invalid",
+)
+JWKS_CHARACTERS: Final = Limit(
+    _HUB,
+    "Length of the keys of one issuer of tokens",
+    65_536,
+    "characters",
+    "A token may have to be checked against each key; enough for 30 keys with their certificates",
+    "The policy is invalid",
+)
 ASSIGNMENT_VALUES: Final = Limit(
     _HUB,
     "JSON values in one assignment",

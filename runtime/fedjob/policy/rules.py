@@ -12,6 +12,7 @@ from fedjob.api.globs import fits_path
 from fedjob.api.v1alpha1.policy import DEFAULT_WORKFLOWS, Rule
 from fedjob.api.v1alpha1.site_job import AssignedTrainer
 from fedjob.policy.allow_list import image_fits
+from fedjob.policy.submitter import Submitter, identify
 from fedjob.policy.verdict import Objection, unlisted
 
 _MAX_SHOWN = 200  # characters of a command in a message
@@ -22,13 +23,15 @@ class Match:
     """What one rule has against an assignment.
 
     origin: the rule is for other hubs or namespaces; the hub learns nothing of it. submitter: the job does not prove
-    that one of the rule's people asks; the hub is told only this. objections: all others.
+    that one of the rule's people asks; the hub is told only this. objections: all others. who: who asks, as far
+    as this rule knows.
     """
 
     rule: Rule
     origin: tuple[Objection, ...]
     submitter: tuple[Objection, ...]
     objections: tuple[Objection, ...]
+    who: Submitter
 
     @property
     def fits(self) -> bool:
@@ -40,16 +43,11 @@ def tried(policy: PolicySpec, spec: SiteJobSpec, now: datetime, created: datetim
     """Yield the result of each rule, up to the first that matches. created: when the SiteJob was created."""
     for rule in policy.rules:
         origin = tuple(_origin(rule, spec))
-        unproven = () if origin else _identify(policy, rule, spec, created)
-        match = Match(rule, origin, unproven, tuple(_objections(rule, spec, now)))
+        who, unproven = (Submitter(), ()) if origin else identify(policy, rule, spec, created, now)
+        match = Match(rule, origin, unproven, tuple(_objections(rule, spec, now)), who)
         yield match
         if match.fits:
             return
-
-
-def _identify(policy: PolicySpec, rule: Rule, spec: SiteJobSpec, at: datetime) -> tuple[Objection, ...]:  # noqa: ARG001
-    """Return the objections against the job's submitter. No rule asks for one yet."""
-    return ()
 
 
 def _origin(rule: Rule, spec: SiteJobSpec) -> Iterator[Objection]:

@@ -261,6 +261,7 @@ OTHER_RULES = [
     (SITE_POLICY, "spec/rules/0/configMaps", ["fj-a"], "must not be an object owned by fedjob"),
     (SITE_POLICY, "spec/data/0/subPath", "../b", "should match"),
     (SITE_POLICY, "spec/data/0/supplementalGroups", [0], "greater than or equal to 1"),
+    (SITE_POLICY, "spec/rules/0/from", {"issuers": ["staff"]}, "must name entries of issuers"),
     (SITE_POLICY, "spec/rules/0/images", [], "at least 1 items"),
     (SITE_POLICY, "spec/rules/0/commands", [["python", "*"]], "should match"),
     (SITE_POLICY, "spec/rules/0/commands", [[]], "at least 1 items"),

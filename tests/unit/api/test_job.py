@@ -203,9 +203,10 @@ def test_a_job_that_carries_train_py_needs_no_command() -> None:
             id="the name of a rule is unique",
         ),
         pytest.param(
-            change("spec/privacy", {}),
-            "spec.privacy: unknown field, expected one of workflow, trainer, sites, model, server, failurePolicy, "
-            "startDeadlineSeconds, activeDeadlineSeconds, suspend, ttlSecondsAfterFinished, cleanPodPolicy, scheduling",
+            change("spec/quota", {}),
+            "spec.quota: unknown field, expected one of workflow, trainer, sites, model, server, failurePolicy, "
+            "startDeadlineSeconds, activeDeadlineSeconds, suspend, ttlSecondsAfterFinished, cleanPodPolicy, scheduling, "
+            "privacy, submitter",
             id="an unknown field is rejected",
         ),
     ],

@@ -48,6 +48,7 @@ spec:
         - {name: C, valueFrom: {configMapKeyRef: {name: c, key: c}}}
       resources: {limits: {memory: 16Gi}, requests: {cpu: "4"}}
       gpuType: h100
+      token: e30.e30.e30
     - name: hospital-b
   model:
     initial: {object: "train:Net.initial"}
@@ -87,3 +88,4 @@ spec:
       - {key: example.com/spot, operator: Equal, value: "yes", effect: NoSchedule}
       - {operator: Exists}
   privacy: {peerEncryption: Preferred, metrics: Send}
+  submitter: author@uni.example

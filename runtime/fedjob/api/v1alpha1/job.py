@@ -43,6 +43,7 @@ from fedjob.api.v1alpha1.fields import (
 from fedjob.api.v1alpha1.metadata import ObjectMetadata
 from fedjob.api.v1alpha1.names import CHILD_PREFIX, is_own
 from fedjob.api.v1alpha1.privacy import Privacy, broken_privacy_rules
+from fedjob.api.v1alpha1.submitter import Token, Username
 from fedjob.api.v1alpha1.workflow import broken_round_rules, least_results
 from fedjob.api.v1alpha1.workflows import AnyWorkflow
 from fedjob.api.v1alpha1.workflows.peer import PeerWorkflow
@@ -230,6 +231,11 @@ class Site(Part):
         description="Compute resources of the script's container at this site. Default: those of the trainer.",
     )
     gpu_type: DnsLabel | None = Field(default=None, description="GPU type at this site. Default: that of the trainer.")
+    token: Token | None = Field(
+        default=None,
+        description="JSON Web Token that proves to this site who asks for the job, written by `fedjob sign`. No "
+        "other site receives it. Default: none.",
+    )
 
     def _broken_rules(self) -> Iterator[Broken]:
         if self.name == SERVER_NAME:
@@ -627,6 +633,11 @@ class JobSpec(Part):
     )
     scheduling: Scheduling = Field(default_factory=Scheduling, description="Scheduling of the site pods.")
     privacy: Privacy = Field(default_factory=Privacy, description="What the job keeps from its server.")
+    submitter: Username | None = Field(
+        default=None,
+        description="Kubernetes user who submits the job, written by `fedjob submit`. Only this user may set it, or "
+        "change what the sites are asked to run. Default: sites are told no name.",
+    )
 
     @property
     def required_sites(self) -> tuple[str, ...]:
@@ -699,3 +710,8 @@ class FederatedJob(Part):
         """Return the same job with an explicit quorum, so that it does not depend on the reader's default."""
         workflow = self.spec.workflow.model_copy(update={"quorum": quorum})
         return self.model_copy(update={"spec": self.spec.model_copy(update={"workflow": workflow})})
+
+    def anonymous(self) -> "FederatedJob":
+        """Return the same job without submitter and tokens, which are for the sites' policies alone."""
+        sites = tuple(site.model_copy(update={"token": None}) for site in self.spec.sites)
+        return self.model_copy(update={"spec": self.spec.model_copy(update={"submitter": None, "sites": sites})})

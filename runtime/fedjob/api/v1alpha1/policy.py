@@ -33,6 +33,7 @@ from fedjob.api.v1alpha1.job import OTHER_THAN_OWN, Toleration
 from fedjob.api.v1alpha1.metadata import ObjectMetadata
 from fedjob.api.v1alpha1.names import is_own
 from fedjob.api.v1alpha1.privacy import Metrics, PeerEncryption, PeerKey
+from fedjob.api.v1alpha1.submitter import Issuer, Username
 from fedjob.api.v1alpha1.work import WorkStatus
 
 POLICY_NAME = "default"
@@ -322,6 +323,22 @@ class Origin(Part):
         max_length=256,
         description="Namespaces at the hub. Default: every namespace.",
     )
+    issuers: tuple[DnsLabel, ...] | None = Field(
+        default=None,
+        strict=False,
+        min_length=1,
+        max_length=32,
+        description="Names in spec.issuers. The job needs a token for this site by one of them. Default: no token "
+        "is needed, and none is read.",
+    )
+    submitters: tuple[Username, ...] | None = Field(
+        default=None,
+        strict=False,
+        min_length=1,
+        max_length=256,
+        description="Names of submitters. With issuers, the name in the token counts; without, the Kubernetes user "
+        "at the hub, for which the site has only the hub's word. Default: anyone, also an unknown submitter.",
+    )
 
 
 class AllowedImage(Part):
@@ -444,6 +461,12 @@ class PolicySpec(Part):
         description="CA certificates that scripts trust for outgoing HTTPS, instead of public CAs. "
         "Connections between clients and servers are not affected. Default: those of the image.",
     )
+    issuers: tuple[Issuer, ...] = Field(
+        default=(),
+        strict=False,
+        max_length=32,
+        description="Issuers of the tokens that rules can require, each name once. Default: none.",
+    )
     rules: tuple[Rule, ...] = Field(
         default=(),
         strict=False,
@@ -454,6 +477,12 @@ class PolicySpec(Part):
     def _broken_rules(self) -> Iterator[Broken]:
         yield from repeated([volume.name for volume in self.data], ("data",), "volume")
         yield from repeated([rule.name for rule in self.rules], ("rules",), "rule")
+        issuers = [issuer.name for issuer in self.issuers]
+        yield from repeated(issuers, ("issuers",), "issuer")
+        for number, rule in enumerate(self.rules):
+            for at, name in enumerate(rule.from_.issuers or ()):
+                if name not in issuers:
+                    yield Broken(("rules", number, "from", "issuers", at), name, "the name of an entry of spec.issuers")
         yield from repeated([gpu.name for gpu in self.pods.gpu_types], ("pods", "gpuTypes"), "GPU type")
         yield from repeated([variable.name for variable in self.pods.env], ("pods", "env"), "variable")
 

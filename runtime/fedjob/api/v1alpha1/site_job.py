@@ -26,6 +26,7 @@ from fedjob.api.v1alpha1.fields import (
 from fedjob.api.v1alpha1.job import EnvVar, Exchange, FailureRule, Resources, Scheduling
 from fedjob.api.v1alpha1.metadata import ObjectMetadata
 from fedjob.api.v1alpha1.privacy import Privacy
+from fedjob.api.v1alpha1.submitter import Signer, Token, Username
 from fedjob.api.v1alpha1.workflows import AnyWorkflow
 
 
@@ -139,6 +140,10 @@ class SiteJobSpec(Part):
     server_lost_seconds: int = Field(
         default=600, ge=1, le=2_592_000, description="Seconds that a client waits for a lost server."
     )
+    submitter: Username | None = Field(
+        default=None, description="Kubernetes user who has submitted the job, by the hub's word. Default: unknown."
+    )
+    token: Token | None = Field(default=None, description="JSON Web Token that proves who asks for the job.")
     approval: Approval | None = Field(
         default=None, description="Decision of the site's administrator, if the policy requires approval."
     )
@@ -170,6 +175,9 @@ class SiteJobStatus(Status):
         default=None,
         description="Digest of the assignment that fedjob 0.1 accepted with an approval of 16 digits. That approval "
         "applies to no other assignment.",
+    )
+    signed_by: Signer | None = Field(
+        default=None, description="Who asks for the job, if the matching rule has from.issuers and so has verified it."
     )
     certificate_not_after: Timestamp | None = Field(
         default=None, description="Expiry time of the site's certificate for this job."

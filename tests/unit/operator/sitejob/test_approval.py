@@ -39,7 +39,7 @@ POLICY = PolicySpec.model_validate(
     },
 )
 # Fields that the hub changes while a job runs, and the approval itself.
-UNJUDGED = {"suspend", "job.attempt", "restarts.forgiven", "approval"}
+UNJUDGED = {"suspend", "job.attempt", "restarts.forgiven", "submitter", "approval"}
 
 Path = tuple[str | int, ...]
 
@@ -55,7 +55,7 @@ def asked() -> dict[str, Any]:
     spec["scheduling"]["tolerations"].append({"key": "k", "operator": "Equal", "value": "v", "effect": "NoExecute"})
     spec["restarts"]["rules"].append({"name": "oom", "onReasons": ["OOMKilled"], "action": "FailJob"})
     spec["workflow"] |= {"quorum": 1, "maxExamples": 1000}
-    spec["dataVersion"] = "v3"
+    spec |= {"dataVersion": "v3", "submitter": "author@uni.example", "token": "e30.e30.e30"}
     for name, kind, source in (("TOKEN", "secretKeyRef", "tracking"), ("WARD", "configMapKeyRef", "ward")):
         spec["trainer"]["env"].append({"name": name, "valueFrom": {kind: {"name": source, "key": "value"}}})
     del spec["approval"]
