@@ -569,7 +569,8 @@ spec:
                                   maxLength: 253
                                   pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                   x-kubernetes-validations:
-                                  - rule: '!self.startsWith(''fj-'') && !(self in [''fedjob-authority'', ''fedjob-site'', ''fedjob-site-joining''])'
+                                  - rule: '!self.startsWith(''fj-'') && !(self in [''fedjob-authority'', ''fedjob-site'', ''fedjob-site-joining'',
+                                      ''fedjob-site-key''])'
                                     message: must not be an object owned by fedjob; names starting with fj- are reserved
                                 key:
                                   description: 'Key in the data of the object. Allowed: a key of letters, digits, ''_'', ''-'' and ''.''.'
@@ -592,7 +593,8 @@ spec:
                                   maxLength: 253
                                   pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                   x-kubernetes-validations:
-                                  - rule: '!self.startsWith(''fj-'') && !(self in [''fedjob-authority'', ''fedjob-site'', ''fedjob-site-joining''])'
+                                  - rule: '!self.startsWith(''fj-'') && !(self in [''fedjob-authority'', ''fedjob-site'', ''fedjob-site-joining'',
+                                      ''fedjob-site-key''])'
                                     message: must not be an object owned by fedjob; names starting with fj- are reserved
                                 key:
                                   description: 'Key in the data of the object. Allowed: a key of letters, digits, ''_'', ''-'' and ''.''.'
@@ -783,7 +785,8 @@ spec:
                                     maxLength: 253
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     x-kubernetes-validations:
-                                    - rule: '!self.startsWith(''fj-'') && !(self in [''fedjob-authority'', ''fedjob-site'', ''fedjob-site-joining''])'
+                                    - rule: '!self.startsWith(''fj-'') && !(self in [''fedjob-authority'', ''fedjob-site'', ''fedjob-site-joining'',
+                                        ''fedjob-site-key''])'
                                       message: must not be an object owned by fedjob; names starting with fj- are reserved
                                   key:
                                     description: 'Key in the data of the object. Allowed: a key of letters, digits, ''_'', ''-'' and ''.''.'
@@ -806,7 +809,8 @@ spec:
                                     maxLength: 253
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     x-kubernetes-validations:
-                                    - rule: '!self.startsWith(''fj-'') && !(self in [''fedjob-authority'', ''fedjob-site'', ''fedjob-site-joining''])'
+                                    - rule: '!self.startsWith(''fj-'') && !(self in [''fedjob-authority'', ''fedjob-site'', ''fedjob-site-joining'',
+                                        ''fedjob-site-key''])'
                                       message: must not be an object owned by fedjob; names starting with fj- are reserved
                                   key:
                                     description: 'Key in the data of the object. Allowed: a key of letters, digits, ''_'', ''-'' and ''.''.'
@@ -1485,6 +1489,10 @@ spec:
                 has(self.workflow.options) && has(self.workflow.options.publish)) || self.workflow.options.publish)'
               message: 'model.best: must not be set for Gossip and Split, which score no global model in their rounds, or with workflow.options.publish
                 false'
+            - rule: self.?privacy.?peerEncryption.orValue('') != 'Required' || self.workflow.type in ['Swarm', 'Gossip', 'PeerCyclic', 'Split',
+                'PeerCrossSiteEvaluation', 'Custom']
+              message: 'privacy.peerEncryption: must be Preferred unless the sites of the workflow send each other messages: Swarm, Gossip, PeerCyclic,
+                Split, PeerCrossSiteEvaluation, Custom'
           status:
             description: Observed state. Written by fedjob.
             type: object
@@ -2097,7 +2105,7 @@ spec:
             dyn(s.?env.orValue([])), dyn(s.?resources.?limits.orValue({})), dyn(s.?resources.?requests.orValue({})), dyn(s.?gpuType), dyn(s.?token),
             dyn(has(s.resources))])]'
           message: 'spec: the job has ended and cannot run again; create a job with another name, or delete this one first. Its workflow, trainer,
-            sites, model, scheduling and server (except server.storage.size) are fixed'
+            sites, model, privacy, scheduling and server (except server.storage.size) are fixed'
         - rule: self.spec == oldSelf.spec || !(has(oldSelf.status) && has(oldSelf.status.completionTime) || has(oldSelf.status) && has(oldSelf.status.startTime)
             && !has(oldSelf.status.completionTime) && true) || [self.spec.?workflow.?type.orValue('FedAvg')] == [oldSelf.spec.?workflow.?type.orValue('FedAvg')]
             && [self.spec.?model.?initial.?path] == [oldSelf.spec.?model.?initial.?path] && [self.spec.?model.?initial.?object] == [oldSelf.spec.?model.?initial.?object]
@@ -2111,7 +2119,7 @@ spec:
           message: 'spec: workflow.type, model, the names of sites, server.aggregators and server.storage.storageClassName cannot be changed once
             the job has started; create a new job'
           messageExpression: 'has(oldSelf.status) && has(oldSelf.status.completionTime) ? ''spec: the job has ended and cannot run again; create
-            a job with another name, or delete this one first. Its workflow, trainer, sites, model, scheduling and server (except server.storage.size)
+            a job with another name, or delete this one first. Its workflow, trainer, sites, model, privacy, scheduling and server (except server.storage.size)
             are fixed'' : ''spec: workflow.type, model, the names of sites, server.aggregators and server.storage.storageClassName cannot be changed
             once the job has started; create a new job'''
         - rule: 'self.spec == oldSelf.spec || !(has(oldSelf.status) && has(oldSelf.status.completionTime) || has(oldSelf.status) && has(oldSelf.status.startTime)
@@ -2155,11 +2163,13 @@ spec:
             && [self.spec.?workflow.?options.?minCount.orValue(10)] == [oldSelf.spec.?workflow.?options.?minCount.orValue(10)] && [self.spec.?workflow.?options.?quantiles.orValue([0.25,
             0.5, 0.75])] == [oldSelf.spec.?workflow.?options.?quantiles.orValue([0.25, 0.5, 0.75])] && [self.spec.?workflow.?file] == [oldSelf.spec.?workflow.?file]
             && [self.spec.?workflow.?customOptions.optMap(v, dyn(v)).orValue({})] == [oldSelf.spec.?workflow.?customOptions.optMap(v, dyn(v)).orValue({})]
-            && [self.spec.?trainer.?image] == [oldSelf.spec.?trainer.?image] && [self.spec.?trainer.?files.orValue({})] == [oldSelf.spec.?trainer.?files.orValue({})]
-            && [self.spec.?trainer.?command.orValue([''python'', ''train.py''])] == [oldSelf.spec.?trainer.?command.orValue([''python'', ''train.py''])]
-            && [self.spec.?trainer.?env.orValue([])] == [oldSelf.spec.?trainer.?env.orValue([])] && [self.spec.?trainer.?gpuType] == [oldSelf.spec.?trainer.?gpuType]
-            && [self.spec.?trainer.?processesPerNode.orValue(1)] == [oldSelf.spec.?trainer.?processesPerNode.orValue(1)] && [self.spec.?trainer.?nodes.orValue(1)]
-            == [oldSelf.spec.?trainer.?nodes.orValue(1)] && [self.spec.?trainer.?sharedMemory] == [oldSelf.spec.?trainer.?sharedMemory] && [self.spec.?server.?summation.orValue(''Parallel'')]
+            && [self.spec.?privacy.?peerEncryption.orValue(''Preferred'')] == [oldSelf.spec.?privacy.?peerEncryption.orValue(''Preferred'')] &&
+            [self.spec.?privacy.?metrics.orValue(''Send'')] == [oldSelf.spec.?privacy.?metrics.orValue(''Send'')] && [self.spec.?trainer.?image]
+            == [oldSelf.spec.?trainer.?image] && [self.spec.?trainer.?files.orValue({})] == [oldSelf.spec.?trainer.?files.orValue({})] && [self.spec.?trainer.?command.orValue([''python'',
+            ''train.py''])] == [oldSelf.spec.?trainer.?command.orValue([''python'', ''train.py''])] && [self.spec.?trainer.?env.orValue([])] ==
+            [oldSelf.spec.?trainer.?env.orValue([])] && [self.spec.?trainer.?gpuType] == [oldSelf.spec.?trainer.?gpuType] && [self.spec.?trainer.?processesPerNode.orValue(1)]
+            == [oldSelf.spec.?trainer.?processesPerNode.orValue(1)] && [self.spec.?trainer.?nodes.orValue(1)] == [oldSelf.spec.?trainer.?nodes.orValue(1)]
+            && [self.spec.?trainer.?sharedMemory] == [oldSelf.spec.?trainer.?sharedMemory] && [self.spec.?server.?summation.orValue(''Parallel'')]
             == [oldSelf.spec.?server.?summation.orValue(''Parallel'')] && [self.spec.?server.?exposure.?type.orValue(''ClusterIP'')] == [oldSelf.spec.?server.?exposure.?type.orValue(''ClusterIP'')]
             && [self.spec.?server.?exposure.?annotations.orValue({})] == [oldSelf.spec.?server.?exposure.?annotations.orValue({})] && (!(has(oldSelf.status)
             && has(oldSelf.status.completionTime)) && oldSelf.status.?state.orValue('''') in [''QuotaExceeded'', ''LimitRange'', ''PodSecurity'',
@@ -2173,12 +2183,12 @@ spec:
             && [self.spec.?server.?resources.?requests.orValue({})] == [oldSelf.spec.?server.?resources.?requests.orValue({})] && [self.spec.?server.?scheduling.?nodeSelector.orValue({})]
             == [oldSelf.spec.?server.?scheduling.?nodeSelector.orValue({})] && [self.spec.?server.?scheduling.?tolerations.orValue([])] == [oldSelf.spec.?server.?scheduling.?tolerations.orValue([])]
             && [self.spec.?server.?scheduling.?priorityClassName] == [oldSelf.spec.?server.?scheduling.?priorityClassName])'
-          message: 'spec: workflow, trainer, scheduling and server (except server.storage.size) can only be changed while the job is paused; set
-            suspend to true first'
+          message: 'spec: workflow, privacy, trainer, scheduling and server (except server.storage.size) can only be changed while the job is
+            paused; set suspend to true first'
           messageExpression: 'has(oldSelf.status) && has(oldSelf.status.completionTime) ? ''spec: the job has ended and cannot run again; create
-            a job with another name, or delete this one first. Its workflow, trainer, sites, model, scheduling and server (except server.storage.size)
-            are fixed'' : ''spec: workflow, trainer, scheduling and server (except server.storage.size) can only be changed while the job is paused;
-            set suspend to true first'''
+            a job with another name, or delete this one first. Its workflow, trainer, sites, model, privacy, scheduling and server (except server.storage.size)
+            are fixed'' : ''spec: workflow, privacy, trainer, scheduling and server (except server.storage.size) can only be changed while the
+            job is paused; set suspend to true first'''
     subresources:
       status: {}
     additionalPrinterColumns:

@@ -759,7 +759,8 @@ spec:
                                   maxLength: 253
                                   pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                   x-kubernetes-validations:
-                                  - rule: '!self.startsWith(''fj-'') && !(self in [''fedjob-authority'', ''fedjob-site'', ''fedjob-site-joining''])'
+                                  - rule: '!self.startsWith(''fj-'') && !(self in [''fedjob-authority'', ''fedjob-site'', ''fedjob-site-joining'',
+                                      ''fedjob-site-key''])'
                                     message: must not be an object owned by fedjob; names starting with fj- are reserved
                                 key:
                                   description: 'Key in the data of the object. Allowed: a key of letters, digits, ''_'', ''-'' and ''.''.'
@@ -782,7 +783,8 @@ spec:
                                   maxLength: 253
                                   pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                   x-kubernetes-validations:
-                                  - rule: '!self.startsWith(''fj-'') && !(self in [''fedjob-authority'', ''fedjob-site'', ''fedjob-site-joining''])'
+                                  - rule: '!self.startsWith(''fj-'') && !(self in [''fedjob-authority'', ''fedjob-site'', ''fedjob-site-joining'',
+                                      ''fedjob-site-key''])'
                                     message: must not be an object owned by fedjob; names starting with fj- are reserved
                                 key:
                                   description: 'Key in the data of the object. Allowed: a key of letters, digits, ''_'', ''-'' and ''.''.'

@@ -810,7 +810,7 @@ spec:
                         maxLength: 253
                         pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                         x-kubernetes-validations:
-                        - rule: '!self.startsWith(''fj-'') && !(self in [''fedjob-authority'', ''fedjob-site'', ''fedjob-site-joining''])'
+                        - rule: '!self.startsWith(''fj-'') && !(self in [''fedjob-authority'', ''fedjob-site'', ''fedjob-site-joining'', ''fedjob-site-key''])'
                           message: must not be an object owned by fedjob; names starting with fj- are reserved
                       x-kubernetes-list-type: atomic
                     configMaps:
@@ -823,7 +823,7 @@ spec:
                         maxLength: 253
                         pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                         x-kubernetes-validations:
-                        - rule: '!self.startsWith(''fj-'') && !(self in [''fedjob-authority'', ''fedjob-site'', ''fedjob-site-joining''])'
+                        - rule: '!self.startsWith(''fj-'') && !(self in [''fedjob-authority'', ''fedjob-site'', ''fedjob-site-joining'', ''fedjob-site-key''])'
                           message: must not be an object owned by fedjob; names starting with fj- are reserved
                       x-kubernetes-list-type: atomic
                     inlineCode:
@@ -971,6 +971,27 @@ spec:
                     maxLength: 35
                     pattern: ^[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9]{2}:[0-9]{2}:[0-9]{2}(\.[0-9]{1,9})?(Z|[+-][0-9]{2}:[0-9]{2})$
                     format: date-time
+              siteKey:
+                description: 'Fingerprint of the site key, which other sites pin in their spec.peers.keys. Allowed: sha256: followed by 64 hexadecimal
+                  digits.'
+                type: string
+                minLength: 71
+                maxLength: 71
+                pattern: ^sha256:[0-9a-f]{64}$
+              nextSiteKey:
+                description: 'Fingerprint of the key that will replace it. Set only during a rotation. Allowed: sha256: followed by 64 hexadecimal
+                  digits.'
+                type: string
+                minLength: 71
+                maxLength: 71
+                pattern: ^sha256:[0-9a-f]{64}$
+              peerTrust:
+                description: 'What vouches for the keys of other sites. Pins: spec.peers.keys. Hub: the hub, because no key is pinned, or because
+                  the site is in the hub''s cluster, where the hub can read its keys and replace its client.'
+                type: string
+                enum:
+                - Hub
+                - Pins
         x-kubernetes-validations:
         - rule: self.metadata.name == 'default'
           message: 'metadata.name: must be default, because a namespace has one policy'
@@ -999,6 +1020,10 @@ spec:
       priority: 1
     - name: Rules
       jsonPath: .spec.rules[*].name
+      type: string
+      priority: 1
+    - name: Trust
+      jsonPath: .status.peerTrust
       type: string
       priority: 1
     - name: Age

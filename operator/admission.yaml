@@ -18,16 +18,18 @@ spec:
   - {name: written, expression: 'object == null ? oldObject : object'}
   - name: authority
     expression: request.resource.resource == "secrets" && request.namespace == "fedjob-system" && variables.written.metadata.name == "fedjob-authority"
+  - name: siteKey
+    expression: request.resource.resource == "secrets" && variables.written.metadata.name == "fedjob-site-key"
   validations:
-  - message: the operator may only write objects named fj-*, and its CA
-    expression: variables.authority || variables.written.metadata.name.startsWith("fj-")
+  - message: the operator may only write objects named fj-*, its CA and site keys
+    expression: variables.authority || variables.siteKey || variables.written.metadata.name.startsWith("fj-")
   - message: objects of the operator must have the label app.kubernetes.io/managed-by=fedjob
     expression: variables.written.metadata.?labels[?"app.kubernetes.io/managed-by"].orValue("") == "fedjob"
   - message: the operator may only change objects with the label app.kubernetes.io/managed-by=fedjob
     expression: oldObject == null || oldObject.metadata.?labels[?"app.kubernetes.io/managed-by"].orValue("") == "fedjob"
   - message: objects of the operator must be owned by a FederatedJob or SiteJob
     expression: >-
-      variables.authority || request.resource.resource == "sitejobs" || request.operation == "DELETE"
+      variables.authority || variables.siteKey || request.resource.resource == "sitejobs" || request.operation == "DELETE"
       || variables.written.metadata.?ownerReferences.orValue([]).exists(o, o.apiVersion.startsWith("fedjob.dev/"))
 ---
 apiVersion: admissionregistration.k8s.io/v1
@@ -41,8 +43,8 @@ spec:
   matchConditions:
   - {name: operator, expression: 'request.userInfo.username == "system:serviceaccount:fedjob-system:fedjob-operator"'}
   validations:
-  - message: the operator may only write Secrets of type kubernetes.io/tls
-    expression: object.type == "kubernetes.io/tls"
+  - message: the operator may only write Secrets of type kubernetes.io/tls, and site keys of type Opaque
+    expression: 'object.type == (object.metadata.name == "fedjob-site-key" ? "Opaque" : "kubernetes.io/tls")'
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
@@ -100,7 +102,8 @@ spec:
     expression: >-
       variables.containers.all(c, c.?env.orValue([]).filter(e, has(e.valueFrom)).all(e,
       e.valueFrom.?fieldRef.?fieldPath.orValue("") == "status.podIP"
-      || (has(e.valueFrom.secretKeyRef) && !e.valueFrom.secretKeyRef.name.startsWith("fj-") && e.valueFrom.secretKeyRef.name != "fedjob-authority"
+      || (has(e.valueFrom.secretKeyRef) && !e.valueFrom.secretKeyRef.name.startsWith("fj-")
+      && !(e.valueFrom.secretKeyRef.name in ["fedjob-authority", "fedjob-site-key"])
       && variables.rules.exists(r, e.valueFrom.secretKeyRef.name in r.?secrets.orValue([])))
       || (has(e.valueFrom.configMapKeyRef) && !e.valueFrom.configMapKeyRef.name.startsWith("fj-")
       && variables.rules.exists(r, e.valueFrom.configMapKeyRef.name in r.?configMaps.orValue([])))))

@@ -30,6 +30,7 @@ from fedjob.api.v1alpha1.names import (
     SECURITY_ANNOTATION as SECURITY_ANNOTATION,
     SERVER as SERVER,
     SITE_JOB as SITE_JOB,
+    SITE_KEY_SECRET as SITE_KEY_SECRET,
     SITE_LABEL as SITE_LABEL,
     SITE_SECRET as SITE_SECRET,
     STATE_FOLDER as STATE_FOLDER,
@@ -46,6 +47,7 @@ API_VERSION: Final = f"{GROUP}/v1alpha1"
 
 FIELD_MANAGER: Final = f"{GROUP}/operator"  # of children, and of the status fields that the operator sets
 PROGRESS_MANAGER: Final = f"{GROUP}/progress"  # of the status fields that a job's server reports
+PEER_KEY_MANAGER: Final = f"{GROUP}/peer-key"  # of the entries of a client's Secret that outlast its certificate
 
 MANAGED_BY: Final = "app.kubernetes.io/managed-by"
 MANAGER: Final = "fedjob"
@@ -54,7 +56,8 @@ METRICS_LABEL: Final = f"{GROUP}/metrics"  # of pods whose metrics may be scrape
 REMOTE_LABEL: Final = f"{GROUP}/remote"  # of SiteJobs at the hub whose site is in another cluster, and runs them
 HASH_ANNOTATION: Final = f"{GROUP}/desired-hash"
 GATEWAY: Final = "gateway"  # role of the pods through which sites in other clusters reach the hub
-ASSIGNMENT_ANNOTATION: Final = f"{GROUP}/assignment"  # of SiteJobs in another cluster: digest of what the hub has sent
+# Of SiteJobs in another cluster: digest of what the hub has sent. Of a client's Secret: digest of its key's assignment.
+ASSIGNMENT_ANNOTATION: Final = f"{GROUP}/assignment"
 FORMAT_ANNOTATION: Final = f"{GROUP}/format"  # of the Secrets of the CA and of a site; without it, the format is 1
 NOT_AFTER_ANNOTATION: Final = f"{GROUP}/not-after"  # of the certificate in a Secret, for people
 # On the Secret of the CA: a new value requests a rotation; the last value for which one was started; and since when

@@ -5,18 +5,15 @@ It shares no store, no CA and no API server with the hub. What the hub assigns b
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from datetime import datetime
 
 from prometheus_client.core import Metric
 
 from .controllers.common.conditions import TRUE
 from .controllers.sitejob import decide as sitejob
-from .controllers.sitepolicy.status import with_connection
 from .engine.controller import Controller
 from .replica import Program, Replica
-from .resources.observed import Raw
-from .resources.plan import Manifest
 from .settings import SITE
 from .site_link.connection import HubLink
 from .site_link.site_jobs import SiteJobs
@@ -31,9 +28,6 @@ def program(replica: Replica) -> Program:
     hub = HubLink(replica.cluster, settings, jobs, replica.reconcile_all, replica.metrics.ends)
     store.site_job_changed = hub.site_job_changed
 
-    def statuses(now: datetime) -> Iterable[tuple[Raw, Manifest | None]]:
-        return ((raw, with_connection(raw, status, hub.state, now)) for raw, status in policy_statuses(store))
-
     def series(now: datetime) -> Iterator[Metric]:
         yield from hub_connection(connected=hub.state.status == TRUE, reason=hub.state.reason)
         if settings.namespace not in store.forbidden:
@@ -47,7 +41,7 @@ def program(replica: Replica) -> Program:
         resynced=_ready,
         always=(),
         leading=(hub.follow, hub.report),
-        statuses=statuses,
+        statuses=lambda now: policy_statuses(store, hub.state, now),
         stopping=hub.farewell,
         series=series,
     )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import re
 import time
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
@@ -11,10 +12,12 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 
 from . import names
+from .controllers.common.conditions import State
 from .controllers.sitepolicy.status import policy_status
 from .kube.cache import POLICY_NAME, Place, Store, place_of
 from .kube.client import ApiError, Cluster
 from .kube.namespace_access import NamespaceAccess
+from .kube.site_key import SiteKeys
 from .resources.observed import Raw, SiteJob
 from .resources.plan import Manifest, with_status
 
@@ -22,6 +25,7 @@ log = logging.getLogger(__name__)
 
 _LOOK_SECONDS = 5.0  # a hundred jobs that start together cause a few writes, not a hundred
 _REFUSED_SECONDS = 300.0  # a Role of an older version lacks this permission; the rest of the operator can do without it
+_UNDECLARED = re.compile(r"\.status\.(\w+): field not declared in schema")
 
 
 @dataclass
@@ -32,23 +36,36 @@ class SiteStatusWriter:
     access: NamespaceAccess
     statuses: Callable[[datetime], Iterable[tuple[Raw, Manifest | None]]]
     _refused: dict[Place, float] = field(default_factory=dict)  # after a rejected write: when to retry
+    _undeclared: dict[tuple[str, str], float] = field(default_factory=dict)  # by kind and field: when to send it again
 
     async def tell_for_ever(self) -> None:
         """Update the statuses periodically, until cancelled."""
+        store = self.access.store
+        keys = SiteKeys(self.cluster, store.site_keys)
         while True:
             await asyncio.sleep(_LOOK_SECONDS)
+            await keys.refresh(_policies(store))
             for raw, status in self.statuses(datetime.now(UTC)):
                 await self._write(raw, status)
 
     async def _write(self, raw: Raw, status: Manifest | None) -> None:
         place = place_of(raw["kind"], raw)
-        if status is None or self._refused.get(place, 0.0) > time.monotonic():
+        now = time.monotonic()
+        if status is None or self._refused.get(place, 0.0) > now:
+            return
+        status = {name: value for name, value in status.items() if self._undeclared.get((place[0], name), 0.0) <= now}
+        if status == raw.get("status"):
             return
         try:
             self.access.store.wrote(raw["kind"], await self.cluster.apply(with_status(raw, status), status=True))
         except ApiError as e:
             if e.conflict or e.gone:
                 return  # the object has changed; the next check sees it
+            if undeclared := status.keys() & _UNDECLARED.findall(e.message):
+                log.warning("the definition of %s lacks status.%s; upgrade the CRDs", place[0], min(undeclared))
+                self._undeclared |= {(place[0], name): now + _REFUSED_SECONDS for name in undeclared}
+                await self._write(raw, status)
+                return
             facts = {"object": "/".join(place), "error": str(e)}
             log.warning("cannot write status; retrying in %.0f s", _REFUSED_SECONDS, extra=facts)
             self._refused[place] = time.monotonic() + _REFUSED_SECONDS
@@ -58,12 +75,18 @@ class SiteStatusWriter:
             self._refused.pop(place, None)
 
 
-def policy_statuses(store: Store) -> Iterator[tuple[Raw, Manifest | None]]:
-    """Yield the SitePolicies within reach, each with the counts of its namespace's jobs."""
+def policy_statuses(store: Store, connected: State | None, now: datetime) -> Iterator[tuple[Raw, Manifest | None]]:
+    """Yield the SitePolicies within reach, each with its new status. connected: None in the hub's cluster."""
     places: defaultdict[str, list[SiteJob]] = defaultdict(list)
     for job in store.site_jobs():
         places[job.namespace].append(job)
+    for raw in _policies(store):
+        space = raw["metadata"]["namespace"]
+        yield raw, policy_status(raw, places[space], store.site_keys.get(space), connected, now)
+
+
+def _policies(store: Store) -> Iterator[Raw]:
     for raw in store.raws(names.SITE_POLICY.name):
         metadata = raw["metadata"]
         if metadata["name"] == POLICY_NAME and metadata["namespace"] not in store.forbidden:
-            yield raw, policy_status(raw, places[metadata["namespace"]])
+            yield raw

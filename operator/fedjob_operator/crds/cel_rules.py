@@ -13,7 +13,8 @@ from typing import Final
 
 from fedjob.api import FederatedJob, FederatedSite
 from fedjob.api.v1alpha1.job import AVERAGING, Trainer
-from fedjob.api.v1alpha1.names import AUTHORITY_SECRET, CHILD_PREFIX, JOINING_SECRET, SITE_SECRET
+from fedjob.api.v1alpha1.names import CHILD_PREFIX, OWN_SECRETS
+from fedjob.api.v1alpha1.privacy import ENCRYPTED
 
 from .unchanged import unchanged
 
@@ -49,7 +50,7 @@ _STUCK: Final = f"oldSelf.status.?state.orValue('') in {_UNPLACED}"
 _SERVER_STUCK: Final = f"{_STUCK} && !oldSelf.status.?server.?ready.orValue(false)"
 _ENDED_MESSAGE: Final = (
     "spec: the job has ended and cannot run again; create a job with another name, or delete this one first. Its "
-    "workflow, trainer, sites, model, scheduling and server (except server.storage.size) are fixed"
+    "workflow, trainer, sites, model, privacy, scheduling and server (except server.storage.size) are fixed"
 )
 
 
@@ -113,8 +114,7 @@ _RESOURCES: Final = (  # as Kubernetes checks them in a pod
         on_create=True,
     ),
 )
-_SECRETS: Final = f"['{AUTHORITY_SECRET}', '{SITE_SECRET}', '{JOINING_SECRET}']"
-_NOT_OWN: Final = f"!self.startsWith('{CHILD_PREFIX}') && !(self in {_SECRETS})"
+_NOT_OWN: Final = f"!self.startsWith('{CHILD_PREFIX}') && !(self in {list(OWN_SECRETS)})"
 _OTHERS: Final = f"must not be an object owned by fedjob; names starting with {CHILD_PREFIX} are reserved"
 
 
@@ -188,11 +188,11 @@ JOB: Final[Mapping[str, tuple[Rule, ...]]] = {
         ),
         _fixed(
             f"!({_PAUSED})",
-            f"{_same('workflow', *_SCRIPT, 'server.summation', 'server.exposure')}"
+            f"{_same('workflow', 'privacy', *_SCRIPT, 'server.summation', 'server.exposure')}"
             f" && (!({_ENDED}) && {_STUCK} || {_same('trainer.resources', 'scheduling')})"
             f" && (!({_ENDED}) && {_SERVER_STUCK} || {_same('server.resources', 'server.scheduling')})",
-            "spec: workflow, trainer, scheduling and server (except server.storage.size) can only be changed while "
-            "the job is paused; set suspend to true first",
+            "spec: workflow, privacy, trainer, scheduling and server (except server.storage.size) can only be changed "
+            "while the job is paused; set suspend to true first",
         ),
     ),
     "spec": (
@@ -230,6 +230,11 @@ JOB: Final[Mapping[str, tuple[Rule, ...]]] = {
             f" && (!{present('self', 'workflow.options.publish')} || self.workflow.options.publish)",
             "model.best: must not be set for Gossip and Split, which score no global model in their rounds, or with "
             "workflow.options.publish false",
+        ),
+        Rule(
+            f"self.?privacy.?peerEncryption.orValue('') != 'Required' || self.workflow.type in {list(ENCRYPTED)}",
+            "privacy.peerEncryption: must be Preferred unless the sites of the workflow send each other messages: "
+            f"{', '.join(ENCRYPTED)}",
         ),
     ),
     **_below("spec", _WORKFLOW),

@@ -152,6 +152,7 @@ RESOURCES: Final = (
             Column("Hub", _condition("Connected", "reason")),  # only in another cluster than the hub
             *_WORK,
             Column("Rules", ".spec.rules[*].name", wide=True),
+            Column("Trust", ".status.peerTrust", wide=True),
         ),
     ),
 )

@@ -18,7 +18,7 @@ from typing import Any
 from fedjob.security import certificates
 
 from .. import names
-from ..kube import certificate_secret, events, limit_ranges
+from ..kube import certificate_secret, events, limit_ranges, peer_key
 from ..kube.cache import Store
 from ..kube.client import ApiError, Cluster
 from ..kube.concurrency import gather_all
@@ -270,6 +270,8 @@ class Reconciler:
     async def _create(self, key: Key, raw: Raw, create: Create) -> None:
         if create.require_no_live_pods is not None:
             await self._check_alone(key, create.require_no_live_pods)
+        if create.peer_key is not None:
+            await self._provide(key, create)
         try:
             made = await self.cluster.create(create.manifest)
         except ApiError as e:
@@ -280,6 +282,18 @@ class Reconciler:
         self._advanced.add(key)
         kind, name = create.manifest["kind"], create.manifest["metadata"]["name"]
         log.info("created", extra={"key": str(key), "kind": kind, "object": name})
+
+    async def _provide(self, key: Key, create: Create) -> None:
+        """Give a run its key for other sites. Raises Outdated if the Secret is gone; the next reconcile issues it."""
+        wanted, name = create.peer_key, create.manifest["metadata"]["name"]
+        assert wanted is not None
+        if await self.cluster.find(names.JOB, key.namespace, name) is not None:
+            return  # an earlier reconcile has created it, perhaps for an earlier assignment
+        secret = await self.cluster.get(names.SECRET, key.namespace, wanted.secret)
+        if secret is None:
+            self.store.certificates.pop((key.namespace, wanted.secret), None)
+            raise Outdated
+        await peer_key.provide(self.cluster, secret, wanted)
 
     async def _delete(self, key: Key, target: Delete) -> None:
         try:

@@ -44,6 +44,7 @@ from ..resources.observed import (
     read_site,
     read_site_job,
 )
+from ..resources.site_key import SiteKey
 from ..resources.usage import seconds
 from ..settings import HUB, SITE
 
@@ -109,6 +110,7 @@ class Store:
     # UID of a Job: its deleted pods. A Job may report its failure after the pod that explains it is gone.
     _deleted_pods: dict[str, tuple[Pod, ...]] = field(default_factory=dict)
     certificates: dict[tuple[str, str], Certificate] = field(default_factory=dict)
+    site_keys: dict[str, SiteKey] = field(default_factory=dict)  # by namespace
     # UID of a Job without pods, or of a pod without its volumes: the reason, which only events tell.
     _refused: dict[str, str] = field(default_factory=dict)
     _unbound: dict[str, str] = field(default_factory=dict)  # likewise for a pod whose claim has no volume

@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 import json
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import timedelta
 from typing import Any
 
@@ -14,21 +14,37 @@ _MOST_CHARACTERS = 1024  # the API server's limit for an event's message
 
 
 @dataclass(frozen=True)
+class PeerKey:
+    """A client's key for other sites and its card, in the Secret of this name.
+
+    assignment: digest of the assignment that the key is for. terms: see `fedjob.security.cards.Card`.
+    """
+
+    secret: str
+    site: str
+    job_uid: str
+    assignment: str
+    terms: str
+
+
+@dataclass(frozen=True)
 class Create:
     """Create an object whose spec is immutable.
 
     alone: labels of pods; the object is created only if the API server reports none of them alive.
+    peer_key: written just before, and at no other time: a kubelet would hand a new key to the script that still runs.
     """
 
     manifest: Manifest
     require_no_live_pods: Mapping[str, str] | None = None
+    peer_key: PeerKey | None = None
 
     def the_first(self) -> Create:
         """Return this without the check for live pods, for the first run.
 
         The status that counts this run replaced one that counted none, so no pod can exist.
         """
-        return Create(self.manifest)
+        return replace(self, require_no_live_pods=None)
 
 
 @dataclass(frozen=True)

@@ -112,6 +112,7 @@ JOB_RULES = [
             ({"valueFrom": {}}, "exactly one of secretKeyRef and configMapKeyRef"),
             ({"valueFrom": {"secretKeyRef": {"name": "fj-a-s1", "key": "tls.key"}}}, "must not be an object owned by fedjob"),
             ({"valueFrom": {"secretKeyRef": {"name": "fedjob-authority", "key": "tls.key"}}}, "must not be an object owned by fedjob"),
+            ({"valueFrom": {"secretKeyRef": {"name": "fedjob-site-key", "key": "site.key"}}}, "must not be an object owned by fedjob"),
             ({"valueFrom": {"configMapKeyRef": {"name": "fj-a", "key": "file-0"}}}, "must not be an object owned by fedjob"),
         )
     ],
@@ -131,6 +132,7 @@ JOB_RULES = [
     ("spec", {**AGGREGATED, "workflow": {"type": "Swarm", "rounds": 1}}, "must be 0 unless the workflow needs only a mean"),
     ("spec", {**AGGREGATED, "workflow": {"type": "FedOpt", "rounds": 1, "options": {"drift": True}}}, "must be 0 with"),
     ("spec", {**AGGREGATED, "server": {}, "workflow": {"type": "Gossip", "rounds": 1}, "model": {"best": {"metric": "loss", "goal": "Minimize"}}}, "model.best: must not be set"),
+    ("spec/privacy/peerEncryption", "Required", "privacy.peerEncryption: must be Preferred unless"),
     ("spec/sites/1/name", "server", "must not be server"),
     ("spec/sites/1/name", "hospital-a", "Duplicate value"),
     ("spec/model/initial", {"path": "a.safetensors", "object": "a:b"}, "exactly one of path and object"),
@@ -383,6 +385,7 @@ JOB_EDITS = [
     ("spec/server/aggregators", 2, NEVER),
     ("spec/server/summation", "Parallel", PAUSED),
     ("spec/workflow/rounds", 11, PAUSED),
+    ("spec/privacy/metrics", "Withhold", PAUSED),
     ("spec/trainer/image", "registry.example/digits:2", PAUSED),
     ("spec/trainer/files", {"train.py": "pass"}, PAUSED),
     ("spec/trainer/env", [], PAUSED),

@@ -26,6 +26,7 @@ from fedjob.telemetry.records import LoggedValue, RoundRecord, Status, read_hist
 from fedjob.tensors.safetensors import Decoder, flatten, header_length, parse
 from fedjob.wire import wire_pb2 as wire
 from fedjob.wire.frames import read_chunk, read_frame
+from fedjob_operator.kube import site_key
 
 NOW = datetime(2030, 1, 1, tzinfo=UTC)
 AUTHORITY = certificates.create_authority("c0ffee", now=NOW, lifetime=timedelta(hours=1))
@@ -125,4 +126,5 @@ PARSERS = {
     "site-configuration": Parser(_of_file(lambda path: read_site(str(path))), (ConfigError,), (_site(),)),
     "journal": Parser(_journal, (StateError,), (b'{"event":"opened","at":0.0,"version":1}',)),
     "certificate": Parser(_certificate, (FedJobError,), (GOOD.cert_pem,)),
+    "site-key": Parser(lambda data: site_key.parse(site_key.KEY, data), (site_key.NoSiteKeyError,), (GOOD.key_pem,)),
 }

@@ -40,6 +40,7 @@ from ..common.conditions import FALSE, TRUE, State, present, settle, transitions
 from ..common.diff import differing
 from ..common.manifests.meta import Owner
 from ..common.run import Limits, between_runs, pause_seconds, previous_run_alive, run_condition, run_failure
+from . import peer_key
 from .approval import assignment_digest
 from .manifests import client as build
 from .policy import judge
@@ -157,7 +158,7 @@ def _speechless(seen: ObservedSite) -> ObservedSite:
 
 
 def _run_of(at: build.ClientContext, number: int, *, first: bool) -> Create:
-    made = build.job(at, number)
+    made = replace(build.job(at, number), peer_key=peer_key.wanted(at.spec, at.owner.name))
     return made.the_first() if first else made
 
 

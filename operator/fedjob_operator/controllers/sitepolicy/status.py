@@ -1,4 +1,4 @@
-"""Status of a SitePolicy: the jobs of its namespace, and the last refusal.  PURE"""
+"""Status of a SitePolicy: the jobs of its namespace, the last refusal, the site key and the hub.  PURE"""
 
 from __future__ import annotations
 
@@ -7,17 +7,40 @@ from datetime import datetime
 
 from ...resources.observed import Raw, SiteJob
 from ...resources.plan import Manifest
-from ..common.conditions import State, settle
+from ...resources.site_key import SiteKey
+from ..common.conditions import FALSE, TRUE, State, present, settle
 from ..common.work_status import changed, work_status
 
-
-def policy_status(raw: Raw, jobs: Iterable[SiteJob]) -> Manifest | None:
-    """Return the status of a SitePolicy, None if it is up to date. jobs: the SiteJobs of its namespace."""
-    return changed(raw, work_status(raw.get("status") or {}, list(jobs)))
+_KEY_READY = "SiteKeyReady"
+_AT_THE_HUB = "the hub's operator keeps this site's keys, so pins do not protect the site from the hub"
 
 
-def with_connection(raw: Raw, status: Manifest | None, connected: State, now: datetime) -> Manifest | None:
-    """Return the status with the condition Connected, for a site in another cluster than its hub."""
+def policy_status(
+    raw: Raw, jobs: Iterable[SiteJob], key: SiteKey | None, connected: State | None, now: datetime
+) -> Manifest | None:
+    """Return the status of a SitePolicy, None if it is up to date.
+
+    jobs: the SiteJobs of its namespace. key: None until it has been read. connected: None in the hub's cluster.
+    """
     before: Raw = raw.get("status") or {}
-    conditions = settle(before.get("conditions") or (), {"Connected": connected}, raw["metadata"]["generation"], now)
-    return changed(raw, {**(status or before), "conditions": conditions})
+    key, remote = key or _shown(raw), connected is not None
+    states = {"Connected": connected} if connected is not None else {}
+    if key.problem:
+        states[_KEY_READY] = State(FALSE, key.problem, key.message)
+    elif key.fingerprint:
+        states[_KEY_READY] = State(TRUE, "KeptBySite") if remote else State(TRUE, "KeptByHub", _AT_THE_HUB)
+    optional = {
+        "siteKey": key.fingerprint,
+        "nextSiteKey": key.next_fingerprint,
+        "peerTrust": "Pins" if remote and (raw["spec"].get("peers") or {}).get("keys") else "Hub",
+        "conditions": settle(before.get("conditions") or (), states, raw["metadata"]["generation"], now),
+    }
+    return changed(raw, work_status(before, list(jobs)) | {name: value for name, value in optional.items() if value})
+
+
+def _shown(raw: Raw) -> SiteKey:
+    """Return the key as the status has it."""
+    before, ready = raw.get("status") or {}, present(raw, _KEY_READY)
+    if ready.status == FALSE:
+        return SiteKey(problem=ready.reason, message=ready.message)
+    return SiteKey(before.get("siteKey", ""), before.get("nextSiteKey", ""))

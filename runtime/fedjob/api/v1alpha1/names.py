@@ -31,6 +31,8 @@ USER: Final = {
 AUTHORITY_SECRET: Final = "fedjob-authority"  # the hub's CA certificate and key
 SITE_SECRET: Final = "fedjob-site"  # the identity of a site in another cluster than its hub
 JOINING_SECRET: Final = "fedjob-site-joining"  # its next identity, until the hub has approved it
+SITE_KEY_SECRET: Final = "fedjob-site-key"  # the key of a site that other sites pin
+OWN_SECRETS: Final = (AUTHORITY_SECRET, SITE_SECRET, JOINING_SECRET, SITE_KEY_SECRET)
 CHILD_PREFIX: Final = "fj-"  # of all objects that the operator creates for a job, including Secrets with keys
 STATE_FOLDER: Final = "/var/lib/fedjob"  # mount path of a pod's volume
 RUN_FOLDER: Final = f"{STATE_FOLDER}/run"  # the server's results, laid out like the folder of a local run
@@ -38,7 +40,7 @@ RUN_FOLDER: Final = f"{STATE_FOLDER}/run"  # the server's results, laid out like
 
 def is_own(name: str) -> bool:
     """Return whether fedjob owns the Secret or ConfigMap of this name, so that no script may read it."""
-    return name.startswith(CHILD_PREFIX) or name in (AUTHORITY_SECRET, SITE_SECRET, JOINING_SECRET)
+    return name.startswith(CHILD_PREFIX) or name in OWN_SECRETS
 
 
 @dataclass(frozen=True)

@@ -490,6 +490,18 @@ class PolicySpec(Part):
 class PolicyStatus(WorkStatus):
     """Observed state of the policy."""
 
+    site_key: Sha256 | None = Field(
+        default=None, description="Fingerprint of the site key, which other sites pin in their spec.peers.keys."
+    )
+    next_site_key: Sha256 | None = Field(
+        default=None, description="Fingerprint of the key that will replace it. Set only during a rotation."
+    )
+    peer_trust: Literal["Hub", "Pins"] | None = Field(
+        default=None,
+        description="What vouches for the keys of other sites. Pins: spec.peers.keys. Hub: the hub, because no key is "
+        "pinned, or because the site is in the hub's cluster, where the hub can read its keys and replace its client.",
+    )
+
 
 class SitePolicy(Part):
     """The policy of one site. It is named default and applies to the SiteJobs in its namespace."""

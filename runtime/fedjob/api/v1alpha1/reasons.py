@@ -648,6 +648,21 @@ POLICY_CONDITIONS: Final[Mapping[str, Condition]] = {
             "ApiFailed": Reason("The site's API server rejects a request of its operator.", "See the message."),
         },
     ),
+    "SiteKeyReady": Condition(
+        "The site has a key that other sites can pin. Without one, jobs still run, but sites with pins refuse this one.",
+        {
+            "KeptBySite": Reason("The site's own operator keeps the key."),
+            "KeptByHub": Reason("The site is in the hub's cluster, so pins do not protect it from the hub."),
+            "SiteKeyInvalid": Reason(
+                "The Secret fedjob-site-key is damaged.",
+                "Restore it from a backup, or delete it and have the other sites pin the new key.",
+            ),
+            "SiteKeyRefused": Reason(
+                "The API server does not let the operator write the Secret fedjob-site-key.",
+                "See the message from the API server. After an upgrade, apply the admission policies of the hub's chart.",
+            ),
+        },
+    ),
 }
 
 DERIVED: Final = frozenset({"Suspended", "Ready", "Stalled"})

@@ -36,17 +36,21 @@ def rights(request: pytest.FixtureRequest) -> None:
     if not os.environ.get("FEDJOB_CONTROL_PLANE"):
         return
     plane: ControlPlane = request.getfixturevalue("plane")
-    admin = plane.user(ADMIN)
+    grant_rights(plane.user(ADMIN), ROOT)
+
+
+def grant_rights(admin: Kube, source: Path) -> None:
+    """Create the operator's namespace, Roles and admission policies from a source tree."""
     admin.call("POST", "/api/v1/namespaces", {"metadata": {"name": SYSTEM}})
     subject = {"kind": "User", "name": "operator", "apiGroup": "rbac.authorization.k8s.io"}
-    for role in yaml.safe_load_all((ROOT / "operator" / "role.yaml").read_text()):
+    for role in yaml.safe_load_all((source / "operator" / "role.yaml").read_text()):
         kind = role["kind"]
         place = f"{RBAC}/namespaces/{SYSTEM}" if kind == "Role" else RBAC
         admin.call("POST", f"{place}/{kind.lower()}s", role)
         reference = {"apiGroup": "rbac.authorization.k8s.io", "kind": kind, "name": role["metadata"]["name"]}
         body = {"metadata": {"name": "fedjob-operator"}, "roleRef": reference, "subjects": [subject]}
         admin.call("POST", f"{place}/{kind.lower()}bindings", body)
-    for policy in policies():
+    for policy in policies(source):
         admin.call("POST", f"{ADMISSION}/validatingadmissionpolicies", policy)
         metadata = {"name": policy["metadata"]["name"]}
         spec: dict[str, Any] = {"policyName": metadata["name"], "validationActions": ["Deny"]}
@@ -55,9 +59,9 @@ def rights(request: pytest.FixtureRequest) -> None:
         admin.call("POST", f"{ADMISSION}/validatingadmissionpolicybindings", {"metadata": metadata, "spec": spec})
 
 
-def policies() -> list[Any]:
+def policies(source: Path = ROOT) -> list[Any]:
     """Return the admission policies for the operator's writes, adapted to the users of these tests."""
-    text = (ROOT / "operator" / "admission.yaml").read_text()
+    text = (source / "operator" / "admission.yaml").read_text()
     account = '== "system:serviceaccount:fedjob-system:fedjob-operator"'
     assert account in text
     return list(yaml.safe_load_all(text.replace(account, 'in ["operator", "limited"]')))

@@ -99,6 +99,8 @@ def test_the_operators_own_objects_are_accepted(forger: Kube, admin: Kube, names
         (names.SECRET, "fj-a", {**CERTIFICATE, "labels": {}}, "must have the label"),
         (names.SECRET, "fj-a", {**CERTIFICATE, "owners": []}, "owned by a FederatedJob"),
         (names.SECRET, "fj-a", OPAQUE, "Secrets of type kubernetes.io/tls"),
+        (names.SECRET, names.SITE_KEY_SECRET, CERTIFICATE, "site keys of type Opaque"),
+        (names.CONFIG_MAP, names.SITE_KEY_SECRET, {}, "objects named fj-"),
         (names.CONFIG_MAP, "kube-root-ca.crt", {}, "objects named fj-"),
         (names.SERVICE, "api", {"spec": {"ports": [{"port": 1}]}}, "objects named fj-"),
         (names.NETWORK_POLICY, "allow-all", {"spec": EVERYWHERE}, "objects named fj-"),
@@ -157,6 +159,7 @@ LOGIN = {"volumes": [{"name": "s", "secret": {"secretName": "registry-login"}}]}
         (HOST, {}, "may only mount"),
         (TOKENS, {}, "may only mount"),
         (LOGIN, {}, "may only mount"),
+        ({"volumes": [{"name": "s", "secret": {"secretName": names.SITE_KEY_SECRET}}]}, {}, "may only mount"),
         ({"securityContext": {}}, {}, "must not run as root"),
         (
             {},

@@ -67,7 +67,7 @@ def children(admin: Any, namespace: str) -> Counter[str]:
     kinds = (
         names.SITE_JOB, names.JOB, names.SERVICE, names.SECRET, names.VOLUME_CLAIM, names.DISRUPTION_BUDGET, names.NETWORK_POLICY,
     )  # fmt: skip
-    return Counter({kind.name: len(admin.list(kind, namespace)) for kind in kinds})
+    return Counter({kind.name: len(admin.list(kind, namespace, names.JOB_LABEL)) for kind in kinds})
 
 
 def comes_up(admin: Any, job: Any, kubelet: Any, until: Any) -> None:

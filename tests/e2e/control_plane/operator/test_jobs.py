@@ -161,7 +161,7 @@ def test_a_job_can_be_deleted_while_the_operator_is_down(
     def left() -> list[str]:
         kubelet.bury()
         found = [raw["metadata"]["name"] for kind in kinds for raw in admin.list(kind, job.namespace)]
-        return [name for name in found if name != "kube-root-ca.crt"]
+        return [name for name in found if name not in ("kube-root-ca.crt", names.SITE_KEY_SECRET)]
 
     until("nothing to be left", lambda: not left())
 
@@ -203,7 +203,7 @@ def test_private_keys_are_only_in_secrets(admin: Any, start_operator: Any, submi
     kinds = (names.FEDERATED_JOB, names.SITE_JOB, names.CONFIG_MAP, names.EVENT, names.JOB, names.POD)
     everything = json.dumps([admin.list(kind, job.namespace) for kind in kinds]) + operator.log.read_text()
     assert "PRIVATE KEY" not in everything
-    secrets = admin.list(names.SECRET, job.namespace)
+    secrets = admin.list(names.SECRET, job.namespace, names.JOB_LABEL)
     assert len(secrets) == 3
     assert all(set(secret["data"]) == {"tls.key", "tls.crt", "ca.crt"} for secret in secrets)
 

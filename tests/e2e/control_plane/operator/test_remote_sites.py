@@ -28,12 +28,13 @@ from fedjob_operator.ca import pki
 from fedjob_operator.settings import Ports
 from harness import releases
 from harness.gateway import before_operator, proxy
-from harness.kubernetes import limited, pod_processes
+from harness.kubernetes import limited, pages, pod_processes
 from harness.kubernetes.control_plane import ADMIN, LIMITED, OPERATOR, ControlPlane, control_plane
 from harness.kubernetes.helm import Helm
 from harness.kubernetes.kube import Kube, until
 from harness.kubernetes.prometheus import Prometheus
 from harness.kubernetes.replica import Operator, begin
+from harness.kubernetes.site_keys import GUIDE, SiteAdmin
 from harness.kubernetes.site_monitoring import hub_and_site
 
 from ...conftest import BINARIES, install
@@ -500,6 +501,52 @@ def test_a_revoked_site_that_keeps_calling_is_cut_off_until_it_is_approved(
     admin.delete(names.FEDERATED_SITE, SYSTEM, joined)
     until("the deleted site to stop its client", lambda: not site.admin.list(names.JOB, site.namespace))
     admin.delete(names.FEDERATED_JOB, namespace, "digits")
+
+
+@pytest.mark.nightly
+def test_a_site_key_is_rotated_and_restored_by_the_guide_and_outlasts_the_release(
+    hub: Hub, site: Site, joined: str, admin: Kube, namespace: str, kubelet: Kubelet, tmp_path: Path
+) -> None:
+    far, near = SiteAdmin(site.plane, site.namespace, tmp_path), SiteAdmin(hub.plane, namespace, tmp_path)
+    for each in (far, near):
+        each.allow_swarm()
+    sites = [{"name": joined, "args": ["--far"]}, {"name": sites_of(namespace)[0]}]
+    spec = {"workflow": {"type": "Swarm", "rounds": 3}, "trainer": {"files": {"train.py": "print()"}}, "sites": sites}
+    admin.create(names.FEDERATED_JOB, namespace, "swarm", spec={**spec, "failurePolicy": {"siteRestarts": 9}})
+    kubelet.run(names.SERVER, 1)
+    node = Kubelet(site.admin, site.namespace)
+
+    def signer_of_the_next_run() -> str:
+        node.end(*node.run(names.CLIENT, 1), 1)
+        return far.card(*node.run(names.CLIENT, 1)).signed_by()
+
+    first, other = far.card(*node.run(names.CLIENT, 1)), near.card(*kubelet.run(names.CLIENT, 1))
+    assert first.terms == other.terms
+    assert (far.reasons(), far.status["peerTrust"]) == (["Connected", "KeptBySite"], "Hub")
+    assert far.status["siteKey"] == first.signed_by() != other.signed_by()
+
+    backup, restore = pages.blocks_under(GUIDE, "Back up")
+    announce, switch = pages.blocks_under(GUIDE, "Rotate")
+    far.paste(backup)
+    second = far.paste(announce)
+    assert signer_of_the_next_run() == first.signed_by() != second
+    far.paste(switch)
+    assert signer_of_the_next_run() == second
+    until("the new key", lambda: (far.status["siteKey"], far.status.get("nextSiteKey")) == (second, None))
+
+    site.admin.patch(names.SECRET, site.namespace, names.SITE_KEY_SECRET, {"stringData": {"site.key": "damaged"}})
+    until("the damage", lambda: far.reasons() == ["Connected", "SiteKeyInvalid"] and "siteKey" not in far.status)
+    assert signer_of_the_next_run() == ""
+    far.paste(restore)
+
+    site.operators[-1].stop()
+    site.admin.delete(names.SITE_POLICY, site.namespace, "default")
+    site.admin.delete(names.SECRET, site.namespace, names.SITE_SECRET)
+    allow_all(site.admin, site.namespace)
+    invited(hub, site, joined, namespace)
+    site.start()
+    approved(hub, site, joined)
+    assert far.status["siteKey"] == first.signed_by()
 
 
 SHORT = ("--certificate-seconds", "20", "--authority-seconds", "3600")

@@ -23,6 +23,7 @@ FOLLOW: Final = frozenset({
 """Reasons that only refer to another condition, which has the cause. The cases of that condition show them too."""
 _FAR: Final = "it needs another cluster: tests/e2e/control_plane/operator/test_remote_sites.py"
 _KMS: Final = "it needs a KMS: tests/e2e/control_plane/operator/test_kms.py"
+_KEYS: Final = "no job shows it: tests/e2e/control_plane/operator/test_site_keys.py"
 _DELETION: Final = "it takes several steps: tests/e2e/control_plane/operator/test_deletion.py"
 NOT_HERE: Final = {
     Told("FederatedJob", "CertificatesReady", "KmsUnavailable"): _KMS,
@@ -36,6 +37,7 @@ NOT_HERE: Final = {
         for reason in SITE_CONDITIONS[kind].reasons
     },
     **{Told("SitePolicy", "Connected", reason): _FAR for reason in POLICY_CONDITIONS["Connected"].reasons},
+    **{Told("SitePolicy", "SiteKeyReady", reason): _KEYS for reason in POLICY_CONDITIONS["SiteKeyReady"].reasons},
     Told(
         "FederatedJob", "Progressing", "RoundOverdue"
     ): "it takes more than five minutes: tests/unit/operator/federatedjob/test_timing.py",
