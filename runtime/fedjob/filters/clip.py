@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import logging
 import math
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 from dataclasses import dataclass, replace
 
 import numpy as np
@@ -26,7 +26,6 @@ from ..tensors.safetensors import TensorSpec
 from ..tensors.tree import Block, LazyTree, blocks
 from .stage import Update
 
-MOST_BATCHES = 1_000_000  # by which a batch counter may grow outside the norm
 _TOLERANCE = 1 + 2e-6  # of a squared norm, for the rounding errors of float32
 log = logging.getLogger("fedjob")
 
@@ -36,7 +35,8 @@ class Clip:
     """Scales a difference to an L2 norm of at most `norm` over all tensors. buffer_norm: for the buffers, apart.
 
     Weights and buffers each have half of the squared norm, and what the others leave of theirs. Integers cannot be
-    scaled: a tensor of them changes if that fits in the rest, and else stays as it was received.
+    scaled: a tensor of them changes if that fits in the rest, and else stays as it was received. Batch counters always
+    do: they would use up any norm, or carry data around it. Values that are no tensors, such as text, are dropped.
     """
 
     norm: float
@@ -52,7 +52,8 @@ class Clip:
         weights, buffers = ({n: s for n, s in squares.items() if (n in known) == kind} for kind in (False, True))
         w, b = sum(weights.values()), sum(buffers.values())
         of_weights, of_buffers, left = self._factors(w, b)
-        held, left = _integers_beyond(update, left)
+        counters = model_buffers.counters(update.received.layout if update.received else layout)
+        held, left = _integers_beyond(update, left, counters)
         log.info("clip: norm %.4g, factor %.4g", math.sqrt(w), of_weights)
         told = [
             _cutback("Weights", of_weights, weights),
@@ -61,13 +62,13 @@ class Clip:
         ]
 
         def read(spec: TensorSpec, start: int, stop: int) -> Block:
-            if spec.name in held:
+            if spec.name in held or spec.name in counters:
                 return _received(update, spec, start, stop)
             block, factor = update.tensors.read(spec, start, stop), of_buffers if spec.name in known else of_weights
             return widened(block) * np.float32(factor) if spec.dtype in FLOATS and factor != 1.0 else block
 
         room = left + self.norm**2 * (_TOLERANCE - 1) if self.buffer_norm is None else -math.inf
-        tensors = update.tensors if of_weights == of_buffers == 1.0 and not held else LazyTree(layout, read)
+        tensors = LazyTree(replace(layout, skeleton=""), read)
         return replace(update, tensors=tensors, clipped=_joined(update.clipped, told), room=min(update.room, room))
 
     def _factors(self, w: float, b: float) -> tuple[float, float, float]:
@@ -107,13 +108,12 @@ def _received(update: Update, spec: TensorSpec, start: int, stop: int) -> Block:
     return update.received.read(origin, start, stop)
 
 
-def _integers_beyond(update: Update, left: float) -> tuple[dict[str, float], float]:
+def _integers_beyond(update: Update, left: float, counters: Container[str]) -> tuple[dict[str, float], float]:
     """Return the squared changes of the integer tensors that do not fit in `left`, and what is then left."""
-    counters = model_buffers.counters(update.received.layout) if update.received else set()
     changes = {
         spec.name: _square(update, spec)
         for spec in update.tensors.layout.specs
-        if spec.dtype not in FLOATS and not (spec.name in counters and _counts_batches(update, spec))
+        if spec.dtype not in FLOATS and spec.name not in counters
     }
     held = {}
     for name in sorted(changes, key=changes.__getitem__):
@@ -122,12 +122,6 @@ def _integers_beyond(update: Update, left: float) -> tuple[dict[str, float], flo
         else:
             held[name] = changes[name]
     return held, left
-
-
-def _counts_batches(update: Update, spec: TensorSpec) -> bool:
-    if spec.shape or spec.dtype != "I64":
-        return False
-    return 0 <= int(update.tensors.read(spec, 0, 1)[0]) - int(_received(update, spec, 0, 1)[0]) <= MOST_BATCHES
 
 
 def _cutback(part: str, factor: float, squares: Mapping[str, float]) -> Cutback:

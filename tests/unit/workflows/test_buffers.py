@@ -164,10 +164,10 @@ def test_no_tensor_takes_an_update_beyond_its_clip(exchange, larger):
     assert np.linalg.norm(np.concatenate([np.ravel(each).astype(float) for each in found.values()])) <= 1.005001
 
 
-def test_batch_counters_and_integers_that_fit_pass_a_clip():
+def test_integers_that_fit_pass_a_clip_but_no_batch_counter():
     start = {"w": np.zeros(1), "bn.num_batches_tracked": np.zeros((), "i8"), "step": np.zeros((), "i8")}
     found = clipped(start, {"bn.num_batches_tracked": np.array(500), "step": np.array(3)}, {"clip": 5}).params
-    assert (found["bn.num_batches_tracked"], found["step"]) == (500, 3)
+    assert (found["bn.num_batches_tracked"], found["step"]) == (0, 3)
 
 
 def test_fednova_does_not_stretch_an_update_beyond_the_clip():
