@@ -1444,7 +1444,8 @@ spec:
                     - Required
                     default: Preferred
                   metrics:
-                    description: Whether sites send metrics, logged values and meta, or keep them.
+                    description: Whether sites send metrics, logged values, meta and the report of a clip, or keep them. Withhold excludes stopWhen,
+                      model.best, Statistics and cross-site evaluation.
                     type: string
                     enum:
                     - Send
@@ -1493,6 +1494,11 @@ spec:
                 'PeerCrossSiteEvaluation', 'Custom']
               message: 'privacy.peerEncryption: must be Preferred unless the sites of the workflow send each other messages: Swarm, Gossip, PeerCyclic,
                 Split, PeerCrossSiteEvaluation, Custom'
+            - rule: '!(has(self.privacy) && has(self.privacy.metrics)) || self.privacy.metrics != ''Withhold'' || !has(self.workflow.stopWhen)
+                && !(has(self.model) && has(self.model.best)) && !(self.workflow.type in [''CrossSiteEvaluation'', ''PeerCrossSiteEvaluation'',
+                ''Statistics''])'
+              message: 'privacy.metrics: must be Send with workflow.stopWhen, model.best and the workflows CrossSiteEvaluation, PeerCrossSiteEvaluation,
+                Statistics, which need the metrics of the sites'
           status:
             description: Observed state. Written by fedjob.
             type: object

@@ -14,7 +14,7 @@ from typing import Final
 from fedjob.api import FederatedJob, FederatedSite
 from fedjob.api.v1alpha1.job import AVERAGING, Trainer
 from fedjob.api.v1alpha1.names import CHILD_PREFIX, OWN_SECRETS
-from fedjob.api.v1alpha1.privacy import ENCRYPTED
+from fedjob.api.v1alpha1.privacy import ENCRYPTED, SCORING
 
 from .unchanged import unchanged
 
@@ -235,6 +235,12 @@ JOB: Final[Mapping[str, tuple[Rule, ...]]] = {
             f"self.?privacy.?peerEncryption.orValue('') != 'Required' || self.workflow.type in {list(ENCRYPTED)}",
             "privacy.peerEncryption: must be Preferred unless the sites of the workflow send each other messages: "
             f"{', '.join(ENCRYPTED)}",
+        ),
+        Rule(
+            f"!{present('self', 'privacy.metrics')} || self.privacy.metrics != 'Withhold' || !has(self.workflow.stopWhen)"
+            f" && !{present('self', 'model.best')} && !(self.workflow.type in {list(SCORING)})",
+            f"privacy.metrics: must be Send with workflow.stopWhen, model.best and the workflows {', '.join(SCORING)}, "
+            "which need the metrics of the sites",
         ),
     ),
     **_below("spec", _WORKFLOW),

@@ -87,6 +87,7 @@ def test_a_job_of_ten_lines_gets_its_defaults(admin: Kube, namespace: str) -> No
 
 
 AGGREGATED = {"trainer": {"command": ["true"]}, "sites": [{"name": "a"}, {"name": "b"}], "server": {"aggregators": 1}}
+WITHHOLDING = {**AGGREGATED, "server": {}, "workflow": {"rounds": 1}, "privacy": {"metrics": "Withhold"}}
 JOB_RULES = [
     ("spec/workflow/rounds", 0, "spec.workflow.rounds: must be at least 1"),
     ("metadata/name", "x" * 41, "at most 40"),
@@ -133,6 +134,9 @@ JOB_RULES = [
     ("spec", {**AGGREGATED, "workflow": {"type": "FedOpt", "rounds": 1, "options": {"drift": True}}}, "must be 0 with"),
     ("spec", {**AGGREGATED, "server": {}, "workflow": {"type": "Gossip", "rounds": 1}, "model": {"best": {"metric": "loss", "goal": "Minimize"}}}, "model.best: must not be set"),
     ("spec/privacy/peerEncryption", "Required", "privacy.peerEncryption: must be Preferred unless"),
+    ("spec", {**WITHHOLDING, "workflow": {"rounds": 2, "stopWhen": {"metric": "loss", "value": 1}}}, "privacy.metrics: must be Send"),
+    ("spec", {**WITHHOLDING, "model": {"best": {"metric": "loss", "goal": "Minimize"}}}, "privacy.metrics: must be Send"),
+    ("spec", {**WITHHOLDING, "workflow": {"type": "CrossSiteEvaluation", "rounds": 0}}, "privacy.metrics: must be Send"),
     ("spec/sites/1/name", "server", "must not be server"),
     ("spec/sites/1/name", "hospital-a", "Duplicate value"),
     ("spec/model/initial", {"path": "a.safetensors", "object": "a:b"}, "exactly one of path and object"),

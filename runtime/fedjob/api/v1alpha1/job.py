@@ -689,7 +689,7 @@ class JobSpec(Part):
         of_rounds = broken_round_rules(self.workflow, len(self.sites), len(self.required_sites))
         for rule in (*of_rounds, *self.workflow.broken_site_rules([site.name for site in self.sites])):
             yield Broken(("workflow", *rule.path), rule.given, rule.allowed)
-        yield from broken_privacy_rules(self.privacy, self.workflow)
+        yield from broken_privacy_rules(self.privacy, self.workflow, keeps_best=self.model.best is not None)
         if self.workflow.type == "Split":
             if filters := [each.model_dump(exclude_none=True) for each in self.model.exchange.filters]:
                 yield Broken(("model", "exchange", "filters"), filters, "none; Split's activations would bypass them")

@@ -28,7 +28,9 @@ class Privacy(Part):
         "runs an earlier release, which causes the warning NotEncrypted. Required: never unencrypted.",
     )
     metrics: Metrics = Field(
-        default="Send", description="Whether sites send metrics, logged values and meta, or keep them."
+        default="Send",
+        description="Whether sites send metrics, logged values, meta and the report of a clip, or keep them. Withhold "
+        "excludes stopWhen, model.best, Statistics and cross-site evaluation.",
     )
 
 
@@ -39,8 +41,11 @@ def needs_metrics(workflow: Workflow) -> str:
     return "spec.workflow.stopWhen reads a metric of the sites" if workflow.stop_when else ""
 
 
-def broken_privacy_rules(privacy: Privacy, workflow: Workflow) -> Iterator[Broken]:
+def broken_privacy_rules(privacy: Privacy, workflow: Workflow, *, keeps_best: bool) -> Iterator[Broken]:
     """Yield the broken rules between a job's privacy and its workflow; paths start at the job's spec."""
+    best = "spec.model.best reads a metric of the sites" if keeps_best else ""
+    if privacy.metrics == "Withhold" and (why := needs_metrics(workflow) or best):
+        yield Broken(("privacy", "metrics"), "Withhold", f"Send; {why}")
     if privacy.peer_encryption == "Required" and workflow.type not in ENCRYPTED:
         instead = THROUGH_THE_SERVER.get(workflow.type, "Swarm")
         why = f"the server of {workflow.type} reads what each site sends; use {instead}"
