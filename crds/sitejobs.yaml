@@ -671,7 +671,8 @@ spec:
                     - Required
                     default: Preferred
                   metrics:
-                    description: Whether sites send metrics, logged values and meta, or keep them.
+                    description: Whether sites send metrics, logged values, meta and the report of a clip, or keep them. Withhold excludes stopWhen,
+                      model.best, Statistics and cross-site evaluation.
                     type: string
                     enum:
                     - Send

@@ -39,7 +39,6 @@ DATA_VARIABLE = "FEDJOB_DATA"
 PROXY_VARIABLE = "FEDJOB_PROXY_URL"  # URL of the HTTP proxy to the server, which may contain a password
 NAMESPACE_VARIABLE = "FEDJOB_JOB_NAMESPACE"  # not a field: older images would reject the configuration for a mere label
 PEER_HOST_VARIABLE = "FEDJOB_PEER_HOST"  # IP address at which other sites reach this one: that of the pod
-LAST_WORDS_VARIABLE = "FEDJOB_LAST_WORDS"  # limits.exchange.lastWords of the site's policy, if it is ExitCode
 AUDIT_VARIABLE = "FEDJOB_AUDIT_FILE"  # the client's audit log; empty: only the pod's log. Older images ignore it
 GPU_VARIABLE = "FEDJOB_GPU"  # nvidia or amd, if the pod has requested such a GPU
 OWN_PREFIX = "FEDJOB_"
@@ -145,6 +144,7 @@ class SiteConfig(_Config):
     # What the site's policy or the job demands of the client. An image that cannot keep it rejects the field.
     withhold_words: bool = False  # texts of errors, warnings and declined tasks stay at the site
     withhold_metrics: bool = False
+    job_withholds_metrics: bool = False  # at all sites, so that no mean lacks this one
     min_sites: int = 1
     require_encryption: bool = False
     peer_keys: tuple[PeerKey, ...] = ()
@@ -158,6 +158,7 @@ def restrictions(workflow: Workflow, privacy: Privacy, policy: PolicySpec | None
     found: dict[str, Any] = {
         "withhold_words": any(each.last_words == "ExitCode" for each in limits),
         "withhold_metrics": "Withhold" in (privacy.metrics, *(each.metrics for each in limits)),
+        "job_withholds_metrics": privacy.metrics == "Withhold",
         "require_audit": policy.audit.claim is not None,
     }
     if workflow.type in ENCRYPTED:
@@ -216,11 +217,6 @@ def audit_file() -> str | None:
 def gpu_vendor() -> str:
     """Return the vendor of the GPU that this pod has requested, "" without one."""
     return os.environ.get(GPU_VARIABLE, "")
-
-
-def keeps_words() -> bool:
-    """Return whether the site's policy keeps the texts of errors and warnings at the site."""
-    return os.environ.get(LAST_WORDS_VARIABLE) == "ExitCode"
 
 
 def peer_host() -> str:

@@ -55,7 +55,7 @@ def test_values_arrive_once_and_in_order_although_the_server_is_killed_twice(hos
     assert server.status["warnings"] == [{"reason": "Odd", "message": "before the second kill", "sites": ["a"]}]
 
 
-def test_warnings_come_from_any_thread_and_rank_and_dropped_values_are_counted(host, monkeypatch):
+def test_warnings_come_from_any_thread_and_rank_and_dropped_values_are_counted(host):
     server = host(["a"], workflow={"rounds": 1})
     with joined(server) as client:
         client.receive()
@@ -68,14 +68,11 @@ def test_warnings_come_from_any_thread_and_rank_and_dropped_values_are_counted(h
             client.log("x", number)
         client.send(FLModel(params=MODEL))
         assert not client.is_running()
-        monkeypatch.setenv("FEDJOB_LAST_WORDS", "ExitCode")
-        client.warn("Private", "row 7 is Jane's")
     assert server.wait() == 0
     said = {w["reason"]: w["message"] for w in server.status["warnings"]}
     assert said == {
         "InThread": r"one line \x1b[2J",
         "OnRankOne": "no connection here",
-        "Private": "the site's policy keeps the text in its log (limits.exchange.lastWords)",
         "ValuesDropped": "dropped 123 logged values: a site may log 10,000 in a round",
     }
     assert len(stored(server)) == 10_000

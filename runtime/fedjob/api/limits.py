@@ -42,6 +42,14 @@ UNSENT_VALUES: Final = Limit(
     "They take about 25 MB of the script's memory, and bridge a long outage of the server",
     "The oldest are dropped, and counted in the warning `ValuesDropped`",
 )
+REPEATED_UPDATES: Final = Limit(
+    _SITE,
+    "Updates that a site's process sends beyond twice the job's rounds, except in Split and Custom",
+    16,
+    "updates",
+    "A round is repeated after some failures, but a server must not get any number of updates that way",
+    "The site declines further training",
+)
 SITE_WARNINGS: Final = Limit(
     _SITE,
     "Different warnings of a site, per job",

@@ -533,7 +533,6 @@ class Client:
         self._opened.close()
         if self._connection is None:
             return
-        from ..config import keeps_words
         from ..wire.wire_pb2 import Farewell
 
         if error is not None and not isinstance(error, SystemExit):
@@ -541,8 +540,6 @@ class Client:
         else:
             what = f"the script ended before the job{self.thread_failure}"
             farewell = Farewell(reason="ScriptEnded", message=what[:_TEXT])
-        if keeps_words():  # an exception may quote data
-            farewell.message = "see the site's log"
         self._connection.close(farewell)
 
     def _check_open(self) -> None:

@@ -34,11 +34,11 @@ from . import module_buffers
 from .connection import JobOver, Take
 from .download_cache import DownloadCache
 from .outbound import kept_state, local_rule, quantization
+from .outbound.withheld import NO_MODEL
 
 Forms = MutableMapping[str, Mapping[str, str]]
 BUFFERS = "buffers"  # in `Forms`: the floating-point buffers of the received model
 _BASE = "base-"
-_NO_MODEL = "the script offers no model: call fedjob.init(model.state_dict()), or set spec.model.initial"
 
 log = logging.getLogger("fedjob")
 
@@ -154,7 +154,7 @@ def offer(
     if task_meta(task).get(DESCRIBE):
         return _announce(task, Header(), {"params": flatten({})})
     if model is None:
-        return declined(task, _NO_MODEL), []
+        return declined(task, NO_MODEL), []
     chosen = _flattened("params", model, include)
     chosen = module_buffers.marked(chosen, model)
     known["params"] = forms(chosen.layout)
@@ -252,7 +252,8 @@ def _leaving(
     else:
         way = stages(config.filters, config.wire_dtype, differs=received is not None)
         sent, update = passed(params, kind, received, way, exact)
-    if received and kind == ParamsType.FULL and (unlike := mismatch(received.layout, sent.layout, update.kind)):
+    checked = kind == ParamsType.FULL or config.filters  # under filters, not even a tensor's name may be new
+    if received and checked and (unlike := mismatch(received.layout, sent.layout, update.kind)):
         raise LocalProtocolError(f"params differ from the received model in names, shapes or dtypes: {unlike}")
     return sent, update
 

@@ -12,13 +12,11 @@ from collections.abc import Callable
 from pathlib import Path
 
 from ..api.limits import SITE_WARNINGS
-from ..config import keeps_words
 from ..objects.files import atomic_write
-from ..telemetry.warnings import Text, bounded, checked
+from ..telemetry.warnings import NOT_ENCRYPTED, Text, bounded, checked
 from ..wire import wire_pb2 as wire
 
 log = logging.getLogger("fedjob")
-_WITHHELD = "the site's policy keeps the text in its log (limits.exchange.lastWords)"
 _REMEMBERED = 1000  # warnings; further ones are logged each time
 
 
@@ -52,9 +50,13 @@ class SiteWarnings:
                 path.unlink()
 
     def _pass(self, text: Text) -> None:
-        text = (text[0], _WITHHELD) if keeps_words() else text
         with self._lock:
-            if text in self._passed or (text := bounded(text, len(self._passed), SITE_WARNINGS.value)) in self._passed:
+            if text in self._passed:
+                return
+            # The audit log must get a fallback, however many warnings came before.
+            if text[0] != NOT_ENCRYPTED or any(reason == NOT_ENCRYPTED for reason, _ in self._passed):
+                text = bounded(text, len(self._passed), SITE_WARNINGS.value)
+            if text in self._passed:
                 return
             self._passed.add(text)
         if self._tell is not None and self._process == os.getpid():

@@ -75,6 +75,7 @@ class Process:
     given_up: str = ""  # why it is not restarted
     final: bool = False  # whether the server has been told that this site will not return
     said: int = 0  # offset of this process's output in its log, which earlier runs have started
+    withholds_words: bool = False  # the server and the status learn its exit code, but not its error
 
     @property
     def serves(self) -> bool:
@@ -459,7 +460,8 @@ def _site_process(run: Run, site: Site, directory: Path) -> Process:
         environment[configuration.DATA_VARIABLE] = str(_data(run, site))
     budget = Budget(policy.site_restarts, policy.refill_on_rounds)
     _check_program(spec.trainer.command[0], directory, environment)
-    return Process(site.name, _command(spec.trainer, site), directory, environment, budget)
+    command = _command(spec.trainer, site)
+    return Process(site.name, command, directory, environment, budget, withholds_words=config.withhold_words)
 
 
 def _value(variable: EnvVar, inherited: Mapping[str, str]) -> str:

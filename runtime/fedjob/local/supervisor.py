@@ -208,7 +208,7 @@ def _by_rule(run: Run, process: Process, code: int, rule: FailureRule) -> int | 
 def _last_death(run: Run, process: Process, how: str, fate: str) -> str:
     """Log the last end of a process, with its log file; return the cause for status and history."""
     log.warning("%s ended with %s (%s); see %s", process.name, how, fate, os.path.relpath(_log_path(run, process.name)))
-    return endings.for_good(how, fate)
+    return endings.for_good(how.partition(": ")[0] if process.withholds_words else how, fate)
 
 
 def _say_final(run: Run, site: Process, reason: str, message: str = "") -> None:

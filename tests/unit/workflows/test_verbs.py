@@ -151,7 +151,9 @@ def test_what_the_server_does_not_relay_is_refused_by_name(network: Network, mon
             peers.send(to, note)
         return str(caught.value)
 
-    def lead(task: Message, peers: SitePeers) -> Message:
+    def lead(task: Message, peers: Any) -> Message:
+        assert "NotAllowed: Hint has no purpose" in refusal(peers, "a", Message("Hint", 0))
+        peers._line = peers._line._inner  # a site without a gate
         for nobody in (["z"], list[str]()):
             why = "server: Malformed: a message needs receivers, among a, b, c"
             assert refusal(peers, nobody, Message("Share", 0)) == why

@@ -26,7 +26,6 @@ from fedjob.api.restart_policy import Budget
 from fedjob.errors import IdentityError
 from fedjob.jobfile.errors import dotted
 from fedjob.jobfile.schema import as_written
-from fedjob.policy.limits import hides_last_words
 from fedjob.security.spiffe import Identity, spiffe
 
 from ... import names
@@ -40,7 +39,7 @@ from ..common.conditions import FALSE, TRUE, State, present, settle, transitions
 from ..common.diff import differing
 from ..common.manifests.meta import Owner
 from ..common.run import Limits, between_runs, pause_seconds, previous_run_alive, run_condition, run_failure
-from . import peer_key
+from . import last_words, peer_key
 from .approval import assignment_digest
 from .manifests import client as build
 from .policy import judge
@@ -99,7 +98,7 @@ def desired_state(seen: ObservedSite, now: datetime, settings: Settings, trust: 
     accepted, data = judge(policy, spec, now, kept, moment(metadata.get("creationTimestamp")))
     if policy is None or accepted.status != TRUE:
         return _without_pods(seen, accepted, now)
-    seen = _speechless(seen) if hides_last_words(policy) else seen
+    seen = last_words.as_told(seen, policy)
     if spec.suspend:
         return _without_pods(seen, accepted, now, _final_step(seen, spec, now))
     owner = Owner(names.SITE_JOB, metadata["namespace"], metadata["name"], metadata["uid"])
@@ -150,11 +149,6 @@ def _unparsable(seen: ObservedSite, error: ValidationError, now: datetime) -> Pl
     field = dotted(as_written(("spec", *wrong["loc"])))
     why = f"cannot evaluate the {what}: {field}: {wrong['msg']}; {remedy}"
     return _without_pods(seen, State(FALSE, "Refused", why), now)
-
-
-def _speechless(seen: ObservedSite) -> ObservedSite:
-    """Remove the end of scripts' logs; exit codes and what the cluster says of the pods stay."""
-    return replace(seen, pods=tuple(replace(p, words="") if p.exit_code is not None else p for p in seen.pods))
 
 
 def _run_of(at: build.ClientContext, number: int, *, first: bool) -> Create:

@@ -87,7 +87,8 @@ class ExchangeLimits(Part):
         default="Full",
         description="What the status of a SiteJob and its job reveals about a failed script. ExitCode: its "
         "exit code and the cluster's message about the pod. Full: also the end of its log, at most 1000 "
-        "characters. With ExitCode, a warning of the site leaves without its text too.",
+        "characters. With ExitCode, the client also keeps the texts of exceptions, warnings and declined tasks at the "
+        "site, and images of fedjob 0.2.0 and earlier do not run.",
     )
     min_sites: int = Field(
         default=1,

@@ -1,17 +1,26 @@
 """The one place that everything passes before it leaves a site.
 
-It decides by the site's own configuration, never by what a task says.
+It decides by the site's own configuration, never by what a task says: it finds the purpose (`purposes`), refuses what
+may not leave (`refusals`), removes what the site withholds (`withheld`), records the release, and only then sends.
 """
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Sequence
+import os
+from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, TypeVar
 
-from ...errors import PeerFailed
+from ...api.v1alpha1.job import SERVER_NAME
+from ...errors import AuditUnwritable, LocalProtocolError, PeerFailed
+from ...telemetry.warnings import NOT_ENCRYPTED
 from ...wire import wire_pb2 as wire
-from .purposes import Purpose, purpose_of, purposes
+from ...workflows.decentralized.leader import LEAD
+from . import refusals, withheld
+from .audit import ClientAudit
+from .purposes import Purpose, purpose_of, purposes, task_kinds
+from .releases import Releases
+from .withheld import NOT_ALLOWED
 
 if TYPE_CHECKING:
     from ...config import SiteConfig
@@ -22,48 +31,145 @@ if TYPE_CHECKING:
     from ..line import Connection
 
 T = TypeVar("T")
-NOT_ALLOWED = "NotAllowed"
+_MODELS = (Purpose.UPDATE, Purpose.LOCAL_MODEL)
+_WITH_METRICS = (*_MODELS, Purpose.EVALUATION)
+_METRICS_WITHHELD = wire.SiteWarning(
+    reason="MetricsWithheld",
+    message="the site's policy withholds its metrics (limits.exchange.metrics); the job's mean metrics and its choice of "
+    "the best model rest on the other sites alone",
+)
 log = logging.getLogger("fedjob")
 
 
 class Gate:
-    """A `Connection` that lets out only what has a purpose in the job's workflow. Implements `Line`."""
+    """A `Connection` that lets out only what the site allows. Implements `Line`. Any thread may call it.
+
+    Whatever sends raises AuditUnwritable if the site requires an audit log and that cannot be written.
+    """
 
     def __init__(self, connection: Connection, config: SiteConfig) -> None:
         self._inner, self._config, self._workflow = connection, config, config.workflow["type"]
-        self._purposes = purposes(self._workflow)
+        self._purposes, self._process = purposes(self._workflow), os.getpid()
         self.counters = connection.counters
+        self._updates = 0
+        self._warned: set[tuple[str, str]] = set()
+        self._audit = ClientAudit(config)
+        self._releases = Releases(self._audit, hashes_all=config.require_audit)
+        self._audit.record("start", workflow=self._workflow, rounds=config.workflow["rounds"])
 
     # ------------------------------------------------------------------------------------------------ outbound
 
     def submit(self, announce: wire.Announce, parts: Sequence[Encoder]) -> wire.Verdict:
-        """See `ServerConnection.submit`. A result that may not leave is declined in its place."""
-        result = not announce.HasField("rule")
-        if not announce.declined and purpose_of(self._workflow, announce.key.kind, result=result) is None:
-            why = f"{announce.key.kind} has no purpose in the workflow {self._workflow}"
-            if result:
-                self._inner.submit(wire.Announce(key=announce.key, declined=why), ())
-            return wire.Verdict(reason=NOT_ALLOWED, message=why)
-        return self._inner.submit(announce, parts)
+        """See `ServerConnection.submit`. If a result may not leave, its task is declined instead."""
+        key, result = announce.key, not announce.HasField("rule")
+        if announce.declined:
+            return self._decline(key, self._why_declined(announce))
+        named = {part.name: encoder for part, encoder in zip(announce.parts, parts, strict=True)}
+        if (purpose := purpose_of(self._workflow, key.kind, result=result)) is None:
+            return self._refuse(key, f"{key.kind} has no purpose in the workflow {self._workflow}", result=result)
+        layouts = {name: encoder.layout for name, encoder in named.items()}
+        beyond = refusals.of_round(self._config, key.kind, key.round, self._updates)
+        if why := beyond or refusals.of_content(self._config, purpose, announce, layouts):
+            return self._refuse(key, why, result=result)
+        header = self._header(announce, purpose, named)
+        if purpose != Purpose.PEER_MODEL:  # its holder has called `release`
+            receiver = _receiver(key) if result else ",".join(announce.rule.sites)
+            self._releases.add_message(purpose, receiver, key.round, header, named)
+        self._updates += purpose in _MODELS
+        leaving = wire.Announce()
+        leaving.CopyFrom(announce)
+        leaving.header = header
+        return self._inner.submit(leaving, parts)
 
-    def release(self, purpose: Purpose, receiver: str, round: int, digest: str, size_bytes: int) -> None:  # noqa: A002, ARG002
+    def release(self, purpose: Purpose, receiver: str, round: int, digest: str, size_bytes: int) -> None:  # noqa: A002
         """Admit a held file or a batch for another site, before its first byte leaves. Raises PeerFailed."""
         if purpose not in self._purposes:
             raise PeerFailed(receiver, NOT_ALLOWED, f"{purpose} has no purpose in the workflow {self._workflow}")
+        if receiver not in self._config.sites:
+            raise PeerFailed(receiver, NOT_ALLOWED, "it is not a site of the job")
+        self._releases.add(Purpose(purpose), receiver, round, size_bytes, digest=digest or None)
 
     def tell(self, event: wire.Upward) -> None:
-        """See `ServerConnection.tell`."""
-        self._inner.tell(event)
+        """See `ServerConnection.tell`. Raises LocalProtocolError for an event without a purpose."""
+        what = event.WhichOneof("event")
+        if what == "value":
+            if not self._config.withhold_metrics:
+                self._releases.add(Purpose.LOGGED_VALUE, SERVER_NAME, event.value.round, event.ByteSize())
+                self._inner.tell(event)
+        elif what == "log" and not event.log.values:
+            for warning in event.log.warnings:
+                self._warn(warning)
+        elif what == "done" or (what == "packet" and Purpose.ACTIVATIONS in self._purposes):
+            self._inner.tell(event)  # the sender of a batch has called `release`
+        else:
+            raise LocalProtocolError(f"{what} has no purpose in the workflow {self._workflow}")
 
     def close(self, farewell: wire.Farewell | None = None) -> None:
         """See `ServerConnection.close`."""
+        if farewell is not None and self._config.withhold_words:
+            farewell = wire.Farewell(reason=farewell.reason, message=withheld.TEXT)
+        try:
+            if self._process == os.getpid():
+                self._releases.flush()
+                self._audit.record("end", round=self.counters.round, reason=farewell.reason if farewell else None)
+        except AuditUnwritable as e:
+            log.warning("%s", e)
+            farewell = None
         self._inner.close(farewell)
+
+    def _header(self, announce: wire.Announce, purpose: Purpose, parts: Mapping[str, Encoder]) -> str:
+        """Return the header of a message without what the site withholds."""
+        config, kind, header = self._config, announce.key.kind, announce.header
+        if config.withhold_metrics and purpose in _WITH_METRICS:
+            if withheld.field(header, "metrics") and not config.job_withholds_metrics:
+                self._tell_warning(_METRICS_WITHHELD)
+            return withheld.without_metrics(header, task_kinds(self._workflow)[kind], parts)
+        if config.withhold_words and purpose == Purpose.COORDINATION and kind == LEAD.name:
+            if refused := withheld.field(header, "meta"):
+                log.warning("refused updates; the causes stay at the site: %s", refused)
+            return withheld.refusals(header)
+        return header
+
+    def _why_declined(self, announce: wire.Announce) -> str:
+        if not self._config.withhold_words:
+            return announce.declined
+        log.warning("declining %s; the cause stays at the site: %s", announce.key.kind, announce.declined)
+        return withheld.declined(announce.declined, self._config.sites)
+
+    def _decline(self, key: wire.Key, why: str) -> wire.Verdict:
+        self._releases.add(Purpose.DECLINED_TASK, _receiver(key), key.round, len(why.encode()))
+        return self._inner.submit(wire.Announce(key=key, declined=why), ())
+
+    def _refuse(self, key: wire.Key, why: str, *, result: bool = True) -> wire.Verdict:
+        log.warning("%s may not leave the site: %s", key.kind, why)
+        self._audit.record("refusal", round=key.round, task=key.kind, message=why)
+        if result:
+            self._decline(key, why)
+        return wire.Verdict(reason=NOT_ALLOWED, message=why)
+
+    def _warn(self, warning: wire.SiteWarning) -> None:
+        text = warning.message if warning.reason == NOT_ENCRYPTED else None  # others may quote data
+        self._audit.record("warning", round=self.counters.round, reason=warning.reason, message=text)
+        if self._config.withhold_words:
+            warning = wire.SiteWarning(reason=withheld.warning_reason(warning.reason), message=withheld.TEXT)
+        self._tell_warning(warning)
+
+    def _tell_warning(self, warning: wire.SiteWarning) -> None:
+        if (warning.reason, warning.message) not in self._warned:
+            self._releases.add(Purpose.WARNING, SERVER_NAME, self.counters.round, warning.ByteSize())
+            self._warned.add((warning.reason, warning.message))
+            self._inner.tell(wire.Upward(log=wire.Log(warnings=[warning])))
 
     # ------------------------------------------------------------------------------------------------- inbound
 
     def next_task(self, timeout: float | None = None) -> wire.Task | None:
-        """See `ServerConnection.next_task`."""
-        return self._inner.next_task(timeout)
+        """See `ServerConnection.next_task`. Declines tasks beyond the job's rounds, before the script works on them."""
+        while task := self._inner.next_task(timeout):
+            if not (why := refusals.of_round(self._config, task.key.kind, task.key.round, self._updates)):
+                break
+            self._refuse(task.key, why)
+            self._inner.done(task.key)
+        return task
 
     def fetch(self, part: wire.Part, take: Take, kept: DownloadCache | None = None) -> None:
         """See `ServerConnection.fetch`."""
@@ -96,3 +202,8 @@ class Gate:
     def now(self) -> float:
         """See `ServerConnection.now`."""
         return self._inner.now()
+
+
+def _receiver(key: wire.Key) -> str:
+    """Return who gets the result of a task."""
+    return key.sender.site or SERVER_NAME

@@ -49,7 +49,7 @@ _ALWAYS = frozenset({Purpose.LOGGED_VALUE, Purpose.WARNING, Purpose.DECLINED_TAS
 def task_kinds(workflow: str) -> Mapping[str, TaskKind]:
     """Return the kinds of tasks that a site answers in a workflow of this type; for Custom, those of the script."""
     if workflow == CUSTOM:
-        return FOR_SCRIPTS
+        return FOR_SCRIPTS | dict(WORKFLOWS["FedAvg"].task_kinds)
     kinds = WORKFLOWS[workflow].task_kinds
     return kinds if SUMMARIZE.name in kinds else {OFFER.name: OFFER, **kinds}
 

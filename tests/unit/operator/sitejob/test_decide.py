@@ -453,9 +453,6 @@ def test_a_site_can_restrict_messages_to_exit_codes() -> None:
         plan = look(site_job(told()), FAILED, DEAD, policy=policy)
         assert plan.status is not None
         assert plan.status["lastTermination"] == words
-        (made,) = look(site_job(told()), policy=policy).create
-        variables = made.manifest["spec"]["template"]["spec"]["containers"][0]["env"]
-        assert ({"name": "FEDJOB_LAST_WORDS", "value": "ExitCode"} in variables) == (policy is silent)
     waiting = alive(problem="ImagePull", words="no such image")
     plan = look(site_job(told()), RUNNING, waiting, policy=silent)
     assert plan.status is not None
@@ -522,3 +519,21 @@ def test_pod_settings_of_the_policy_are_applied() -> None:
     assert "monitoring" in str(network["spec"]["ingress"])
     bare = look(site_job(told()))
     assert not any(word in str(bare.create) for word in ("gvisor", "company", names.METRICS_LABEL))
+
+
+@pytest.mark.security
+@pytest.mark.parametrize(
+    "said",
+    [
+        "invalid configuration: 1 validation error for SiteConfig",  # fedjob 0.2
+        "this image has fedjob 0.1.0 and cannot read withhold_words",
+    ],
+)
+@pytest.mark.parametrize("exchange", [{"lastWords": "ExitCode"}, {"metrics": "Withhold"}], ids=str)
+def test_an_image_that_is_too_old_for_the_policy_is_named_without_its_words(said: str, exchange: Any) -> None:
+    policy = {"spec": {**POLICY["spec"], "limits": {"exchange": exchange}}}
+    dead = pod(exit_code=1, words=f"fedjob.errors.ConfigError: /etc/fedjob/config.json: {said}")
+    plan = look(site_job(told()), FAILED, dead, policy=policy)
+    assert plan.status is not None
+    assert "too old for a setting of the job or of the site's policy" in plan.status["lastTermination"]
+    assert said not in str(plan.status)

@@ -16,7 +16,6 @@ from fedjob.api.v1alpha1.workflows.peer import PeerWorkflow
 from fedjob.config import (
     CONFIG_VARIABLE,
     DATA_VARIABLE,
-    LAST_WORDS_VARIABLE,
     MALLOC_ENVIRONMENT,
     NAMESPACE_VARIABLE,
     PEER_HOST_VARIABLE,
@@ -26,7 +25,7 @@ from fedjob.config import (
     restrictions,
     text,
 )
-from fedjob.policy.limits import accelerators, hides_last_words
+from fedjob.policy.limits import accelerators
 from fedjob.text.last_error import TERMINATION_VARIABLE
 
 from .... import names
@@ -291,7 +290,6 @@ def _container(at: ClientContext, job_name: str, image: str) -> dict[str, Any]:
         **({TERMINATION_VARIABLE: names.TERMINATION_FILE} if trainer.processes_per_node * trainer.nodes > 1 else {}),
         CONFIG_VARIABLE: f"{names.CONFIG_FOLDER}/{names.CONFIG_FILE}",
         NAMESPACE_VARIABLE: at.spec.job.namespace,
-        **({LAST_WORDS_VARIABLE: "ExitCode"} if hides_last_words(at.policy) else {}),
         **({PROXY_VARIABLE: at.settings.proxy_url} if at.settings.proxy_url and not at.settings.proxy_secret else {}),
     }
     made = container(names.CLIENT, image, command, trainer.resources.model_dump(exclude_defaults=True))

@@ -1,0 +1,69 @@
+"""What may not leave a site at all, by its own configuration.  PURE
+
+The texts go to the server whatever the site withholds, so they quote nothing that a script has chosen.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import TYPE_CHECKING
+
+from ...api.limits import REPEATED_UPDATES
+from ...filters.optimizer_state import untraced
+from ...model.task_kinds import ADDED, FOR_SCRIPTS, SUMMARIZE, TRAIN
+from ...tensors.safetensors import Layout
+from . import withheld
+from .purposes import CUSTOM, Purpose, task_kinds
+
+if TYPE_CHECKING:
+    from ...config import SiteConfig
+    from ...wire import wire_pb2 as wire
+
+_OPTIMIZER = "optimizer_params"
+_KEEP = "omit them, or send them as keep"
+_WITHHOLDS = "this site withholds its metrics (spec.privacy.metrics, or limits.exchange.metrics of its policy)"
+_REPEATING = (CUSTOM, "Split")  # may train any number of times in a round
+
+
+def of_round(config: SiteConfig, kind: str, number: int, updates: int) -> str:
+    """Return why a task for the script exceeds the job's rounds, or "". updates: that this process has sent."""
+    rounds = config.workflow["rounds"]
+    if kind in FOR_SCRIPTS and number >= rounds + (kind not in (TRAIN.name, SUMMARIZE.name)):
+        return f"the server asks for round {number + 1}, but this site has accepted {rounds} (spec.workflow.rounds)"
+    counted = kind in FOR_SCRIPTS and FOR_SCRIPTS[kind].update and config.workflow["type"] not in _REPEATING
+    if counted and updates >= 2 * rounds + REPEATED_UPDATES.value:
+        return f"the server repeats rounds: this site has sent {updates} updates for {rounds} (spec.workflow.rounds)"
+    return ""
+
+
+def of_content(config: SiteConfig, purpose: Purpose, announce: wire.Announce, parts: Mapping[str, Layout]) -> str:
+    """Return why a result, or a task for other sites, may not leave; "" if it may."""
+    if purpose == Purpose.CUSTOM_MESSAGE:
+        return _of_custom_message(config, parts, announce.header)
+    if purpose == Purpose.STATISTICS and config.withhold_metrics:
+        return f"{_WITHHOLDS}, and so its statistics"
+    known = task_kinds(config.workflow["type"])[announce.key.kind]
+    allowed = known.sends if announce.HasField("rule") else known.returns
+    if _OPTIMIZER in parts and _OPTIMIZER not in allowed:
+        return f"this workflow does not average {_OPTIMIZER}; {_KEEP}"
+    if parts.keys() - allowed:
+        return f"{known.name} has no such part in the workflow {config.workflow['type']}"
+    if config.filters and _OPTIMIZER in parts:
+        return f"{_OPTIMIZER} would bypass spec.model.exchange.filters; {_KEEP}"
+    if config.filters and ADDED in parts:
+        return "tensors that are not in the global model would bypass spec.model.exchange.filters"
+    if _OPTIMIZER in parts and untraced(parts[_OPTIMIZER], parts.get("params", Layout(())), config.include):
+        return (
+            f"{_OPTIMIZER} may hold the state of tensors that spec.model.exchange.include leaves out; send only that "
+            f"of exchanged tensors, under their names, or {_KEEP}"
+        )
+    return ""
+
+
+def _of_custom_message(config: SiteConfig, parts: Mapping[str, Layout], header: str) -> str:
+    """Refuse instead of changing a message: nothing here knows what the workflow's algorithm needs of it."""
+    if config.filters and parts:
+        return "tensors of the workflow's client would bypass spec.model.exchange.filters; send them from the script"
+    if config.withhold_metrics and (withheld.field(header, "metrics") or withheld.field(header, "meta")):
+        return f"{_WITHHOLDS}, so the workflow's client may send neither metrics nor meta"
+    return ""

@@ -1,0 +1,72 @@
+"""What is left of a message when a site withholds its words or its metrics.  PURE
+
+Only what is listed here passes. A script can write any text, also one that looks like fedjob's, so of a text there
+remain at most the name of a site and a reason from a fixed set.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Collection, Mapping
+from typing import Any
+
+from ...model.task_kinds import ADDED, AT_REST, TaskKind
+from ...workflows.decentralized.leader import LOST
+from ...workflows.decentralized.lockstep import BAD_BATCH, INTERRUPTED
+from ...workflows.updates import STATE_LOST
+
+TEXT = "the site's policy keeps the text in its log (limits.exchange.lastWords)"
+NO_MODEL = "the script offers no model: call fedjob.init(model.state_dict()), or set spec.model.initial"
+NOT_ALLOWED = "NotAllowed"
+SCRIPT_WARNING = "ScriptWarning"
+WARNINGS = frozenset({
+    "CallbackIgnored", "CallbackStateLost", "GpuUnusable", "LimitIgnored", "MetricLeftOut", "MetricReplaced",
+    "MetricsWithheld", "NoTrainingStep", "NotEncrypted", "NotFinalModel", "OptimizerReset", "StateNotRestored",
+    "StateUnwritable", "TensorsNotExchanged", "TensorsNotIncluded", "TooManyWarnings", "UnknownBuffers",
+    "WeightsReplaced",
+})  # fmt: skip
+"""Reasons of the warnings that fedjob itself gives at a site."""
+_REASONS = frozenset({
+    BAD_BATCH, INTERRUPTED, LOST, NOT_ALLOWED, "DeadlineExceeded", "Declined", "NoParams", "NotFinite", "PastRound",
+    "PeerLost", "TooLarge", "WrongShape",
+})  # fmt: skip
+
+
+def declined(text: str, sites: Collection[str]) -> str:
+    """Return why a task is declined, without its words. Split reads "SITE: REASON: " at its start."""
+    match text.split(": ", 2):
+        case [site, reason, _] if site in sites and reason in _REASONS:
+            return f"{site}: {reason}: {TEXT}"
+    return text if text == NO_MODEL else TEXT
+
+
+def warning_reason(reason: str) -> str:
+    """Return the reason under which a warning leaves."""
+    return reason if reason in WARNINGS else SCRIPT_WARNING
+
+
+def refusals(header: str) -> str:
+    """Return the header of a leader's result, whose meta has "REASON: message" by site, without the messages."""
+    fields = json.loads(header)
+    reasons = {site: str(why).partition(": ")[0] for site, why in fields["meta"].items()}
+    meta = {site: f"{reason if reason in _REASONS else 'Refused'}: {TEXT}" for site, reason in reasons.items()}
+    return json.dumps({**fields, "meta": meta}, ensure_ascii=False)
+
+
+def field(header: str, name: str) -> Any:
+    """Return a field of a header that this site has written, even of one that is too large for `read_header`."""
+    return json.loads(header or "{}").get(name)
+
+
+def without_metrics(header: str, kind: TaskKind, parts: Collection[str]) -> str:
+    """Return the header of a script's result without metrics, the clip's report, and meta that no algorithm needs."""
+    fields = json.loads(header)
+    fields.pop("clipped", None)
+    return json.dumps({**fields, "metrics": {}, "meta": _needed(fields["meta"], kind, parts)}, ensure_ascii=False)
+
+
+def _needed(meta: Mapping[str, Any], kind: TaskKind, parts: Collection[str]) -> dict[str, Any]:
+    """Return the entries that the client itself has written over the script's; see `local_rule.report`."""
+    numbers = {name: meta[name] for name in kind.reports if type(meta.get(name)) in (int, float)}
+    flags = {name: True for name in (STATE_LOST, AT_REST) if kind.reports and meta.get(name) is True}
+    return numbers | flags | ({ADDED: meta[ADDED]} if ADDED in parts else {})
