@@ -15,8 +15,10 @@ from pydantic.alias_generators import to_camel
 from fedjob.api import PolicySpec, SiteJobSpec
 from fedjob.api.quantity import number
 from fedjob.api.v1alpha1.policy import ExchangeLimits, Limits
+from fedjob.api.v1alpha1.privacy import ENCRYPTED, THROUGH_THE_SERVER, needs_metrics
 from fedjob.api.v1alpha1.site_job import AssignedTrainer
 from fedjob.api.v1alpha1.workflows.peer import PeerOptions, PeerWorkflow
+from fedjob.policy.aggregates import fewest_sites
 from fedjob.policy.allow_list import covers, taint
 from fedjob.policy.verdict import Objection, unlisted
 
@@ -27,6 +29,8 @@ def objections(policy: PolicySpec, assignment: SiteJobSpec) -> Iterator[Objectio
     for name, limits in sections(policy).items():
         yield from _amounts(limits.pod.max_per_job, trainer, name)
         yield from _exchange(limits.exchange, assignment, name)
+        yield from _privacy(limits.exchange, assignment, name)
+    yield from _unpinned(policy, assignment)
     if isinstance(assignment.workflow, PeerWorkflow):
         yield from _holding(policy, assignment.workflow.options)
     own = [pods.runtime_class_name] if pods.runtime_class_name else []
@@ -77,6 +81,25 @@ def _exchange(most: ExchangeLimits, assignment: SiteJobSpec, name: str) -> Itera
         yield Objection(
             f"exchange.filters: updates are {clipped}, allowed is {most.max_norm:g} ({name}.exchange.maxNorm)"
         )
+
+
+def _privacy(most: ExchangeLimits, assignment: SiteJobSpec, name: str) -> Iterator[Objection]:
+    workflow = assignment.workflow
+    fewest, cause = fewest_sites(workflow, len(set(assignment.sites)))
+    if fewest < most.min_sites:
+        yield Objection(f"{cause}, expected an aggregate of at least {most.min_sites} sites ({name}.exchange.minSites)")
+    if most.peer_encryption == "Required" and (instead := THROUGH_THE_SERVER.get(workflow.type)):
+        why = f"the server of {workflow.type} reads the models that it hands on, use {instead}"
+        yield Objection(f"workflow.type: {why} ({name}.exchange.peerEncryption)")
+    if most.metrics == "Withhold" and (why := needs_metrics(workflow)):
+        yield Objection(f"{why.removeprefix('spec.')}, but this site sends no metrics ({name}.exchange.metrics)")
+
+
+def _unpinned(policy: PolicySpec, assignment: SiteJobSpec) -> Iterator[Objection]:
+    pinned = {key.site for key in policy.peers.keys}
+    others = sorted(set(assignment.sites) - pinned - {assignment.site})
+    if pinned and others and assignment.workflow.type in ENCRYPTED:
+        yield Objection(f"sites: no key is pinned for {', '.join(others)} (peers.keys)")
 
 
 def _holding(policy: PolicySpec, options: PeerOptions) -> Iterator[Objection]:
