@@ -153,7 +153,8 @@ spec:
                         - ExitCode
                         default: Full
                       minSites:
-                        description: Fewest sites whose updates must be combined before another site receives the result.
+                        description: Fewest sites whose updates must be combined before another site receives the result. Jobs with a lower quorum,
+                          and workflows that can hand on one site's model, are refused.
                         type: integer
                         format: int64
                         minimum: 1
@@ -285,7 +286,8 @@ spec:
                         - ExitCode
                         default: Full
                       minSites:
-                        description: Fewest sites whose updates must be combined before another site receives the result.
+                        description: Fewest sites whose updates must be combined before another site receives the result. Jobs with a lower quorum,
+                          and workflows that can hand on one site's model, are refused.
                         type: integer
                         format: int64
                         minimum: 1
@@ -850,6 +852,29 @@ spec:
                           maxLength: 4096
                           pattern: ^([^\x00*][^\x00]*)?$
                         x-kubernetes-list-type: atomic
+                      x-kubernetes-list-type: atomic
+                    checks:
+                      description: 'Further conditions, all of which a job must meet to match the rule. Default: none.'
+                      type: array
+                      maxItems: 16
+                      items:
+                        description: A condition of the site's own that a job must meet.
+                        type: object
+                        required:
+                        - expression
+                        - message
+                        properties:
+                          expression:
+                            description: 'CEL expression over job, submitter and data, such as job.workflow.rounds <= 50. It must be true; an
+                              error refuses the job. The hub never sees it. Allowed: a CEL expression.'
+                            type: string
+                            minLength: 1
+                            maxLength: 2048
+                          message:
+                            description: What the hub and the job's author are told otherwise.
+                            type: string
+                            minLength: 1
+                            maxLength: 256
                       x-kubernetes-list-type: atomic
                     approval:
                       description: 'How a matching job is approved. Manual: by a person, in spec.approval of its SiteJob. Automatic: immediately.'

@@ -78,7 +78,7 @@ def _told(match: Match) -> str:
         return ""
     if match.submitter:  # the rule may be for other people, so its name and its other objections stay here
         return ", ".join(each.message for each in match.submitter)
-    return f"rule {match.rule.name}: {', '.join(each.message for each in match.objections)}"
+    return f"rule {match.rule.name}: {', '.join(each.message for each in match.against)}"
 
 
 def _missing(entry: DataVolume | None, spec: SiteJobSpec) -> str:

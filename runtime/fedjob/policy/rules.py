@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator, Sequence
+import math
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 
@@ -12,6 +13,7 @@ from fedjob.api.globs import fits_path
 from fedjob.api.v1alpha1.policy import DEFAULT_WORKFLOWS, Rule
 from fedjob.api.v1alpha1.site_job import AssignedTrainer
 from fedjob.policy.allow_list import image_fits
+from fedjob.policy.checks import Checker, Result
 from fedjob.policy.submitter import Submitter, identify
 from fedjob.policy.verdict import Objection, unlisted
 
@@ -24,7 +26,7 @@ class Match:
 
     origin: the rule is for other hubs or namespaces; the hub learns nothing of it. submitter: the job does not prove
     that one of the rule's people asks; the hub is told only this. objections: all others. who: who asks, as far
-    as this rule knows.
+    as this rule knows. checks: none unless origin and submitter fit.
     """
 
     rule: Rule
@@ -32,22 +34,48 @@ class Match:
     submitter: tuple[Objection, ...]
     objections: tuple[Objection, ...]
     who: Submitter
+    checks: tuple[Result, ...]
 
     @property
     def fits(self) -> bool:
         """Whether the rule matches the assignment."""
-        return not (self.origin or self.submitter or self.objections)
+        return not (self.origin or self.submitter or self.against)
+
+    @property
+    def against(self) -> tuple[Objection, ...]:
+        """The objections, with those of the checks."""
+        return (*self.objections, *(each.objection for each in self.checks if not each.passed))
+
+    @property
+    def decides(self) -> bool:
+        """Whether the rule matches, or might if its checks had values. An error must not lead to a laxer rule."""
+        return not (self.origin or self.submitter or self.objections) and all(c.passed or c.error for c in self.checks)
 
 
 def tried(policy: PolicySpec, spec: SiteJobSpec, now: datetime, created: datetime) -> Iterator[Match]:
-    """Yield the result of each rule, up to the first that matches. created: when the SiteJob was created."""
+    """Yield the result of each rule, up to the first that decides. created: when the SiteJob was created."""
+    checker = Checker(policy, spec)
     for rule in policy.rules:
         origin = tuple(_origin(rule, spec))
         who, unproven = (Submitter(), ()) if origin else identify(policy, rule, spec, created, now)
-        match = Match(rule, origin, unproven, tuple(_objections(rule, spec, now)), who)
+        checks = () if origin or unproven else tuple(checker.results(rule, who))
+        match = Match(rule, origin, unproven, tuple(_objections(rule, spec, now)), who, checks)
         yield match
-        if match.fits:
+        if match.decides:
             return
+
+
+def seconds_to_expiry(valid_until: Iterable[str | None], now: datetime) -> float | None:
+    """Return the time until the next of some rules expires, which can change a decision; None if none will."""
+    left = [_seconds_left(each, now) for each in valid_until]
+    return min((seconds for seconds in left if 0 < seconds < math.inf), default=None)
+
+
+def _seconds_left(valid_until: str | None, now: datetime) -> float:
+    try:
+        return (datetime.fromisoformat(valid_until) - now).total_seconds() if valid_until else math.inf
+    except ValueError:  # such as February 30, in a file that no API server has validated
+        return 0.0
 
 
 def _origin(rule: Rule, spec: SiteJobSpec) -> Iterator[Objection]:
@@ -57,7 +85,7 @@ def _origin(rule: Rule, spec: SiteJobSpec) -> Iterator[Objection]:
 
 def _objections(rule: Rule, spec: SiteJobSpec, now: datetime) -> Iterator[Objection]:
     trainer = spec.trainer
-    if rule.valid_until is not None and now >= datetime.fromisoformat(rule.valid_until):
+    if _seconds_left(rule.valid_until, now) <= 0:
         yield Objection(f"expired at {rule.valid_until}")
     yield from unlisted("workflow", spec.workflow.type, "workflows", rule.workflows or DEFAULT_WORKFLOWS, public=True)
     yield from unlisted("data", spec.data, "data", rule.data)

@@ -93,6 +93,7 @@ _POLICY: Raw = {
             "commands": [["python", "train.py"], ["python", "/app/train.py", "--lr=*"]],
             "approval": "Automatic",
             "validUntil": "2030-01-01T00:00:00Z",
+            "checks": [{"expression": "job.workflow.rounds <= 50", "message": "at most 50 rounds"}],
         }
     ],
 }

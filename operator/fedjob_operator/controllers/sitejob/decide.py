@@ -26,6 +26,7 @@ from fedjob.api.restart_policy import Budget
 from fedjob.errors import IdentityError
 from fedjob.jobfile.errors import dotted
 from fedjob.jobfile.schema import as_written
+from fedjob.policy.rules import seconds_to_expiry
 from fedjob.security.spiffe import Identity, spiffe
 
 from ... import names
@@ -79,7 +80,13 @@ class SiteStep:
 
 
 def desired_state(seen: ObservedSite, now: datetime, settings: Settings, trust: Trust) -> Plan:
-    """Return the plan for a SiteJob."""
+    """Return the plan for a SiteJob, with a reconcile when a rule of the policy expires."""
+    plan, rules = _plan(seen, now, settings, trust), seen.policy["spec"].get("rules") if seen.policy else None
+    expiry = seconds_to_expiry((rule.get("validUntil") for rule in rules or ()), now)
+    return plan if expiry is None or (plan.again is not None and plan.again < expiry) else replace(plan, again=expiry)
+
+
+def _plan(seen: ObservedSite, now: datetime, settings: Settings, trust: Trust) -> Plan:
     metadata, policy = seen.site_job["metadata"], None
     if "deletionTimestamp" in metadata:
         return NOTHING

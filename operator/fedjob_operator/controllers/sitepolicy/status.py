@@ -10,6 +10,7 @@ from ...resources.plan import Manifest
 from ...resources.site_key import SiteKey
 from ..common.conditions import FALSE, TRUE, State, present, settle
 from ..common.work_status import changed, work_status
+from .checks import checks_valid
 
 _KEY_READY = "SiteKeyReady"
 _AT_THE_HUB = "the hub's operator keeps this site's keys, so pins do not protect the site from the hub"
@@ -29,6 +30,7 @@ def policy_status(
         states[_KEY_READY] = State(FALSE, key.problem, key.message)
     elif key.fingerprint:
         states[_KEY_READY] = State(TRUE, "KeptBySite") if remote else State(TRUE, "KeptByHub", _AT_THE_HUB)
+    states |= checks_valid(raw)
     optional = {
         "siteKey": key.fingerprint,
         "nextSiteKey": key.next_fingerprint,

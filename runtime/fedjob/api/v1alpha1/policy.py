@@ -94,7 +94,8 @@ class ExchangeLimits(Part):
         default=1,
         ge=1,
         le=256,
-        description="Fewest sites whose updates must be combined before another site receives the result.",
+        description="Fewest sites whose updates must be combined before another site receives the result. Jobs "
+        "with a lower quorum, and workflows that can hand on one site's model, are refused.",
     )
     metrics: Metrics = Field(
         default="Send", description="Whether scripts' metrics, logged values and meta leave the site."
@@ -357,6 +358,21 @@ class AllowedImage(Part):
     )
 
 
+class Check(Part):
+    """A condition of the site's own that a job must meet."""
+
+    expression: str = Field(
+        min_length=1,
+        max_length=2048,
+        title="a CEL expression",
+        description="CEL expression over job, submitter and data, such as job.workflow.rounds <= 50. It must be true; "
+        "an error refuses the job. The hub never sees it.",
+    )
+    message: str = Field(
+        min_length=1, max_length=256, title="text", description="What the hub and the job's author are told otherwise."
+    )
+
+
 class Rule(Part):
     """A rule for jobs that may run. The first rule that matches a job decides."""
 
@@ -413,6 +429,12 @@ class Rule(Part):
         max_length=64,
         description="Commands that may run, each a list of the program and all its arguments, such as "
         "[python, /app/train.py, --lr=*]. Default: none if inlineCode is Deny, any if it is Allow.",
+    )
+    checks: tuple[Check, ...] = Field(
+        default=(),
+        strict=False,
+        max_length=16,
+        description="Further conditions, all of which a job must meet to match the rule. Default: none.",
     )
     approval: Literal["Manual", "Automatic"] = Field(
         default="Manual",

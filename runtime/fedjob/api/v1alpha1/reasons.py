@@ -591,6 +591,16 @@ SITE_CONDITIONS: Final[Mapping[str, Condition]] = {
 }
 
 POLICY_CONDITIONS: Final[Mapping[str, Condition]] = {
+    "ChecksValid": Condition(
+        "The expressions in rules[].checks are valid. Absent if the policy has none.",
+        {
+            "Valid": Reason("Every expression has a valid syntax and known names."),
+            "InvalidCheck": Reason(
+                "An expression is invalid. Jobs that its rule would otherwise match are refused.",
+                "Correct the expression that the message names; `fedjob policy check` tries it without a cluster.",
+            ),
+        },
+    ),
     "Connected": Condition(
         "The site is connected to its hub in another cluster. Running jobs do not depend on it.",
         {
