@@ -38,6 +38,7 @@ from .outbound.withheld import NO_MODEL
 
 Forms = MutableMapping[str, Mapping[str, str]]
 BUFFERS = "buffers"  # in `Forms`: the floating-point buffers of the received model
+_RECEIVED = "received"  # in `Forms`: all tensors of the received model
 _BASE = "base-"
 
 log = logging.getLogger("fedjob")
@@ -84,6 +85,7 @@ def download(
             trees[part.name] = decoder.tree()
             if part.name == "params" and decoder.layout is not None:
                 known[BUFFERS] = dict.fromkeys(model_buffers.floats(decoder.layout), "")
+                known[_RECEIVED] = dict.fromkeys(decoder.layout.by_name, "")
     except (Gone, JobOver):
         connection.done(task.key)
         return None
@@ -220,6 +222,7 @@ def announcement(
     kind, digest = ParamsType(model.params_type or ParamsType.FULL), _digest(task)
     clipped: tuple[Cutback, ...] = ()
     if "params" in parts:
+        _check_names(parts["params"], known, config)
         buffers = frozenset(known[BUFFERS]) if BUFFERS in known else model_buffers.floats(parts["params"].layout)
         parts["params"], update = _leaving(task, parts["params"], kind, config, buffers)
         kind, clipped = update.kind, update.clipped
@@ -239,6 +242,12 @@ def announcement(
         clipped=clipped,
     )
     return _announce(task, header, parts)
+
+
+def _check_names(params: Encoder, known: Forms, config: SiteConfig) -> None:
+    """Raise LocalProtocolError for a name that the receiver would quote in its refusal, if the site withholds texts."""
+    if config.withhold_words and _RECEIVED in known and (new := params.layout.by_name.keys() - known[_RECEIVED]):
+        raise LocalProtocolError(f"params have tensors that the received model lacks: {listed(sorted(new))}")
 
 
 def _leaving(

@@ -161,10 +161,17 @@ def server(peers, s, w, options):
 @pytest.mark.parametrize("withholds", [False, True])
 def test_a_leader_names_the_reason_of_a_refusal_but_not_the_tensor(job, withholds, caplog):
     job.settings["*"] = {"withhold_words": withholds}
-    sites = {"a": echo, "b": echo, "c": lambda got: FLModel(params={**got.params, SECRET: np.ones(1)})}
+    sites = {"a": echo, "b": echo, "c": lambda got: FLModel(params={**got.params, "w": np.ones(47, "f4")})}
     (missing,) = testing.run(workflow("Swarm", 1, peers="Direct"), START, sites).history[0].missing
-    assert (missing.site, missing.reason, job.leaked()) == ("c", "WrongShape", not withholds)
-    assert SECRET in caplog.text, "the site's own log has it"
+    assert (missing.site, missing.reason, b"F32 [47]" in job.left) == ("c", "WrongShape", not withholds)
+    assert "F32 [47]" in caplog.text, "the site's own log has it"
+
+
+def test_a_tensor_name_that_the_server_would_quote_stays(job):
+    job.settings["a"] = {"withhold_words": True}
+    with pytest.raises(LocalProtocolError, match=f"the received model lacks: {SECRET}"):
+        testing.run(workflow("FedAvg", 1), START, {"a": lambda got: FLModel(params={SECRET: np.ones(1)})})
+    assert not job.leaked()
 
 
 @pytest.mark.parametrize("withholds", [False, True])

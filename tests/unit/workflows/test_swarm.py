@@ -111,7 +111,7 @@ def test_law_the_mean_of_a_leader_that_was_replaced_is_refused(
     lead = leader._lead
 
     def late(files: Any, task: Any, peers: Any) -> Any:
-        network = peers._line._network
+        network = peers._line._inner._network
         network.pause(lambda: False, network.now() + (3601 if peers.me == LEADER else 10))
         return lead(files, replace(task, meta={LEADER: 1}) if peers.me == LEADER else task, peers)
 

@@ -223,7 +223,7 @@ def test_results_arrive_once_over_a_new_control_stream(network: Network, monkeyp
         peers.send("a", Message("Share", 0))
         answers = peers.ask_all(["a", "b", "c"], train(task))
         found = [next(answers).sender]
-        if isinstance(line := cast(Any, peers)._line, ServerConnection):
+        if isinstance(line := cast(Any, peers)._line._inner, ServerConnection):
             line.renew(certificates.read(cast(Any, peers)._config.tls))
         found += [result.sender for result in answers]
         peers.receive("Share")
