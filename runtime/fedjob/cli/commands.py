@@ -17,6 +17,7 @@ from .. import FedJobError, __version__
 from ..api import FederatedJob, can_be_job
 from ..jobfile import JobFileError, cluster_only, json_schema, load, parse_override, reason
 from . import export
+from . import policy as policy_commands
 from .cluster import commands as cluster_commands
 from .cluster import options as cluster_options
 from .image import commands as image_commands
@@ -70,6 +71,10 @@ def run(
         list[str] | None,
         typer.Option(metavar="NAME=PATH", help="Path of the data set that `sites[].data` calls NAME. Repeatable."),
     ] = None,
+    policy: Annotated[
+        list[str] | None,
+        typer.Option(metavar="[SITE=]FILE", help="Apply a SitePolicy at a site, or at all others. Repeatable."),
+    ] = None,
     metrics: Annotated[
         bool,
         typer.Option("--metrics", help="Serve Prometheus metrics at the addresses in the run's targets.json."),
@@ -99,10 +104,11 @@ def run(
     parsed = _load(job, overrides or [])
     where = _data(data or [], parsed)
     try:
+        policies = policy_commands.for_run(policy or [], parsed)
         with processes.usable(f"--runs {runs}"):
             folder = (run_folder.latest if resume else run_folder.claim)(_expanded(Path(runs)), parsed.metadata.name)
-            this = processes.Run(parsed, folder.resolve(), job.resolve().parent, where, metrics, in_place)
-    except FedJobError as e:
+            this = processes.Run(parsed, folder.resolve(), job.resolve().parent, where, metrics, in_place, policies)
+    except (FedJobError, JobFileError) as e:
         _refuse(str(e))
     _note_unused(parsed)
     raise typer.Exit(run_and_show(this, output, resume=resume))
@@ -228,6 +234,7 @@ def _last_of(file: str) -> str:
 app.command(epilog=export.EXIT_CODES)(export.export)
 cluster_commands.register(app)
 app.add_typer(image_commands.app, name="image")
+app.add_typer(policy_commands.app, name="policy")
 
 
 def _version(wanted: bool) -> None:

@@ -6,10 +6,11 @@ import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-from pydantic import ValidationError
+from pydantic import BaseModel, ValidationError
 from pydantic_core import ErrorDetails
 
 from fedjob.api.v1alpha1.fields import RULES_BROKEN, Broken
+from fedjob.api.v1alpha1.job import FederatedJob
 from fedjob.jobfile.schema import (
     WORKFLOW,
     FieldPath,
@@ -110,16 +111,18 @@ def shown(value: object) -> str:
             return one_line(str(value))[:MAX_SHOWN]
 
 
-def from_validation(error: ValidationError, source: str, spots: Mapping[FieldPath, Spot]) -> JobFileError:
+def from_validation(
+    error: ValidationError, source: str, spots: Mapping[FieldPath, Spot], model: type[BaseModel] = FederatedJob
+) -> JobFileError:
     """Convert pydantic's `error`, with the most important problem first.
 
-    spots: known positions of the document's values.
+    spots: known positions of the document's values. model: what the document was validated as.
     """
     found = [details for details in error.errors(include_url=False) if not _follows(details)]
     if any(_rank(details) == WRONG_KIND for details in found):  # the fields of another kind or version are unknown
         found = [details for details in found if _rank(details) == WRONG_KIND]
     found.sort(key=lambda details: (_rank(details), _nearest(as_written(details["loc"]), spots).line or 0))
-    told = [problem for details in found[:MAX_PROBLEMS] for problem in _problems(details, spots)]
+    told = [problem for details in found[:MAX_PROBLEMS] for problem in _problems(details, spots, model)]
     return JobFileError(source, told[:MAX_PROBLEMS], len(found[MAX_PROBLEMS:]) + len(told[MAX_PROBLEMS:]))
 
 
@@ -140,19 +143,19 @@ def _rank(details: ErrorDetails) -> int:
     return WRONG_KIND if details["loc"] in (("apiVersion",), ("kind",)) else WRONG
 
 
-def _problems(details: ErrorDetails, spots: Mapping[FieldPath, Spot]) -> list[Problem]:
+def _problems(details: ErrorDetails, spots: Mapping[FieldPath, Spot], model: type[BaseModel]) -> list[Problem]:
     path = as_written(details["loc"])
     if details["type"] == "union_tag_invalid":
         return [_problem(_unknown_type(details["input"]["type"]), (*path, "type"), spots)]
     if details["type"] == RULES_BROKEN:
         return [_rule(path, rule, spots) for rule in details["ctx"]["broken"]]
     if details["type"] == "extra_forbidden":
-        return [_problem(_foreign(details["loc"]) or unknown_field(details["loc"]), path, spots)]
-    node = find(details["loc"])
+        return [_problem(_foreign(details["loc"]) or unknown_field(details["loc"], model), path, spots)]
+    node = find(details["loc"], model)
     phrase = allowed(node) if node else details["msg"]
     if details["type"] == "missing":
         return [_problem(f"missing, expected {phrase}", path, spots)]
-    place = path[:-1] if is_key(details["loc"]) else path
+    place = path[:-1] if is_key(details["loc"], model) else path
     given = _given(details["input"], spots.get(place))
     return [_problem(f"got {given}, expected {phrase}{_hint(node, details['input'], given)}", place, spots)]
 
@@ -208,15 +211,15 @@ def _foreign(location: FieldPath) -> str:
     return f"belongs to {either(owners)}, but the type is {location[len(WORKFLOW)]}" if owners else ""
 
 
-def unknown_field(path: FieldPath) -> str:
+def unknown_field(path: FieldPath, model: type[BaseModel] = FederatedJob) -> str:
     """Return the message for an unknown field: the field that was probably meant, or else all fields."""
-    name, parent = str(path[-1]), find(path[:-1]) or {}
+    name, parent = str(path[-1]), find(path[:-1], model) or {}
     names = list(parent.get("properties", ()))
     folded = {known.lower(): known for known in names}
     close = difflib.get_close_matches(name.replace("_", "").lower(), folded, n=1, cutoff=0.7)
     if close:
         return f"unknown field, did you mean {folded[close[0]]}?"
-    elsewhere = [known for known, _, _ in fields() if known[-1] == name]
+    elsewhere = [known for known, _, _ in fields(find((), model)) if known[-1] == name]
     if len(elsewhere) == 1:
         return f"unknown field, did you mean {'.'.join(map(str, elsewhere[0])).replace('.[]', '[]')}?"
     return f"unknown field, expected one of {', '.join(names)}"

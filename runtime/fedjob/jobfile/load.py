@@ -21,10 +21,15 @@ def load(path: str | os.PathLike[str], overrides: Sequence[Override] = ()) -> Fe
 
     Raises JobFileError for every problem with the file, with one line for each.
     """
+    return loads(text_of(path), os.fspath(path), overrides)
+
+
+def text_of(path: str | os.PathLike[str]) -> str:
+    """Return the text of a file of bounded size, without a byte order mark. Raises JobFileError."""
     source = os.fspath(path)
     if "\0" in source:
         raise JobFileError(source, [Problem("no such file: the name contains a NUL character")])
-    return loads(_decoded(_read(source), source), source, overrides)
+    return _decoded(_read(source), source)
 
 
 def loads(text: str, source: str = "job.yaml", overrides: Sequence[Override] = ()) -> FederatedJob:

@@ -80,19 +80,19 @@ def inlined(model: type[BaseModel]) -> Schema:
 
 
 @cache
-def _schema() -> Schema:
-    return inlined(FederatedJob)
+def _schema(model: type[BaseModel] = FederatedJob) -> Schema:
+    return inlined(model)
 
 
-def find(path: FieldPath) -> Schema | None:
+def find(path: FieldPath, model: type[BaseModel] = FederatedJob) -> Schema | None:
     """Return the schema of the value at `path`, or None if there is no such field.
 
     For a path that ends with a mapping's key and KEY, this is the schema of the key itself. A type after
     `workflow`, as in pydantic's locations, chooses the schema of this type.
     """
-    if is_key(path):
-        return (find(path[:-2]) or {}).get("propertyNames")
-    node = _schema()
+    if is_key(path, model):
+        return (find(path[:-2], model) or {}).get("propertyNames")
+    node = _schema(model)
     for name in path:
         inner = _inner(node, name)
         if inner is None:
@@ -106,9 +106,9 @@ def as_written(location: FieldPath) -> FieldPath:
     return (*location[:2], *location[3:]) if location[:2] == WORKFLOW else location
 
 
-def is_key(path: FieldPath) -> bool:
+def is_key(path: FieldPath, model: type[BaseModel] = FederatedJob) -> bool:
     """Return whether `path` refers to a mapping's key instead of a value."""
-    return path[-1:] == (KEY,) and "propertyNames" in (find(path[:-2]) or {})
+    return path[-1:] == (KEY,) and "propertyNames" in (find(path[:-2], model) or {})
 
 
 def _inner(node: Schema, step: str | int) -> Schema | None:

@@ -45,8 +45,9 @@ from ..telemetry.records import (
     read_status,
 )
 from ..text.last_error import TERMINATION_VARIABLE
-from . import run_folder, site_folder, subreaper
+from . import policies, run_folder, site_folder, subreaper
 from .final_notice import FinalNotices
+from .policies import PolicyFile
 from .ports import ADDRESS, reserve_port
 from .run_folder import JOB_FILE
 
@@ -93,6 +94,7 @@ class Run:
     data: Mapping[str, Path]
     watched: bool = False  # whether the processes serve metrics at the addresses in TARGETS_FILE
     in_place: bool = False  # whether scripts run in the job file's folder, and not each in a copy
+    policies: Mapping[str, PolicyFile] = field(default_factory=dict)  # by site
     quorum_of_one: bool = False  # whether the run began when the default quorum was 1
     uid: str = ""
     attempt: int = 1
@@ -231,6 +233,9 @@ def _go_on(run: Run) -> None:
     run.uid, run.attempt = saved["uid"], saved["attempt"] + 1
     run.in_place, run.quorum_of_one = run.in_place or saved["in_place"], saved["quorum_of_one"]
     run.job = _with_own_quorum(run, run.job)
+    policies.check_kept(saved["policies"], run.policies, run.job)
+    if run.quorum_of_one:  # the job was admitted with today's default
+        policies.admit(run.job, run.policies)
     if _tell_changes(run):
         _stay_complete(run)
     _remove_keys(run, saved["keys"])
@@ -238,8 +243,16 @@ def _go_on(run: Run) -> None:
 
 
 def _remember(run: Run) -> None:
-    kept = {"in_place": run.in_place, "quorum_of_one": run.quorum_of_one}
-    run_folder.remember(run.folder, job=run.job.metadata.name, uid=run.uid, attempt=run.attempt, keys=run.keys, **kept)
+    run_folder.remember(
+        run.folder,
+        job=run.job.metadata.name,
+        uid=run.uid,
+        attempt=run.attempt,
+        keys=run.keys,
+        in_place=run.in_place,
+        quorum_of_one=run.quorum_of_one,
+        policies={site: policy.record for site, policy in run.policies.items()},
+    )
 
 
 def _with_own_quorum(run: Run, job: FederatedJob) -> FederatedJob:
@@ -427,7 +440,7 @@ def _site_process(run: Run, site: Site, directory: Path) -> Process:
         workflow=spec.workflow.model_dump(mode="json", by_alias=True),
         workflow_code=site_folder.workflow_code(spec, run.source),
         **configuration.exchanged(spec.model.exchange),
-        **configuration.restrictions(spec.workflow, spec.privacy),
+        **policies.restrictions(run.job, run.policies.get(site.name)),
         server=run.address_for(site.name),
         server_name="localhost",
         tls=run.keys / site.name,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import shutil
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
@@ -85,6 +86,10 @@ def recall(folder: Path) -> dict[str, Any]:
             "keys": Path(str(saved.get("keys", ""))),
             "in_place": bool(saved.get("inPlace", first_release)),
             "quorum_of_one": bool(saved.get("quorumOfOne", first_release)),
+            "policies": {
+                site: {name: str(each[name]) for name in ("file", "digest")}
+                for site, each in saved.get("policies", {}).items()
+            },
         }
     except StateError as e:
         raise ConfigError(str(e)) from e
@@ -114,13 +119,22 @@ def _what_is_wrong(error: Exception) -> str:
 
 
 def remember(
-    folder: Path, *, job: str, uid: str, attempt: int, keys: Path, in_place: bool = False, quorum_of_one: bool = False
+    folder: Path,
+    *,
+    job: str,
+    uid: str,
+    attempt: int,
+    keys: Path,
+    in_place: bool = False,
+    quorum_of_one: bool = False,
+    policies: Mapping[str, Mapping[str, str]] | None = None,
 ) -> None:
     """Record the run's job and attempt, and what it keeps when it is resumed: see `processes.Run`.
 
-    keys: the folder of its keys, which the next run removes if this one cannot.
+    keys: the folder of its keys, which the next run removes if this one cannot. policies: by site.
     """
     saved = {"format": formats.RUN_RECORD, "job": job, "uid": uid, "attempt": attempt, "keys": str(keys)}
+    saved |= {"policies": policies} if policies else {}
     atomic_write(folder / RECORD, json.dumps({**saved, "inPlace": in_place, "quorumOfOne": quorum_of_one}).encode())
 
 

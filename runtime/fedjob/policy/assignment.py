@@ -4,7 +4,12 @@ from __future__ import annotations
 
 from typing import Any
 
-from fedjob.api import FailurePolicy, JobSpec, Site
+from fedjob import __version__
+from fedjob.api import FailurePolicy, FederatedJob, JobSpec, Site, SiteJobSpec
+
+# The defaults of the hub's chart, for a decision without a hub.
+DEFAULT_HUB = "fedjob.local"
+DEFAULT_IMAGE = f"localhost/fedjob-runtime:{__version__}"
 
 
 def requested(spec: JobSpec, site: str, default_image: str, forgiven: int = 0) -> dict[str, Any]:
@@ -49,3 +54,19 @@ def _trainer(spec: JobSpec, site: Site, default_image: str) -> dict[str, Any]:
         "nodes": trainer.nodes,
         **({"sharedMemory": trainer.shared_memory} if trainer.shared_memory is not None else {}),
     }
+
+
+def imagined(job: FederatedJob, site: str, namespace: str, hub: str, default_image: str) -> SiteJobSpec:
+    """Return the assignment that a hub would write for a job. Its UID and its server, which no rule reads, are made up.
+
+    Raises ValidationError.
+    """
+    return SiteJobSpec.model_validate(
+        {
+            "trustDomain": hub,
+            "job": {"name": job.metadata.name, "namespace": namespace, "uid": "unknown", "attempt": 1},
+            "server": {"address": "server:8443", "name": "server"},
+            "submitter": job.spec.submitter,
+            **requested(job.spec, site, default_image),
+        }
+    )

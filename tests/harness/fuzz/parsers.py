@@ -14,12 +14,15 @@ from pathlib import Path
 import numpy as np
 from google.protobuf.message import DecodeError
 
+from fedjob.api import PolicySpec
 from fedjob.client import validation
 from fedjob.config import ServerConfig, SiteConfig, read_server, read_site
 from fedjob.errors import CodecError, ConfigError, FedJobError, RemoteProtocolError, StateError, TransportError
 from fedjob.jobfile import JobFileError, loads
+from fedjob.jobfile.resources import policy_in
 from fedjob.model.header import Header, read_header
 from fedjob.objects.chunks import ChunkTable
+from fedjob.policy.checks import problems
 from fedjob.security import certificates
 from fedjob.state.journal import Journal
 from fedjob.telemetry.records import LoggedValue, RoundRecord, Status, read_history, read_metrics, read_status, to_json
@@ -27,6 +30,7 @@ from fedjob.tensors.safetensors import Decoder, flatten, header_length, parse
 from fedjob.wire import wire_pb2 as wire
 from fedjob.wire.frames import read_chunk, read_frame
 from fedjob_operator.kube import site_key
+from harness.policies import checking, decided
 
 NOW = datetime(2030, 1, 1, tzinfo=UTC)
 AUTHORITY = certificates.create_authority("c0ffee", now=NOW, lifetime=timedelta(hours=1))
@@ -84,6 +88,12 @@ def _certificate(data: bytes) -> object:
     return certificates.problems(certificates.Credentials(GOOD.key_pem, data, GOOD.ca_pem), NOW, AUTHORITY.site("a"))
 
 
+def _check(data: bytes) -> object:
+    """Validate and evaluate an expression; errors are results."""
+    policy = {"rules": [checking(data.decode("utf-8", "replace")[:2048] or " ")]}
+    return list(problems(PolicySpec.model_validate(policy))), decided(policy)
+
+
 def _line(record: object) -> bytes:
     return json.dumps(to_json(record)).encode() + b"\n"
 
@@ -109,6 +119,13 @@ def _tree() -> bytes:
 _CHUNK = wire.Chunk(part=1, offset=1 << 20, digest=b"d" * 16, data=b"data" * 10)
 _TASK = wire.Task(key=wire.Key(kind="Train", round=1), parts=[wire.Part(name="params", size=10, digest="0" * 64)])
 _JOB = (Path(__file__).parents[2] / "unit" / "jobfile" / "ten-lines.yaml").read_bytes()
+_EXPRESSION = rb"""job.sites.all(s, s.matches('^\\w+$') || s + "a" in {'b': [1.5, -2]}) ? !has(data.name) : 1 % 2 < 3"""
+_RULES = b"rules: [{name: a, images: [{repository: b}], checks: [{expression: 'true', message: m}]}]"
+_POLICIES = (
+    b"kind: Role\n---\napiVersion: fedjob.dev/v1alpha1\nkind: SitePolicy\nmetadata: {name: default}\nspec:\n  "
+    + _RULES,
+    b"data: [{name: a, claim: b}]\npolicy:\n  " + _RULES,
+)
 
 PARSERS = {
     "chunk": Parser(read_chunk, (TransportError,), (_CHUNK.SerializeToString(),)),
@@ -124,6 +141,8 @@ PARSERS = {
     "status": Parser(_of_file(read_status), (ValueError,), (_line(Status()),)),
     "server-configuration": Parser(_of_file(read_server), (ConfigError,), (_server(),)),
     "site-configuration": Parser(_of_file(lambda path: read_site(str(path))), (ConfigError,), (_site(),)),
+    "check": Parser(_check, (), (_EXPRESSION,)),
+    "policy": Parser(lambda data: policy_in(data.decode("utf-8", "replace"), "a.yaml"), (JobFileError,), _POLICIES),
     "journal": Parser(_journal, (StateError,), (b'{"event":"opened","at":0.0,"version":1}',)),
     "certificate": Parser(_certificate, (FedJobError,), (GOOD.cert_pem,)),
     "site-key": Parser(lambda data: site_key.parse(site_key.KEY, data), (site_key.NoSiteKeyError,), (GOOD.key_pem,)),

@@ -1,0 +1,208 @@
+"""`fedjob policy check`, and the option --policy of `fedjob run`."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator, Sequence
+from dataclasses import asdict
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Any
+
+import typer
+from pydantic import ValidationError
+
+from ..api import FederatedJob, PolicySpec, SiteJobSpec
+from ..errors import ConfigError
+from ..jobfile import JobFileError, Override, load, parse_override, resources
+from ..jobfile.load import text_of
+from ..policy.assignment import DEFAULT_HUB, DEFAULT_IMAGE, imagined
+from .cluster.commands import Files, Include
+from .options import Output, OutputOption, Overrides
+from .terminal import emit, say, say_error
+
+if TYPE_CHECKING:
+    from ..local.policies import PolicyFile
+
+EXIT_CODES = (
+    "Exit codes: 0 accepted, 1 refused or denied at a site, 2 invalid file, expression or option, 3 a person must "
+    "approve the job, 130 interrupted."
+)
+_REFUSED, _INVALID, _NEEDS_APPROVAL = 1, 2, 3
+
+app = typer.Typer(help="Try a site's policy without a cluster.", no_args_is_help=True, rich_markup_mode="markdown")
+
+
+@app.command(epilog=EXIT_CODES)
+def check(
+    job: Annotated[
+        Path, typer.Argument(metavar="FILE", help="Job file, or a SiteJob as kubectl prints it.", show_default=False)
+    ],
+    policy: Annotated[
+        Path, typer.Option(metavar="FILE", help="A SitePolicy, or the values of the site's chart.", show_default=False)
+    ],
+    site: Annotated[str | None, typer.Option(metavar="NAME", help="Site of the job. Default: each one.")] = None,
+    namespace: Annotated[
+        str | None, typer.Option("--namespace", "-n", help="Namespace of the job at the hub. Default: the file's.")
+    ] = None,
+    hub: Annotated[str, typer.Option(metavar="DOMAIN", help="Trust domain of the hub.")] = DEFAULT_HUB,
+    default_image: Annotated[
+        str, typer.Option(metavar="IMAGE", help="The hub's image for jobs that name none.")
+    ] = DEFAULT_IMAGE,
+    overrides: Overrides = None,
+    files: Files = None,
+    include: Include = None,
+    output: Annotated[Output, OutputOption] = "table",
+) -> None:
+    """Explain what a site's policy decides on a job: each limit, each rule and each check.
+
+    The job is judged as `fedjob submit` would send it, by the code of the site's operator.
+
+    Example: `fedjob policy check job.yaml --policy site.yaml --site hospital-a`
+    """
+    from .cluster.manifest import Refused
+
+    try:
+        spec, created = _policy(policy), None
+        if (site_job := resources.only(list(resources.documents(text_of(job), str(job))), "SiteJob")) is not None:
+            if namespace or overrides or files or include or (hub, default_image) != (DEFAULT_HUB, DEFAULT_IMAGE):
+                raise ConfigError(f"{job}: a SiteJob is judged as it is; remove the options that describe a job")
+            assignments, created = [site_job.part(SiteJobSpec, "spec")], _created(site_job)
+            _chosen(site, [assignments[0].site])
+        else:
+            parsed = _submitted(job, [parse_override(text) for text in overrides or ()], files or (), include or ())
+            assignments = _assignments(parsed, site, namespace, hub, default_image)
+    except (JobFileError, ConfigError, Refused) as e:
+        say_error(str(e))
+        raise typer.Exit(_INVALID) from None
+    reports = [_report(spec, each, created, real=site_job is not None) for each in assignments]
+    if output == "json":
+        emit(json.dumps({"sites": reports}, indent=2) + "\n")
+    else:
+        say("\n".join(_text(reports)))
+    found = {report["status"] for report in reports}
+    raise typer.Exit(_REFUSED if "False" in found else _NEEDS_APPROVAL if "Unknown" in found else 0)
+
+
+def for_run(options: Sequence[str], job: FederatedJob) -> dict[str, PolicyFile]:
+    """Return the policy of each site that has one, if all accept the job. Raises JobFileError and ConfigError."""
+    from ..local import policies
+
+    if not options:
+        return {}
+    sites, given = [site.name for site in job.spec.sites], dict[str, policies.PolicyFile]()
+    for option in options:
+        site, separator, name = option.partition("=")
+        if not separator or (site not in sites and Path(option).exists()):
+            site, name = "", option
+        elif site not in sites:
+            raise ConfigError(f"--policy {option}: the job has no site {site}, expected one of {', '.join(sites)}")
+        if not name:
+            raise ConfigError(f"--policy {option or repr(option)}: expected FILE or SITE=FILE")
+        if site in given:
+            whose = f"site {site} has" if site else "all sites have"
+            raise ConfigError(f"--policy {option}: {whose} {given[site].path} already; a site has one policy")
+        path = Path(name).expanduser() if name.startswith("~/") else Path(name)
+        given[site] = policies.PolicyFile(path, _policy(path))
+    found = {site: policy for site in sites if (policy := given.get(site) or given.get(""))}
+    policies.admit(job, found)
+    for path, spec in {each.path: each.spec for each in found.values()}.items():
+        say_error(f"{path}: not applied in a local run: {', '.join(policies.not_applied(spec, job))}")
+    return found
+
+
+def _policy(path: Path) -> PolicySpec:
+    from ..policy.checks import problems
+
+    policy = resources.load_policy(path)
+    if found := list(problems(policy)):
+        raise ConfigError("\n".join(f"{path}: {each}" for each in found))
+    return policy
+
+
+def _created(site_job: resources.Document) -> datetime | None:
+    try:
+        return datetime.fromisoformat(site_job.fields["metadata"]["creationTimestamp"]).astimezone(UTC)
+    except (KeyError, TypeError, ValueError, OverflowError):
+        return None
+
+
+def _submitted(path: Path, overrides: Sequence[Override], files: Sequence[str], include: Sequence[str]) -> FederatedJob:
+    """Return a job with the code that `fedjob submit` would add. An administrator may have only the job file."""
+    from .cluster import manifest
+
+    try:
+        source = manifest.parsed(path, files, overrides, include)
+    except manifest.Refused as e:
+        if files or include:
+            raise
+        say_error(f"{e}\njudging the file as it is, without code from its folder")
+        return load(path, overrides)
+    trainer = source.job.spec.trainer.model_copy(update={"files": {**source.job.spec.trainer.files, **source.code}})
+    return source.job.model_copy(update={"spec": source.job.spec.model_copy(update={"trainer": trainer})})
+
+
+def _chosen(site: str | None, sites: Sequence[str]) -> Sequence[str]:
+    if site is not None and site not in sites:
+        raise ConfigError(f"--site {site}: not a site of this job, expected one of {', '.join(sites)}")
+    return sites if site is None else [site]
+
+
+def _assignments(job: FederatedJob, site: str | None, namespace: str | None, hub: str, image: str) -> list[SiteJobSpec]:
+    own = job.metadata.namespace
+    if "namespace" in job.metadata.model_fields_set and namespace not in (None, own):
+        raise ConfigError(f"metadata.namespace: {own} conflicts with -n {namespace}; remove one of them")
+    sites = _chosen(site, [each.name for each in job.spec.sites])
+    try:
+        return [imagined(job, each, namespace or own, hub, image) for each in sites]
+    except ValidationError as e:
+        wrong = e.errors()[0]
+        options = {"trustDomain": "--hub", "namespace": "--namespace", "image": "--default-image"}
+        if option := options.get(str(wrong["loc"][-1])):
+            raise ConfigError(f"{option} {wrong['input']}: not a valid name") from None
+        raise ConfigError(f"no site accepts this job: {'.'.join(map(str, wrong['loc']))}: {wrong['msg']}") from None
+
+
+def _report(policy: PolicySpec, spec: SiteJobSpec, created: datetime | None, *, real: bool) -> dict[str, Any]:
+    """Return the decision at one site. real: whether a hub has written the assignment, so that its digest counts."""
+    from ..policy import explanation
+    from ..policy.decision import decide
+
+    decision = decide(policy, spec, datetime.now(UTC), created=created)
+    verdict = decision.verdict
+    if verdict.reason == "NeedsApproval" and decision.rule is not None and not real:
+        verdict = verdict._replace(message=f"rule {decision.rule.name} requires approval")
+    return {
+        "site": spec.site,
+        **verdict._asdict(),
+        "rule": decision.rule.name if decision.rule else None,
+        "judged": {
+            "hub": spec.trust_domain,
+            "namespace": spec.job.namespace,
+            "submitter": spec.submitter,
+            "image": spec.trainer.image,
+            "files": sorted(spec.trainer.files),
+        },
+        "limits": [asdict(each) for each in explanation.of_limits(policy, decision)],
+        "rules": [asdict(each) for each in explanation.of_rules(policy, decision)],
+    }
+
+
+def _text(reports: Sequence[dict[str, Any]]) -> Iterator[str]:
+    """Yield the lines for people. Sites with the same explanation share it."""
+    first, groups = reports[0]["judged"], dict[tuple[str, ...], list[str]]()
+    for report in reports:
+        lines = [line for each in (*report["limits"], *report["rules"]) for line in _lines(each, "  ")]
+        groups.setdefault((report["reason"], *lines, f"  the hub is told: {report['message']}"), []).append(
+            report["site"]
+        )
+    yield from (f"{name:11}{(', '.join(value) if name == 'files' else value) or '-'}" for name, value in first.items())
+    for (reason, *lines), sites in groups.items():
+        yield from ("", f"{', '.join(sites)}: {reason}", *lines)
+
+
+def _lines(finding: dict[str, Any], indent: str) -> Iterator[str]:
+    yield f"{indent}{finding['result'].lower():9}{finding['subject']}"
+    yield from (f"{indent}{'':11}{reason}" for reason in finding["reasons"])
+    for each in finding["checks"]:
+        yield from _lines(each, indent + " " * 11)

@@ -1,0 +1,117 @@
+"""Files with the resources of a site, as people keep them: written by hand, or printed by kubectl or Helm."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any, TypeVar
+
+from pydantic import BaseModel, ValidationError
+
+from fedjob.api import API_VERSION, POLICY_NAME, PolicySpec
+from fedjob.jobfile import errors
+from fedjob.jobfile.errors import JobFileError, Problem, Spot, shown
+from fedjob.jobfile.load import text_of
+from fedjob.jobfile.parse import READERS, read_yaml
+from fedjob.jobfile.schema import FieldPath
+
+T = TypeVar("T", bound=BaseModel)
+_MARKER = re.compile(r"^(?=---(?:\s|$))", re.MULTILINE)
+_MAX_DOCUMENTS = 256
+_BESIDE_POLICY = ("data", "caBundle")  # values of the site's chart that are fields of its SitePolicy
+
+
+@dataclass(frozen=True)
+class Document:
+    """A mapping in a file. spots: the positions of its values."""
+
+    source: str
+    fields: Mapping[str, Any]
+    spots: Mapping[FieldPath, Spot]
+
+    def part(self, model: type[T], *path: str) -> T:
+        """Return the value at `path` as a model. Raises JobFileError."""
+        value: Any = self.fields
+        for name in path:
+            value = value.get(name)
+        try:
+            return model.model_validate({} if value is None else value, by_alias=True, by_name=False)
+        except ValidationError as e:
+            found = errors.from_validation(e, self.source, _below(self.spots, path), model)
+            problems = [replace(each, path=(*path, *each.path)) for each in found.problems]
+            raise JobFileError(self.source, problems) from None
+
+    def refuse(self, message: str, *path: str) -> JobFileError:
+        """Return the error for a value."""
+        return JobFileError(self.source, [Problem(message, path, self.spots.get(path, Spot(None)).line)])
+
+
+def load_policy(path: Path) -> PolicySpec:
+    """Return the policy in a file: a SitePolicy, its spec, or the values of the site's chart. Raises JobFileError."""
+    return policy_in(text_of(path), str(path))
+
+
+def policy_in(text: str, source: str) -> PolicySpec:
+    """See `load_policy`."""
+    found = [replace(each, fields=_without_nulls(each.fields)) for each in documents(text, source)]
+    if (resource := only(found, "SitePolicy")) is not None:
+        name = metadata.get("name") if isinstance(metadata := resource.fields.get("metadata"), dict) else None
+        if name != POLICY_NAME:
+            raise resource.refuse(f"got {shown(name)}, expected {POLICY_NAME}", "metadata", "name")
+        if unknown := resource.fields.keys() - {"apiVersion", "kind", "metadata", "spec", "status"}:
+            raise resource.refuse("unknown field; the fields of a policy go under spec", min(unknown))
+        return resource.part(PolicySpec, "spec")
+    plain = [each for each in found if "kind" not in each.fields]
+    if len(plain) != 1 or not plain[0].fields.keys() & {"policy", "rules"}:
+        kinds = ", ".join(sorted({str(each.fields.get("kind", "a mapping")) for each in found})) or "nothing"
+        expected = "one SitePolicy, or the values of the chart fedjob-site with `policy`"
+        raise JobFileError(source, [Problem(f"found {shown(kinds)}, expected {expected}")])
+    return _of_values(plain[0]) if "policy" in plain[0].fields else plain[0].part(PolicySpec)
+
+
+def _of_values(values: Document) -> PolicySpec:
+    if misplaced := values.fields.keys() & {"rules", "limits", "floor", "peers", "pods", "issuers", "suspend"}:
+        raise values.refuse("unknown value; it goes under policy", min(misplaced))
+    policy = values.part(PolicySpec, "policy")
+    beside = {name: values.fields[name] for name in _BESIDE_POLICY if values.fields.get(name)}
+    rest = replace(values, fields=beside).part(PolicySpec)
+    return policy.model_copy(update={"data": rest.data, "ca_bundle": rest.ca_bundle})
+
+
+def only(found: list[Document], kind: str) -> Document | None:
+    """Return the resource of a kind, None if there is none. Raises JobFileError for several, or another version."""
+    wanted = [each for each in found if each.fields.get("kind") == kind]
+    if len(wanted) > 1:
+        raise wanted[1].refuse(f"found a second {kind}, expected one per file", "kind")
+    if wanted and (version := wanted[0].fields.get("apiVersion")) != API_VERSION:
+        raise wanted[0].refuse(f"got {shown(version)}, expected {API_VERSION}", "apiVersion")
+    return wanted[0] if wanted else None
+
+
+def documents(text: str, source: str) -> Iterator[Document]:
+    """Yield the mappings of a file, and the items of kubectl's lists. Raises JobFileError."""
+    reader, lines = READERS.get(Path(source).suffix.lower(), read_yaml), 0
+    parts = _MARKER.split(text) if reader is read_yaml else [text]
+    if len(parts) > _MAX_DOCUMENTS:
+        raise JobFileError(source, [Problem(f"more than {_MAX_DOCUMENTS} documents")])
+    for part in parts:
+        value, spots = reader("\n" * lines + part, source)  # so that lines keep their numbers
+        lines += part.count("\n")
+        if isinstance(value, dict) and value.get("kind") == "List" and isinstance(items := value.get("items"), list):
+            listed = [(item, _below(spots, ("items", at))) for at, item in enumerate(items[:_MAX_DOCUMENTS])]
+        else:
+            listed = [(value, spots)]
+        yield from (Document(source, each, at) for each, at in listed if isinstance(each, dict))
+
+
+def _below(spots: Mapping[FieldPath, Spot], path: FieldPath) -> dict[FieldPath, Spot]:
+    return {place[len(path) :]: spot for place, spot in spots.items() if place[: len(path)] == path}
+
+
+def _without_nulls(value: Any) -> Any:
+    """Drop the fields without a value, as Helm and the API server do."""
+    if isinstance(value, dict):
+        return {name: _without_nulls(each) for name, each in value.items() if each is not None}
+    return [_without_nulls(each) for each in value] if isinstance(value, list) else value
