@@ -145,6 +145,7 @@ spec:
                     - FedAvg
                     - FedBuff
                     - CrossSiteEvaluation
+                    - PeerCrossSiteEvaluation
                     - Cyclic
                     - PeerCyclic
                     - Swarm
@@ -252,11 +253,12 @@ spec:
                       evaluate:
                         description: 'FedAvg, FedBuff, Cyclic, PeerCyclic, Swarm, Gossip, Split, FedProx, FedOpt, FedAvgM, SCAFFOLD, FedNova,
                           FedDyn, Ditto, Median, TrimmedMean, Krum, RFA, CenteredClipping, NormClipping, Custom: Whether every site evaluates
-                          the final model after the last round. CrossSiteEvaluation: Always true: the final model is a row of the matrix.'
+                          the final model after the last round. CrossSiteEvaluation, PeerCrossSiteEvaluation: Always true: the final model is
+                          a row of the matrix.'
                         type: boolean
                       weighting:
-                        description: 'FedAvg, CrossSiteEvaluation, Swarm, Split, FedProx, FedOpt, FedAvgM, FedNova, Ditto: Weight of a site''s
-                          update in the mean. Examples: its number of examples. Uniform: the same for every site.'
+                        description: 'FedAvg, CrossSiteEvaluation, PeerCrossSiteEvaluation, Swarm, Split, FedProx, FedOpt, FedAvgM, FedNova, Ditto:
+                          Weight of a site''s update in the mean. Examples: its number of examples. Uniform: the same for every site.'
                         type: string
                         enum:
                         - Examples
@@ -289,30 +291,32 @@ spec:
                         type: number
                         minimum: 0
                         maximum: 8
-                      order:
-                        description: 'Cyclic, PeerCyclic: Order in which the sites train. Fixed: by name. Random: another in each round.'
-                        type: string
-                        enum:
-                        - Fixed
-                        - Random
                       peers:
-                        description: 'PeerCyclic, Swarm, Gossip, Split: How tensors travel between sites. Direct: never through the server. Relay:
-                          always through the server, which can read them; no site listens. Auto: directly where sites reach each other.'
+                        description: 'PeerCrossSiteEvaluation, PeerCyclic, Swarm, Gossip, Split: How tensors travel between sites. Direct: never
+                          through the server. Relay: always through the server, encrypted end to end; no site listens. Auto: directly where sites
+                          reach each other.'
                         type: string
                         enum:
                         - Auto
                         - Direct
                         - Relay
                       replicas:
-                        description: 'PeerCyclic, Swarm, Gossip, Split: Number of sites that hold each model before the job relies on it.'
+                        description: 'PeerCrossSiteEvaluation, PeerCyclic, Swarm, Gossip, Split: Number of sites that hold each model before the
+                          job relies on it.'
                         type: integer
                         format: int64
                         minimum: 1
                         maximum: 8
                       publish:
-                        description: 'PeerCyclic, Swarm, Gossip, Split: Whether the server gets the final model, and the model at a suspension.
-                          If not, scripts get the final model with the evaluation, and save it themselves.'
+                        description: 'PeerCrossSiteEvaluation, PeerCyclic, Swarm, Gossip, Split: Whether the server gets the final model, and
+                          the model at a suspension. If not, scripts get the final model with the evaluation, and save it themselves.'
                         type: boolean
+                      order:
+                        description: 'Cyclic, PeerCyclic: Order in which the sites train. Fixed: by name. Random: another in each round.'
+                        type: string
+                        enum:
+                        - Fixed
+                        - Random
                       neighbors:
                         description: 'Gossip: Number of other sites to which each site sends its model in a round.'
                         type: integer
@@ -490,8 +494,8 @@ spec:
                     maxProperties: 64
                     x-kubernetes-preserve-unknown-fields: true
                 x-kubernetes-validations:
-                - rule: self.rounds > 0 || self.type in ['CrossSiteEvaluation']
-                  message: 'spec.workflow.rounds: must be at least 1 unless type is CrossSiteEvaluation'
+                - rule: self.rounds > 0 || self.type in ['CrossSiteEvaluation', 'PeerCrossSiteEvaluation']
+                  message: 'spec.workflow.rounds: must be at least 1 unless type is CrossSiteEvaluation or PeerCrossSiteEvaluation'
                 - rule: (has(self.options)) || !(self.type in ['Statistics'])
                   message: 'options: must be set if type is Statistics'
                 - rule: '!(has(self.file)) || self.type in [''Custom'']'
@@ -501,15 +505,16 @@ spec:
                 - rule: '!(has(self.customOptions)) || self.type in [''Custom'']'
                   message: 'customOptions: must not be set unless type is Custom'
                 - rule: '!(has(self.options) && has(self.options.evaluate)) || self.type in [''FedAvg'', ''FedBuff'', ''CrossSiteEvaluation'',
-                    ''Cyclic'', ''PeerCyclic'', ''Swarm'', ''Gossip'', ''Split'', ''FedProx'', ''FedOpt'', ''FedAvgM'', ''SCAFFOLD'', ''FedNova'',
-                    ''FedDyn'', ''Ditto'', ''Median'', ''TrimmedMean'', ''Krum'', ''RFA'', ''CenteredClipping'', ''NormClipping'', ''Custom'']'
-                  message: 'options.evaluate: must not be set unless type is FedAvg, FedBuff, CrossSiteEvaluation, Cyclic, PeerCyclic, Swarm,
-                    Gossip, Split, FedProx, FedOpt, FedAvgM, SCAFFOLD, FedNova, FedDyn, Ditto, Median, TrimmedMean, Krum, RFA, CenteredClipping,
-                    NormClipping or Custom'
-                - rule: '!(has(self.options) && has(self.options.weighting)) || self.type in [''FedAvg'', ''CrossSiteEvaluation'', ''Swarm'',
-                    ''Split'', ''FedProx'', ''FedOpt'', ''FedAvgM'', ''FedNova'', ''Ditto'']'
-                  message: 'options.weighting: must not be set unless type is FedAvg, CrossSiteEvaluation, Swarm, Split, FedProx, FedOpt, FedAvgM,
-                    FedNova or Ditto'
+                    ''PeerCrossSiteEvaluation'', ''Cyclic'', ''PeerCyclic'', ''Swarm'', ''Gossip'', ''Split'', ''FedProx'', ''FedOpt'', ''FedAvgM'',
+                    ''SCAFFOLD'', ''FedNova'', ''FedDyn'', ''Ditto'', ''Median'', ''TrimmedMean'', ''Krum'', ''RFA'', ''CenteredClipping'', ''NormClipping'',
+                    ''Custom'']'
+                  message: 'options.evaluate: must not be set unless type is FedAvg, FedBuff, CrossSiteEvaluation, PeerCrossSiteEvaluation, Cyclic,
+                    PeerCyclic, Swarm, Gossip, Split, FedProx, FedOpt, FedAvgM, SCAFFOLD, FedNova, FedDyn, Ditto, Median, TrimmedMean, Krum, RFA,
+                    CenteredClipping, NormClipping or Custom'
+                - rule: '!(has(self.options) && has(self.options.weighting)) || self.type in [''FedAvg'', ''CrossSiteEvaluation'', ''PeerCrossSiteEvaluation'',
+                    ''Swarm'', ''Split'', ''FedProx'', ''FedOpt'', ''FedAvgM'', ''FedNova'', ''Ditto'']'
+                  message: 'options.weighting: must not be set unless type is FedAvg, CrossSiteEvaluation, PeerCrossSiteEvaluation, Swarm, Split,
+                    FedProx, FedOpt, FedAvgM, FedNova or Ditto'
                 - rule: '!(has(self.options) && has(self.options.buffers)) || self.type in [''FedBuff'', ''FedOpt'', ''FedAvgM'', ''SCAFFOLD'',
                     ''FedNova'', ''FedDyn'', ''CenteredClipping'']'
                   message: 'options.buffers: must not be set unless type is FedBuff, FedOpt, FedAvgM, SCAFFOLD, FedNova, FedDyn or CenteredClipping'
@@ -519,14 +524,17 @@ spec:
                   message: 'options.maxStaleness: must not be set unless type is FedBuff'
                 - rule: '!(has(self.options) && has(self.options.stalenessExponent)) || self.type in [''FedBuff'']'
                   message: 'options.stalenessExponent: must not be set unless type is FedBuff'
+                - rule: '!(has(self.options) && has(self.options.peers)) || self.type in [''PeerCrossSiteEvaluation'', ''PeerCyclic'', ''Swarm'',
+                    ''Gossip'', ''Split'']'
+                  message: 'options.peers: must not be set unless type is PeerCrossSiteEvaluation, PeerCyclic, Swarm, Gossip or Split'
+                - rule: '!(has(self.options) && has(self.options.replicas)) || self.type in [''PeerCrossSiteEvaluation'', ''PeerCyclic'', ''Swarm'',
+                    ''Gossip'', ''Split'']'
+                  message: 'options.replicas: must not be set unless type is PeerCrossSiteEvaluation, PeerCyclic, Swarm, Gossip or Split'
+                - rule: '!(has(self.options) && has(self.options.publish)) || self.type in [''PeerCrossSiteEvaluation'', ''PeerCyclic'', ''Swarm'',
+                    ''Gossip'', ''Split'']'
+                  message: 'options.publish: must not be set unless type is PeerCrossSiteEvaluation, PeerCyclic, Swarm, Gossip or Split'
                 - rule: '!(has(self.options) && has(self.options.order)) || self.type in [''Cyclic'', ''PeerCyclic'']'
                   message: 'options.order: must not be set unless type is Cyclic or PeerCyclic'
-                - rule: '!(has(self.options) && has(self.options.peers)) || self.type in [''PeerCyclic'', ''Swarm'', ''Gossip'', ''Split'']'
-                  message: 'options.peers: must not be set unless type is PeerCyclic, Swarm, Gossip or Split'
-                - rule: '!(has(self.options) && has(self.options.replicas)) || self.type in [''PeerCyclic'', ''Swarm'', ''Gossip'', ''Split'']'
-                  message: 'options.replicas: must not be set unless type is PeerCyclic, Swarm, Gossip or Split'
-                - rule: '!(has(self.options) && has(self.options.publish)) || self.type in [''PeerCyclic'', ''Swarm'', ''Gossip'', ''Split'']'
-                  message: 'options.publish: must not be set unless type is PeerCyclic, Swarm, Gossip or Split'
                 - rule: '!(has(self.options) && has(self.options.neighbors)) || self.type in [''Gossip'']'
                   message: 'options.neighbors: must not be set unless type is Gossip'
                 - rule: '!(has(self.options) && has(self.options.top)) || self.type in [''Split'']'

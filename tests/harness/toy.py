@@ -27,9 +27,10 @@ TASK_KINDS = table(replace(TRAIN, within=("Lead", "Mix")), LEAD, MIX, SHARE, HIN
 
 
 class Toy(Workflow):
-    """A job with the toy workflow."""
+    """A job with the toy workflow. Sites take it for a user's own, so they encrypt their messages."""
 
-    type: Literal["Toy"] = "Toy"
+    type: Literal["Custom"] = "Custom"
+    file: str = "toy.py"
 
 
 @dataclass(frozen=True)

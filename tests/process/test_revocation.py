@@ -31,6 +31,7 @@ from fedjob.security.tls import server_context
 from fedjob.wire import frames
 from fedjob.wire import wire_pb2 as wire
 from fedjob.wire.channel import Channel, PermissionDenied, hello
+from harness.peer_files import downloaded
 
 pytestmark = [pytest.mark.security, pytest.mark.integration]
 
@@ -244,11 +245,11 @@ def test_peers_serve_a_revoked_site_nothing_and_go_on_without_it(host, hub, stac
     file = next((hosted.settings("top").work / "held").glob("[0-9a-f]*"))
 
     held = Held(file.name, file.stat().st_size)
-    assert list(link.download(addresses["top"], held))
+    assert downloaded(link, addresses["top"], held)
     hub.revoked = ["c"]
     until(lambda: len(hosted.history) == 2)
     with pytest.raises(PermissionDenied, match="revoked site c"):
-        list(link.download(addresses["top"], held))
+        downloaded(link, addresses["top"], held)
     checked.set()
     assert [other.result(60) for other in others] == [None, None]
     for client in clients.values():

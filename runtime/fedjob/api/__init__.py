@@ -36,7 +36,7 @@ from fedjob.api.v1alpha1.status import JobStatus
 from fedjob.api.v1alpha1.workflow import StopWhen, Workflow
 from fedjob.api.v1alpha1.workflows import AnyWorkflow
 from fedjob.api.v1alpha1.workflows.centered_clipping import CenteredClipping
-from fedjob.api.v1alpha1.workflows.cross_site import CrossSiteEvaluation
+from fedjob.api.v1alpha1.workflows.cross_site import CrossSiteEvaluation, PeerCrossSiteEvaluation
 from fedjob.api.v1alpha1.workflows.custom import Custom
 from fedjob.api.v1alpha1.workflows.cyclic import Cyclic, PeerCyclic
 from fedjob.api.v1alpha1.workflows.ditto import Ditto
@@ -96,6 +96,7 @@ __all__ = [
     "Metadata",
     "ModelSpec",
     "NormClipping",
+    "PeerCrossSiteEvaluation",
     "PeerCyclic",
     "PolicySpec",
     "PolicyStatus",

@@ -114,6 +114,30 @@ OPEN_UPLOADS: Final = Limit(
     "A site needs one, and more only if its workflow sends tasks to other sites; each reserves disk space",
     "The site retries until one has ended",
 )
+CARD_BYTES: Final = Limit(
+    _SITE,
+    "Key card of a site, with its certificate",
+    8 << 10,
+    "bytes",
+    "The server and every other site hold it in memory",
+    "Other sites refuse it as UntrustedKey",
+)
+CARD_WAIT_SECONDS: Final = Limit(
+    _SITE,
+    "Time from a script's start in which a message of a Custom workflow waits for a site that has never connected",
+    3600,
+    "seconds",
+    "A message is encrypted for its receivers' keys. The wait also ends with `failurePolicy.siteLostSeconds`",
+    "The message goes to the other receivers; that site refuses it as Misaddressed",
+)
+QUEUED_CARDS: Final = Limit(
+    _SITE,
+    "Messages that wait for a site's control stream when a key card is added",
+    4096,
+    "messages",
+    "Sites that keep changing their cards, and one that does not read, must not fill the server's memory",
+    "The stream is closed; the site reconnects and gets the current cards",
+)
 TASKS_OF_A_SITE: Final = Limit(
     _SITE,
     "Tasks and notes that a site sends to other sites, per round",

@@ -25,6 +25,7 @@ from . import first_error, fused
 if TYPE_CHECKING:
     from ..config import Ranks, SiteConfig
     from ..security.cert_watcher import Renewal
+    from ..security.certificates import Credentials
     from ..wire.wire_pb2 import Task, Upward
     from .connection import ServerConnection
     from .distributed import RankGroup
@@ -34,7 +35,10 @@ if TYPE_CHECKING:
     from .module_watch import ModuleWatch
     from .outbound.gate import Gate
     from .peers.holder import Holder
+    from .peers.identity import OwnKey
+    from .peers.keyring import Keyring
     from .peers.peer_link import Link
+    from .peers.sealed_connection import SealedConnection
 
 log = logging.getLogger("fedjob")
 _NOT_FINAL = (
@@ -70,6 +74,8 @@ class Client:
         self.exiting = False  # the process exits: its last lines are those of the script
         self._connection: Gate | None = None  # only on rank 0
         self._holder: Holder | None = None  # if the models stay at the sites
+        self._keyring: Keyring | None = None  # if sites send each other messages
+        self._mail: SealedConnection | None = None  # in a Custom workflow
         self._peer_link: Callable[[], Link | None] = lambda: None  # opens direct connections to other sites
         self._opened = contextlib.ExitStack()
         self.group: RankGroup | None = None  # None if the site has a single process, or the script broadcasts itself
@@ -113,16 +119,29 @@ class Client:
 
             self.group = RankGroup(self.ranks, self.config.work, self.warn)
         if self.ranks.rank == 0:
-            connection, renewal = _connect(self.config)
+            connection, renewal, key = _connect(self.config)
             self._opened.callback(renewal.close)
-            self._attach(connection, partial(self._listen, connection))
+            self._attach(connection, partial(self._listen, connection), key, connection.credentials)
             if self.config.work.exists() and not os.access(self.config.work, os.W_OK):
                 self.warn("StateUnwritable", _UNWRITABLE.format(self.config.work))
 
-    def _attach(self, connection: Connection, peer_link: Callable[[], Link | None]) -> None:
-        """Use a connection from now on, but only through the gate."""
+    def _attach(
+        self,
+        connection: Connection,
+        peer_link: Callable[[], Link | None],
+        key: OwnKey | None,
+        credentials: Callable[[], Credentials | None],
+    ) -> None:
+        """Use a connection from now on, but only through the gate. key: None if sites send each other nothing."""
         from .outbound.gate import Gate
 
+        if key is not None:
+            from .peers.keyring import Keyring
+            from .peers.sealed_connection import SealedConnection
+
+            self._keyring = Keyring(connection, self.config, key, credentials, self.warn)
+            if self.config.workflow["type"] == "Custom":
+                connection = self._mail = SealedConnection(connection, self.config, self._keyring)
         self._connection, self._peer_link = Gate(connection, self.config), peer_link
 
     def _listen(self, connection: ServerConnection) -> Link | None:
@@ -243,7 +262,7 @@ class Client:
     def filled(self, model: Any) -> None:
         """Note that a module of the script holds the model of the current task."""
         final = self._task is not None and self._task.key.kind == EVALUATE.name
-        self._not_final = None if final and self.config.workflow["type"] != "CrossSiteEvaluation" else model
+        self._not_final = None if final and not self.config.workflow["type"].endswith("CrossSiteEvaluation") else model
 
     def _mind_final_model(self) -> None:
         """Warn if the script is about to use a module that does not hold the final global model."""
@@ -422,12 +441,16 @@ class Client:
             from .peers.holder import Holder
             from .peers.split_holder import SplitHolder
 
-            self._holder = (SplitHolder if at_sites.split else Holder)(connection, self.config, self._peer_link())
+            assert self._keyring is not None
+            kind = SplitHolder if at_sites.split else Holder
+            self._holder = kind(connection, self.config, self._peer_link(), self._keyring)
             self._holder.serve(at_sites.holder)
         if algorithm.client:
             from .peers.site_peers import SitePeers
 
-            algorithm.client(SitePeers(connection, self.config))
+            assert self._mail is not None
+            self._mail.kinds = algorithm.task_kinds
+            algorithm.client(SitePeers(connection, self.config, mail=self._mail))
 
     def _task_at_hand(self) -> Task:
         self._check_open()
@@ -569,15 +592,17 @@ def error_text(error: BaseException) -> str:
     return sanitize.legible(f"{type(error).__name__}: {error}")
 
 
-def _connect(config: SiteConfig) -> tuple[ServerConnection, Renewal]:
-    """Connect to the server; return the connection and the renewal of its certificate."""
+def _connect(config: SiteConfig) -> tuple[ServerConnection, Renewal, OwnKey | None]:
+    """Connect to the server; return the connection, the renewal of its certificate, and the key for other sites."""
     from datetime import UTC, datetime
 
+    from ..api.v1alpha1.privacy import ENCRYPTED
     from ..config import proxy_url, tune_malloc
     from ..security import certificates, spiffe
     from ..security.cert_watcher import CertWatcher, Renewal
     from ..telemetry import logs
     from .connection import ServerConnection
+    from .peers.identity import own_key
 
     tune_malloc()
     expected = spiffe.Identity(config.trust_domain, config.uid, config.site)
@@ -585,8 +610,16 @@ def _connect(config: SiteConfig) -> tuple[ServerConnection, Renewal]:
     held = watcher.current()
     if problems := certificates.problems(held, datetime.now(UTC), expected):
         raise IdentityError(" ".join(problems))
+    key = own_key(config, held) if config.workflow["type"] in ENCRYPTED else None
     connection = ServerConnection(
-        config.server, config.server_name, held, config.attempt, config.server_lost_seconds, _end_here, proxy_url()
+        config.server,
+        config.server_name,
+        held,
+        config.attempt,
+        config.server_lost_seconds,
+        _end_here,
+        proxy_url(),
+        key.introduction if key else lambda _: b"",
     )
     if config.log == "json":
         logs.as_json(
@@ -604,7 +637,7 @@ def _connect(config: SiteConfig) -> tuple[ServerConnection, Renewal]:
 
         whose = job_namespace(), config.job, config.site
         serve(config.metrics, ClientSeries(*whose, connection.counters, connection.heard, watcher.not_after))
-    return connection, Renewal(watcher, held, connection.renew)
+    return connection, Renewal(watcher, held, connection.renew), key
 
 
 def _end_here(error: FedJobError) -> None:

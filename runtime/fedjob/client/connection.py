@@ -82,11 +82,13 @@ class ServerConnection:
         server_lost_seconds: float,
         unheard: Callable[[FedJobError], None] | None = None,
         proxy: str = "",
+        introduce: Callable[[Credentials], bytes] = lambda _: b"",
     ) -> None:
         """unheard: called with the error that ended the connection for good, unless a call of the script raises it.
 
-        proxy: URL of an HTTP proxy, "" for a direct connection.
+        proxy: URL of an HTTP proxy, "" for a direct connection. introduce: returns `Hello.introduction`.
         """
+        self._introduce = introduce
         self._channel = Channel(address, server_name, credentials, proxy)
         self._proxy = proxy
         self._where = (address, credentials, server_name)
@@ -302,7 +304,7 @@ class ServerConnection:
 
     def _upward(self, line: queue.SimpleQueue[wire.Upward | None]) -> Iterator[wire.Upward]:
         """Yield the events of one control stream, until None."""
-        yield hello(self._attempt)
+        yield hello(self._attempt, self._introduce(self.credentials()))
         sent = Sent()
         while (event := line.get()) is not None:
             yield from self._logged(sent) if event is _LOG else (event,)
@@ -464,6 +466,7 @@ class ServerConnection:
             self._complaint = ""
             if event.HasField("welcome"):
                 self._protocol = protocol_of(event.welcome)
+                self._inbox.welcomed(self._protocol)
                 self._line.put(_LOG)
             elif event.HasField("receipt"):
                 if event.receipt.upload in self._receipts:

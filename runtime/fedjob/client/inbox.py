@@ -9,11 +9,12 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Iterator
 
-from ..api.limits import QUEUED_PACKETS
+from ..api.limits import CARD_BYTES, QUEUED_PACKETS
 from ..api.v1alpha1.workflows.peer import MAX_PEERS
 from ..model.task_kinds import FOR_SCRIPTS
 from ..wire import wire_pb2 as wire
 
+_MOST_SITES = 1024  # whose cards are kept
 Name = tuple[str, int, int, str, str, int]
 
 
@@ -33,6 +34,9 @@ class Inbox:
         self.served: set[str] = set()
         self.round = self.stream = 0
         self.revoked: frozenset[str] = frozenset()
+        self._gets_cards = True
+        self._introductions: dict[str, bytes] = {}
+        self._expected: dict[str, float] = {}
         self._for_script: dict[tuple[str, str, int], wire.Task] = {}  # by sender
         self._waiting: dict[Name, wire.Task] = {}  # other tasks, and notes
         self._taken: dict[Name, tuple[wire.Task, wire.Key]] = {}  # with the task that took it
@@ -43,6 +47,9 @@ class Inbox:
 
     def take(self, event: wire.Downward, stream: int) -> None:
         """Add what has come on a control stream."""
+        if event.HasField("key_card"):  # it precedes the revoked sites, so it must not open `admits`
+            self._introduce(event.key_card)
+            return
         self.stream = stream
         if event.HasField("task"):
             self._add(event.task, stream)
@@ -56,6 +63,25 @@ class Inbox:
         elif event.HasField("revoked"):
             self.revoked = frozenset(event.revoked.sites)
             self._packets = {site: waiting for site, waiting in self._packets.items() if site not in self.revoked}
+
+    def welcomed(self, protocol: int) -> None:
+        """Record the protocol of the server."""
+        self._gets_cards = protocol >= 4
+
+    def _introduce(self, card: wire.KeyCard) -> None:
+        if card.site not in self._expected and len(self._expected) >= _MOST_SITES:
+            return
+        self._expected[card.site] = card.expected_seconds if card.expected_seconds > 0 else 0.0
+        if card.HasField("introduction"):
+            self._introductions[card.site] = card.introduction[: CARD_BYTES.value]
+
+    def introduction(self, site: str) -> bytes | None:
+        """Return a site's introduction; empty if it or the server cannot encrypt, None if it has not connected."""
+        return self._introductions.get(site) if self._gets_cards else b""
+
+    def expected_seconds(self, site: str) -> float:
+        """Return how long the server said that it waits for a site to connect."""
+        return self._expected.get(site, 0.0)
 
     def admits(self, site: str) -> bool:
         """Return whether to exchange data with another site: not before the server has named the revoked ones."""

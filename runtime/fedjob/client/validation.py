@@ -7,7 +7,7 @@ import re
 from ..api.limits import PART_BYTES, SENTENCE
 from ..errors import RemoteProtocolError, TransportError
 from ..model import PARTS
-from ..model.task_kinds import CONTROL, FOR_SCRIPTS
+from ..model.task_kinds import CONTROL, FOR_SCRIPTS, SEALED_TASK
 from ..text.sanitize import one_line
 from ..wire import wire_pb2 as wire
 from ..wire.versions import common
@@ -37,7 +37,9 @@ def validate_task(event: wire.Downward) -> wire.Downward:
 
 
 def _check(part: wire.Part, *, for_script: bool) -> None:
-    known = part.name in (*PARTS, CONTROL) if for_script else part.name.isidentifier() and part.name.isascii()
+    known = (
+        part.name in (*PARTS, CONTROL, SEALED_TASK) if for_script else part.name.isidentifier() and part.name.isascii()
+    )
     if not known:
         raise RemoteProtocolError(
             f"invalid task from the server: unknown part {one_line(repr(part.name), SENTENCE.value)}; "

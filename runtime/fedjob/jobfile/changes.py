@@ -15,7 +15,7 @@ _FIXED = ("spec.model", "spec.workflow.type", "spec.server.aggregators")
 NEW_DEFAULTS = ("spec.failurePolicy.serverLostSeconds", "spec.workflow.maxExamples")  # differ after an upgrade alone
 _FEATURES = "spec.workflow.options.features"
 # A round's results are saved by the number of their task. In these workflows, that is a place in an order of sites.
-_IN_ORDER = ("Cyclic", "PeerCyclic", "CrossSiteEvaluation")
+_IN_ORDER = ("Cyclic", "PeerCyclic", "CrossSiteEvaluation", "PeerCrossSiteEvaluation")
 _ORDER = ("spec.workflow.seed", "spec.workflow.clientsPerRound", "spec.workflow.options.order")
 _CONTENTS = "spec.trainer.files."  # too long to show
 

@@ -10,6 +10,8 @@ from ..api.limits import PART_BYTES
 
 MODEL = "*"
 """In a message, the name of the file that it is about. Any other file has the name of the site that it belongs to."""
+SUBMITTED = "+"
+"""In a task of cross-site evaluation, the name of the site's model to score, which is an update of MODEL."""
 
 
 class Held(NamedTuple):

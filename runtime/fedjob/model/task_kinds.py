@@ -14,6 +14,8 @@ from . import PARTS
 ADDED = "added"  # a part of an update: frozen tensors that training has changed; in its meta, their names
 DESCRIBE = "describe"  # in the meta of an offer: the server has a model, and asks only what the site has of it
 CONTROL = "control"  # a part of a training task that the client takes for itself: the server's control variate
+# The only part of a message between sites that is end-to-end encrypted.
+SEALED_TASK, SEALED_RESULT = "fedjob_sealed_task", "fedjob_sealed_result"
 
 LEAST_REPORTED, MOST_REPORTED = 1e-12, 1e12  # of a number by which a workflow may multiply or divide
 AT_REST = "at_rest"  # in the meta of an update: its steps had a learning rate of 0, and the site's state is unchanged
@@ -60,6 +62,12 @@ class TaskKind:
     def trains(self) -> bool:
         """Whether its result is a site's contribution to a round."""
         return self.update and not self.submits
+
+    @property
+    def sealed(self) -> TaskKind:
+        """The kind as the server sees an encrypted task of it: opaque bytes, which the sites validate."""
+        result = (SEALED_RESULT,)
+        return TaskKind(self.name, result, result, self.within, (SEALED_TASK,), self.note, aside=self.aside)
 
 
 OFFER = TaskKind("Offer", returns=("params",), needs=("params",), once=True)

@@ -45,6 +45,7 @@ from .answers import Answers
 from .clock import Clock, Stopwatch
 from .events import Begin, Cancel, Event, Log, Relay, Revoke, Tell
 from .in_flight import InFlight
+from .key_cards import KeyCards
 from .limits import Limits
 from .machine import Machine
 from .membership import JOB_OVER, Member
@@ -92,6 +93,7 @@ class Coordinator:
         self.described = DescriptionRecord(folder, attempt)
         self.conditions = Conditions()
         self.warnings = Warnings(folder / WARNINGS_FILE)
+        self.cards = KeyCards(self.kinds, self.warnings)
         self.logged_at = -math.inf  # when a site last logged something; monotonic
         self.machine = Machine(
             clients,

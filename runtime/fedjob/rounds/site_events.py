@@ -69,17 +69,28 @@ class SiteEvents:
         """Return whether the hub has revoked a site."""
         return name in self._job.machine.revoked
 
-    def connect(self, name: str, attempt: int, push: Push, *, older: bool = False) -> None:
-        """Register the control stream of a site's process, and send it the open tasks. older: it rounds buffers."""
-        with self._job.changed:
-            self._job.older.pop(name, None)
-            self._job.older.update({name: push} if older else {})
+    def connect(
+        self, name: str, attempt: int, push: Push, *, older: bool = False, introduction: bytes | None = None
+    ) -> None:
+        """Register the control stream of a site's process, and send it the open tasks.
+
+        older: it rounds buffers. introduction: of its key; empty if it cannot encrypt, None if it has no use for one.
+        """
+        job = self._job
+        with job.changed:
+            job.older.pop(name, None)
+            job.older.update({name: push} if older else {})
+            if introduction is not None and attempt == job.attempt and not self.is_revoked(name):
+                since = job.now() - job.limits.site_lost_seconds
+                expected = ((s.name, 0.0 if s.left else s.gone_since - since) for s in job.machine.sites.values())
+                job.cards.connect(name, introduction, push, expected)
         with contextlib.suppress(OSError):  # a full disk delays what the site is told
             self._job.handle(Connect(name, push, attempt))
 
     def disconnect(self, name: str, push: Push, *, renews: bool = False) -> None:
         """Handle the end of the control stream that was opened with `push`. renews: see `machine.Disconnect`."""
-        with contextlib.suppress(OSError):
+        with self._job.changed, contextlib.suppress(OSError):
+            self._job.cards.disconnect(name, push)
             self._job.handle(Disconnect(name, push, renews))
 
     def farewell(self, name: str, push: Push, reason: str, message: str, final: bool) -> None:

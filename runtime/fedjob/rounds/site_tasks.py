@@ -7,17 +7,19 @@ task on which the sender works.
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterator, Mapping
+from collections.abc import Container, Iterator, Mapping
 from typing import TYPE_CHECKING, Any
 
 from ..api.limits import SENT_HEADER_BYTES
 from ..api.result import Absence
 from ..errors import StateError
 from ..model.header import Header, read_header
+from ..model.task_kinds import SEALED_TASK, TaskKind
 from ..objects.partial import journal_entry
 from ..objects.tensor_file import TensorFile, open_tensor_file
 from ..state.journal import Journal
 from ..wire import wire_pb2 as wire
+from ..workflows.validation import check_task
 from .events import Begin
 from .quorum import Rule
 from .task import TaskKey, TaskState, restore
@@ -32,13 +34,14 @@ log = logging.getLogger(__name__)
 
 def check(job: Coordinator, key: TaskKey, announce: wire.Announce) -> Header | Absence:
     """Validate the announcement of a site's task, and note its size: return its header, or why it cannot be sent."""
-    kind, rule, names = job.kinds[key.kind], announce.rule, [part.name for part in announce.parts]
+    rule, names = announce.rule, [part.name for part in announce.parts]
+    kind = _kind(job, key, names)
     if key.parent.kind not in kind.within or rule.note != kind.note:
         return Absence("NotAllowed", f"in this workflow, a site that works on {key.parent.kind} sends no {key.kind}")
     if not (set(rule.sites) <= set(job.clients) and rule.sites):
         return Absence("Malformed", f"a message needs receivers, among {', '.join(job.clients)}")
-    if len(set(names)) < len(names) or not set(names) <= set(kind.sends):
-        return Absence("Malformed", f"{len(names)} parts; expected for {kind.name}: {sorted(kind.sends)}, each once")
+    if why := check_task(kind, names):
+        return why
     sizes = {**job.announced, key: sum(part.size for part in announce.parts)}
     if (total := sum(size for other, size in sizes.items() if other.site == key.site)) > job.limits.max_bytes:
         expected = f"expected at most {job.limits.max_bytes} (spec.model.exchange.maxBytes)"
@@ -85,7 +88,7 @@ def saved(book: Journal, parent: TaskKey) -> Iterator[tuple[TaskKey, Mapping[str
 def send(job: Coordinator, key: TaskKey, facts: Mapping[str, Any], parts: Mapping[str, TensorFile]) -> None:
     """Send a task that is on disk. facts: as in the journal."""
     told = {name: facts[name] for name in ("sites", "rule", "header", "parts")}
-    book, kind, rule = job.journals[key.round], job.kinds[key.kind], facts["rule"]
+    book, kind, rule = job.journals[key.round], _kind(job, key, parts), facts["rule"]
     files = TaskFiles(key, kind, parts, parts, job.attempt, header=facts["header"], note=rule is None)
     files.restore(book)
     sizes = tuple((name, part.size, part.digest) for name, part in parts.items())
@@ -93,6 +96,10 @@ def send(job: Coordinator, key: TaskKey, facts: Mapping[str, Any], parts: Mappin
     restore(task, book.records, files.results)
     job.files[key] = files
     job.handle(Begin(task, facts=told))
+
+
+def _kind(job: Coordinator, key: TaskKey, parts: Container[str]) -> TaskKind:
+    return job.kinds[key.kind].sealed if SEALED_TASK in parts else job.kinds[key.kind]
 
 
 def _rule(rule: tuple[int, float, bool] | None) -> Rule | None:

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from .. import __version__
-from ..api.limits import DRAIN_SECONDS, FLUSH_SECONDS, QUEUED_PACKETS
+from ..api.limits import DRAIN_SECONDS, FLUSH_SECONDS, QUEUED_CARDS, QUEUED_PACKETS
 from ..errors import TransportError
 from ..objects.windows import Windows
 from ..rounds.coordinator import Push
@@ -71,7 +71,8 @@ class JobService(Transfers):
                 loop.call_soon_threadsafe(self._queue, site, outbox, event)
 
         push(wire.Downward(welcome=wire.Welcome(version=__version__, protocol=protocol)))
-        self._sites.connect(site, said.attempt, push, older=protocol < 3)
+        introduction = (said.introduction or None) if protocol >= 4 else b""
+        self._sites.connect(site, said.attempt, push, older=protocol < 3, introduction=introduction)
         taken = _Taken()
         reader = asyncio.create_task(self._read(site, push, events, outbox, taken))
         acknowledger, closer = asyncio.create_task(self._acknowledge(taken, outbox)), None
@@ -101,6 +102,10 @@ class JobService(Transfers):
             if outbox.qsize() >= QUEUED_PACKETS.value:
                 return
             self._emit(ChunksSent(site, len(event.packet.data)))
+        if event.HasField("key_card") and outbox.qsize() >= QUEUED_CARDS.value:
+            if outbox.qsize() == QUEUED_CARDS.value:
+                outbox.put_nowait(None)
+            return
         outbox.put_nowait(event)
 
     async def _read(

@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING
 from greenlet import getcurrent, greenlet
 
 from ..errors import TransportError
-from ..objects.tensor_file import TensorFile
 from ..rounds.clock import Clock
+from ..wire.peer import Find
 from .faults import Faults, Killed
 
 if TYPE_CHECKING:
@@ -63,11 +63,11 @@ class Network(Clock):
         for run in runs:
             run.throw()
 
-    def find(self, site: str, digest: str) -> TensorFile | None:
-        """Return a file that a site serves. Raises TransportError if it cannot be reached."""
+    def reach(self, site: str) -> Find:
+        """Return how a site serves files. Raises TransportError if it cannot be reached."""
         if site in self._faults.unreachable or (find := self.sites[site].find) is None:
             raise TransportError("connection refused")
-        return find(digest)
+        return find
 
     def wait(self, _: threading.Condition, seconds: float) -> None:
         """See `Clock.wait`. The sites run in a seeded order."""

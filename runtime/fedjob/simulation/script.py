@@ -64,7 +64,7 @@ class SimulatedClient(api.Client):
         return self._site.config, Ranks()
 
     def _join(self) -> None:
-        self._attach(self._site, lambda: self._site)
+        self._attach(self._site, lambda: self._site, self._site.key, lambda: None)
 
     def _took(self, phase: str, seconds: float) -> None:
         super()._took(phase, seconds)

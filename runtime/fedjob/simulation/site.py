@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import secrets
 import shutil
 import uuid
 from collections.abc import Callable, Iterator, Sequence
@@ -12,22 +13,25 @@ from typing import TypeVar
 from greenlet import greenlet
 
 from ..api.limits import INLINE_BYTES
+from ..api.v1alpha1.privacy import ENCRYPTED
 from ..client.connection import Take, with_data
 from ..client.inbox import Inbox
-from ..client.peers.peer_link import Address, Deliver, Find
+from ..client.peers.identity import OwnKey
+from ..client.peers.peer_link import Address, Deliver
 from ..client.validation import validate_task
 from ..config import SiteConfig
-from ..errors import ReceiveTimeout, TransportError
-from ..model.held import Held
+from ..errors import PeerFailed, ReceiveTimeout, TransportError
 from ..model.receipt import Receipt
 from ..model.task_kinds import FOR_SCRIPTS
-from ..objects.chunks import CHUNK_BYTES, Chunk, digest
+from ..objects.chunks import CHUNK_BYTES, Chunk, Range, digest
 from ..rounds.site_events import SiteEvents
 from ..rounds.task_files import task_key
+from ..security import cards
 from ..telemetry.counters import ClientCounters
 from ..tensors.safetensors import Encoder
 from ..wire import wire_pb2 as wire
 from ..wire.channel import Gone
+from ..wire.peer import Find
 from .faults import Crash, Killed
 from .network import Network
 
@@ -48,6 +52,9 @@ class Site:
         self._ended = False  # the job
         self.counters = ClientCounters()
         self.find: Find | None = None
+        private = secrets.token_bytes(32)
+        card = cards.unsigned(config.site, config.uid, private) if config.workflow["type"] in ENCRYPTED else None
+        self.key = OwnKey(private, card) if card else None
         network.sites[config.site] = self
 
     def start(self, script: Callable[[], None]) -> None:
@@ -73,18 +80,23 @@ class Site:
         self._events, self._stream = events, self._stream + 1
         self._push = partial(self._told, self._stream)
         if self._threads:
-            events.connect(self.config.site, 1, self._push)
+            introduction = self.key.introduction(None) if self.key else None
+            events.connect(self.config.site, 1, self._push, introduction=introduction)
 
     def listen(self, find: Find, _: Deliver) -> Address:
         """See `Link.listen`."""
         self.find = find
         return {"site": self.config.site}
 
-    def download(self, address: Address, held: Held) -> Iterator[Chunk]:
+    def download(self, address: Address, digest: str, wanted: Range, challenge: str) -> Iterator[Chunk]:
         """See `Link.download`."""
-        if (file := self._network.find(address["site"], held.digest)) is None:
+        try:
+            file = self._network.reach(address["site"])(digest, self.config.site, challenge)
+        except PeerFailed as e:
+            raise TransportError(str(e)) from None
+        if file is None:
             raise Gone("this site does not hold the file")
-        return (Chunk(0, at, b"", file.bytes_at(at, CHUNK_BYTES)) for at in range(0, file.size, CHUNK_BYTES))
+        return (file.chunk(at // CHUNK_BYTES) for at in range(wanted.start, file.size, CHUNK_BYTES))
 
     def signed(self, address: Address) -> Address:
         """See `Link.signed`."""
@@ -92,7 +104,7 @@ class Site:
 
     def post(self, site: str, _: Address, packets: Sequence[wire.Packet]) -> None:
         """See `Link.post`."""
-        self._network.find(site, "")  # raises if it cannot be reached
+        self._network.reach(site)
         for packet in packets:
             packet.site = self.config.site
             self._network.sites[site].deliver(packet)

@@ -53,7 +53,7 @@ _WIDEN_ELEMENTS = 1 << 18  # 1 MiB of scratch: 7 GiB/s of bfloat16 (measured)
 # Most brackets, and most colons, in a header per tensor: 3 and 4 for its entry, the rest for its place in the skeleton.
 _MARKS_A_TENSOR = 6
 _BUFFERS = "fedjob_buffers"  # in the metadata: the positions of the marked tensors in the header
-_DESCRIPTION = "fedjob_description"
+_DESCRIPTION, _ORIGIN = "fedjob_description", "fedjob_origin"
 TORCH = "pt"
 _FRAMEWORKS = (TORCH, "np", "flax", "jax", "tf", "mlx")  # values of `format` in use
 Chosen = Callable[[str], bool]  # whether the tensor of this name is sent
@@ -85,6 +85,7 @@ class Layout:
     framework: `format` in the metadata, such as "pt" for torch tensors; "" if unknown.
     buffers: tensors that are marked as buffers, since their names do not show it; see `model_buffers`.
     description: of an initial or final model, as JSON; see `model.description`.
+    origin: of an update that stays at the sites, as JSON; see `workflows.decentralized.origin`.
     """
 
     specs: tuple[TensorSpec, ...]
@@ -92,13 +93,14 @@ class Layout:
     framework: str = ""
     buffers: frozenset[str] = frozenset()
     description: str = ""
+    origin: str = ""
 
     @cached_property
     def header(self) -> bytes:
         """Length prefix and JSON header, padded with spaces so that the data starts at a multiple of 8 bytes."""
         places = " ".join(str(at) for at, s in enumerate(self.specs) if s.name in self.buffers)
         metadata = {"format": self.framework, "fedjob": self.skeleton, _BUFFERS: places, _DESCRIPTION: self.description}
-        said = {key: value for key, value in metadata.items() if value}
+        said = {key: value for key, value in (metadata | {_ORIGIN: self.origin}).items() if value}
         entries: dict[str, Any] = {"__metadata__": said} if said else {}
         for s in self.specs:
             entries[s.name] = {"dtype": s.dtype, "shape": list(s.shape), "data_offsets": [s.start, s.stop]}
@@ -181,8 +183,9 @@ def _parse(header: bytes) -> Layout:
     framework = metadata.get("format") if isinstance(metadata, dict) else None
     known = framework if framework in _FRAMEWORKS else ""
     specs = tuple(_spec(name, entry) for name, entry in entries.items())
-    described = metadata.get(_DESCRIPTION) if isinstance(metadata, dict) else None
-    layout = Layout(specs, shape, known, _marked(specs, metadata), described if isinstance(described, str) else "")
+    layout = Layout(
+        specs, shape, known, _marked(specs, metadata), _text(metadata, _DESCRIPTION), _text(metadata, _ORIGIN)
+    )
     _check_skeleton(layout)
     end = 0
     for s in layout.data_order:
@@ -195,6 +198,11 @@ def _parse(header: bytes) -> Layout:
 
 
 _parse_small = lru_cache(maxsize=16)(_parse)  # the updates of all sites have the same header
+
+
+def _text(metadata: Any, key: str) -> str:
+    found = metadata.get(key) if isinstance(metadata, dict) else None
+    return found if isinstance(found, str) else ""
 
 
 def _marked(specs: tuple[TensorSpec, ...], metadata: Any) -> frozenset[str]:

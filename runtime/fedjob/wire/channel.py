@@ -219,10 +219,10 @@ def mapped(call: Any) -> Iterator[Any]:
         call.cancel()
 
 
-def hello(attempt: int) -> wire.Upward:
+def hello(attempt: int, introduction: bytes = b"") -> wire.Upward:
     """Return the first message of a control stream."""
     versions = {"newest_protocol": NEWEST, "oldest_protocol": OLDEST}
-    return wire.Upward(hello=wire.Hello(attempt=attempt, version=__version__, **versions))
+    return wire.Upward(hello=wire.Hello(attempt=attempt, version=__version__, introduction=introduction, **versions))
 
 
 def say_final(channel: Channel, attempt: int, reason: str, message: str) -> None:

@@ -9,14 +9,13 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from datetime import UTC, datetime
 from itertools import islice
-from typing import Any
+from typing import Any, Protocol
 
 import grpc
 
 from ..api.limits import OPEN_FETCHES, STALL_SECONDS, WINDOW_PACKETS
-from ..errors import IdentityError, TransportError
+from ..errors import IdentityError, PeerFailed, StateError, TransportError
 from ..objects.chunks import CHUNK_BYTES, Chunk, Range
-from ..objects.tensor_file import TensorFile
 from ..security.certificates import Credentials
 from ..security.spiffe import Identity
 from . import frames
@@ -31,12 +30,25 @@ _THREADS, _CALLS = 32, 256
 _CONNECT_SECONDS = 5
 
 
+class Served(Protocol):
+    """A file for one download. size: bytes, without encryption."""
+
+    size: int
+
+    def chunk(self, index: int) -> Chunk:
+        """Return a chunk as it travels."""
+
+
+Find = Callable[[str, str, str], Served | None]
+"""Returns a file by its digest, for a site and its challenge. Raises PeerFailed if the site may not have it so."""
+
+
 class PeerServer:
     """Serves files to other sites. Raises TransportError if it cannot listen on `address`.
 
     credentials: returns the current ones. admit: returns the site of a URI SAN, or raises IdentityError; it is
     asked again for each chunk and packet, since a site may be revoked during a call.
-    find: returns the file with a digest. deliver: takes a packet, whose site is its sender.
+    deliver: takes a packet, whose site is its sender.
     sent: takes the size of each chunk that leaves, in bytes.
     """
 
@@ -45,7 +57,7 @@ class PeerServer:
         address: str,
         credentials: Callable[[], Credentials],
         admit: Callable[[str | None], Identity],
-        find: Callable[[str], TensorFile | None],
+        find: Find,
         deliver: Callable[[wire.Packet], None],
         sent: Callable[[int], None],
     ) -> None:
@@ -70,19 +82,18 @@ class PeerServer:
     def _fetch(self, requests: Iterator[bytes], context: Any) -> Iterator[bytes]:
         peer = peer_of(context)
         try:
-            with self._admitted(context):
+            with self._admitted(context) as site:
                 wanted = frames.read_small(wire.Wanted, next(requests, b""))
-                if (stored := self._find(wanted.digest)) is None:
+                if (stored := self._find(wanted.digest, site, wanted.challenge)) is None:
                     context.abort(grpc.StatusCode.NOT_FOUND, "this site does not hold the file")
                     return
                 for index in range(wanted.start // CHUNK_BYTES, -(-min(wanted.stop, stored.size) // CHUNK_BYTES)):
                     self._admit(peer)
-                    at = index * CHUNK_BYTES
-                    self._sent(len(data := stored.bytes_at(at, CHUNK_BYTES)))
-                    yield frames.chunk(Chunk(0, at, stored.digest_at(index), data))
-        except IdentityError as e:
+                    self._sent(len((chunk := stored.chunk(index)).data))
+                    yield frames.chunk(chunk)
+        except (IdentityError, PeerFailed) as e:
             context.abort(grpc.StatusCode.PERMISSION_DENIED, str(e))
-        except (TransportError, OSError) as e:
+        except (TransportError, StateError, OSError) as e:
             context.abort(grpc.StatusCode.UNAVAILABLE, str(e))
 
     def _post(self, requests: Iterator[bytes], context: Any) -> bytes:
@@ -119,11 +130,11 @@ class PeerServer:
                 self._calls[peer] -= 1
 
 
-def fetch(address: str, credentials: Credentials, digest: str, wanted: Range) -> Iterator[Chunk]:
+def fetch(address: str, credentials: Credentials, digest: str, wanted: Range, challenge: str = "") -> Iterator[Chunk]:
     """Yield chunks of a file of another site, for at most `STALL_SECONDS`. Raises TransportError, or Gone."""
     with _channel(address, credentials) as channel:
         call = channel.unary_stream(f"/{SERVICE}/Fetch", wire.Wanted.SerializeToString, frames.read_chunk)
-        request = wire.Wanted(digest=digest, start=wanted.start, stop=wanted.stop)
+        request = wire.Wanted(digest=digest, start=wanted.start, stop=wanted.stop, challenge=challenge)
         yield from mapped(call(request, timeout=STALL_SECONDS.value))
 
 

@@ -5,9 +5,10 @@ from __future__ import annotations
 from .. import __version__
 from ..errors import TransportError
 
-NEWEST, OLDEST = 3, 1
+NEWEST, OLDEST = 4, 1
 """2 (fedjob 0.2): small files travel within messages, and the server grants the window of an upload.
-3: logged values and warnings are acknowledged; buffers travel unrounded."""
+3: logged values and warnings are acknowledged; buffers travel unrounded.
+4: the server passes on key cards, and takes encrypted messages between sites."""
 
 
 def common(newest: int, oldest: int, peer: str, peer_version: str) -> int:

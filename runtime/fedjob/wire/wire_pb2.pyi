@@ -63,16 +63,18 @@ class Upward(_message.Message):
     def __init__(self, hello: _Optional[_Union[Hello, _Mapping]] = ..., value: _Optional[_Union[Value, _Mapping]] = ..., farewell: _Optional[_Union[Farewell, _Mapping]] = ..., renewed: _Optional[_Union[Renewed, _Mapping]] = ..., result: _Optional[_Union[Announce, _Mapping]] = ..., done: _Optional[_Union[Key, _Mapping]] = ..., batch: _Optional[_Union[Batch, _Mapping]] = ..., packet: _Optional[_Union[Packet, _Mapping]] = ..., log: _Optional[_Union[Log, _Mapping]] = ...) -> None: ...
 
 class Hello(_message.Message):
-    __slots__ = ("attempt", "version", "newest_protocol", "oldest_protocol")
+    __slots__ = ("attempt", "version", "newest_protocol", "oldest_protocol", "introduction")
     ATTEMPT_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
     NEWEST_PROTOCOL_FIELD_NUMBER: _ClassVar[int]
     OLDEST_PROTOCOL_FIELD_NUMBER: _ClassVar[int]
+    INTRODUCTION_FIELD_NUMBER: _ClassVar[int]
     attempt: int
     version: str
     newest_protocol: int
     oldest_protocol: int
-    def __init__(self, attempt: _Optional[int] = ..., version: _Optional[str] = ..., newest_protocol: _Optional[int] = ..., oldest_protocol: _Optional[int] = ...) -> None: ...
+    introduction: bytes
+    def __init__(self, attempt: _Optional[int] = ..., version: _Optional[str] = ..., newest_protocol: _Optional[int] = ..., oldest_protocol: _Optional[int] = ..., introduction: _Optional[bytes] = ...) -> None: ...
 
 class Value(_message.Message):
     __slots__ = ("key", "value", "round", "step", "time")
@@ -131,7 +133,7 @@ class Farewell(_message.Message):
     def __init__(self, reason: _Optional[str] = ..., message: _Optional[str] = ..., final: _Optional[bool] = ...) -> None: ...
 
 class Downward(_message.Message):
-    __slots__ = ("task", "cancel", "end", "welcome", "receipt", "relayed", "batch", "packet", "revoked", "logged")
+    __slots__ = ("task", "cancel", "end", "welcome", "receipt", "relayed", "batch", "packet", "revoked", "logged", "key_card")
     TASK_FIELD_NUMBER: _ClassVar[int]
     CANCEL_FIELD_NUMBER: _ClassVar[int]
     END_FIELD_NUMBER: _ClassVar[int]
@@ -142,6 +144,7 @@ class Downward(_message.Message):
     PACKET_FIELD_NUMBER: _ClassVar[int]
     REVOKED_FIELD_NUMBER: _ClassVar[int]
     LOGGED_FIELD_NUMBER: _ClassVar[int]
+    KEY_CARD_FIELD_NUMBER: _ClassVar[int]
     task: Task
     cancel: Cancel
     end: End
@@ -152,7 +155,18 @@ class Downward(_message.Message):
     packet: Packet
     revoked: Revoked
     logged: Logged
-    def __init__(self, task: _Optional[_Union[Task, _Mapping]] = ..., cancel: _Optional[_Union[Cancel, _Mapping]] = ..., end: _Optional[_Union[End, _Mapping]] = ..., welcome: _Optional[_Union[Welcome, _Mapping]] = ..., receipt: _Optional[_Union[Receipt, _Mapping]] = ..., relayed: _Optional[_Union[Relayed, _Mapping]] = ..., batch: _Optional[_Union[Batch, _Mapping]] = ..., packet: _Optional[_Union[Packet, _Mapping]] = ..., revoked: _Optional[_Union[Revoked, _Mapping]] = ..., logged: _Optional[_Union[Logged, _Mapping]] = ...) -> None: ...
+    key_card: KeyCard
+    def __init__(self, task: _Optional[_Union[Task, _Mapping]] = ..., cancel: _Optional[_Union[Cancel, _Mapping]] = ..., end: _Optional[_Union[End, _Mapping]] = ..., welcome: _Optional[_Union[Welcome, _Mapping]] = ..., receipt: _Optional[_Union[Receipt, _Mapping]] = ..., relayed: _Optional[_Union[Relayed, _Mapping]] = ..., batch: _Optional[_Union[Batch, _Mapping]] = ..., packet: _Optional[_Union[Packet, _Mapping]] = ..., revoked: _Optional[_Union[Revoked, _Mapping]] = ..., logged: _Optional[_Union[Logged, _Mapping]] = ..., key_card: _Optional[_Union[KeyCard, _Mapping]] = ...) -> None: ...
+
+class KeyCard(_message.Message):
+    __slots__ = ("site", "introduction", "expected_seconds")
+    SITE_FIELD_NUMBER: _ClassVar[int]
+    INTRODUCTION_FIELD_NUMBER: _ClassVar[int]
+    EXPECTED_SECONDS_FIELD_NUMBER: _ClassVar[int]
+    site: str
+    introduction: bytes
+    expected_seconds: float
+    def __init__(self, site: _Optional[str] = ..., introduction: _Optional[bytes] = ..., expected_seconds: _Optional[float] = ...) -> None: ...
 
 class Revoked(_message.Message):
     __slots__ = ("sites",)
@@ -249,14 +263,16 @@ class End(_message.Message):
     def __init__(self, state: _Optional[str] = ..., reason: _Optional[str] = ..., message: _Optional[str] = ...) -> None: ...
 
 class Wanted(_message.Message):
-    __slots__ = ("digest", "start", "stop")
+    __slots__ = ("digest", "start", "stop", "challenge")
     DIGEST_FIELD_NUMBER: _ClassVar[int]
     START_FIELD_NUMBER: _ClassVar[int]
     STOP_FIELD_NUMBER: _ClassVar[int]
+    CHALLENGE_FIELD_NUMBER: _ClassVar[int]
     digest: str
     start: int
     stop: int
-    def __init__(self, digest: _Optional[str] = ..., start: _Optional[int] = ..., stop: _Optional[int] = ...) -> None: ...
+    challenge: str
+    def __init__(self, digest: _Optional[str] = ..., start: _Optional[int] = ..., stop: _Optional[int] = ..., challenge: _Optional[str] = ...) -> None: ...
 
 class Chunk(_message.Message):
     __slots__ = ("part", "offset", "digest", "data")

@@ -26,7 +26,7 @@ from . import (
     trimmed_mean,
 )
 from .algorithm import Algorithm, AnyAlgorithm, AtSites
-from .decentralized import gossip, holding, peer_cyclic, split, swarm
+from .decentralized import gossip, holding, peer_cross_site, peer_cyclic, split, swarm
 
 WORKFLOWS: dict[str, AnyAlgorithm] = {
     "FedAvg": Algorithm(fedavg.State, fedavg.start, fedavg.server, fedavg.TASK_KINDS, summed=True),
@@ -39,6 +39,13 @@ WORKFLOWS: dict[str, AnyAlgorithm] = {
         peer_cyclic.server,
         peer_cyclic.TASK_KINDS,
         at_sites=AtSites(peer_cyclic.holder, peer_cyclic.gather),
+    ),
+    "PeerCrossSiteEvaluation": Algorithm(
+        holding.State,
+        peer_cross_site.start,
+        peer_cross_site.server,
+        peer_cross_site.TASK_KINDS,
+        at_sites=AtSites(peer_cross_site.holder, peer_cross_site.gather),
     ),
     "Swarm": Algorithm(
         holding.State, swarm.start, swarm.server, swarm.TASK_KINDS, at_sites=AtSites(swarm.holder, swarm.gather)

@@ -6,7 +6,7 @@ matrix for local models and the global one.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import replace
 from itertools import islice
 
@@ -16,12 +16,12 @@ from ..api.v1alpha1.job import SERVER_NAME
 from ..api.v1alpha1.workflows.cross_site import CrossSiteEvaluation
 from ..model.task_kinds import EVALUATE, SUBMIT, TRAIN, table
 from ..telemetry.records import Cell, Details
-from ..tensors.tree import Tree
 from ..text.sanitize import one_line
 from . import fedavg
 from .peers import Evaluate, Message, ServerPeers
 
 TASK_KINDS = table(TRAIN, SUBMIT, EVALUATE)
+SUBMIT_META = {"submit_model_name": "best_model"}
 _WHY_BYTES = 200  # the history has a reason for each of up to N² cells
 
 State, start = fedavg.State, fedavg.start
@@ -33,27 +33,36 @@ def server(peers: ServerPeers, s: fedavg.State, w: CrossSiteEvaluation) -> Itera
     for s in fedavg.server(peers, s, rounds):  # noqa: B020
         yield s
     if s.round == w.rounds:
-        peers.describe(Details(matrix=tuple(_matrix(peers, s))))
+        t, submit = s.round, Message(SUBMIT.name, s.round, {"params": s.model}, meta=SUBMIT_META)
+        cells = matrix(
+            peers, submit, lambda m: Evaluate(round=t, params=m.parts["params"]), Evaluate(round=t, params=s.model)
+        )
+        peers.describe(Details(matrix=cells))
         yield replace(s, round=s.round + 1)
 
 
-def _matrix(peers: ServerPeers, s: fedavg.State) -> Iterator[Cell]:
-    """Yield the cells row by row. The global model comes last: the history takes its metrics from the last task."""
-    submit = Message(SUBMIT.name, s.round, {"params": s.model}, meta={"submit_model_name": "best_model"})
-    models = {each.sender: each.parts["params"] for each in peers.ask_all(peers.clients, submit, quorum=0).all()}
+def matrix(
+    peers: ServerPeers, submit: Message, evaluate: Callable[[Message], Message], last: Message
+) -> tuple[Cell, ...]:
+    """Return the cells row by row. evaluate: returns the task that scores a submitted model.
+
+    last: scores the global model. It comes last: the history takes its metrics from the last task.
+    """
+    models = {each.sender: each for each in peers.ask_all(peers.clients, submit, quorum=0).all()}
     absent = {each.site: one_line(f"{each.reason}: {each.message}", _WHY_BYTES) for each in peers.missing()}
+    cells: list[Cell] = []
     for owner in peers.clients:
         if owner in models:
-            yield from _row(peers, s.round, owner, models[owner])
+            cells += _row(peers, owner, evaluate(models[owner]))
         else:
             # Each row keeps the number of its task, even if a power cut changes which models there are.
-            peers.send((), Message(EVALUATE.name, s.round))
-            yield from (Cell(owner, site, {}, "NoModel", absent[owner]) for site in peers.clients)
-    yield from _row(peers, s.round, SERVER_NAME, s.model)
+            peers.send((), Message(EVALUATE.name, submit.round))
+            cells += (Cell(owner, site, {}, "NoModel", absent[owner]) for site in peers.clients)
+    return (*cells, *_row(peers, SERVER_NAME, last))
 
 
-def _row(peers: ServerPeers, number: int, owner: str, model: Tree) -> list[Cell]:
-    scores = peers.ask_all(peers.clients, Evaluate(round=number, params=model), quorum=0).all()
+def _row(peers: ServerPeers, owner: str, task: Message) -> list[Cell]:
+    scores = peers.ask_all(peers.clients, task, quorum=0).all()
     cells = [Cell(owner, each.sender, dict(islice(each.metrics.items(), MATRIX_METRICS.value))) for each in scores]
     cells = [cell if cell.metrics else replace(cell, reason="NoMetrics") for cell in cells]
     cells += [Cell(owner, each.site, {}, each.reason, one_line(each.message, _WHY_BYTES)) for each in peers.missing()]

@@ -215,6 +215,15 @@ class SitePeers(Peers, Protocol):
         timeout: seconds. Raises ReceiveTimeout, or PeerFailed once this site's task is over.
         """
 
+    def seal(self, tree: Tree, to: str | Sequence[str]) -> Tree:
+        """Encrypt tensors for sites, to return them to the server, whose workflow passes them on unread.
+
+        Messages to other sites need no such call. Raises PeerFailed if a site has no key: there is no fallback.
+        """
+
+    def open(self, tree: Tree, sender: str, *, round: int | None = None) -> Tree:  # noqa: A002
+        """Return the tensors that a site has sealed for this one in a round, by default this one. Raises PeerFailed."""
+
     def serve(self, kind: str, handler: Handler) -> None:
         """Carry out the tasks of a kind, one after the other, beside the training script.
 
@@ -233,7 +242,13 @@ class Holdings(Protocol):
         """Keep tensors on disk for this round and the next two, for this site and for others."""
 
     def model(self, held: Held, peers: SitePeers) -> Tree:
-        """Return a file, from one of its holders unless it is here."""
+        """Return a model, from one of its holders unless it is here. A site's update is refused."""
+
+    def copy(self, held: Held, peers: SitePeers) -> Held:
+        """Hold a model or an update as a replica."""
 
     def update(self, held: Held, master: Tree, peers: SitePeers) -> Tree:
         """Return the weights of an update of `master`, after the checks that a server would make."""
+
+    def objection(self, updates: Mapping[str, Held], weights: Mapping[str, float], number: int) -> str:
+        """Return why this site does not take the mean of these sites' updates in a round, or "". They are here."""

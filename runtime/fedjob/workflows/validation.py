@@ -8,6 +8,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping, Sequence
 from types import MappingProxyType
+from typing import Any
 
 from ..api import limits
 from ..api.result import Absence
@@ -20,6 +21,7 @@ from ..tensors.dtypes import FLOATS, ITEM_BYTES
 from ..tensors.precision import first_beyond
 from ..tensors.safetensors import Layout, difference_between
 from ..tensors.tree import Tree, as_sent, not_finite
+from .aggregation import stepped
 
 SLACK_BYTES = 1 << 20  # by which the header of a result may be longer
 
@@ -147,13 +149,45 @@ def check_parts(
             return Absence("NotFinite", f"{name}: {bad!r} {why}; {_odd(name, bad)}")
     for name, tree in got.items() if kind.update else ():
         for odd in non_finite[name] if name in non_finite else not_finite(tree):
-            stepped = name == "params" and params_type == ParamsType.DIFF
-            if stepped or name not in sent or not as_sent(tree, sent[name], odd):
+            differs = name == "params" and params_type == ParamsType.DIFF
+            if differs or name not in sent or not as_sent(tree, sent[name], odd):
                 return Absence(
                     "NotFinite",
                     f"{name}: {odd!r} has new NaN or infinite values; {_odd(name, odd)}",
                 )
     return None
+
+
+def check_task(kind: TaskKind, names: Sequence[str]) -> Absence | None:
+    """Check the names of the parts of a task that a site sends to others."""
+    if len(set(names)) < len(names) or not set(names) <= set(kind.sends):
+        return Absence("Malformed", f"{len(names)} parts; expected for {kind.name}: {sorted(kind.sends)}, each once")
+    return None
+
+
+def check_sealed_result(
+    kind: TaskKind,
+    asked: Mapping[str, Any],
+    sent: Mapping[str, Tree],
+    header: Header,
+    got: Mapping[str, Tree],
+    params_type: str,
+    max_examples: int | None,
+) -> Absence | None:
+    """Make the server's checks of a result that it cannot read. asked: the task's meta. params_type: the job's."""
+    if kind.check and (why := kind.check(asked, header.meta)):
+        return Absence("Malformed", why)
+    sizes = [(name, tree.layout.size) for name, tree in got.items()]
+    largest = largest_parts(kind, {name: tree.layout for name, tree in sent.items()})
+    problem = (
+        check_header(header, params_type if kind.update else ParamsType.FULL, header.base, max_examples)
+        or check_announced(kind, "0" * 32, sizes, largest, limits.PART_BYTES.value)
+        or check_reports(kind, header)
+        or check_parts(kind, sent, got, params_type=header.params_type)
+    )
+    if problem or header.params_type != ParamsType.DIFF or "params" not in got.keys() & sent.keys():
+        return problem
+    return check_range(stepped(sent["params"], got["params"]), sent["params"], sent["params"].layout)
 
 
 def mismatch(sent: Layout, got: Layout, params_type: str) -> str:

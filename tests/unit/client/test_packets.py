@@ -19,6 +19,7 @@ from fedjob.config import SiteConfig
 from fedjob.errors import CodecError, TransportError
 from fedjob.security import certificates, spiffe
 from fedjob.security.certificates import Credentials
+from fedjob.security.sealing import sealed_size
 from fedjob.server.servicer import JobService
 from fedjob.wire.decode import read_message
 from fedjob.wire.wire_pb2 import Downward, Packet, Relayed, Task
@@ -48,7 +49,7 @@ def test_packets_go_only_from_a_site_to_an_address_that_their_receiver_has_signe
 ) -> None:
     got = list[Packet]()
     with closing(PeerLink(CONFIG, lambda: TOP)) as listener, closing(PeerLink(CONFIG, lambda: sender)) as link:
-        address = listener.listen(lambda _: None, got.append)
+        address = listener.listen(lambda *_: None, got.append)
         proof = PeerLink(CONFIG, lambda: signer).signed({**address, **signed})
         with pytest.raises(TransportError, match=says) if says else nullcontext():
             link.post("top", {**proof, **address}, [Packet(site="forged", data=b"h")])
@@ -68,7 +69,7 @@ def test_a_site_takes_one_window_unasked_and_nothing_of_another_term() -> None:
         dialogue.take(Packet(term=1, offset=number * step, size=BATCH_BYTES.value, data=bytes(step)))
     assert dialogue.want()[0].offset == WINDOW_PACKETS.value * step
     with pytest.raises(CodecError, match="smaller batches"):
-        Dialogue("a", 0, 0).take(Packet(size=BATCH_BYTES.value + 1, data=b"x"))
+        Dialogue("a", 0, 0).take(Packet(size=sealed_size(BATCH_BYTES.value) + 1, data=b"x"))
 
 
 def test_packets_that_nobody_reads_are_dropped() -> None:

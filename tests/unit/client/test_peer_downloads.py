@@ -24,6 +24,7 @@ from fedjob.security import certificates, spiffe
 from fedjob.telemetry.counters import ClientCounters
 from fedjob.tensors.tree import in_memory
 from harness.drifting import START, THREE
+from harness.peer_files import downloaded, serving
 
 from ..conftest import run_over_wire
 
@@ -49,7 +50,7 @@ def test_both_sites_count_the_bytes_of_a_direct_download(tmp_path: Path) -> None
     files, sender, receiver = HeldFiles(tmp_path), ClientCounters(), ClientCounters()
     file = files.add(in_memory({"w": np.arange(300_000, dtype=np.float32)}))
     with closing(PeerLink(config, lambda: a, sender)) as link:
-        list(PeerLink(config, lambda: b, receiver).download(link.listen(files.find), Held(file.digest, file.size)))
+        downloaded(PeerLink(config, lambda: b, receiver), link.listen(serving(files)), Held(file.digest, file.size))
     assert (sender.bytes_up, sender.bytes_down, receiver.bytes_up, receiver.bytes_down) == (file.size, 0, 0, file.size)
 
 

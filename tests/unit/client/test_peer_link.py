@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import closing, nullcontext
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -29,6 +29,7 @@ from fedjob.wire import peer
 from fedjob.wire import wire_pb2 as wire
 from fedjob.wire.channel import Gone
 from fedjob.workflows.validation import check_held
+from harness.peer_files import downloaded, serving
 
 LIFE: dict[str, Any] = {"now": datetime.now(UTC), "lifetime": timedelta(days=1)}
 OURS, FOREIGN = (certificates.create_authority("job", **LIFE) for _ in range(2))
@@ -43,11 +44,11 @@ def served(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Served]:
     files, own = HeldFiles(tmp_path_factory.mktemp("a")), certificates.issue(OURS, OURS.site("a"), **LIFE)
     file = files.add(in_memory({"w": np.arange(700_000, dtype=np.float32)}))
     with closing(PeerLink(CONFIG, lambda: own)) as link:
-        yield link.listen(files.find), Held(file.digest, file.size)
+        yield link.listen(serving(files)), Held(file.digest, file.size)
 
 
 def download(address: Address, held: Held, credentials: certificates.Credentials = B) -> list[Any]:
-    return list(PeerLink(CONFIG, lambda: credentials).download(address, held))
+    return downloaded(PeerLink(CONFIG, lambda: credentials), address, held)
 
 
 def test_a_download_resumes_and_must_have_its_digest(
@@ -152,13 +153,14 @@ def test_a_download_ends_when_its_site_is_revoked(tmp_path: Path) -> None:
         closing(PeerLink(CONFIG, lambda: own, counters, admits)) as link,
         pytest.raises(TransportError, match="revoked"),
     ):
-        download(link.listen(files.find), Held(file.digest, file.size))
+        download(link.listen(serving(files)), Held(file.digest, file.size))
     assert counters.bytes_up == 1 << 20
 
 
 @pytest.mark.security
 def test_a_site_takes_no_file_and_no_packet_from_a_revoked_one(served: Served, tmp_path: Path) -> None:
     (address, held), inbox, counters = served, Inbox(), ClientCounters()
+    inbox.take(wire.Downward(key_card=wire.KeyCard(site="a")), 1)
     assert not inbox.admits("a"), "a restarted site does not know yet"
     inbox.take(wire.Downward(packet=wire.Packet(site="a")), 1)
     revoke = wire.Downward(revoked=wire.Revoked(sites=["a"]))
@@ -168,7 +170,8 @@ def test_a_site_takes_no_file_and_no_packet_from_a_revoked_one(served: Served, t
             inbox.take(revoke, 1)
         return inbox.admits(site)
 
-    downloads = PeerDownloads(HeldFiles(tmp_path), PeerLink(CONFIG, lambda: B, counters), relays=True, admits=admits)
+    link, keyring = PeerLink(CONFIG, lambda: B, counters), SimpleNamespace(pair=lambda _: None, reporting=nullcontext)
+    downloads = PeerDownloads(HeldFiles(tmp_path), link, keyring, SimpleNamespace(admits=admits), relays=True)
     peers = SimpleNamespace(me="b", round=0, ask=lambda *_: SimpleNamespace(meta=address))
     for _ in ("during the download", "before it"):
         with pytest.raises(PeerFailed, match="revoked"):

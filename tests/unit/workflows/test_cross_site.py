@@ -10,7 +10,7 @@ import pytest
 from pydantic import ValidationError
 
 from fedjob import FLModel, testing
-from fedjob.api import Exchange, FedAvg, FedAvgOptions, Filter
+from fedjob.api import Exchange, FedAvg, FedAvgOptions, Filter, PeerCrossSiteEvaluation
 from fedjob.api.v1alpha1.workflows.cross_site import CrossSiteEvaluation, CrossSiteOptions
 from fedjob.nvflare import FLMetaKey, ModelName
 from fedjob.server.hub_reporter import body
@@ -59,6 +59,32 @@ def test_law_each_cell_is_a_sites_score_of_a_model_and_the_diagonal_its_own(
         ("a", "a", 22), ("a", "b", 26), ("b", "a", 62), ("b", "b", 66), ("server", "a", 12), ("server", "b", 16),
     ]  # fmt: skip
     assert (result.rounds, result.trained.total()) == (1, 0)
+
+
+@pytest.mark.parametrize("rounds", [0, 2])
+@pytest.mark.parametrize("exchange", [Exchange(), Exchange(params="Diff", dtype="F16")], ids=["weights", "differences"])
+def test_law_between_sites_the_model_and_the_matrix_are_the_same(rounds: int, exchange: Exchange) -> None:
+    def wrong(model: FLModel) -> FLModel:
+        return FLModel(params={**START, "w": np.full(1, np.nan)})
+
+    sites = {**TWO, "c": site(7.0, submit=declines), "d": site(9.0, submit=wrong)}
+    central, peer = (
+        testing.run(kind(rounds=rounds), START, sites, exchange=exchange)
+        for kind in (CrossSiteEvaluation, PeerCrossSiteEvaluation)
+    )
+    assert peer.file == central.file
+    assert [cell for cell in matrix(peer) if cell[0] != "d"] == [cell for cell in matrix(central) if cell[0] != "d"]
+    assert all("NotFinite" in cell.message for cell in peer.history[-1].details.matrix if cell.model == "d")
+
+
+@pytest.mark.integration
+def test_law_between_sites_a_killed_server_or_site_changes_no_cell(crash_points) -> None:
+    workflow = PeerCrossSiteEvaluation(rounds=1, options={"peers": "Relay"})
+    calm = testing.run(workflow, START, TWO)
+    for k in crash_points(range(calm.calls)):
+        for faults in (testing.Faults(k, frozenset({k})), testing.Faults(k, crashes={k: testing.Crash("a")})):
+            result = testing.run(workflow, START, TWO, faults=faults)
+            assert (result.file, matrix(result)) == (calm.file, matrix(calm)), k
 
 
 def test_law_the_rounds_and_the_scores_of_the_final_model_are_those_of_fedavg() -> None:

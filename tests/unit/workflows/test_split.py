@@ -15,6 +15,7 @@ from fedjob import FLModel, JobFailed, LocalProtocolError, testing
 from fedjob.api import Exchange, JobSpec
 from fedjob.api.limits import TASKS_OF_A_SITE
 from fedjob.api.v1alpha1.workflows.split import Split
+from fedjob.client.inbox import Inbox
 from fedjob.config import ServerConfig
 from fedjob.errors import ConfigError
 from fedjob.objects.tensor_file import write
@@ -145,6 +146,40 @@ def test_law_splitfed_interleaves_the_batches_and_averages_the_bottoms(weighting
     assert result.history[0].details.weights == pytest.approx({"a": share, "b": 1 - share})
 
 
+@pytest.fixture
+def unencrypted(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let packets show what their receiver reads."""
+    monkeypatch.setattr(Inbox, "introduction", lambda *_: b"")
+
+
+@pytest.mark.security
+def test_the_server_relays_no_readable_label(relayed: list[bytes]) -> None:
+    assert not run(peers="Relay").warnings
+    assert relayed
+    assert not any(label.tobytes() in b"".join(relayed) for site in DATA for _, y in DATA[site] for label in y)
+
+
+@pytest.mark.security
+@pytest.mark.parametrize("reason", ["Altered", "Replayed", "Misaddressed", "Truncated"])
+def test_a_batch_that_the_server_has_tampered_with_is_refused(reason: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    forward, first = SiteEvents.forward, {}
+
+    def tamper(events: SiteEvents, name: str, packet: Packet) -> None:
+        first.setdefault(name, packet.data)
+        if (name, packet.number) == (("b", 0) if reason == "Misaddressed" else ("a", 1)) and packet.data:
+            wrong = {"Altered": packet.data[:-1] + bytes([packet.data[-1] ^ 1]), "Truncated": packet.data[:-1]}
+            packet.data = wrong.get(reason, first["a"])
+            packet.size = len(packet.data)
+        forward(events, name, packet)
+
+    monkeypatch.setattr(SiteEvents, "forward", tamper)
+    result = run(peers="Relay", common={"rounds": 1, "quorum": 2})
+    (missing,) = result.history[0].missing
+    assert (missing.reason, missing.message.partition(":")[0]) == ("BadBatch", reason)
+    assert [(w.reason, w.sites) for w in result.warnings] == [(reason, ("top",))]
+
+
+@pytest.mark.usefixtures("unencrypted")
 @pytest.mark.parametrize("keeps_labels", [True, False])
 def test_law_the_u_shape_puts_no_label_on_the_wire(keeps_labels: bool, relayed: list[bytes]) -> None:
     result = run(scripts={site: bottom(site, keeps_labels=keeps_labels) for site in DATA}, peers="Relay")
@@ -153,6 +188,7 @@ def test_law_the_u_shape_puts_no_label_on_the_wire(keeps_labels: bool, relayed: 
     assert found == {not keeps_labels}
 
 
+@pytest.mark.usefixtures("unencrypted")
 def test_law_a_float16_wire_stays_close(relayed: list[bytes]) -> None:
     result = run(exchange=Exchange(dtype="F16", params="Diff"), peers="Relay")
     assert DATA["a"][0][1].astype(np.float16).tobytes() in b"".join(relayed)

@@ -15,6 +15,7 @@ from fedjob.api import Exchange, FedAvg, FedAvgOptions
 from fedjob.api.v1alpha1.workflows.cyclic import PeerCyclic
 from fedjob.api.v1alpha1.workflows.peer import MAX_PEERS
 from fedjob.api.v1alpha1.workflows.swarm import Swarm, SwarmOptions
+from fedjob.client.peers.holder import Holder
 from fedjob.rounds.coordinator import Coordinator
 from fedjob.server import runner
 from fedjob.tensors.tree import in_memory
@@ -57,10 +58,11 @@ def test_the_history_says_who_led_and_who_sent_to_whom() -> None:
     assert (first.kind, first.details.leader, first.details.term) == ("Train", LEADER, 0)
     assert first.details.weights == pytest.approx({"a": 0.1, "b": 0.2, "c": 0.7})
     size = len(FEDAVG.file)
+    update = size + 48  # with its origin
     assert {(t.sender, t.receiver, t.bytes, t.relayed) for t in first.transfers} == {
-        (DEPUTY, LEADER, size, False),
-        (THIRD, LEADER, size, True),
-        (LEADER, DEPUTY, 2 * size, False),  # its update, and the mean
+        (DEPUTY, LEADER, update, False),
+        (THIRD, LEADER, update, True),
+        (LEADER, DEPUTY, update + size, False),  # its update, and the mean
     }
     assert first.sites["c"].metrics == {"first": 0.0}
 
@@ -116,6 +118,7 @@ def test_law_the_mean_of_a_leader_that_was_replaced_is_refused(
         return lead(files, replace(task, meta={LEADER: 1}) if peers.me == LEADER else task, peers)
 
     monkeypatch.setattr(leader, "_lead", late)
+    monkeypatch.setattr(Holder, "objection", lambda *_: "")
     monkeypatch.setattr(testing.Site, "is_over", lambda *_: False)
     result = testing.run(swarm(), START, THREE)
     assert f"refused {LEADER}: PastRound: Lead of round 1" in caplog.text

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
+from types import SimpleNamespace
 from typing import Any, cast
 
 import numpy as np
@@ -14,12 +15,17 @@ from fedjob import FLModel, JobFailed, ReceiveTimeout, testing
 from fedjob.api import Exchange
 from fedjob.api.limits import TASKS_OF_A_SITE
 from fedjob.client.connection import ServerConnection
+from fedjob.client.inbox import Inbox
+from fedjob.client.peers.sealed_connection import SealedConnection
 from fedjob.errors import PeerFailed
+from fedjob.model.task_kinds import TaskKind
 from fedjob.security import certificates
+from fedjob.security.sealing import Route, seal, unseal
 from fedjob.tensors.tree import in_memory
-from fedjob.workflows import WORKFLOWS
+from fedjob.workflows import WORKFLOWS, custom
 from fedjob.workflows.algorithm import Algorithm
 from fedjob.workflows.peers import Message, Offer, Peers, SitePeers, Train
+from fedjob.workflows.trees import array
 from harness import toy
 
 Network = Callable[..., testing.Result]
@@ -31,8 +37,14 @@ LARGE = {"w": np.zeros(700_000, np.float32)}  # three chunks: too large to trave
 
 @pytest.fixture(autouse=True)
 def listed(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Add the toy workflow to the table of workflows."""
+    """Load the toy, or what a test puts in its place, as the file of a Custom workflow."""
+
+    def loaded(*_: Any) -> Any:
+        found = WORKFLOWS["Toy"]
+        return SimpleNamespace(**vars(found), State=found.state, TASK_KINDS=found.task_kinds)
+
     monkeypatch.setitem(WORKFLOWS, "Toy", TOY)
+    monkeypatch.setattr(custom, "UserWorkflow", loaded)
 
 
 def toy_with(server: Any, client: Any) -> Algorithm:
@@ -163,7 +175,7 @@ def test_what_the_server_does_not_relay_is_refused_by_name(network: Network, mon
             assert refusal(peers, "a", Message(kind, 0)) == why
         with pytest.raises(ValueError, match="Share is of round 7; this site works on round 0"):
             peers.send("a", Message("Share", 7))
-        for _ in range(TASKS_OF_A_SITE.value - 6):  # those above count too
+        for _ in range(TASKS_OF_A_SITE.value - 5):  # those that the server has refused count too
             peers.send("b", Message("Share", 0))
         assert "TooMany: this site has sent 256 messages" in refusal(peers, "b", Message("Share", 0))
         return Message("Mix", 0)
@@ -313,3 +325,137 @@ def test_a_site_that_misses_a_cancellation_serves_the_next_round(monkeypatch: py
 
 def test_the_initial_model_is_asked_for_in_the_first_round() -> None:
     assert Offer() == Message("Offer", 0)
+
+
+# ------------------------------------------------------------------------------------------ end-to-end encryption
+
+SECRET = "MRN-4711"
+
+
+@pytest.fixture
+def at_the_server(monkeypatch: pytest.MonkeyPatch) -> bytearray:
+    """Return all bytes that sites give the server."""
+    seen, submit = bytearray(), testing.Site.submit
+
+    def tap(site: Any, announce: Any, parts: Any) -> Any:
+        seen.extend(b"".join([announce.SerializeToString(), *(part.read(0, part.layout.size) for part in parts)]))
+        return submit(site, announce, parts)
+
+    monkeypatch.setattr(testing.Site, "submit", tap)
+    return seen
+
+
+def asks_b(task: Message, peers: SitePeers) -> Message:
+    params = in_memory({"w": np.frombuffer(SECRET.encode() + b"task", np.float32)})
+    result = peers.ask("b", Train(round=0, params=params, meta={"note": SECRET}))
+    return Message("Mix", 0, metrics={"read": float(result.meta["note"] == SECRET and SECRET in result.metrics)})
+
+
+def tells(model: FLModel) -> FLModel:
+    return FLModel(params=model.params, metrics={SECRET: 1}, meta={"note": SECRET})
+
+
+@pytest.mark.security
+@pytest.mark.parametrize("encrypted", [True, False])
+def test_the_server_reads_neither_task_nor_result(encrypted, at_the_server, monkeypatch, caplog) -> None:
+    if not encrypted:
+        monkeypatch.setattr(Inbox, "introduction", lambda *_: b"")
+    assert led_by(testing.run, monkeypatch, asks_b, {"a": declines, "b": tells}) == {"read": 1.0}
+    assert at_the_server.count(SECRET.encode()) == (0 if encrypted else 5)
+    assert ("site a: NotEncrypted" in caplog.text) != encrypted
+
+
+@pytest.mark.security
+@pytest.mark.parametrize("requires", "ab")
+def test_a_site_that_requires_encryption_sends_and_takes_no_plain_task(requires, at_the_server, monkeypatch) -> None:
+    made = testing._site_config
+    monkeypatch.setattr(
+        testing,
+        "_site_config",
+        lambda c, site: made(c, site).model_copy(update={"require_encryption": site == requires}),
+    )
+    monkeypatch.setattr(Inbox, "introduction", lambda *_: b"")
+    with pytest.raises(PeerFailed, match="EncryptionRequired"):
+        led_by(testing.run, monkeypatch, asks_b, {"a": declines, "b": tells})
+    assert at_the_server.count(SECRET.encode()) == (0 if requires == "a" else 2)
+
+
+@pytest.mark.security
+@pytest.mark.parametrize("checks_itself", [True, False])
+def test_an_invalid_result_is_refused_though_the_server_cannot_read_it(checks_itself, monkeypatch) -> None:
+    check = SealedConnection._check_result
+    if not checks_itself:
+        monkeypatch.setattr(SealedConnection, "_check_result", lambda s, *a: s._config.site != "b" and check(s, *a))
+    with pytest.raises(PeerFailed, match=r"b: (Declined: )?NotFinite"):
+        led_by(testing.run, monkeypatch, asks_b, {"a": declines, "b": adds(np.nan)})
+
+
+def through_the_server(monkeypatch: pytest.MonkeyPatch, carry: Any, reader: str = "b") -> Any:
+    """Site a seals a tree for b and c in round 0; `carry` takes it to a reader. Return what that one finds."""
+    kinds, found = {**toy.TASK_KINDS, "Box": TaskKind("Box", returns=("box",))}, []
+
+    def server(peers: Peers, s: toy.State, w: toy.Toy) -> Iterator[toy.State]:
+        box = peers.ask("a", Message("Box", 0)).parts["box"]
+        found.append(peers.ask(reader, Message("Box", 0, {"box": carry(peers, box)})).metrics)
+        yield toy.State(1, s.model)
+
+    def handle(task: Message, peers: SitePeers) -> Message:
+        if not task.parts:
+            secret = in_memory({"n": np.frombuffer(SECRET.encode(), np.uint8)})
+            return Message("Box", 0, {"box": peers.seal(secret, ["b", "c"])})
+        if task.meta.get("forge"):
+            return Message("Box", 0, {"box": forged(task.parts["box"], peers._mail._keyring)})
+        opened = peers.open(task.parts["box"], "a", round=task.meta.get("round"))
+        return Message("Box", 0, metrics={"read": float(array(opened, "n").tobytes() == SECRET.encode())})
+
+    algorithm = toy_with(server, lambda peers: peers.serve("Box", handle))
+    monkeypatch.setitem(WORKFLOWS, "Toy", replace(algorithm, task_kinds=kinds))
+    testing.run(toy.Toy(rounds=1), START, {**THREE, "d": declines})
+    return found[0]
+
+
+def forged(box: Any, keyring: Any) -> Any:
+    """Return an envelope with other content under the same key, as one of its receivers can make it."""
+    tensors, pair, subject = {name: array(box, name) for name in box.layout.by_name}, keyring.pair("a"), ("tree", 0)
+    key = unseal(*pair.incoming(*subject), tensors["to/c"].tobytes())[:32]
+    route = Route(pair.other, pair.other, subject)
+    content = unseal(key, route, tensors["sealed"].tobytes()).replace(b"4711", b"0815")
+    return in_memory({**tensors, "sealed": np.frombuffer(seal(key, route, content), np.uint8)})
+
+
+@pytest.mark.security
+def test_a_sealed_tree_passes_through_the_servers_workflow_unread(at_the_server, monkeypatch) -> None:
+    assert through_the_server(monkeypatch, lambda _, box: box) == {"read": 1.0}
+    assert SECRET.encode() not in at_the_server
+
+
+@pytest.mark.security
+@pytest.mark.parametrize(
+    ("carry", "reader", "says"),
+    [
+        (lambda _, box: box, "d", "Misaddressed"),
+        (lambda peers, box: peers.ask("b", Message("Box", 0, {"box": box}, meta={"round": 1})), "b", "Replayed"),
+        (lambda peers, box: peers.ask("c", Message("Box", 0, {"box": box}, meta={"forge": 1})).parts["box"], "b", "Altered: another receiver"),
+    ],
+)  # fmt: skip
+def test_a_sealed_tree_opens_only_as_it_was_sealed(carry, reader, says, monkeypatch) -> None:
+    with pytest.raises(PeerFailed, match=says):
+        through_the_server(monkeypatch, carry, reader)
+
+
+@pytest.mark.parametrize(("away_seconds", "answers"), [(100.0, 3), (1e6, 2)])
+def test_a_task_waits_for_the_key_of_a_late_site_as_long_as_a_round_does(away_seconds, answers, monkeypatch) -> None:
+    start = testing.Site.start
+
+    def late(site: Any, script: Any) -> None:
+        if site.config.site == "c":
+            site._network.start(partial(start, site, script), away_seconds)
+        else:
+            start(site, script)
+
+    def lead(task: Message, peers: SitePeers) -> Message:
+        results = peers.ask_all(peers.clients, Train(round=0, params=task.parts["params"])).all()
+        return Message("Mix", 0, metrics={"answers": len(results)})
+
+    monkeypatch.setattr(testing.Site, "start", late)
+    assert led_by(testing.run, monkeypatch, lead, THREE) == {"answers": answers}

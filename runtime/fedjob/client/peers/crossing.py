@@ -10,6 +10,7 @@ from typing import Any, NoReturn
 from ...config import SiteConfig
 from ...errors import CodecError, PeerFailed, ReceiveTimeout, RoundRestarted, ServerLost, TransportError
 from ...model.header import Header, read_header
+from ...security.sealing import Untrusted, is_sealed, seal, unseal
 from ...tensors.precision import wire_form
 from ...tensors.safetensors import Decoder
 from ...tensors.tree import from_bytes, in_memory, not_finite, to_encoder
@@ -18,7 +19,9 @@ from ...workflows.decentralized.lockstep import BAD_BATCH, FINISHED, INTERRUPTED
 from ...workflows.peers import Message
 from ..inbox import Inbox
 from ..messages import declined, task_meta
-from .dialogue import Dialogue
+from ..outbound.purposes import Purpose
+from .dialogue import Dialogue, check_size
+from .keyring import Keyring
 from .peer_downloads import PeerDownloads
 from .site_peers import Line, SitePeers
 
@@ -28,7 +31,8 @@ _SILENCE_SECONDS = 2.0  # after which a packet may have been lost
 class Crossing:
     """Implements `cut.Others` for a task. over: why nothing crosses any more; "" until then."""
 
-    def __init__(self, line: Line, config: SiteConfig, task: wire.Task, ways: PeerDownloads) -> None:
+    def __init__(self, line: Line, config: SiteConfig, task: wire.Task, ways: PeerDownloads, keyring: Keyring) -> None:
+        self._keyring = keyring
         self._line, self._config, self._task, self._ways = line, config, task, ways
         self._peers, self._options = SitePeers(line, config, task.key), config.workflow["options"]
         meta, top = task_meta(task), self._options["top"]  # the server cannot name another top
@@ -42,6 +46,11 @@ class Crossing:
         encoder = to_encoder(wire_form(in_memory([value]), self._config.wire_dtype))
         message = bytes(encoder.read(0, encoder.layout.size))
         self._listen(0.0)  # or a request from before would have this message sent twice
+        check_size(len(message))
+        with self._because_of(site):
+            if pair := self._keyring.pair(site):
+                message = seal(*pair.outgoing(*self._subject(self._dialogues[site].sent)), message)
+            self._line.release(Purpose.ACTIVATIONS, site, self._task.key.round, "", encoder.layout.size)
         self._post(site, self._dialogues[site].say(message))
 
     def receive(self, site: str) -> list[Any]:
@@ -60,7 +69,14 @@ class Crossing:
             if site in self._listen(min(heard + _SILENCE_SECONDS, until) - now):
                 heard = self._line.now()
         with self._because_of(site):
+            if not is_sealed(message):
+                self._keyring.allow_plaintext(site)
+            elif pair := self._keyring.pair(site):
+                return _decoded(unseal(*pair.incoming(*self._subject(dialogue.received - 1)), message))
             return _decoded(bytes(message))
+
+    def _subject(self, number: int) -> tuple[str | int, ...]:
+        return "batch", self._task.key.kind, self._task.key.round, self._term, number
 
     def finish(self) -> None:
         """End this side. A bottom tells the top with a note, which cannot be lost. Raises RoundRestarted."""
@@ -108,9 +124,12 @@ class Crossing:
     @contextmanager
     def _because_of(self, site: str) -> Iterator[None]:
         try:
-            yield
+            with self._keyring.reporting():
+                yield
         except CodecError as e:
             self._abort(site, BAD_BATCH, str(e))
+        except Untrusted as e:
+            self._abort(site, BAD_BATCH, f"{e.reason}: {e.message}")
         except ServerLost:
             raise
         except (PeerFailed, TransportError) as e:

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from ...api.limits import BATCH_BYTES, PACKET_BYTES, WINDOW_PACKETS
 from ...errors import CodecError
+from ...security.sealing import sealed_size
 from ...wire.wire_pb2 import Packet
 
 _WINDOW_BYTES = WINDOW_PACKETS.value * PACKET_BYTES.value
@@ -21,13 +22,12 @@ class Dialogue:
 
     def __init__(self, site: str, round: int, term: int) -> None:  # noqa: A002
         self._site, self._term = site, (round, term)
-        self._sent, self._last = 0, b""  # number of messages, and the last of them
-        self._received, self._arrived, self._size, self._granted = 0, bytearray(), 0, _WINDOW_BYTES
+        self.sent, self._last = 0, b""  # number of messages, and the last of them
+        self.received, self._arrived, self._size, self._granted = 0, bytearray(), 0, _WINDOW_BYTES
 
     def say(self, message: bytes) -> list[Packet]:
-        """Begin to send the next message, which is not empty. Raises CodecError if it is too large."""
-        _check(len(message))
-        self._sent, self._last = self._sent + 1, message
+        """Begin to send the next message, which is not empty."""
+        self.sent, self._last = self.sent + 1, message
         return self._window(0)
 
     def take(self, packet: Packet) -> list[Packet]:
@@ -35,9 +35,9 @@ class Dialogue:
         if (packet.round, packet.term) != self._term:
             return []
         if not packet.data:
-            return self._window(packet.offset) if packet.number == self._sent - 1 else []
-        if (packet.number, packet.offset) == (self._received, len(self._arrived)) and not self.paused:
-            _check(packet.size)
+            return self._window(packet.offset) if packet.number == self.sent - 1 else []
+        if (packet.number, packet.offset) == (self.received, len(self._arrived)) and not self.paused:
+            check_size(packet.size, sealed_size(BATCH_BYTES.value))
             self._size = packet.size
             self._arrived += packet.data
         return []
@@ -47,7 +47,7 @@ class Dialogue:
         if not self._arrived or len(self._arrived) < self._size:
             return None
         found, self._arrived = self._arrived, bytearray()
-        self._received, self._granted = self._received + 1, _WINDOW_BYTES
+        self.received, self._granted = self.received + 1, _WINDOW_BYTES
         return found
 
     @property
@@ -58,18 +58,19 @@ class Dialogue:
     def want(self) -> list[Packet]:
         """Ask for the next window of the awaited message."""
         self._granted = len(self._arrived) + _WINDOW_BYTES
-        return [self._packet(self._received, len(self._arrived))]
+        return [self._packet(self.received, len(self._arrived))]
 
     def _window(self, start: int) -> list[Packet]:
         size, step = len(self._last), PACKET_BYTES.value
         offsets = range(start, min(start + _WINDOW_BYTES, size), step)
-        return [self._packet(self._sent - 1, at, size, self._last[at : at + step]) for at in offsets]
+        return [self._packet(self.sent - 1, at, size, self._last[at : at + step]) for at in offsets]
 
     def _packet(self, number: int, offset: int, size: int = 0, data: bytes = b"") -> Packet:
         t, term = self._term
         return Packet(site=self._site, round=t, term=term, number=number, offset=offset, size=size, data=data)
 
 
-def _check(size: int) -> None:
-    if size > BATCH_BYTES.value:
+def check_size(size: int, most: int = 0) -> None:
+    """Raise CodecError for too large a batch. most: its limit with the bytes that encryption adds."""
+    if size > (most or BATCH_BYTES.value):
         raise CodecError(f"a batch has {size} bytes, expected at most {BATCH_BYTES.value}; use smaller batches")

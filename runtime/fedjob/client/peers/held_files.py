@@ -28,14 +28,14 @@ class HeldFiles:
             partial.unlink()
         self._folder, self._lock = folder, threading.RLock()
         self._opened: dict[str, TensorFile] = {}
-        self._round = -1
+        self.round = -1
         self._idle = {path.name: 0 for path in folder.iterdir()}  # rounds since each was used
 
     def enter(self, number: int) -> None:
         """Record that the site works in a round, and delete what it no longer needs."""
         with self._lock:
-            if number > self._round:
-                self._round, self._idle = number, {digest: idle + 1 for digest, idle in self._idle.items()}
+            if number > self.round:
+                self.round, self._idle = number, {digest: idle + 1 for digest, idle in self._idle.items()}
                 for digest in [digest for digest, idle in self._idle.items() if idle >= _ROUNDS]:
                     self._delete(digest)
 
@@ -50,6 +50,11 @@ class HeldFiles:
                 log.warning("lost a held model: %s", e)
                 self._delete(digest)
                 return None
+
+    def peek(self, digest: str) -> TensorFile:
+        """Return a file that this round has used, without keeping it for longer."""
+        with self._lock:
+            return self._opened[digest]
 
     def add(self, tree: Tree) -> TensorFile:
         """Write tensors, unless they are one of the files. Raises OSError."""

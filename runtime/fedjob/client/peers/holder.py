@@ -6,7 +6,7 @@ here, and the server learns its digest. The site's own configuration decides thi
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 
@@ -15,8 +15,8 @@ from ...errors import CodecError, OutOfRange, PeerFailed
 from ...model import ParamsType
 from ...model.cut import Cut
 from ...model.header import Header, read_header
-from ...model.held import MODEL, Held
-from ...model.task_kinds import OFFER, TRAIN
+from ...model.held import MODEL, SUBMITTED, Held
+from ...model.task_kinds import EVALUATE, OFFER, TRAIN
 from ...objects.chunks import CHUNK_BYTES
 from ...objects.tensor_file import TensorFile
 from ...tensors import model_buffers
@@ -26,24 +26,28 @@ from ...tensors.tree import Tree, from_encoder, with_layout
 from ...wire import wire_pb2 as wire
 from ...workflows import peers
 from ...workflows.aggregation import stepped
-from ...workflows.decentralized import holding
+from ...workflows.decentralized import holding, origin
+from ...workflows.decentralized.origin import Origin
 from ...workflows.validation import check_parts, check_range, largest_update
 from ..connection import JobOver, Take
 from ..messages import declined
 from .held_files import HeldFiles
+from .keyring import Keyring
 from .peer_downloads import PeerDownloads
 from .peer_link import Link
 from .site_peers import Line, SitePeers
+
+_AVERAGING = ("Swarm", "PeerCrossSiteEvaluation")  # the other workflows hand on the models of single sites
 
 
 class Holder:
     """Implements `peers.Holdings` for the workflow, and `messages.Source` and `submit` for the script."""
 
-    def __init__(self, line: Line, config: SiteConfig, link: Link | None) -> None:
+    def __init__(self, line: Line, config: SiteConfig, link: Link | None, keyring: Keyring) -> None:
         self._line, self._config, self._options = line, config, config.workflow["options"]
         self._files, way = HeldFiles(config.work / "held"), self._options["peers"]
         self._downloads = PeerDownloads(
-            self._files, link if way != "Relay" else None, relays=way != "Direct", admits=line.admits
+            self._files, link if way != "Relay" else None, keyring, line, relays=way != "Direct"
         )
         self._model: TensorFile | None = None  # as the script gets it
         self._of: wire.Task | None = None
@@ -60,12 +64,32 @@ class Holder:
 
     def hold(self, tree: Tree) -> Held:
         """See `Holdings.hold`."""
-        self._files.sync(file := self._files.add(tree))
+        return self._synced(self._files.add(self._unmarked(tree)))
+
+    def model(self, held: Held, peers: peers.SitePeers) -> Tree:
+        """See `Holdings.model`."""
+        return self._unmarked(self._downloads.get(held, peers))
+
+    def copy(self, held: Held, peers: peers.SitePeers) -> Held:
+        """See `Holdings.copy`."""
+        return self._synced(self._downloads.get(held, peers))
+
+    def _synced(self, file: TensorFile) -> Held:
+        self._files.sync(file)
         return Held(file.digest, file.size)
 
-    def model(self, held: Held, peers: peers.SitePeers) -> TensorFile:
-        """See `Holdings.model`."""
-        return self._downloads.get(held, peers)
+    def _unmarked(self, tree: Tree) -> Tree:
+        if tree.layout.origin:
+            raise PeerFailed(self._config.site, "NotAllowed", "the file is one site's update, and no model of a round")
+        return tree
+
+    def objection(self, updates: Mapping[str, Held], weights: Mapping[str, float], number: int) -> str:
+        """See `Holdings.objection`."""
+        files, workflow = {site: self._files.peek(held.digest) for site, held in updates.items()}, self._config.workflow
+        why = origin.objection(files, number, required=self._config.require_encryption)
+        if why or workflow["type"] not in _AVERAGING:
+            return why
+        return origin.objection_to_mean(files, weights, self._options["weighting"], workflow.get("quorum") or 1)
 
     def update(self, held: Held, master: Tree, peers: peers.SitePeers) -> Tree:
         """See `Holdings.update`."""
@@ -73,7 +97,7 @@ class Holder:
         if held.size > (most := largest_update(sent.layout)):
             raise PeerFailed(peers.me, "TooLarge", f"{held.size} bytes, expected at most {most} for this model")
         known = self._files.find(held.digest)
-        update = known or self.model(held, peers)
+        update = known or self._downloads.get(held, peers)
         if not known:
             self._files.expire(held.digest)
         why = check_parts(TRAIN, {"params": sent}, {"params": update}, params_type=kind)
@@ -94,8 +118,11 @@ class Holder:
             if not (held := named.get(self._config.site) or named.get(MODEL)):
                 raise CodecError("the task names no model")
             if self._model is None or self._of != task:  # the script asks for its task more than once
-                file = self.model(held, SitePeers(self._line, self._config, task.key))
-                form = wire_form(master_form(file), self._config.wire_dtype, exact_buffers=task.exact_buffers)
+                others = SitePeers(self._line, self._config, task.key)
+                master = master_form(self.model(held, others))
+                if task.key.kind == EVALUATE.name and SUBMITTED in named:
+                    master = self._submitted(named[SUBMITTED], master, others)
+                form = wire_form(master, self._config.wire_dtype, exact_buffers=task.exact_buffers)
                 self._model, self._of = self._files.add(form), task
         except (PeerFailed, CodecError, OutOfRange, JobOver) as e:
             self._line.submit(declined(task, str(e) or "the job has ended"), ())
@@ -110,6 +137,12 @@ class Holder:
             counted=task.counted,
             exact_buffers=task.exact_buffers,
         )
+
+    def _submitted(self, held: Held, master: Tree, others: SitePeers) -> Tree:
+        weights = self.update(held, master, others)
+        if not origin.is_submitted(self._files.peek(held.digest)):
+            raise PeerFailed(others.me, "NotAllowed", "the file is no model that a site has submitted")
+        return weights
 
     def cut(self) -> Cut:
         """Return `FLModel.cut` for the script's task."""
@@ -140,6 +173,11 @@ class Holder:
             tree: Tree | None = from_encoder(parts[0]) if parts else None
             if tree is not None and announce.key.kind == OFFER.name:
                 tree = model_buffers.marked(tree, self._config.buffers)
+            elif tree is not None:
+                key, config = announce.key, self._config
+                tree = origin.marked(
+                    tree, Origin(config.site, key.kind, key.round, header.num_examples, config.min_sites)
+                )
             file = self._files.add(tree) if tree is not None else None
             held = {MODEL: Held(file.digest, file.size)} if file else {}
             result.header = replace(header, base="", held=held, received=self._downloads.received()).to_json()

@@ -9,6 +9,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from typing import TypeVar
 
+from ...api.v1alpha1.job import SERVER_NAME
 from ...errors import CodecError, PeerFailed, StateError, TransportError
 from ...model.held import MODEL, Held
 from ...objects.chunks import Chunk
@@ -18,8 +19,13 @@ from ...wire.wire_pb2 import Packet
 from ...workflows.decentralized.holding import LOCATE, RELAY
 from ...workflows.decentralized.leader import LOST
 from ...workflows.peers import Message, SitePeers
+from ..outbound.purposes import Purpose
+from . import sealed_files
 from .held_files import HeldFiles
-from .peer_link import Address, Deliver, Link
+from .keyring import Keyring
+from .peer_link import Address, Deliver, Link, download
+from .sealed_files import Outgoing
+from .site_peers import Line
 
 T = TypeVar("T")
 _NO_WAY = "no direct connection, and spec.workflow.options.peers is Direct"
@@ -33,13 +39,10 @@ class PeerDownloads:
     """Gets files into `files`, and serves these.
 
     link: None if this site makes no direct connections. relays: whether files may pass through the server.
-    admits: returns whether data may come from a site, or go to it.
     """
 
-    def __init__(
-        self, files: HeldFiles, link: Link | None, *, relays: bool, admits: Callable[[str], bool] = lambda _: True
-    ) -> None:
-        self._files, self._link, self._relays, self._admits = files, link, relays, admits
+    def __init__(self, files: HeldFiles, link: Link | None, keyring: Keyring, line: Line, *, relays: bool) -> None:
+        self._files, self._link, self._keyring, self._line, self._relays = files, link, keyring, line, relays
         self._addresses: dict[str, Address] = {}
         self._relayed_until: dict[str, int] = {}  # a round, by site
         self._received, self._lock = Counter[tuple[str, bool]](), threading.Lock()
@@ -47,7 +50,7 @@ class PeerDownloads:
     def serve(self, peers: SitePeers, deliver: Deliver) -> None:
         """Answer other sites. A task that is not served is declined, whatever the server asks for."""
         link = self._link
-        address = link.listen(self._files.find, deliver) if link else {}
+        address = link.listen(self._outgoing, deliver) if link else {}
         peers.serve(
             LOCATE.name, lambda task, _: Message(task.kind, task.round, meta=link.signed(address) if link else {})
         )
@@ -71,7 +74,8 @@ class PeerDownloads:
                 if site == peers.me:
                     raise Gone("this site no longer has it")
                 self._check(site)
-                return self._direct(site, held, peers) or self._relayed(site, held, peers)
+                with self._keyring.reporting():
+                    return self._direct(site, held, peers) or self._relayed(site, held, peers)
             except PeerFailed as e:
                 failures.append(f"{site}: {e.reason}: {e.message}")
             except (TransportError, StateError, CodecError) as e:
@@ -98,7 +102,7 @@ class PeerDownloads:
 
     def _direct(self, site: str, held: Held, peers: SitePeers) -> TensorFile | None:
         def chunks(link: Link, address: Address) -> Iterator[Chunk]:
-            for chunk in link.download(address, held):
+            for chunk in download(link, address, held, self._keyring.pair(site)):
                 self._check(site)
                 yield chunk
 
@@ -106,7 +110,7 @@ class PeerDownloads:
         return file and self._count(site, file, False)
 
     def _check(self, site: str) -> None:
-        if not self._admits(site):
+        if not self._line.admits(site):
             raise PeerFailed(site, "PeerLost", "the hub has revoked the site")
 
     def _reach(self, site: str, peers: SitePeers, call: Callable[[Link, Address], T]) -> T | None:
@@ -139,20 +143,38 @@ class PeerDownloads:
         if not self._relays:
             raise TransportError(_NO_WAY)
         for _ in range(_TRIES):
+            challenge = sealed_files.challenge()
             try:
-                sent = peers.ask(site, Message(RELAY.name, peers.round, held={MODEL: held})).parts["file"]
+                task = Message(RELAY.name, peers.round, meta={"challenge": challenge}, held={MODEL: held})
+                sent = peers.ask(site, task).parts["file"]
             except Gone:
                 continue  # the server has restarted
             self._check(site)
+            if pair := self._keyring.pair(site):
+                chunks = sealed_files.opened(sent, sealed_files.opener(pair, held, challenge), site)
+                return self._count(site, self._files.receive(held.digest, chunks), True)
             if sent.layout.size != held.size or (file := self._files.add(sent)).digest != held.digest:
                 raise CodecError("it sent another file")
             return self._count(site, file, True)
         raise TransportError("the server lost the file")
 
     def _relay(self, task: Message, peers: SitePeers) -> Message:
-        if (file := self._files.find(task.held[MODEL].digest)) is None:
+        if task.sender == SERVER_NAME:
+            raise PeerFailed(peers.me, "NotAllowed", "only another site may ask for a held file")
+        if (file := self._outgoing(task.held[MODEL].digest, task.sender, str(task.meta.get("challenge", "")))) is None:
             raise PeerFailed(peers.me, LOST, "this site does not hold the file")
-        return Message(task.kind, task.round, {"file": file})
+        return Message(task.kind, task.round, {"file": file.tree()})
+
+    def _outgoing(self, digest: str, site: str, challenge: str) -> Outgoing | None:
+        """Return a file as a site gets it. Raises PeerFailed."""
+        if (file := self._files.find(digest)) is None:
+            return None
+        with self._keyring.reporting():
+            pair = self._keyring.pair(site) if challenge else None
+            if not challenge:
+                self._keyring.allow_plaintext(site)
+        self._line.release(Purpose.PEER_MODEL, site, self._files.round, digest, file.size)
+        return Outgoing(file, pair, challenge)
 
     def _count(self, site: str, file: TensorFile, relayed: bool) -> TensorFile:
         self.count(site, file.size, relayed)

@@ -19,18 +19,19 @@ from typing import Any, Protocol
 from ...config import SiteConfig, peer_host
 from ...errors import IdentityError, TransportError
 from ...model.held import Held
-from ...objects import chunks
-from ...objects.chunks import Chunk, ChunkTable
-from ...objects.tensor_file import TensorFile
+from ...objects.chunks import CHUNK_BYTES, Chunk, Range, digest
 from ...security import certificates
 from ...security.certificates import Credentials
 from ...security.spiffe import Identity
 from ...telemetry.counters import ClientCounters
+from ...tensors.dtypes import Bytes
 from ...wire import peer
+from ...wire.peer import Find
 from ...wire.wire_pb2 import Packet
+from . import sealed_files
+from .keyring import Pair
 
 Address = Mapping[str, Any]
-Find = Callable[[str], TensorFile | None]
 Deliver = Callable[[Packet], None]
 _CLAIM = "fedjob: this site listens under the CA\n"
 _LIFETIME = timedelta(days=3650)  # the key ends with its process
@@ -44,14 +45,44 @@ class Link(Protocol):
     def listen(self, find: Find, deliver: Deliver) -> Address:
         """Serve the files that `find` returns by digest, and take packets; return the address, as JSON values."""
 
-    def download(self, address: Address, held: Held) -> Iterator[Chunk]:
-        """Yield the chunks of a file of the site at an address. Raises TransportError, or Gone if it lacks the file."""
+    def download(self, address: Address, digest: str, wanted: Range, challenge: str) -> Iterator[Chunk]:
+        """Yield chunks of a file of the site at an address. Raises TransportError, or Gone if it lacks the file."""
 
     def signed(self, address: Address) -> Address:
         """Return this site's address with a proof that it is this site's, valid as long as its current certificate."""
 
     def post(self, site: str, address: Address, packets: Sequence[Packet]) -> None:
         """Deliver packets. Raises TransportError, before any is sent if the site has not signed the address."""
+
+
+def download(link: Link, address: Address, held: Held, pair: Pair | None) -> Iterator[Chunk]:
+    """Yield the chunks of a file in order. After an interruption it resumes, as long as each call brings a chunk.
+
+    pair: None for an unencrypted download. Raises TransportError or Untrusted.
+    """
+    at = 0
+    while at < held.size:
+        before, challenge = at, sealed_files.challenge() if pair else ""
+        opener = sealed_files.opener(pair, held, challenge) if pair else None
+        try:
+            for chunk in link.download(address, held.digest, Range(0, at, held.size), challenge):
+                data = opener.chunk(at // CHUNK_BYTES, chunk.data) if opener else _checked(chunk, at, held.size)
+                yield Chunk(0, at, b"", data)
+                at += len(data)
+        except TransportError:
+            if at == before:
+                raise
+        if at == before and opener:
+            raise opener.refusal("Truncated", at // CHUNK_BYTES, "and all later ones are missing")
+        if at == before:
+            raise TransportError(f"the site ended the file after {before} of {held.size} bytes")
+
+
+def _checked(chunk: Chunk, at: int, size_bytes: int) -> Bytes:
+    whole = at < size_bytes and (chunk.offset, len(chunk.data)) == (at, min(CHUNK_BYTES, size_bytes - at))
+    if not whole or digest(chunk.data) != chunk.digest:
+        raise TransportError(f"chunk at {at} arrived damaged")
+    return chunk.data
 
 
 class PeerLink:
@@ -89,24 +120,12 @@ class PeerLink:
         )
         return {"host": host, "port": self._server.port, "ca": own.ca_pem.decode()}
 
-    def download(self, address: Address, held: Held) -> Iterator[Chunk]:
-        """See `Link.download`. After an interruption it resumes, as long as each call brings a chunk."""
+    def download(self, address: Address, digest: str, wanted: Range, challenge: str) -> Iterator[Chunk]:
+        """See `Link.download`."""
         target, ca = _read(address)
-        table = ChunkTable(held.size)
-        while not table.complete:
-            before, wanted = table.held, chunks.missing_ranges([table])[0]
-            try:
-                for chunk in peer.fetch(target, replace(self._credentials(), ca_pem=ca), held.digest, wanted):
-                    self._counters.bytes_down += len(chunk.data)
-                    if (index := chunks.accept(table, chunk.offset, chunk.data, chunk.digest)) is None:
-                        raise TransportError(f"chunk at {chunk.offset} arrived damaged")
-                    table.put(index, chunk.digest)
-                    yield chunk
-            except TransportError:
-                if table.held == before:
-                    raise
-            if table.held == before:
-                raise TransportError(f"the site ended the file after {before} of {held.size} bytes")
+        for chunk in peer.fetch(target, replace(self._credentials(), ca_pem=ca), digest, wanted, challenge):
+            self._counters.bytes_down += len(chunk.data)
+            yield chunk
 
     def signed(self, address: Address) -> Address:
         """See `Link.signed`."""

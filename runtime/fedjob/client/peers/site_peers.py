@@ -11,9 +11,9 @@ import secrets
 import tempfile
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, field, replace
 from functools import partial
-from types import MappingProxyType
+from pathlib import Path
 from typing import Protocol, TypeVar
 
 from ...api.v1alpha1.job import SERVER_NAME
@@ -80,10 +80,40 @@ class Line(Messaging, Protocol):
         """See `Gate.release`."""
 
 
+@dataclass
+class Sent:
+    """A task that this site has sent. valid, refused: its results so far, the latter with their reasons."""
+
+    announce: wire.Announce
+    parts: Sequence[Encoder]
+    trees: Mapping[str, Tree]
+    valid: int = 0
+    refused: list[str] = field(default_factory=list)
+
+
+class Mail(Protocol):
+    """The encryption of a Custom workflow's messages between sites. Methods raise PeerFailed or CodecError."""
+
+    def task(self, task: wire.Task, trees: Mapping[str, Tree]) -> tuple[str, Mapping[str, Tree]]:
+        """Return the header and the parts of another site's task or note. trees: its parts as they came."""
+
+    def result(
+        self, found: wire.Relayed, trees: Mapping[str, Tree], asked: wire.Announce, parts: Sequence[Encoder]
+    ) -> tuple[str, Mapping[str, Tree]]:
+        """Return the header and the parts of a valid result. asked, parts: this site's task."""
+
+    def seal(self, tree: Encoder, receivers: Sequence[str], number: int) -> Tree:
+        """See `peers.SitePeers.seal`. number: of the round."""
+
+    def open(self, envelope: Tree, sender: str, number: int) -> Tree:
+        """See `peers.SitePeers.open`."""
+
+
 class SitePeers:
     """Implements `peers.SitePeers`.
 
     task: the one on which this site works; None outside of a task. received: returns `Header.received` for a result.
+    mail: None in built-in workflows, which encrypt the files and batches that sites exchange themselves.
     """
 
     def __init__(
@@ -92,7 +122,9 @@ class SitePeers:
         config: SiteConfig,
         task: wire.Key | None = None,
         received: Callable[[], Sequence[tuple[str, int, bool]]] = tuple,
+        mail: Mail | None = None,
     ) -> None:
+        self._mail = mail
         self._line, self._config, self._task, self._received = line, config, task, received
         self._sent = Counter[str]()
 
@@ -139,7 +171,17 @@ class SitePeers:
         note = self._line.wait_for(ready, timeout)
         if note is None:
             raise _over("the job is complete")
-        return self.message(note.key, note.key.sender.site or SERVER_NAME, note.parts, note.header)
+        return self._asked(note)
+
+    def seal(self, tree: Tree, to: str | Sequence[str]) -> Tree:
+        """See `peers.SitePeers.seal`."""
+        assert self._mail is not None
+        return self._mail.seal(to_encoder(tree), [to] if isinstance(to, str) else to, self.round)
+
+    def open(self, tree: Tree, sender: str, *, round: int | None = None) -> Tree:  # noqa: A002
+        """See `peers.SitePeers.open`."""
+        assert self._mail is not None
+        return self._mail.open(tree, sender, self.round if round is None else round)
 
     def serve(self, kind: str, handler: Handler) -> None:
         """See `peers.SitePeers.serve`."""
@@ -157,9 +199,9 @@ class SitePeers:
 
     def _carry_out(self, task: wire.Task, handler: Handler) -> tuple[wire.Announce, list[Encoder]]:
         """Return the result of a task, ready to submit; it is declined if the handler fails."""
-        peers = SitePeers(self._line, self._config, task.key)
+        peers = SitePeers(self._line, self._config, task.key, mail=self._mail)
         try:
-            asked = self.message(task.key, task.key.sender.site or SERVER_NAME, task.parts, task.header)
+            asked = self._asked(task)
             with scratch.using(partial(ScratchFile, self._config.work)):
                 result = handler(asked, peers)
             parts = {part: to_encoder(tree) for part, tree in result.parts.items()}
@@ -210,34 +252,21 @@ class SitePeers:
         if inbox.is_over(self._working()) or inbox.round > self._working().round:
             raise _over(f"{self._working().kind} is over for this site")
 
-    def message(
-        self,
-        key: wire.Key,
-        sender: str,
-        parts: Sequence[wire.Part],
-        header: str,
-        sent: Mapping[str, Tree] = MappingProxyType({}),
-    ) -> Message:
-        """Return a message that has arrived, with its tensors in files. Raises CodecError if it is damaged.
+    def answered(self, found: wire.Relayed, task: Sent) -> Message:
+        """Return a result that has arrived. Raises CodecError if it is damaged, PeerFailed if it is refused."""
+        header, trees = found.header, self._trees(found.parts)
+        if self._mail:
+            header, trees = self._mail.result(found, trees, task.announce, task.parts)
+        return _message(found.key, found.site, header, trees, task.trees)
 
-        sent: parts of the task whose result this is. A workflow sees weights, even if their difference has travelled.
-        """
-        told = read_header(header) if header else Header()
-        if not isinstance(told, Header):
-            raise CodecError(f"{key.kind} from {sender}: {told}")
-        trees = {part.name: self._tree(part) for part in parts}
-        if told.params_type == ParamsType.DIFF and "params" in trees:
-            trees["params"] = stepped(sent["params"], trees["params"])
-        return Message(key.kind, key.round, trees, sender, told.num_examples, told.metrics, told.meta, told.held)
+    def _asked(self, task: wire.Task) -> Message:
+        header, trees = task.header, self._trees(task.parts)
+        if self._mail and task.key.HasField("sender"):
+            header, trees = self._mail.task(task, trees)
+        return _message(task.key, task.key.sender.site or SERVER_NAME, header, trees, {})
 
-    def _tree(self, part: wire.Part) -> Tree:
-        """Return the tensors of a part: in memory if they came with the message, else in a file without a name."""
-        if part.data:
-            return from_bytes(enclosed(part))
-        self._config.work.mkdir(parents=True, exist_ok=True)
-        file = tempfile.TemporaryFile(dir=self._config.work)  # noqa: SIM115 - closed when its tensors are dropped
-        self._line.fetch(part, lambda offset, data: write_at(file.fileno(), data, offset))
-        return from_reader(lambda start, size: read_at(file.fileno(), size, start))
+    def _trees(self, parts: Sequence[wire.Part]) -> Mapping[str, Tree]:
+        return {part.name: received_tree(self._line, part, self._config.work) for part in parts}
 
     def _working(self) -> wire.Key:
         if self._task is None:
@@ -250,7 +279,7 @@ class SiteAnswers:
 
     def __init__(self, peers: SitePeers, line: Line) -> None:
         self._peers, self._line = peers, line
-        self._open: dict[Name, tuple[wire.Announce, Sequence[Encoder], Mapping[str, Tree]]] = {}
+        self._open: dict[Name, Sent] = {}
         self._given: set[tuple[Name, str]] = set()
         self._stream = 0  # the control stream on which the results come
 
@@ -264,17 +293,35 @@ class SiteAnswers:
             for found in self._wait():
                 key = name(found.key)
                 self._given.add((key, found.site))
-                if found.site:
-                    return self._peers.message(found.key, found.site, found.parts, found.header, self._open[key][2])
-                del self._open[key]
-                if found.reason:
-                    raise PeerFailed(f"{found.key.kind} of {self._peers.me}", found.reason, found.message)
+                if not found.site:
+                    self._close(self._open.pop(key), found)
+                elif result := self._result(self._open[key], found):
+                    return result
         raise StopIteration
+
+    def _result(self, task: Sent, found: wire.Relayed) -> Message | None:
+        try:
+            result = self._peers.answered(found, task)
+        except PeerFailed as e:  # an encrypted result, which the server has counted unread
+            log.warning("%s: refused %s", found.key.kind, e)
+            task.refused.append(str(e))
+            return None
+        task.valid += 1
+        return result
+
+    def _close(self, task: Sent, found: wire.Relayed) -> None:
+        who, quorum = f"{found.key.kind} of {self._peers.me}", task.announce.rule.quorum
+        if found.reason:
+            raise PeerFailed(who, found.reason, found.message)
+        if task.refused and task.valid < quorum:
+            raise PeerFailed(
+                who, "QuorumNotMet", f"{quorum} results needed, got {task.valid} ({'; '.join(task.refused)})"
+            )
 
     def __del__(self) -> None:
         """End what is open."""
-        for announce, _, _ in self._open.values():
-            self._line.tell(wire.Upward(done=announce.key))
+        for task in self._open.values():
+            self._line.tell(wire.Upward(done=task.announce.key))
 
     def all(self) -> list[Message]:
         """See `peers.Answers.all`."""
@@ -289,7 +336,7 @@ class SiteAnswers:
         self._stream = self._stream or self._line.wait_for(lambda inbox: inbox.stream) or 0
         announce, parts = self._peers.announcement(task, rule)
         self._peers.submit(announce, parts)
-        self._open[name(announce.key)] = announce, parts, task.parts
+        self._open[name(announce.key)] = Sent(announce, parts, task.parts)
 
     def _wait(self) -> Sequence[wire.Relayed]:
         """Return the next results. Sends the tasks again on a new control stream: the server may have lost them."""
@@ -303,10 +350,33 @@ class SiteAnswers:
         if found is None:
             raise _over("the job is complete")
         if found[0] != self._stream:
-            for announce, parts, _ in self._open.values():
-                self._peers.submit(announce, parts)
+            for task in self._open.values():
+                self._peers.submit(task.announce, task.parts)
         self._stream = found[0]
         return found[1]
+
+
+def received_tree(line: Messaging, part: wire.Part, folder: Path) -> Tree:
+    """Return the tensors of a part: in memory if they came with the message, else in a file without a name."""
+    if part.data:
+        return from_bytes(enclosed(part))
+    folder.mkdir(parents=True, exist_ok=True)
+    file = tempfile.TemporaryFile(dir=folder)  # noqa: SIM115 - closed when its tensors are dropped
+    line.fetch(part, lambda offset, data: write_at(file.fileno(), data, offset))
+    return from_reader(lambda start, size: read_at(file.fileno(), size, start))
+
+
+def _message(key: wire.Key, sender: str, header: str, parts: Mapping[str, Tree], sent: Mapping[str, Tree]) -> Message:
+    """Return a message that has arrived. Raises CodecError if it is damaged.
+
+    sent: parts of the task whose result this is. A workflow sees weights, even if their difference has travelled.
+    """
+    told, trees = read_header(header) if header else Header(), dict(parts)
+    if not isinstance(told, Header):
+        raise CodecError(f"{key.kind} from {sender}: {told}")
+    if told.params_type == ParamsType.DIFF and "params" in trees:
+        trees["params"] = stepped(sent["params"], trees["params"])
+    return Message(key.kind, key.round, trees, sender, told.num_examples, told.metrics, told.meta, told.held)
 
 
 def _listed(parts: Mapping[str, Encoder]) -> list[wire.Part]:

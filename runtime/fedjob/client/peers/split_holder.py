@@ -15,6 +15,7 @@ from ...workflows.decentralized.lockstep import INTERRUPTED, ROLL_CALL
 from ..messages import declined, task_meta
 from .crossing import Crossing
 from .holder import Holder
+from .keyring import Keyring
 from .peer_link import Link
 from .site_peers import Line, SitePeers
 
@@ -22,10 +23,11 @@ from .site_peers import Line, SitePeers
 class SplitHolder(Holder):
     """See `workflows.lockstep`. Raises ConfigError for filters: a site's policy may rely on them, whatever a hub checks."""
 
-    def __init__(self, line: Line, config: SiteConfig, link: Link | None) -> None:
+    def __init__(self, line: Line, config: SiteConfig, link: Link | None, keyring: Keyring) -> None:
         if config.filters:
             raise ConfigError("spec.model.exchange.filters: the activations of Split would bypass them; remove them")
-        super().__init__(line, config, link)
+        super().__init__(line, config, link, keyring)
+        self._keyring = keyring
         self._process, self._key = uuid.uuid4().hex, wire.Key()
         self._crossing: Crossing | None = None  # of the task with this key
 
@@ -41,7 +43,7 @@ class SplitHolder(Holder):
         if task.key != self._key:
             ours = task_meta(task).get("process") == self._process
             self._key = task.key
-            self._crossing = Crossing(self._line, self._config, task, self._downloads) if ours else None
+            self._crossing = Crossing(self._line, self._config, task, self._downloads, self._keyring) if ours else None
         if self._crossing and not self._crossing.over:
             return super().with_model(task)
         self._line.submit(declined(task, f"{self._config.site}: {INTERRUPTED}: the site has restarted"), ())

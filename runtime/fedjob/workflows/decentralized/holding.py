@@ -170,7 +170,7 @@ def _copy(files: Holdings, task: Message, peers: SitePeers) -> Message:
     held = {}
     for name, wanted in task.held.items():
         try:
-            held[name] = files.hold(files.model(wanted, peers))
+            held[name] = files.copy(wanted, peers)
         except PeerFailed:
             continue  # the server asks another site
     return Message(task.kind, task.round, held=held)

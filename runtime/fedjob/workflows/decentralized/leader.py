@@ -73,7 +73,10 @@ def _lead(files: Holdings, task: Message, peers: SitePeers) -> Message:
             valid[site] = files.update(task.held[site], master, peers)
         except PeerFailed as e:
             refused[site] = one_line(f"{e.reason}: {e.message}", SENTENCE.value)
-    if not valid:
+    why = files.objection({site: task.held[site] for site in valid}, task.meta, task.round)
+    if why and not refused:
+        raise PeerFailed(peers.me, "NotAllowed", why)
+    if why or not valid:
         return Message(task.kind, task.round, meta=refused)
     mean = weighted_mean(list(valid.values()), normalized([task.meta[site] for site in valid]))
     finite.watch(mean, master, f"the mean at {peers.me}")

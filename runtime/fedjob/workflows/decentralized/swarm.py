@@ -11,6 +11,7 @@ from dataclasses import replace
 from functools import partial
 
 from ...api.result import Absence
+from ...api.v1alpha1.workflows.cross_site import PeerCrossSiteEvaluation
 from ...api.v1alpha1.workflows.swarm import Swarm
 from ...errors import JobFailed
 from ...model.held import MODEL, Held
@@ -24,21 +25,28 @@ from .holding import State, by_site, replicated
 
 TASK_KINDS = holding.task_kinds(leader.LEAD)
 start, gather, holder = holding.start, holding.gather, leader.holder
+Averaging = Swarm | PeerCrossSiteEvaluation
 _TURNS = 3  # of each site as the leader of one round
 
 
 def server(peers: ServerPeers, s: State, w: Swarm) -> Iterator[State]:
     """Yield a State after each round, and after the final evaluation if any."""
+    for s in rounds(peers, s, w):  # noqa: B020
+        yield s
+    yield from holding.ending(peers, s, w, gather(peers, s, w, s.round))
+
+
+def rounds(peers: ServerPeers, s: State, w: Averaging) -> Iterator[State]:
+    """Yield a State after each round."""
     for t in range(s.round, w.rounds):
         chosen = sample(peers.clients, w.clients_per_round, w.seed, t)
         train = Message(TRAIN.name, t, held=holding.at_sites(peers, s, w))
         updates = by_site(peers.ask_all(chosen, train, quorum=w.quorum or 1, close=w.close).all())
         s = State(t + 1, {MODEL: _mean(peers, w, train, updates)})
         yield (s := gather(peers, s, w, t) if peers.pausing else s)
-    yield from holding.ending(peers, s, w, gather(peers, s, w, s.round))
 
 
-def _mean(peers: ServerPeers, w: Swarm, train: Message, updates: dict[str, Message]) -> Held:
+def _mean(peers: ServerPeers, w: Averaging, train: Message, updates: dict[str, Message]) -> Held:
     """Elect leaders until enough sites hold the mean of the updates. Raises JobFailed."""
     t, by = train.round, aggregation.WEIGHTINGS[w.options.weighting]
     ranked, model = rank(list(updates), w.seed, t), train.held[MODEL].at(*train.held[MODEL].holders, *updates)

@@ -7,7 +7,7 @@ from typing import Annotated
 
 from ..workflow import BY_TYPE
 from .centered_clipping import CenteredClipping
-from .cross_site import CrossSiteEvaluation
+from .cross_site import CrossSiteEvaluation, PeerCrossSiteEvaluation
 from .custom import Custom
 from .cyclic import Cyclic, PeerCyclic
 from .ditto import Ditto
@@ -33,6 +33,7 @@ AnyWorkflow = Annotated[
     FedAvg
     | FedBuff
     | CrossSiteEvaluation
+    | PeerCrossSiteEvaluation
     | Cyclic
     | PeerCyclic
     | Swarm

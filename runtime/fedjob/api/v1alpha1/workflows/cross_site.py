@@ -9,6 +9,8 @@ from fedjob.api.limits import MATRIX_SITES
 from fedjob.api.v1alpha1.fields import Broken
 from fedjob.api.v1alpha1.workflow import Workflow
 from fedjob.api.v1alpha1.workflows.fedavg import FedAvgOptions
+from fedjob.api.v1alpha1.workflows.peer import PeerWorkflow
+from fedjob.api.v1alpha1.workflows.swarm import SwarmOptions
 
 
 class CrossSiteOptions(FedAvgOptions):
@@ -31,10 +33,45 @@ class CrossSiteEvaluation(Workflow):
     options: CrossSiteOptions = Field(default_factory=CrossSiteOptions, description="Options of the workflow.")
 
     def _broken_rules(self) -> Iterator[Broken]:
-        if self.rounds == 0 and (self.stop_when or self.clients_per_round or self.close == "Quorum"):
-            yield Broken(("rounds",), 0, "at least 1, or none of stopWhen, clientsPerRound and close")
+        return _broken_rounds(self)
 
     def broken_site_rules(self, sites: Sequence[str]) -> Iterator[Broken]:
         """See `Workflow.broken_site_rules`."""
-        if len(sites) > MATRIX_SITES.value:
-            yield Broken(("type",), self.type, f"another workflow, or at most {MATRIX_SITES.value} sites")
+        return _broken_sites(self, sites)
+
+
+class PeerCrossSiteOptions(SwarmOptions):
+    """Options of the rounds before a cross-site evaluation between sites, and of its transfers."""
+
+    evaluate: bool = Field(default=True, description="Always true: the final model is a row of the matrix.")
+
+    def _broken_rules(self) -> Iterator[Broken]:
+        if not self.evaluate:
+            yield Broken(("evaluate",), False, "true; to train without an evaluation, use the type Swarm")
+
+
+class PeerCrossSiteEvaluation(PeerWorkflow):
+    """Rounds of Swarm, if any; then every site scores the model of every site. The server gets only the scores."""
+
+    type: Literal["PeerCrossSiteEvaluation"] = Field(
+        default="PeerCrossSiteEvaluation", description="Algorithm of the workflow."
+    )
+    rounds: int = Field(ge=0, le=100_000, description="Number of rounds of Swarm before the evaluation.")
+    options: PeerCrossSiteOptions = Field(default_factory=PeerCrossSiteOptions, description="Options of the workflow.")
+
+    def _broken_rules(self) -> Iterator[Broken]:
+        return _broken_rounds(self)
+
+    def broken_site_rules(self, sites: Sequence[str]) -> Iterator[Broken]:
+        """See `Workflow.broken_site_rules`."""
+        return _broken_sites(self, sites)
+
+
+def _broken_rounds(workflow: Workflow) -> Iterator[Broken]:
+    if workflow.rounds == 0 and (workflow.stop_when or workflow.clients_per_round or workflow.close == "Quorum"):
+        yield Broken(("rounds",), 0, "at least 1, or none of stopWhen, clientsPerRound and close")
+
+
+def _broken_sites(workflow: Workflow, sites: Sequence[str]) -> Iterator[Broken]:
+    if len(sites) > MATRIX_SITES.value:
+        yield Broken(("type",), workflow.type, f"another workflow, or at most {MATRIX_SITES.value} sites")

@@ -17,7 +17,7 @@ class PeerOptions(Options):
     peers: Literal["Auto", "Direct", "Relay"] = Field(
         default="Auto",
         description="How tensors travel between sites. Direct: never through the server. Relay: always through the "
-        "server, which can read them; no site listens. Auto: directly where sites reach each other.",
+        "server, encrypted end to end; no site listens. Auto: directly where sites reach each other.",
     )
     replicas: int = Field(
         default=2, ge=1, le=8, description="Number of sites that hold each model before the job relies on it."

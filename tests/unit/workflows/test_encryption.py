@@ -1,0 +1,301 @@
+"""End-to-end encryption between live sites, against a server that reads, tampers and asks for too much."""
+
+from dataclasses import replace
+
+import numpy as np
+import pytest
+from cryptography.hazmat.primitives.asymmetric import ec
+
+from fedjob import FLModel, JobFailed, testing
+from fedjob.api import FedAvg, Gossip, PeerCrossSiteEvaluation, PeerCyclic, Swarm
+from fedjob.api.v1alpha1.privacy import PeerKey
+from fedjob.client.peers import sealed_files
+from fedjob.client.peers.held_files import HeldFiles
+from fedjob.client.peers.keyring import Pair
+from fedjob.errors import PeerFailed, StateError
+from fedjob.model.held import MODEL, SUBMITTED
+from fedjob.rounds.key_cards import KeyCards
+from fedjob.security import cards
+from fedjob.security.sealing import RECORD_BYTES
+from fedjob.tensors.tree import in_memory, with_layout
+from fedjob.workflows import WORKFLOWS
+from fedjob.workflows.decentralized import holding, leader
+from fedjob.workflows.decentralized.holding import by_site
+from fedjob.workflows.peers import Message
+from harness.drifting import START, THREE
+
+from .. import conftest
+
+pytestmark = pytest.mark.security
+SECRET = np.frombuffer(b"MRN-4711" * 4, np.float32)
+LARGE = {"w": np.zeros(600_000, np.float32), "steps": np.int64(0)}
+
+
+def job(kind=Swarm, rounds=1, quorum=None, **options):
+    return kind.model_validate({"rounds": rounds, "quorum": quorum, "options": {"peers": "Relay", **options}})
+
+
+def secretive(own):
+    def script(model):
+        seen = model.params is not None and model.params["w"][0] == SECRET[0]
+        return FLModel(params={"w": np.append(SECRET, np.float32(own))}, metrics={"w": float(seen)})
+
+    return script
+
+
+def configure(monkeypatch, sites="abc", **fields):
+    made = testing._site_config
+    monkeypatch.setattr(
+        testing, "_site_config", lambda c, s: made(c, s).model_copy(update=fields if s in sites else {})
+    )
+
+
+def withhold_cards(monkeypatch, *sites):
+    """Let the server say that these sites cannot encrypt, and tell them the same of all others."""
+    connect = KeyCards.connect
+
+    def lying(self, site, introduction, push, expected):
+        def told(event):
+            if site in sites or event.key_card.site in sites:
+                event.key_card.introduction = b""
+            push(event)
+
+        connect(self, site, introduction, told, expected)
+
+    monkeypatch.setattr(KeyCards, "connect", lying)
+
+
+@pytest.fixture
+def uploads(monkeypatch):
+    """All bytes that sites give the server."""
+    seen, submit = bytearray(), testing.Site.submit
+
+    def tap(site, announce, parts):
+        seen.extend(b"".join([announce.SerializeToString(), *(part.read(0, part.layout.size) for part in parts)]))
+        return submit(site, announce, parts)
+
+    monkeypatch.setattr(testing.Site, "submit", tap)
+    return seen
+
+
+@pytest.mark.parametrize("encrypted", [True, False])
+@pytest.mark.parametrize("kind", [Swarm, Gossip, PeerCyclic, PeerCrossSiteEvaluation])
+def test_the_server_reads_a_relayed_model_only_after_a_recorded_fallback(kind, encrypted, uploads, monkeypatch):
+    if not encrypted:
+        withhold_cards(monkeypatch, "a")
+    start, sites = {"w": np.zeros(len(SECRET) + 1, np.float32)}, {"a": secretive(1), "b": secretive(2)}
+    result = testing.run(job(kind, publish=False, evaluate=True), start, sites)
+    assert result.history[-1].metrics == {"w": 1.0}
+    assert (SECRET.tobytes() not in uploads) == encrypted
+    assert [(w.reason, w.sites) for w in result.warnings] == ([] if encrypted else [("NotEncrypted", ("a", "b"))])
+
+
+@pytest.mark.parametrize("peers", ["Relay", "Direct"])
+def test_a_site_that_requires_encryption_neither_gives_nor_takes_plaintext(peers, uploads, monkeypatch, caplog):
+    def marked(model):
+        return FLModel(params={**model.params, "w": SECRET[:5]})
+
+    configure(monkeypatch, "a", require_encryption=True)
+    withhold_cards(monkeypatch, "a")
+    with pytest.raises(JobFailed, match="QuorumNotMet"):
+        testing.run(job(peers=peers, quorum=2), START, {"a": marked, "b": THREE["b"]})
+    assert SECRET[:5].tobytes() not in uploads
+    assert "site a: EncryptionRequired: refused b" in caplog.text
+
+
+def flipped(record):
+    return record[:-1] + bytes([record[-1] ^ 1])
+
+
+@pytest.mark.parametrize("peers", ["Relay", "Direct"])
+@pytest.mark.parametrize("reason", ["Altered", "Reordered", "Truncated", "Replayed", "Misaddressed"])
+def test_a_tampered_file_is_refused_by_name_and_another_holder_asked(reason, peers, monkeypatch):
+    class Tampered(sealed_files.Outgoing):
+        """The first download of a round, as its receiver gets it."""
+
+        def __init__(self, file, pair, challenge):
+            self.wrong = reason if not done and file.layout.origin == "" else ""
+            done.extend(self.wrong)
+            if self.wrong == "Misaddressed":
+                pair = replace(pair, other=pair.own)
+            super().__init__(file, pair, "an earlier one" if self.wrong == "Replayed" else challenge)
+
+        def chunk(self, index):
+            found = super().chunk({0: 1, 1: 0}.get(index, index) if self.wrong == "Reordered" else index)
+            if self.wrong == "Truncated" and peers == "Direct" and index == 2:
+                return replace(found, data=found.data[:-1])
+            return replace(found, data=flipped(found.data)) if self.wrong == "Altered" and index == 1 else found
+
+        def tree(self):
+            whole = super().tree()
+            spec = replace(whole.layout.specs[0], shape=(2 * RECORD_BYTES,), stop=2 * RECORD_BYTES)
+            return with_layout(whole, replace(whole.layout, specs=(spec,))) if self.wrong == "Truncated" else whole
+
+    done = []
+    monkeypatch.setattr("fedjob.client.peers.peer_downloads.Outgoing", Tampered)
+    result = testing.run(job(peers=peers), LARGE, THREE)
+    assert [w.reason for w in result.warnings] == [reason]
+    assert result.file == testing.run(FedAvg(rounds=1), LARGE, THREE).file
+
+
+def test_a_file_that_has_changed_on_disk_is_not_sealed_under_the_same_nonce(tmp_path):
+    file, card = HeldFiles(tmp_path).add(in_memory(START)), cards.unsigned("a", "job", bytes(32))
+    outgoing = sealed_files.Outgoing(file, Pair(bytes(32), card, card), "challenge")
+    assert outgoing.chunk(0) == outgoing.chunk(0)
+    file.path.write_bytes(flipped(file.path.read_bytes()))
+    with pytest.raises(StateError, match="altered"):
+        outgoing.chunk(0)
+
+
+# ----------------------------------------------------------------------------------------------------------- pins
+
+SITE_KEYS = {site: ec.generate_private_key(ec.SECP256R1()) for site in ("a", "b", "hub")}
+
+
+def over_wire(tmp_path, monkeypatch, *, pinned, signer="b", terms="same", site="b"):
+    """Run a relayed Swarm with real certificates. Site b is whoever has the job's certificate for that name."""
+    made = conftest.site_config
+
+    def site_config(address, authority, name, *rest):
+        config, private = made(address, authority, name, *rest), name.encode() * 32
+        card = cards.unsigned(name, config.uid, private)
+        if name == "a" or signer:
+            card = cards.signed(card, *(("same", SITE_KEYS["a"]) if name == "a" else (terms, SITE_KEYS[signer])))
+        (config.tls / cards.KEY_FILE).write_bytes(private)
+        (config.tls / cards.CARD_FILE).write_text(card.to_json())
+        pins = [PeerKey(site=site, fingerprint=cards.fingerprint(SITE_KEYS["b"].public_key()))]
+        update = {"peer_keys": tuple(pins), "require_encryption": True} if pinned and name == "a" else {}
+        return config.model_copy(update=update)
+
+    monkeypatch.setattr(conftest, "site_config", site_config)
+    return conftest.run_over_wire(tmp_path, job(quorum=2), START, {name: THREE[name] for name in "ab"})
+
+
+def test_pinned_sites_train_together(tmp_path, monkeypatch):
+    assert over_wire(tmp_path, monkeypatch, pinned=True).history[0].contributors == ("a", "b")
+
+
+def test_without_pins_the_hub_can_swap_a_key(tmp_path, monkeypatch):
+    assert over_wire(tmp_path, monkeypatch, pinned=False, signer="hub").history[0].contributors == ("a", "b")
+
+
+@pytest.mark.parametrize(
+    ("wrong", "says"),
+    [
+        ({"signer": "hub"}, "is not pinned"),
+        ({"site": "c"}, "is not pinned"),
+        ({"signer": ""}, "no site key has signed"),
+        ({"terms": "other code"}, "other sites, code or settings"),
+    ],
+)
+def test_a_hub_that_swaps_a_key_is_refused_under_pins(wrong, says, tmp_path, monkeypatch, caplog):
+    with pytest.raises(JobFailed, match="QuorumNotMet"):
+        over_wire(tmp_path, monkeypatch, pinned=True, **wrong)
+    assert any("site a: UntrustedKey: refused b" in line and says in line for line in caplog.messages)
+    assert not [file for file in (tmp_path / "work-b" / "held").iterdir() if b'[\\"a\\", \\"Train' in file.read_bytes()]
+
+
+def test_a_server_cannot_swap_a_key_without_the_hubs_authority(tmp_path, monkeypatch, caplog):
+    connect = KeyCards.connect
+
+    def swapping(self, site, introduction, *rest):
+        own = cards.unsigned(site, conftest.UID, site.encode() * 32).key.encode()
+        connect(self, site, introduction.replace(own, cards.unsigned(site, "", bytes(32)).key.encode()), *rest)
+
+    monkeypatch.setattr(KeyCards, "connect", swapping)
+    with pytest.raises(JobFailed, match="QuorumNotMet"):
+        over_wire(tmp_path, monkeypatch, pinned=False)
+    assert "its key card is not signed with its certificate" in caplog.text
+
+
+# ------------------------------------------------------------------------------------ a server that asks for updates
+
+
+def collect(peers, held, site="a"):
+    return peers.ask(site, Message("Collect", 0, held={MODEL: held})).parts["params"]
+
+
+def from_a_replica(peers, model, updates):
+    return collect(peers, holding.replicated(peers, 0, updates["a"].held, "ab", 2)[MODEL], "b")
+
+
+def as_a_relay(peers, model, updates):
+    return peers.ask("a", Message("Relay", 0, held=updates["a"].held)).parts["file"]
+
+
+def led(peers, task):
+    return collect(peers, peers.ask("b", task).held[MODEL], "b")
+
+
+def three_times(peers, model, updates):
+    return led(peers, leader.Lead(model, [replace(updates["a"], sender=site) for site in "abc"], lambda _: 10.0))
+
+
+def with_seeded_updates(peers, model, updates):
+    fake = {MODEL: holding.seeded(peers, 0, in_memory(START), "b")}
+    made_up = [replace(updates[site], held=fake) for site in "bc"]
+    return led(peers, leader.Lead(model, [updates["a"], *made_up], lambda u: u.num_examples))
+
+
+def as_the_base(peers, model, updates):
+    return led(peers, leader.Lead(updates["a"].held[MODEL], list(updates.values()), lambda u: u.num_examples))
+
+
+def alone(peers, model, updates):
+    return led(peers, leader.Lead(model, [updates["a"]], lambda u: u.num_examples))
+
+
+def by_weights(peers, model, updates):
+    return led(peers, leader.Lead(model, list(updates.values()), lambda u: 1.0 if u.sender == "a" else 1e-30))
+
+
+def as_submitted(peers, model, updates):
+    return peers.ask("b", Message("Evaluate", 0, held={MODEL: model, SUBMITTED: updates["a"].held[MODEL]}))
+
+
+def attack(monkeypatch, workflow, attempt):
+    def server(peers, s, w):
+        model = holding.at_sites(peers, s, w)
+        attempt(peers, model[MODEL], by_site(peers.ask_all(peers.clients, Message("Train", 0, held=model)).all()))
+        pytest.fail("the server has got the update")
+
+    monkeypatch.setitem(WORKFLOWS, "Swarm", replace(WORKFLOWS["Swarm"], server=server))
+    testing.run(workflow, START, THREE)
+
+
+@pytest.mark.parametrize(
+    ("attempt", "says"),
+    [
+        (lambda peers, _, updates: collect(peers, updates["a"].held[MODEL]), "one site's update"),
+        (from_a_replica, "one site's update"),
+        (as_the_base, "one site's update"),
+        (as_a_relay, "only another site"),
+        (alone, "a allows no mean of fewer than 3 sites"),
+        (three_times, "the file for b is not its update"),
+        (with_seeded_updates, "a allows no mean of fewer than 3 sites"),
+        (by_weights, "the server gives a the weight 1.0, expected 10.0"),
+        (as_submitted, "no model that a site has submitted"),
+    ],
+)
+def test_a_server_gets_no_single_update_from_a_swarm(attempt, says, monkeypatch):
+    configure(monkeypatch, "a", min_sites=3)
+    with pytest.raises(PeerFailed, match=says):
+        attack(monkeypatch, job(), attempt)
+
+
+def test_a_leader_keeps_to_the_quorum_of_the_job(monkeypatch):
+    with pytest.raises(PeerFailed, match="expected the quorum of 2"):
+        attack(monkeypatch, job(quorum=2), alone)
+
+
+def test_under_required_encryption_a_leader_takes_no_file_of_the_server_for_an_update(monkeypatch):
+    configure(monkeypatch, "b", require_encryption=True)
+    with pytest.raises(PeerFailed, match="the file for b is not its update"):
+        attack(monkeypatch, job(), with_seeded_updates)
+
+
+def test_a_server_cannot_seed_a_file_with_an_origin(monkeypatch):
+    forged = in_memory(START)
+    forged = with_layout(forged, replace(forged.layout, origin='["b", "Train", 0, 20.0, 1]'))
+    with pytest.raises(JobFailed, match="one site's update"):
+        attack(monkeypatch, job(), lambda peers, *_: holding.seeded(peers, 0, forged, "b"))
