@@ -170,7 +170,7 @@ def test_a_leader_names_the_reason_of_a_refusal_but_not_the_tensor(job, withhold
 def test_a_tensor_name_that_the_server_would_quote_stays(job):
     job.settings["a"] = {"withhold_words": True}
     with pytest.raises(LocalProtocolError, match=f"the received model lacks: {SECRET}"):
-        testing.run(workflow("FedAvg", 1), START, {"a": lambda got: FLModel(params={SECRET: np.ones(1)})})
+        testing.run(workflow("FedAvg", 1), START, {"a": lambda _: FLModel(params={SECRET: np.ones(1)})})
     assert not job.leaked()
 
 
