@@ -44,7 +44,8 @@ policy:
   metrics: {}
   # Sites of this cluster with which clients of the same job may connect directly (namespaces). Empty: none.
   peers: {}
-  # Rules, tried in order; `kubectl explain sitepolicy.spec.rules` describes their fields.
+  # Rules, tried in order; `kubectl explain sitepolicy.spec.rules` describes their fields. The issuers of
+  # tokens that they can require go beside them, in `issuers`.
   rules: []
 
 # Datasets of the site: name (as jobs refer to it), claim (a PersistentVolumeClaim in this namespace),

@@ -75,7 +75,8 @@ rbac:
   # name it knows. Null: false; with the compatibility version 0.1, true unless the two lists above name a namespace.
   clusterWide: null
   # Install ValidatingAdmissionPolicies that limit what the operator may write where RBAC cannot: names,
-  # labels, owners, types of Secrets, and the pods of Jobs. Requires `rbac.create`.
+  # labels, owners, types of Secrets, and the pods of Jobs. Another one ties a job's `spec.submitter` to the
+  # user who writes it; without it, sites are told no submitter. Requires `rbac.create`.
   admission: true
   # Extend the cluster's default roles: view reads fedjob's resources, edit manages jobs, admin manages site
   # policies and approvals. Also lets every authenticated user read the operator's Lease, by which `fedjob

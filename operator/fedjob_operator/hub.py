@@ -27,6 +27,7 @@ from .hub_api.series import site_series
 from .hub_api.server import Endpoint
 from .hub_api.sites import SiteApi
 from .kube.deleted_namespaces import DeletedNamespaces
+from .kube.submitters import Submitters
 from .replica import Program, Replica
 from .resources.observed import Raw, SiteJob
 from .resources.plan import Issue, Manifest
@@ -70,8 +71,9 @@ def program(replica: Replica, ports: Ports) -> Program:
         await rotation.find()  # the CA that this replica read before may be outdated
         sites.begin()
 
+    submitters = Submitters(replica.cluster, settings.submitter_policy)
     controllers: Controllers = {
-        HUB: Controller(store.job, federatedjob.desired_state, orphans.sweep_of),
+        HUB: Controller(store.job, federatedjob.desired_state, orphans.sweep_of, submitters.added_to),
         SITE: Controller(store.site_job, sitejob.desired_state),
     }
     return Program(

@@ -97,6 +97,9 @@ DISRUPTION_BUDGET = Kind("PodDisruptionBudget", "policy", "v1", "poddisruptionbu
 NETWORK_POLICY = Kind("NetworkPolicy", "networking.k8s.io", "v1", "networkpolicies")
 EVENT = Kind("Event", "", "v1", "events")
 NAMESPACE = Kind("Namespace", "", "v1", "namespaces")
+_ADMISSION: Final = "admissionregistration.k8s.io"
+ADMISSION_POLICY = Kind("ValidatingAdmissionPolicy", _ADMISSION, "v1", "validatingadmissionpolicies")
+ADMISSION_BINDING = Kind("ValidatingAdmissionPolicyBinding", _ADMISSION, "v1", "validatingadmissionpolicybindings")
 
 KINDS = {
     kind.name: kind

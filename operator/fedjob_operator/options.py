@@ -87,6 +87,7 @@ def _parser() -> argparse.ArgumentParser:
         help="how long a server keeps its pod while all its sites are queued",
     )
     add("--compatibility-version", choices=("0.1",), help="earlier version whose defaults and reasons new jobs get")
+    add("--submitter-policy", default="", help="admission policy that verifies spec.submitter; default: none does")
     add("--workers", type=int, default=8, help="concurrent reconciles")
     add("--lease-seconds", type=float, default=10.0, help="duration of the lease")
     add("--resync-seconds", type=float, default=300.0, help="interval between relists")
@@ -201,6 +202,7 @@ def read(arguments: Sequence[str]) -> tuple[Settings, Ports, str]:
         jobs_at_once=max(given.jobs_at_once, 0),
         server_idle_seconds=max(given.server_idle_seconds, 0.0),
         compatibility_version=given.compatibility_version or "",
+        submitter_policy=given.submitter_policy,
         workers=given.workers,
         resync_seconds=given.resync_seconds,
         lease_seconds=given.lease_seconds,

@@ -122,6 +122,7 @@ class Settings:
     finish_grace_seconds: how long sites may keep running after a complete job.
     server_idle_seconds: how long a server keeps its pod while all its sites wait for admission.
     compatibility_version: the earlier version whose defaults and reasons new jobs get, "" for none.
+    submitter_policy: name of the admission policy that verifies the submitters of jobs, "" for none.
     """
 
     namespace: str
@@ -164,6 +165,7 @@ class Settings:
     finish_grace_seconds: float = 60.0
     server_idle_seconds: float = 600.0
     compatibility_version: str = ""
+    submitter_policy: str = ""
 
     @property
     def in_hub_cluster(self) -> bool:

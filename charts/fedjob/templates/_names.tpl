@@ -7,6 +7,7 @@
 {{- define "fedjob.operator" -}}{{ include "fedjob.fullname" . }}-operator{{- end }}
 {{- define "fedjob.gateway" -}}{{ include "fedjob.fullname" . }}-gateway{{- end }}
 {{- define "fedjob.hub" -}}{{ include "fedjob.fullname" . }}-hub{{- end }}
+{{- define "fedjob.submitterPolicy" -}}{{ include "fedjob.fullname" . }}-submitter.{{ .Release.Namespace }}{{- end }}
 {{- define "fedjob.account" -}}{{ .Values.serviceAccount.name | default (include "fedjob.operator" .) }}{{- end }}
 
 {{- define "fedjob.selector" -}}

@@ -41,6 +41,9 @@ spec:
             - {{ printf "--runtime-image=%s" (include "fedjob.runtimeImage" .) | quote }}
             - {{ printf "--trust-domain=%s" .Values.trustDomain | quote }}
             - {{ printf "--workers=%d" (int64 .Values.workers) | quote }}
+            {{- if and .Values.rbac.create .Values.rbac.admission }}
+            - {{ printf "--submitter-policy=%s" (include "fedjob.submitterPolicy" .) | quote }}
+            {{- end }}
             {{- with .Values.jobsAtOnce }}
             - {{ printf "--jobs-at-once=%d" (int64 .) | quote }}
             {{- end }}

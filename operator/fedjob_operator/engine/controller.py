@@ -37,16 +37,22 @@ async def _nothing(_: Key) -> None:
     """The API server deletes what a resource owns in its own namespace."""
 
 
+async def _as_it_is(seen: S) -> S:
+    return seen
+
+
 @dataclass(frozen=True)
 class Controller(Generic[S]):
     """A kind of resource.
 
     observe: returns the snapshot of a key, None if the resource is gone. decide: pure. gone: called after a resource was deleted.
+    complete: adds to a snapshot what only a request can tell.
     """
 
     observe: Callable[[Key], S | None]
     decide: Callable[[S, datetime, Settings, Trust], Plan]
     gone: Callable[[Key], Awaitable[None]] = _nothing
+    complete: Callable[[S], Awaitable[S]] = _as_it_is
 
 
 Controllers = dict[str, Controller[Any]]

@@ -128,8 +128,9 @@ class Reconciler:
 
     async def _observe(self, key: Key) -> Any:
         """Return the snapshot of a key. Reads the Secret of its certificate if this process has not done so yet."""
-        seen = self.controllers[key.controller].observe(key)
-        return seen if seen is None else await self._with_certificate(key, seen)
+        controller = self.controllers[key.controller]
+        seen = controller.observe(key)
+        return seen if seen is None else await self._with_certificate(key, await controller.complete(seen))
 
     async def _with_certificate(self, key: Key, seen: Any) -> Any:
         raw = seen.raw

@@ -9,7 +9,7 @@ import asyncio
 import contextlib
 import logging
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 
@@ -136,7 +136,7 @@ class SiteApi:
         with allowance.milliseconds.timed():
             asked = parse(link.Sync, text)
         epoch = await self._connect(site, peer, asked)
-        again = await self._take(site, asked.held)
+        again = await self._take(site, asked.held, asked.features)
         if again:  # the site repeats them in its next request, for which it must not wait long
             self._waiting.pop(site, None)
             self.changed(site)
@@ -185,13 +185,12 @@ class SiteApi:
 
     # ----------------------------------------------------------------------------------------------- reports
 
-    async def _take(self, site: str, held: tuple[link.Held, ...]) -> tuple[str, ...]:
+    async def _take(self, site: str, held: tuple[link.Held, ...], features: Collection[str]) -> tuple[str, ...]:
         """Store what a site reports about its jobs. Return those that it must repeat. No failure affects others."""
         told = {one.job: one for one in held if one.status}
         milliseconds, until = self.registry.allowances[site].milliseconds, self.clock() + limits.STORING_SECONDS.value
-        jobs = (
-            [job for job in self._jobs(site) if job.job in told and told[job.job].digest == job.digest] if told else []
-        )
+        reported = (job for job in (self._jobs(site) if told else ()) if job.job in told)
+        jobs = [job for job in reported if told[job.job].digest == _digest(job, features)]
         again: list[str] = []
         failed: dict[str, Exception] = {}
         for number, job in enumerate(jobs):
@@ -214,7 +213,7 @@ class SiteApi:
         allowance = self.registry.allowances[job.site]
         with allowance.milliseconds.timed():
             raw = self._raw(job)
-            if raw is None or read_site_job(raw).digest != told.digest:
+            if raw is None or read_site_job(raw).digest != job.digest:
                 return True  # deleted or changed while other reports were stored
             latest = datetime.now(UTC) + self.registry.settings.certificate_life
             before, status = raw.get("status") or {}, site_reports.status(raw, told.status, latest)
@@ -234,7 +233,8 @@ class SiteApi:
         with self.registry.allowances[site].milliseconds.timed():
             jobs = {job.job: job for job in self._jobs(site)}
             there = self.registry.site(site)
-            assign = tuple(self._assignments(job for uid, job in jobs.items() if held.get(uid) != job.digest))
+            changed = (job for uid, job in jobs.items() if held.get(uid) != _digest(job, asked.features))
+            assign = tuple(self._assignments(changed, asked.features))
         connection = there.connection
         sent = {job.uid: job.namespace for job in connection.jobs or ()}
         hidden = {job.uid for job in connection.jobs or () if self._is_hidden(job)}
@@ -274,7 +274,7 @@ class SiteApi:
         ended = [job for job in jobs if job.over and job.accepted[1] != "NeedsApproval"]
         return [*_running(jobs), *ended[:_MOST_ENDED]]
 
-    def _assignments(self, jobs: Iterable[SiteJob]) -> Iterator[link.Assignment]:
+    def _assignments(self, jobs: Iterable[SiteJob], features: Collection[str]) -> Iterator[link.Assignment]:
         """Yield as many assignments as a reply takes, without those that this version cannot read."""
         count = size_bytes = 0
         for job in jobs:
@@ -282,7 +282,8 @@ class SiteApi:
             if self._unreadable.get(job.uid) == version or (raw := self._raw(job)) is None:
                 continue
             try:
-                made = link.assignment(job.name, job.digest, SiteJobSpec.model_validate(raw["spec"], by_name=False))
+                spec = SiteJobSpec.model_validate(raw["spec"], by_name=False)
+                made = link.assignment(job.name, _digest(job, features), spec, features)
             except ValueError as e:
                 self._unreadable[job.uid] = version
                 facts = {"object": f"{job.namespace}/{job.name}", "site": job.site, "error": one_line(str(e), 512)}
@@ -295,6 +296,11 @@ class SiteApi:
 
     def _raw(self, job: SiteJob) -> Raw | None:
         return self.registry.store.raw(names.SITE_JOB.name, job.namespace, job.name)
+
+
+def _digest(job: SiteJob, features: Collection[str]) -> str:
+    """Return the digest of an assignment as a site gets it. A site whose features change gets it again."""
+    return names.digest(f"{job.digest} unnamed", 64) if job.named and link.SUBMITTER not in features else job.digest
 
 
 def _running(jobs: list[SiteJob]) -> Iterator[SiteJob]:

@@ -10,6 +10,7 @@ Read a message with `parse`, which bounds the cost of an invalid one.
 from __future__ import annotations
 
 import contextlib
+from collections.abc import Collection
 from typing import Annotated, Any, TypeVar
 
 from pydantic import BaseModel, BeforeValidator, ConfigDict, Field, ValidationError
@@ -21,6 +22,8 @@ from fedjob.text.sanitize import one_line
 
 ENROL, RENEW, SYNC, SIGN = "/v1/enrol", "/v1/renew", "/v1/sync", "/v1/sign"
 MOST_JOBS = 2048  # in one message
+SUBMITTER = "Submitter"  # a feature: the site takes spec.submitter
+FEATURES = (SUBMITTER,)
 
 Jobs = Annotated[tuple[Uid, ...], Field(max_length=MOST_JOBS, fail_fast=True)]
 Pem = Annotated[str, Field(max_length=16_384)]
@@ -141,6 +144,7 @@ class Sync(Message):
 
     bundle: digest of its trust bundle. address: of the hub, as the site knows it. unknown: jobs that the last reply
     called so. wait: seconds to wait for changes. uninstalled: the site's release or namespace is being deleted.
+    features: what the site understands beyond the first release; `version` does not tell.
     """
 
     epoch: Count = 0
@@ -152,6 +156,7 @@ class Sync(Message):
     unknown: Jobs = ()
     wait: Annotated[float, Field(ge=0, le=60)] = 0
     uninstalled: bool = False
+    features: Annotated[tuple[Annotated[str, Field(max_length=64)], ...], Field(max_length=64, fail_fast=True)] = ()
 
 
 class Assignment(Message):
@@ -179,11 +184,13 @@ class Synced(Message):
     address: Annotated[str, Field(max_length=512)] = ""
 
 
-def assignment(name: str, digest: str, spec: SiteJobSpec) -> Assignment:
+def assignment(name: str, digest: str, spec: SiteJobSpec, features: Collection[str] = FEATURES) -> Assignment:
     """Return a SiteJob for its site, without the decision of the site's administrator. digest: changes with the spec.
 
     Default values are left out, so that an older version at the site does not refuse fields that the job does not use.
+    So is the submitter, unless it is among the site's features: no policy of such a site depends on it.
     """
-    plain = spec.model_dump(mode="json", exclude_defaults=True, exclude={"approval"})
+    unsent = {"approval"} if SUBMITTER in features else {"approval", "submitter"}
+    plain = spec.model_dump(mode="json", exclude_defaults=True, exclude=unsent)
     plain["workflow"]["type"] = spec.workflow.type  # also the default, as in earlier versions
     return Assignment(name=name, digest=digest, spec=plain)

@@ -205,7 +205,7 @@ class SiteJob:
     forgiven: restarts that the hub has forgiven.
     origin: namespace/name of its FederatedJob. over: whether that job has ended.
     judged_at: last transition of `accepted`. remote: its site is in another cluster.
-    job: UID of its FederatedJob. digest: of its manifest.
+    job: UID of its FederatedJob. digest: of its manifest. named: it has a submitter.
     """
 
     site: str
@@ -225,6 +225,7 @@ class SiteJob:
     digest: str = ""
     created: str = ""
     usage: Usage = NOTHING_USED
+    named: bool = False
 
     @property
     def needs_approval(self) -> bool:
@@ -269,6 +270,7 @@ class Observed:
     aggregator_jobs: tuple[BatchJob, ...] = ()
     aggregator_pods: tuple[Pod, ...] = ()
     policies: Mapping[str, str] = field(default_factory=dict)  # UID by namespace of a site; "" if it was seen to go
+    submitter: str = ""  # spec.submitter, if the admission policy has verified it
 
     @property
     def raw(self) -> Raw:
@@ -293,6 +295,7 @@ class ObservedSite:
     certificate: Certificate | None = None
     last_error: str = ""  # the API server's message if it rejected a write of the last reconcile
     kept_approval: str | None = None  # see `deprecated.kept_approval`
+    signed_by: Raw | None = None  # see `sitejob.policy.signed_by`
 
     @property
     def raw(self) -> Raw:
@@ -586,6 +589,7 @@ def read_site_job(raw: Raw) -> SiteJob:
         digest=str((raw["metadata"].get("annotations") or {}).get(HASH_ANNOTATION, "")),
         created=str(raw["metadata"].get("creationTimestamp") or ""),
         usage=read_usage(raw),
+        named="submitter" in spec,
     )
 
 

@@ -110,7 +110,12 @@ def held(raw: Raw) -> Held | None:
     except ValidationError:
         digest = "0" * 64  # edited by hand; the hub sends the assignment again
     current = status.get("observedGeneration") == metadata.get("generation")
-    return Held(job=raw["spec"]["job"]["uid"], digest=digest, status=dict(status) if current else {})
+    return Held(job=raw["spec"]["job"]["uid"], digest=digest, status=_for_the_hub(status) if current else {})
+
+
+def _for_the_hub(status: Raw) -> dict[str, Any]:
+    """Return a status without the site's own name for an issuer of tokens."""
+    return {key: value for key, value in status.items() if key != "signedBy"}
 
 
 def size_bytes(site_job: Raw) -> int:
@@ -157,7 +162,7 @@ def refused(given: Assignment, before: Raw | None, why: str, now: datetime) -> H
         {"type": kind, "status": "False", "reason": reason, "message": message, "lastTransitionTime": stamp(now)}
         for kind, (reason, message) in states.items()
     ]
-    status = dict((before or {}).get("status") or {})
+    status = _for_the_hub((before or {}).get("status") or {})
     kept = [one for one in status.get("conditions") or () if one["type"] != "Accepted"]
     return Held(
         job=uid, digest=given.digest, status={**status, "conditions": [conditions[0], *(kept or conditions[1:])]}

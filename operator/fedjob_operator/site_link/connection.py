@@ -374,6 +374,7 @@ class HubLink:
             unknown=self.jobs.unknown(),
             wait=wait,
             uninstalled=uninstalled,
+            features=link.FEATURES,
         )
         reply = await self._client_of(known).call(link.SYNC, asked, known.credentials, link.Synced, wait)
         if reply.epoch != self._epoch:  # the hub may have been restored from a backup, without what it was told

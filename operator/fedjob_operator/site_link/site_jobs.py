@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 
-from fedjob.api import limits
+from fedjob.api import limits, refusal
 from fedjob.text.sanitize import one_line
 
 from .. import names
@@ -128,13 +128,27 @@ class SiteJobs:
             self._refuse(given, before, why, _now() + _AGAIN_SECONDS)
             return
         try:
-            await self._apply(manifest)
+            await self._store(manifest)
         except ApiError as e:
+            if unknown := refusal.unknown_field(e.message):
+                why = f"{unknown}: the site's CustomResourceDefinitions lack this field; upgrade them"
+                self._refuse(given, before, why, _now() + _AGAIN_SECONDS)
+                return
             if not e.refused and e.status != 413:
                 raise
             self._refuse(given, before, f"the site's API server rejects it: {e.message}", _now() + _AGAIN_SECONDS)
             return
         self._refused.pop(manifest["spec"]["job"]["uid"], None)
+
+    async def _store(self, manifest: Manifest) -> None:
+        """Apply an assignment; without its submitter if the site still has the definitions of an earlier release."""
+        try:
+            await self._apply(manifest)
+        except ApiError as e:
+            if refusal.unknown_field(e.message) != "spec.submitter":
+                raise
+            spec = {key: value for key, value in manifest["spec"].items() if key != "submitter"}
+            await self._apply({**manifest, "spec": spec})
 
     def _refuse(self, given: link.Assignment, before: Raw | None, why: str, until: float) -> None:
         log.warning("refused an assignment", extra={"object": given.name, "peer": "hub", "why": one_line(why, 1024)})

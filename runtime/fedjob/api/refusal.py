@@ -214,3 +214,9 @@ def _for_a_rule(words: str, fields: Fields) -> Iterator[str]:
         yield f"set {' or '.join(found)} accordingly"
     elif rule:
         yield "if no field of the job meets this rule, have objects with the label fedjob.dev/job exempted from it"
+
+
+def unknown_field(message: str) -> str:
+    """Return the path of the field for which the API server rejects a server-side apply as unknown, else ""."""
+    found = re.search(r" \.(spec\S{1,256}): field not declared in schema", message)
+    return found[1] if found else ""

@@ -16,7 +16,7 @@ from typer.core import TyperGroup
 from .. import FedJobError, __version__
 from ..api import FederatedJob, can_be_job
 from ..jobfile import JobFileError, cluster_only, json_schema, load, parse_override, reason
-from . import export
+from . import export, sign
 from . import policy as policy_commands
 from .cluster import commands as cluster_commands
 from .cluster import options as cluster_options
@@ -233,6 +233,7 @@ def _last_of(file: str) -> str:
 
 app.command(epilog=export.EXIT_CODES)(export.export)
 cluster_commands.register(app)
+app.command(epilog=sign.EXIT_CODES)(sign.sign)
 app.add_typer(image_commands.app, name="image")
 app.add_typer(policy_commands.app, name="policy")
 

@@ -69,7 +69,8 @@ def _by_token(issuers: Sequence[Issuer], spec: SiteJobSpec, at: datetime, now: d
 
 def _name(issuer: Issuer, claims: Mapping[str, Any]) -> str:
     claim = issuer.username_claim
-    if claim == "email" and claims.get("email_verified", True) is not True:  # at some providers, users choose it
+    # At some providers, users choose their address. Some write the claim as text.
+    if claim == "email" and claims.get("email_verified", True) not in (True, "true"):
         raise InvalidToken("has an email address that its issuer has not verified (email_verified)")
     try:
         return Signer.model_validate({"name": claims.get(claim), "issuer": issuer.name}).name

@@ -17,7 +17,8 @@ from fedjob.api.v1alpha1.submitter import Issuer
 
 # None with a shared secret: anyone who can read the policy could sign with it.
 ALGORITHMS: Final = ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA")
-_SKEW_SECONDS: Final = 60
+_LATE_SECONDS: Final = 60
+_EARLY_SECONDS: Final = 300  # the skew that providers expect to be tolerated
 _CONTEXT: Final = "fedjob assignment 1\n"
 # What the hub or the site fills in, so that a signer cannot know it. The nonce covers every other field, including
 # fields added later.
@@ -125,7 +126,7 @@ def check_times(claims: Mapping[str, Any], created: datetime, now: datetime) -> 
     expiry, start = claims.get("exp"), claims.get("nbf", 0)
     if not all(type(value) in (int, float) and abs(value) < 2**53 for value in (expiry, start)):
         raise InvalidToken("has a claim exp or nbf that is not a number of seconds")
-    if (late := created.timestamp() - claims["exp"]) > _SKEW_SECONDS:
+    if (late := created.timestamp() - claims["exp"]) > _LATE_SECONDS:
         raise InvalidToken(f"expired {late:.0f} s before the job reached the site; sign the job again")
-    if start - now.timestamp() > _SKEW_SECONDS:
+    if start - now.timestamp() > _EARLY_SECONDS:
         raise InvalidToken("is not valid yet (nbf); check the clocks of its issuer and the site")

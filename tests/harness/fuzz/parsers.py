@@ -13,8 +13,12 @@ from pathlib import Path
 
 import numpy as np
 from google.protobuf.message import DecodeError
+from jwt import get_algorithm_by_name
+from jwt.utils import base64url_encode
 
 from fedjob.api import PolicySpec
+from fedjob.api.v1alpha1.submitter import Issuer
+from fedjob.cli.sign import token_in
 from fedjob.client import validation
 from fedjob.config import ServerConfig, SiteConfig, read_server, read_site
 from fedjob.errors import CodecError, ConfigError, FedJobError, RemoteProtocolError, StateError, TransportError
@@ -22,6 +26,7 @@ from fedjob.jobfile import JobFileError, loads
 from fedjob.jobfile.resources import policy_in
 from fedjob.model.header import Header, read_header
 from fedjob.objects.chunks import ChunkTable
+from fedjob.policy import signing, tokens
 from fedjob.policy.checks import problems
 from fedjob.security import certificates
 from fedjob.state.journal import Journal
@@ -94,6 +99,20 @@ def _check(data: bytes) -> object:
     return list(problems(PolicySpec.model_validate(policy))), decided(policy)
 
 
+def _token(token: str, jwks: str = "") -> object:
+    issuer = Issuer.model_construct(name="a", issuer="i", audience="a", jwks=jwks or _JWKS)
+    claims = tokens.verified(token, issuer)
+    tokens.check_times(claims, NOW, NOW)
+    return claims
+
+
+def _signed(data: bytes) -> object:
+    """Read a header and claims, on a line each, as a token with a valid signature."""
+    text = b".".join(map(base64url_encode, data.partition(b"\n")[::2]))
+    signature = get_algorithm_by_name("ES256").sign(text, _SIGNER.private)
+    return _token((text + b"." + base64url_encode(signature)).decode())
+
+
 def _line(record: object) -> bytes:
     return json.dumps(to_json(record)).encode() + b"\n"
 
@@ -126,8 +145,19 @@ _POLICIES = (
     + _RULES,
     b"data: [{name: a, claim: b}]\npolicy:\n  " + _RULES,
 )
+_PEM = signing.new_key()
+_SIGNER = signing.read_key(_PEM)
+_JWKS = json.dumps({"keys": [{**_SIGNER.jwk, "use": "sig", "alg": "ES256"}]})
+_CLAIMS = {"iss": "i", "aud": ["a"], "sub": "s", "exp": 2**33, "nbf": 1, "nonce": "n"}
+_TOKEN = _SIGNER.token(_CLAIMS)
 
 PARSERS = {
+    "token": Parser(lambda data: _token(token_in(data)), (tokens.InvalidToken,), (_TOKEN.encode(),)),
+    "claims": Parser(_signed, (tokens.InvalidToken,), (b'{"alg":"ES256"}\n' + json.dumps(_CLAIMS).encode(),)),
+    "jwks": Parser(
+        lambda data: _token(_TOKEN, data.decode("utf-8", "replace")), (tokens.InvalidToken,), (_JWKS.encode(),)
+    ),
+    "signing-key": Parser(lambda data: signing.read_key(data).jwk, (ValueError,), (_PEM,)),
     "chunk": Parser(read_chunk, (TransportError,), (_CHUNK.SerializeToString(),)),
     "frame": Parser(read_frame, (TransportError,), (wire.Frame(chunk=_CHUNK).SerializeToString(), b"\x0a\x00")),
     "event": Parser(_downward, (RemoteProtocolError, DecodeError), (wire.Downward(task=_TASK).SerializeToString(),)),

@@ -85,8 +85,9 @@ class Context:
         )
         rounds = volume.completed_rounds(self.seen.job)
         return build.ServerContext(
-            self.job, self.uid, memory.attempt, settings, memory.quorum, memory.storage_class, rounds
-        )
+            self.job, self.uid, memory.attempt, settings, memory.quorum, memory.storage_class, rounds,
+            submitter=self.seen.submitter,
+        )  # fmt: skip
 
 
 def desired_state(seen: Observed, now: datetime, settings: Settings, trust: Trust) -> Plan:

@@ -26,6 +26,7 @@ from fedjob.api.restart_policy import Budget
 from fedjob.errors import IdentityError
 from fedjob.jobfile.errors import dotted
 from fedjob.jobfile.schema import as_written
+from fedjob.policy.decision import decide
 from fedjob.policy.rules import seconds_to_expiry
 from fedjob.security.spiffe import Identity, spiffe
 
@@ -43,13 +44,13 @@ from ..common.run import Limits, between_runs, pause_seconds, previous_run_alive
 from . import last_words, peer_key
 from .approval import assignment_digest
 from .manifests import client as build
-from .policy import judge
+from .policy import signed_by
 
 _BAD_WHEN_TRUE = frozenset({"Finished"})
 _QUIET = frozenset({"Accepted", "NotStarted", "NotFinished", "Pending", "Suspended", "Finished", "Succeeded"})
 _KEYS = (
     "observedGeneration", "attempt", "run", "restarts", "lastTermination", "certificateNotAfter", "certificateIssuer",
-    "trustBundle", "usage", "approvedDigest", "conditions",
+    "trustBundle", "usage", "approvedDigest", "signedBy", "conditions",
 )  # fmt: skip
 _UNFINISHED = State(FALSE, "NotFinished")
 
@@ -102,7 +103,8 @@ def _plan(seen: ObservedSite, now: datetime, settings: Settings, trust: Trust) -
         return _without_pods(seen, State(FALSE, "Refused", f"spec.job.uid: {e}"), now)
     kept = deprecated.kept_approval(seen.site_job, spec, assignment_digest)
     seen = replace(seen, pods=deprecated.with_reasons(seen.pods, settings.compatibility_version), kept_approval=kept)
-    accepted, data = judge(policy, spec, now, kept, moment(metadata.get("creationTimestamp")))
+    decision = decide(policy, spec, now, kept, moment(metadata.get("creationTimestamp")))
+    accepted, data, seen = State(*decision.verdict), decision.data, replace(seen, signed_by=signed_by(decision))
     if policy is None or accepted.status != TRUE:
         return _without_pods(seen, accepted, now)
     seen = last_words.as_told(seen, policy)
@@ -322,6 +324,7 @@ def _told(seen: ObservedSite, found: SiteStep, accepted: State, now: datetime, *
         **_certified(seen, before),
         "usage": _usage(seen, now, stops=stops),
         "approvedDigest": before.get("approvedDigest") or seen.kept_approval,
+        "signedBy": seen.signed_by,
         "conditions": conditions,
     }
     status = {key: value for key, value in status.items() if value is not None}

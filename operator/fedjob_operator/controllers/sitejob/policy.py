@@ -6,7 +6,7 @@ from datetime import datetime
 
 from fedjob.api import PolicySpec, SiteJobSpec
 from fedjob.api.v1alpha1.policy import DataVolume
-from fedjob.policy.decision import decide
+from fedjob.policy.decision import Decision, decide
 
 from ..common.conditions import State
 
@@ -21,3 +21,10 @@ def judge(
     """Return the condition Accepted, and the policy's entry for the job's data. See `decide` for the arguments."""
     decision = decide(policy, spec, now, kept_approval, created)
     return State(*decision.verdict), decision.data
+
+
+def signed_by(decision: Decision) -> dict[str, str] | None:
+    """Return status.signedBy: the person in the token, if the rule that decided has verified one."""
+    if decision.rule is None or not (who := decision.matches[-1].who).issuer:
+        return None
+    return {"name": who.name, "issuer": who.issuer}

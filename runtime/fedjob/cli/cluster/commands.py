@@ -66,7 +66,7 @@ def manifest(
     from ...jobfile import JobFileError
     from .manifest import needs_server_side, one_file
 
-    source = _parsed(job, files, include, overrides, image)
+    source = parsed_source(job, files, include, overrides, image)
     try:
         document = one_file(source, image)
     except JobFileError as e:
@@ -101,17 +101,18 @@ def submit(
 
     Would every site run it? `fedjob submit job.yaml --check`
     """
-    from .manifest import addressed
+    from .manifest import addressed, check_tokens
 
     if check and watch:
         refuse("--check: does not start the job, so there is nothing for --watch")
-    source = _parsed(job, files, include, overrides)
+    source = parsed_source(job, files, include, overrides)
 
     async def work(cluster: Connection) -> int:
         from .lifecycle import existing
         from .objects import print_objects
 
         document = addressed(source, namespace, cluster.namespace)
+        check_tokens(source, document)
         with redirect_stdout(sys.stderr if output == "json" else sys.stdout):
             code = await _submit(cluster, document, check=check, watch=watch)
         metadata = document["metadata"]
@@ -137,7 +138,7 @@ async def _submit(cluster: Connection, document: dict[str, Any], *, check: bool,
     return 0
 
 
-def _parsed(
+def parsed_source(
     job: Path, files: list[str] | None, include: list[str] | None, overrides: list[str] | None, image: str | None = None
 ) -> Source:
     """Return the job file with its code. Exits with one line if a cluster cannot run it; names what is left out."""

@@ -7,6 +7,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
+from ...api import refusal
 from ...text.sanitize import one_line
 from .rights import missing
 
@@ -50,6 +51,11 @@ class ApiFailure(Exception):  # noqa: N818 - a response
         return self.status == 429 or self.status >= 500
 
     @property
+    def unknown_field(self) -> str:
+        """The path of the field that the cluster's definitions lack, if that is the error."""
+        return refusal.unknown_field(self.message)
+
+    @property
     def no_such_kind(self) -> bool:
         """Whether the API server does not know the resource type, as opposed to the object."""
         return self.status == 404 and not self.details.get("name")
@@ -68,6 +74,8 @@ def explained(failure: ApiFailure, server: str) -> str:
         )
     if failure.no_such_kind and "fedjob.dev" in failure.what:
         return f"{server} does not know FederatedJobs; install fedjob there, or choose another --context"
+    if failure.unknown_field:
+        return f"{one_line(failure.unknown_field)}: the hub does not know this field; remove it, or upgrade the hub"
     if failure.status in (400, 403, 422):
         return f"the cluster refused to {failure.what}: {said}"
     if failure.status == 409:

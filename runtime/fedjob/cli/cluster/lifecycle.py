@@ -7,13 +7,16 @@ from typing import Any
 
 from ...api.v1alpha1.names import FEDERATED_JOB
 from ..terminal import say
-from .client import APPLY, FIELD_MANAGER, MERGE, Connection
+from .client import FIELD_MANAGER, MERGE, Connection
 from .errors import ApiFailure, ClusterError
 from .jobs import Raw, find, publishes, verdict
 from .manifest import code_text
 from .operator_health import neglect, observed
 from .runner import EXIT_USAGE, program
+from .submitter import apply_as_submitter
 from .views import line, obstacles
+
+_TRIES = 5
 
 
 async def submitted(cluster: Connection, document: dict[str, Any]) -> Raw:
@@ -41,6 +44,16 @@ async def tell_first_look(cluster: Connection, job: Raw) -> None:
 
 async def apply(cluster: Connection, document: dict[str, Any]) -> tuple[Raw, str]:
     """Apply a job; return it and "created", "configured" or "unchanged". Raises ClusterError if it has ended."""
+    for _ in range(_TRIES - 1):
+        try:
+            return await _apply_once(cluster, document)
+        except ApiFailure as e:
+            if e.status != 409:  # the operator has just written the job's status
+                raise
+    return await _apply_once(cluster, document)
+
+
+async def _apply_once(cluster: Connection, document: dict[str, Any]) -> tuple[Raw, str]:
     metadata = document["metadata"]
     name, namespace = metadata["name"], metadata["namespace"]
     before = await existing(cluster, namespace, name)
@@ -50,11 +63,7 @@ async def apply(cluster: Connection, document: dict[str, Any]) -> tuple[Raw, str
             f"{name} already exists in namespace {namespace} and {how}; change metadata.name, or delete the old job "
             f"and its model with: {program()} cancel {name} -n {namespace}"
         )
-    what = f"submit the job {name} to namespace {namespace} (create and patch federatedjobs.fedjob.dev)"
-    query = [("fieldManager", FIELD_MANAGER), ("force", "true"), ("fieldValidation", "Strict")]
-    status, job = await cluster.call(
-        "PATCH", FEDERATED_JOB.path(namespace, name), what, query=query, body=document, content=APPLY
-    )
+    status, job = await apply_as_submitter(cluster, document, before)
     if status == 201 or before is None:
         return job, "created"
     same = before["metadata"]["generation"] == job["metadata"]["generation"]

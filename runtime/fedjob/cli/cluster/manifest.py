@@ -210,3 +210,12 @@ def code_text(document: Mapping[str, Any]) -> str:
     names = sorted(files)
     more = f" and {len(names) - 6} more" if len(names) > 6 else ""
     return f"{', '.join(names[:6])}{more} ({size / 1024:.1f} KiB)"
+
+
+def check_tokens(source: Source, document: Mapping[str, Any]) -> None:
+    """Raise Refused if the object to submit is not the one that its tokens were made for."""
+    if any(site.token for site in source.job.spec.sites):
+        from ...policy.signing import misfits  # loads PyJWT
+
+        if wrong := next(misfits(validate(document)), None):
+            raise Refused(f"{source.path}: {wrong}")

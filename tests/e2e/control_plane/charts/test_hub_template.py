@@ -271,25 +271,25 @@ def _yaml(path: Path) -> Any:
 
 def test_rights_are_those_of_the_role_and_end_at_the_namespaces_named(helm: Helm) -> None:
     everywhere, own = yaml.safe_load_all((ROOT / "operator" / "role.yaml").read_text())
-    plain = helm.template("fedjob", "--set", "rbac.aggregate=false")
+    plain = helm.template("fedjob", "--set", "rbac.aggregate=false,rbac.admission=false")
     assert not [o for o in plain if o["kind"].startswith("ClusterRole")]
     assert one(plain, "Role", "-own")["rules"] == own["rules"]
     assert one(plain, "Role", "fedjob-operator")["metadata"]["namespace"] == "fedjob-system"
     assert arguments(plain)["--watch-namespaces"] == "fedjob-system"
 
-    narrow = helm.template("fedjob", "--set", "rbac.namespaces={a,b},rbac.aggregate=false")
+    narrow = helm.template("fedjob", "--set", "rbac.namespaces={a,b},rbac.aggregate=false,rbac.admission=false")
     assert not [o for o in narrow if o["kind"].startswith("ClusterRole")]
     roles = [o for o in narrow if o["kind"] == "Role" and o["metadata"]["name"] == "fedjob-operator"]
     assert {role["metadata"]["namespace"] for role in roles} == {"a", "b", "fedjob-system"}
     assert all(role["rules"] == everywhere["rules"] for role in roles)
     assert arguments(narrow)["--watch-namespaces"] == "a,b"
 
-    given = helm.template("fedjob", "--set", "rbac.granted={c},rbac.aggregate=false")
+    given = helm.template("fedjob", "--set", "rbac.granted={c},rbac.aggregate=false,rbac.admission=false")
     assert not [o for o in given if o["kind"].startswith("ClusterRole")]
     assert one(given, "Role", "fedjob-operator")["metadata"]["namespace"] == "fedjob-system"
     assert arguments(given)["--watch-namespaces"] == "c"
 
-    found = helm.template("fedjob", "--set", "rbac.clusterWide=true,rbac.aggregate=false")
+    found = helm.template("fedjob", "--set", "rbac.clusterWide=true,rbac.aggregate=false,rbac.admission=false")
     assert one(found, "ClusterRole")["rules"] == everywhere["rules"]
     assert one(found, "Role", "-own")["rules"] == own["rules"]
     assert one(found, "ClusterRoleBinding")["subjects"][0]["namespace"] == "fedjob-system"

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -28,7 +29,7 @@ from fedjob_operator.ca import pki
 from fedjob_operator.settings import Ports
 from harness import releases
 from harness.gateway import before_operator, proxy
-from harness.kubernetes import limited, pages, pod_processes
+from harness.kubernetes import limited, pages, pod_processes, submitter_policy
 from harness.kubernetes.control_plane import ADMIN, LIMITED, OPERATOR, ControlPlane, control_plane
 from harness.kubernetes.helm import Helm
 from harness.kubernetes.kube import Kube, until
@@ -169,7 +170,7 @@ def hub(plane: ControlPlane, start_operator: Callable[..., Operator], tmp_path: 
     """The hub, with its operator and its gateway."""
     made = Hub(plane, start_operator, Ports(reserve_port(), reserve_port(), reserve_port()))
     with before_operator.running(tmp_path, "fedjob.local", made.ports):
-        made.start()
+        made.start(submitter_policy.OPTION)
         yield made
     admin = plane.user(ADMIN)
     for raw in admin.list(names.FEDERATED_SITE, SYSTEM):
@@ -707,6 +708,14 @@ def test_a_site_starts_nothing_that_its_own_policy_refuses(
     assert not site.admin.list(names.JOB, site.namespace)
 
 
+@pytest.fixture
+def verified_submitters(admin: Kube, namespace: str, tmp_path: Path) -> Iterator[None]:
+    """The hub's admission policy on submitters."""
+    with submitter_policy.installed(admin, Helm(Path(os.environ[BINARIES], "helm"), tmp_path), namespace):
+        yield
+
+
+@pytest.mark.usefixtures("verified_submitters")
 def test_hub_and_site_change_their_versions_in_any_order_while_a_job_runs(
     hub: Hub, site: Site, joined: str, training: TheJob, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
@@ -714,18 +723,33 @@ def test_hub_and_site_change_their_versions_in_any_order_while_a_job_runs(
     old = releases.unpack("20a10a60", tmp_path_factory.mktemp("old"))
     [before] = site.admin.list(names.JOB, site.namespace)
 
-    def asked(name: str, **workflow: Any) -> TheJob:
+    def asked(name: str, more: Any = (), **workflow: Any) -> TheJob:
         spec = {"workflow": {"rounds": 1, **workflow}, "trainer": {"files": {"train.py": "print()"}}, "suspend": True}
-        spec |= {"sites": [{"name": joined}]}
+        spec |= {"sites": [{"name": joined}], **dict(more)}
         training.kube.create(names.FEDERATED_JOB, training.namespace, name, spec=spec)
         return TheJob(training.kube, training.namespace, name)
 
     def answer(job: TheJob, state: str) -> Any:
         return until(state, lambda: [each for each in job.status.get("sites") or () if each["state"] == state])[0]
 
+    def assigned(job: TheJob) -> Any:
+        return next(each for each in site.site_jobs() if each["spec"]["job"]["name"] == job.name)
+
     site.operators[-1].stop()
+    manual = {"name": "manual", "images": [{"repository": "example/manual"}], "inlineCode": "Allow"}
+    rules = site.admin.get(names.SITE_POLICY, site.namespace, "default")["spec"]["rules"]
+    site.admin.patch(names.SITE_POLICY, site.namespace, "default", {"spec": {"rules": [*rules, manual]}})
     site.start(source=old)
-    answer(asked("old-site"), "Accepted")
+    named = asked("old-site", {"submitter": "admin", "trainer": {"image": "example/manual", "command": ["train"]}})
+    waits = until("a digest", lambda: re.search(r"digest: (\w{64})", str(named.status)))
+    approval = {"spec": {"approval": {"decision": "Approved", "digest": waits[1]}}}
+    site.admin.patch(names.SITE_JOB, site.namespace, assigned(named)["metadata"]["name"], approval)
+    answer(named, "Accepted")
+    signed = asked("signed", {"sites": [{"name": joined, "token": "a.b.c"}]})
+    private = asked("private", {"privacy": {"metrics": "Withhold"}})
+    for job, unknown in ((signed, "spec.token"), (private, "spec.privacy")):
+        assert unknown in answer(job, "Refused")["message"]
+        training.kube.delete(names.FEDERATED_JOB, job.namespace, job.name)
     newer = asked("newer-field", type="Statistics", options={"features": [{"name": "Blood pressure"}]})
     assert "options.features" in answer(newer, "Refused")["message"]
 
@@ -735,7 +759,11 @@ def test_hub_and_site_change_their_versions_in_any_order_while_a_job_runs(
     site.admin.patch(names.SITE_POLICY, site.namespace, "default", {"spec": {"rules": rules}})
     site.start()
     answer(newer, "Accepted")
-    training.kube.delete(names.FEDERATED_JOB, newer.namespace, newer.name)
+    until("the upgraded site to get the submitter", lambda: assigned(named)["spec"].get("submitter") == "admin")
+    now = until("its verdict", lambda: (raw := assigned(named))["status"]["observedGeneration"] == raw["metadata"]["generation"] and raw)  # fmt: skip
+    assert "rule manual, approved by" in str(now["status"])
+    for job in (newer, named):
+        training.kube.delete(names.FEDERATED_JOB, job.namespace, job.name)
 
     hub.operators[-1].stop()
     hub.start(source=old)

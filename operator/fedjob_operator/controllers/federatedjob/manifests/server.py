@@ -56,6 +56,7 @@ class ServerContext:
     storage_class: str = ""  # of the existing volume; "" for the cluster's default
     completed_rounds: int | None = None  # that the volume must have; None if it may be empty
     limits_initial_model: bool = False  # the namespace demands limits, also for the code that creates the initial model
+    submitter: str = ""  # only if it is verified
 
     @property
     def base(self) -> str:

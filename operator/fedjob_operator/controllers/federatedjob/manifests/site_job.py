@@ -29,6 +29,7 @@ def site_job(of: ServerContext, site: str, namespace: str, *, forgiven: int, sus
         "suspend": suspend,
         "server": {"address": f"{host}:{names.JOB_PORT}", "name": of.host},
         **requested(spec, site, of.settings.runtime_image, forgiven),
+        **({"submitter": of.submitter} if of.submitter else {}),
     }
     tags = {**of.labels, names.ROLE_LABEL: names.CLIENT, names.SITE_LABEL: site}
     manifest = child(names.SITE_JOB, names.site_job(metadata.name, of.uid, site), of.owner, tags, spec=body)
