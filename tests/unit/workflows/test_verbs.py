@@ -163,9 +163,7 @@ def test_what_the_server_does_not_relay_is_refused_by_name(network: Network, mon
             peers.send(to, note)
         return str(caught.value)
 
-    def lead(task: Message, peers: Any) -> Message:
-        assert "NotAllowed: Hint has no purpose" in refusal(peers, "a", Message("Hint", 0))
-        peers._line = peers._line._inner  # a site without a gate
+    def lead(task: Message, peers: SitePeers) -> Message:
         for nobody in (["z"], list[str]()):
             why = "server: Malformed: a message needs receivers, among a, b, c"
             assert refusal(peers, nobody, Message("Share", 0)) == why
@@ -235,7 +233,7 @@ def test_results_arrive_once_over_a_new_control_stream(network: Network, monkeyp
         peers.send("a", Message("Share", 0))
         answers = peers.ask_all(["a", "b", "c"], train(task))
         found = [next(answers).sender]
-        if isinstance(line := cast(Any, peers)._line._inner, ServerConnection):
+        if isinstance(line := cast(Any, peers)._line._inner._inner, ServerConnection):
             line.renew(certificates.read(cast(Any, peers)._config.tls))
         found += [result.sender for result in answers]
         peers.receive("Share")
