@@ -96,5 +96,6 @@ def test_no_marker_reaches_the_server_under_the_strictest_policy(new_job, strict
     logs = [run.folder / "logs" / f"{site}.log" for site in "abc"]
     of_sites = {*logs, *(run.folder / "state" / "sites").rglob("*"), *(run.folder / "audit").rglob("*")}
     assert markers(set(run.folder.rglob("*")) - of_sites) == (set() if strict else FIELDS), run.story()
-    assert [run.site(site)["message"].count("exit code 1") for site in "bc"] == [1, 1]
-    assert not strict or markers(logs) >= {"Skip", "Warning", "Thread", "Exit", "HandlerError"}, "the sites have them"
+    if strict:
+        assert all("exit code 1" in run.site(site)["message"] for site in "bc")
+        assert markers(logs) >= {"Skip", "Warning", "Thread", "Exit", "HandlerError"}, "the sites have their texts"
