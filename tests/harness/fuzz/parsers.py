@@ -12,6 +12,7 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import numpy as np
+from cryptography.hazmat.primitives.asymmetric import ec
 from google.protobuf.message import DecodeError
 from jwt import get_algorithm_by_name
 from jwt.utils import base64url_encode
@@ -20,20 +21,33 @@ from fedjob.api import PolicySpec
 from fedjob.api.v1alpha1.submitter import Issuer
 from fedjob.cli.sign import token_in
 from fedjob.client import validation
+from fedjob.client.peers import envelopes
+from fedjob.client.peers.identity import OwnKey, verified
 from fedjob.config import ServerConfig, SiteConfig, read_server, read_site
-from fedjob.errors import CodecError, ConfigError, FedJobError, RemoteProtocolError, StateError, TransportError
+from fedjob.errors import (
+    CodecError,
+    ConfigError,
+    FedJobError,
+    IdentityError,
+    RemoteProtocolError,
+    StateError,
+    TransportError,
+)
 from fedjob.jobfile import JobFileError, loads
 from fedjob.jobfile.resources import policy_in
 from fedjob.model.header import Header, read_header
 from fedjob.objects.chunks import ChunkTable
 from fedjob.policy import signing, tokens
 from fedjob.policy.checks import problems
-from fedjob.security import certificates
+from fedjob.security import cards, certificates
+from fedjob.security.sealing import Route, Untrusted, seal, unseal
 from fedjob.state.journal import Journal
 from fedjob.telemetry.records import LoggedValue, RoundRecord, Status, read_history, read_metrics, read_status, to_json
-from fedjob.tensors.safetensors import Decoder, flatten, header_length, parse
+from fedjob.tensors.safetensors import Decoder, Layout, flatten, header_length, parse
+from fedjob.tensors.tree import LazyTree
 from fedjob.wire import wire_pb2 as wire
 from fedjob.wire.frames import read_chunk, read_frame
+from fedjob.workflows.decentralized import origin
 from fedjob_operator.kube import site_key
 from harness.policies import checking, decided
 
@@ -113,6 +127,30 @@ def _signed(data: bytes) -> object:
     return _token((text + b"." + base64url_encode(signature)).decode())
 
 
+_OWN, _OTHER = (OwnKey(key, cards.unsigned(site, "c0ffee", key)) for site, key in (("b", b"b" * 32), ("a", b"a" * 32)))
+_ROUTE = Route(_OTHER.card, _OWN.card, ("file",))
+_SITE_B = SiteConfig.model_construct(uid="c0ffee", trust_domain=AUTHORITY.site("a").trust_domain)
+_SIGNED = cards.signed(_OTHER.card, "terms", ec.generate_private_key(ec.SECP256R1()))
+
+
+def _introduction(data: bytes) -> object:
+    return verified(data, "a", _OWN.card, _SITE_B, GOOD.ca_pem, NOW)
+
+
+def _envelope_content(data: bytes) -> object:
+    return envelopes.read_content(lambda start, stop: data[start:stop], len(data)).trees()
+
+
+def _content() -> bytes:
+    contents = json.dumps([Header().to_json(), {"params": len(_tree())}]).encode()
+    return len(contents).to_bytes(4) + contents + _tree()
+
+
+def _origin(data: bytes) -> object:
+    updates = {"a": LazyTree(Layout((), origin=data.decode("utf-8", "replace")), None)}
+    return origin.objection(updates, 0, required=True) or origin.objection_to_mean(updates, {"a": 1.0}, "Examples", 1)
+
+
 def _line(record: object) -> bytes:
     return json.dumps(to_json(record)).encode() + b"\n"
 
@@ -173,6 +211,15 @@ PARSERS = {
     "site-configuration": Parser(_of_file(lambda path: read_site(str(path))), (ConfigError,), (_site(),)),
     "check": Parser(_check, (), (_EXPRESSION,)),
     "policy": Parser(lambda data: policy_in(data.decode("utf-8", "replace"), "a.yaml"), (JobFileError,), _POLICIES),
+    "sealed": Parser(lambda data: unseal(bytes(32), _ROUTE, data), (Untrusted,), (seal(bytes(32), _ROUTE, b"data"),)),
+    "key-card": Parser(
+        lambda data: cards.read(data.decode("utf-8", "replace")).signed_by(),
+        (IdentityError,),
+        (_SIGNED.to_json().encode(),),
+    ),
+    "introduction": Parser(_introduction, (Untrusted,), (_OTHER.introduction(GOOD),)),
+    "envelope-content": Parser(_envelope_content, (CodecError,), (_content(),)),
+    "origin": Parser(_origin, (), (b'["a", "Train", 0, 1.0, 1]',)),
     "journal": Parser(_journal, (StateError,), (b'{"event":"opened","at":0.0,"version":1}',)),
     "certificate": Parser(_certificate, (FedJobError,), (GOOD.cert_pem,)),
     "site-key": Parser(lambda data: site_key.parse(site_key.KEY, data), (site_key.NoSiteKeyError,), (GOOD.key_pem,)),
