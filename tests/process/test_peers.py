@@ -66,12 +66,14 @@ def test_no_byte_of_a_model_passes_the_server_unless_it_relays(
 
 
 @pytest.mark.nightly
+@pytest.mark.parametrize("peers", ["Auto", "Relay"])
 def test_law_swarm_is_fedavg_with_leaders_and_the_server_killed(
-    new_job: Callable[..., Job], fedavg: Started, until: Callable[..., Any]
+    peers: str, new_job: Callable[..., Job], fedavg: Started, until: Callable[..., Any]
 ) -> None:
     print(f"seed {SEED}")  # noqa: T201 - shown when the test fails
     chance, policy = random.Random(SEED), {"serverRestarts": 50, "siteRestarts": 50, "siteLostSeconds": 100}
-    job = new_job(SCRIPT, SITES, workflow={"type": "Swarm", "rounds": ROUNDS, "quorum": 3}, failurePolicy=policy)
+    workflow = {"type": "Swarm", "rounds": ROUNDS, "quorum": 3, "options": {"peers": peers}}
+    job = new_job(SCRIPT, SITES, workflow=workflow, failurePolicy=policy)
     ranks = [rank(SITES, 0, t) for t in range(ROUNDS)]
     for t in range(ROUNDS):
         for site in SITES:

@@ -68,6 +68,55 @@ def test_a_script_works_with_a_server_of_another_version(
     assert np.array_equal(load_file(model)["w"], np.full(size, 3, np.float32))
 
 
+SWARM = """
+import numpy as np, fedjob
+fedjob.init({"w": np.zeros(1 << 19, np.float32)})
+while fedjob.is_running():
+    model = fedjob.receive()
+    fedjob.send(fedjob.FLModel(params={"w": model.params["w"] + ord(fedjob.get_site_name())}))
+"""
+
+
+@pytest.mark.parametrize(
+    ("server", "older", "peers"),
+    [
+        ("now", "a", "Relay"),
+        pytest.param("now", "a", "Direct", marks=pytest.mark.nightly),
+        pytest.param("now", "abc", "Relay", marks=pytest.mark.nightly),
+        pytest.param("20a10a60", "", "Relay", marks=pytest.mark.nightly),
+    ],
+)
+def test_a_swarm_with_an_earlier_release_runs_and_says_that_it_is_not_encrypted(
+    server, older, peers, runtimes, tmp_path
+):
+    def site(name):
+        return {
+            "name": name,
+            "env": [{"name": "PYTHONPATH", "value": str(runtimes["20a10a60" if name in older else "now"])}],
+        }
+
+    (tmp_path / "train.py").write_text(SWARM)
+    workflow = {"type": "Swarm", "rounds": 3, "quorum": 3, "options": {"peers": peers}}
+    spec = {
+        "workflow": workflow,
+        "trainer": {"command": ["python", "train.py"]},
+        "sites": [site(name) for name in "abc"],
+    }
+    job = {"apiVersion": "fedjob.dev/v1alpha1", "kind": "FederatedJob", "metadata": {"name": "mixed"}, "spec": spec}
+    (tmp_path / "job.json").write_text(json.dumps(job))
+    command = [sys.executable, "-m", "fedjob.cli.main", "run", "job.json"]
+    environment = {**os.environ, "PYTHONPATH": str(runtimes[server])}
+    done = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+    [run] = (tmp_path / "runs").glob("mixed-*")
+    assert np.unique(load_file(run / "model.safetensors")["w"]).tolist() == [3 * ord("b")]
+    if server == "now":
+        warnings = json.loads((run / "status.json").read_text())["warnings"]
+        assert {site for each in warnings if each["reason"] == "NotEncrypted" for site in each["sites"]} == set("abc")
+    for name in set("abc") - set(older):  # the earlier command keeps no audit log
+        assert "NotEncrypted" in (run / (f"audit/{name}.jsonl" if server == "now" else f"logs/{name}.log")).read_text()
+
+
 def test_an_older_script_refuses_int8_updates_by_name(runtimes: dict[str, Path], tmp_path: Path) -> None:
     site = config.SiteConfig(
         job="j", uid="u", attempt=1, trust_domain="d", site="a", sites=("a",), workflow={}, server="", server_name="",
