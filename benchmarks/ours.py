@@ -39,6 +39,7 @@ class Job:
     sample_seconds: float = 0.05
     workflow: str = "FedAvg"
     exchange: dict[str, Any] = field(default_factory=dict)
+    options: dict[str, Any] = field(default_factory=dict)  # of the workflow
 
 
 @dataclass(frozen=True)
@@ -177,7 +178,7 @@ def _manifest(job: Job, variables: dict[str, str]) -> dict[str, Any]:
         "kind": "FederatedJob",
         "metadata": {"name": NAME},
         "spec": {
-            "workflow": {"type": job.workflow, "rounds": job.work.rounds},
+            "workflow": {"type": job.workflow, "options": job.options, "rounds": job.work.rounds},
             "model": {"exchange": job.exchange},
             "trainer": {"command": ["python", job.script, *job.arguments], "env": env},
             "sites": sites,

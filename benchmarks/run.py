@@ -18,6 +18,7 @@ from dataclasses import asdict, fields, replace
 from pathlib import Path
 from typing import Any
 
+import encryption
 import machine
 import p1_transfer
 import p2_round
@@ -51,6 +52,7 @@ MEASURES: dict[str, Callable[[Settings], Figure]] = {
     "high-latency": p10_far_link.measure,
     "traffic": p11_traffic.measure,
     "aggregators": w4_aggregators.measure,
+    "encryption": encryption.measure,
     "profile": profile_round.measure,
 }
 FORMER_NAMES = {
