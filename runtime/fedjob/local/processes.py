@@ -108,6 +108,9 @@ class Run:
     no_room: str = ""  # why nothing can be written to the run's disk; "" if it can
     unwritten: str = ""  # a file that could not be written, and why
 
+    def __post_init__(self) -> None:
+        self.job = self.job.anonymous()  # people share run folders and reports
+
     def address_for(self, site: str) -> str:
         """Return host:port to which a site connects: its aggregator, or the server."""
         return self.aggregators[self.job.spec.aggregator_of[site]] if self.aggregators else f"{ADDRESS}:{self.port}"

@@ -14,9 +14,9 @@ from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 
-from fedjob.api import FederatedJob, SiteJobSpec
+from fedjob.api import FederatedJob
 from fedjob.policy import tokens
-from fedjob.policy.assignment import requested
+from fedjob.policy.assignment import DEFAULT_HUB, imagined
 
 _CURVES: Final = {"secp256r1": "ES256", "secp384r1": "ES384", "secp521r1": "ES512"}
 _PUBLIC: Final = ("crv", "e", "kty", "n", "x", "y")  # the members of a key's thumbprint (RFC 7638)
@@ -82,10 +82,7 @@ def read_key(data: bytes, passphrase: bytes | None = None) -> SigningKey:
 def nonce(job: FederatedJob, site: str) -> str:
     """Return the nonce that a site will expect in the job's token. The job must name its image."""
     assert job.spec.trainer.image is not None
-    of_the_hub = {"trustDomain": "hub", "server": {"address": "hub:1", "name": "hub"}}  # the nonce covers none of it
-    origin = {"name": job.metadata.name, "namespace": job.metadata.namespace, "uid": "0", "attempt": 1}
-    spec = {**of_the_hub, "job": origin, **requested(job.spec, site, job.spec.trainer.image)}
-    return tokens.nonce(SiteJobSpec.model_validate(spec, by_name=False))
+    return tokens.nonce(imagined(job, site, job.metadata.namespace, DEFAULT_HUB, job.spec.trainer.image))
 
 
 def misfits(job: FederatedJob) -> Iterator[str]:

@@ -17,6 +17,7 @@ from fedjob.api import PolicySpec, SiteJobSpec
 from fedjob.cli.cluster import manifest
 from fedjob.cli.commands import app
 from fedjob.jobfile import parse_override, validate
+from fedjob.local.processes import Run
 from fedjob.policy import signing
 from fedjob.policy.decision import decide
 from fedjob_operator.controllers.federatedjob.manifests import server, site_job
@@ -79,6 +80,7 @@ def test_each_site_gets_its_own_token_and_the_server_none() -> None:
     assert other not in str(assigned(of, "a"))
     for secret in (own, other, "hub-user"):  # servers of earlier releases also reject these fields
         assert secret not in str(server.supporting_objects(of))
+        assert secret not in Run(of.job, Path(), Path(), {}).job.model_dump_json()
     assert "submitter" not in assigned(of, "a"), "it is not verified"
 
 
