@@ -72,7 +72,7 @@ def test_sites_learn_a_submitter_only_if_that_user_wrote_the_job(
     policy.enter_context(
         submitter_policy.installed(admin, Helm(Path(os.environ[BINARIES], "helm"), tmp_path), namespace)
     )
-    start_operator(submitter_policy.OPTION)
+    policy.callback(start_operator(submitter_policy.OPTION).kill)  # before it loses its permission
     fedjob("submit", "job.yaml", "--set", "suspend=true", "--set", "submitter=admin")
     assert (told("digits"), told("forged-before")) == ("scientist", None)
 
