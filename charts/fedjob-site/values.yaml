@@ -33,7 +33,8 @@ policy:
   # Stop all clients at once and accept no further jobs.
   suspend: false
   # Limits that hold for every job, whichever rule matches: resources, rounds, what a job may choose
-  # (priority class, queue, tolerations), and how much the hub learns about a script that died.
+  # (priority class, queue, tolerations), and what leaves the site (exchange: minSites, metrics, peerEncryption,
+  # lastWords).
   limits: {}
   # Deprecated: use `limits`. If both set a field, the stricter value applies.
   floor: {}

@@ -11,6 +11,7 @@ import pytest
 import yaml
 
 from fedjob.api import SitePolicy
+from fedjob.jobfile.resources import load_policy
 from fedjob_operator import names
 from harness.kubernetes.helm import ROOT, Helm, HelmError, one
 from harness.kubernetes.kube import Kube
@@ -20,8 +21,19 @@ CHART = str(ROOT / "charts" / "fedjob-site")
 VALUES: dict[str, Any] = {
     "site": {"name": "hospital-a", "displayName": "Hospital A"},
     "policy": {
-        "limits": {"pod": {"maxPerJob": {"cpu": "8"}}},
-        "rules": [{"name": "trial-42", "images": [{"repository": "registry.example/*"}], "data": ["scans"]}],
+        "limits": {
+            "pod": {"maxPerJob": {"cpu": "8"}},
+            "exchange": {"minSites": 3, "metrics": "Withhold", "peerEncryption": "Required"},
+        },
+        "peers": {"keys": [{"site": "hospital-b", "fingerprint": "sha256:" + "0" * 64}]},
+        "rules": [
+            {
+                "name": "trial-42",
+                "images": [{"repository": "registry.example/*"}],
+                "data": ["scans"],
+                "checks": [{"expression": "!has(job.data) ||\n{'{{ a }}': true}[job.name]", "message": "no"}],
+            }
+        ],
     },
     "caBundle": {"configMap": "company-authorities"},
     "data": [{"name": "scans", "claim": "scans-2026", "subPath": "v3"}],
@@ -43,6 +55,7 @@ def test_helm_finds_nothing_wrong_with_it(helm: Helm, values: str) -> None:
 def test_the_policy_is_one_that_the_runtime_reads_and_without_rules_lets_nothing_in(helm: Helm, values: str) -> None:
     found = one(helm.template("fedjob-site", "-f", values, namespace="hospital-a"), "SitePolicy", "default")
     policy = SitePolicy.model_validate({**found, "metadata": {"name": "default", "namespace": "hospital-a"}})
+    assert policy.spec == load_policy(Path(values))
     assert policy.spec.rules[0].name == "trial-42"
     assert policy.spec.rules[0].approval == "Manual"
     assert policy.spec.data[0].sub_path == "v3"

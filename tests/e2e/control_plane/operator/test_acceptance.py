@@ -127,6 +127,34 @@ def test_an_approval_of_another_assignment_does_not_count_and_a_denial_does(
     assert at_the_sites(admin, namespace) == {}
 
 
+@pytest.mark.usefixtures("asking")
+def test_an_invalid_check_and_a_denial_stop_what_an_automatic_rule_has_let_in(
+    admin: Any, namespace: str, kubelet: Any, until: Any
+) -> None:
+    def stopped() -> bool:
+        kubelet.bury()
+        return not kubelet.pods(CLIENT)
+
+    def checks_valid() -> str:
+        found = (admin.get(names.SITE_POLICY, namespace, "default").get("status") or {}).get("conditions") or ()
+        return next((f"{each['status']} {each['message']}" for each in found if each["type"] == "ChecksValid"), "")
+
+    checks = [{"expression": "size(job.sites) == 3", "message": "three sites"}]
+    decide(admin, namespace, rules=[{**RULE, "checks": checks}])
+    kubelet.run(CLIENT, 2)
+    decide(
+        admin, namespace, rules=[{**RULE, "checks": [{**checks[0], "expression": "job.marker"}]}, {**RULE, "name": "b"}]
+    )
+    until("both sites to refuse", lambda: all_say(admin, namespace, "Refused") and stopped())
+    until("the policy to name its error", lambda: checks_valid().startswith("False spec.rules[0].checks[0]"))
+    told = str([admin.list(kind, namespace) for kind in (names.FEDERATED_JOB, names.SITE_JOB)])
+    assert ("three sites" in told, "marker" in told) == (True, False)
+    decide(admin, namespace, rules=[RULE])
+    kubelet.run(CLIENT, 2)
+    say(admin, namespace, "Denied", "00000000")
+    until("both sites to deny", lambda: all_say(admin, namespace, "Denied") and stopped())
+
+
 def test_what_was_approved_runs_until_the_job_is_changed_and_the_code_of_the_change_does_not(
     admin: Any, namespace: str, asking: Any, kubelet: Any, until: Any
 ) -> None:
