@@ -875,7 +875,7 @@ CHECK_STEPS: Final = Limit(
     "Work of all checks in one decision",
     25_000,
     "steps",
-    "Enough for several passes over 256 sites; 0.1 to 0.3 s of the operator's time",
+    "Enough for several passes over 256 sites; 0.1 to 0.6 s of the operator's time",
     "The check and all later ones cannot be evaluated",
 )
 CHECK_PATTERN: Final = Limit(

@@ -32,9 +32,9 @@ _MATCHED_PER_STEP = 128  # instructions times characters
 _LOWER = str.maketrans("ABCDEFGHIJKLMNOPQRSTUVWXYZ", "abcdefghijklmnopqrstuvwxyz")
 
 
-def kind(value: object) -> str:
+def kind(value: Any) -> str:
     """Return the name of a value's type in CEL."""
-    return _kind_of(type(value))
+    return _kind_of(value.__class__)
 
 
 @lru_cache

@@ -107,7 +107,7 @@ def _text(literal: Token) -> str:
         raise ExpressionError("matches: invalid escape in the pattern") from None
 
 
-def _known(what: str, name: str, among: Mapping[str, Any]) -> Any:
+def _known(what: str, name: str, among: Mapping[str, Fields]) -> Fields:
     if name not in among:
         raise ExpressionError(f"unknown {what} {name}, expected one of {', '.join(sorted(among))}")
     return among[name]
