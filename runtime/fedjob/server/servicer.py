@@ -103,8 +103,9 @@ class JobService(Transfers):
                 return
             self._emit(ChunksSent(site, len(event.packet.data)))
         if event.HasField("key_card") and outbox.qsize() >= QUEUED_CARDS.value:
-            if outbox.qsize() == QUEUED_CARDS.value:
-                outbox.put_nowait(None)
+            while not outbox.empty():  # the site's next stream gets all that still matters
+                outbox.get_nowait()
+            outbox.put_nowait(None)
             return
         outbox.put_nowait(event)
 

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from fedjob.api.limits import BATCH_BYTES, PACKET_BYTES, QUEUED_PACKETS, WINDOW_PACKETS
+from fedjob.api.limits import BATCH_BYTES, PACKET_BYTES, QUEUED_CARDS, QUEUED_PACKETS, WINDOW_PACKETS
 from fedjob.api.v1alpha1.workflows.peer import MAX_PEERS
 from fedjob.client.inbox import Inbox
 from fedjob.client.peers.dialogue import Dialogue
@@ -22,7 +22,7 @@ from fedjob.security.certificates import Credentials
 from fedjob.security.sealing import sealed_size
 from fedjob.server.servicer import JobService
 from fedjob.wire.decode import read_message
-from fedjob.wire.wire_pb2 import Downward, Packet, Relayed, Task
+from fedjob.wire.wire_pb2 import Downward, KeyCard, Packet, Relayed, Task
 
 THEN: dict[str, Any] = {"now": datetime.now(UTC) - timedelta(days=2), "lifetime": timedelta(days=1)}
 LIFE: dict[str, Any] = {**THEN, "lifetime": timedelta(days=9)}
@@ -79,3 +79,10 @@ def test_packets_that_nobody_reads_are_dropped() -> None:
         inbox.take(event := Downward(packet=Packet(site=str(site))), 1)
         service._queue("a", outbox, event)
     assert (len(inbox.packets()), outbox.qsize()) == (MAX_PEERS * QUEUED_PACKETS.value, QUEUED_PACKETS.value)
+
+
+def test_key_cards_that_a_site_does_not_read_end_its_stream() -> None:
+    outbox = asyncio.Queue()
+    for _ in range(QUEUED_CARDS.value + 1):
+        JobService._queue(None, "a", outbox, Downward(key_card=KeyCard(site="b", introduction=b"x")))
+    assert (outbox.qsize(), outbox.get_nowait()) == (1, None)
