@@ -14,15 +14,20 @@ import numpy as np
 import pytest
 
 from fedjob.client.inbox import Inbox
+from fedjob.client.peers import peer_link
 from fedjob.client.peers.held_files import HeldFiles
+from fedjob.client.peers.identity import own_key
+from fedjob.client.peers.keyring import Pair
 from fedjob.client.peers.peer_downloads import PeerDownloads
 from fedjob.client.peers.peer_link import Address, PeerLink
+from fedjob.client.peers.sealed_files import Outgoing
 from fedjob.config import SiteConfig
-from fedjob.errors import PeerFailed, StateError, TransportError
+from fedjob.errors import IdentityError, PeerFailed, StateError, TransportError
 from fedjob.model.header import Header, read_header
 from fedjob.model.held import MODEL, Held
 from fedjob.model.task_kinds import TRAIN
-from fedjob.security import certificates, spiffe
+from fedjob.security import cards, certificates, spiffe
+from fedjob.security.sealing import sealed_size
 from fedjob.telemetry.counters import ClientCounters
 from fedjob.tensors.tree import in_memory
 from fedjob.wire import peer
@@ -65,6 +70,36 @@ def test_a_download_resumes_and_must_have_its_digest(
         files.receive("0" * 64, download(*served))
     assert not list(tmp_path.iterdir())
     assert files.receive(served[1].digest, download(*served)).size == served[1].size
+
+
+def test_an_encrypted_download_resumes_and_fetches_no_chunk_twice(tmp_path, monkeypatch) -> None:
+    files, own, fetch = HeldFiles(tmp_path / "a"), certificates.issue(OURS, OURS.site("a"), **LIFE), peer.fetch
+    file, counters = files.add(in_memory({"w": np.arange(700_000, dtype=np.float32)})), ClientCounters()
+    a, b = (cards.unsigned(site, "job", site.encode() * 32) for site in "ab")
+
+    def cut(*arguments: Any) -> Iterator[Any]:
+        yield next(fetch(*arguments))
+        raise TransportError("reset")
+
+    monkeypatch.setattr(peer, "fetch", cut)
+    with closing(PeerLink(CONFIG, lambda: own)) as link:
+        address = link.listen(lambda _, __, challenge: Outgoing(file, Pair(bytes(32), a, b), challenge))
+        held, other = Held(file.digest, file.size), PeerLink(CONFIG, lambda: B, counters)
+        HeldFiles(tmp_path / "b").receive(file.digest, peer_link.download(other, address, held, Pair(bytes(32), b, a)))
+    assert counters.bytes_down == sealed_size(file.size)
+
+
+def test_a_site_keeps_its_key_if_it_keeps_its_folder_or_its_certificate(tmp_path) -> None:
+    def key(folder: str, credentials: certificates.Credentials) -> Any:
+        (tmp_path / folder).mkdir(exist_ok=True)
+        return own_key(CONFIG.model_copy(update={"site": "b", "tls": tmp_path, "work": tmp_path / folder}), credentials)
+
+    renewed = certificates.issue(OURS, OURS.site("b"), **LIFE)
+    assert key("first", B) == key("first", renewed) == key("new pod", B) != key("both new", renewed)
+    (tmp_path / cards.KEY_FILE).write_bytes(bytes(32))
+    (tmp_path / cards.CARD_FILE).write_text(cards.unsigned("b", "job", b"x" * 32).to_json())
+    with pytest.raises(IdentityError, match="not that of this key"):
+        key("first", B)
 
 
 @pytest.mark.parametrize(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Callable
 from dataclasses import replace
 from itertools import count
@@ -22,6 +23,7 @@ from fedjob.objects.tensor_file import write
 from fedjob.rounds.site_events import SiteEvents
 from fedjob.server import final_model
 from fedjob.tensors import halves
+from fedjob.tensors.safetensors import flatten
 from fedjob.tensors.tree import in_memory
 from fedjob.testing import Crash, Faults
 from fedjob.wire.wire_pb2 import Downward, Packet
@@ -177,6 +179,29 @@ def test_a_batch_that_the_server_has_tampered_with_is_refused(reason: str, monke
     (missing,) = result.history[0].missing
     assert (missing.reason, missing.message.partition(":")[0]) == ("BadBatch", reason)
     assert [(w.reason, w.sites) for w in result.warnings] == [(reason, ("top",))]
+
+
+@pytest.mark.security
+def test_a_top_that_requires_encryption_trains_on_no_plain_batch(monkeypatch: pytest.MonkeyPatch) -> None:
+    made, forward, seen = testing._site_config, SiteEvents.forward, []
+
+    def forge(events: SiteEvents, name: str, packet: Packet) -> None:
+        if name == "a" and packet.data:
+            encoder = flatten([np.zeros(1)])
+            packet.data = bytes(encoder.read(0, encoder.layout.size))
+            packet.size = len(packet.data)
+        forward(events, name, packet)
+
+    def watching(model: FLModel) -> FLModel:
+        with model.cut as cut:
+            seen.extend(batch.value for batch in itertools.islice(cut.batches(), 1))
+        raise testing.Decline("enough")
+
+    monkeypatch.setattr(SiteEvents, "forward", forge)
+    monkeypatch.setattr(testing, "_site_config", lambda *a: made(*a).model_copy(update={"require_encryption": True}))
+    with pytest.raises(JobFailed):
+        run(scripts={"top": watching}, peers="Relay", common={"rounds": 1, "quorum": 3})
+    assert not seen
 
 
 @pytest.mark.usefixtures("unencrypted")

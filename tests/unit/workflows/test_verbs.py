@@ -19,6 +19,7 @@ from fedjob.client.inbox import Inbox
 from fedjob.client.peers.sealed_connection import SealedConnection
 from fedjob.errors import PeerFailed
 from fedjob.model.task_kinds import TaskKind
+from fedjob.rounds.task_files import TaskFiles
 from fedjob.security import certificates
 from fedjob.security.sealing import Route, seal, unseal
 from fedjob.tensors.tree import in_memory
@@ -386,6 +387,31 @@ def test_an_invalid_result_is_refused_though_the_server_cannot_read_it(checks_it
         monkeypatch.setattr(SealedConnection, "_check_result", lambda s, *a: s._config.site != "b" and check(s, *a))
     with pytest.raises(PeerFailed, match=r"b: (Declined: )?NotFinite"):
         led_by(testing.run, monkeypatch, asks_b, {"a": declines, "b": adds(np.nan)})
+
+
+@pytest.mark.security
+def test_an_earlier_result_is_refused_as_that_of_a_later_task(monkeypatch) -> None:
+    relayed, first = TaskFiles.relayed, []
+
+    def replaying(files: TaskFiles, site: str) -> Any:
+        first.append(event := relayed(files, site))
+        event.relayed.parts[0].CopyFrom(first[0].relayed.parts[0])
+        return event
+
+    monkeypatch.setattr(TaskFiles, "relayed", replaying)
+    with pytest.raises(PeerFailed, match="b: Replayed"):
+        led_by(testing.run, monkeypatch, lambda *a: asks_b(*a) and asks_b(*a), {"a": declines, "b": tells})
+
+
+@pytest.mark.security
+def test_a_part_that_a_kind_does_not_send_is_refused_by_its_receiver(monkeypatch) -> None:
+    def lead(task: Message, peers: SitePeers) -> Message:
+        return peers.ask("b", Message("Train", 0, {"params": task.parts["params"], "control": task.parts["params"]}))
+
+    check = SealedConnection._check_task
+    monkeypatch.setattr(SealedConnection, "_check_task", lambda s, *a: s._config.site != "a" and check(s, *a))
+    with pytest.raises(PeerFailed, match="b: Declined: a: Malformed: 2 parts"):
+        led_by(testing.run, monkeypatch, lead, {"a": declines, "b": tells})
 
 
 def through_the_server(monkeypatch: pytest.MonkeyPatch, carry: Any, reader: str = "b") -> Any:
