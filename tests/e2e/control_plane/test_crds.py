@@ -389,7 +389,6 @@ JOB_EDITS = [
     ("spec/server/aggregators", 2, NEVER),
     ("spec/server/summation", "Parallel", PAUSED),
     ("spec/workflow/rounds", 11, PAUSED),
-    ("spec/privacy/metrics", "Withhold", PAUSED),
     ("spec/trainer/image", "registry.example/digits:2", PAUSED),
     ("spec/trainer/files", {"train.py": "pass"}, PAUSED),
     ("spec/trainer/env", [], PAUSED),
@@ -407,6 +406,15 @@ def test_the_volume_of_a_job_may_grow_at_any_time(admin: Kube, namespace: str, s
     remake(admin, namespace, document)
     grown = remake(admin, namespace, changed(document, "spec/server/storage/size", "2Ti"))
     assert grown["spec"]["server"]["storage"] == {"size": "2Ti", "storageClassName": "fast"}
+
+
+def test_privacy_changes_only_while_a_job_is_paused(admin: Kube, namespace: str) -> None:
+    document = changed(job(), "spec", {**WITHHOLDING, "privacy": {"metrics": "Send"}})
+    make(admin, namespace, document)
+    admin.patch(FEDERATED_JOB, namespace, document["metadata"]["name"], {"status": {"startTime": NOW}}, "/status")
+    assert PAUSED in refusal(admin, namespace, changed(document, "spec/privacy/metrics", "Withhold"), remake)
+    remake(admin, namespace, paused := changed(document, "spec/suspend", True))
+    remake(admin, namespace, changed(paused, "spec/privacy/metrics", "Withhold"))
 
 
 @pytest.mark.parametrize(("path", "value", "why"), JOB_EDITS)
