@@ -143,6 +143,8 @@ class Client:
             if self.config.workflow["type"] == "Custom":
                 connection = self._mail = SealedConnection(connection, self.config, self._keyring)
         self._connection, self._peer_link = Gate(connection, self.config), peer_link
+        if self._mail is not None:
+            self._mail.through_gate = self._connection.submit
 
     def _listen(self, connection: ServerConnection) -> Link | None:
         if self.config.peer_port is None:

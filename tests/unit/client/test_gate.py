@@ -19,6 +19,7 @@ from fedjob.client.outbound import gate, withheld
 from fedjob.client.outbound.purposes import Purpose, purposes
 from fedjob.errors import AuditUnwritable, LocalProtocolError, PeerFailed
 from fedjob.filters.optimizer_state import untraced
+from fedjob.security.sealing import Untrusted
 from fedjob.simulation.site import Site
 from fedjob.tensors.safetensors import flatten
 from fedjob.wire import wire_pb2 as wire
@@ -105,6 +106,7 @@ def test_all_warnings_of_fedjob_at_a_site_keep_their_reason():
     folders = (ROOT / "runtime/fedjob" / name for name in ("client", "training", "hf", "nvflare"))
     sources = "".join(path.read_text() for folder in folders for path in folder.rglob("*.py"))
     assert set(re.findall(r'warn(?:_once)?\(\s*"([A-Z]\w+)"', sources)) - withheld.WARNINGS == set()
+    assert set(re.findall(r"[A-Z]\w+", Untrusted.__doc__.partition("reason:")[2])) <= withheld.WARNINGS
 
 
 def test_what_has_no_purpose_in_the_workflow_stays(job):
@@ -225,6 +227,24 @@ def test_a_handler_of_a_custom_workflow_passes_the_gate_too(job, result, setting
     with pytest.raises(PeerFailed, match=why):
         testing.run(custom(HANDLER % result), START, {"a": echo})
     assert not job.leaked()
+
+
+@pytest.mark.parametrize("withholds", [False, True])
+def test_the_refusal_of_an_encrypted_result_passes_the_gate(job, withholds):
+    code = """
+from dataclasses import replace
+from fedjob.model.task_kinds import TRAIN
+TASK_KINDS = table(TaskKind("Ask"), replace(TRAIN, within=("Ask",)))
+def client(peers, options):
+    peers.serve("Ask", lambda task, site: site.ask("b", Train(round=0, params=in_memory({"w": np.ones(2)}))))
+def server(peers, s, w, options):
+    peers.ask("a", Message("Ask", 0))
+    yield State(1, s.model)
+"""
+    job.settings["b"] = {"withhold_words": withholds}
+    with pytest.raises(PeerFailed, match="b: Declined"):
+        testing.run(custom(code), START, {"a": echo, "b": lambda _: FLModel(params={"w": np.ones(47)})})
+    assert (b"F64 [47]" in job.left) != withholds
 
 
 # -------------------------------------------------------------------------------------------------------- filters

@@ -19,16 +19,19 @@ TEXT = "the site's policy keeps the text in its log (limits.exchange.lastWords)"
 NO_MODEL = "the script offers no model: call fedjob.init(model.state_dict()), or set spec.model.initial"
 NOT_ALLOWED = "NotAllowed"
 SCRIPT_WARNING = "ScriptWarning"
-WARNINGS = frozenset({
+_UNTRUSTED = frozenset({
+    "Altered", "EncryptionRequired", "Misaddressed", "Reordered", "Replayed", "Truncated", "UntrustedKey",
+})  # fmt: skip
+WARNINGS = _UNTRUSTED | frozenset({
     "CallbackIgnored", "CallbackStateLost", "GpuUnusable", "LimitIgnored", "MetricLeftOut", "MetricReplaced",
     "MetricsWithheld", "NoTrainingStep", "NotEncrypted", "NotFinalModel", "OptimizerReset", "StateNotRestored",
     "StateUnwritable", "TensorsNotExchanged", "TensorsNotIncluded", "TooManyWarnings", "UnknownBuffers",
     "WeightsReplaced",
 })  # fmt: skip
 """Reasons of the warnings that fedjob itself gives at a site."""
-_REASONS = frozenset({
-    BAD_BATCH, INTERRUPTED, LOST, NOT_ALLOWED, "DeadlineExceeded", "Declined", "NoParams", "NotFinite", "PastRound",
-    "PeerLost", "TooLarge", "WrongShape",
+_REASONS = _UNTRUSTED | frozenset({
+    BAD_BATCH, INTERRUPTED, LOST, NOT_ALLOWED, "DeadlineExceeded", "Declined", "Malformed", "NoParams", "NotFinite",
+    "PastRound", "PeerLost", "TooLarge", "WrongShape",
 })  # fmt: skip
 
 
@@ -62,7 +65,8 @@ def without_metrics(header: str, kind: TaskKind, parts: Collection[str]) -> str:
     """Return the header of a script's result without metrics, the clip's report, and meta that no algorithm needs."""
     fields = json.loads(header)
     fields.pop("clipped", None)
-    return json.dumps({**fields, "metrics": {}, "meta": _needed(fields["meta"], kind, parts)}, ensure_ascii=False)
+    fields |= {"metrics": {}, "left_out": 0, "meta": _needed(fields["meta"], kind, parts)}
+    return json.dumps(fields, ensure_ascii=False)
 
 
 def _needed(meta: Mapping[str, Any], kind: TaskKind, parts: Collection[str]) -> dict[str, Any]:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import hashlib
 import logging
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 
@@ -41,7 +41,8 @@ log = logging.getLogger("fedjob")
 class SealedConnection:
     """A `Connection` that seals what goes to other sites, and opens their tasks for the script.
 
-    Implements `site_peers.Mail`. kinds: of the workflow's tasks; set once its code is loaded.
+    Implements `site_peers.Mail`. kinds: of the workflow's tasks; set once its code is loaded. through_gate: submits
+    what this wrapper itself has to say, so that the site's limits apply to it; set once the gate exists.
     """
 
     def __init__(self, connection: Connection, config: SiteConfig, keyring: Keyring) -> None:
@@ -50,6 +51,7 @@ class SealedConnection:
         self.is_over, self.admits, self.deliver = connection.is_over, connection.admits, connection.deliver
         self.now, self.tell, self.close = connection.now, connection.tell, connection.close
         self.kinds: Mapping[str, TaskKind] = {}
+        self.through_gate: Callable[[wire.Announce, Sequence[Encoder]], wire.Verdict]
         self._tasks: dict[Name, Content] = {}  # that have come sealed, until they are done
         self._for_script: tuple[wire.Task, wire.Task, Content] | None = None  # as it came, and opened
 
@@ -67,7 +69,7 @@ class SealedConnection:
                 raise PeerFailed(self._config.site, why.reason, why.message)
             pair = self._pair(announce.key.sender.site)
         except PeerFailed as e:
-            self._inner.submit(declined(wire.Task(key=announce.key), f"{e.reason}: {e.message}"), ())
+            self.through_gate(declined(wire.Task(key=announce.key), f"{e.reason}: {e.message}"), ())
             return wire.Verdict(reason=e.reason, message=e.message)
         return self._submit(wire.Announce(key=announce.key), SEALED_RESULT, result, [pair])
 
@@ -139,7 +141,7 @@ class SealedConnection:
                 return self._opened_for_script(task)
             except (PeerFailed, CodecError, Gone, JobOver) as e:
                 log.warning("%s: %s", task.key.kind, e)
-                self._inner.submit(declined(task, str(e) or "the job has ended"), ())
+                self.through_gate(declined(task, str(e) or "the job has ended"), ())
                 self.done(task.key)
         return task
 
