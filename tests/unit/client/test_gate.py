@@ -401,6 +401,13 @@ def test_the_audit_log_has_what_left_in_each_round(job):
     assert SECRET not in json.dumps(job.audit)
 
 
+def test_the_audit_log_has_the_digest_by_which_the_server_knows_a_large_model(job):
+    result = testing.run(workflow("Swarm", 1), {"w": np.zeros(300_000, "f4")}, {"a": echo})
+    (entry,) = (each for each in job.audit if each.get("purpose") == "PublishedModel")
+    assert entry["bytes"] > len(result.params["w"].tobytes())
+    assert entry["digest"].encode() in job.left
+
+
 def test_nothing_leaves_that_the_audit_log_lacks(job):
     job.unwritable = "Update"
     with pytest.raises(AuditUnwritable):

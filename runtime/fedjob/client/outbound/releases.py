@@ -49,7 +49,10 @@ class Releases:
         if not parts:
             self.add(purpose, receiver, number, beside)
         for name, encoder in parts.items():
-            self.add(purpose, receiver, number, encoder.layout.size + beside, part=name, digest=self._digest(encoder))
+            size = encoder.layout.size
+            is_cheap = size <= chunks.CHUNK_BYTES or purpose == Purpose.PUBLISHED_MODEL  # a file, and rare
+            digest = _digest(encoder) if is_cheap or self._hashes_all else None
+            self.add(purpose, receiver, number, size + beside, part=name, digest=digest)
             beside = 0
 
     def flush(self, before: float = float("inf")) -> None:
@@ -61,11 +64,9 @@ class Releases:
                     self._audit.record("release", **facts, bytes=found[1], count=found[0])
                 del self._further[key]
 
-    def _digest(self, encoder: Encoder) -> str | None:
-        size = encoder.layout.size
-        if size > chunks.CHUNK_BYTES and not self._hashes_all:
-            return None
-        table = chunks.ChunkTable(size)
-        for index, at in enumerate(range(0, size, chunks.CHUNK_BYTES)):
-            table.put(index, chunks.digest(encoder.read(at, min(at + chunks.CHUNK_BYTES, size))))
-        return table.object_digest()
+
+def _digest(encoder: Encoder) -> str:
+    table = chunks.ChunkTable(size := encoder.layout.size)
+    for index, at in enumerate(range(0, size, chunks.CHUNK_BYTES)):
+        table.put(index, chunks.digest(encoder.read(at, min(at + chunks.CHUNK_BYTES, size))))
+    return table.object_digest()
