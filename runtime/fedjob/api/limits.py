@@ -851,6 +851,38 @@ AUDIT_ENTRY: Final = Limit(
     "Enough for the names of 256 sites",
     "Its largest fields are replaced by …",
 )
+AUDIT_FILE: Final = Limit(
+    _AUDIT,
+    "File that `fedjob audit` reads",
+    256 * 2**20,
+    "bytes",
+    "A script can write to its log, and the command holds all entries in memory",
+    "The rest is not read, which counts as a problem",
+)
+AUDIT_SEGMENT: Final = Limit(
+    _AUDIT,
+    "Entries in one ConfigMap of the operator's log",
+    128 * 2**10,
+    "bytes",
+    "Each write replaces the whole object",
+    "The log continues in the next ConfigMap",
+)
+AUDIT_SEGMENTS: Final = Limit(
+    _AUDIT,
+    "ConfigMaps of the operator's log",
+    512,
+    "objects",
+    "They hold about 100,000 entries, and a hub can cause entries at will",
+    "No script starts until the site deletes old ones; only policy changes and the ends of runs are recorded",
+)
+AUDIT_BACKLOG: Final = Limit(
+    _AUDIT,
+    "Changes that wait for a write of the operator's log",
+    4096,
+    "changes",
+    "The operator holds them in memory while the API server fails",
+    "Of later changes, only the last state of each job and of the policy is recorded",
+)
 
 _CHECKS: Final = "Checks of a SitePolicy"
 

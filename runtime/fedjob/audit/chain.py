@@ -6,6 +6,7 @@ log system has formatted anew still verifies.
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
 import json
 import math
@@ -23,6 +24,8 @@ from ..text.formatting import version_text
 VERSION: Final = 1
 LOG_FIELD: Final = "audit"  # of a log line that carries an entry
 _OWN: Final = {"format": int, "chain": str, "seq": int, "time": str, "event": str, "previous": str, "hash": str}
+_LOGGED = f'{{"{LOG_FIELD}":'
+_NAME = 256  # characters of a chain's name
 _ITEMS = 256  # of a list or mapping: a job has no more sites
 _DEPTH = 4
 
@@ -31,8 +34,8 @@ class InvalidEntry(FedJobError):  # noqa: N818 - what was found
     """A line is not an intact entry."""
 
 
-class NewerEntry(InvalidEntry):
-    """An entry has the format of a later release."""
+class UnverifiedEntry(InvalidEntry):
+    """A line is an entry, but was changed or has the format of a later release."""
 
 
 @dataclass(frozen=True)
@@ -62,6 +65,11 @@ class Entry:
         return Head(self.chain, self.seq, self.hash)
 
     @property
+    def writer(self) -> str:
+        """The first part of the chain's name: operator or client."""
+        return self.chain.partition("/")[0]
+
+    @property
     def document(self) -> dict[str, Any]:
         """The entry as a JSON object."""
         first = {"format": VERSION, "chain": self.chain, "seq": self.seq, "time": self.time, "event": self.event}
@@ -71,6 +79,11 @@ class Entry:
     def line(self) -> str:
         """The entry as it is stored: one line of ASCII, with its line end."""
         return json.dumps(self.document, separators=(",", ":")) + "\n"
+
+    @property
+    def log_line(self) -> str:
+        """The entry as a client logs it."""
+        return f"{_LOGGED}{self.line.rstrip()}}}\n"
 
 
 def following(head: Head, time: datetime, event: str, facts: Mapping[str, Any]) -> Entry:
@@ -93,6 +106,26 @@ def read(line: str | bytes) -> Entry:
     return entry_of(decoded(line))
 
 
+def last_head(log: str) -> Head | None:
+    """Return the head of the last intact entry in the end of a client's log, if there is one."""
+    for line in reversed(log.splitlines()):
+        with contextlib.suppress(InvalidEntry):
+            if entry := logged(line):
+                return entry.head
+    return None
+
+
+def logged(line: str) -> Entry | None:
+    """Return the entry in a line of a pod's log, if it has one. Raises InvalidEntry.
+
+    The line may begin with a time, the pod's name, or output of the script that had no line end.
+    """
+    if f'"{LOG_FIELD}":' not in line or "{" not in line:
+        return None
+    document = decoded(line[line.index(_LOGGED if _LOGGED in line else "{") :])
+    return entry_of(document[LOG_FIELD]) if LOG_FIELD in document and "hash" not in document else None
+
+
 def decoded(line: str | bytes) -> Any:
     """Return the JSON value of a line. Raises InvalidEntry."""
     if len(line) > 2 * AUDIT_ENTRY.value:  # a log system may add fields and blanks
@@ -105,17 +138,19 @@ def decoded(line: str | bytes) -> Any:
 
 def entry_of(document: Any) -> Entry:
     """Return the entry of a JSON value, whose hash must match. Raises InvalidEntry."""
-    if not isinstance(document, dict) or type(document.get("format")) is not int:
+    if not isinstance(document, dict) or type(document.get("format")) is not int or "chain" not in document:
         raise InvalidEntry("the line is not an audit entry")
     if document["format"] > VERSION:
-        raise NewerEntry(f"the entry has {version_text(document['format'], VERSION)}")
+        raise UnverifiedEntry(f"the entry has {version_text(document['format'], VERSION)}")
     for name, kind in _OWN.items():
         if type(document.get(name)) is not kind:
             raise InvalidEntry(f"the entry has no valid field {name}")
+    if not 0 < document["seq"] < 2**53 or len(document["chain"]) > _NAME:
+        raise InvalidEntry("the entry has no valid position in a chain")
     facts = {name: value for name, value in document.items() if name not in _OWN}
     found = Entry(facts=facts, **{name: document[name] for name in _OWN if name != "format"})
     if not _is_shallow(facts, _DEPTH + 1) or document["format"] != VERSION or _hash(document) != found.hash:
-        raise InvalidEntry(f"entry {found.seq} was changed: its hash does not match")
+        raise UnverifiedEntry(f"entry {found.seq} was changed: its hash does not match")
     return found
 
 

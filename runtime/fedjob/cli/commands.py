@@ -18,6 +18,7 @@ from ..api import FederatedJob, can_be_job
 from ..jobfile import JobFileError, cluster_only, json_schema, load, parse_override, reason
 from . import export, sign
 from . import policy as policy_commands
+from .audit import commands as audit_commands
 from .cluster import commands as cluster_commands
 from .cluster import options as cluster_options
 from .image import commands as image_commands
@@ -236,6 +237,7 @@ cluster_commands.register(app)
 app.command(epilog=sign.EXIT_CODES)(sign.sign)
 app.add_typer(image_commands.app, name="image")
 app.add_typer(policy_commands.app, name="policy")
+app.add_typer(audit_commands.app, name="audit")
 
 
 def _version(wanted: bool) -> None:

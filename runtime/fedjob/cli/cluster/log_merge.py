@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 
+from ...audit.chain import LOG_FIELD
 from ...text.sanitize import lines
 
 _COLOURS = (36, 33, 35, 34, 32, 96, 93, 95, 94, 92)  # ANSI codes, without red, which means an error
@@ -111,6 +112,8 @@ def _said(text: str) -> str:
         return text
     try:
         record = json.loads(text)
+        if "level" not in record:  # `fedjob audit show` has the details
+            return f"INFO audit: {record[LOG_FIELD]['event']}"
         said = f"{record['level']} {record['message']}"
     except (ValueError, KeyError, TypeError, RecursionError):
         return text

@@ -136,7 +136,7 @@ class Volume:
             raise ClusterError(f"volume {claim['name']} does not record the server's image; name one with --image")
         template = await self._template(notes, query)
         await self._admit(reader_pod.candidates(self.job, claim["name"], image, template))
-        await self._await_reader()
+        await await_reader(self.cluster, self._namespace, self._reader)
 
     async def _template(self, notes: Mapping[str, str], query: list[tuple[str, str]]) -> Mapping[str, Any]:
         """Return the server's pod template: as the volume records it, else of its last Job, else what is known."""
@@ -201,16 +201,18 @@ class Volume:
         self._reader = ""
         return False
 
-    async def _await_reader(self) -> None:
-        loop = asyncio.get_running_loop()
-        until, path = loop.time() + _START_SECONDS, POD.path(self._namespace, self._reader)
-        while True:
-            pod = await self.cluster.get(path, "get the reader pod")
-            if _runs(pod, READER):
-                return
-            if loop.time() > until or _ended(pod):
-                raise ClusterError(f"pod {self._reader}, which reads the volume, did not start: {_why(pod)}")
-            await asyncio.sleep(0.5)
+
+async def await_reader(cluster: Connection, namespace: str, name: str) -> None:
+    """Wait until a temporary pod runs. Raises ClusterError if it does not start."""
+    loop = asyncio.get_running_loop()
+    until, path = loop.time() + _START_SECONDS, POD.path(namespace, name)
+    while True:
+        pod = await cluster.get(path, "get the reader pod")
+        if _runs(pod, READER):
+            return
+        if loop.time() > until or _ended(pod):
+            raise ClusterError(f"pod {name}, which reads the volume, did not start: {_why(pod)}")
+        await asyncio.sleep(0.5)
 
 
 def _state(pod: Mapping[str, Any], container: str) -> Mapping[str, Any]:

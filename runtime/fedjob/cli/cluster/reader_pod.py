@@ -80,6 +80,17 @@ def candidates(job: Raw, claim: str, image: str, template: Raw) -> list[dict[str
     return [{**like, "spec": {**like["spec"], **small}}, like]
 
 
+def of_folder(claim: str, folder: str, like: Raw) -> dict[str, Any]:
+    """Return a pod that belongs to no job, and mounts one folder of a claim. like: the spec to start from."""
+    spec = _spec(claim, like["containers"][0]["image"], like)
+    (container,) = spec["containers"]
+    mounts = [{**mount, "subPath": folder} for mount in container["volumeMounts"]]
+    spec["containers"] = [{**container, "resources": _ENOUGH, "volumeMounts": mounts}]
+    metadata = {"generateName": "fedjob-read-", "labels": {ROLE_LABEL: READER}}
+    spec["activeDeadlineSeconds"] = _LIFE_SECONDS
+    return {"apiVersion": POD.api_version, "kind": POD.name, "metadata": metadata, "spec": spec}
+
+
 def _capped(amounts: Raw, most: Mapping[str, str]) -> dict[str, str]:
     """Return the lower of two amounts for each resource, and no GPUs or other extended resources."""
     plain = {name: str(amount) for name, amount in amounts.items() if "/" not in name}
@@ -87,9 +98,15 @@ def _capped(amounts: Raw, most: Mapping[str, str]) -> dict[str, str]:
 
 
 def _reader(job: Raw, claim: str, image: str, template: Raw) -> dict[str, Any]:
+    metadata = _metadata(job["metadata"], claim, template.get("metadata") or {})
+    spec = _spec(claim, image, template["spec"])
+    return {"apiVersion": POD.api_version, "kind": POD.name, "metadata": metadata, "spec": spec}
+
+
+def _spec(claim: str, image: str, like: Raw) -> dict[str, Any]:
     """Return a pod that mounts a volume read-only and conforms to the Pod Security Standard "restricted"."""
-    inherited = {key: value for key, value in template["spec"].items() if key not in _NOT_INHERITED}
-    spec = {
+    inherited = {key: value for key, value in like.items() if key not in _NOT_INHERITED}
+    return {
         **inherited,
         "restartPolicy": "Never",
         "automountServiceAccountToken": False,
@@ -103,8 +120,6 @@ def _reader(job: Raw, claim: str, image: str, template: Raw) -> dict[str, Any]:
         "containers": [_container(inherited["containers"][0], image)],
         "volumes": [{"name": "state", "persistentVolumeClaim": {"claimName": claim, "readOnly": True}}],
     }
-    metadata = _metadata(job["metadata"], claim, template.get("metadata") or {})
-    return {"apiVersion": POD.api_version, "kind": POD.name, "metadata": metadata, "spec": spec}
 
 
 def _metadata(job: Raw, claim: str, server: Raw) -> dict[str, Any]:

@@ -1,0 +1,81 @@
+"""Verification of chains: every entry follows the previous one, and the heads known from elsewhere are among them.  PURE
+
+A chain that was cut at its end, or rewritten from some entry on, is consistent in itself. Only a head shows that.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import dataclass
+
+from ..text.formatting import plural
+from .chain import Entry, Head
+from .logs import Finding, Logs
+
+
+@dataclass(frozen=True)
+class Verified:
+    """The result. heads: the last entry of each chain. anchored: the chains that contain an anchor's head."""
+
+    heads: tuple[Head, ...]
+    anchored: frozenset[str]
+    problems: tuple[Finding, ...]
+    notes: tuple[Finding, ...]
+
+
+def verify(
+    logs: Logs, heads: Collection[str] = (), after: Collection[str] = (), *, all_clients: bool = False
+) -> Verified:
+    """Verify all chains.
+
+    heads: hashes of entries that must be there. after: hashes of the last entries of beginnings that were archived.
+    all_clients: the logs of all clients were read, so a missing one is a problem.
+    """
+    problems, notes = list(logs.problems), list(logs.notes)
+    for name, entries in sorted(logs.chains.items()):
+        problems += (Finding(name, message) for message in _breaks(entries, after))
+    hashes = {entry.hash for entries in logs.chains.values() for entry in entries.values()} | {*after}
+    cut = "no entry has this hash; the log was truncated or rewritten, or this head is of another log"
+    problems += (Finding(f"head {head}", cut) for head in heads if head not in hashes)
+    anchored, unchecked = set(), 0
+    jobs = {_without_suffix(name) for name in logs.chains}
+    for anchor, head in _anchors(logs):
+        if head.hash in hashes:
+            anchored.add(head.chain)
+        elif all_clients or _without_suffix(head.chain) in jobs:
+            said = f"entry {anchor.seq} of {anchor.chain} names entry {head.seq} with hash {head.hash}"
+            problems.append(Finding(head.chain, f"truncated, rewritten or deleted: {said}"))
+        else:
+            unchecked += 1
+    if unchecked:
+        notes.append(Finding("anchors", f"{plural(unchecked, 'anchor')} not checked, for lack of the clients' logs"))
+    last = tuple(entries[max(entries)].head for _, entries in sorted(logs.chains.items()))
+    return Verified(last, frozenset(anchored), tuple(problems), tuple(notes))
+
+
+def _breaks(entries: Mapping[int, Entry], after: Collection[str]) -> Iterator[str]:
+    seq, previous = 0, ""
+    for entry in (entries[number] for number in sorted(entries)):
+        if entry.seq == seq + 1:
+            if entry.previous != previous:
+                yield f"entry {entry.seq} does not follow entry {seq}: one of them was replaced"
+        elif seq or entry.previous not in after:
+            which = f"entry {seq + 1} is" if entry.seq == seq + 2 else f"entries {seq + 1} to {entry.seq - 1} are"
+            yield f"{which} missing" + ("" if seq else "; if that is archived, add the archive or use --after")
+        seq, previous = entry.seq, entry.hash
+
+
+def _anchors(logs: Logs) -> Iterator[tuple[Entry, Head]]:
+    for entry in logs.entries():
+        head = entry.facts.get("head")
+        if (
+            (entry.writer, entry.event) == ("operator", "anchor")
+            and isinstance(head, dict)
+            and isinstance(head.get("seq"), int)
+        ):
+            yield entry, Head(str(head.get("chain")), head["seq"], str(head.get("hash")))
+
+
+def _without_suffix(name: str) -> str:
+    """Return the writer of a chain: a site's operator, or its client in one job."""
+    return name.rpartition("/")[0]

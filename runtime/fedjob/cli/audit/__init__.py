@@ -1,0 +1,1 @@
+"""`fedjob audit`: showing and verifying the audit logs of a site."""

@@ -1,0 +1,209 @@
+"""Subcommands of `fedjob audit`."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterable
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from ...errors import FedJobError
+from ...text.formatting import plural
+from ...text.sanitize import one_line
+from ..cluster.options import Context, Kubeconfig
+from ..cluster.runner import EXIT_USAGE, from_cluster, refuse
+from ..options import Output, OutputOption
+from ..terminal import emit, say
+
+if TYPE_CHECKING:
+    from ...audit.logs import Finding, Logs
+    from ..cluster.client import Connection
+
+app = typer.Typer(no_args_is_help=True, help="Show and verify the audit logs of a site.")
+
+EXIT_BROKEN = 1
+_EXIT_CODES = (
+    "Exit codes: 0 the logs are intact, 1 they are not, 2 no entries, unreadable file or invalid option, 3 cluster "
+    "unreachable or request denied."
+)
+_SHOWN = 50  # problems
+
+Paths = Annotated[
+    list[Path] | None,
+    typer.Argument(
+        metavar="[PATH]...",
+        help="Files, folders or run folders; - is the standard input. Logs of pods serve too. Default: the cluster.",
+        show_default=False,
+    ),
+]
+Namespace = Annotated[
+    str | None,
+    typer.Option(
+        "--namespace", "-n", help="Namespace of the site. Default without PATH: the context's.", show_default=False
+    ),
+]
+Clients = Annotated[bool, typer.Option("--clients", help="Also read the clients' claim, through a temporary pod.")]
+Image = Annotated[
+    str | None,
+    typer.Option(help="Image of that pod; any with Python serves. Default: the operator's.", show_default=False),
+]
+
+
+def _hashes(values: list[str] | None) -> list[str]:
+    for value in values or ():
+        if not re.fullmatch("[0-9a-fA-F]{64}", value):
+            raise typer.BadParameter(f"{one_line(value, 80)}: expected the 64 hexadecimal digits of an entry's hash")
+    return [value.lower() for value in values or ()]
+
+
+def _time(text: str) -> str:
+    """Return a time in the form that entries have."""
+    try:
+        found = datetime.fromisoformat(text)
+        found = found.astimezone(UTC) if found.tzinfo else found
+    except (ValueError, OverflowError):
+        raise typer.BadParameter(
+            f"{one_line(text, 80)}: expected a time such as 2026-03-01 or 2026-03-01T08:00Z"
+        ) from None
+    return found.replace(tzinfo=None).isoformat(timespec="milliseconds")
+
+
+@app.command(epilog=_EXIT_CODES)
+def show(
+    paths: Paths = None,
+    job: Annotated[str | None, typer.Option(help="Only entries of the job with this name or UID.")] = None,
+    site: Annotated[str | None, typer.Option(help="Only entries of this site.")] = None,
+    event: Annotated[list[str] | None, typer.Option(help="Only this event, such as decision. Repeatable.")] = None,
+    since: Annotated[
+        str | None,
+        typer.Option(parser=_time, metavar="TIME", help="Only entries from this time on, by default in UTC."),
+    ] = None,
+    output: Annotated[Output, OutputOption] = "table",
+    clients: Clients = False,
+    image: Image = None,
+    namespace: Namespace = None,
+    context: Context = None,
+    kubeconfig: Kubeconfig = None,
+) -> None:
+    """Show decisions, policy changes, starts, ends, and what left the site.
+
+    With `-o json`, print each entry whole on a line; without filters, that is an archive which `verify` accepts.
+    Lines that are no intact entries are reported instead of shown; only `verify` looks for missing ones.
+
+    Example: `fedjob audit show -n hospital-a --job digits --clients`
+    """
+    from . import views
+
+    logs = _Sources(paths or [], clients, image, namespace, context, kubeconfig).read()
+    entries = [
+        entry
+        for entry in logs.entries()
+        if (job is None or views.is_of_job(entry, job))
+        and site in (None, views.site_of(entry))
+        and (not event or entry.event in event)
+        and entry.time >= (since or "")
+    ]
+    if output == "json":
+        emit("".join(entry.line for entry in entries))
+    elif entries:
+        say(views.entries_text(entries))
+    else:
+        say(f"none of {sum(map(len, logs.chains.values()))} entries matches", err=True)
+    _conclude(logs.problems, logs.notes)
+
+
+@app.command(epilog=_EXIT_CODES)
+def verify(
+    paths: Paths = None,
+    head: Annotated[
+        list[str] | None,
+        typer.Option(callback=_hashes, metavar="HASH", help="Hash of an entry that must be there. Repeatable."),
+    ] = None,
+    after: Annotated[
+        list[str] | None,
+        typer.Option(callback=_hashes, metavar="HASH", help="Head of an archive, after which a chain may begin."),
+    ] = None,
+    output: Annotated[Output, OutputOption] = "table",
+    clients: Clients = False,
+    image: Image = None,
+    namespace: Namespace = None,
+    context: Context = None,
+    kubeconfig: Kubeconfig = None,
+) -> None:
+    """Find edited, missing and reordered entries, and print the head of each chain.
+
+    A log that was cut at its end, or rewritten, shows only against a head: keep the printed ones elsewhere, and name
+    them in `--head` next time.
+
+    Example: `fedjob audit verify -n hospital-a --clients`
+    """
+    from ...audit import verification
+    from . import views
+
+    logs = _Sources(paths or [], clients, image, namespace, context, kubeconfig).read(may_be_empty=bool(head))
+    found = verification.verify(logs, head or (), after or (), all_clients=clients)
+    if output == "json":
+        emit(json.dumps(views.document(found), indent=1) + "\n")
+    elif found.heads:
+        say(views.chains_text(found))
+    _conclude(found.problems, found.notes)
+    caveat = "" if head else "; without --head, entries missing at the end go unnoticed unless a chain is anchored"
+    say(f"{plural(len(found.heads), 'chain')} intact{caveat}", err=True)
+
+
+def _conclude(problems: Iterable[Finding], notes: Iterable[Finding]) -> None:
+    """Print findings. Exit if there is a problem."""
+    problems = list(problems)
+    for line in (*(f"note: {note}" for note in notes), *problems[:_SHOWN]):
+        say(one_line(str(line)), err=True)
+    if problems:
+        refuse(f"not intact: {plural(len(problems), 'problem')}", EXIT_BROKEN)
+
+
+@dataclass(frozen=True)
+class _Sources:
+    """Where a command finds logs. With paths, it reads a cluster only if an option asks for that."""
+
+    paths: list[Path]
+    clients: bool
+    image: str | None
+    namespace: str | None
+    context: str | None
+    kubeconfig: Path | None
+
+    def read(self, *, may_be_empty: bool = False) -> Logs:
+        """Return the logs, or exit with an error."""
+        from ...audit.logs import Logs
+        from .files import read_path
+
+        logs, places = Logs(), [str(path) for path in self.paths]
+        try:
+            for path in self.paths:
+                read_path(logs, path)
+            if not self.paths or self.clients or self.namespace or self.context or self.kubeconfig:
+                work = partial(self._read_cluster, logs)
+                places.append(from_cluster(self.kubeconfig, self.context, self.namespace, work, ""))
+        except FedJobError as e:
+            refuse(one_line(str(e)))
+        if not (logs.chains or logs.problems or may_be_empty):
+            forms = "expected lines of JSON, from a claim, a pod's log or `fedjob audit show -o json`"
+            refuse(
+                f"no audit entries in {', '.join(places)}; {forms if self.paths else 'name the site with -n'}",
+                EXIT_USAGE,
+            )
+        return logs
+
+    async def _read_cluster(self, logs: Logs, connection: Connection) -> str:
+        from . import cluster
+
+        await cluster.read_operator(logs, connection)
+        if self.clients:
+            await cluster.read_clients(logs, connection, self.image)
+        logs.notes += cluster.notes(logs, clients_read=self.clients)
+        return f"namespace {connection.namespace}"
