@@ -898,6 +898,8 @@ spec:
             - rule: '!has(self.rules) || self.rules.all(rule, !has(rule.from) || !has(rule.from.issuers) || has(self.issuers) && rule.from.issuers.all(name,
                 self.issuers.exists(issuer, issuer.name == name)))'
               message: 'rules[].from.issuers: must name entries of issuers'
+            - rule: '!has(self.audit) || !has(self.audit.claim) || !has(self.data) || self.data.all(entry, entry.claim != self.audit.claim)'
+              message: 'audit.claim: must not be a claim in data, which scripts can mount'
           status:
             description: Observed state. Written by fedjob.
             type: object

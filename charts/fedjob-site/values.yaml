@@ -45,6 +45,9 @@ policy:
   metrics: {}
   # Sites of this cluster with which clients of the same job may connect directly (namespaces). Empty: none.
   peers: {}
+  # Storage of the clients' audit logs (claim), such as an entry of `claims`. Empty: `pods.stateClaim`, and without it
+  # only the logs of the pods.
+  audit: {}
   # Rules, tried in order; `kubectl explain sitepolicy.spec.rules` describes their fields. The issuers of
   # tokens that they can require go beside them, in `issuers`.
   rules: []
@@ -60,7 +63,7 @@ data: []
 # them.
 caBundle: {}
 
-# PersistentVolumeClaims to create for existing volumes: name, size, storageClassName, volumeName,
+# PersistentVolumeClaims to create, for existing volumes or new ones: name, size, storageClassName, volumeName,
 # accessModes. They are kept when the release is uninstalled.
 claims: []
 

@@ -74,12 +74,13 @@ METRICS_PORT: Final = 8080  # of the operator, of servers and of clients
 PEER_PORT: Final = 8445  # a client, for other sites of its job
 RENDEZVOUS_PORT: Final = 29500  # torchrun between the nodes of one site
 
-# Folders in pods. Only those below STATE and SCRATCH are writable; the root file system is read-only.
+# Folders in pods. Only those below STATE, AUDIT and SCRATCH are writable; the root file system is read-only.
 OWN_INIT_CONTAINERS = INITIAL_MODEL, TAKE_MODEL = "initial-model", "take-model"
 CONFIG_FOLDER: Final = "/etc/fedjob"
 TLS_FOLDER: Final = "/var/run/fedjob/tls"
 CODE_FOLDER: Final = "/opt/fedjob/trainer"
 DATA_FOLDER: Final = "/data"
+AUDIT_MOUNT: Final = "/var/log/fedjob-audit"
 SCRATCH_FOLDER: Final = "/tmp"
 FIRST_FOLDER: Final = "/var/lib/fedjob-first"  # where a job's code writes the initial model
 CA_FOLDER: Final = "/etc/fedjob-ca"

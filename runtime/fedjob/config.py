@@ -40,6 +40,7 @@ PROXY_VARIABLE = "FEDJOB_PROXY_URL"  # URL of the HTTP proxy to the server, whic
 NAMESPACE_VARIABLE = "FEDJOB_JOB_NAMESPACE"  # not a field: older images would reject the configuration for a mere label
 PEER_HOST_VARIABLE = "FEDJOB_PEER_HOST"  # IP address at which other sites reach this one: that of the pod
 AUDIT_VARIABLE = "FEDJOB_AUDIT_FILE"  # the client's audit log; empty: only the pod's log. Older images ignore it
+AUDIT_HEAD_VARIABLE = "FEDJOB_AUDIT_HEAD_FILE"  # from which the operator takes the last entry, after the process
 GPU_VARIABLE = "FEDJOB_GPU"  # nvidia or amd, if the pod has requested such a GPU
 OWN_PREFIX = "FEDJOB_"
 _SESSION_VARIABLE = "FEDJOB_SESSION"  # ID of the process that has joined the job; its child processes inherit it
@@ -212,6 +213,11 @@ def proxy_url() -> str:
 def audit_file() -> str | None:
     """Return the path of the client's audit log; "" if it has only the process's log, None if it has no audit log."""
     return os.environ.get(AUDIT_VARIABLE)
+
+
+def audit_head_file() -> str:
+    """Return the file in which the client leaves its last audit entry for the site's operator, "" for none."""
+    return os.environ.get(AUDIT_HEAD_VARIABLE, "")
 
 
 def gpu_vendor() -> str:

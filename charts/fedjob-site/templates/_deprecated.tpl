@@ -21,6 +21,7 @@ also erased a stored `floor`, and Helm 3 sends no field that is unchanged in the
 {{- with (include "fedjob-site.metrics" . | fromYaml).clientsFrom }}{{ $_ := set $policy "metrics" (dict "scrapeFrom" .) }}{{ end }}
 {{- /* Server-side apply turns an object that loses its last field into null, which the API server rejects. */}}
 {{- if not $policy.metrics }}{{ $_ := unset $policy "metrics" }}{{ end }}
+{{- if not $policy.audit }}{{ $_ := unset $policy "audit" }}{{ end }}
 {{- with .Values.policy.floor }}
 {{- $name := "floor" }}
 {{- if and $.Release.IsUpgrade (empty $policy.limits) }}

@@ -332,6 +332,11 @@ POLICY: Final[Mapping[str, tuple[Rule, ...]]] = {
             " && rule.from.issuers.all(name, self.issuers.exists(issuer, issuer.name == name)))",
             "rules[].from.issuers: must name entries of issuers",
         ),
+        Rule(
+            "!has(self.audit) || !has(self.audit.claim) || !has(self.data)"
+            " || self.data.all(entry, entry.claim != self.audit.claim)",
+            "audit.claim: must not be a claim in data, which scripts can mount",
+        ),
     ),
     "spec.rules": (Rule("self.all(rule, self.exists_one(other, other.name == rule.name))", "name: must be unique"),),
     "spec.pods.imageMirrors": (

@@ -93,6 +93,14 @@ def test_an_edited_last_entry_stays_in_the_file(file: Path) -> None:
     assert one_chain(file.read_bytes().splitlines()[1:])[0].event == "start"
 
 
+def test_a_file_that_is_rotated_during_a_run_continues_its_chain(file: Path) -> None:
+    audit = ClientAudit(CONFIG)
+    audit.record("start")
+    rotated = file.rename(file.with_suffix(".1"))
+    audit.record("release")
+    assert len(one_chain((rotated.read_bytes() + file.read_bytes()).splitlines())) == 2
+
+
 def test_entries_are_bounded_whatever_the_facts(file: Path) -> None:
     audit = ClientAudit(CONFIG)
     for _ in range(3):

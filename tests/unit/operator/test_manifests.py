@@ -391,6 +391,31 @@ def test_a_job_sees_only_its_own_folder_of_the_sites_claim_for_state() -> None:
     assert len({folder(), folder(data="public"), folder(trainer=other_code)}) == 3
 
 
+def test_a_job_writes_only_its_own_folder_of_audit_logs() -> None:
+    def made(site: PolicySpec, uid: str = "site-uid", **changes: Any) -> tuple[Any, Any, Any]:
+        owner, spec = replace(at().owner, uid=uid), at().spec.model_copy(update=changes)
+        context = replace(at(), policy=site, owner=owner, spec=spec)
+        pod = client.job(context, 1).manifest["spec"]["template"]["spec"]
+        claims = {each["name"]: each.get("persistentVolumeClaim", {}).get("claimName") for each in pod["volumes"]}
+        (container,) = pod["containers"]
+        mounts = [(claims[m["name"]], m["subPath"]) for m in container["volumeMounts"] if "audit" in m["mountPath"]]
+        variables = {each["name"]: each["value"] for each in container["env"] if "AUDIT" in each["name"]}
+        assert len(named := list(filter(None, claims.values()))) == len(set(named))
+        return mounts, variables, "require_audit" in client.config_map(context)["data"]["config.json"]
+
+    assert made(policy()) == ([], {"FEDJOB_AUDIT_FILE": ""}, False)
+    [(claim, folder)], variables, required = made(policy(pods={"stateClaim": "kept"}))
+    assert (claim, list(variables), required) == ("kept", ["FEDJOB_AUDIT_FILE"], False)  # older images run
+    assert folder.startswith(f"audit/{at().owner.name}/")
+    for state in ("kept", "logs"):
+        mounts, variables, required = made(site := policy(pods={"stateClaim": state}, audit={"claim": "logs"}))
+        assert (mounts, len(variables), required) == ([("logs", folder)], 2, True)
+    other_code = at().spec.trainer.model_copy(update={"files": {"train.py": "steal()"}})
+    assert ("logs", folder) not in (*made(site, "same-name")[0], *made(site, trainer=other_code)[0])
+    with pytest.raises(ValueError, match="a claim that is not in data"):
+        policy(audit={"claim": "scans"}, data=[{"name": "scans", "claim": "scans"}])
+
+
 def test_a_site_places_and_labels_pods_without_overriding_the_operators_labels() -> None:
     own = {
         "runtimeClassName": "gvisor",

@@ -508,6 +508,8 @@ class PolicySpec(Part):
                     yield Broken(("rules", number, "from", "issuers", at), name, "the name of an entry of spec.issuers")
         yield from repeated([gpu.name for gpu in self.pods.gpu_types], ("pods", "gpuTypes"), "GPU type")
         yield from repeated([variable.name for variable in self.pods.env], ("pods", "env"), "variable")
+        if any(volume.claim == self.audit.claim for volume in self.data):
+            yield Broken(("audit", "claim"), self.audit.claim, "a claim that is not in data, which scripts can mount")
 
 
 class PolicyStatus(WorkStatus):

@@ -6,11 +6,13 @@ replaced keep one chain. In a cluster, entries also go to the pod's log.
 
 from __future__ import annotations
 
+import atexit
 import contextlib
 import fcntl
 import logging
 import os
 import secrets
+import sys
 import threading
 from collections.abc import Mapping
 from datetime import UTC, datetime
@@ -19,7 +21,7 @@ from typing import Any
 
 from ...api.limits import AUDIT_ENTRY
 from ...audit import chain
-from ...config import SiteConfig, audit_file
+from ...config import SiteConfig, audit_file, audit_head_file
 from ...errors import AuditUnwritable
 from ...objects.files import make_folder, read_at, sync_folder, write_at
 
@@ -41,6 +43,10 @@ class ClientAudit:
         self._in_pod = config.log == "json"
         self._failed = False
         self._head = self._new_chain()
+        self._line = ""  # the last entry
+        self._final = False
+        if self._file and (file := audit_head_file()):
+            atexit.register(self._leave_head, Path(file), os.getpid())  # runs after the client has left the job
 
     def record(self, event: str, /, **facts: Any) -> None:
         """Append an entry. Any thread may call this.
@@ -62,6 +68,19 @@ class ClientAudit:
                     self._fail(f"{self._file}: {e.strerror or e}")
             self._tell(chain.following(self._head, datetime.now(UTC), event, facts))
 
+    def finish(self) -> None:
+        """Note that the script has done its part, so that the last entry may take the place of its last words."""
+        self._final = True
+
+    def _leave_head(self, file: Path, process: int) -> None:
+        """Give the last entry to the site's operator, as the pod's termination message.
+
+        After a failure the file stays empty, and the kubelet takes the end of the log, which has that entry too.
+        """
+        if self._final and process == os.getpid() and not hasattr(sys, "last_value"):
+            with contextlib.suppress(OSError), file.open("a", encoding="ascii") as out:
+                out.write(self._line)
+
     def _new_chain(self) -> chain.Head:
         return chain.Head(f"client/{self._config.site}/{self._config.uid}/{secrets.token_hex(4)}")
 
@@ -81,6 +100,9 @@ class ClientAudit:
                 fcntl.lockf(fd, fcntl.LOCK_EX)
             size = os.fstat(fd).st_size
             end, head = _last_entry(fd, size)
+            own = self._head
+            if own.seq and (head is None or (head.chain == own.chain and head.seq < own.seq)):
+                head = own  # the file was rotated or cut; a new chain would hide what is missing
             now, entries = datetime.now(UTC), []
             if end < size:
                 torn = {"job": self._config.job, "bytes": size - end}
@@ -110,10 +132,10 @@ class ClientAudit:
             raise
 
     def _tell(self, entry: chain.Entry) -> None:
-        self._head = entry.head
+        self._head, self._line = entry.head, entry.log_line
         if self._in_pod:
             with contextlib.suppress(OSError):
-                os.write(_STDERR, f'{{"{chain.LOG_FIELD}":{entry.line.rstrip()}}}\n'.encode())
+                os.write(_STDERR, self._line.encode())
 
 
 def _last_entry(fd: int, size: int) -> tuple[int, chain.Head | None]:

@@ -112,6 +112,8 @@ class Gate:
             if self._process == os.getpid():
                 self._releases.flush()
                 self._audit.record("end", round=self.counters.round, reason=farewell.reason if farewell else None)
+                if self._updates >= self._config.workflow["rounds"]:
+                    self._audit.finish()  # a script that counts rounds does not wait for the job's end
         except AuditUnwritable as e:
             log.warning("%s", e)
             farewell = None
@@ -169,6 +171,8 @@ class Gate:
                 break
             self._refuse(task.key, why)
             self._inner.done(task.key)
+        if task is None:
+            self._audit.finish()
         return task
 
     def fetch(self, part: wire.Part, take: Take, kept: DownloadCache | None = None) -> None:

@@ -13,7 +13,10 @@ from fedjob.api.v1alpha1.policy import DataVolume
 from fedjob.api.v1alpha1.site_job import AssignedTrainer
 from fedjob.api.v1alpha1.workflows.custom import code_in
 from fedjob.api.v1alpha1.workflows.peer import PeerWorkflow
+from fedjob.audit import AUDIT_FOLDER
 from fedjob.config import (
+    AUDIT_HEAD_VARIABLE,
+    AUDIT_VARIABLE,
     CONFIG_VARIABLE,
     DATA_VARIABLE,
     MALLOC_ENVIRONMENT,
@@ -85,6 +88,11 @@ class ClientContext:
             names.ROLE_LABEL: names.CLIENT,
             names.SITE_LABEL: self.spec.site,
         }
+
+    @property
+    def audit_claim(self) -> str | None:
+        """The claim for the client's audit log."""
+        return self.policy.audit.claim or self.policy.pods.state_claim
 
     @property
     def peer_namespaces(self) -> tuple[str, ...]:
@@ -258,6 +266,8 @@ def _volumes(at: ClientContext, key_mode: int) -> list[dict[str, Any]]:
     if at.data is not None and at.data.claim != kept:
         claim = {"claimName": at.data.claim, "readOnly": at.data.read_only}
         found.append({"name": "data", "persistentVolumeClaim": claim})
+    if at.audit_claim != kept:
+        found.append({"name": "audit", "persistentVolumeClaim": {"claimName": at.audit_claim}})
     if bundle is not None:
         found.append(ca_bundle.volume(bundle.config_map, bundle.key))
     return found
@@ -265,9 +275,27 @@ def _volumes(at: ClientContext, key_mode: int) -> list[dict[str, Any]]:
 
 def _state_folder(at: ClientContext) -> str:
     """Return the job's folder in the site's claim. The hub can reuse a name, so other code or data get another one."""
+    return f"{at.owner.name}/{names.digest(_code_and_data(at), 64)}"
+
+
+def _code_and_data(at: ClientContext) -> str:
     trainer = {"image", "command", "files", "env"}
     asked = at.spec.model_dump(mode="json", include={"trainer": trainer, "data": True}, exclude_defaults=True)
-    return f"{at.owner.name}/{names.digest(json.dumps(asked, sort_keys=True), 64)}"
+    return json.dumps(asked, sort_keys=True)
+
+
+def _audit_mounts(at: ClientContext) -> list[dict[str, Any]]:
+    """Return the mount of the job's folder for its audit log. Neither a later SiteJob nor other code gets this one."""
+    if at.audit_claim is None:
+        return []
+    volume = "state" if at.audit_claim == at.policy.pods.state_claim else "audit"  # a kubelet mounts a claim once
+    folder = f"{AUDIT_FOLDER}/{at.owner.name}/{names.digest(at.owner.uid + _code_and_data(at), 32)}"
+    return [mount(volume, names.AUDIT_MOUNT, read_only=False, sub_path=folder)]
+
+
+def _audit_variables(at: ClientContext) -> dict[str, str]:
+    file = {AUDIT_VARIABLE: f"{names.AUDIT_MOUNT}/client.jsonl" if at.audit_claim else ""}
+    return {**file, AUDIT_HEAD_VARIABLE: names.TERMINATION_FILE} if at.policy.audit.claim else file
 
 
 def _container(at: ClientContext, job_name: str, image: str) -> dict[str, Any]:
@@ -290,11 +318,12 @@ def _container(at: ClientContext, job_name: str, image: str) -> dict[str, Any]:
         **({TERMINATION_VARIABLE: names.TERMINATION_FILE} if trainer.processes_per_node * trainer.nodes > 1 else {}),
         CONFIG_VARIABLE: f"{names.CONFIG_FOLDER}/{names.CONFIG_FILE}",
         NAMESPACE_VARIABLE: at.spec.job.namespace,
+        **_audit_variables(at),
         **({PROXY_VARIABLE: at.settings.proxy_url} if at.settings.proxy_url and not at.settings.proxy_secret else {}),
     }
     made = container(names.CLIENT, image, command, trainer.resources.model_dump(exclude_defaults=True))
     state = _state_folder(at) if at.policy.pods.state_claim else ""
-    made["volumeMounts"] = [*mounts(state), mount("shm", "/dev/shm", read_only=False)]
+    made["volumeMounts"] = [*mounts(state), mount("shm", "/dev/shm", read_only=False), *_audit_mounts(at)]
     if trainer.files:
         made["volumeMounts"].append(mount(code.VOLUME, names.CODE_FOLDER))
         made["workingDir"] = names.CODE_FOLDER
