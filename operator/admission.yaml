@@ -20,6 +20,8 @@ spec:
     expression: request.resource.resource == "secrets" && request.namespace == "fedjob-system" && variables.written.metadata.name == "fedjob-authority"
   - name: siteKey
     expression: request.resource.resource == "secrets" && variables.written.metadata.name == "fedjob-site-key"
+  - name: audit
+    expression: request.resource.resource == "configmaps" && variables.written.metadata.name.matches("^fj-audit-[0-9]{6}$")
   validations:
   - message: the operator may only write objects named fj-*, its CA and site keys
     expression: variables.authority || variables.siteKey || variables.written.metadata.name.startsWith("fj-")
@@ -31,6 +33,12 @@ spec:
     expression: >-
       variables.authority || variables.siteKey || request.resource.resource == "sitejobs" || request.operation == "DELETE"
       || variables.written.metadata.?ownerReferences.orValue([]).exists(o, o.apiVersion.startsWith("fedjob.dev/"))
+      || variables.audit
+  - message: the operator may only append to an audit log, which has no owner
+    expression: >-
+      !variables.audit || (object.metadata.?ownerReferences.orValue([]).size() == 0
+      && object.metadata.?labels[?"fedjob.dev/audit"].orValue("") == "true"
+      && (oldObject == null || object.?data[?"entries.jsonl"].orValue("").startsWith(oldObject.?data[?"entries.jsonl"].orValue(""))))
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy

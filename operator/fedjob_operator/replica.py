@@ -18,6 +18,7 @@ from typing import Any
 from prometheus_client.core import Metric
 
 from . import names
+from .engine.audit import AuditLogs
 from .engine.controller import Controllers, Signer
 from .engine.reconcile import Reconciler
 from .engine.workqueue import WorkQueue
@@ -33,7 +34,7 @@ from .names import Kind
 from .resources.keys import Key
 from .resources.observed import Raw
 from .resources.plan import Manifest
-from .settings import Settings
+from .settings import SITE, Settings
 from .site_status import SiteStatusWriter
 from .telemetry.health import Health
 from .telemetry.metrics import Metrics, QueueGauges
@@ -87,6 +88,7 @@ class Replica:
         self.access = NamespaceAccess(self.store, settings, self.metrics)
         self.relist = Relist(self.cluster, self.store, self.access, self.metrics, self.queue.add)
         self._access_check = AccessCheck(self.cluster, self.relist, self.access)
+        self._audit = AuditLogs(self.cluster, self.store, self.queue.add)
         self._listed = False
 
     @property
@@ -134,7 +136,7 @@ class Replica:
         log.info("initial list complete; reconciling", extra=self.store.sizes())
         reconciler = Reconciler(
             self.cluster, self.store, self.queue, self.settings, self.metrics, program.controllers, program.signer,
-            self.access.doubt,
+            self.access.doubt, self._audit,
         )  # fmt: skip
 
         async def one_pass(key: Key) -> None:
@@ -143,13 +145,17 @@ class Replica:
             else:
                 self.queue.done(key)
 
+        def statuses(now: datetime) -> Iterable[tuple[Raw, Manifest | None]]:
+            return self._audit.statuses(program.statuses(now), now)
+
         await _until_one_ends(
             _ended(hold),
             watch.watch(self.access, self._hear, self.metrics.watch_restarts.inc),
             self.relist.follow(),
             self._access_check.follow(),
             children_check.poll_for_ever(self.relist),
-            SiteStatusWriter(self.cluster, self.access, program.statuses).tell_for_ever(),
+            SiteStatusWriter(self.cluster, self.access, statuses).tell_for_ever(),
+            *(self._audit.tasks() if SITE in program.controllers else ()),
             *(self.queue.work(one_pass) for _ in range(self.settings.workers)),
             self._resync_for_ever(program.resynced),
             self._look_for_refusals_for_ever(),
@@ -185,6 +191,8 @@ class Replica:
         note = self.store.gone if what == "DELETED" else self.store.see
         for key in note(kind.name, raw):
             self.queue.add(key)
+        if kind is names.SITE_POLICY and SITE in self.settings.controllers:  # before the next version replaces this one
+            self._audit.look(raw["metadata"]["namespace"])
 
     def _measure(self) -> None:
         self.metrics.queue_depth.set(self.queue.depth())

@@ -28,6 +28,7 @@ from ..resources.observed import Raw, keeps, owner_uid, read_pod
 from ..resources.plan import KMS_UNAVAILABLE, Create, Delete, Issue, Manifest, NotSigned, Plan, with_status
 from ..settings import Settings
 from ..telemetry.metrics import Metrics
+from .audit import AuditLogs
 from .controller import Controllers, Signer, Snapshot
 from .workqueue import WorkQueue
 
@@ -63,6 +64,7 @@ class Reconciler:
     controllers: Controllers
     signer: Signer
     doubt: Callable[[], None]
+    audit: AuditLogs
     _advanced: set[Key] = field(default_factory=set)  # keys whose current reconcile has changed something
     _fresh: set[Key] = field(default_factory=set)  # keys whose first status we wrote, so that no certificate exists yet
 
@@ -109,11 +111,12 @@ class Reconciler:
             self.store.unsigned.pop(key, None)
             self.store.certificates.pop((key.namespace, key.name), None)  # of a SiteJob, whose Secret has its name
             self._fresh.discard(key)
+            self.audit.gone(key)
             await self.controllers[key.controller].gone(key)
             return None
-        plan = self._decide(key, seen)
+        plan, held = await self.audit.recorded(key, seen, self._decide(key, seen))
         try:
-            unchanged = await self._act(key, seen, plan)
+            unchanged = await self._act(key, seen, plan) or held
         except Outdated:
             await self._look_again(seen.raw["kind"], seen.raw)
             raise

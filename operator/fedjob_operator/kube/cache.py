@@ -342,6 +342,19 @@ class Store:
         """Return the resource version of an object, -1 if it does not exist."""
         return self._version((kind, namespace, name))
 
+    def uid(self, kind: str, namespace: str, name: str) -> str:
+        """Return the UID of an object, "" if it does not exist."""
+        seen = self._objects.get((kind, namespace, name))
+        return "" if seen is None else seen.uid
+
+    def uids(self, kind: str, namespace: str) -> list[str]:
+        """Return the UIDs of a namespace's objects of a kind."""
+        return [self._objects[place].uid for place in self._of_kind[kind] if place[1] == namespace]
+
+    def digests(self, kind: str, namespace: str) -> dict[str, str]:
+        """Return the digests in the annotations of a namespace's objects of a kind, by name."""
+        return {place[2]: self._objects[place].digest for place in self._of_kind[kind] if place[1] == namespace}
+
     def sites(self) -> tuple[Site, ...]:
         """Return all FederatedSites."""
         return self._records(Site, list(self._of_kind[names.FEDERATED_SITE.name]))

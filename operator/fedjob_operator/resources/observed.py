@@ -13,6 +13,7 @@ from datetime import datetime, timedelta
 from typing import Any, Final, Literal
 
 from fedjob.api.quantity import number
+from fedjob.audit import chain
 from fedjob.text.last_error import last_error
 from fedjob.text.sanitize import one_line
 
@@ -51,7 +52,7 @@ class Pod:
     verdict: the reason in the termination message, if a fedjob server wrote it.
     disrupted: terminated by an eviction, a preemption or the loss of its node.
     deleted: deleted before its process ended. out_of_memory: one of fedjob's containers was OOM-killed.
-    mounting: its volumes or its network are not ready.
+    mounting: its volumes or its network are not ready. audit_head: the last audit entry in its termination message.
     """
 
     name: str
@@ -78,6 +79,7 @@ class Pod:
     report: final_report.FinalReport | None = None
     restarts: int = 0
     previous: Pod | None = None
+    audit_head: chain.Head | None = None
 
     @property
     def live(self) -> bool:
@@ -429,6 +431,7 @@ def read_pod(raw: Raw) -> Pod:
         awaited=inside.awaited,
         claims=() if node else diagnosis.claims(raw),
         report=final_report.read(own["message"]) if verdict else None,
+        audit_head=chain.last_head(str(own.get("message") or "")),
     )
     return _with_restarts(found, inside.own) if _restarts_in_place(raw) else found
 

@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import contextlib
+import gzip
+import hashlib
+import io
 import json
 import tempfile
 import zlib
@@ -19,6 +22,10 @@ from jwt.utils import base64url_encode
 
 from fedjob.api import PolicySpec
 from fedjob.api.v1alpha1.submitter import Issuer
+from fedjob.audit import chain, verification
+from fedjob.audit.logs import Logs
+from fedjob.cli.audit import files as audit_files
+from fedjob.cli.audit import views as audit_views
 from fedjob.cli.sign import token_in
 from fedjob.client import validation
 from fedjob.client.peers import envelopes
@@ -48,6 +55,8 @@ from fedjob.tensors.tree import LazyTree
 from fedjob.wire import wire_pb2 as wire
 from fedjob.wire.frames import read_chunk, read_frame
 from fedjob.workflows.decentralized import origin
+from fedjob_operator.controllers.audit import news, segments
+from fedjob_operator.controllers.audit.news import News
 from fedjob_operator.kube import site_key
 from harness.policies import checking, decided
 
@@ -101,6 +110,31 @@ def _journal(data: bytes) -> object:
         (Path(folder) / "journal.jsonl").write_bytes(b"".join(lines))
         Journal(Path(folder)).close()
     return None
+
+
+def _audit_log(data: bytes) -> object:
+    logs = Logs()
+    audit_files.read_stream(logs, "file", io.BytesIO(data), stored=False)
+    chain.last_head(data.decode("utf-8", "replace"))
+    return audit_views.entries_text(logs.entries()), audit_views.chains_text(verification.verify(logs))
+
+
+def _audit_entry(data: bytes) -> object:
+    """Read an entry with a valid hash, as anyone can make one."""
+    document = chain.decoded(data)
+    if isinstance(document, dict):
+        document.pop("hash", None)
+        with contextlib.suppress(RecursionError):
+            canonical = json.dumps(document, sort_keys=True, separators=(",", ":")).encode()
+            data = json.dumps({**document, "hash": hashlib.sha256(canonical).hexdigest()}).encode()
+    return chain.read(data), _audit_log(data)
+
+
+def _audit_segment(data: bytes) -> object:
+    recorded, _, text = data.decode("utf-8", "replace").partition("\0")
+    metadata = {"name": "fj-audit-000001", "uid": "u", "resourceVersion": "1"}
+    last = segments.read({"metadata": metadata, "data": {"entries.jsonl": text, "recorded.json": recorded}}, "c")
+    return last.extended(NOW, news.of_deletions(last.recorded, ()))
 
 
 def _certificate(data: bytes) -> object:
@@ -189,6 +223,8 @@ _JWKS = json.dumps({"keys": [{**_SIGNER.jwk, "use": "sig", "alg": "ES256"}]})
 _CLAIMS = {"iss": "i", "aud": ["a"], "sub": "s", "exp": 2**33, "nbf": 1, "nonce": "n"}
 _TOKEN = _SIGNER.token(_CLAIMS)
 
+_AUDITED = segments.read(None, "operator/a/1").extended(NOW, [News("anchor", {"head": {"seq": 1}}), News("end", {})])
+
 PARSERS = {
     "token": Parser(lambda data: _token(token_in(data)), (tokens.InvalidToken,), (_TOKEN.encode(),)),
     "claims": Parser(_signed, (tokens.InvalidToken,), (b'{"alg":"ES256"}\n' + json.dumps(_CLAIMS).encode(),)),
@@ -196,6 +232,9 @@ PARSERS = {
         lambda data: _token(_TOKEN, data.decode("utf-8", "replace")), (tokens.InvalidToken,), (_JWKS.encode(),)
     ),
     "signing-key": Parser(lambda data: signing.read_key(data).jwk, (ValueError,), (_PEM,)),
+    "audit-log": Parser(_audit_log, (), (_AUDITED.text.encode(), gzip.compress(_AUDITED.text.encode()))),
+    "audit-entry": Parser(_audit_entry, (chain.InvalidEntry,), (_AUDITED.text.splitlines()[0].encode(),)),
+    "audit-segment": Parser(_audit_segment, (), (b'{"runs":{"a":{"run":1}}}\0' + _AUDITED.text.encode(),)),
     "chunk": Parser(read_chunk, (TransportError,), (_CHUNK.SerializeToString(),)),
     "frame": Parser(read_frame, (TransportError,), (wire.Frame(chunk=_CHUNK).SerializeToString(), b"\x0a\x00")),
     "event": Parser(_downward, (RemoteProtocolError, DecodeError), (wire.Downward(task=_TASK).SerializeToString(),)),

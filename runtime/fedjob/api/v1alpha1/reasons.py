@@ -601,6 +601,27 @@ POLICY_CONDITIONS: Final[Mapping[str, Condition]] = {
             ),
         },
     ),
+    "Audited": Condition(
+        "The operator stores the site's audit log.",
+        {
+            "Audited": Reason("The clients' logs are on a claim of the site."),
+            "ClientsInPodLogs": Reason(
+                "The policy names no claim, so the clients' entries are only in the logs of their pods.",
+                "To keep them, set spec.audit.claim.",
+            ),
+            "AuditNearlyFull": Reason(
+                "The operator's log has reached 80 % of its limit.", "Archive and delete its oldest ConfigMaps."
+            ),
+            "AuditFull": Reason(
+                "The operator's log has reached its limit, and no script starts.",
+                "Archive and delete its oldest ConfigMaps.",
+            ),
+            "AuditNotStored": Reason(
+                "The API server rejects a ConfigMap of the log.",
+                "See the message. Upgrade the hub's admission policies, or raise the quota of ConfigMaps.",
+            ),
+        },
+    ),
     "Connected": Condition(
         "The site is connected to its hub in another cluster. Running jobs do not depend on it.",
         {

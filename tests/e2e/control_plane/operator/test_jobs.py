@@ -161,7 +161,7 @@ def test_a_job_can_be_deleted_while_the_operator_is_down(
     def left() -> list[str]:
         kubelet.bury()
         found = [raw["metadata"]["name"] for kind in kinds for raw in admin.list(kind, job.namespace)]
-        return [name for name in found if name not in ("kube-root-ca.crt", names.SITE_KEY_SECRET)]
+        return [name for name in found if name not in ("kube-root-ca.crt", names.SITE_KEY_SECRET, "fj-audit-000001")]
 
     until("nothing to be left", lambda: not left())
 

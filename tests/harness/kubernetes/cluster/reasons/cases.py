@@ -25,7 +25,9 @@ _FAR: Final = "it needs another cluster: tests/e2e/control_plane/operator/test_r
 _KMS: Final = "it needs a KMS: tests/e2e/control_plane/operator/test_kms.py"
 _KEYS: Final = "no job shows it: tests/e2e/control_plane/operator/test_site_keys.py"
 _DELETION: Final = "it takes several steps: tests/e2e/control_plane/operator/test_deletion.py"
+_AUDIT: Final = "it concerns no job: tests/e2e/control_plane/operator/cli/test_audit.py"
 NOT_HERE: Final = {
+    **{Told("SitePolicy", "Audited", reason): _AUDIT for reason in POLICY_CONDITIONS["Audited"].reasons},
     Told("FederatedJob", "CertificatesReady", "KmsUnavailable"): _KMS,
     Told("SiteJob", "Running", "KmsUnavailable"): _KMS,
     Told("FederatedJob", "Accepted", "NoGateway"): _FAR,

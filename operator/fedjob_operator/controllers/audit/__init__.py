@@ -1,0 +1,1 @@
+"""The audit log that the operator keeps for each site, in its namespace."""

@@ -1,0 +1,188 @@
+"""Sightings: what a reconcile or a watch has found, as far as it may deserve an entry.  PURE"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+from typing import Any
+
+from pydantic import ValidationError
+
+from fedjob.api import SiteJobSpec
+from fedjob.audit.chain import Head
+from fedjob.policy.approval import assignment_digest
+
+from ... import names
+from ...resources.observed import BatchJob, ObservedSite, Raw, condition
+from ...resources.plan import Plan
+from ..common.conditions import TRUE
+
+Facts = Mapping[str, Any]
+_RULE = re.compile(r"rule ([a-z0-9-]+)")  # begins the message of a rule's decision
+_BY_A_RULE = ("Accepted", "NeedsApproval")
+
+
+@dataclass(frozen=True)
+class PolicySighting:
+    """A version of a SitePolicy; without a UID, its absence. parts: its fields as JSON, by path."""
+
+    uid: str = ""
+    generation: int = 0
+    digest: str = ""
+    parts: Mapping[str, str] = field(default_factory=dict)
+
+    @property
+    def version(self) -> str:
+        """A text that changes with every edit of the policy's spec, "" without a policy."""
+        return f"{self.uid}/{self.generation}" if self.uid else ""
+
+
+@dataclass(frozen=True)
+class Runs:
+    """The runs of a script, once a plan is executed.
+
+    starts: the run whose Job the plan creates. active: the run that has a Job and goes on. awaited: the run that has
+    had no Job yet, and waits for one. Each is 0 if there is none.
+    ends: how the runs ended that have a Job. otherwise: why any other has ended.
+    anchor: the latest run that has left the head of its client's chain, and that head.
+    """
+
+    starts: int = 0
+    active: int = 0
+    awaited: int = 0
+    ends: Mapping[int, Facts] = field(default_factory=dict)
+    otherwise: str = ""
+    anchor: tuple[int, Head] | None = None
+
+
+@dataclass(frozen=True)
+class JobSighting:
+    """A SiteJob. identity: facts of all its entries. decision: None while its status is of an earlier spec."""
+
+    uid: str
+    identity: Facts
+    decision: Facts | None
+    start: Facts
+    runs: Runs
+
+
+def of_policy(raw: Raw | None) -> PolicySighting:
+    """Return the sighting of a namespace's policy."""
+    if raw is None:
+        return PolicySighting()
+    parts = {path: _json(value) for path, value in _parts(raw["spec"])}
+    return PolicySighting(raw["metadata"]["uid"], raw["metadata"]["generation"], _digest(raw["spec"]), parts)
+
+
+def _parts(spec: Raw) -> Iterator[tuple[str, Any]]:
+    for name, value in spec.items():
+        if isinstance(value, dict):
+            yield from ((f"{name}.{inner}", item) for inner, item in value.items())
+        elif isinstance(value, list) and all(isinstance(item, dict) and "name" in item for item in value):
+            yield name, [item["name"] for item in value]  # the order of rules matters
+            yield from ((f"{name}[{item['name']}]", item) for item in value)
+        else:
+            yield name, value
+
+
+def signature(seen: ObservedSite, plan: Plan) -> object:
+    """Return a value that changes whenever `of_job` has news, and is cheaper."""
+    raw = _planned(seen, plan)
+    generations = raw["metadata"]["generation"], raw["status"].get("observedGeneration")
+    return raw["metadata"]["uid"], generations, condition(raw, "Accepted"), _runs(seen, plan)
+
+
+def of_job(seen: ObservedSite, plan: Plan) -> JobSighting:
+    """Return the sighting of a SiteJob as it is once `plan` is executed."""
+    raw, policy = _planned(seen, plan), seen.policy or {}
+    spec, metadata = raw["spec"], raw["metadata"]
+    job, trainer = spec["job"], spec.get("trainer") or {}
+    identity = {"job": job["name"], "jobUID": job["uid"], "site": spec["site"]}
+    asked = {"digest": _assignment_digest(spec), "image": trainer.get("image"), "data": spec.get("data")}
+    decision = None
+    if raw["status"].get("observedGeneration") == metadata["generation"]:
+        origin = {"hub": spec.get("trustDomain"), "namespace": job["namespace"], "submitter": spec.get("submitter")}
+        under = {"policyGeneration": policy["metadata"]["generation"]} if policy else {}
+        decision = {**_verdict(raw), **origin, "workflow": (spec.get("workflow") or {}).get("type"), **asked, **under}
+    start = {"attempt": job["attempt"], **asked, "claim": _claim(policy.get("spec") or {})}
+    return JobSighting(metadata["uid"], identity, decision, start, _runs(seen, plan))
+
+
+def _planned(seen: ObservedSite, plan: Plan) -> Raw:
+    return {**seen.site_job, "status": plan.status or seen.site_job.get("status") or {}}
+
+
+def _verdict(raw: Raw) -> dict[str, Any]:
+    _, reason, message = condition(raw, "Accepted")
+    rule = _RULE.match(message) if reason in _BY_A_RULE else None
+    by_a_person = reason == "Denied" or (reason == "Accepted" and ", approved by " in message)
+    return {
+        "reason": reason,
+        "rule": rule[1] if rule else None,
+        "approver": (raw["spec"].get("approval") or {}).get("by") if by_a_person else None,
+        "signedBy": raw["status"].get("signedBy"),
+        "message": message,
+    }
+
+
+def _assignment_digest(spec: Raw) -> str | None:
+    try:
+        return assignment_digest(SiteJobSpec.model_validate(spec, by_name=False))
+    except ValidationError:  # of a newer hub; it does not run
+        return None
+
+
+def required_claim(policy: Raw) -> str | None:
+    """Return audit.claim of a policy's spec."""
+    claim: str | None = (policy.get("audit") or {}).get("claim")
+    return claim
+
+
+def _claim(policy: Raw) -> str | None:
+    return required_claim(policy) or (policy.get("pods") or {}).get("stateClaim")
+
+
+def _runs(seen: ObservedSite, plan: Plan) -> Runs:
+    raw = _planned(seen, plan)
+    run = int(raw["status"].get("run") or 0)
+    deleted = {target.uid for target in plan.delete}
+    going = [job.run for job in seen.jobs if not (job.finished or job.leaving or job.uid in deleted)]
+    stopped, begun = _why_stopped(raw), {job.run for job in seen.jobs} | {pod.run for pod in seen.pods}
+    heads = [(pod.run, pod.audit_head) for pod in seen.pods if pod.audit_head is not None]
+    anchored = seen.policy is not None and required_claim(seen.policy["spec"]) is not None
+    return Runs(
+        starts=run if plan.create else 0,
+        active=run if run in going else 0,
+        awaited=0 if stopped or run in begun else run,
+        ends={job.run: _end(seen, job) for job in seen.jobs if job.finished},
+        otherwise=stopped or "Replaced",
+        anchor=max(heads, key=lambda one: one[0], default=None) if anchored else None,
+    )
+
+
+def _why_stopped(raw: Raw) -> str:
+    """Return why a SiteJob is to have no pods, "" if it may have some."""
+    accepted, finished = condition(raw, "Accepted"), condition(raw, "Finished")
+    if "deletionTimestamp" in raw["metadata"]:
+        return "Deleted"
+    if accepted[0] != TRUE:
+        return accepted[1]
+    if raw["spec"].get("suspend"):
+        return "Suspended"
+    return finished[1] if finished[0] == TRUE else ""
+
+
+def _end(seen: ObservedSite, job: BatchJob) -> Facts:
+    codes = [pod.exit_code for pod in seen.pods if pod.run == job.run and pod.exit_code is not None]
+    reason = "Succeeded" if job.finished == "Complete" else "Failed"
+    return {"reason": reason, "exitCode": max(codes, key=abs, default=None)}
+
+
+def _json(value: Any) -> str:
+    return json.dumps(value, sort_keys=True, separators=(",", ":"), ensure_ascii=False)
+
+
+def _digest(value: Any) -> str:
+    return names.digest(_json(value), 64)

@@ -1,0 +1,42 @@
+"""The condition Audited of a SitePolicy.  PURE"""
+
+from __future__ import annotations
+
+from datetime import datetime
+
+from fedjob.api.limits import AUDIT_SEGMENTS
+
+from ...resources.observed import Raw
+from ...resources.plan import Manifest
+from ..common.conditions import FALSE, TRUE, State, settle
+from ..common.work_status import changed
+from .sightings import required_claim
+
+_AUDITED = "Audited"
+_NEARLY = 0.8
+
+
+def state(policy: Raw, segments: int, error: str) -> State:
+    """Return the condition. segments: ConfigMaps of the operator's log. error: why its last write failed."""
+    used = f"the operator's log has {segments} of {AUDIT_SEGMENTS.value} ConfigMaps"
+    if error:
+        runs = "no script starts" if segments or required_claim(policy["spec"]) else "scripts start unrecorded"
+        return State(FALSE, "AuditNotStored", f"cannot store the operator's log, and {runs}: {error}")
+    if segments >= AUDIT_SEGMENTS.value:
+        return State(FALSE, "AuditFull", f"{used}; no script starts")
+    if segments >= _NEARLY * AUDIT_SEGMENTS.value:
+        return State(TRUE, "AuditNearlyFull", used)
+    if claim := required_claim(policy["spec"]):
+        return State(TRUE, "Audited", f"clients keep their logs on the claim {claim}")
+    if claim := (policy["spec"].get("pods") or {}).get("stateClaim"):
+        return State(TRUE, "Audited", f"clients keep their logs on the claim {claim} if they can; see audit.claim")
+    return State(TRUE, "ClientsInPodLogs", "clients' entries are only in the logs of their pods; set audit.claim")
+
+
+def with_condition(policy: Raw, status: Manifest | None, audited: State, now: datetime) -> Manifest | None:
+    """Return the status of a policy with the condition, None if it is up to date. status: without it, or None."""
+    before: Raw = policy.get("status") or {}
+    status = dict(status or before)
+    others = [each for each in status.get("conditions") or () if each["type"] != _AUDITED]
+    own = settle(before.get("conditions") or (), {_AUDITED: audited}, policy["metadata"]["generation"], now)
+    return changed(policy, {**status, "conditions": [*others, *own]})
