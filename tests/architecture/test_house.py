@@ -61,4 +61,9 @@ def test_nothing_is_dispatched_through_strings() -> None:
 def test_only_keys_are_closed_to_whom_the_umask_lets_in() -> None:
     """Of files that stay, that is: a temporary folder is its process's own."""
     private = re.compile(r"0o[67]00\b|mkstemp|NamedTemporaryFile")
-    assert offenders(private.findall, (p for p in SOURCES if p.name not in ("certificates.py", "processes.py"))) == {}
+    assert (
+        offenders(
+            private.findall, (p for p in SOURCES if p.name not in ("certificates.py", "processes.py", "identity.py"))
+        )
+        == {}
+    )

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import os
 from dataclasses import dataclass, field
 from datetime import datetime
 
@@ -45,7 +46,9 @@ def own_key(config: SiteConfig, credentials: Credentials) -> OwnKey:
     folder = (config.tls / "..data").resolve() if (config.tls / "..data").exists() else config.tls
     try:
         if (folder / cards.KEY_FILE).exists():
-            key = OwnKey((folder / cards.KEY_FILE).read_bytes(), cards.read((folder / cards.CARD_FILE).read_text()))
+            key = OwnKey(
+                (folder / cards.KEY_FILE).read_bytes(), cards.read((folder / cards.CARD_FILE).read_text("utf-8"))
+            )
             if cards.unsigned(config.site, config.uid, key.private) != Card(key.card.site, key.card.job, key.card.key):
                 raise ValueError("the card is not that of this key, site and job")
             return key
@@ -65,8 +68,8 @@ def _kept(config: SiteConfig, new: bytes) -> bytes:
         if path.exists() and len(found := path.read_bytes()) == len(new):
             return found
         with atomic_writer(path) as file:
+            os.fchmod(file.fileno(), 0o600)
             file.write(new)
-        path.chmod(0o600)
     return new
 
 
