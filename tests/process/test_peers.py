@@ -104,3 +104,38 @@ def test_scripts_that_count_their_rounds_end_after_the_mean_and_a_run_can_be_ext
     job = new_job(script, SITES, workflow={"type": "Swarm", "rounds": 2, "quorum": 3})
     job.run()
     assert job.run("--resume", "--set", f"workflow.rounds={ROUNDS}").model == fedavg.model
+
+
+LEADING = """
+from dataclasses import replace
+from fedjob.model.task_kinds import TRAIN, TaskKind, table
+from fedjob.workflows.aggregation import mean
+from fedjob.workflows.fedavg import State, start
+from fedjob.workflows.peers import Message, Train
+
+TASK_KINDS = table(replace(TRAIN, within=("Lead",)), TaskKind("Lead", returns=("params",)))
+
+def server(peers, s, w, o):
+    for t in range(s.round, w.rounds):
+        yield (s := State(t + 1, peers.ask("a", Message("Lead", t, {"params": s.model})).parts["params"]))
+
+def lead(task, peers):
+    updates = peers.ask_all(peers.clients, Train(round=task.round, params=task.parts["params"]), quorum=3).all()
+    return Message("Lead", task.round, {"params": mean(updates, "params")})
+
+def client(peers, o):
+    peers.serve("Lead", lead)
+"""
+
+
+@pytest.mark.nightly
+def test_encrypted_messages_that_wait_at_the_server_open_after_a_resume_with_new_certificates(new_job, fedavg, until):
+    job = new_job(SCRIPT, SITES, workflow={"type": "Custom", "file": "leading.py", "rounds": ROUNDS})
+    (job / "leading.py").write_text(LEADING)
+    (gate := job / "hold-c-1").touch()
+    run = job.start()
+    until(lambda: len(list(run.folder.glob("state/round-000001/*.fedjob_sealed_result"))) == 2)
+    run.popen.send_signal(signal.SIGINT)
+    run.wait()
+    gate.unlink()
+    assert job.run("--resume").model == fedavg.model

@@ -16,8 +16,8 @@ import pytest
 from fedjob.client.inbox import Inbox
 from fedjob.client.peers import peer_link
 from fedjob.client.peers.held_files import HeldFiles
-from fedjob.client.peers.identity import own_key
-from fedjob.client.peers.keyring import Pair
+from fedjob.client.peers.identity import OwnKey, own_key
+from fedjob.client.peers.keyring import Keyring, Pair
 from fedjob.client.peers.peer_downloads import PeerDownloads
 from fedjob.client.peers.peer_link import Address, PeerLink
 from fedjob.client.peers.sealed_files import Outgoing
@@ -87,6 +87,18 @@ def test_an_encrypted_download_resumes_and_fetches_no_chunk_twice(tmp_path, monk
         held, other = Held(file.digest, file.size), PeerLink(CONFIG, lambda: B, counters)
         HeldFiles(tmp_path / "b").receive(file.digest, peer_link.download(other, address, held, Pair(bytes(32), b, a)))
     assert counters.bytes_down == sealed_size(file.size)
+
+
+def test_a_message_outlasts_the_certificate_with_which_its_sender_has_signed() -> None:
+    a, b = (OwnKey(key, cards.unsigned(site, "job", key)) for site, key in (("a", b"a" * 32), ("b", b"b" * 32)))
+    former, current = (a.introduction(certificates.issue(ca, ca.site("a"), **LIFE)) for ca in (FOREIGN, OURS))
+    inbox = Inbox()
+    line = SimpleNamespace(now=float, wait_for=lambda ready, *_: ready(inbox))
+    keyring = Keyring(line, CONFIG.model_copy(update={"site": "b"}), b, lambda: B, print)
+    with pytest.raises(PeerFailed, match="UntrustedKey"):
+        keyring.sender("a", former)
+    inbox.take(wire.Downward(key_card=wire.KeyCard(site="a", introduction=current)), 1)
+    assert keyring.sender("a", former).other == a.card
 
 
 def test_a_site_keeps_its_key_if_it_keeps_its_folder_or_its_certificate(tmp_path) -> None:

@@ -68,7 +68,7 @@ def opened(envelope: Tree, sender: str, subject: Subject, keyring: Keyring, fold
     own = _TO + keyring.card.site
     if own not in envelope.layout.by_name:
         raise Untrusted(sender, "Misaddressed", "the message is for other sites, or this one had not connected yet")
-    pair = keyring.introduced(sender, _small(envelope, _FROM, sender, CARD_BYTES.value))
+    pair = keyring.sender(sender, _small(envelope, _FROM, sender, CARD_BYTES.value))
     wrapped = unseal(*pair.incoming(*subject), _small(envelope, own, sender, _WRAPPED_BYTES))
     (source, length), digest = bytes_of(envelope, SEALED, sender), blake3()
 

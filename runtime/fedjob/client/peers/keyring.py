@@ -81,7 +81,7 @@ class Keyring:
         if (introduction := self._known([site], _RETURN_SECONDS).get(site)) is None:
             raise PeerFailed(site, "PeerLost", "its key is unknown, as it has not connected")
         if introduction:
-            return self.introduced(site, introduction)
+            return self._introduced(site, introduction)
         self.allow_plaintext(site)
         return None
 
@@ -110,7 +110,16 @@ class Keyring:
             self._line.wait_for(lambda inbox: len(known(inbox)) >= (enough or len(set(sites))) or None, max(seconds, 0))
         return self._line.wait_for(known) or {}
 
-    def introduced(self, site: str, introduction: bytes) -> Pair:
+    def sender(self, site: str, introduction: bytes) -> Pair:
+        """Return the pair with the sender of a message that has this introduction. Raises Untrusted."""
+        try:
+            return self._introduced(site, introduction)
+        except Untrusted:  # the message may have outlasted that certificate or its CA, but not the key
+            if current := self._known([site], _RETURN_SECONDS).get(site):
+                return self._introduced(site, current)
+            raise
+
+    def _introduced(self, site: str, introduction: bytes) -> Pair:
         """Return the pair with the site that an introduction claims to be of. Raises Untrusted."""
         if site in self._pairs and self._pairs[site][0] == introduction:
             return self._pairs[site][1]
