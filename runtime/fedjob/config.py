@@ -160,13 +160,13 @@ def restrictions(workflow: Workflow, privacy: Privacy, policy: PolicySpec | None
         "withhold_words": any(each.last_words == "ExitCode" for each in limits),
         "withhold_metrics": "Withhold" in (privacy.metrics, *(each.metrics for each in limits)),
         "job_withholds_metrics": privacy.metrics == "Withhold",
+        "min_sites": max(each.min_sites for each in limits),
         "require_audit": policy.audit.claim is not None,
     }
     if workflow.type in ENCRYPTED:
         asked = (privacy.peer_encryption, *(each.peer_encryption for each in limits))
         found["require_encryption"] = "Required" in asked or bool(policy.peers.keys)
         found["peer_keys"] = policy.peers.keys
-        found["min_sites"] = max(each.min_sites for each in limits)
     return found
 
 

@@ -7,7 +7,7 @@ import logging
 import os
 import sys
 import time
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 from functools import cached_property, partial
 from types import TracebackType
@@ -26,6 +26,7 @@ if TYPE_CHECKING:
     from ..config import Ranks, SiteConfig
     from ..security.cert_watcher import Renewal
     from ..security.certificates import Credentials
+    from ..tensors.safetensors import Encoder
     from ..wire.wire_pb2 import Task, Upward
     from .connection import ServerConnection
     from .distributed import RankGroup
@@ -45,6 +46,10 @@ _NOT_FINAL = (
     "the script uses its model after the loop, but that is this site's local model, not the final global model; "
     "with spec.workflow.options.evaluate: true, sites receive the final model in a last task. Else load the job's "
     "model.safetensors with fedjob.load"
+)
+_INTEGERS = (
+    "the site returns integer tensors as it received them: no mean combines them, which its policy requires "
+    "(limits.exchange.minSites); make a tensor a float if it must be trained"
 )
 _UNWRITABLE = (
     "the script may not write to {}, where it keeps state between rounds; in a cluster, the site must make the root "
@@ -340,6 +345,7 @@ class Client:
         announce, parts = announcement(task, model, self._forms, self.config, whole, self._model, added)
         announce = self.module_watch.described(task, announce)
         self._look_for_buffers(model)
+        self._mind_integers(parts)
         began = time.monotonic()
         self._took("train", began - self._received_at)
         self._connection.counters.scores.take(self.config.site, values.scores(model.metrics))
@@ -355,6 +361,14 @@ class Client:
             with contextlib.suppress(FedJobError):  # the next call raises it
                 self._connection.next_task()  # a script that counts rounds would end, while others need its files
         return receipt
+
+    def _mind_integers(self, parts: Sequence[Encoder]) -> None:
+        from ..tensors import model_buffers
+
+        if self.config.min_sites > 1 and parts:
+            layout = parts[0].layout
+            if model_buffers.names(layout) - model_buffers.floats(layout) - model_buffers.counters(layout):
+                self.warn("IntegersUnchanged", _INTEGERS)
 
     def _look_for_buffers(self, model: FLModel) -> None:
         from .messages import BUFFERS

@@ -14,6 +14,7 @@ from ..api.limits import SENTENCE
 from ..config import SiteConfig
 from ..errors import CodecError, LocalProtocolError
 from ..filters import passed, stages
+from ..filters.integers import UnchangedIntegers
 from ..filters.stage import Update
 from ..model import PARTS, FLModel, MetaKey, ParamsType, values
 from ..model.description import listed
@@ -68,7 +69,8 @@ def download(
     If the job exchanges differences, the received model is their base: it is kept in a file, not in memory.
     """
     trees, stateful = {}, local_rule.has_state(task, config)
-    needs_base = stateful or (config.params_type == ParamsType.DIFF and task.key.kind == TRAIN.name)
+    compares = config.params_type == ParamsType.DIFF or config.min_sites > 1
+    needs_base = stateful or (compares and task.key.kind == TRAIN.name)
     try:
         for part in task.parts:
             if task.key.kind == SUBMIT.name:  # the global model must not overwrite the one that the script submits
@@ -256,6 +258,8 @@ def _leaving(
     """Return the script's params as they leave the site; see `filters.passed`. Raises LocalProtocolError."""
     received = _base(config, _digest(task)) if config.params_type == ParamsType.DIFF else None
     exact = buffers if task.exact_buffers else frozenset()
+    if config.min_sites > 1 and task.key.kind == TRAIN.name:
+        params, _ = passed(params, kind, _base(config, _digest(task)), [UnchangedIntegers()])
     if received and quantization.applies(task, config):
         sent, update = quantization.quantized(task, params, kind, received, config, exact)
     else:

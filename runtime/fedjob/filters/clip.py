@@ -21,9 +21,10 @@ from ..model import ParamsType
 from ..model.header import CLIPPED_TENSORS, Cutback
 from ..tensors import model_buffers
 from ..tensors.conversion import widened
-from ..tensors.dtypes import FLOATS, numpy_dtype
+from ..tensors.dtypes import FLOATS
 from ..tensors.safetensors import TensorSpec
 from ..tensors.tree import Block, LazyTree, blocks
+from .integers import as_received
 from .stage import Update
 
 _TOLERANCE = 1 + 2e-6  # of a squared norm, for the rounding errors of float32
@@ -63,7 +64,7 @@ class Clip:
 
         def read(spec: TensorSpec, start: int, stop: int) -> Block:
             if spec.name in held or spec.name in counters:
-                return _received(update, spec, start, stop)
+                return as_received(update, spec, start, stop)
             block, factor = update.tensors.read(spec, start, stop), of_buffers if spec.name in known else of_weights
             return widened(block) * np.float32(factor) if spec.dtype in FLOATS and factor != 1.0 else block
 
@@ -92,20 +93,12 @@ def _square(update: Update, spec: TensorSpec) -> float:
     for at in blocks(spec):
         values = update.tensors.read(spec, *at)
         if spec.dtype not in FLOATS:
-            old = _received(update, spec, *at)
+            old = as_received(update, spec, *at)
             # At least 1 where they differ: float64 cannot tell large integers apart.
             values = np.maximum(np.abs(values.astype(np.float64) - old.astype(np.float64)), values != old)
         values = widened(values).astype(np.float64)
         total += float(np.dot(values, values))
     return total
-
-
-def _received(update: Update, spec: TensorSpec, start: int, stop: int) -> Block:
-    """Return a block of integers as it was received; zeros for a tensor that was not."""
-    origin = update.received.layout.by_name.get(spec.name) if update.received else None
-    if update.received is None or origin is None or (origin.shape, origin.dtype) != (spec.shape, spec.dtype):
-        return np.zeros(stop - start, numpy_dtype(spec.dtype))
-    return update.received.read(origin, start, stop)
 
 
 def _integers_beyond(update: Update, left: float, counters: Container[str]) -> tuple[dict[str, float], float]:

@@ -7,7 +7,7 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from fedjob import FLModel, JobFailed, testing
-from fedjob.api import FedAvg, Gossip, PeerCrossSiteEvaluation, PeerCyclic, Swarm
+from fedjob.api import Exchange, FedAvg, Gossip, PeerCrossSiteEvaluation, PeerCyclic, Swarm
 from fedjob.api.v1alpha1.privacy import PeerKey
 from fedjob.client.peers import sealed_files
 from fedjob.client.peers.held_files import HeldFiles
@@ -299,3 +299,14 @@ def test_a_server_cannot_seed_a_file_with_an_origin(monkeypatch):
     forged = with_layout(forged, replace(forged.layout, origin='["b", "Train", 0, 20.0, 1]'))
     with pytest.raises(JobFailed, match="one site's update"):
         attack(monkeypatch, job(), lambda peers, *_: holding.seeded(peers, 0, forged, "b"))
+
+
+@pytest.mark.parametrize("kind", [FedAvg, Swarm])
+@pytest.mark.parametrize("params", ["Full", "Int8Diff"])
+def test_under_min_sites_no_site_gets_the_integers_of_another(kind, params, monkeypatch):
+    plain = testing.run(kind(rounds=2), START, THREE, exchange=Exchange(params=params))
+    configure(monkeypatch, "a", min_sites=3)
+    result = testing.run(kind(rounds=2), START, THREE, exchange=Exchange(params=params))
+    assert (plain.params["steps"], result.params["steps"]) == (2, 0)
+    assert result.params["w"].tolist() == plain.params["w"].tolist()
+    assert [(w.reason, w.sites) for w in result.warnings] == [("IntegersUnchanged", ("a",))]

@@ -23,10 +23,10 @@ _UNTRUSTED = frozenset({
     "Altered", "EncryptionRequired", "Misaddressed", "Reordered", "Replayed", "Truncated", "UntrustedKey",
 })  # fmt: skip
 WARNINGS = _UNTRUSTED | frozenset({
-    "CallbackIgnored", "CallbackStateLost", "GpuUnusable", "LimitIgnored", "MetricLeftOut", "MetricReplaced",
-    "MetricsWithheld", "NoTrainingStep", "NotEncrypted", "NotFinalModel", "OptimizerReset", "StateNotRestored",
-    "StateUnwritable", "TensorsNotExchanged", "TensorsNotIncluded", "TooManyWarnings", "UnknownBuffers",
-    "WeightsReplaced",
+    "CallbackIgnored", "CallbackStateLost", "GpuUnusable", "IntegersUnchanged", "LimitIgnored", "MetricLeftOut",
+    "MetricReplaced", "MetricsWithheld", "NoTrainingStep", "NotEncrypted", "NotFinalModel", "OptimizerReset",
+    "StateNotRestored", "StateUnwritable", "TensorsNotExchanged", "TensorsNotIncluded", "TooManyWarnings",
+    "UnknownBuffers", "WeightsReplaced",
 })  # fmt: skip
 """Reasons of the warnings that fedjob itself gives at a site."""
 _REASONS = _UNTRUSTED | frozenset({
