@@ -76,9 +76,8 @@ def _parser() -> argparse.ArgumentParser:
     add("--server-limits", type=_amounts, default=SERVER_LIMITS, help="default limits of servers, such as memory=1Gi")
     add("--server-bounds", type=_server_bounds, default="{}", help="what jobs may request for their servers, as JSON")
     add("--storage-class", default="", help="StorageClass of the servers' volumes; default: the cluster's default")
-    add("--metrics-port", type=int, default=names.METRICS_PORT)
-    add("--reports-port", type=int, default=names.HUB_PORT)
-    add("--enrolment-port", type=int, default=names.ENROLMENT_PORT)
+    _add_ports(add)
+    add("--submitter-policy", default="", help="admission policy that verifies spec.submitter; default: none does")
     add("--jobs-at-once", type=int, default=0, help="concurrent jobs per namespace; others queue; default: no limit")
     add(
         "--server-idle-seconds",
@@ -87,7 +86,6 @@ def _parser() -> argparse.ArgumentParser:
         help="how long a server keeps its pod while all its sites are queued",
     )
     add("--compatibility-version", choices=("0.1",), help="earlier version whose defaults and reasons new jobs get")
-    add("--submitter-policy", default="", help="admission policy that verifies spec.submitter; default: none does")
     add("--workers", type=int, default=8, help="concurrent reconciles")
     add("--lease-seconds", type=float, default=10.0, help="duration of the lease")
     add("--resync-seconds", type=float, default=300.0, help="interval between relists")
@@ -97,6 +95,13 @@ def _parser() -> argparse.ArgumentParser:
     _add_kms(add)
     add("--kubeconfig", default=os.environ.get("KUBECONFIG", ""), help="kubeconfig file, outside a pod")
     return parser
+
+
+def _add_ports(add: Callable[..., object]) -> None:
+    """Add the ports to listen on."""
+    add("--metrics-port", type=int, default=names.METRICS_PORT)
+    add("--reports-port", type=int, default=names.HUB_PORT)
+    add("--enrolment-port", type=int, default=names.ENROLMENT_PORT)
 
 
 def _add_link(add: Callable[..., object]) -> None:

@@ -63,7 +63,8 @@ def test_only_keys_are_closed_to_whom_the_umask_lets_in() -> None:
     private = re.compile(r"0o[67]00\b|mkstemp|NamedTemporaryFile")
     assert (
         offenders(
-            private.findall, (p for p in SOURCES if p.name not in ("certificates.py", "processes.py", "identity.py"))
+            private.findall,
+            (p for p in SOURCES if p.name not in ("certificates.py", "processes.py", "identity.py", "sign.py")),
         )
         == {}
     )

@@ -20,7 +20,7 @@ from ..jobfile.load import dumped
 from .cluster.commands import Files, Include, parsed_source
 from .cluster.runner import refuse
 from .options import Overrides
-from .terminal import emit, say
+from .terminal import emit, say, secret
 
 if TYPE_CHECKING:
     from ..policy.signing import SigningKey
@@ -71,7 +71,9 @@ def sign(
         return
     document = _pinned(job, namespace, image, files, include, overrides)
     unsigned = _validated(document, job)
-    if key is not None and any((job.parent / name).resolve() == key.resolve() for name in unsigned.spec.trainer.files):
+    if key is not None and any(
+        (job.parent / name).resolve() == _expanded(key).resolve() for name in unsigned.spec.trainer.files
+    ):
         refuse(f"--key {key}: would be sent with the job; keep it outside the job's folder")
     nonces = {name: signing.nonce(unsigned, name) for name in _sites(unsigned, site or [], "--site")}
     if nonce:
@@ -171,9 +173,14 @@ def token_in(data: bytes) -> str:
     return str(found.get("id_token") or found.get("access_token") if isinstance(found, dict) else found)
 
 
+def _expanded(path: Path) -> Path:
+    """Expand `~`, which a shell does not expand in `--token a=~/token`."""
+    return path.expanduser() if path.parts[:1] == ("~",) else path
+
+
 def _read(path: Path, option: str) -> bytes:
     try:
-        with Path(os.path.expanduser(path)).open("rb") as file:  # noqa: PTH111 - keeps an unknown ~name as it is
+        with _expanded(path).open("rb") as file:
             data = file.read(_MOST_BYTES + 1)
     except OSError as e:
         refuse(f"{option} {path}: {e.strerror}")
@@ -192,19 +199,21 @@ def _key(path: Path) -> SigningKey:
         except EncryptedKey:
             if not sys.stdin.isatty():
                 raise
-            return read_key(data, typer.prompt("Passphrase", hide_input=True, err=True).encode())
+            return read_key(data, secret("Passphrase").encode())
     except ValueError as e:
         refuse(f"--key {path}: {e}")
 
 
 def _created(path: Path) -> SigningKey:
+    from ..objects.files import sync_file
     from ..policy.signing import new_key, read_key
 
     data = new_key()
     try:
-        made = os.open(os.path.expanduser(path), os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)  # noqa: PTH111
+        made = os.open(_expanded(path), os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
         with os.fdopen(made, "wb") as file:
             file.write(data)
+        sync_file(_expanded(path))
     except FileExistsError:
         refuse(f"--key {path}: exists already; to print its public key, leave out --new-key")
     except OSError as e:

@@ -31,6 +31,11 @@ def confirmed(question: str) -> bool:
     return typer.confirm(lines(question), err=True)
 
 
+def secret(what: str) -> str:
+    """Ask for a secret on stderr, without showing it."""
+    return str(typer.prompt(lines(what), hide_input=True, err=True))
+
+
 def discard_output() -> None:
     """Redirect stdout to /dev/null, so that flushing Python's buffer does not raise again."""
     os.dup2(os.open(os.devnull, os.O_WRONLY), 1)

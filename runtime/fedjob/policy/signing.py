@@ -38,7 +38,7 @@ class SigningKey:
     def jwk(self) -> dict[str, str]:
         """The public key, with its thumbprint as kid."""
         whole = jwt.get_algorithm_by_name(self.algorithm).to_jwk(self.private.public_key(), as_dict=True)
-        public = {name: whole[name] for name in _PUBLIC if name in whole}
+        public: dict[str, str] = {name: whole[name] for name in _PUBLIC if name in whole}
         digest = hashlib.sha256(json.dumps(public, separators=(",", ":")).encode()).digest()
         return {**public, "kid": base64.urlsafe_b64encode(digest).decode().rstrip("=")}
 
@@ -86,7 +86,7 @@ def nonce(job: FederatedJob, site: str) -> str:
 
 
 def misfits(job: FederatedJob) -> Iterator[str]:
-    """Yield a line for each token of a job that its site would refuse, whoever has signed it."""
+    """Yield a line for each token of a job that its site would refuse even with a valid signature."""
     for at, site in enumerate(job.spec.sites):
         if site.token is None:
             continue

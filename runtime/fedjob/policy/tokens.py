@@ -65,7 +65,7 @@ def _number(text: str) -> int | float:
 
 
 def unverified(token: str) -> Mapping[str, Any]:
-    """Return what a token claims, whoever has signed it. Raises InvalidToken."""
+    """Return what a token claims, without checking its signature. Raises InvalidToken."""
     try:
         return jwt.decode(token.strip(), options={"verify_signature": False})
     except _MALFORMED:
@@ -123,10 +123,10 @@ def check_times(claims: Mapping[str, Any], created: datetime, now: datetime) -> 
 
     Judging its expiry by `now` would stop long jobs. Its start is judged by `now`, as a changed job is signed again.
     """
-    expiry, start = claims.get("exp"), claims.get("nbf", 0)
+    expiry, start = claims["exp"], claims.get("nbf", 0)
     if not all(type(value) in (int, float) and abs(value) < 2**53 for value in (expiry, start)):
         raise InvalidToken("has a claim exp or nbf that is not a number of seconds")
-    if (late := created.timestamp() - claims["exp"]) > _LATE_SECONDS:
+    if (late := created.timestamp() - expiry) > _LATE_SECONDS:
         raise InvalidToken(f"expired {late:.0f} s before the job reached the site; sign the job again")
     if start - now.timestamp() > _EARLY_SECONDS:
         raise InvalidToken("is not valid yet (nbf); check the clocks of its issuer and the site")
