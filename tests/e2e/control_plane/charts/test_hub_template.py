@@ -302,6 +302,12 @@ def test_what_the_operator_writes_is_bounded_for_the_releases_own_account(helm: 
     source = list(yaml.safe_load_all((ROOT / "operator" / "admission.yaml").read_text()))
     options = ("--set", "serviceAccount.name=pilot")
     found = helm.template("fedjob", *options, release="north", namespace="hub-1")
+    submitter = [o["kind"] for o in found if o["metadata"]["name"] == "north-fedjob-submitter.hub-1"]
+    assert len(submitter) == 4, "the policy on submitters, its binding, and the permission to read both"
+    [subject] = one(found, "ClusterRoleBinding", "submitter.hub-1")["subjects"]
+    assert (subject["namespace"], subject["name"]) == ("hub-1", "pilot")
+    assert "--submitter-policy" not in arguments(helm.template("fedjob", "--set", "rbac.admission=false"))
+    found = [o for o in found if "submitter" not in o["metadata"]["name"]]
     policies = [o for o in found if o["kind"] == "ValidatingAdmissionPolicy"]
     bindings = [o["spec"] for o in found if o["kind"] == "ValidatingAdmissionPolicyBinding"]
     assert [b["policyName"] for b in bindings] == [p["metadata"]["name"] for p in policies]
@@ -405,7 +411,7 @@ def test_a_package_holds_what_the_links_lead_to(helm: Helm, tmp_path: Path) -> N
     rendered = yaml.safe_load_all(helm.run("template", "fedjob", str(archive)))
     kinds = [found["kind"] for found in rendered if found]
     assert kinds.count("CustomResourceDefinition") == 4
-    assert kinds.count("ValidatingAdmissionPolicy") == 4
+    assert kinds.count("ValidatingAdmissionPolicy") == 5
     assert "ClusterRole" in kinds
 
 
