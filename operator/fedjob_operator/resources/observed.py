@@ -17,7 +17,15 @@ from fedjob.audit import chain
 from fedjob.text.last_error import last_error
 from fedjob.text.sanitize import one_line
 
-from ..names import FEDERATED_JOB, HASH_ANNOTATION, REMOTE_LABEL, ROLE_LABEL, RUN_LABEL, SITE_LABEL
+from ..names import (
+    FEDERATED_JOB,
+    HASH_ANNOTATION,
+    REMOTE_LABEL,
+    RESTRICTIONS_ANNOTATION,
+    ROLE_LABEL,
+    RUN_LABEL,
+    SITE_LABEL,
+)
 from . import containers, diagnosis, final_report
 from .claim import Claim
 from .usage import NOTHING_HELD, NOTHING_USED, Holding, Usage
@@ -119,6 +127,7 @@ class BatchJob:
     unborn: the Job controller has counted fewer pods than it needs, active or finished. digest: of its manifest.
     refused: the API server's message if it rejects the Job's pods, else "".
     completions: number of its pods. lingers: it has finished, and sidecars keep pods of it running.
+    restrictions: digest of those under which a client was started; "" by an earlier release.
     """
 
     name: str
@@ -137,6 +146,7 @@ class BatchJob:
     digest: str = ""
     completions: int = 1
     lingers: bool = False
+    restrictions: str = ""
 
     def by_processes(self, pods: Sequence[Pod]) -> BatchJob:
         """Return the Job as finished by the processes in its pods; the Job controller counts sidecars too."""
@@ -361,6 +371,7 @@ def read_job(raw: Raw) -> BatchJob:
         role=label(raw, ROLE_LABEL),
         digest=(raw["metadata"].get("annotations") or {}).get(HASH_ANNOTATION, ""),
         completions=int((raw.get("spec") or {}).get("completions") or 1),
+        restrictions=(raw["metadata"].get("annotations") or {}).get(RESTRICTIONS_ANNOTATION, ""),
     )
 
 

@@ -41,7 +41,7 @@ from ..common.conditions import FALSE, TRUE, State, present, settle, transitions
 from ..common.diff import differing
 from ..common.manifests.meta import Owner
 from ..common.run import Limits, between_runs, pause_seconds, previous_run_alive, run_condition, run_failure
-from . import last_words, peer_key
+from . import last_words, peer_key, restrictions
 from .approval import assignment_digest
 from .manifests import client as build
 from .policy import signed_by
@@ -263,9 +263,13 @@ def _old_runs(seen: ObservedSite, script: Script, attempt: int) -> list[Delete]:
 
 
 def _outdated(at: build.ClientContext, seen: ObservedSite, run: int) -> list[Delete]:
-    """Return the present Job if its pods cannot start and the assignment or the policy has changed them since."""
-    stuck = (job for job in seen.jobs if job.run == run and refused.is_stuck(job, seen.pods))
-    return [_delete(seen, job) for job in stuck if refused.is_outdated(job, build.job(at, run))]
+    """Return the present Job if its restrictions have changed, or if its pods cannot start and have changed."""
+
+    def is_outdated(job: BatchJob) -> bool:
+        stuck = refused.is_stuck(job, seen.pods) and refused.is_outdated(job, build.job(at, run))
+        return stuck or (not (job.finished or job.leaving) and restrictions.have_changed(job, at.spec, at.policy))
+
+    return [_delete(seen, job) for job in seen.jobs if job.run == run and is_outdated(job)]
 
 
 def _delete(seen: ObservedSite, job: BatchJob) -> Delete:

@@ -151,6 +151,14 @@ def test_an_invalid_check_and_a_denial_stop_what_an_automatic_rule_has_let_in(
     assert ("three sites" in told, "marker" in told) == (True, False)
     decide(admin, namespace, rules=[RULE])
     kubelet.run(CLIENT, 2)
+    before = {pod["metadata"]["uid"] for pod in kubelet.pods(CLIENT)}
+    decide(admin, namespace, rules=[RULE], limits={"exchange": {"metrics": "Withhold"}})
+    until(
+        "restrictions to apply",
+        lambda: kubelet.bury() or not before & {p["metadata"]["uid"] for p in kubelet.pods(CLIENT)},
+    )
+    kubelet.run(CLIENT, 2)
+    assert {each["status"]["restarts"] for each in admin.list(names.SITE_JOB, namespace)} == {0}
     say(admin, namespace, "Denied", "00000000")
     until("both sites to deny", lambda: all_say(admin, namespace, "Denied") and stopped())
 

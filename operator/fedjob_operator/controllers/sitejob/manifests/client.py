@@ -54,6 +54,7 @@ from ...common.manifests.pod import (
     volumes,
 )
 from ..mirrors import mirrored
+from ..restrictions import digest as restrictions_digest
 from . import ownership
 
 _MIG = re.compile(r"^nvidia\.com/mig-.*")  # a part of a GPU, such as nvidia.com/mig-1g.5gb
@@ -210,7 +211,8 @@ def job(at: ClientContext, run: int) -> Create:
         spec["suspend"] = True  # until the queue admits it
     if any(variable.value_from for variable in at.spec.trainer.env):
         tags = {**tags, names.REFERENCES_LABEL: "true"}  # an admission policy compares them with the SitePolicy
-    return Create(child(names.JOB, name, at.owner, tags, spec=spec), require_no_live_pods=at.selector)
+    demands = {names.RESTRICTIONS_ANNOTATION: restrictions_digest(at.spec, at.policy)}
+    return Create(child(names.JOB, name, at.owner, tags, demands, spec=spec), require_no_live_pods=at.selector)
 
 
 def _pod(at: ClientContext, job_name: str) -> dict[str, Any]:

@@ -1,0 +1,36 @@
+"""Whether a running client keeps what the policy demands of it now. A client reads that only when it starts.  PURE"""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+from fedjob.api import PolicySpec, SiteJobSpec
+from fedjob.config import restrictions
+
+from ... import names
+from ...resources.observed import BatchJob
+
+
+def digest(spec: SiteJobSpec, policy: PolicySpec) -> str:
+    """Return the digest of a client's restrictions, for its Job."""
+    return names.digest(json.dumps(_in_force(spec, policy), sort_keys=True), 64)
+
+
+def have_changed(job: BatchJob, spec: SiteJobSpec, policy: PolicySpec) -> bool:
+    """Return whether a Job was started under other restrictions."""
+    if job.restrictions:
+        return job.restrictions != digest(spec, policy)
+    # An earlier release knew only lastWords, and an upgrade alone must stop no client.
+    return bool(_in_force(spec, policy).keys() - {"withhold_words"})
+
+
+def _in_force(spec: SiteJobSpec, policy: PolicySpec) -> dict[str, Any]:
+    """Return the restrictions without defaults, which a later version may add to, and without pins for other jobs."""
+    found = restrictions(spec.workflow, spec.privacy, policy)
+    found["peer_keys"] = sorted(
+        {(pin.site, pin.fingerprint) for pin in found.get("peer_keys", ()) if pin.site in spec.sites}
+    )
+    if found["min_sites"] == 1:
+        del found["min_sites"]
+    return {name: value for name, value in found.items() if value}
