@@ -70,7 +70,7 @@ def test_the_site_names_and_labels_its_own_site_jobs() -> None:
 @pytest.mark.parametrize(
     ("given", "why"),
     [
-        (altered(privacy={"epsilon": 1}), "spec.privacy: Extra inputs are not permitted; the hub may have a newer"),
+        (altered(billing={"account": 1}), "spec.billing: Extra inputs are not permitted; the hub may have a newer"),
         (altered(workflow={"type": "Unknown", "rounds": 1}), "spec.workflow"),
         (altered(approval={"decision": "Approved", "digest": "a" * 64}), "only the site's administrator"),
         (sent(site="b", sites=["b"]), "for site b of hub.example"),
@@ -89,12 +89,12 @@ def test_the_site_refuses_by_name_what_it_cannot_follow(given: link.Assignment, 
 
 
 def test_a_refused_assignment_is_reported_with_its_reason() -> None:
-    told = assignments.refused(altered(privacy={}), None, "spec.privacy: unknown", START)
+    told = assignments.refused(altered(billing={}), None, "spec.billing: unknown", START)
     assert told is not None
     status = reported(told.status)
     accepted = next(c for c in status["conditions"] if c["type"] == "Accepted")
     assert (accepted["status"], accepted["reason"], accepted["observedGeneration"]) == ("False", "Refused", 4)
-    assert "spec.privacy" in accepted["message"]
+    assert "spec.billing" in accepted["message"]
     assert assignments.refused(sent().model_copy(update={"spec": {}}), None, "", START) is None
 
 
@@ -114,7 +114,7 @@ def test_a_hub_cannot_fill_the_api_server_of_a_site() -> None:
 def test_a_refused_change_does_not_hide_the_run_that_goes_on() -> None:
     running = {"type": "Running", "status": "True", "reason": "Running", "lastTransitionTime": "2030-01-01T00:00:00Z"}
     before = {"status": {"run": 3, "conditions": [{**running, "type": "Accepted"}, running]}}
-    told = assignments.refused(altered(privacy={}), before, "why", START)
+    told = assignments.refused(altered(billing={}), before, "why", START)
     assert told is not None
     assert [(c["type"], c["status"]) for c in told.status["conditions"]] == [("Accepted", "False"), ("Running", "True")]
     assert told.status["run"] == 3
