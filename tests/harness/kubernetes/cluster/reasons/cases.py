@@ -27,6 +27,9 @@ _KEYS: Final = "no job shows it: tests/e2e/control_plane/operator/test_site_keys
 _DELETION: Final = "it takes several steps: tests/e2e/control_plane/operator/test_deletion.py"
 _AUDIT: Final = "it concerns no job: tests/e2e/control_plane/operator/cli/test_audit.py"
 NOT_HERE: Final = {
+    Told(
+        "SitePolicy", "ChecksValid", "InvalidCheck"
+    ): "no job shows it: tests/e2e/control_plane/operator/test_acceptance.py",
     **{Told("SitePolicy", "Audited", reason): _AUDIT for reason in POLICY_CONDITIONS["Audited"].reasons},
     Told("FederatedJob", "CertificatesReady", "KmsUnavailable"): _KMS,
     Told("SiteJob", "Running", "KmsUnavailable"): _KMS,
