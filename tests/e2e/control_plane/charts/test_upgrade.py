@@ -228,7 +228,9 @@ def test_a_running_job_keeps_its_approval_pods_and_configuration(hub: Hub) -> No
     job.wait("Accepted", "True", "Accepted")
     until("the rewritten assignment", lambda: "authorities" not in hub.of("training", names.SITE_JOB)[0]["spec"])
     assert hub.verdict("training")["reason"] == "Accepted"
-    assert hub.stored() == hub.before["stored"]
+    # The policy has lastWords: ExitCode, which the client's next process must keep, or refuse.
+    until("the client's new limit", lambda: hub.stored()["client"].get("withhold_words"))
+    assert hub.stored() == {**(stored := hub.before["stored"]), "client": {**stored["client"], "withhold_words": True}}
     assert "RUNNING" in hub.plane.kubectl("get", "fj", "-n", TEAM, "-o", "wide")
     resource = {key: job.raw[key] for key in ("apiVersion", "kind")} | {"metadata": {"name": "training"}}
     hub.plane.kubectl("replace", "-n", TEAM, *hub.values("job.yaml", {**resource, "spec": job_spec()}))
