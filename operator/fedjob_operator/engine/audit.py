@@ -43,6 +43,7 @@ _PATIENCE_SECONDS = 2.0  # by which a slow API server may delay the stop of a de
 _UNSURE = 8  # earlier writes have timed out at the API server
 _LOOK_SECONDS = 5.0
 _RETRY_SECONDS = 15.0
+_UNKNOWN = "?"  # equals no version of a policy
 _HELD = "the site's audit log cannot record the start; see the condition Audited of its SitePolicy"
 
 
@@ -79,6 +80,11 @@ class _Log:
     @property
     def full(self) -> bool:
         return self.segments >= AUDIT_SEGMENTS.value
+
+    @property
+    def crowded(self) -> bool:
+        """Whether to keep counting the segments, as the site is asked to delete some."""
+        return self.segments >= status.NEARLY_FULL
 
     def has(self, serial: int) -> bool:
         """Whether the sighting with this serial is stored."""
@@ -171,6 +177,8 @@ class AuditLogs:
             marks = self._store.digests(names.CONFIG_MAP.name, namespace)
             found = sorted(filter(segments.number_of, marks))
             self._logs[namespace] = _Log(marks[found[-1]] if found else "", len(found))
+            if self._logs[namespace].crowded:
+                self._queue.add(namespace)
         return self._logs[namespace]
 
     def _add(self, namespace: str, sighting: JobSighting | PolicySighting) -> int:
@@ -207,7 +215,7 @@ class AuditLogs:
             self._failed(namespace, at, ApiError(422, type(e).__name__, "see the operator's log", "append entries"))
         else:
             at.error = None
-            self._queue.done(namespace, 0.0 if at.queued else _RETRY_SECONDS if at.full else None)
+            self._queue.done(namespace, 0.0 if at.queued else _RETRY_SECONDS if at.crowded else None)
             while at.held and not at.full:
                 self._reconcile(at.held.pop())
         at.tried.set()
@@ -224,14 +232,15 @@ class AuditLogs:
 
     async def _write(self, namespace: str, at: _Log) -> None:
         """Store the queued sightings, as many as the last segment takes. Raises ApiError."""
-        if at.last is None or at.full:
+        if at.last is None or at.crowded:
             at.last = await self._read(namespace, at)
-        if not (at.segments or at.policy or at.known):  # no site is left here, as in a namespace that is being deleted
+        if not (at.segments or at.policy or at.known):  # no site is left, as in a namespace that is being deleted
             at.queued.clear()
             return
         before = at.last
         first = before.writable()
-        after, serial = self._extended(namespace, at, first)
+        lost = at.head is not None and (at.head.chain != first.head.chain or at.head.seq > first.head.seq)
+        after, serial = self._extended(namespace, at, first, at.head if lost else None)
         if lines := after.text[len(first.text) :]:
             at.unsure[after.head.hash] = serial, lines
             manifest = segments.manifest(namespace, after)
@@ -242,19 +251,26 @@ class AuditLogs:
             _print(lines)
         at.recorded = at.last.recorded
         at.stored(serial)
-        if before.recorded.full and not at.recorded.full:  # what was left out meanwhile
-            for name in at.known:
-                at.known[name] = None, 0
-                self._reconcile(Key(SITE, namespace, name))
+        if lost or (before.recorded.full and not at.recorded.full):  # the log lacks the present state
+            self._see_again(namespace, at)
         if before.stored and at.last.number != before.number:
             with contextlib.suppress(ApiError):  # it is complete without this
                 await self._cluster.apply(segments.manifest(namespace, before, closed=True))
 
-    def _extended(self, namespace: str, at: _Log, segment: Segment) -> tuple[Segment, int]:
-        """Return a segment with the entries for the queued sightings that fit, and the serial of the last one."""
+    def _see_again(self, namespace: str, at: _Log) -> None:
+        at.policy, at.policy_seen = _UNKNOWN, 0
+        for name in at.known:
+            at.known[name] = None, 0
+            self._reconcile(Key(SITE, namespace, name))
+
+    def _extended(self, namespace: str, at: _Log, segment: Segment, lost: Head | None) -> tuple[Segment, int]:
+        """Return a segment with the entries for the queued sightings that fit, and the serial of the last one.
+
+        lost: a head that was stored, and is no longer in the log.
+        """
         recorded, serial, now = segment.recorded, 0, datetime.now(UTC)
-        if at.head is not None and (at.head.chain != segment.head.chain or at.head.seq > segment.head.seq):
-            segment = segment.extended(now, [news.News("anchor", {"reason": "EntriesLost", "head": vars(at.head)})])
+        if lost is not None:
+            segment = segment.extended(now, [news.News("anchor", {"reason": "EntriesLost", "head": vars(lost)})])
         segment = segment.extended(now, news.of_room(recorded, full=at.full))
         for queued in at.queued:
             found = queued.sighting

@@ -28,7 +28,7 @@ def verify(
 ) -> Verified:
     """Verify all chains.
 
-    heads: hashes of entries that must be there. after: hashes of the last entries of beginnings that were archived.
+    heads: hashes of entries that must be there. after: heads of archives; entries up to them may be missing.
     all_clients: the logs of all clients were read, so a missing one is a problem.
     """
     problems, notes = list(logs.problems), list(logs.notes)
@@ -55,11 +55,12 @@ def verify(
 
 def _breaks(entries: Mapping[int, Entry], after: Collection[str]) -> Iterator[str]:
     seq, previous = 0, ""
+    archived = any(entry.hash in after or entry.previous in after for entry in entries.values())
     for entry in (entries[number] for number in sorted(entries)):
         if entry.seq == seq + 1:
             if entry.previous != previous:
                 yield f"entry {entry.seq} does not follow entry {seq}: one of them was replaced"
-        elif seq or entry.previous not in after:
+        elif seq or not archived:
             which = f"entry {seq + 1} is" if entry.seq == seq + 2 else f"entries {seq + 1} to {entry.seq - 1} are"
             yield f"{which} missing" + ("" if seq else "; if that is archived, add the archive or use --after")
         seq, previous = entry.seq, entry.hash

@@ -86,6 +86,7 @@ def test_an_archive_and_the_rest_verify_together_or_apart(audit: Any, tmp_path: 
     (archive := tmp_path / "archive").write_text(audit("show", LINES[:3], "-ojson").stdout)
     assert audit("verify", LINES[2:], str(archive), "--head", HEAD).exit_code == 0
     assert audit("verify", LINES[3:], "--after", ENTRIES[2].hash).exit_code == 0
+    assert audit("verify", LINES[1:], "--after", ENTRIES[2].hash).exit_code == 0
     assert audit("verify", LINES[4:], "--after", ENTRIES[2].hash).exit_code == 1
     assert audit("verify", "", "--head", HEAD).exit_code == 1
 

@@ -13,7 +13,7 @@ from ..common.work_status import changed
 from .sightings import required_claim
 
 _AUDITED = "Audited"
-_NEARLY = 0.8
+NEARLY_FULL = 0.8 * AUDIT_SEGMENTS.value
 
 
 def state(policy: Raw, segments: int, error: str) -> State:
@@ -24,7 +24,7 @@ def state(policy: Raw, segments: int, error: str) -> State:
         return State(FALSE, "AuditNotStored", f"cannot store the operator's log, and {runs}: {error}")
     if segments >= AUDIT_SEGMENTS.value:
         return State(FALSE, "AuditFull", f"{used}; no script starts")
-    if segments >= _NEARLY * AUDIT_SEGMENTS.value:
+    if segments >= NEARLY_FULL:
         return State(TRUE, "AuditNearlyFull", used)
     if claim := required_claim(policy["spec"]):
         return State(TRUE, "Audited", f"clients keep their logs on the claim {claim}")

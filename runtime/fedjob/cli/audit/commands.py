@@ -37,7 +37,7 @@ _SHOWN = 50  # problems
 Paths = Annotated[
     list[Path] | None,
     typer.Argument(
-        metavar="[PATH]...",
+        metavar="PATH",
         help="Files, folders or run folders; - is the standard input. Logs of pods serve too. Default: the cluster.",
         show_default=False,
     ),
@@ -127,7 +127,7 @@ def verify(
     ] = None,
     after: Annotated[
         list[str] | None,
-        typer.Option(callback=_hashes, metavar="HASH", help="Head of an archive, after which a chain may begin."),
+        typer.Option(callback=_hashes, metavar="HASH", help="Head of an archive; earlier entries may be missing."),
     ] = None,
     output: Annotated[Output, OutputOption] = "table",
     clients: Clients = False,

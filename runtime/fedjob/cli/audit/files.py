@@ -49,7 +49,7 @@ def _below(folder: Path) -> list[Path]:
 
 def read_stream(logs: Logs, source: str, stream: IO[bytes], *, stored: bool, writer: str = "") -> None:
     """Add the content of a file. See `Logs.read`."""
-    buffered: io.BufferedReader[Any] = io.BufferedReader(stream)  # type: ignore[arg-type]
+    buffered: io.BufferedReader[Any] = io.BufferedReader(stream)
     try:
         if buffered.peek(2).startswith(_GZIP):
             buffered = io.BufferedReader(gzip.GzipFile(fileobj=buffered))

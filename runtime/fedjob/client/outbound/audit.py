@@ -128,7 +128,8 @@ class ClientAudit:
             if self._in_pod or self._config.require_audit:  # a local trial does not wait for the disk in each round
                 os.fsync(fd)
         except OSError:  # a full disk may take half a line
-            os.ftruncate(fd, end)
+            with contextlib.suppress(OSError):
+                os.ftruncate(fd, end)
             raise
 
     def _tell(self, entry: chain.Entry) -> None:

@@ -25,6 +25,7 @@ VALUES: dict[str, Any] = {
             "pod": {"maxPerJob": {"cpu": "8"}},
             "exchange": {"minSites": 3, "metrics": "Withhold", "peerEncryption": "Required"},
         },
+        "audit": {"claim": "logs"},
         "peers": {"keys": [{"site": "hospital-b", "fingerprint": "sha256:" + "0" * 64}]},
         "rules": [
             {
@@ -86,6 +87,14 @@ def test_a_wrong_value_is_refused_and_named(helm: Helm, value: str, field: str) 
     with pytest.raises(HelmError) as refused:
         helm.template("fedjob-site", "--set", "site.name=a", "--set", value)
     assert f"'{field}'" in str(refused.value)
+
+
+def test_the_notes_tell_a_site_without_a_claim_where_its_clients_record(installer: Helm, values: str) -> None:
+    def notes(*more: str) -> str:
+        return installer.run("install", "site", CHART, "--dry-run=client", *more).partition("NOTES:")[2]
+
+    assert "only in the logs of the clients' pods" in notes("--set=site.name=a")
+    assert "only in the logs" not in notes("-f", values)
 
 
 def test_a_site_needs_a_name_or_a_join_code(helm: Helm) -> None:

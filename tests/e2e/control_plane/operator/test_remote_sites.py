@@ -244,6 +244,8 @@ def test_no_script_outlives_the_release_of_the_site(training: TheJob, site: Site
     operator.kill()
     site.admin.delete(names.SITE_POLICY, site.namespace, "default")
     until("the Jobs to go", lambda: not site.admin.list(names.JOB, site.namespace), 120.0)
+    log = site.admin.get(names.CONFIG_MAP, site.namespace, "fj-audit-000001")["data"]["entries.jsonl"]
+    assert log.count('"event":"start"') == 1, "the site's audit log outlives them"
 
 
 @pytest.mark.nightly

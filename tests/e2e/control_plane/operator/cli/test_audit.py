@@ -166,6 +166,11 @@ def test_a_log_that_cannot_be_written_stops_starts_but_no_stop_and_no_site_that_
     proxy.judge = lambda _: None
     start_operator(url=proxy.url)
     until("the log", lambda: site.events() == ["policy Created", "decision Accepted", "start AlreadyRunning"])
+    admin.delete(CONFIG_MAP, site.namespace, FIRST)
+    decide(admin, site.namespace, limits={"exchange": {"maxRounds": 9}})
+    until("a new log", lambda: site.events()[:2] == ["anchor EntriesLost", "policy Created"])
+    until("the run in it", lambda: "start AlreadyRunning" in site.events())
+    assert "names entry 3" in str(verify(site.logs()).problems)
 
     proxy.judge = refuse
     say(admin, site.namespace, "Denied", "0" * 64)
