@@ -128,7 +128,7 @@ CARD_WAIT_SECONDS: Final = Limit(
     3600,
     "seconds",
     "A message is encrypted for its receivers' keys. The wait also ends with `failurePolicy.siteLostSeconds`",
-    "The message goes to the other receivers; that site refuses it as Misaddressed",
+    "A task goes to the other receivers; that site refuses a note as Misaddressed",
 )
 QUEUED_CARDS: Final = Limit(
     _SITE,

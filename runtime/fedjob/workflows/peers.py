@@ -250,5 +250,5 @@ class Holdings(Protocol):
     def update(self, held: Held, master: Tree, peers: SitePeers) -> Tree:
         """Return the weights of an update of `master`, after the checks that a server would make."""
 
-    def objection(self, updates: Mapping[str, Held], weights: Mapping[str, float], number: int) -> str:
-        """Return why this site does not take the mean of these sites' updates in a round, or "". They are here."""
+    def objection(self, task: Message, sites: Collection[str]) -> str:
+        """Return why this site does not take the mean of these sites' updates for a leader's task, or "". They are here."""

@@ -181,8 +181,8 @@ def _content() -> bytes:
 
 
 def _origin(data: bytes) -> object:
-    updates = {"a": LazyTree(Layout((), origin=data.decode("utf-8", "replace")), None)}
-    return origin.objection(updates, 0, required=True) or origin.objection_to_mean(updates, {"a": 1.0}, "Examples", 1)
+    found = {"a": origin.origin_of(LazyTree(Layout((), origin=data.decode("utf-8", "replace")), None))}
+    return origin.objection(found, "Train", 0, "") or origin.objection_to_mean(found, {"a": 1.0}, "Examples", 1)
 
 
 def _line(record: object) -> bytes:
@@ -258,7 +258,7 @@ PARSERS = {
     ),
     "introduction": Parser(_introduction, (Untrusted,), (_OTHER.introduction(GOOD),)),
     "envelope-content": Parser(_envelope_content, (CodecError,), (_content(),)),
-    "origin": Parser(_origin, (), (b'["a", "Train", 0, 1.0, 1]',)),
+    "origin": Parser(_origin, (), (b'["a", "Train", 0, "", 1.0, 1, true]',)),
     "journal": Parser(_journal, (StateError,), (b'{"event":"opened","at":0.0,"version":1}',)),
     "certificate": Parser(_certificate, (FedJobError,), (GOOD.cert_pem,)),
     "site-key": Parser(lambda data: site_key.parse(site_key.KEY, data), (site_key.NoSiteKeyError,), (GOOD.key_pem,)),

@@ -8,6 +8,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 
 from fedjob import FLModel, JobFailed, testing
 from fedjob.api import Exchange, FedAvg, Gossip, PeerCrossSiteEvaluation, PeerCyclic, Swarm
+from fedjob.api.limits import ANSWER_TEXT
 from fedjob.api.v1alpha1.privacy import PeerKey
 from fedjob.client.peers import sealed_files
 from fedjob.client.peers.held_files import HeldFiles
@@ -17,6 +18,7 @@ from fedjob.model.held import MODEL, SUBMITTED
 from fedjob.rounds.key_cards import KeyCards
 from fedjob.security import cards
 from fedjob.security.sealing import RECORD_BYTES
+from fedjob.simulation.script import SimulatedClient
 from fedjob.tensors.tree import in_memory, with_layout
 from fedjob.workflows import WORKFLOWS
 from fedjob.workflows.decentralized import holding, leader
@@ -113,7 +115,7 @@ def test_a_tampered_file_is_refused_by_name_and_another_holder_asked(reason, pee
     class Tampered(sealed_files.Outgoing):
         """The first download of a round, as its receiver gets it."""
 
-        def __init__(self, file, pair, challenge):
+        def __init__(self, file, pair, challenge, _):
             self.wrong = reason if not done and file.layout.origin == "" else ""
             done.extend(self.wrong)
             if self.wrong == "Misaddressed":
@@ -241,6 +243,11 @@ def as_the_base(peers, model, updates):
     return led(peers, leader.Lead(updates["a"].held[MODEL], list(updates.values()), lambda u: u.num_examples))
 
 
+def on_another_base(peers, model, updates):
+    base = holding.seeded(peers, 0, in_memory({**START, "w": START["w"] * 0}), "b")
+    return led(peers, leader.Lead(base, list(updates.values()), lambda u: u.num_examples))
+
+
 def alone(peers, model, updates):
     return led(peers, leader.Lead(model, [updates["a"]], lambda u: u.num_examples))
 
@@ -253,14 +260,14 @@ def as_submitted(peers, model, updates):
     return peers.ask("b", Message("Evaluate", 0, held={MODEL: model, SUBMITTED: updates["a"].held[MODEL]}))
 
 
-def attack(monkeypatch, workflow, attempt):
+def attack(monkeypatch, workflow, attempt, sites=THREE):
     def server(peers, s, w):
         model = holding.at_sites(peers, s, w)
         attempt(peers, model[MODEL], by_site(peers.ask_all(peers.clients, Message("Train", 0, held=model)).all()))
         pytest.fail("the server has got the update")
 
-    monkeypatch.setitem(WORKFLOWS, "Swarm", replace(WORKFLOWS["Swarm"], server=server))
-    testing.run(workflow, START, THREE)
+    monkeypatch.setitem(WORKFLOWS, workflow.type, replace(WORKFLOWS[workflow.type], server=server))
+    testing.run(workflow, START, sites)
 
 
 @pytest.mark.parametrize(
@@ -269,6 +276,7 @@ def attack(monkeypatch, workflow, attempt):
         (lambda peers, _, updates: collect(peers, updates["a"].held[MODEL]), "one site's update"),
         (from_a_replica, "one site's update"),
         (as_the_base, "one site's update"),
+        (on_another_base, "is not its update of this model"),
         (as_a_relay, "only another site"),
         (alone, "a allows no mean of fewer than 3 sites"),
         (three_times, "the file for b is not its update"),
@@ -283,20 +291,53 @@ def test_a_server_gets_no_single_update_from_a_swarm(attempt, says, monkeypatch)
         attack(monkeypatch, job(), attempt)
 
 
-def test_a_leader_keeps_to_the_quorum_of_the_job(monkeypatch):
+@pytest.mark.parametrize("workflow", [job(quorum=2), job(PeerCrossSiteEvaluation)], ids=["explicit", "default"])
+def test_a_leader_keeps_to_the_quorum_of_the_job(workflow, monkeypatch):
     with pytest.raises(PeerFailed, match="expected the quorum of 2"):
-        attack(monkeypatch, job(quorum=2), alone)
+        attack(monkeypatch, workflow, alone)
 
 
-def test_under_required_encryption_a_leader_takes_no_file_of_the_server_for_an_update(monkeypatch):
-    configure(monkeypatch, "b", require_encryption=True)
-    with pytest.raises(PeerFailed, match="the file for b is not its update"):
-        attack(monkeypatch, job(), with_seeded_updates)
+@pytest.mark.parametrize(("site", "says"), [("a", "the file for b is not its update"), ("b", "EncryptionRequired")])
+def test_under_required_encryption_no_file_of_the_server_counts_as_an_update(site, says, monkeypatch):
+    configure(monkeypatch, site, require_encryption=True)
+    with pytest.raises(PeerFailed, match=says):
+        attack(monkeypatch, job(quorum=3), with_seeded_updates)
+
+
+def test_the_copy_of_a_submitted_model_that_a_site_scores_is_neither_named_nor_published(uploads, monkeypatch):
+    def script(model):
+        if model.meta["task"] == "Evaluate":
+            copies.append(SimulatedClient.current()._holder._model.digest)
+            return FLModel(metrics={"score": 1}, meta={"long": "x" * ANSWER_TEXT.value})
+        return FLModel(params={**START, "w": SECRET[:5]})
+
+    def attempt(peers, model, _):
+        held = {MODEL: model, SUBMITTED: peers.ask("a", Message("Submit", 0, held={MODEL: model})).held[MODEL]}
+        assert not peers.ask_all(["b"], Message("Evaluate", 0, held=held), quorum=0).all()
+        assert copies[0].encode() not in uploads
+        collect(peers, model._replace(digest=copies[0]), "b")
+
+    copies = []
+    with pytest.raises(PeerFailed, match="one site's update"):
+        attack(monkeypatch, job(PeerCrossSiteEvaluation), attempt, dict.fromkeys("ab", script))
+
+
+def test_a_holder_with_a_damaged_file_drops_it_and_goes_on_relaying(monkeypatch):
+    chunk, damaged = sealed_files.Outgoing.chunk, []
+
+    def rotting(outgoing, index):
+        if not damaged and outgoing._file.layout.origin:
+            damaged.append(path := outgoing._file.path)
+            path.write_bytes(flipped(path.read_bytes()))
+        return chunk(outgoing, index)
+
+    monkeypatch.setattr(sealed_files.Outgoing, "chunk", rotting)
+    assert testing.run(job(rounds=2, quorum=3), START, THREE).file == testing.run(FedAvg(rounds=2), START, THREE).file
 
 
 def test_a_server_cannot_seed_a_file_with_an_origin(monkeypatch):
     forged = in_memory(START)
-    forged = with_layout(forged, replace(forged.layout, origin='["b", "Train", 0, 20.0, 1]'))
+    forged = with_layout(forged, replace(forged.layout, origin='["b", "Train", 0, "", 20.0, 1, false]'))
     with pytest.raises(JobFailed, match="one site's update"):
         attack(monkeypatch, job(), lambda peers, *_: holding.seeded(peers, 0, forged, "b"))
 

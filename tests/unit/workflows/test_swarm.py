@@ -58,7 +58,7 @@ def test_the_history_says_who_led_and_who_sent_to_whom() -> None:
     assert (first.kind, first.details.leader, first.details.term) == ("Train", LEADER, 0)
     assert first.details.weights == pytest.approx({"a": 0.1, "b": 0.2, "c": 0.7})
     size = len(FEDAVG.file)
-    update = size + 48  # with its origin
+    update = size + 120  # with its origin
     assert {(t.sender, t.receiver, t.bytes, t.relayed) for t in first.transfers} == {
         (DEPUTY, LEADER, update, False),
         (THIRD, LEADER, update, True),

@@ -414,6 +414,35 @@ def test_a_part_that_a_kind_does_not_send_is_refused_by_its_receiver(monkeypatch
         led_by(testing.run, monkeypatch, lead, {"a": declines, "b": tells})
 
 
+@pytest.mark.security
+def test_a_result_stays_encrypted_whatever_the_server_says_of_its_task(at_the_server, monkeypatch) -> None:
+    told = testing.Site._told
+
+    def as_a_note(site: Any, stream: int, event: Any) -> None:
+        if event.task.key.HasField("sender"):
+            event.task.note = True
+        told(site, stream, event)
+
+    monkeypatch.setattr(testing.Site, "_told", as_a_note)
+    with pytest.raises(PeerFailed, match="PastRound"):
+        led_by(testing.run, monkeypatch, asks_b, {"a": declines, "b": tells})
+    assert SECRET.encode() not in at_the_server
+
+
+@pytest.mark.security
+def test_a_message_of_an_unknown_kind_does_not_leave(at_the_server, monkeypatch) -> None:
+    with pytest.raises(PeerFailed, match="this workflow has no Shar"):
+        led_by(testing.run, monkeypatch, lambda _, p: p.ask("b", Message("Shar", 0, meta={"n": SECRET})), THREE)
+    assert SECRET.encode() not in at_the_server
+
+
+def test_a_note_fails_if_one_of_its_receivers_is_refused(monkeypatch) -> None:
+    introduction = Inbox.introduction
+    monkeypatch.setattr(Inbox, "introduction", lambda inbox, site: b"{}" if site == "c" else introduction(inbox, site))
+    with pytest.raises(PeerFailed, match="UntrustedKey: c"):
+        led_by(testing.run, monkeypatch, lambda _, p: p.send(["b", "c"], Message("Share", 0)), THREE)
+
+
 def through_the_server(monkeypatch: pytest.MonkeyPatch, carry: Any, reader: str = "b") -> Any:
     """Site a seals a tree for b and c in round 0; `carry` takes it to a reader. Return what that one finds."""
     kinds, found = {**toy.TASK_KINDS, "Box": TaskKind("Box", returns=("box",))}, []
@@ -478,7 +507,9 @@ def test_a_task_waits_for_the_key_of_a_late_site_as_long_as_a_round_does(away_se
             start(site, script)
 
     def lead(task: Message, peers: SitePeers) -> Message:
-        results = peers.ask_all(peers.clients, Train(round=0, params=task.parts["params"])).all()
+        results = peers.ask_all(
+            peers.clients, Train(round=0, params=task.parts["params"]), quorum=answers, close="Quorum"
+        ).all()
         return Message("Mix", 0, metrics={"answers": len(results)})
 
     monkeypatch.setattr(testing.Site, "start", late)

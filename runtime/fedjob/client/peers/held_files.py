@@ -56,6 +56,11 @@ class HeldFiles:
         with self._lock:
             return self._opened[digest]
 
+    def doubt(self, digest: str) -> None:
+        """Have `find` verify a file again."""
+        with self._lock:
+            self._opened.pop(digest, None)
+
     def add(self, tree: Tree) -> TensorFile:
         """Write tensors, unless they are one of the files. Raises OSError."""
         known = self.find(tree.digest) if isinstance(tree, TensorFile) else None

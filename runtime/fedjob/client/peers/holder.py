@@ -6,17 +6,19 @@ here, and the server learns its digest. The site's own configuration decides thi
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 from functools import partial
 
+from ...api import PeerCrossSiteEvaluation
+from ...api.v1alpha1.workflow import least_results
 from ...config import SiteConfig
 from ...errors import CodecError, OutOfRange, PeerFailed
 from ...model import ParamsType
 from ...model.cut import Cut
 from ...model.header import Header, read_header
 from ...model.held import MODEL, SUBMITTED, Held
-from ...model.task_kinds import EVALUATE, OFFER, TRAIN
+from ...model.task_kinds import EVALUATE, OFFER, SUBMIT, TRAIN
 from ...objects.chunks import CHUNK_BYTES
 from ...objects.tensor_file import TensorFile
 from ...tensors import model_buffers
@@ -27,7 +29,7 @@ from ...wire import wire_pb2 as wire
 from ...workflows import peers
 from ...workflows.aggregation import stepped
 from ...workflows.decentralized import holding, origin
-from ...workflows.decentralized.origin import Origin
+from ...workflows.decentralized.origin import Origin, origin_of
 from ...workflows.validation import check_parts, check_range, largest_update
 from ..connection import JobOver, Take
 from ..messages import declined
@@ -49,7 +51,9 @@ class Holder:
         self._downloads = PeerDownloads(
             self._files, link if way != "Relay" else None, keyring, line, relays=way != "Direct"
         )
+        self._keyring = keyring
         self._model: TensorFile | None = None  # as the script gets it
+        self._base = ""  # digest of the model that its task names
         self._of: wire.Task | None = None
 
     def serve(self, part: Callable[[peers.SitePeers, peers.Holdings], None]) -> None:
@@ -83,13 +87,23 @@ class Holder:
             raise PeerFailed(self._config.site, "NotAllowed", "the file is one site's update, and no model of a round")
         return tree
 
-    def objection(self, updates: Mapping[str, Held], weights: Mapping[str, float], number: int) -> str:
-        """See `Holdings.objection`."""
-        files, workflow = {site: self._files.peek(held.digest) for site, held in updates.items()}, self._config.workflow
-        why = origin.objection(files, number, required=self._config.require_encryption)
-        if why or workflow["type"] not in _AVERAGING:
+    def objection(self, task: peers.Message, sites: Collection[str]) -> str:
+        """See `Holdings.objection`. Raises Untrusted."""
+        origins = {site: origin_of(self._files.peek(task.held[site].digest)) for site in sites}
+        if why := origin.objection(origins, TRAIN.name, task.round, task.held[MODEL].digest):
             return why
-        return origin.objection_to_mean(files, weights, self._options["weighting"], workflow.get("quorum") or 1)
+        with self._keyring.reporting():
+            for site in (site for site in sites if origins[site] is None):  # of an earlier release, or of the server
+                self._keyring.allow_plaintext(site)
+        if self._config.workflow["type"] not in _AVERAGING:
+            return ""
+        return origin.objection_to_mean(origins, task.meta, self._options["weighting"], self._least_updates())
+
+    def _least_updates(self) -> int:
+        workflow = self._config.workflow
+        if workflow["type"] == "Swarm":  # a hub with the defaults of 0.1 gives it a quorum of 1 that sites do not see
+            return workflow.get("quorum") or 1
+        return least_results(PeerCrossSiteEvaluation.model_validate(workflow), len(self._config.sites), 0)
 
     def update(self, held: Held, master: Tree, peers: peers.SitePeers) -> Tree:
         """See `Holdings.update`."""
@@ -120,10 +134,12 @@ class Holder:
             if self._model is None or self._of != task:  # the script asks for its task more than once
                 others = SitePeers(self._line, self._config, task.key)
                 master = master_form(self.model(held, others))
-                if task.key.kind == EVALUATE.name and SUBMITTED in named:
+                if scores := task.key.kind == EVALUATE.name and SUBMITTED in named:
                     master = self._submitted(named[SUBMITTED], master, others)
                 form = wire_form(master, self._config.wire_dtype, exact_buffers=task.exact_buffers)
-                self._model, self._of = self._files.add(form), task
+                if scores:  # this copy is no model of a round either
+                    form = origin.marked(form, Origin(others.me, EVALUATE.name, task.key.round, held.digest))
+                self._model, self._of, self._base = self._files.add(form), task, held.digest
         except (PeerFailed, CodecError, OutOfRange, JobOver) as e:
             self._line.submit(declined(task, str(e) or "the job has ended"), ())
             self._line.done(task.key)
@@ -140,7 +156,7 @@ class Holder:
 
     def _submitted(self, held: Held, master: Tree, others: SitePeers) -> Tree:
         weights = self.update(held, master, others)
-        if not origin.is_submitted(self._files.peek(held.digest)):
+        if not (found := origin_of(self._files.peek(held.digest))) or found.kind != SUBMIT.name:
             raise PeerFailed(others.me, "NotAllowed", "the file is no model that a site has submitted")
         return weights
 
@@ -168,22 +184,24 @@ class Holder:
             and (why := _unfit(parts[0], self._config.include, self._config.buffers))
         ):
             return self._line.submit(declined(wire.Task(key=announce.key), why), ())
-        header, result = read_header(announce.header), wire.Announce(key=announce.key, declined=announce.declined)
-        if isinstance(header, Header):
-            tree: Tree | None = from_encoder(parts[0]) if parts else None
-            if tree is not None and announce.key.kind == OFFER.name:
-                tree = model_buffers.marked(tree, self._config.buffers)
-            elif tree is not None:
-                key, config = announce.key, self._config
-                tree = origin.marked(
-                    tree, Origin(config.site, key.kind, key.round, header.num_examples, config.min_sites)
-                )
-            file = self._files.add(tree) if tree is not None else None
-            held = {MODEL: Held(file.digest, file.size)} if file else {}
-            result.header = replace(header, base="", held=held, received=self._downloads.received()).to_json()
+        if announce.declined:
+            return self._line.submit(announce, ())
+        if not isinstance(header := read_header(announce.header), Header):  # it has the digest of the script's model
+            self._line.submit(declined(wire.Task(key=announce.key), str(header)), ())
+            return wire.Verdict(reason=header.reason, message=header.message)
+        held = {MODEL: self._keep(announce.key, header, from_encoder(parts[0]))} if parts else {}
+        told = replace(header, base="", held=held, received=self._downloads.received())
+        return self._line.submit(wire.Announce(key=announce.key, header=told.to_json()), ())
+
+    def _keep(self, key: wire.Key, header: Header, tree: Tree) -> Held:
+        config = self._config
+        if key.kind == OFFER.name:
+            tree = model_buffers.marked(tree, config.buffers)
         else:
-            result.header = announce.header  # the server says what is wrong with it
-        return self._line.submit(result, ())
+            conditions = header.num_examples, config.min_sites, config.require_encryption
+            tree = origin.marked(tree, Origin(config.site, key.kind, key.round, self._base, *conditions))
+        file = self._files.add(tree)
+        return Held(file.digest, file.size)
 
 
 def _header(text: str) -> Header:

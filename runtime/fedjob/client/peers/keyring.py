@@ -85,16 +85,14 @@ class Keyring:
         self.allow_plaintext(site)
         return None
 
-    def pairs(
-        self, sites: Sequence[str], enough: int | None = None
-    ) -> tuple[dict[str, Pair | None], dict[str, Untrusted]]:
+    def pairs(self, sites: Sequence[str]) -> tuple[dict[str, Pair | None], dict[str, Untrusted]]:
         """Return what `pair` returns, and what it refuses. Sites that have never connected are in neither.
 
-        Waits for those until the server gives them up, or until enough others are known.
+        Waits for those until the server gives them up.
         """
         seconds = self._line.wait_for(lambda inbox: max(map(inbox.expected_seconds, sites), default=0.0)) or 0.0
         found, refused = {}, {}
-        for site in self._known(sites, self._began + min(seconds, CARD_WAIT_SECONDS.value) - self._line.now(), enough):
+        for site in self._known(sites, self._began + min(seconds, CARD_WAIT_SECONDS.value) - self._line.now()):
             try:
                 with self.reporting():
                     found[site] = self.pair(site)
@@ -102,12 +100,12 @@ class Keyring:
                 refused[site] = e
         return found, refused
 
-    def _known(self, sites: Sequence[str], seconds: float, enough: int | None = None) -> dict[str, bytes]:
+    def _known(self, sites: Sequence[str], seconds: float) -> dict[str, bytes]:
         def known(inbox: Inbox) -> dict[str, bytes]:
             return {site: told for site in sites if (told := inbox.introduction(site)) is not None}
 
         with suppress(ReceiveTimeout):
-            self._line.wait_for(lambda inbox: len(known(inbox)) >= (enough or len(set(sites))) or None, max(seconds, 0))
+            self._line.wait_for(lambda inbox: len(known(inbox)) >= len(set(sites)) or None, max(seconds, 0))
         return self._line.wait_for(known) or {}
 
     def sender(self, site: str, introduction: bytes) -> Pair:

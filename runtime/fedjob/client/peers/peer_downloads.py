@@ -174,7 +174,7 @@ class PeerDownloads:
             if not challenge:
                 self._keyring.allow_plaintext(site)
         self._line.release(Purpose.PEER_MODEL, site, self._files.round, digest, file.size)
-        return Outgoing(file, pair, challenge)
+        return Outgoing(file, pair, challenge, self._files.doubt)
 
     def _count(self, site: str, file: TensorFile, relayed: bool) -> TensorFile:
         self.count(site, file.size, relayed)

@@ -35,6 +35,7 @@ from .keyring import Keyring, Pair
 from .site_peers import received_tree
 
 _OUTER_HEADER = Header().to_json()
+_OVER = Content("", {})  # in place of a task that is no longer kept
 log = logging.getLogger("fedjob")
 
 
@@ -52,19 +53,22 @@ class SealedConnection:
         self.now, self.tell, self.close = connection.now, connection.tell, connection.close
         self.kinds: Mapping[str, TaskKind] = {}
         self.through_gate: Callable[[wire.Announce, Sequence[Encoder]], wire.Verdict]
-        self._tasks: dict[Name, Content] = {}  # that have come sealed, until they are done
+        self._tasks: dict[Name, Content | None] = {}  # of other sites, until they are done; None: unencrypted
         self._for_script: tuple[wire.Task, wire.Task, Content] | None = None  # as it came, and opened
 
     # ------------------------------------------------------------------------------------------------ outbound
 
     def submit(self, announce: wire.Announce, parts: Sequence[Encoder]) -> wire.Verdict:
-        """See `ServerConnection.submit`. The result of a sealed task is sealed."""
-        if announce.HasField("rule") and announce.key.kind in self.kinds:
+        """See `ServerConnection.submit`. A result for another site is sealed, unless its task has come unencrypted."""
+        if announce.HasField("rule"):
             return self._send_task(announce, parts)
-        if announce.declined or (task := self._tasks.get(name(announce.key))) is None:
+        task = self._tasks.get(name(announce.key), _OVER)
+        if announce.declined or not announce.key.HasField("sender") or task is None:
             return self._inner.submit(announce, parts)
         result = _content(announce, parts)
         try:
+            if task is _OVER:
+                raise PeerFailed(self._config.site, "PastRound", "the task is over")
             if why := self._check_result(announce.key, task, result):
                 raise PeerFailed(self._config.site, why.reason, why.message)
             pair = self._pair(announce.key.sender.site)
@@ -77,13 +81,15 @@ class SealedConnection:
         rule, task = announce.rule, _content(announce, parts)
         if why := self._check_task(announce.key, task):
             return wire.Verdict(reason=why.reason, message=why.message)
-        pairs, refused = self._keyring.pairs(rule.sites, rule.quorum if rule.close_at_quorum else None)
-        outer = wire.Announce(key=announce.key, rule=rule)
-        outer.rule.sites[:] = [site for site in rule.sites if site not in refused]
-        if refused and not outer.rule.sites:
+        pairs, refused = self._keyring.pairs(rule.sites)
+        if refused and (rule.note or refused.keys() >= set(rule.sites)):
             return wire.Verdict(
                 reason=(first := refused[min(refused)]).reason, message=f"{first.peer}: {first.message}"
             )
+        # A site that connects later could not open a task, and one of an earlier release would not survive it.
+        late = set(self._config.sites) - pairs.keys() if pairs and not rule.note else set()
+        outer = wire.Announce(key=announce.key, rule=rule)
+        outer.rule.sites[:] = [site for site in rule.sites if site not in refused and site not in late]
         if None not in pairs.values():
             return self._submit(outer, SEALED_TASK, task, [pair for pair in pairs.values() if pair])
         outer.MergeFrom(wire.Announce(parts=announce.parts, header=announce.header))
@@ -175,9 +181,8 @@ class SealedConnection:
         self._inner.done(key)
 
     def _open_task(self, task: wire.Task, envelope: Tree | None) -> Content | None:
-        if (content := self._opened(SEALED_TASK, task.key, task.key.sender.site, envelope)) is None:
-            return None
-        if why := self._check_task(task.key, content):
+        content = self._opened(SEALED_TASK, task.key, task.key.sender.site, envelope)
+        if content and (why := self._check_task(task.key, content)):
             raise PeerFailed(task.key.sender.site, why.reason, why.message)
         if not task.note:
             for key in [key for key in self._tasks.copy() if key[1] < task.key.round]:  # cancelled, never done

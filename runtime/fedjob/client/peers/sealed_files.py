@@ -6,7 +6,7 @@ The receiver asks with a random challenge, to which the transfer is bound, so no
 from __future__ import annotations
 
 import secrets
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import lru_cache
 
 import numpy as np
@@ -24,10 +24,12 @@ SEALED = "sealed"  # the tensor of bytes as which a sealed message passes throug
 
 
 class Outgoing:
-    """A file for one download of another site. pair: None to send it as it is."""
+    """A file for one download of another site. pair: None to send it as it is. damaged: takes its digest if it is."""
 
-    def __init__(self, file: TensorFile, pair: Pair | None, challenge: str) -> None:
-        self._file, self.size = file, file.size
+    def __init__(
+        self, file: TensorFile, pair: Pair | None, challenge: str, damaged: Callable[[str], None] = lambda _: None
+    ) -> None:
+        self._file, self.size, self._damaged = file, file.size, damaged
         self._sealer = Sealer(*pair.outgoing("file", file.digest, challenge), file.size) if pair else None
 
     def chunk(self, index: int) -> Chunk:
@@ -36,6 +38,7 @@ class Outgoing:
         if self._sealer is None:
             return Chunk(0, index * CHUNK_BYTES, expected, data)
         if digest(data) != expected:
+            self._damaged(self._file.digest)
             raise StateError(f"{self._file.path}: altered on disk")
         return Chunk(0, index * CHUNK_BYTES, b"", self._sealer.record(index, data))
 

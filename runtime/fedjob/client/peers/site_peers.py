@@ -18,7 +18,7 @@ from typing import Protocol, TypeVar
 
 from ...api.v1alpha1.job import SERVER_NAME
 from ...config import SiteConfig
-from ...errors import CodecError, FedJobError, PeerFailed
+from ...errors import CodecError, FedJobError, PeerFailed, StateError
 from ...model import ParamsType, values
 from ...model.header import Header, read_header
 from ...objects.files import read_at, write_at
@@ -192,10 +192,20 @@ class SitePeers:
             while (task := self._line.wait_for(lambda inbox: inbox.next_served(kind))) is not None:
                 result = self._carry_out(task, handler)
                 if not self._line.is_over(task.key):
-                    self._line.submit(*result)
+                    self._answer(task, *result)
                 self._line.done(task.key)
         except FedJobError as e:  # the script's own calls raise it too
             log.debug("%s: %s", kind, e)
+
+    def _answer(self, task: wire.Task, announce: wire.Announce, parts: Sequence[Encoder]) -> None:
+        """Submit a result. Its tensors are read, and a Custom workflow's checks run, only now."""
+        try:
+            self._line.submit(announce, parts)
+        except Exception as e:
+            if isinstance(e, FedJobError) and not isinstance(e, CodecError | StateError):
+                raise
+            log.exception("%s failed", task.key.kind)
+            self._line.submit(declined(task, f"{type(e).__name__}: {e}"), ())
 
     def _carry_out(self, task: wire.Task, handler: Handler) -> tuple[wire.Announce, list[Encoder]]:
         """Return the result of a task, ready to submit; it is declined if the handler fails."""

@@ -27,7 +27,6 @@ class SplitHolder(Holder):
         if config.filters:
             raise ConfigError("spec.model.exchange.filters: the activations of Split would bypass them; remove them")
         super().__init__(line, config, link, keyring)
-        self._keyring = keyring
         self._process, self._key = uuid.uuid4().hex, wire.Key()
         self._crossing: Crossing | None = None  # of the task with this key
 

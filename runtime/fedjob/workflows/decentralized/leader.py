@@ -73,7 +73,7 @@ def _lead(files: Holdings, task: Message, peers: SitePeers) -> Message:
             valid[site] = files.update(task.held[site], master, peers)
         except PeerFailed as e:
             refused[site] = one_line(f"{e.reason}: {e.message}", SENTENCE.value)
-    why = files.objection({site: task.held[site] for site in valid}, task.meta, task.round)
+    why = files.objection(task, valid)
     if why and not refused:
         raise PeerFailed(peers.me, "NotAllowed", why)
     if why or not valid:

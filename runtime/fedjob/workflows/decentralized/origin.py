@@ -11,18 +11,22 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import NamedTuple
 
-from ...model.task_kinds import SUBMIT, TRAIN
 from ...tensors.tree import Tree, with_layout
 
 
 class Origin(NamedTuple):
-    """The task that a file is the result of. min_sites: fewest updates in a mean that has this one."""
+    """The task that a file is the result of, and its site's conditions for a mean.
+
+    base: digest of the task's model. min_sites: fewest updates in the mean. strict: each of them must have an origin.
+    """
 
     site: str
     kind: str
     round: int
-    num_examples: float
-    min_sites: int
+    base: str
+    num_examples: float = 1.0
+    min_sites: int = 1
+    strict: bool = False
 
 
 def marked(tree: Tree, origin: Origin) -> Tree:
@@ -30,37 +34,32 @@ def marked(tree: Tree, origin: Origin) -> Tree:
     return with_layout(tree, replace(tree.layout, origin=json.dumps(origin)))
 
 
-def objection(updates: Mapping[str, Tree], number: int, *, required: bool) -> str:
-    """Return why these files are not their sites' updates of a round, or "".
+def origin_of(tree: Tree) -> Origin | None:
+    """Return the origin of a file; None for a model, an update of an earlier release, or an invalid origin."""
+    try:
+        site, kind, number, base, examples, least, strict = json.loads(tree.layout.origin)
+        return Origin(str(site), str(kind), int(number), str(base), float(examples), int(least), bool(strict))
+    except (ValueError, TypeError, OverflowError, RecursionError):
+        return None
 
-    required: whether each must have an origin, which the updates of earlier releases lack.
-    """
-    for site, update in updates.items():
-        found = _origin(update)
-        if (found[:3] != (site, TRAIN.name, number)) if found else required:
-            return f"the file for {site} is not its update of round {number + 1}"
+
+def objection(origins: Mapping[str, Origin | None], kind: str, number: int, base: str) -> str:
+    """Return why these files are not their sites' results of a task with this model, or ""."""
+    strict = any(each.strict for each in origins.values() if each)
+    for site, found in origins.items():
+        if found[:4] != (site, kind, number, base) if found else strict:
+            return f"the file for {site} is not its update of this model in round {number + 1}"
     return ""
 
 
-def objection_to_mean(updates: Mapping[str, Tree], weights: Mapping[str, float], weighting: str, quorum: int) -> str:
+def objection_to_mean(
+    origins: Mapping[str, Origin | None], weights: Mapping[str, float], weighting: str, quorum: int
+) -> str:
     """Return why the mean of these updates would reveal more of one than the job and its sites allow, or ""."""
-    origins = [found for update in updates.values() if (found := _origin(update))]
-    for each in origins:
-        if weights[each.site] != (expected := each.num_examples if weighting == "Examples" else 1.0):
-            return f"the server gives {each.site} the weight {weights[each.site]}, expected {expected}"
-        if each.min_sites > len(origins):
-            return f"{each.site} allows no mean of fewer than {each.min_sites} sites, got {len(origins)}"
-    return f"a mean of {len(updates)} updates, expected the quorum of {quorum}" if len(updates) < quorum else ""
-
-
-def is_submitted(tree: Tree) -> bool:
-    """Return whether a site has submitted this file for the others to score."""
-    return (found := _origin(tree)) is not None and found.kind == SUBMIT.name
-
-
-def _origin(tree: Tree) -> Origin | None:
-    try:
-        site, kind, number, examples, least = json.loads(tree.layout.origin)
-        return Origin(str(site), str(kind), int(number), float(examples), int(least))
-    except (ValueError, TypeError, OverflowError, RecursionError):
-        return None
+    known = {site: found for site, found in origins.items() if found}
+    for site, each in known.items():
+        if weights[site] != (expected := each.num_examples if weighting == "Examples" else 1.0):
+            return f"the server gives {site} the weight {weights[site]}, expected {expected}"
+        if each.min_sites > len(known):
+            return f"{site} allows no mean of fewer than {each.min_sites} sites, got {len(known)}"
+    return f"a mean of {len(origins)} updates, expected the quorum of {quorum}" if len(origins) < quorum else ""
