@@ -1,7 +1,7 @@
 """Entries of an audit log: lines of JSON, each with the hash of the previous entry of its chain.  PURE
 
 The hash is the SHA-256 of the entry's canonical JSON without `hash`. It covers values, not bytes, so an entry that a
-log system has formatted anew still verifies.
+log system has reformatted still verifies.
 """
 
 from __future__ import annotations

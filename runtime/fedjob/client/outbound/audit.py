@@ -69,7 +69,7 @@ class ClientAudit:
             self._tell(chain.following(self._head, datetime.now(UTC), event, facts))
 
     def finish(self) -> None:
-        """Note that the script has done its part, so that the last entry may take the place of its last words."""
+        """Note that the script has done its part, so that the last entry may become the termination message."""
         self._final = True
 
     def _leave_head(self, file: Path, process: int) -> None:
@@ -94,7 +94,7 @@ class ClientAudit:
 
     def _append(self, path: Path, event: str, facts: Mapping[str, Any]) -> None:
         make_folder(path.parent)
-        fd = os.open(path, os.O_RDWR | os.O_CREAT, 0o666)  # anew each time: NFS shows others' writes only then
+        fd = os.open(path, os.O_RDWR | os.O_CREAT, 0o666)  # for each entry: NFS shows others' writes only then
         try:
             with contextlib.suppress(OSError):  # a file system without locks
                 fcntl.lockf(fd, fcntl.LOCK_EX)
