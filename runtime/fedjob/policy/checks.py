@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Union, get_args, get_origin
 
 from pydantic import BaseModel
 
-from fedjob.api import PolicySpec, SiteJobSpec
+from fedjob.api import PolicySpec, SiteJobSpec, quantity
 from fedjob.api.limits import CHECKS_TEXT
 from fedjob.api.v1alpha1.policy import Check, DataVolume, Rule
 from fedjob.policy.cel import Budget, BudgetError, ExpressionError
@@ -70,6 +70,11 @@ class Checker:
     def _variables(self) -> dict[str, Any]:
         spec, as_json = self._spec, dict[str, Any](mode="json", by_alias=True, exclude_none=True)
         job = spec.model_dump(exclude=set(_NOT_IN_JOB), **as_json) | spec.job.model_dump(include=set(_OF_THE_JOB))
+        trainer = job["trainer"]  # as text, '64Gi' would be less than '8Gi'
+        for amounts in trainer["resources"].values():
+            amounts.update({name: float(quantity.number(amount)) for name, amount in amounts.items()})
+        if "sharedMemory" in trainer:
+            trainer["sharedMemory"] = float(quantity.number(trainer["sharedMemory"]))
         entry = next((entry for entry in self._policy.data if entry.name == spec.data), None)
         return {"job": job, "data": entry.model_dump(**as_json) if entry else {}}
 
@@ -121,6 +126,10 @@ def _fields(annotation: Any) -> Fields:
     """Return the fields of a model, or those that any member of a union has; None for other types."""
     if get_origin(annotation) is Annotated:
         return _fields(get_args(annotation)[0])
+    if get_origin(annotation) is tuple:
+        from fedjob.policy.cel.syntax import ITEMS
+
+        return (items := _fields(get_args(annotation)[0])) and {ITEMS: items}
     if get_origin(annotation) in (Union, UnionType):
         return _merged([_fields(each) for each in get_args(annotation) if each is not type(None)])
     if isinstance(annotation, type) and issubclass(annotation, BaseModel):

@@ -138,6 +138,29 @@ def test_what_backtracks_or_grows_in_python_is_linear() -> None:
     assert "has no key" in result("job.sites.all(s, s.x)", **LARGE).error
 
 
+@pytest.mark.parametrize("items", ["env.all(e, !has(e.valuefrom))", "env.filter(e, true)[0].valuefrom == 1"])
+def test_a_misspelled_field_of_an_item_is_no_absent_one(items: str) -> None:
+    (problem,) = wrong(f"job.trainer.{items}")
+    assert "unknown field valuefrom" in problem
+
+
+@pytest.mark.parametrize(
+    ("test", "passed", "error"),
+    [
+        ("memory <= quantity('8Gi')", False, ""),
+        ("memory == quantity('64Gi')", True, ""),
+        ("cpu != 16", False, ""),
+        ("memory <= '8Gi'", False, "does not apply to double, string"),
+        ("memory != '64Gi'", False, "cannot compare a number with a string"),
+        ("memory < quantity('8GB')", False, "expected an amount"),
+    ],
+)
+def test_amounts_compare_as_numbers(test: str, passed: bool, error: str) -> None:
+    trainer = {**TRAINER, "resources": {"limits": {"memory": "64Gi", "cpu": "16"}}}
+    found = result(f"job.trainer.resources.limits.{test}", trainer=trainer)
+    assert (found.passed, error in found.error, bool(found.error)) == (passed, True, bool(error))
+
+
 def test_all_rules_share_one_budget_and_one_length() -> None:
     rules = [checking(f"size(job.trainer.files['train.py']) == {n}", name=f"r{n}") for n in range(12)]
     assert "steps" in decided({"rules": [*rules, RULE]}, **LARGE).matches[-1].checks[0].error

@@ -15,9 +15,10 @@ import re2
 from celpy.celtypes import BoolType, DoubleType, IntType
 
 from fedjob.api.limits import CHECK_PATTERN
+from fedjob.api.quantity import number
 from fedjob.policy.cel import Budget, ExpressionError
 
-GLOBAL = ("size", "int", "double", "string", "matches")
+GLOBAL = ("size", "int", "double", "string", "quantity", "matches")
 METHODS = ("size", "contains", "startsWith", "endsWith", "matches", "lowerAscii")
 
 _KINDS: dict[str, Any] = {
@@ -58,6 +59,7 @@ def table(budget: Budget) -> dict[str, Callable[..., Any]]:
         "int": (IntType, ("int",), ("double",), ("string",)),
         "double": (DoubleType, ("int",), ("double",), ("string",)),
         "string": (lambda value: str(_plain(value)), ("int",), ("string",)),
+        "quantity": (_quantity, ("int",), ("double",), ("string",)),
         "contains": (str.__contains__, _TEXTS),
         "startsWith": (str.startswith, _TEXTS),
         "endsWith": (str.endswith, _TEXTS),
@@ -94,7 +96,16 @@ def _plain(value: Any) -> Any:
 
 
 def _compare(relation: Callable[[Any, Any], bool], left: Any, right: Any) -> bool:
+    if sorted((kind(left), kind(right))) in (["double", "string"], ["int", "string"]):  # else `!=` would always hold
+        raise ExpressionError("cannot compare a number with a string; convert it with int or quantity")
     return relation(_plain(left), _plain(right))
+
+
+def _quantity(value: str | float) -> float:
+    try:
+        return float(number(str(value)) if isinstance(value, str) else value)
+    except ValueError:
+        raise ExpressionError("quantity: expected an amount such as '500m' or '8Gi'") from None
 
 
 def _within(item: Any, container: Any) -> bool:

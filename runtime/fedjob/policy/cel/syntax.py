@@ -18,6 +18,7 @@ from fedjob.policy.cel.functions import GLOBAL, METHODS, program
 Node = Tree[Token]
 Fields = Mapping[str, Any] | None
 """The fields of a value, each with its own; None if they are not known."""
+ITEMS = "[]"  # in the fields of a list: those of its items
 
 MACROS = ("all", "exists", "exists_one", "filter", "map")
 _WRAPPERS = frozenset(
@@ -75,14 +76,19 @@ def check_names(node: Any, scope: Mapping[str, Fields]) -> Fields:
         return _known("variable", node.children[0], scope)
     if node.data == "member_dot":
         fields = check_names(node.children[0], scope)
+        if fields and ITEMS in fields:
+            raise ExpressionError(f"a list has no field {node.children[1]}; use all, exists or an index")
         return None if fields is None else _known("field", node.children[1], fields)
     if node.data in ("member_object", "dot_ident", "dot_ident_arg"):
         raise ExpressionError("messages and names with a leading dot are not supported")
     if node.data == "member_dot_arg" and node.children[1] in MACROS:
         variable, body = macro_parts(node)
-        check_names(node.children[0], scope)
-        check_names(body, {**scope, variable: None})
-        return None
+        fields = check_names(node.children[0], scope)
+        made = check_names(body, {**scope, variable: (fields or {}).get(ITEMS)})
+        return {"filter": fields, "map": made and {ITEMS: made}}.get(node.children[1])
+    if node.data == "member_index":
+        check_names(node.children[1], scope)
+        return (check_names(node.children[0], scope) or {}).get(ITEMS)
     if node.data in ("member_dot_arg", "ident_arg"):
         _check_call(node)
     for child in node.children:
