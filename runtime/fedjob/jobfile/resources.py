@@ -56,14 +56,19 @@ def load_policy(path: Path) -> PolicySpec:
 def policy_in(text: str, source: str) -> PolicySpec:
     """See `load_policy`."""
     found = [replace(each, fields=_without_nulls(each.fields)) for each in documents(text, source)]
-    if (resource := only(found, "SitePolicy")) is not None:
+    plain = [each for each in found if "kind" not in each.fields and each.fields]
+    resource = only(found, "SitePolicy")
+    if stray := plain[0 if resource else 1 :]:
+        raise stray[0].refuse(
+            "found in a further document without a kind; remove the --- before it", min(map(str, stray[0].fields))
+        )
+    if resource is not None:
         name = metadata.get("name") if isinstance(metadata := resource.fields.get("metadata"), dict) else None
         if name != POLICY_NAME:
             raise resource.refuse(f"got {shown(name)}, expected {POLICY_NAME}", "metadata", "name")
         if unknown := resource.fields.keys() - {"apiVersion", "kind", "metadata", "spec", "status"}:
             raise resource.refuse("unknown field; the fields of a policy go under spec", min(unknown))
         return resource.part(PolicySpec, "spec")
-    plain = [each for each in found if "kind" not in each.fields]
     if len(plain) != 1 or not plain[0].fields.keys() & {"policy", "rules"}:
         kinds = ", ".join(sorted({str(each.fields.get("kind", "a mapping")) for each in found})) or "nothing"
         expected = "one SitePolicy, or the values of the chart fedjob-site with `policy`"

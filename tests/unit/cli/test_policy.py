@@ -143,6 +143,7 @@ def test_a_policy_is_read_in_the_forms_that_people_keep(text: str) -> None:
         ("", 'found "nothing", expected one SitePolicy'),
         (JOB, 'found "FederatedJob", expected one SitePolicy'),
         (f"{RESOURCE}---\n{RESOURCE}", "kind: found a second SitePolicy"),
+        (f"{RESOURCE}---\nlimits: {{}}", "limits: found in a further document without a kind"),
         (RESOURCE.replace("name: default", "name: mine"), 'metadata.name: got "mine", expected default'),
         (RESOURCE + "limits: {}", "limits: unknown field; the fields of a policy go under spec"),
         ("policy: {}\nlimits: {}", "site.yaml:2: limits: unknown value; it goes under policy"),
