@@ -413,3 +413,18 @@ def test_nothing_leaves_that_the_audit_log_lacks(job):
     with pytest.raises(AuditUnwritable):
         testing.run(workflow("FedAvg", 1), START, {"a": lambda got: echo(got, meta={"id": SECRET})})
     assert not job.leaked()
+
+
+def test_under_min_sites_no_optimizer_state_leaves(job):
+    job.settings["*"] = {"min_sites": 2}
+    sites = dict.fromkeys("ab", lambda got: echo(got, optimizer_params={"name": SECRET}))
+    with pytest.raises(JobFailed, match="minSites"):
+        testing.run(workflow("FedAvg", 1), {"w": np.zeros(1)}, sites)
+    assert not job.leaked()
+
+
+@pytest.mark.parametrize("withholds", [False, True])
+def test_the_audit_log_tells_whether_the_text_of_a_farewell_has_left(job, withholds):
+    job.settings["*"] = {"withhold_words": withholds}
+    testing.run(workflow("FedAvg", 1), {"w": np.zeros(1)}, {"a": echo})
+    assert any(entry.get("purpose") == Purpose.FAREWELL for entry in job.audit) != withholds

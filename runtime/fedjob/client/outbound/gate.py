@@ -111,6 +111,10 @@ class Gate:
         try:
             if self._process == os.getpid():
                 self._releases.flush()
+                if farewell is not None and not self._config.withhold_words:
+                    self._releases.add(
+                        Purpose.FAREWELL, SERVER_NAME, self.counters.round, len(farewell.message.encode())
+                    )
                 self._audit.record("end", round=self.counters.round, reason=farewell.reason if farewell else None)
                 if self._updates >= self._config.workflow["rounds"]:
                     self._audit.finish()  # a script that counts rounds does not wait for the job's end

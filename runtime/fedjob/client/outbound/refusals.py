@@ -50,6 +50,8 @@ def of_content(config: SiteConfig, purpose: Purpose, announce: wire.Announce, pa
         return f"{known.name} has no such part in the workflow {config.workflow['type']}"
     if config.filters and _OPTIMIZER in parts:
         return f"{_OPTIMIZER} would bypass spec.model.exchange.filters; {_KEEP}"
+    if config.min_sites > 1 and _OPTIMIZER in parts:
+        return f"no mean combines the integers and texts of {_OPTIMIZER}, as limits.exchange.minSites requires; {_KEEP}"
     if config.filters and ADDED in parts:
         return "tensors that are not in the global model would bypass spec.model.exchange.filters"
     if _OPTIMIZER in parts and untraced(parts[_OPTIMIZER], parts.get("params", Layout(())), config.include):
