@@ -15,7 +15,7 @@ from .logs import Finding, Logs
 
 @dataclass(frozen=True)
 class Verified:
-    """The result. heads: the last entry of each chain. anchored: the chains that contain an anchor's head."""
+    """The result. heads: the last entry of each chain. anchored: the chains with a head of an anchor or of the caller."""
 
     heads: tuple[Head, ...]
     anchored: frozenset[str]
@@ -37,7 +37,8 @@ def verify(
     hashes = {entry.hash for entries in logs.chains.values() for entry in entries.values()} | {*after}
     cut = "no entry has this hash; the log was truncated or rewritten, or this head is of another log"
     problems += (Finding(f"head {head}", cut) for head in heads if head not in hashes)
-    anchored, unchecked = set(), 0
+    anchored = {name for name, entries in logs.chains.items() if any(each.hash in heads for each in entries.values())}
+    unchecked = 0
     jobs = {_without_suffix(name) for name in logs.chains}
     for anchor, head in _anchors(logs):
         if head.hash in hashes:

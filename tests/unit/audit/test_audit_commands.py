@@ -15,6 +15,7 @@ from typer.testing import CliRunner
 
 from fedjob.audit import chain
 from fedjob.cli.commands import app
+from fedjob.telemetry.records import SiteStatus, Status, write_status
 from fedjob.text.last_error import last_error
 
 START = datetime(2030, 1, 1, tzinfo=UTC)
@@ -77,6 +78,7 @@ def test_a_cut_or_rewritten_end_shows_only_against_a_head_or_an_anchor(
     (anchor,) = made(chain.Head("operator/a/1"), ("anchor", {"head": vars(ENTRIES[-1].head)}))
     (operator := tmp_path / "operator.jsonl").write_text(anchor.line)
     assert "names entry 5" in audit("verify", lines, str(operator)).stderr
+    assert "unnoticed in 1 of them" in audit("verify", LINES, str(operator), "--head", HEAD).stderr
     whole = json.loads(audit("verify", LINES, str(operator), "-ojson").stdout)
     assert (whole["intact"], [each["anchored"] for each in whole["chains"]]) == (True, [True, False])
     assert "1 anchor not checked" in audit("verify", anchor.line).stderr
@@ -127,6 +129,8 @@ def test_of_a_folder_of_runs_only_the_audit_logs_are_read(tmp_path: Path) -> Non
     (folder / "a.jsonl").write_text(TEXT)
     os.mkfifo(folder / "pipe.jsonl")
     assert [verified(path).exit_code for path in (tmp_path, folder.parent, folder, tmp_path / "no")] == [0, 0, 0, 2]
+    write_status(folder.parent / "status.json", Status(sites=(SiteStatus("a"), SiteStatus("b"))))
+    assert [line[:20] for line in verified(folder.parent).stderr.splitlines()[:-1]] == ["note: site b: has no"]
     (folder / "b.jsonl").write_text("overwritten\n")
     assert verified(tmp_path).exit_code == 1
 

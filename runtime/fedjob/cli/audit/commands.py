@@ -153,7 +153,9 @@ def verify(
     elif found.heads:
         say(views.chains_text(found))
     _conclude(found.problems, found.notes)
-    caveat = "" if head else "; without --head, entries missing at the end go unnoticed unless a chain is anchored"
+    caveat = ""
+    if loose := [each for each in found.heads if each.chain not in found.anchored]:
+        caveat = f"; without --head, entries missing at the end go unnoticed in {len(loose)} of them"
     say(f"{plural(len(found.heads), 'chain')} intact{caveat}", err=True)
 
 

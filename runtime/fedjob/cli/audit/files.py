@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import codecs
+import contextlib
 import gzip
 import io
 import sys
@@ -16,6 +17,7 @@ from ...audit import AUDIT_FOLDER
 from ...audit.logs import Finding, Logs
 from ...errors import ConfigError
 from ...local.run_folder import is_run
+from ...telemetry.records import STATUS_FILE, read_status
 
 _SUFFIXES = (".jsonl", ".jsonl.gz")
 _GZIP = b"\x1f\x8b"
@@ -29,11 +31,20 @@ def read_path(logs: Logs, path: Path) -> None:
             read_stream(logs, "stdin", sys.stdin.buffer, stored=False)
             return
         in_folder = path.is_dir()
+        logs.notes.extend(_missing(path) if in_folder and is_run(path) else ())
         for file in _below(path) if in_folder else [path]:
             with file.open("rb") as stream:
                 read_stream(logs, str(file), stream, stored=in_folder)
     except OSError as e:
         raise ConfigError(f"{e.filename or path}: {e.strerror or e}") from e
+
+
+def _missing(run: Path) -> Iterator[Finding]:
+    """Yield the sites of a run folder that have no entries."""
+    with contextlib.suppress(OSError, ValueError):
+        for site in status.sites if (status := read_status(run / STATUS_FILE)) else ():
+            if not (path := run / AUDIT_FOLDER / f"{site.name}.jsonl").exists() or not path.stat().st_size:
+                yield Finding(f"site {site.name}", "has no log: it has not joined, or its log was deleted")
 
 
 def _below(folder: Path) -> list[Path]:
