@@ -43,13 +43,15 @@ policy:
   pods: {}
   # Namespaces that may scrape the metrics of jobs' pods (scrapeFrom). Unset: those of `metrics.scrapeFrom`.
   metrics: {}
-  # Sites of this cluster with which clients of the same job may connect directly (namespaces). Empty: none.
+  # Sites of this cluster with which clients of the same job may connect directly (namespaces), and pinned keys
+  # of other sites (keys). Empty: none.
   peers: {}
   # Storage of the clients' audit logs (claim), such as an entry of `claims`. Empty: `pods.stateClaim`, and without it
   # only the logs of the pods.
   audit: {}
-  # Rules, tried in order; `kubectl explain sitepolicy.spec.rules` describes their fields. The issuers of
-  # tokens that they can require go beside them, in `issuers`.
+  # Issuers of tokens that rules can require: name, issuer, audience, jwks, usernameClaim.
+  issuers: []
+  # Rules, tried in order; `kubectl explain sitepolicy.spec.rules` describes their fields.
   rules: []
 
 # Datasets of the site: name (as jobs refer to it), claim (a PersistentVolumeClaim in this namespace),

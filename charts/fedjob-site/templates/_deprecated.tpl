@@ -22,6 +22,7 @@ also erased a stored `floor`, and Helm 3 sends no field that is unchanged in the
 {{- /* Server-side apply turns an object that loses its last field into null, which the API server rejects. */}}
 {{- if not $policy.metrics }}{{ $_ := unset $policy "metrics" }}{{ end }}
 {{- if not $policy.audit }}{{ $_ := unset $policy "audit" }}{{ end }}
+{{- if not $policy.issuers }}{{ $_ := unset $policy "issuers" }}{{ end }}
 {{- with .Values.policy.floor }}
 {{- $name := "floor" }}
 {{- if and $.Release.IsUpgrade (empty $policy.limits) }}

@@ -1,14 +1,13 @@
 {{- $_ := include "fedjob.completeValues" . -}}
 {{- if and .Values.rbac.create .Values.rbac.admission }}
-{{- $name := include "fedjob.submitterPolicy" . | quote }}
-{{- $labels := include "fedjob.labels" . }}
+{{- $name := include "fedjob.submitterPolicy" . }}
 ---
 # Ties spec.submitter of a FederatedJob to the user who writes it.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
-  name: {{ $name }}
-  labels: {{- $labels | nindent 4 }}
+  name: {{ $name | quote }}
+  labels: {{- include "fedjob.labels" . | nindent 4 }}
 spec:
   failurePolicy: Fail
   matchConstraints:
@@ -41,30 +40,30 @@ spec:
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
 metadata:
-  name: {{ $name }}
-  labels: {{- $labels | nindent 4 }}
+  name: {{ $name | quote }}
+  labels: {{- include "fedjob.labels" . | nindent 4 }}
 spec:
-  policyName: {{ $name }}
+  policyName: {{ $name | quote }}
   validationActions: [Deny]
 ---
 # The operator tells sites a job's submitter only if these two objects are older than the job.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
-  name: {{ $name }}
-  labels: {{- $labels | nindent 4 }}
+  name: {{ $name | quote }}
+  labels: {{- include "fedjob.labels" . | nindent 4 }}
 rules:
 - apiGroups: [admissionregistration.k8s.io]
   resources: [validatingadmissionpolicies, validatingadmissionpolicybindings]
-  resourceNames: [{{ $name }}]
+  resourceNames: [{{ $name | quote }}]
   verbs: [get]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata:
-  name: {{ $name }}
-  labels: {{- $labels | nindent 4 }}
-roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ $name }}}
+  name: {{ $name | quote }}
+  labels: {{- include "fedjob.labels" . | nindent 4 }}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ $name | quote }}}
 subjects:
 - {kind: ServiceAccount, name: {{ include "fedjob.account" . | quote }}, namespace: {{ .Release.Namespace | quote }}}
 {{- end }}
