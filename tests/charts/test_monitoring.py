@@ -32,9 +32,12 @@ def known() -> set[str]:
     return {name for name in found if name.startswith("fedjob_")}
 
 
+_NO_SERIES = {"fedjob_operator", "fedjob_origin", "fedjob_sealed_task", "fedjob_sealed_result"}
+
+
 def named(text: str) -> set[str]:
     """Return the names of series in a text, without modules and label values."""
-    return set(re.findall(r"(?<![\w.])fedjob_[a-z_]+[a-z](?![\w./])", text)) - {"fedjob_operator"}
+    return set(re.findall(r"(?<![\w.])fedjob_[a-z_]+[a-z](?![\w./])", text)) - _NO_SERIES
 
 
 def alerts(name: str) -> dict[str, str]:

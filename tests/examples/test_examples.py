@@ -199,7 +199,10 @@ def test_the_split_covers_the_sites_of_the_job(tumours):
     assert [site["name"] for site in job["spec"]["sites"]] == list(data.SHARES)
 
 
-@pytest.mark.parametrize("path", sorted(EXAMPLES.rglob("*.yaml")), ids=lambda path: str(path.relative_to(EXAMPLES)))
+JOB_FILES = sorted(set(EXAMPLES.rglob("*.yaml")) - {EXAMPLES / "approver" / "rbac.yaml"})
+
+
+@pytest.mark.parametrize("path", JOB_FILES, ids=lambda path: str(path.relative_to(EXAMPLES)))
 def test_every_job_file_is_valid(path):
     from fedjob.api import FederatedJob
 

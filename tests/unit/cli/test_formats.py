@@ -12,7 +12,7 @@ from fedjob.cli.commands import app
 
 # A new command takes the option, or is added here.
 WITHOUT_TABLE = {
-    "cancel", "digest", "download", "logs", "manifest", "report", "resume", "schema", "suspend", "validate",
+    "cancel", "digest", "download", "logs", "manifest", "report", "resume", "schema", "sign", "suspend", "validate",
     "site invite", "site approve", "site revoke",
 }  # fmt: skip
 
@@ -32,7 +32,8 @@ COMMANDS = dict(commands(typer.main.get_command(app)))
 @pytest.mark.parametrize("name", sorted(COMMANDS.keys() - WITHOUT_TABLE))
 def test_a_command_with_a_table_takes_json(name: str, option: str) -> None:
     command = COMMANDS[name]
-    arguments = ["x" for parameter in command.params if parameter.required]
+    required = [parameter for parameter in command.params if parameter.required]
+    arguments = [f"{each.opts[0]}=x" if each.opts[0].startswith("--") else "x" for each in required]
     assert command.make_context(name, [*arguments, option, "json"]).params["output"] == "json"
 
 

@@ -47,7 +47,8 @@ def own_key(config: SiteConfig, credentials: Credentials) -> OwnKey:
     try:
         if (folder / cards.KEY_FILE).exists():
             key = OwnKey(
-                (folder / cards.KEY_FILE).read_bytes(), cards.read((folder / cards.CARD_FILE).read_text("utf-8"))
+                (folder / cards.KEY_FILE).read_bytes(),
+                cards.read((folder / cards.CARD_FILE).read_text(encoding="utf-8")),
             )
             if cards.unsigned(config.site, config.uid, key.private) != Card(key.card.site, key.card.job, key.card.key):
                 raise ValueError("the card is not that of this key, site and job")
