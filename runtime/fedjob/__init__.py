@@ -143,12 +143,13 @@ def run(
     runs: str | os.PathLike[str] = "runs",
     resume: bool = False,
     in_place: bool = False,
+    policy: str | os.PathLike[str] | Mapping[str, str | os.PathLike[str]] | None = None,
 ) -> "CompleteRun":
     """Run a job on this machine, as `fedjob run` does, and return its model and history.
 
     job: path of the job file, or its content as a dict; the files of the current folder then belong to the job.
     rounds: number of rounds, if not the job's. set: other fields to change, such as {"trainer.env.LR": 0.05}. data,
-    runs, resume, in_place: as the options of `fedjob run`.
+    runs, resume, in_place: as the options of `fedjob run`. policy: the file of all sites' policy, or files by site.
 
     Raises JobFailed if the job fails, JobFileError for an invalid job, and ConfigError if this machine lacks what the
     job needs.
@@ -157,4 +158,7 @@ def run(
     from . import notebook
 
     changed = {**(set or {}), **({} if rounds is None else {"workflow.rounds": rounds})}
-    return notebook.run(job, notebook.overrides_of(changed), data or {}, runs, resume=resume, in_place=in_place)
+    policies = [f"{site}={path}" for site, path in policy.items()] if isinstance(policy, Mapping) else [policy]
+    options = [os.fspath(each) for each in policies if each is not None]
+    overrides = notebook.overrides_of(changed)
+    return notebook.run(job, overrides, data or {}, runs, resume=resume, in_place=in_place, policies=options)

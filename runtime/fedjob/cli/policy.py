@@ -39,7 +39,8 @@ def check(
         Path, typer.Argument(metavar="FILE", help="Job file, or a SiteJob as kubectl prints it.", show_default=False)
     ],
     policy: Annotated[
-        Path, typer.Option(metavar="FILE", help="A SitePolicy, or the values of the site's chart.", show_default=False)
+        list[Path],
+        typer.Option(metavar="FILE", help="A SitePolicy, or the values of the site's chart.", show_default=False),
     ],
     site: Annotated[str | None, typer.Option(metavar="NAME", help="Site of the job. Default: each one.")] = None,
     namespace: Annotated[
@@ -63,7 +64,9 @@ def check(
     from .cluster.manifest import Refused
 
     try:
-        spec, created = _policy(policy), None
+        if len(policy) > 1 or ("=" in str(policy[0]) and not policy[0].exists()):
+            raise ConfigError("--policy: expected one FILE; check each site by itself, with --site NAME")
+        spec, created = _policy(policy[0]), None
         if (site_job := resources.only(list(resources.documents(text_of(job), str(job))), "SiteJob")) is not None:
             if namespace or overrides or files or include or (hub, default_image) != (DEFAULT_HUB, DEFAULT_IMAGE):
                 raise ConfigError(f"{job}: a SiteJob is judged as it is; remove the options that describe a job")

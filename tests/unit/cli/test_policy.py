@@ -10,6 +10,7 @@ import pytest
 import yaml
 from typer.testing import CliRunner
 
+import fedjob
 from fedjob.api import PolicySpec, SiteJobSpec
 from fedjob.cli.commands import app
 from fedjob.cli.policy import for_run
@@ -94,6 +95,19 @@ def test_the_exit_code_is_that_of_the_least_willing_site() -> None:
 def test_invalid_input_is_no_decision(policy: dict[str, Any], options: list[str], says: str) -> None:
     code, out, err = checked(policy, *options)
     assert (code, out, err[: len(says)]) == (2, "", says)
+
+
+@pytest.mark.parametrize("further", ["job.yaml", "a=job.yaml"])
+def test_a_second_policy_does_not_replace_the_first(further: str) -> None:
+    code, _, said = checked({}, "--policy", further)
+    assert (code, "expected one FILE" in said) == (2, True)
+
+
+def test_a_run_from_python_takes_policies_too() -> None:
+    Path("closed.yaml").write_text("rules: []")
+    for policy in ("closed.yaml", {"a": Path("closed.yaml")}):
+        with pytest.raises(ConfigError, match=r"closed.yaml refuses the job at a"):
+            fedjob.run("job.yaml", policy=policy)
 
 
 def test_a_job_is_judged_as_submit_and_the_hub_would_send_it() -> None:
