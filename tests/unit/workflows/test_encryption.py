@@ -1,11 +1,13 @@
 """End-to-end encryption between live sites, against a server that reads, tampers and asks for too much."""
 
+import contextlib
 from dataclasses import replace
 
 import numpy as np
 import pytest
 from cryptography.hazmat.primitives.asymmetric import ec
 
+import fedjob
 from fedjob import FLModel, JobFailed, testing
 from fedjob.api import Exchange, FedAvg, Gossip, PeerCrossSiteEvaluation, PeerCyclic, Swarm
 from fedjob.api.limits import ANSWER_TEXT
@@ -320,6 +322,25 @@ def test_the_copy_of_a_submitted_model_that_a_site_scores_is_neither_named_nor_p
     copies = []
     with pytest.raises(PeerFailed, match="one site's update"):
         attack(monkeypatch, job(PeerCrossSiteEvaluation), attempt, dict.fromkeys("ab", script))
+
+
+@pytest.mark.parametrize("asks", [False, True])
+def test_without_rounds_no_model_of_a_site_is_published(asks, uploads, monkeypatch):
+    def script():
+        fedjob.init({"w": SECRET})
+        while fedjob.receive():
+            fedjob.send(FLModel(params={"w": SECRET}, metrics={"score": 1}))
+
+    workflow = job(PeerCrossSiteEvaluation, rounds=0)
+    if asks:
+        algorithm = WORKFLOWS[workflow.type]
+        asking = replace(algorithm, at_sites=replace(algorithm.at_sites, gather=holding.gather))
+        monkeypatch.setitem(WORKFLOWS, workflow.type, asking)
+    with pytest.raises(JobFailed, match="Collect") if asks else contextlib.nullcontext():
+        assert (
+            len(testing.run(workflow, None, dict.fromkeys("ab", testing.Script(script))).history[0].details.matrix) == 6
+        )
+    assert SECRET.tobytes() not in uploads
 
 
 def test_a_holder_with_a_damaged_file_drops_it_and_goes_on_relaying(monkeypatch):

@@ -60,7 +60,7 @@ class Holder:
         """Start the workflow's part at this site."""
         others = SitePeers(self._line, self._config, received=self._downloads.received)
         self._downloads.serve(others, self._line.deliver)
-        if self._options["publish"]:
+        if self._options["publish"] and self._config.workflow["rounds"]:
             others.serve(holding.COLLECT.name, partial(holding.collect, self))
         part(others, self)
 

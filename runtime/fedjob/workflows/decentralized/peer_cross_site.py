@@ -18,7 +18,12 @@ from . import holding, leader, swarm
 from .holding import State, replicated
 
 TASK_KINDS = holding.task_kinds(leader.LEAD, replace(SUBMIT, returns=(), needs=(), holds=True))
-start, gather, holder = holding.start, holding.gather, leader.holder
+start, holder = holding.start, leader.holder
+
+
+def gather(peers: ServerPeers, s: State, w: PeerCrossSiteEvaluation, t: int) -> State:
+    """See `holding.gather`. Without rounds, the global model is one that a site has offered, and may be its own."""
+    return holding.gather(peers, s, w, t) if w.rounds else s
 
 
 def server(peers: ServerPeers, s: State, w: PeerCrossSiteEvaluation) -> Iterator[State]:
