@@ -16,9 +16,19 @@ from typing import Any
 import pytest
 import yaml
 
-from fedjob_operator.names import AGGREGATOR, CLIENT, POD, ROLE_LABEL, SERVER, UID_LABEL
+from fedjob_operator.names import (
+    AGGREGATOR,
+    CLIENT,
+    POD,
+    ROLE_LABEL,
+    SECRET,
+    SERVER,
+    SITE_KEY_SECRET,
+    SITE_POLICY,
+    UID_LABEL,
+)
 from harness.kubernetes import pages
-from harness.kubernetes.cluster import busybox, job_fixture, remote_site, swarm
+from harness.kubernetes.cluster import busybox, job_fixture, release_image, remote_site, swarm
 from harness.kubernetes.cluster.cluster import Cluster, running
 from harness.kubernetes.cluster.images import Images
 from harness.kubernetes.cluster.installation import SYSTEM
@@ -156,33 +166,122 @@ def fedavg(tmp_path_factory: pytest.TempPathFactory) -> swarm.Reference:
     return swarm.reference(tmp_path_factory.mktemp("fedavg"))
 
 
+def pins_of(far: RemoteSite) -> list[dict[str, str]]:
+    """Return the keys of all sites, as their policies show them."""
+
+    def shown(cluster: Cluster, namespace: str) -> str:
+        place = SITE_POLICY, namespace, "default"
+        return str(until("a site key", lambda: cluster.admin.get(*place).get("status", {}).get("siteKey")))
+
+    keys = {**dict.fromkeys(LOCAL, shown(far.hub, TEAM)), FAR: shown(far.cluster, remote_site.NAMESPACE)}
+    return [{"site": site, "fingerprint": key} for site, key in keys.items()]
+
+
+def warnings_of(job: job_fixture.Submitted) -> dict[str, Any]:
+    """Return the warnings in a job's status by reason."""
+    return {each["reason"]: each for each in job.raw.get("status", {}).get("warnings") or ()}
+
+
 @pytest.mark.nightly
 @pytest.mark.measure("W2")
+@pytest.mark.parametrize("peers", ["Relay", "Auto"])
 def test_a_swarm_on_two_clusters_gives_the_bytes_of_fedavg_although_every_leader_is_killed(
-    far: RemoteSite, fedavg: swarm.Reference, measured: Any
+    far: RemoteSite, fedavg: swarm.Reference, measured: Any, peers: str
 ) -> None:
-    """Each site leads once and dies before it has the mean, twice with the server. Local sites lose their files."""
+    """Each site leads once and dies before it has the mean, twice with the server. Local sites lose their files.
+
+    All sites pin each other, and the server's volume never has an update.
+    """
     seed = int(os.environ.get("SEED", SEED))
     print(f"SEED={seed}")  # noqa: T201 - shown when the test fails
     chance, sites = random.Random(seed), (*LOCAL, FAR)
     election, leaders = swarm.election(sites, chance)
     spared, inbound = chance.randrange(swarm.ROUNDS), remote_site.refused_inbound(far.cluster)
-    document = swarm.job("far-swarm", sites, "--stall", type="Swarm", seed=election)
-    with swarm.submitted(far.hub, document) as job:
+    document = swarm.job("far-swarm", sites, "--stall", type="Swarm", seed=election, options={"peers": peers})
+    pins = pins_of(far)
+    with far.pinning(pins), swarm.submitted(far.hub, document, pins=pins) as job, swarm.searched(job) as search:
         for number, leader in enumerate(leaders):
             scripts = Scene(job, far, chance).scripts if leader == FAR else job
             job.wait(f"to be led by {leader}", partial(scripts.printed, leader, f"leading round {number}"))
+            search.look()
             if number != spared:
                 chance.choice((job.strike, job.delete_pod))(SERVER)
             chance.choice((scripts.strike, scripts.delete_pod))(CLIENT, leader)
         job.complete()
         assert job.model() == fedavg.model, job.story()
         rounds = job.records()[: swarm.ROUNDS]
+        assert warnings_of(job) == {}
+    assert search.updates == set()
+    assert len(search.sealed) >= swarm.ROUNDS
     assert [record.details.leader for record in rounds] == leaders
     paths = {(*sorted((t.sender, t.receiver)), t.relayed) for record in rounds for t in record.transfers}
-    assert paths - {(*LOCAL, True)} == {(*LOCAL, False), *((site, FAR, True) for site in LOCAL)}
+    direct = {(*LOCAL, False)} if peers == "Auto" else set()
+    assert paths - {(*LOCAL, True)} == {*direct, *((site, FAR, True) for site in LOCAL)}
     assert remote_site.refused_inbound(far.cluster) == inbound
-    measured(2 * swarm.ROUNDS - 1, "pods killed", "the bytes of FedAvg", True, seed=seed)
+    measured(2 * swarm.ROUNDS - 1, "pods killed", "the bytes of FedAvg", True, seed=seed, sealed=len(search.sealed))
+
+
+@pytest.fixture(scope="module")
+def old_image(far: RemoteSite, images: Images, tmp_path_factory: pytest.TempPathFactory) -> str:
+    """The runtime image of the last release without encryption, in both clusters."""
+    name, archive = release_image.write(images, "20a10a60", tmp_path_factory.mktemp("old"))
+    for cluster in (far.hub, far.cluster):
+        cluster.import_image(archive)
+    return name
+
+
+@pytest.mark.nightly
+def test_the_same_search_finds_the_updates_of_an_earlier_image_and_the_job_says_so(
+    far: RemoteSite, old_image: str, fedavg: swarm.Reference
+) -> None:
+    chance, sites = random.Random(SEED), (*LOCAL, FAR)
+    election, leaders = swarm.election(sites, chance)
+    document = swarm.job("old-swarm", sites, "--stall", type="Swarm", seed=election, options={"peers": "Relay"})
+    document["spec"]["trainer"]["image"] = old_image
+    with swarm.submitted(far.hub, document) as job, swarm.searched(job) as search:
+        for number, leader in enumerate(leaders):
+            scripts = Scene(job, far, chance).scripts if leader == FAR else job
+            job.wait(f"to be led by {leader}", partial(scripts.printed, leader, f"leading round {number}"))
+            search.look()
+            swarm.resume(scripts, leader)
+        job.complete()
+        assert job.model() == fedavg.model, job.story()
+        assert sorted(warnings_of(job)["NotEncrypted"]["sites"]) == sorted(sites)
+    relayed = {(number, sites.index(site)) for number, leader in enumerate(leaders) for site in sites if site != leader}
+    assert search.updates >= relayed
+    assert search.sealed == set()
+
+
+@pytest.mark.nightly
+def test_an_earlier_image_is_refused_by_name_where_encryption_is_required(far: RemoteSite, old_image: str) -> None:
+    document = swarm.job("required-swarm", (LOCAL[0], FAR), type="Swarm", options={"peers": "Relay"})
+    document["spec"]["trainer"]["image"] = old_image
+    document["spec"]["privacy"] = {"peerEncryption": "Required"}
+    with swarm.submitted(far.hub, document) as job, swarm.searched(job) as search:
+
+        def refused() -> set[str]:
+            sites = job.raw.get("status", {}).get("sites") or ()
+            return {site["name"] for site in sites if "require_encryption" in json.dumps(site)}
+
+        until("both sites to name the setting", lambda: refused() == {LOCAL[0], FAR}, job_fixture.JOB_SECONDS)
+        assert job.completed_rounds == 0
+    assert search.updates == set()
+
+
+@pytest.mark.nightly
+def test_a_site_refuses_a_key_that_the_hub_has_swapped(far: RemoteSite) -> None:
+    """The hub signs the card of a site in its cluster with another site key. Its certificate is valid."""
+    pinned, near = pins_of(far), LOCAL[0]
+    far.hub.admin.delete(SECRET, TEAM, SITE_KEY_SECRET)
+    swapped = until("another key", lambda: (now := pins_of(far)) != pinned and now)[0]["fingerprint"]
+    document = swarm.job("swapped-swarm", (near, FAR), type="Swarm", options={"peers": "Relay"})
+    with far.pinning(pinned), swarm.submitted(far.hub, document) as job, swarm.searched(job) as search:
+        warning = until("the refusal", lambda: warnings_of(job).get("UntrustedKey"), job_fixture.JOB_SECONDS)
+        assert warning["sites"] == [FAR]
+        assert f"refused {near}: its site key {swapped} is not pinned" in warning["message"]
+        until("the job to fail", lambda: job.condition("Failed")[:2] == ("True", "QuorumNotMet"))
+        assert job.completed_rounds == 0
+    assert search.updates == set()
 
 
 @pytest.mark.security

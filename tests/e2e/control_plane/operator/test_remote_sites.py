@@ -552,6 +552,43 @@ def test_a_site_key_is_rotated_and_restored_by_the_guide_and_outlasts_the_releas
     assert far.status["siteKey"] == first.signed_by()
 
 
+SWARM = """
+import numpy as np, fedjob
+fedjob.init({"w": np.zeros(4, np.float32)})
+while (model := fedjob.receive()) is not None:
+    fedjob.send(fedjob.FLModel(params={"w": model.params["w"] + 1}))
+"""
+
+
+@pytest.mark.nightly
+def test_the_client_of_an_earlier_operator_takes_part_encrypted(
+    hub: Hub, site: Site, joined: str, admin: Kube, namespace: str, kubelet: Kubelet, tmp_path: Path
+) -> None:
+    """That operator makes no key. The other site exchanges nothing unencrypted."""
+    site.operators[-1].stop()
+    site.start(source=releases.unpack("20a10a60", tmp_path / "old"))
+    far, near = SiteAdmin(site.plane, site.namespace, tmp_path), SiteAdmin(hub.plane, namespace, tmp_path)
+    for each in (far, near):
+        each.allow_swarm()
+    required = {"limits": {"exchange": {"peerEncryption": "Required"}}}
+    admin.patch(names.SITE_POLICY, namespace, "default", {"spec": required})
+    sites, address = [joined, sites_of(namespace)[0]], f"127.0.0.1:{reserve_port()}"
+    spec = {"workflow": {"type": "Swarm", "rounds": 2, "quorum": 2}, "trainer": {"files": {"train.py": SWARM}}}
+    admin.create(names.FEDERATED_JOB, namespace, "swarm", spec={**spec, "sites": [{"name": name} for name in sites]})
+    [server], run = kubelet.run(names.SERVER, 1), pod_processes.running
+    [old], [new] = Kubelet(site.admin, site.namespace).run(names.CLIENT, 1), kubelet.run(names.CLIENT, 1)
+    assert far.mounted(old).keys() == {"tls.key", "tls.crt", "ca.crt"}
+    with (
+        run(admin, server, tmp_path / "server", "-m", "fedjob.server", listen=address, report=None) as process,
+        run(site.admin, old, tmp_path / "far", "-c", SWARM, server=address),
+        run(admin, new, tmp_path / "near", "-c", SWARM, server=address),
+    ):
+        until("the server to end", lambda: process.poll() is not None)
+    records = read_history(tmp_path / "server" / "run" / "history.jsonl")
+    assert [set(record.contributors) for record in records[:2]] == [set(sites)] * 2
+    assert not json.loads((tmp_path / "server" / "run" / "status.json").read_text()).get("warnings")
+
+
 SHORT = ("--certificate-seconds", "20", "--authority-seconds", "3600")
 
 

@@ -9,7 +9,7 @@ from fedjob_operator.names import CLIENT
 
 from .job_fixture import HOSPITALS, TEAM, Submitted
 
-_GO = "/tmp/go"
+GO = "/tmp/go"
 
 # The first hospital pauses in round AT. Other scripts can use `hold` in the same way.
 HOLD = f"""
@@ -17,7 +17,7 @@ import time
 from pathlib import Path
 
 def hold():
-    while not Path("{_GO}").exists():
+    while not Path("{GO}").exists():
         time.sleep(0.05)
 """
 _SCRIPT = f"""
@@ -43,4 +43,4 @@ def held(name: str, rounds: int, at: int) -> dict[str, Any]:
 def release(job: Submitted) -> None:
     """Let the first hospital finish its round. Call it while the paused pod runs, as it writes a file in that pod."""
     [pod] = job.pods(CLIENT, HOSPITALS[0])
-    job.cluster.plane.kubectl("exec", "--namespace", TEAM, pod["metadata"]["name"], "--", "touch", _GO)
+    job.cluster.plane.kubectl("exec", "--namespace", TEAM, pod["metadata"]["name"], "--", "touch", GO)

@@ -9,7 +9,7 @@ import re
 import subprocess
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
@@ -126,6 +126,21 @@ class RemoteSite:
         self.paste(self.hub, folder, pages.blocks_under(HUB_GUIDE, "Approve")[0].replace("KEY", key))
         until(f"{NAME} to be connected", lambda: self.connection()[0] == "Connected")
         assert NAME in self.paste(self.hub, folder, *pages.blocks_under(HUB_GUIDE, "Watch"))
+
+    @contextlib.contextmanager
+    def pinning(self, pins: Sequence[Any]) -> Iterator[None]:
+        """Let the site's policy have these entries in peers.keys inside the block."""
+        self._pin(pins)
+        try:
+            yield
+        finally:
+            self._pin(())
+
+    def _pin(self, pins: Sequence[Any]) -> None:
+        chart, keys = str(ROOT / "charts" / "fedjob-site"), f"policy.peers.keys={json.dumps(pins)}"
+        self.helm.run("upgrade", "site", chart, "-n", NAMESPACE, "--reset-then-reuse-values", "--set-json", keys)
+        place, trust = (names.SITE_POLICY, NAMESPACE, "default"), "Pins" if pins else "Hub"
+        until(f"peerTrust: {trust}", lambda: self.cluster.admin.get(*place)["status"]["peerTrust"] == trust)
 
     def connection(self) -> tuple[str, str]:
         """Return reason and message of the condition Connected, as the site's administrator sees it."""

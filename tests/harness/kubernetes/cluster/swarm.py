@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import random
+import threading
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+import numpy as np
 import yaml
 
 from fedjob.telemetry.records import HISTORY_FILE, read_history
@@ -19,21 +23,26 @@ from ..kube import until
 from . import job_fixture
 from .cluster import Cluster
 from .job_fixture import HOSPITALS, TEAM, Submitted
-from .paused_job import HOLD
+from .paused_job import GO, HOLD
 
 ROUNDS = 3
 MODEL_BYTES = 2_400_000  # three chunks
+_MARK = 16  # numbers at either end of an update that depend on round and site alone
 
 # With --stall, a process that has trained hangs when it leads. Its successor gets through unless it trains again.
 _SCRIPT = f"""
 import sys
 import numpy as np
 import fedjob
-from fedjob.workflows.decentralized import leader
+try:
+    from fedjob.workflows.decentralized import leader
+except ImportError:  # in 0.2
+    from fedjob.workflows import leader
 {HOLD}
-def stall(*_):
+def stall(*arguments, mean=leader.weighted_mean):
     print("leading round", model.current_round)
     hold()
+    return mean(*arguments)
 
 fedjob.init({{"w": np.zeros({MODEL_BYTES // 4}, np.float32)}})
 place = fedjob.get_config()["sites"].index(fedjob.get_site_name())
@@ -46,7 +55,8 @@ while (model := fedjob.receive()) is not None:
     if "--stall" in sys.argv:
         leader.weighted_mean = stall
     w, chance = model.params["w"], np.random.default_rng([model.current_round, place])
-    w = np.float32(0.9) * w + chance.standard_normal(w.size, np.float32)
+    w = np.float32(0.9) * w + (noise := chance.standard_normal(w.size, np.float32))
+    w[:{_MARK}] = w[-{_MARK}:] = noise[:{_MARK}]
     fedjob.send(fedjob.FLModel(params={{"w": w}}, meta={{"num_examples": 10 + place}}))
 """
 
@@ -86,6 +96,66 @@ def election(sites: Sequence[str], chance: random.Random) -> tuple[int, list[str
             return seed, leaders
 
 
+@dataclass
+class Search:
+    """What a search of the server's volume has seen. updates: by round and place of the site. sealed: files."""
+
+    volume: Path
+    updates: set[tuple[int, int]] = field(default_factory=set)
+    sealed: set[Path] = field(default_factory=set)
+    _read: set[tuple[Path, int, int]] = field(default_factory=set)
+
+    def look(self) -> None:
+        """Read every file that is new or has changed."""
+        for folder, _, files in os.walk(self.volume):
+            for path in (Path(folder, name) for name in files):
+                with contextlib.suppress(FileNotFoundError):
+                    self._search(path)
+
+    def _search(self, path: Path) -> None:
+        facts = path.stat()
+        if (version := (path, facts.st_size, facts.st_mtime_ns)) in self._read:
+            return
+        content = path.read_bytes()
+        self.updates.update(update for update, mark in _MARKS.items() if mark in content)
+        if len(content) > MODEL_BYTES and b'"sealed"' in content:
+            self.sealed.add(path)
+        self._read.add(version)
+
+
+_MARKS = {
+    (number, place): np.random.default_rng([number, place]).standard_normal(_MARK, np.float32).tobytes()
+    for number in range(ROUNDS)
+    for place in range(len(HOSPITALS))
+}
+
+
+@contextlib.contextmanager
+def searched(job: Submitted) -> Iterator[Search]:
+    """Search the server's volume for updates throughout the block, and once at its end."""
+    claim_name = names.base(job.name, job.raw["metadata"]["uid"])
+    search, over = Search(until("the volume", lambda: job.cluster.volume(TEAM, claim_name))), threading.Event()
+
+    def keep_looking() -> None:
+        while not over.wait(0.1):
+            search.look()
+
+    with ThreadPoolExecutor(1) as pool:
+        looking = pool.submit(keep_looking)
+        try:
+            yield search
+        finally:
+            over.set()
+        looking.result()
+    search.look()
+
+
+def resume(scripts: Submitted, site: str) -> None:
+    """Let a site's script go on, now and whenever it would stall."""
+    [pod] = scripts.pods(names.CLIENT, site)
+    _inside(scripts.cluster, pod, "touch", GO)
+
+
 def claim(cluster: Cluster) -> str:
     """Create a claim for the state of the hospitals; return its name."""
     spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
@@ -93,9 +163,11 @@ def claim(cluster: Cluster) -> str:
 
 
 @contextlib.contextmanager
-def submitted(cluster: Cluster, document: dict[str, Any], state_claim: str | None = None) -> Iterator[Submitted]:
-    """Run a job inside the block, while the hospitals allow direct connections among themselves."""
-    _set_policy(cluster, peers={"namespaces": [TEAM]}, pods={"stateClaim": state_claim})
+def submitted(
+    cluster: Cluster, document: dict[str, Any], state_claim: str | None = None, pins: Sequence[Any] = ()
+) -> Iterator[Submitted]:
+    """Run a job inside the block, while the hospitals allow direct connections among themselves and have these pins."""
+    _set_policy(cluster, peers={"namespaces": [TEAM], "keys": list(pins)}, pods={"stateClaim": state_claim})
     made = job_fixture.submit(cluster, document)
     try:
         yield made
