@@ -213,6 +213,7 @@ def test_a_swarm_on_two_clusters_gives_the_bytes_of_fedavg_although_every_leader
         assert warnings_of(job) == {}
     assert search.updates == set()
     assert len(search.sealed) >= swarm.ROUNDS
+    assert pins_of(far) == pins, "after two upgrades of the site's release"
     assert [record.details.leader for record in rounds] == leaders
     paths = {(*sorted((t.sender, t.receiver)), t.relayed) for record in rounds for t in record.transfers}
     direct = {(*LOCAL, False)} if peers == "Auto" else set()

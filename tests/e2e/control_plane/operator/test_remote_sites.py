@@ -541,6 +541,7 @@ def test_a_site_key_is_rotated_and_restored_by_the_guide_and_outlasts_the_releas
     until("the damage", lambda: far.reasons() == ["Connected", "SiteKeyInvalid"] and "siteKey" not in far.status)
     assert signer_of_the_next_run() == ""
     far.paste(restore)
+    until("the restored key", lambda: far.status.get("siteKey") == first.signed_by())
 
     site.operators[-1].stop()
     site.admin.delete(names.SITE_POLICY, site.namespace, "default")
