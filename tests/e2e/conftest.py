@@ -17,6 +17,7 @@ import pytest
 import yaml
 
 from fedjob_operator import names
+from harness import forked_cli
 from harness.kubernetes import measures
 from harness.kubernetes.api_proxy import ApiProxy
 from harness.kubernetes.control_plane import ADMIN, ControlPlane, control_plane
@@ -168,6 +169,13 @@ def proxy(plane: ControlPlane) -> Iterator[ApiProxy]:
     """A proxy in front of the API server that records requests and injects faults."""
     with ApiProxy(plane.port, plane.ca, plane.folder / "server.crt", plane.folder / "server.key") as made:
         yield made
+
+
+@pytest.fixture(scope="session")
+def cli() -> Iterator[Path]:
+    """The program `fedjob`, for tests that run it many times."""
+    with forked_cli.installed() as program:
+        yield program
 
 
 @pytest.fixture(name="until")

@@ -9,7 +9,6 @@ import os
 import re
 import signal
 import subprocess
-import sys
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
@@ -64,6 +63,7 @@ class Installation:
     admin: Kube
     folder: Path
     job: TheJob
+    cli: Path
     left: dict[str, str] = field(default_factory=remedies.collected)
     failed: list[BaseException] = field(default_factory=list)
 
@@ -94,7 +94,7 @@ class Installation:
         """Run a command in a shell, and return its output. One that watches is stopped at its first line."""
         # The command line knows the namespace, so what it prints must not rely on that of the context.
         context = "default" if source.endswith(".py") else TEAM
-        path = f"{Path(sys.executable).parent}:{self.plane.binaries}:{os.environ['PATH']}"
+        path = f"{self.cli.parent}:{self.plane.binaries}:{os.environ['PATH']}"
         environment = {**os.environ, "PATH": path, "HOME": str(self.folder), "KUBECONFIG": str(self.folder / context)}
         line = self.filled(command)
         with subprocess.Popen(
@@ -150,7 +150,7 @@ def node(own_plane: ControlPlane) -> Iterator[KubeletPort]:
 
 
 @pytest.fixture
-def there(own_plane: ControlPlane, helm: Helm, node: KubeletPort, tmp_path: Path) -> Iterator[Installation]:
+def there(own_plane: ControlPlane, helm: Helm, node: KubeletPort, cli: Path, tmp_path: Path) -> Iterator[Installation]:
     admin, installer = own_plane.user(ADMIN), Helm(helm.binary, helm.folder, own_plane.kubeconfig(ADMIN))
     for space in (HUB, TEAM, SITE):
         admin.call("POST", "/api/v1/namespaces", {"metadata": {"name": space}})
@@ -160,7 +160,7 @@ def there(own_plane: ControlPlane, helm: Helm, node: KubeletPort, tmp_path: Path
     installer.run("install", "fedjob", str(ROOT / "charts" / "fedjob"), "-n", HUB, "--set", values)
     replica = Replica(own_plane, admin, HUB, tmp_path / "operator.log")
     try:
-        made = Installation(own_plane, admin, tmp_path, TheJob(admin, TEAM, "digits"))
+        made = Installation(own_plane, admin, tmp_path, TheJob(admin, TEAM, "digits"), cli)
         _prepare(made, installer)
         _start_pods(made, node)
         yield made

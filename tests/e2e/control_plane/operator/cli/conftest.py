@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import os
 import subprocess
-import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -58,12 +57,12 @@ def may_list(kube: Any, kind: names.Kind, namespace: str) -> bool:
 
 
 @pytest.fixture
-def fedjob(plane: ControlPlane, namespace: str, tmp_path: Path) -> Fedjob:
+def fedjob(plane: ControlPlane, namespace: str, cli: Path, tmp_path: Path) -> Fedjob:
     """Run the command in the test's namespace, without a terminal."""
 
     def run(*words: str, code: int = 0, token: str = SCIENTIST, where: bool = True) -> subprocess.CompletedProcess[str]:
         place = ["--kubeconfig", str(plane.kubeconfig(token)), "-n", namespace] if where else []
-        command = [sys.executable, "-m", "fedjob.cli.main", *words, *place]
+        command = [str(cli), *words, *place]
         environment = {**os.environ, "COLUMNS": "200"}
         done = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, timeout=100)
         assert done.returncode == code, f"{done.stdout}\n{done.stderr}"
