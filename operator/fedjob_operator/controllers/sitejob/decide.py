@@ -107,7 +107,7 @@ def _plan(seen: ObservedSite, now: datetime, settings: Settings, trust: Trust) -
     accepted, data, seen = State(*decision.verdict), decision.data, replace(seen, signed_by=signed_by(decision))
     if policy is None or accepted.status != TRUE:
         return _without_pods(seen, accepted, now)
-    seen = last_words.as_told(seen, policy)
+    seen = last_words.as_told(seen, spec, policy)
     if spec.suspend:
         return _without_pods(seen, accepted, now, _final_step(seen, spec, now))
     owner = Owner(names.SITE_JOB, metadata["namespace"], metadata["name"], metadata["uid"])

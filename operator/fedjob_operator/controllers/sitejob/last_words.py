@@ -4,27 +4,44 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from fedjob.api import PolicySpec
+from fedjob.api import PolicySpec, SiteJobSpec
+from fedjob.config import SiteConfig, restrictions
 from fedjob.policy.limits import hides_last_words
 
 from ... import names
 from ...resources.observed import ObservedSite, Pod
 
 _REJECTED = f"ConfigError: {names.CONFIG_FOLDER}/{names.CONFIG_FILE}: "  # the same in every release
-OLD_IMAGE = (
-    "the image's fedjob rejects its configuration: it is too old for a setting of the job or of the site's policy, such "
-    "as limits.exchange.lastWords or metrics; use an image with the fedjob of the site's operator"
-)
+_SETTINGS = {  # by the field of the configuration that earlier releases reject
+    "withhold_words": "lastWords: ExitCode",
+    "withhold_metrics": "metrics: Withhold",
+    "min_sites": "minSites",
+    "require_audit": "audit.claim",
+    "require_encryption": "peerEncryption: Required",
+    "peer_keys": "peers.keys",
+}
 
 
-def as_told(seen: ObservedSite, policy: PolicySpec) -> ObservedSite:
+def as_told(seen: ObservedSite, spec: SiteJobSpec, policy: PolicySpec) -> ObservedSite:
     """Return the pods without what their scripts wrote, if the policy hides that. Exit codes stay."""
-    return replace(seen, pods=tuple(_told(pod, hides=hides_last_words(policy)) for pod in seen.pods))
+    old_image, hides = _old_image(spec, policy), hides_last_words(policy)
+    return replace(seen, pods=tuple(_told(pod, old_image, hides=hides) for pod in seen.pods))
 
 
-def _told(pod: Pod, *, hides: bool) -> Pod:
+def _old_image(spec: SiteJobSpec, policy: PolicySpec) -> str:
+    """Return the message for an image that rejects its configuration, with the restrictions that are in force."""
+    given = restrictions(spec.workflow, spec.privacy, policy)
+    changed = {field for field, value in given.items() if value != SiteConfig.model_fields[field].default}
+    named = ", ".join(setting for field, setting in _SETTINGS.items() if field in changed)
+    return (
+        "the image's fedjob rejects its configuration: it is too old for a setting of the job or of the site's policy"
+        f"{f' ({named})' if named else ''}; use an image with the fedjob of the site's operator"
+    )
+
+
+def _told(pod: Pod, old_image: str, *, hides: bool) -> Pod:
     if pod.exit_code is None:
-        return replace(pod, previous=pod.previous and _told(pod.previous, hides=hides))
+        return replace(pod, previous=pod.previous and _told(pod.previous, old_image, hides=hides))
     if _REJECTED in pod.words and (hides or "does not support" not in pod.words):
-        return replace(pod, words=OLD_IMAGE, verdict="", report=None)  # a fixed text, which tells nothing of the data
+        return replace(pod, words=old_image, verdict="", report=None)  # our own text, which tells nothing of the data
     return replace(pod, words="", verdict="", report=None) if hides else pod

@@ -535,5 +535,6 @@ def test_an_image_that_is_too_old_for_the_policy_is_named_without_its_words(said
     dead = pod(exit_code=1, words=f"fedjob.errors.ConfigError: /etc/fedjob/config.json: {said}")
     plan = look(site_job(told()), FAILED, dead, policy=policy)
     assert plan.status is not None
-    assert "too old for a setting of the job or of the site's policy" in plan.status["lastTermination"]
+    [(field, value)] = exchange.items()
+    assert f"of the job or of the site's policy ({field}: {value});" in plan.status["lastTermination"]
     assert said not in str(plan.status)
