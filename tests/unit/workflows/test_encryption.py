@@ -2,6 +2,7 @@
 
 import contextlib
 from dataclasses import replace
+from datetime import UTC, datetime
 
 import numpy as np
 import pytest
@@ -14,7 +15,9 @@ from fedjob.api.limits import ANSWER_TEXT
 from fedjob.api.v1alpha1.privacy import PeerKey
 from fedjob.client.peers import sealed_files
 from fedjob.client.peers.held_files import HeldFiles
+from fedjob.client.peers.identity import OwnKey, verified
 from fedjob.client.peers.keyring import Pair
+from fedjob.config import SiteConfig
 from fedjob.errors import PeerFailed, StateError
 from fedjob.model.held import MODEL, SUBMITTED
 from fedjob.rounds.key_cards import KeyCards
@@ -197,6 +200,14 @@ def test_a_hub_that_swaps_a_key_is_refused_under_pins(wrong, says, tmp_path, mon
         over_wire(tmp_path, monkeypatch, pinned=True, **wrong)
     assert any("site a: UntrustedKey: refused b" in line and says in line for line in caplog.messages)
     assert not [file for file in (tmp_path / "work-b" / "held").iterdir() if b'[\\"a\\", \\"Train' in file.read_bytes()]
+
+
+def test_a_site_with_pins_but_no_site_key_says_so():
+    card = cards.signed(cards.unsigned("b", "job", bytes(32)), "same", SITE_KEYS["b"])
+    pins = (PeerKey(site="b", fingerprint=card.signed_by()),)
+    introduction, own = OwnKey(bytes(32), card).introduction(None), cards.unsigned("a", "job", bytes(32))
+    with pytest.raises(PeerFailed, match="own key card is unsigned"):
+        verified(introduction, "b", own, SiteConfig.model_construct(uid="job", peer_keys=pins), None, datetime.now(UTC))
 
 
 def test_a_server_cannot_swap_a_key_without_the_hubs_authority(tmp_path, monkeypatch, caplog):

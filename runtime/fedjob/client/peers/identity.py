@@ -105,6 +105,8 @@ def _against_pins(card: Card, own: Card, config: SiteConfig) -> str:
         return "no site key has signed its key card, which peers.keys of the SitePolicy requires; upgrade its operator"
     if not any((pin.site, pin.fingerprint) == (card.site, signer) for pin in config.peer_keys):
         return f"its site key {signer} is not pinned in peers.keys of the SitePolicy"
+    if not own.signer:
+        return "this site's own key card is unsigned; see the condition SiteKeyReady of the SitePolicy"
     if card.terms != own.terms:
         return "the hub has assigned it other sites, code or settings than this site"
     return ""
