@@ -179,7 +179,8 @@ def pins_of(far: RemoteSite) -> list[dict[str, str]]:
 
 def warnings_of(job: job_fixture.Submitted) -> dict[str, Any]:
     """Return the warnings in a job's status by reason."""
-    return {each["reason"]: each for each in job.raw.get("status", {}).get("warnings") or ()}
+    progress = job.raw.get("status", {}).get("progress", {})
+    return {each["reason"]: each for each in progress.get("warnings") or ()}
 
 
 @pytest.mark.nightly
@@ -262,9 +263,9 @@ def test_an_earlier_image_is_refused_by_name_where_encryption_is_required(far: R
 
         def refused() -> set[str]:
             sites = job.raw.get("status", {}).get("sites") or ()
-            return {site["name"] for site in sites if "require_encryption" in json.dumps(site)}
+            return {site["name"] for site in sites if "(peerEncryption: Required)" in json.dumps(site)}
 
-        until("both sites to name the setting", lambda: refused() == {LOCAL[0], FAR}, job_fixture.JOB_SECONDS)
+        until("both sites to name the setting", lambda: refused() == {LOCAL[0], FAR}, 120.0)
         assert job.completed_rounds == 0
     assert search.updates == set()
 
@@ -277,7 +278,7 @@ def test_a_site_refuses_a_key_that_the_hub_has_swapped(far: RemoteSite) -> None:
     swapped = until("another key", lambda: (now := pins_of(far)) != pinned and now)[0]["fingerprint"]
     document = swarm.job("swapped-swarm", (near, FAR), type="Swarm", options={"peers": "Relay"})
     with far.pinning(pinned), swarm.submitted(far.hub, document) as job, swarm.searched(job) as search:
-        warning = until("the refusal", lambda: warnings_of(job).get("UntrustedKey"), job_fixture.JOB_SECONDS)
+        warning = until("the refusal", lambda: warnings_of(job).get("UntrustedKey"), 120.0)
         assert warning["sites"] == [FAR]
         assert f"refused {near}: its site key {swapped} is not pinned" in warning["message"]
         until("the job to fail", lambda: job.condition("Failed")[:2] == ("True", "QuorumNotMet"))
