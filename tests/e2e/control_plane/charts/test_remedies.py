@@ -37,11 +37,9 @@ from harness.kubernetes.kube import PATIENCE_SECONDS, Kube, until
 HUB, TEAM, SITE, REMOTE, KEY = "fedjob-system", "team-a", "fedjob", "far", "ab" * 32
 NODE = TEAM  # `place` binds a pod to the node that is named like a namespace
 JOB = {"workflow": {"rounds": 3}, "trainer": {"files": {"train.py": "print()"}}, "sites": [{"name": "hospital-a"}]}
-_NAME_ONLY = (
-    r"^(?!fedjob (get|site list))(kubectl|helm|fedjob)( image| site)? [a-z]+( --?[a-z-]+| yaml)*$"  # `kubectl drain`
-)
+_NAME_ONLY = r"^(?!fedjob (get|site list))(kubectl|helm|fedjob)( image| policy| site)? [a-z]+( --?[a-z-]+| yaml)*$"  # `kubectl drain`
 _READS = (
-    r"^(kubectl (-n \S+ )?(get|describe|logs|config get-contexts)|helm (-n \S+ )?(status|list|history|get)"
+    r"^(kubectl (-n \S+ )?(get|describe|logs|auth whoami|config get-contexts)|helm (-n \S+ )?(status|list|history|get)"
     r"|fedjob (get|status|logs|report|manifest|site list))\b(?!.*--wait)"
 )
 _WATCHES = re.compile(r" (-w|--watch|-f)$")
