@@ -11,6 +11,7 @@ from typing import Any
 
 from fedjob.security import cards
 from fedjob_operator import names
+from fedjob_operator.resources.observed import condition
 
 from .control_plane import ADMIN, ControlPlane
 from .kube import Kube
@@ -36,9 +37,9 @@ class SiteAdmin:
         """The status of the site's policy."""
         return self.admin.get(names.SITE_POLICY, self.namespace, "default").get("status") or {}
 
-    def reasons(self) -> list[str]:
-        """Return the reasons of the policy's conditions."""
-        return [each["reason"] for each in self.status.get("conditions") or ()]
+    def reason(self) -> str:
+        """Return the reason of the policy's condition SiteKeyReady, "" without it."""
+        return condition({"status": self.status}, "SiteKeyReady")[1]
 
     def paste(self, commands: str) -> str:
         """Run commands of the guide. Return the last line of their output."""

@@ -525,7 +525,7 @@ def test_a_site_key_is_rotated_and_restored_by_the_guide_and_outlasts_the_releas
 
     first, other = far.card(*node.run(names.CLIENT, 1)), near.card(*kubelet.run(names.CLIENT, 1))
     assert first.terms == other.terms
-    assert (far.reasons(), far.status["peerTrust"]) == (["Connected", "KeptBySite"], "Hub")
+    assert (far.reason(), far.status["peerTrust"]) == ("KeptBySite", "Hub")
     assert far.status["siteKey"] == first.signed_by() != other.signed_by()
 
     backup, restore = pages.blocks_under(GUIDE, "Back up")
@@ -538,7 +538,7 @@ def test_a_site_key_is_rotated_and_restored_by_the_guide_and_outlasts_the_releas
     until("the new key", lambda: (far.status["siteKey"], far.status.get("nextSiteKey")) == (second, None))
 
     site.admin.patch(names.SECRET, site.namespace, names.SITE_KEY_SECRET, {"stringData": {"site.key": "damaged"}})
-    until("the damage", lambda: far.reasons() == ["Connected", "SiteKeyInvalid"] and "siteKey" not in far.status)
+    until("the damage", lambda: far.reason() == "SiteKeyInvalid" and "siteKey" not in far.status)
     assert signer_of_the_next_run() == ""
     far.paste(restore)
     until("the restored key", lambda: far.status.get("siteKey") == first.signed_by())

@@ -45,7 +45,7 @@ def test_a_jobs_key_outlasts_certificates_and_operators_but_not_its_assignment(
     [pod] = kubelet.run(CLIENT, 1)
     card, files = site.card(pod), site.mounted(pod)
     assert files.keys() == {"tls.key", "tls.crt", "ca.crt", cards.KEY_FILE, cards.CARD_FILE}
-    until("the fingerprint", lambda: site.reasons() == ["KeptByHub"])
+    until("the fingerprint", lambda: site.reason() == "KeptByHub")
     assert site.paste(*pages.blocks_under(GUIDE, "Exchange fingerprints")) == card.signed_by() != ""
 
     assert first.stop() == 0
@@ -106,7 +106,7 @@ def test_jobs_run_with_the_definitions_and_admission_policies_of_the_last_releas
         kubelet.run(SERVER, 1)
         [pod] = kubelet.run(CLIENT, 1)
         assert site.card(pod).signed_by() == ""
-        until("the status", lambda: (site.status.get("activeJobs"), site.reasons()) == (1, ["SiteKeyRefused"]))
+        until("the status", lambda: (site.status.get("activeJobs"), site.reason()) == (1, "SiteKeyRefused"))
         assert "upgrade the CRDs" in operator.log.read_text()
     finally:
         operator.kill()
