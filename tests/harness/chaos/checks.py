@@ -12,7 +12,7 @@ from harness.chaos.processes import Usage
 
 _RUN_FOLDER = {
     "formats.json", "history.jsonl", "job.yaml", "logs", "metrics.jsonl", "model.safetensors", "report.html", "sites",
-    "state", "status.json",
+    "state", "status.json", "audit",
 }  # fmt: skip
 _STATE = {"checkpoint", "job.json", "lock", "run.json", "sites"}  # the files in sites are checked one by one
 _CHECKPOINT = {"checkpoint.json", "durable.json"}
