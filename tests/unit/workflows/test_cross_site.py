@@ -77,7 +77,7 @@ def test_law_between_sites_the_model_and_the_matrix_are_the_same(rounds: int, ex
     assert all("NotFinite" in cell.message for cell in peer.history[-1].details.matrix if cell.model == "d")
 
 
-@pytest.mark.integration
+@pytest.mark.nightly
 def test_law_between_sites_a_killed_server_or_site_changes_no_cell(crash_points) -> None:
     workflow = PeerCrossSiteEvaluation(rounds=1, options={"peers": "Relay"})
     calm = testing.run(workflow, START, TWO)
