@@ -38,7 +38,9 @@ def runtimes(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Path]:
     return {version: tree / "runtime" for version, tree in {**trees, "now": ROOT}.items()}
 
 
-@pytest.mark.parametrize("size", [pytest.param(10, marks=pytest.mark.nightly), 1 << 20], ids=["small model", "in chunks"])
+@pytest.mark.parametrize(
+    "size", [pytest.param(10, marks=pytest.mark.nightly), 1 << 20], ids=["small model", "in chunks"]
+)
 @pytest.mark.parametrize(
     ("server", "client"), [pair for each in releases.RELEASES for pair in (("now", each), (each, "now"))]
 )
