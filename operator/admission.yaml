@@ -38,7 +38,8 @@ spec:
     expression: >-
       !variables.audit || (object.metadata.?ownerReferences.orValue([]).size() == 0
       && object.metadata.?labels[?"fedjob.dev/audit"].orValue("") == "true"
-      && (oldObject == null || object.?data[?"entries.jsonl"].orValue("").startsWith(oldObject.?data[?"entries.jsonl"].orValue(""))))
+      && (oldObject == null
+      || dyn(object).?data[?"entries.jsonl"].orValue("").startsWith(dyn(oldObject).?data[?"entries.jsonl"].orValue(""))))
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
