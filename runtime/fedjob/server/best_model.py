@@ -85,7 +85,10 @@ class BestKeeper:
         """Write the best model under its public name and describe that file; None if no model was scored."""
         if self._best is None:
             why = f"no site scored a global model by the metric {self._rule.metric}"
-            self._job.warn("NoBestModel", f"{why}; send it with each result, in FLModel(metrics=…)")
+            remedy = (
+                "send it with each result, in FLModel(metrics=…), from a site whose policy does not withhold metrics"
+            )
+            self._job.warn("NoBestModel", f"{why}; {remedy}")
             return None
         try:
             master = open_tensor_file(self._folder / self._best.digest, self._best.digest)

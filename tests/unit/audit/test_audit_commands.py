@@ -144,6 +144,7 @@ def test_the_table_is_filtered_and_a_hubs_text_stays_text(audit: Any) -> None:
 
     filters = ("--job=audit", "--job=uid", "--site=a", "--since=2030-01-04T01:00+01:00", "--event=decision", "--job=x")
     assert [len(rows(each)) for each in filters] == [5, 5, 5, 2, 1, 0]
+    assert "their events are decision, " in audit("show", lines, "--event=decisions").stderr
     (row,) = rows("--site=b")
     assert row.isascii()
     assert row.isprintable()

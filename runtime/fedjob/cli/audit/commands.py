@@ -114,7 +114,9 @@ def show(
     elif entries:
         say(views.entries_text(entries))
     else:
-        say(f"none of {sum(map(len, logs.chains.values()))} entries matches", err=True)
+        events = [entry.event for entry in logs.entries()]
+        hint = f"; their events are {one_line(', '.join(sorted(set(events))), 200)}" if event else ""
+        say(f"none of {len(events)} entries matches{hint}", err=True)
     _conclude(logs.problems, logs.notes)
 
 
