@@ -38,7 +38,7 @@ from .settings import SITE, Settings
 from .site_status import SiteStatusWriter
 from .telemetry.health import Health
 from .telemetry.metrics import Metrics, QueueGauges
-from .telemetry.sites import LeaderCollector
+from .telemetry.sites import LeaderCollector, audit_logs
 
 log = logging.getLogger(__name__)
 
@@ -111,7 +111,8 @@ class Replica:
         self.health.before_scrape = self._measure
         self.health.leading = lambda: self.leading
         self.metrics.observe_store(self.store)
-        self.metrics.registry.register(LeaderCollector(lambda: self.leading, program.series))
+        for series in (program.series, lambda _: audit_logs(self._audit.usage())):
+            self.metrics.registry.register(LeaderCollector(lambda: self.leading, series))
         port = await self.health.serve(metrics_port)
         await program.start()
         self.health.ready = True

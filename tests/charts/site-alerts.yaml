@@ -13,6 +13,8 @@ tests:
       - {series: 'fedjob_certificate_not_after_timestamp_seconds{namespace="fedjob", role="site-operator"}', values: 140000x60}
       - {series: 'fedjob_site_approval_wait_seconds{site_namespace="fedjob", site="a"}', values: 0+60x50 0x9}
       - {series: 'fedjob_client_connected{namespace="fedjob", job_namespace="t", federated_job="j", site="a"}', values: 1x10 0x10 1x40}
+      - {series: 'fedjob_site_audit_log_usage_ratio{site_namespace="fedjob"}', values: 0.79x60}
+      - {series: 'fedjob_site_audit_log_usage_ratio{site_namespace="other"}', values: 1x60}
       - {series: 'fedjob_hub_connected{namespace="other"}', values: 0x60}
       - {series: 'fedjob_certificate_not_after_timestamp_seconds{namespace="other", role="site"}', values: 0x60}
       - {series: 'fedjob_site_approval_wait_seconds{site_namespace="other", site="b"}', values: 9000x60}
@@ -84,3 +86,17 @@ tests:
           - {labels: '{alertname="FedjobSiteCertificateNotRenewed"}', value: 1}
           - {labels: '{alertname="FedjobClientDisconnected"}', value: 1}
           - {labels: '{alertname="FedjobClientCertificateNotRenewed"}', value: 1}
+
+  - name: the audit log fills up and is archived
+    interval: 1m
+    input_series:
+      - {series: 'fedjob_site_audit_log_usage_ratio{namespace="sys", pod="a", site_namespace="fedjob"}', values: 0.85x3 0.002x3}
+    alert_rule_test:
+      - alertname: FedjobAuditLogNearlyFull
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: fedjob, site_namespace: fedjob}
+            exp_annotations:
+              summary: The audit log in fedjob is 85% full.
+              description: When it is full, no script starts.
+      - {alertname: FedjobAuditLogNearlyFull, eval_time: 5m, exp_alerts: []}

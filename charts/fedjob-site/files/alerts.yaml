@@ -44,6 +44,12 @@ groups:
         labels: {severity: warning, namespace: "{{ $labels.site_namespace }}"}
         annotations:
           summary: A job has waited for approval at site {{ $labels.site }} for {{ $value | humanizeDuration }}.
+      - alert: FedjobAuditLogNearlyFull
+        expr: max by (site_namespace) (last_over_time(fedjob_site_audit_log_usage_ratio{site_namespace="fedjob"}[5m])) >= 0.8
+        labels: {severity: warning, namespace: "{{ $labels.site_namespace }}"}
+        annotations:
+          summary: The audit log in {{ $labels.site_namespace }} is {{ $value | humanizePercentage }} full.
+          description: When it is full, no script starts.
       - alert: FedjobClientDisconnected
         expr: max by (namespace, job_namespace, federated_job, site) (fedjob_client_connected{namespace="fedjob"}) == 0
         for: 15m

@@ -170,6 +170,10 @@ class AuditLogs:
             audited = status.state(raw, at.segments, str(at.error) if at.error and at.error.refused else "")
             yield raw, status.with_condition(raw, new, audited, now)
 
+    def usage(self) -> dict[str, float]:
+        """Return how full each log is, from 0 to 1."""
+        return {namespace: at.segments / AUDIT_SEGMENTS.value for namespace, at in self._logs.items() if at.segments}
+
     # -------------------------------------------------------------------------------------------------- within
 
     def _log(self, namespace: str) -> _Log:

@@ -1,4 +1,4 @@
-"""Prometheus series about sites: their connections, as each end sees them, and the jobs that wait for approval.
+"""Prometheus series about sites: their connections, as each end sees them, waiting approvals, and audit logs.
 
 They are computed at each scrape, and only by the leader, since a standby replica knows nothing of either. There are
 series for each registered site and its namespaces, and none for a job.
@@ -6,7 +6,7 @@ series for each registered site and its namespaces, and none for a job.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from datetime import UTC, datetime
 
@@ -61,6 +61,18 @@ def approvals(assigned: Iterable[Assigned], now: datetime) -> Iterator[Metric]:
         count.add_metric([one.site, one.namespace], len(since))
         age.add_metric([one.site, one.namespace], (now - min([now, *since])).total_seconds())  # a clock may be ahead
     yield from (count, age)
+
+
+def audit_logs(usage: Mapping[str, float]) -> Iterator[Metric]:
+    """Yield how full the audit log in each namespace is."""
+    family = GaugeMetricFamily(
+        "fedjob_site_audit_log_usage_ratio",
+        "How full a site's audit log is; at 1, no script starts.",
+        labels=["site_namespace"],
+    )
+    for namespace, ratio in usage.items():
+        family.add_metric([namespace], ratio)
+    yield family
 
 
 def site_connections(contacts: Iterable[Contact]) -> Iterator[Metric]:

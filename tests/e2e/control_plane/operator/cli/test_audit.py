@@ -120,7 +120,7 @@ def test_the_log_tells_a_jobs_life_once_across_leaders_and_outlives_job_and_poli
 
     def printed() -> list[chain.Entry]:
         lines = "".join(each.log.read_text() for each in (first, second, third)).splitlines()
-        return [entry for line in lines if (entry := chain.logged(line))]
+        return [entry for line in lines if (entry := chain.logged(line)) and entry.chain == entries[0].chain]
 
     until("each entry to be logged once", lambda: printed() == entries)
     shown = fedjob("audit", "show", "--job", "digits", token=ADMIN)
@@ -192,7 +192,7 @@ def test_a_full_log_starts_nothing_until_the_site_makes_room(
         made = (segments.manifest(namespace, each) for each in (*older, last))
         list(pool.map(lambda body: admin.call("POST", CONFIG_MAP.path(namespace), body), made))
     try:
-        start_operator()
+        operator = start_operator()
         until("the next segment", lambda: "policy Created" in site.events())
         site.assign()
         kubelet.run(SERVER, 1)
@@ -200,12 +200,15 @@ def test_a_full_log_starts_nothing_until_the_site_makes_room(
         decide(admin, namespace, rules=[{**RULE, "name": "renamed"}])
         until("the change", lambda: site.events()[-3:] == ["policy Created", "log Full", "policy Changed"])
         until("the policy to say so", lambda: site.audited()[1] == "AuditFull")
+        usage = f'fedjob_site_audit_log_usage_ratio{{site_namespace="{namespace}"}} '
+        assert f"{usage}1.0\n" in operator.scrape()
         assert not site.runs()
         assert admin.get(CONFIG_MAP, namespace, segments.name_of(last.number))["immutable"]
         admin.delete(CONFIG_MAP, namespace, FIRST)
         decide(admin, namespace, rules=[RULE])
         kubelet.run(CLIENT, 1)
         assert site.events()[-4:] == ["log Resumed", "policy Changed", "decision Accepted", "start"]
+        assert f"{usage}0.99" in operator.scrape()
         assert not verify(site.logs()).problems
     finally:  # later operators would list them
         admin.call("DELETE", CONFIG_MAP.path(namespace), labelSelector=SEGMENT_LABEL)
