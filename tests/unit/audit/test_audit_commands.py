@@ -14,6 +14,7 @@ import pytest
 from typer.testing import CliRunner
 
 from fedjob.audit import chain
+from fedjob.audit.logs import Logs
 from fedjob.cli.commands import app
 from fedjob.telemetry.records import SiteStatus, Status, write_status
 from fedjob.text.last_error import last_error
@@ -24,7 +25,7 @@ START = datetime(2030, 1, 1, tzinfo=UTC)
 def made(head: chain.Head, *events: tuple[str, dict[str, Any]]) -> list[chain.Entry]:
     entries = []
     for event, facts in events:
-        entries.append(chain.following(head, START + timedelta(days=head.seq), event, facts))
+        entries.append(chain.following(head, START + timedelta(days=head.seq % 100), event, facts))
         head = entries[-1].head
     return entries
 
@@ -60,6 +61,8 @@ def audit(tmp_path: Path) -> Callable[..., Any]:
         ([*LINES, chain.read(REWRITTEN[0]).log_line], "entry 3 of client/a/uid/1 exists in two versions"),
         ([*LINES[:2], "x" * 200_000 + "\n", *LINES[2:]], "a.jsonl:3: the line is longer than any entry"),
         ([*LINES, LINES[0].replace('"format":1', '"format":2')], "version 2"),
+        ([*LINES[:4], LINES[4].replace('"seq":5', '"seq":"5"')], "a.jsonl:5: the entry has no valid field seq"),
+        ([*LINES, made(chain.Head("client/a/uid/2", 2**53), ("end", {}))[0].line], "no valid position"),
     ],
 )
 def test_damage_is_found_and_located(audit: Any, lines: list[str], problem: str) -> None:
@@ -82,6 +85,14 @@ def test_a_cut_or_rewritten_end_shows_only_against_a_head_or_an_anchor(
     whole = json.loads(audit("verify", LINES, str(operator), "-ojson").stdout)
     assert (whole["intact"], [each["anchored"] for each in whole["chains"]]) == (True, [True, False])
     assert "1 anchor not checked" in audit("verify", anchor.line).stderr
+
+
+def test_a_script_can_forge_neither_the_operators_entries_nor_the_fields_of_its_own() -> None:
+    logs = Logs()
+    logs.read("claim", [made(chain.Head("operator/a/1"), ("decision", {}))[0].line], stored=True, writer="client")
+    assert (logs.chains, len(logs.problems)) == ({}, 1)
+    with pytest.raises(ValueError, match="seq: reserved"):
+        made(ENTRIES[-1].head, ("release", {"seq": 1}))
 
 
 def test_an_archive_and_the_rest_verify_together_or_apart(audit: Any, tmp_path: Path) -> None:

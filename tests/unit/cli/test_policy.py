@@ -75,6 +75,13 @@ def test_each_limit_rule_and_check_is_explained() -> None:
     ]  # fmt: skip
 
 
+def test_pins_and_what_no_limit_names_are_explained_too() -> None:
+    pins = {"keys": [{"site": "b", "fingerprint": "sha256:" + "0" * 64}]}
+    assert "passed peers.keys: b" in " ".join(checked({"peers": pins})[1].split())
+    code, out, _ = checked({}, "--set", "workflow={type: Swarm, rounds: 1, options: {peers: Direct}}")
+    assert (code, "failed other settings" in " ".join(out.split())) == (1, True)
+
+
 def test_the_exit_code_is_that_of_the_least_willing_site() -> None:
     assert checked({})[0] == checked({"data": []}, "--site", "b")[0] == 0
     assert checked({"data": []})[0] == checked({"suspend": True})[0] == checked({}, "--set", "trainer.image=x")[0] == 1

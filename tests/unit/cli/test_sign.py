@@ -97,6 +97,8 @@ def test_sites_get_tokens_of_different_issuers_from_files_as_tools_write_them() 
         of = at_the_hub(sign(*PINNED, "--key", "me.pem", "--site", "a", "--token", "b=token"))
         assert [verdict(of, site, entry) for site, entry in zip("ab", entries, strict=True)] == ["NeedsApproval"] * 2
     assert "spec.sites[0].token: is for another job" in sign(*PINNED, "--token", "a=token", code=2)
+    Path("token").write_text(signing.read_key(provider).token({"sub": "s", "aud": "fedjob", "exp": 2**33}))
+    assert "not its access token" in sign(*PINNED, "--token", "b=token", code=2)
     assert token[:20] not in sign(*PINNED, "--token", f"b={token}", code=2)
 
 

@@ -13,6 +13,7 @@ from typing import Any
 import numpy as np
 import pytest
 
+from fedjob.api.limits import CARD_BYTES
 from fedjob.client.inbox import Inbox
 from fedjob.client.peers import peer_link
 from fedjob.client.peers.held_files import HeldFiles
@@ -89,12 +90,56 @@ def test_an_encrypted_download_resumes_and_fetches_no_chunk_twice(tmp_path, monk
     assert counters.bytes_down == sealed_size(file.size)
 
 
-def test_a_message_outlasts_the_certificate_with_which_its_sender_has_signed() -> None:
-    a, b = (OwnKey(key, cards.unsigned(site, "job", key)) for site, key in (("a", b"a" * 32), ("b", b"b" * 32)))
-    former, current = (a.introduction(certificates.issue(ca, ca.site("a"), **LIFE)) for ca in (FOREIGN, OURS))
-    inbox = Inbox()
+@pytest.mark.security
+@pytest.mark.parametrize(
+    ("chunks", "encrypted", "says"),
+    [
+        (lambda _: (), True, "Truncated: chunk 0"),
+        (lambda _: (), False, "ended the file after 0"),
+        (lambda sent: (replace(each, data=bytes(len(each.data))) for each in sent), False, "arrived damaged"),
+    ],
+)
+def test_a_download_that_is_empty_or_damaged_ends(served, chunks, encrypted, says, monkeypatch) -> None:
+    fetch, card = peer.fetch, cards.unsigned("a", "job", bytes(32))
+    monkeypatch.setattr(peer, "fetch", lambda *arguments: chunks(fetch(*arguments)))
+    pair = Pair(bytes(32), card, card) if encrypted else None
+    with pytest.raises((PeerFailed, TransportError), match=says):
+        list(peer_link.download(PeerLink(CONFIG, lambda: B), *served, pair))
+
+
+def keyring_of_b(inbox: Inbox) -> Keyring:
     line = SimpleNamespace(now=float, wait_for=lambda ready, *_: ready(inbox))
-    keyring = Keyring(line, CONFIG.model_copy(update={"site": "b"}), b, lambda: B, print)
+    own = OwnKey(b"b" * 32, cards.unsigned("b", "job", b"b" * 32))
+    return Keyring(line, CONFIG.model_copy(update={"site": "b"}), own, lambda: B, print)
+
+
+@pytest.mark.security
+@pytest.mark.parametrize(
+    ("site", "fields", "padding", "says"),
+    [
+        ("z", {}, 0, "no site of this job"),
+        ("a", {"terms": 1}, 0, "malformed"),
+        ("a", {"key": "ab" * 31}, 0, "malformed"),
+        ("a", {}, CARD_BYTES.value, "malformed"),
+    ],
+)
+def test_a_valid_signature_does_not_make_up_for_a_wrong_key_card(site, fields, padding, says) -> None:
+    key = OwnKey(bytes(32), replace(cards.unsigned(site, "job", bytes(32)), **fields))
+    introduction = key.introduction(certificates.issue(OURS, OURS.site(site), **LIFE)) + b" " * padding
+    with pytest.raises(PeerFailed, match=says):
+        keyring_of_b(Inbox()).sender(site, introduction)
+
+
+@pytest.mark.security
+def test_a_site_that_has_not_connected_is_no_reason_for_plaintext() -> None:
+    with pytest.raises(PeerFailed, match="PeerLost"):
+        keyring_of_b(Inbox()).pair("a")
+
+
+def test_a_message_outlasts_the_certificate_with_which_its_sender_has_signed() -> None:
+    a = OwnKey(b"a" * 32, cards.unsigned("a", "job", b"a" * 32))
+    former, current = (a.introduction(certificates.issue(ca, ca.site("a"), **LIFE)) for ca in (FOREIGN, OURS))
+    keyring = keyring_of_b(inbox := Inbox())
     with pytest.raises(PeerFailed, match="UntrustedKey"):
         keyring.sender("a", former)
     inbox.take(wire.Downward(key_card=wire.KeyCard(site="a", introduction=current)), 1)

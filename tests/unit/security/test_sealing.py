@@ -45,6 +45,7 @@ def test_no_two_messages_share_a_key():
     [
         ("Altered", lambda: FIRST + SECOND[:500] + bytes([SECOND[500] ^ 1]) + SECOND[501:] + THIRD),
         ("Altered", lambda: SEALED + b"x"),
+        ("Altered", lambda: seal(KEY, ROUTE, DATA[:CHUNK_BYTES]) + b"x"),
         ("Altered", lambda: DATA),
         ("Altered", lambda: FIRST[:60] + CHUNK_BYTES.to_bytes(8, "little") + FIRST[68:]),
         ("Altered", lambda: FIRST + FIRST[:56] + SECOND[56:60] + FIRST[60:] + THIRD),
@@ -70,6 +71,11 @@ def test_the_route_is_bound_to_the_key_and_not_only_compared():
     other = seal(KEY, Route(A, B, ("file", 0)), b"old")
     with pytest.raises(Untrusted, match="Altered"):
         unseal(KEY, ROUTE, other[:40] + SEALED[40:56] + other[56:])
+
+
+def test_a_message_of_another_size_than_announced_is_refused_at_its_first_chunk():
+    with pytest.raises(Untrusted, match=f"Altered: .* expected {CHUNK_BYTES}"):
+        sealing.Opener(KEY, ROUTE, CHUNK_BYTES).chunk(0, FIRST)
 
 
 def test_a_key_of_small_order_is_refused():

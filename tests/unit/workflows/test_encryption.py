@@ -145,6 +145,21 @@ def test_a_tampered_file_is_refused_by_name_and_another_holder_asked(reason, pee
     assert result.file == testing.run(FedAvg(rounds=1), LARGE, THREE).file
 
 
+def test_a_plain_file_in_place_of_an_encrypted_one_is_refused(monkeypatch, caplog):
+    monkeypatch.setattr(sealed_files.Outgoing, "tree", lambda outgoing: outgoing._file)
+    with pytest.raises(JobFailed, match="QuorumNotMet"):
+        testing.run(job(quorum=3), START, THREE)
+    assert "its message is not encrypted" in caplog.text
+
+
+def test_a_site_relays_no_file_that_it_does_not_hold(monkeypatch):
+    def attempt(peers, model, updates):
+        peers.ask("b", leader.Lead(model._replace(digest="0" * 64), list(updates.values())))
+
+    with pytest.raises(PeerFailed, match="does not hold the file"):
+        attack(monkeypatch, job(), attempt)
+
+
 def test_a_file_that_has_changed_on_disk_is_not_sealed_under_the_same_nonce(tmp_path):
     file, card = HeldFiles(tmp_path).add(in_memory(START)), cards.unsigned("a", "job", bytes(32))
     outgoing = sealed_files.Outgoing(file, Pair(bytes(32), card, card), "challenge")

@@ -16,6 +16,7 @@ from fedjob.api import Exchange
 from fedjob.api.limits import TASKS_OF_A_SITE
 from fedjob.client.connection import ServerConnection
 from fedjob.client.inbox import Inbox
+from fedjob.client.peers import envelopes
 from fedjob.client.peers.sealed_connection import SealedConnection
 from fedjob.errors import PeerFailed
 from fedjob.model.task_kinds import TaskKind
@@ -441,6 +442,55 @@ def test_a_note_fails_if_one_of_its_receivers_is_refused(monkeypatch) -> None:
     monkeypatch.setattr(Inbox, "introduction", lambda inbox, site: b"{}" if site == "c" else introduction(inbox, site))
     with pytest.raises(PeerFailed, match="UntrustedKey: c"):
         led_by(testing.run, monkeypatch, lambda _, p: p.send(["b", "c"], Message("Share", 0)), THREE)
+
+
+@pytest.mark.security
+def test_a_result_stays_encrypted_if_the_server_withdraws_the_key_after_the_task(at_the_server, monkeypatch) -> None:
+    def withdrawing(model: FLModel) -> FLModel:
+        monkeypatch.setattr(Inbox, "introduction", lambda *_: b"")
+        return tells(model)
+
+    with pytest.raises(PeerFailed, match="its key is withdrawn"):
+        led_by(testing.run, monkeypatch, asks_b, {"a": declines, "b": withdrawing})
+    assert SECRET.encode() not in at_the_server
+
+
+@pytest.mark.security
+@pytest.mark.parametrize(("introduction", "says"), [(b"{}", "UntrustedKey"), (b"", "EncryptionRequired")])
+def test_a_tree_is_sealed_for_all_of_its_receivers_or_not_at_all(introduction, says, monkeypatch) -> None:
+    known = Inbox.introduction
+    monkeypatch.setattr(Inbox, "introduction", lambda inbox, site: introduction if site == "c" else known(inbox, site))
+    with pytest.raises(PeerFailed, match=f"c: {says}"):
+        through_the_server(monkeypatch, lambda _, box: box)
+
+
+@pytest.mark.security
+@pytest.mark.parametrize(
+    ("change", "says"),
+    [
+        (lambda read, size: envelopes.Content("", {"other": (read, size)}), "has sealed no tensors"),
+        (lambda read, size: envelopes.Content("", {"tree": (read, size - 1)}), "but the header says"),
+        (lambda read, size: envelopes.Content(1, {"tree": (read, size)}), "invalid encrypted message"),
+    ],
+)
+def test_what_a_faulty_site_has_sealed_is_refused(change, says, monkeypatch) -> None:
+    sealed = envelopes.sealed
+    monkeypatch.setattr(envelopes, "sealed", lambda content, *rest: sealed(change(*content.parts["tree"]), *rest))
+    with pytest.raises(PeerFailed, match=says):
+        through_the_server(monkeypatch, lambda _, box: box)
+
+
+def test_a_task_with_an_invalid_header_is_declined_by_name(monkeypatch) -> None:
+    told = testing.Site._told
+
+    def damaging(site: Any, stream: int, event: Any) -> None:
+        if event.task.key.kind == "Mix":
+            event.task.header = "[]"
+        told(site, stream, event)
+
+    monkeypatch.setattr(testing.Site, "_told", damaging)
+    with pytest.raises(PeerFailed, match="Mix from server: Malformed"):
+        led_by(testing.run, monkeypatch, asks_b, THREE)
 
 
 def through_the_server(monkeypatch: pytest.MonkeyPatch, carry: Any, reader: str = "b") -> Any:
