@@ -102,6 +102,7 @@ def test_an_archive_and_the_rest_verify_together_or_apart(audit: Any, tmp_path: 
     assert audit("verify", LINES[1:], "--after", ENTRIES[2].hash).exit_code == 0
     assert audit("verify", LINES[4:], "--after", ENTRIES[2].hash).exit_code == 1
     assert audit("verify", "", "--head", HEAD).exit_code == 1
+    assert audit("verify", LINES, "--head", HEAD[:12]).exit_code == 2
 
 
 @pytest.mark.parametrize(

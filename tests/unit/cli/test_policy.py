@@ -12,6 +12,7 @@ from typer.testing import CliRunner
 
 import fedjob
 from fedjob.api import PolicySpec, SiteJobSpec
+from fedjob.api.limits import MATRIX_SITES
 from fedjob.cli.commands import app
 from fedjob.cli.policy import for_run
 from fedjob.errors import ConfigError
@@ -104,6 +105,21 @@ def test_invalid_input_is_no_decision(policy: dict[str, Any], options: list[str]
     assert (code, out, err[: len(says)]) == (2, "", says)
 
 
+@pytest.mark.parametrize(
+    ("settings", "says"),
+    [
+        (["privacy.peerEncryption=Required"], "the server of FedAvg reads what each site sends; use Swarm"),
+        (["privacy.metrics=Withhold", "workflow.type=CrossSiteEvaluation"], "whose result is what the sites measure"),
+        (["workflow={type: PeerCrossSiteEvaluation, rounds: 0, clientsPerRound: 1}"], "none of stopWhen"),
+        (["workflow.type=PeerCrossSiteEvaluation", f"sites={[{'name': f's{n}'} for n in range(MATRIX_SITES.value + 1)]}"], "another workflow"),
+        (["metadata.namespace=other"], "other conflicts with -n team-a"),
+    ],
+)  # fmt: skip
+def test_a_job_that_contradicts_itself_is_no_decision(settings: list[str], says: str) -> None:
+    code, _, err = checked({}, "-n", "team-a", *(f"--set={each}" for each in settings))
+    assert (code, says in " ".join(err.split())) == (2, True), err
+
+
 @pytest.mark.parametrize("further", ["job.yaml", "a=job.yaml"])
 def test_a_second_policy_does_not_replace_the_first(further: str) -> None:
     code, _, said = checked({}, "--policy", further)
@@ -170,6 +186,10 @@ def test_a_policy_is_read_in_the_forms_that_people_keep(text: str) -> None:
         ("policy: {}\nlimits: {}", "site.yaml:2: limits: unknown value; it goes under policy"),
         ("kind: A\n---\npolicy:\n  limits: {exchange: {minsite: 3}}", ":4: policy.limits.exchange.minsite: unknown fi"),
         ("policy: {}\ndata: [{name: ct}]", "site.yaml:2: data[0].claim: missing"),
+        (RESOURCE.replace("v1alpha1", "v2"), "expected fedjob.dev/v1alpha1"),
+        ("---\n" * 300 + RESOURCE, "more than 256 documents"),
+        (json.dumps({**POLICY, "audit": {"claim": "ct"}}), "a claim that is not in data"),
+        (json.dumps({"rules": [{**RULE, "from": {"issuers": ["staff"]}}]}), "an entry of spec.issuers"),
         ("policy: false", "policy: got false, expected a mapping"),
     ],
     ids=lambda value: value[:20],
@@ -185,7 +205,7 @@ def test_a_local_run_gives_each_site_its_policy_and_names_what_it_cannot_apply(c
     origin = {"from": {"hubs": ["x"], "namespaces": ["x"], "submitters": ["x"]}}
     rule = checking("submitter.name == 'x'", approval="Manual", workflows=["Swarm"], **origin)
     pins = {"keys": [{"site": "b", "fingerprint": "sha256:" + "0" * 64}]}
-    Path("own.yaml").write_text(json.dumps({**POLICY, "rules": [rule], "peers": pins}))
+    Path("own.yaml").write_text(json.dumps({**POLICY, "rules": [rule], "peers": pins, "pods": {"stateClaim": "s"}}))
     Path("rest.yaml").write_text(json.dumps({"rules": [{**RULE, "workflows": ["Swarm"]}]}))
     job = loads(JOB.replace("{rounds", "{type: Swarm, rounds").replace('image: "reg.example/digits:1", ', ""))
     found = for_run(["a=own.yaml", "rest.yaml"], job)
@@ -193,6 +213,7 @@ def test_a_local_run_gives_each_site_its_policy_and_names_what_it_cannot_apply(c
     assert restrictions(job, found["a"])["peer_keys"] == ()
     said = capsys.readouterr().err
     assert all(part in said for part in ("images", "from.hubs", "read submitter", "manual approval", "peers.keys"))
+    assert all(part in said for part in ("from.namespaces", "from.submitters", "pods"))
     for options, says in (
         (["rest.yaml"], "rest.yaml refuses the job at a: spec.data of the SitePolicy has no entry ct"),
         (["c=own.yaml"], "the job has no site c"),

@@ -104,17 +104,19 @@ def test_sites_learn_a_submitter_only_if_that_user_wrote_the_job(
     until("its last status", lambda: admin.get(JOB, namespace, "invalid")["status"].get("conditions"))
     assert asyncio.run(submit("invalid", look=True)) is None
 
+    def told_after_forging(rounds: int) -> str | None:
+        def forge() -> Any:
+            with contextlib.suppress(RefusedError):
+                return admin.patch(JOB, namespace, "digits", {"spec": {"workflow": {"rounds": rounds}}})
+
+        until("the policy to end", forge)
+        until("the change", lambda: assignments(admin, namespace, "digits")[0]["spec"]["workflow"]["rounds"] == rounds)
+        return told("digits")
+
+    admin.patch(names.ADMISSION_BINDING, "", submitter_policy.NAME, {"spec": {"validationActions": ["Audit"]}})
+    assert told_after_forging(8) is None
     admin.delete(names.ADMISSION_BINDING, "", submitter_policy.NAME)
-
-    def forge() -> Any:
-        try:
-            return admin.patch(JOB, namespace, "digits", {"spec": {"workflow": {"rounds": 9}}})
-        except RefusedError:
-            return None
-
-    until("the policy to end", forge)
-    until("the change", lambda: assignments(admin, namespace, "digits")[0]["spec"]["workflow"]["rounds"] == 9)
-    assert told("digits") is None
+    assert told_after_forging(9) is None
 
 
 @pytest.mark.security
