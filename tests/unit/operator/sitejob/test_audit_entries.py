@@ -63,7 +63,7 @@ def test_every_run_has_one_start_and_one_end(world: Any) -> None:
 
 def test_a_changed_assignment_is_a_new_decision_with_its_submitter_and_without_its_token(world: Any) -> None:
     entries = recording(world)
-    world.submit(sites=[{"name": "a", "token": "aaaa.bbbb.cccc"}])
+    world.submit(sites=[{"name": "a", "token": "header.payload.signature"}])
     world.settle()
     (key,) = (key for key in world.store.all_keys() if key.controller == SITE)
     spec = world.store.site_job(key).raw["spec"]
@@ -73,7 +73,7 @@ def test_a_changed_assignment_is_a_new_decision_with_its_submitter_and_without_i
     assert told(entries) == ["decision Accepted"] * 2
     assert entries[0].facts["digest"] != entries[1].facts["digest"]
     assert entries[1].facts["submitter"] == "author@example.org"
-    assert "bbbb" not in str(entries)
+    assert "payload" not in str(entries)
 
 
 def test_a_policy_change_names_what_changed_and_quotes_no_variable(world: Any) -> None:
