@@ -269,7 +269,7 @@ def test_the_hub_learns_of_an_uninstall_but_takes_no_restart_for_one(
 
 
 @pytest.mark.nightly
-def test_a_job_ends_at_the_site_if_its_namespace_was_replaced_without_an_operator(
+def test_a_job_whose_namespace_was_replaced_without_an_operator_ends_once_that_grants_access(
     training: TheJob, hub: Hub, site: Site, admin: Kube, kubelet: Kubelet
 ) -> None:
     hub.operators[-1].stop()
@@ -279,6 +279,8 @@ def test_a_job_ends_at_the_site_if_its_namespace_was_replaced_without_an_operato
         with limited.reading_namespaces(admin):
             options = *before_operator.options(hub.ports), "--watch-namespaces", training.namespace
             hub.begin(*options, token=LIMITED)
+            assert site.site_jobs(), "the hub cannot tell it from a revoked permission"
+            grant(admin, training.namespace, EVERYWHERE)
             until("the SiteJob to go", lambda: not site.site_jobs())
     finally:
         withdraw(admin, SYSTEM)
