@@ -154,7 +154,7 @@ class Hub:
         """Return False: there is no hub."""
         return False
 
-    def connect(self, *_: Any) -> None:
+    def connect(self, *_: Any, **__: Any) -> None:
         """Ignore a new control stream."""
 
     def disconnect(self, *_: Any, **__: Any) -> None:
