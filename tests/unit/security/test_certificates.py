@@ -291,7 +291,8 @@ def test_no_key_is_printed_with_what_holds_it() -> None:
     authority = authority_of()
     for shown in (repr(site_of(authority)), str(site_of(authority)), repr(authority)):
         assert "PRIVATE" not in shown
-        assert " key=" not in shown and "key_pem" not in shown  # a bare "key" can occur in a certificate's base64
+        assert "key_pem" not in shown
+        assert " key=" not in shown  # a bare "key" can occur in a certificate's base64
 
 
 # Problems with one's own certificate
