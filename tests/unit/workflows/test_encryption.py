@@ -116,6 +116,7 @@ def flipped(record):
 
 @pytest.mark.parametrize("peers", ["Relay", "Direct"])
 @pytest.mark.parametrize("reason", ["Altered", "Reordered", "Truncated", "Replayed", "Misaddressed"])
+@pytest.mark.integration
 def test_a_tampered_file_is_refused_by_name_and_another_holder_asked(reason, peers, monkeypatch):
     class Tampered(sealed_files.Outgoing):
         """The first download of a round, as its receiver gets it."""
