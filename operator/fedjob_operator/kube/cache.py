@@ -364,8 +364,8 @@ class Store:
         return [self._with_end(job) for job in self._records(SiteJob, self._remote.get(site, ()))]
 
     def raws(self, kind: str) -> Iterator[Raw]:
-        """Yield all objects of one of our own kinds."""
-        return (self._parse(place) for place in list(self._of_kind[kind]))
+        """Yield all objects of one of our own kinds, except those that are deleted while the caller awaits."""
+        return (self._parse(place) for place in list(self._of_kind[kind]) if place in self._objects)
 
     def site_jobs(self) -> list[SiteJob]:
         """Return all SiteJobs, marked as over if their FederatedJob has ended."""

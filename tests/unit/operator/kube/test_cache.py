@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from datetime import UTC, datetime
 from typing import Any
 
 import pytest
@@ -14,6 +15,7 @@ from fedjob_operator.kube.relist import Relist
 from fedjob_operator.names import Kind
 from fedjob_operator.resources.keys import Key
 from fedjob_operator.settings import HUB, Settings
+from fedjob_operator.site_status import policy_statuses
 from fedjob_operator.telemetry.metrics import Metrics
 
 
@@ -38,6 +40,18 @@ def test_an_object_missing_from_a_list_is_dropped_and_its_job_reconciled() -> No
     store.listed(names.JOB.name, [here, gone])
     assert store.keep(names.JOB.name, [""], {place_of(names.JOB.name, here)}, 7) == (DIGITS,)
     assert store.sizes()[names.JOB.name] == 1
+
+
+def test_a_policy_that_is_deleted_while_statuses_are_written_is_skipped() -> None:
+    store, policies = Store(), {}
+    for space in ("a", "b", "c"):
+        policies[space] = thing(names.SITE_POLICY, "default", 5) | {"spec": {"rules": []}}
+        policies[space]["metadata"] |= {"namespace": space, "uid": space, "generation": 1}
+        store.see(names.SITE_POLICY.name, policies[space])
+    statuses = policy_statuses(store, None, datetime.now(UTC))
+    del policies[next(statuses)[0]["metadata"]["namespace"]]
+    store.gone(names.SITE_POLICY.name, policies.popitem()[1])
+    assert [raw["metadata"]["namespace"] for raw, _ in statuses] == list(policies)
 
 
 def test_objects_in_namespaces_that_were_not_listed_stay() -> None:
