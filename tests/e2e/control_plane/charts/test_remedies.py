@@ -40,7 +40,7 @@ JOB = {"workflow": {"rounds": 3}, "trainer": {"files": {"train.py": "print()"}},
 _NAME_ONLY = r"^(?!fedjob (get|site list))(kubectl|helm|fedjob)( image| policy| site)? [a-z]+( --?[a-z-]+| yaml)*$"  # `kubectl drain`
 _READS = (
     r"^(kubectl (-n \S+ )?(get|describe|logs|auth whoami|config get-contexts)|helm (-n \S+ )?(status|list|history|get)"
-    r"|fedjob (get|status|logs|report|manifest|site list))\b(?!.*--wait)"
+    r"|fedjob (get|status|logs|report|manifest|site list|audit show))\b(?!.*--wait)"
 )
 _WATCHES = re.compile(r" (-w|--watch|-f)$")
 
