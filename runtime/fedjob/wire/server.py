@@ -197,6 +197,8 @@ async def _fetched(service: Service, requests: AsyncIterator[Any], peer: str | N
 async def _counted(calls: OpenCalls, most: int, replies: AsyncIterator[Any], context: Any) -> AsyncIterator[Any]:
     """Yield the replies of a call. Raises Refused if the peer is revoked, TransportError if it has too many calls."""
     peer = peer_of(context)
+    # While a first reply that carries the headers is being written, an abort fails and leaves the peer waiting.
+    await context.send_initial_metadata(())
     if peer in calls.revoked:
         raise Refused(REVOKED)
     if calls.count(peer) >= most:
