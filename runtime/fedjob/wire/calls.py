@@ -43,11 +43,15 @@ class OpenCalls:
         before, self.revoked = self.revoked, frozenset(peers)
         for peer in self.revoked - before:
             for context, handler in self._calls.get(peer, {}).items():
-                handler.cancel()  # gRPC sends no status for that, and leaves the stream open
-                self._aborting.add(aborting := asyncio.create_task(_abort(context)))
-                aborting.add_done_callback(self._aborting.discard)
+                self.end(context, handler, grpc.StatusCode.PERMISSION_DENIED, REVOKED)
+
+    def end(self, context: Any, handler: asyncio.Task[Any], code: grpc.StatusCode, why: str) -> None:
+        """End a call from outside its handler, and tell the peer why."""
+        handler.cancel()  # gRPC sends no status for that, and leaves the stream open
+        self._aborting.add(aborting := asyncio.create_task(_abort(context, code, why)))
+        aborting.add_done_callback(self._aborting.discard)
 
 
-async def _abort(context: Any) -> None:
+async def _abort(context: Any, code: grpc.StatusCode, why: str) -> None:
     with contextlib.suppress(grpc.aio.BaseError):  # raised after success too
-        await context.abort(grpc.StatusCode.PERMISSION_DENIED, REVOKED)
+        await context.abort(code, why)

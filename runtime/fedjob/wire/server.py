@@ -137,7 +137,7 @@ def _handlers(service: Service, calls: OpenCalls, most_calls: int) -> dict[str, 
 
     async def fetch(requests: AsyncIterator[Any], context: Any) -> AsyncIterator[bytes]:
         pieces = _while(peers_end(context), _fetched(service, requests, peer_of(context)))
-        async for piece in _answered(counted(_not_stalled(pieces), context), context):
+        async for piece in _answered(counted(_not_stalled(calls, pieces, context), context), context):
             yield piece
 
     async def submit(requests: AsyncIterator[Any], context: Any) -> AsyncIterator[wire.Reply]:
@@ -209,13 +209,14 @@ async def _counted(calls: OpenCalls, most: int, replies: AsyncIterator[Any], con
                 yield reply
 
 
-async def _not_stalled(pieces: AsyncIterator[Any]) -> AsyncIterator[Any]:
-    """Yield the chunks; cancel the call, and free its buffers, if the peer does not take one in time."""
+async def _not_stalled(calls: OpenCalls, pieces: AsyncIterator[Any], context: Any) -> AsyncIterator[Any]:
+    """Yield the chunks; end the call, and free its buffers, if the peer does not take one in time."""
     loop, call = asyncio.get_running_loop(), asyncio.current_task()
     assert call is not None
+    why = f"the site took no chunk for {STALL_SECONDS.value:.0f} s"
     async with contextlib.aclosing(cast(AsyncGenerator[Any], pieces)):
         async for piece in pieces:
-            stalled = loop.call_later(STALL_SECONDS.value, call.cancel)
+            stalled = loop.call_later(STALL_SECONDS.value, calls.end, context, call, grpc.StatusCode.UNAVAILABLE, why)
             try:
                 yield piece
             finally:

@@ -1,13 +1,15 @@
-"""Revocation ends a peer's open calls, wherever they are."""
+"""A call that the server ends from outside its handler does not leave the peer waiting."""
 
 from __future__ import annotations
 
 import asyncio
+import threading
 from datetime import UTC, datetime, timedelta
 from types import SimpleNamespace
 
 import pytest
 
+from fedjob.errors import TransportError
 from fedjob.objects.chunks import CHUNK_BYTES, Chunk, Range, digest
 from fedjob.security import certificates
 from fedjob.wire import frames
@@ -15,14 +17,29 @@ from fedjob.wire.calls import OpenCalls
 from fedjob.wire.channel import Channel, PermissionDenied
 from fedjob.wire.server import serve
 
+CHUNK = frames.chunk(Chunk(0, 0, digest(bytes(CHUNK_BYTES)), bytes(CHUNK_BYTES)))
+
+
+async def download(fetch, calls, read=list):
+    """Serve `fetch`, and pass the chunks of a download to `read`."""
+    now, life = datetime.now(UTC), timedelta(hours=1)
+    authority = certificates.create_authority("job-1", now=now, lifetime=life)
+    own = certificates.issue(authority, authority.server(), now=now, lifetime=life, dns_names=["localhost"])
+    site = certificates.issue(authority, authority.site("a"), now=now, lifetime=life)
+    server, port = await serve(SimpleNamespace(fetch=fetch), "127.0.0.1:0", own, calls=calls)
+    channel = Channel(f"127.0.0.1:{port}", "localhost", site)
+    try:
+        async with asyncio.timeout(20):
+            await asyncio.to_thread(read, channel.fetch("0" * 64, Range(0, 0, 2 * CHUNK_BYTES)))
+    finally:
+        channel.close()
+        await server.stop(0)
+
 
 @pytest.mark.security
 @pytest.mark.parametrize("turns", range(1, 5))
 def test_a_download_that_is_revoked_during_its_first_chunk_ends_with_a_refusal(turns):
-    now, life, calls = datetime.now(UTC), timedelta(hours=1), OpenCalls()
-    authority = certificates.create_authority("job-1", now=now, lifetime=life)
-    own = certificates.issue(authority, authority.server(), now=now, lifetime=life, dns_names=["localhost"])
-    site = certificates.issue(authority, authority.site("a"), now=now, lifetime=life)
+    calls = OpenCalls()
 
     def revoke(peer, after):
         """Revoke after this many turns of the event loop, while gRPC writes the chunk."""
@@ -33,18 +50,29 @@ def test_a_download_that_is_revoked_during_its_first_chunk_ends_with_a_refusal(t
 
     async def fetch(peer, _):
         revoke(peer, turns)
-        yield frames.chunk(Chunk(0, 0, digest(bytes(CHUNK_BYTES)), bytes(CHUNK_BYTES)))
+        yield CHUNK
         await asyncio.Event().wait()
 
-    async def download():
-        server, port = await serve(SimpleNamespace(fetch=fetch), "127.0.0.1:0", own, calls=calls)
-        channel = Channel(f"127.0.0.1:{port}", "localhost", site)
-        try:
-            async with asyncio.timeout(20):
-                await asyncio.to_thread(list, channel.fetch("0" * 64, Range(0, 0, 2 * CHUNK_BYTES)))
-        finally:
-            channel.close()
-            await server.stop(0)
-
     with pytest.raises(PermissionDenied, match="revoked"):
-        asyncio.run(download())
+        asyncio.run(download(fetch, calls))
+
+
+def test_a_site_that_reads_again_after_a_stall_is_told_to_retry(monkeypatch):
+    limit, ended = SimpleNamespace(value=1), threading.Event()
+    monkeypatch.setattr("fedjob.wire.server.STALL_SECONDS", limit)
+
+    async def fetch(*_):
+        try:
+            while True:
+                yield CHUNK
+        finally:
+            ended.set()
+
+    def read(chunks):
+        next(chunks)
+        ended.wait(20)
+        list(chunks)
+
+    with pytest.raises(TransportError, match="took no chunk") as error:
+        asyncio.run(download(fetch, OpenCalls(), read))
+    assert type(error.value) is TransportError
