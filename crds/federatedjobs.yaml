@@ -1526,6 +1526,42 @@ spec:
                     x-kubernetes-validations:
                     - rule: self.unit == 'Record' || !has(self.batchSize) && !has(self.stepsPerRound)
                       message: 'batchSize, stepsPerRound: must not be set with the unit Site, which adds noise once a round'
+              tracking:
+                description: 'Experiment trackers that receive the job''s metrics, each type once. A tracker''s failure never delays or fails
+                  the job. On a cluster, a change applies from the server''s next start. Default: none.'
+                type: array
+                maxItems: 3
+                items:
+                  description: An experiment tracker that receives the job's metrics.
+                  type: object
+                  required:
+                  - type
+                  properties:
+                    type:
+                      description: Kind of tracker. WandB is Weights & Biases.
+                      type: string
+                      enum:
+                      - MLflow
+                      - TensorBoard
+                      - WandB
+                    project:
+                      description: 'MLflow experiment or W&B project. TensorBoard has none. Default: the job''s name. Allowed: letters, digits,
+                        ''-'', ''_'', ''.'' and spaces, starting and ending with a letter or digit.'
+                      type: string
+                      minLength: 1
+                      maxLength: 128
+                      pattern: ^[A-Za-z0-9]([-A-Za-z0-9_. ]*[A-Za-z0-9])?$
+                    destination:
+                      description: 'Name of one of the hub''s tracking destinations, never an address. A local run ignores it. Default: the hub''s
+                        only destination of this type that the namespace may use. Allowed: lower-case letters, digits and ''-'', starting and
+                        ending with a letter or digit.'
+                      type: string
+                      minLength: 1
+                      maxLength: 63
+                      pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                x-kubernetes-list-type: map
+                x-kubernetes-list-map-keys:
+                - type
               submitter:
                 description: 'Kubernetes user who submits the job, written by `fedjob submit`. Only this user may set it, or change what the sites
                   are asked to run. Default: sites are told no name. Allowed: text without control characters.'

@@ -49,6 +49,7 @@ _KEYED: Final = {
     "gpuTypes": "name",
     "issuers": "name",
     "budgets": "name",
+    "tracking": "type",
 }
 _DEFAULTED_LATER: Final = frozenset({"spec.failurePolicy.serverLostSeconds"})  # by the operator: it differs among hubs
 _SAYS_ITSELF: Final = "text"  # the title of a string with no other bound than its length

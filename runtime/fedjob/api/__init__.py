@@ -33,6 +33,7 @@ from fedjob.api.v1alpha1.privacy import Differential, Privacy
 from fedjob.api.v1alpha1.site import FederatedSite, SiteSpec, SiteStatus
 from fedjob.api.v1alpha1.site_job import SiteJob, SiteJobSpec, SiteJobStatus
 from fedjob.api.v1alpha1.status import JobStatus
+from fedjob.api.v1alpha1.tracking import Tracker
 from fedjob.api.v1alpha1.workflow import StopWhen, Workflow
 from fedjob.api.v1alpha1.workflows import AnyWorkflow
 from fedjob.api.v1alpha1.workflows.centered_clipping import CenteredClipping
@@ -120,6 +121,7 @@ __all__ = [
     "Storage",
     "Swarm",
     "Toleration",
+    "Tracker",
     "Trainer",
     "TrimmedMean",
     "Workflow",

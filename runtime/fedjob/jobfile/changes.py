@@ -43,7 +43,8 @@ class Change:
 
 def changes(before: FederatedJob, after: FederatedJob, completed_rounds: int) -> list[Change]:
     """Every field that differs, in the order of the job file; completed_rounds: of the run that is to go on."""
-    old, new = (dict(_fields(job.model_dump(mode="json", by_alias=True, exclude_none=True))) for job in (before, after))
+    jobs = (before.untracked(), after.untracked())  # trackers only read a run
+    old, new = (dict(_fields(job.model_dump(mode="json", by_alias=True, exclude_none=True))) for job in jobs)
     names = [*old, *(name for name in new if name not in old)]
     differ = [name for name in names if old.get(name) != new.get(name)]
     # A list or map that gets its first member, or loses its last, is described by that member.

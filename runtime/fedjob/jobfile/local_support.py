@@ -28,6 +28,7 @@ CLUSTER_ONLY: Mapping[str, str] = MappingProxyType(
         "spec.ttlSecondsAfterFinished": "run folders are kept until you delete them",
         "spec.cleanPodPolicy": "a local run has no pods",
         "spec.scheduling": "a local run has no queues or taints",
+        "spec.tracking[].destination": "a local run takes the tracker's address from the environment",
     }
 )
 
@@ -55,7 +56,7 @@ def _set_in(part: BaseModel, names: list[str], path: str) -> Iterator[str]:
         if value != field.get_default(call_default_factory=True, validated_data={}):
             yield here
     elif first.endswith("[]"):
-        for position, entry in enumerate(value):
+        for position, entry in enumerate(value or ()):
             yield from _set_in(entry, rest, f"{here}[{position}]")
     else:
         yield from _set_in(value, rest, here)

@@ -119,7 +119,7 @@ class Run:
     def result(self) -> JobResult | None:
         """Return how the job ended, None while it runs."""
         try:
-            return JobRecord(self.folder / "state", self.attempt).result(self.job.model_dump_json())
+            return JobRecord(self.folder / "state", self.attempt).result(self.job.untracked().model_dump_json())
         except (StateError, OSError):
             return None
 
@@ -296,7 +296,7 @@ def _stay_complete(run: Run) -> None:
     with contextlib.suppress(StateError):  # the server reports it
         record = JobRecord(run.folder / "state", run.attempt - 1)
         if (end := record.result("")) and end.complete:
-            record.conclude(end, run.job.model_dump_json())
+            record.conclude(end, run.job.untracked().model_dump_json())
 
 
 def _remove_keys(run: Run, folder: Path) -> None:
@@ -404,7 +404,7 @@ def _fill(run: Run, folders: list[Path]) -> None:
 def _server_process(run: Run, scratch: Path) -> Process:
     policy = run.job.spec.failure_policy
     config = configuration.ServerConfig(
-        job=run.job,
+        job=run.job.untracked(),
         uid=run.uid,
         attempt=run.attempt,
         trust_domain=spiffe.TRUST_DOMAIN,

@@ -203,10 +203,15 @@ def test_a_job_that_carries_train_py_needs_no_command() -> None:
             id="the name of a rule is unique",
         ),
         pytest.param(
+            change("spec/tracking", [{"type": "MLflow"}, {"type": "MLflow", "project": "b"}]),
+            'spec.tracking[1].type: got "MLflow", expected each type once; tracking[0] already has this one',
+            id="the type of a tracker is unique",
+        ),
+        pytest.param(
             change("spec/quota", {}),
             "spec.quota: unknown field, expected one of workflow, trainer, sites, model, server, failurePolicy, "
             "startDeadlineSeconds, activeDeadlineSeconds, suspend, ttlSecondsAfterFinished, cleanPodPolicy, scheduling, "
-            "privacy, submitter",
+            "privacy, tracking, submitter",
             id="an unknown field is rejected",
         ),
     ],
@@ -241,6 +246,7 @@ def test_fields_without_effect_in_a_local_run_are_listed() -> None:
         "spec.ttlSecondsAfterFinished",
         "spec.cleanPodPolicy",
         "spec.scheduling",
+        "spec.tracking[0].destination",
     ]
     assert all(reason(path) for path in paths)
 

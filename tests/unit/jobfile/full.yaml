@@ -88,4 +88,5 @@ spec:
       - {key: example.com/spot, operator: Equal, value: "yes", effect: NoSchedule}
       - {operator: Exists}
   privacy: {peerEncryption: Preferred, metrics: Send}
+  tracking: [{type: MLflow, project: Digits 2, destination: research}, {type: TensorBoard}]
   submitter: author@uni.example

@@ -51,6 +51,7 @@ from fedjob.api.v1alpha1.privacy import (
     least_updates,
 )
 from fedjob.api.v1alpha1.submitter import Token, Username
+from fedjob.api.v1alpha1.tracking import Tracker, broken_tracking_rules
 from fedjob.api.v1alpha1.workflow import broken_round_rules
 from fedjob.api.v1alpha1.workflows import AnyWorkflow
 from fedjob.api.v1alpha1.workflows.peer import PeerWorkflow
@@ -646,11 +647,24 @@ class JobSpec(Part):
     )
     scheduling: Scheduling = Field(default_factory=Scheduling, description="Scheduling of the site pods.")
     privacy: Privacy = Field(default_factory=Privacy, description="What the job keeps from its server.")
+    # None, not (): the API server would store a default in every job, which an earlier operator rejects.
+    tracking: tuple[Tracker, ...] | None = Field(
+        default=None,
+        strict=False,
+        max_length=3,
+        description="Experiment trackers that receive the job's metrics, each type once. A tracker's failure never "
+        "delays or fails the job. On a cluster, a change applies from the server's next start. Default: none.",
+    )
     submitter: Username | None = Field(
         default=None,
         description="Kubernetes user who submits the job, written by `fedjob submit`. Only this user may set it, or "
         "change what the sites are asked to run. Default: sites are told no name.",
     )
+
+    @property
+    def trackers(self) -> tuple[Tracker, ...]:
+        """The entries of `tracking`, if any."""
+        return self.tracking or ()
 
     @property
     def required_sites(self) -> tuple[str, ...]:
@@ -696,6 +710,7 @@ class JobSpec(Part):
         elif count and self.privacy.masks:
             yield Broken(("server", "aggregators"), count, "0 with secure aggregation: they read single updates")
         yield from repeated([site.name for site in self.sites], ("sites",), "site")
+        yield from broken_tracking_rules(self.trackers)
         if not self.workflow.has_model and self.model != type(self.model)():
             yield Broken(("model",), "a model", f"no value: the workflow {self.workflow.type} has none")
         elif self.model.best and not self._scores_global_model:
@@ -728,6 +743,10 @@ class FederatedJob(Part):
         """Return the same job with an explicit quorum, so that it does not depend on the reader's default."""
         workflow = self.spec.workflow.model_copy(update={"quorum": quorum})
         return self.model_copy(update={"spec": self.spec.model_copy(update={"workflow": workflow})})
+
+    def untracked(self) -> "FederatedJob":
+        """Return the same job without trackers, for its server: they change no result, and earlier ones reject them."""
+        return self.model_copy(update={"spec": self.spec.model_copy(update={"tracking": None})})
 
     def anonymous(self) -> "FederatedJob":
         """Return the same job without submitter and tokens, which are for the sites' policies alone."""

@@ -110,7 +110,7 @@ def config_map(of: ServerContext) -> Manifest:
     """Return the ConfigMap with the server's configuration, and the trainer's files if they make the initial model."""
     settings, initial = of.settings, of.job.spec.model.initial
     config = ServerConfig(
-        job=deprecated.for_server(of.job.anonymous().with_quorum(of.quorum), settings.server_image),
+        job=deprecated.for_server(of.job.anonymous().untracked().with_quorum(of.quorum), settings.server_image),
         uid=of.uid,
         attempt=of.attempt,
         trust_domain=settings.trust_domain,

@@ -1,0 +1,44 @@
+"""The experiment trackers of a job: `spec.tracking`."""
+
+from collections.abc import Iterator, Sequence
+from typing import Annotated, Literal
+
+from pydantic import Field
+
+from fedjob.api.v1alpha1.fields import Broken, DnsLabel, Part
+
+TrackerType = Literal["MLflow", "TensorBoard", "WandB"]
+# What all three take as it is: W&B refuses / \ # ? % and :, and TensorBoard's is a folder.
+ProjectName = Annotated[
+    str,
+    Field(
+        min_length=1,
+        max_length=128,
+        pattern=r"^[A-Za-z0-9]([-A-Za-z0-9_. ]*[A-Za-z0-9])?$",
+        title="letters, digits, '-', '_', '.' and spaces, starting and ending with a letter or digit",
+    ),
+]
+
+
+class Tracker(Part):
+    """An experiment tracker that receives the job's metrics."""
+
+    type: TrackerType = Field(description="Kind of tracker. WandB is Weights & Biases.")
+    project: ProjectName | None = Field(
+        default=None, description="MLflow experiment or W&B project. TensorBoard has none. Default: the job's name."
+    )
+    destination: DnsLabel | None = Field(
+        default=None,
+        description="Name of one of the hub's tracking destinations, never an address. A local run ignores it. "
+        "Default: the hub's only destination of this type that the namespace may use.",
+    )
+
+
+def broken_tracking_rules(trackers: Sequence[Tracker]) -> Iterator[Broken]:
+    """Yield a broken rule for each tracker that repeats the type of an earlier one."""
+    types = [each.type for each in trackers]
+    for position, kind in enumerate(types):
+        if (first := types.index(kind)) != position:
+            yield Broken(
+                ("tracking", position, "type"), kind, f"each type once; tracking[{first}] already has this one"
+            )
