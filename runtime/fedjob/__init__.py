@@ -18,8 +18,8 @@ Importing this package loads no heavy dependency.
 """
 
 import os
-from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from collections.abc import Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING, Any, Literal
 
 # First, because the modules below read it.
 __version__ = "0.2.0"
@@ -60,6 +60,9 @@ from .errors import (
 from .model import AnalyticsDataType, FLModel, MetaKey, ParamsType
 
 if TYPE_CHECKING:
+    import numpy as np
+    from numpy.typing import NDArray
+
     from .notebook import CompleteRun
 
 __all__ = [
@@ -91,6 +94,7 @@ __all__ = [
     "is_train",
     "load",
     "log",
+    "partition",
     "patch",
     "private",
     "receive",
@@ -105,6 +109,52 @@ __all__ = [
 if not TYPE_CHECKING:  # else type checkers would accept any name
     __all__ += deprecated.names_in(__name__)
     __getattr__ = deprecated.forwarding(__name__)
+
+
+def partition(
+    labels: Any,
+    method: Literal["iid", "dirichlet", "label", "quantity"] = "iid",
+    *,
+    alpha: float | None = None,
+    classes: int | None = None,
+    bins: int | None = None,
+    min_rows: int = 1,
+    site: int | str | None = None,
+    sites: int | Sequence[str] | None = None,
+    seed: int | None = None,
+) -> "NDArray[np.int64]":
+    """Return this site's rows of a dataset that all sites of an experiment share: positions, int64, in random order.
+
+    Sites that pass the same arguments get disjoint parts, which cover all rows. It works before `init`, too.
+    labels: a list, array, tensor or column with a label or a one-hot vector for each row. For "iid" and "quantity",
+    the number of rows is enough.
+    method: "iid": equal random parts. "dirichlet": each class is divided in shares from a Dirichlet distribution.
+    "label": each site has a few classes. "quantity": random parts whose sizes follow a Dirichlet distribution.
+    alpha: of the Dirichlet distribution, default 0.5. With 0.1, the sites differ widely; with 100, hardly.
+    classes: for "label", the number of classes at each site; a site has fewer if the classes lack the rows.
+    bins: for a continuous target, the number of quantile bins that serve as classes.
+    min_rows: a site with fewer rows gets the rest from the largest site, whatever their classes.
+    site: a name, or a position from 0 among the sorted names. sites: their names, or their number.
+    seed: of the split. These three default to the job's; outside a job, pass `site` and `sites`, and the seed is 0.
+    Raises TypeError or ValueError for invalid arguments, missing labels, or too few rows for the sites.
+    """
+    from . import partitioning
+    from .client import site_config
+
+    if job := site_config() if site is None or sites is None or seed is None else None:
+        seed = job.workflow["seed"] if seed is None else seed
+        sites = job.sites if sites is None else sites
+        site = job.site if site is None else site
+        if isinstance(site, str) and not isinstance(sites, Iterable):
+            site, _ = partitioning.position(site, job.sites)
+    if site is None or sites is None:
+        raise errors.ConfigError(
+            "partition(): this process is not a site of a job; start the script with `fedjob run job.yaml`, or pass "
+            "site and sites, such as site=0, sites=10"
+        )
+    index, count = partitioning.position(site, sites)
+    options = {"alpha": alpha, "classes": classes, "bins": bins}
+    return partitioning.split(labels, method, count, 0 if seed is None else seed, min_rows, **options)[index]
 
 
 def patch(trainer: Any) -> None:

@@ -241,6 +241,11 @@ def read_site(path: str | None = None) -> SiteConfig:
     return _read(SiteConfig, Path(name))
 
 
+def is_site() -> bool:
+    """Return whether a job has started this process, or its parent, as a site."""
+    return bool(os.environ.get(CONFIG_VARIABLE))
+
+
 def proxy_url() -> str:
     """Return the URL of the HTTP proxy through which the server is reached, "" for a direct connection."""
     return os.environ.get(PROXY_VARIABLE, "")

@@ -29,6 +29,9 @@ from ..model.receipt import Receipt
 from . import first_error, signals
 from .client import Client, check_offer, checked, error_text
 
+if TYPE_CHECKING:
+    from ..config import SiteConfig
+
 __all__ = [
     "AnalyticsDataType",
     "Client",
@@ -99,6 +102,15 @@ def init(model: Weights | None = None, *, rank: int | str | None = None, config_
 def joined() -> Client:
     """Return the client of this process; join the job first, if the script has not."""
     return init() if _simulated.get() or _client is None or _client.closed else _client
+
+
+def site_config() -> SiteConfig | None:
+    """Return the configuration of this site without joining the job; None if no job has started this process."""
+    from ..config import is_site, read_site
+
+    if (client := _simulated.get() or _client) is not None:
+        return client.config
+    return read_site() if is_site() else None
 
 
 def is_running() -> bool:
