@@ -158,7 +158,16 @@ def partition(
 
 
 def patch(trainer: Any) -> None:
-    """Let a trainer take part in the job: see `fedjob.lightning` and `fedjob.hf`. Raises TypeError for any other."""
+    """Let a trainer take part in the job: it receives the global model before it trains, and sends the result.
+
+    trainer: a `Trainer` of Lightning or Hugging Face; see `fedjob.lightning` and `fedjob.hf`. Its own number of epochs
+    or steps is what one round trains.
+    Raises TypeError for any other object, and ValueError for a trainer that cannot train round by round.
+
+        fedjob.patch(trainer)
+        while fedjob.is_running():
+            trainer.fit(model, datamodule=data)
+    """
     packages = {kind.__module__.partition(".")[0] for kind in type(trainer).__mro__}
     if packages & {"lightning", "pytorch_lightning"}:
         from . import lightning
@@ -194,6 +203,8 @@ def private(
     loader_options: collate_fn, num_workers, pin_memory, prefetch_factor and worker_init_fn, as for a DataLoader.
     Raises TypeError or ValueError for what cannot be trained privately. The loader, the optimizer and `send` raise
     LocalProtocolError if the script's loop would break the guarantee.
+
+        model, optimizer, loader = fedjob.private(model, optimizer, dataset)
     """
     from .training.private import private
 
@@ -201,8 +212,9 @@ def private(
 
 
 def load(model: Any, path: str | os.PathLike[str], include: Sequence[str] = ()) -> None:
-    """Load a job's final model into a torch module. path: the run's folder, or the file that `download` writes.
+    """Load a job's final model into a torch module.
 
+    model: built as in the training script. path: the run's folder, or the file that `fedjob download` writes.
     include: the job's `spec.model.exchange.include`, if it excludes trained tensors; the module keeps its own.
     Raises OSError or CodecError if it cannot be read, and ValueError if the module has other tensors, other frozen
     weights or other settings of its adapter than the job's.
@@ -226,11 +238,17 @@ def run(
     """Run a job on this machine, as `fedjob run` does, and return its model and history.
 
     job: path of the job file, or its content as a dict; the files of the current folder then belong to the job.
-    rounds: number of rounds, if not the job's. set: other fields to change, such as {"trainer.env.LR": 0.05}. data,
-    runs, resume, in_place: as the options of `fedjob run`. policy: the file of all sites' policy, or files by site.
+    rounds: number of rounds, if not the job's. set: other fields to change, such as {"trainer.env.LR": 0.05}.
+    data: the path of each data set that `sites[].data` names. runs: the folder that holds all run folders.
+    resume: continue the job's last run. in_place: run all scripts in the job's folder, instead of a copy for each site.
+    policy: the file of all sites' policy, or files by site.
 
     Raises JobFailed if the job fails, JobFileError for an invalid job, and ConfigError if this machine lacks what the
     job needs.
+
+        run = fedjob.run("job.yaml", rounds=3)
+        print(run.metrics)
+        model.load_state_dict(run.model)
     """
     errors.require_posix()
     from . import notebook

@@ -6,7 +6,7 @@ It has in-memory sites, one thread, a virtual clock and seeded faults::
     from fedjob.api import FedAvg
 
     result = testing.run(FedAvg(rounds=3), {"w": numpy.zeros(2)}, {"a": train_a, "b": train_b})
-    assert result.params["w"] ...
+    print(result.params["w"])
 
 `train_a` takes the FLModel that a script would receive and returns the one that it would send. A `Script`
 runs a whole script instead. Client and server are those of `fedjob run`: the same quorum, early stopping, journal and
@@ -102,8 +102,12 @@ def run(
 ) -> Result:
     """Run a workflow from an initial model (a tree of arrays) to its end, restarting the server after each kill.
 
-    model: None if a `Script` offers it. exchange: what travels between the sites and the server, as in a job file.
+    workflow: a class of `fedjob.api`, such as `FedAvg(rounds=3)` or `Custom(file="mine.py", rounds=3)`.
+    model: None if a `Script` offers it. clients: site -> a function from the received `FLModel` to the one to send, or
+    a `Script`. required: sites without whose update a round does not count. faults: kills, crashes and delays.
+    exchange: what travels between the sites and the server, as in a job file.
     privacy: as in a job file. examples: site -> declared number of records, for differential privacy.
+
     The file of a Custom workflow is relative to the working directory. Its exceptions, and those of the clients, reach
     the caller. Raises JobFailed with the same reasons as a real job.
     """

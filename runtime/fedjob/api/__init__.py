@@ -1,4 +1,8 @@
-"""The resources of the current API version, with the fixed limits and the restart rules that every reader shares.  PURE"""
+"""The resources of the current API version, with the fixed limits and the restart rules that every reader shares.  PURE
+
+Each class is a pydantic model of a part of a job file or resource. Its attributes are the fields of
+docs/reference/job.md and resources.md in snake_case, as in `job.spec.workflow.clients_per_round`.
+"""
 
 from typing import TYPE_CHECKING
 

@@ -74,6 +74,8 @@ def init(model: Weights | None = None, *, rank: int | str | None = None, config_
     model: a state dict or a list of arrays to offer as the initial model. It is read only if the server has none and
     requests it from this site, at the latest during the first `is_running` or `receive`.
     rank: of this process within its site; default: torchrun's RANK, else 0.
+    config_file: the site's configuration, which fedjob writes; default: the file that FEDJOB_CONFIG names.
+    Returns the `Client` that the other functions use.
     Raises ValueError if `model` has no tensors, ConfigError if the script was not started by fedjob, or was
     started by a script that is itself in the job, and IdentityError if the site's certificate is invalid.
     """
@@ -131,6 +133,9 @@ def receive(timeout: float | None = None, *, into: Any = None) -> FLModel | None
     into: a module or its state dict, whose tensors are overwritten, so that the model is in memory once; or
     (module, optimizer). If the job ends during the download, they may hold parts of the new model.
     Raises ReceiveTimeout, whatever `is_running` raises, and ValueError if `into` has other tensors.
+
+        received = fedjob.receive(into=model)
+        print(f"round {received.current_round + 1} of {received.total_rounds}")
     """
     return _current().receive(timeout, into=into)
 
@@ -138,12 +143,18 @@ def receive(timeout: float | None = None, *, into: Any = None) -> FLModel | None
 def send(model: FLModel, clear_cache: bool | None = None) -> Receipt:  # noqa: ARG001
     """Send the result of the current task. Ranks other than 0 send nothing: they wait for rank 0's receipt.
 
+    model: for a task to train, the new `params`, with the site's weight in `meta["num_examples"]`; for a task to
+    evaluate, only `metrics`.
     clear_cache: accepted for scripts written for NVFLARE, where it clears both models; fedjob leaves them
     unchanged.
     Returns the server's decision. A late or refused result does not raise: the script continues with the
     next round.
     Raises LocalProtocolError if no task was received; TypeError, ValueError or CodecError if the model
     cannot be sent.
+
+        update = fedjob.FLModel(params=model.state_dict(), meta={"num_examples": len(dataset)})
+        if not (receipt := fedjob.send(update)):
+            print(receipt.reason, receipt.message)
     """
     return _current().send(model)
 
@@ -154,6 +165,7 @@ def send_statistics(columns: Any, *, min_count: int = 0) -> None:
     columns: a table of pandas, polars or pyarrow, a structured array, or a mapping of names to values [n]: numbers,
     dates or durations, with NaN, None or the like where one is missing. Only the job's features are read.
     min_count: this site's own smallest cell, if it is larger than the job's `minCount`.
+
     If a feature is missing or unusable, the site declines its tasks with this reason, and raises ValueError once the
     job is complete. Raises LocalProtocolError in a job of another workflow, and whatever `is_running` raises.
     """
@@ -163,7 +175,11 @@ def send_statistics(columns: Any, *, min_count: int = 0) -> None:
 
 
 def skip(reason: str) -> Receipt:
-    """Decline the current task, with a reason. The job continues without this site until the next round."""
+    """Decline the current task, with a reason. The job continues without this site until the next round.
+
+    reason: a sentence for the job's history. It leaves the site, so it must not quote data.
+    Raises LocalProtocolError if no task was received.
+    """
     return _current().skip(reason)
 
 
@@ -178,10 +194,16 @@ def log(
 ) -> None:
     """Record a scalar on the server, for the report. Only rank 0 sends it.
 
-    key: name of the scalar. value: a single number, any float. It belongs to the current round; after
-    `send`, to the round of that result. Never blocks: a value waits in memory until the server has it on
-    disk, and is recorded once. It is dropped once this process has left the job, since a thread or an exit
-    handler may log later. Raises TypeError or ValueError for invalid arguments, on every rank.
+    The value belongs to the current round; after `send`, to the round of that result. Never blocks: a value waits in
+    memory until the server has it on disk, and is recorded once. It is dropped once this process has left the job,
+    since a thread or an exit handler may log later.
+
+    key: name of the scalar. value: a single number, any float.
+    step, global_step: two names for the script's own count of steps, an integer from 0.
+    data_type: accepted for scripts written for NVFLARE, and ignored.
+    Raises TypeError or ValueError for invalid arguments, on every rank.
+
+        fedjob.log("loss", loss.item(), step=step)
     """
     if unknown:
         raise TypeError(f"fedjob.log() has no option {', '.join(unknown)}; expected data_type, global_step or step")
@@ -221,7 +243,10 @@ def get_site_name() -> str:
 
 
 def get_config() -> dict[str, Any]:
-    """Return the job as this site sees it: job {name, uid}, site, sites (sorted), workflow (as in the job file)."""
+    """Return the job as this site sees it.
+
+    The keys are "job" (with "name" and "uid"), "site", "sites" (all names, sorted) and "workflow" (as in the job file).
+    """
     return _current().get_config()
 
 

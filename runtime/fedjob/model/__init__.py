@@ -14,7 +14,7 @@ from .cut import Cut
 
 
 class ParamsType(enum.StrEnum):
-    """Content of `FLModel.params`."""
+    """Content of `FLModel.params`: weights, or new weights minus received weights."""
 
     FULL = "FULL"  # weights
     DIFF = "DIFF"  # new weights minus received weights
@@ -35,17 +35,18 @@ class MetaKey:
 class FLModel:
     """A model exchanged between the server and a training script.
 
+    params_type: "FULL", the default, if params are weights; "DIFF" if they are new weights minus received ones.
     params: a dict or list of tensors (torch, numpy or Python number; may be nested), or None.
     optimizer_params: an optimizer's `state_dict()` or a similar tree; averaged like params.
     metrics: name -> number, or an array or tensor with one element. If sent with params, they evaluate the
-    *received* model.
+    model that was received.
     start_round, current_round: counted from 0. total_rounds: number of rounds of the job.
     meta: JSON-compatible values; `num_examples` is the weight of the update in the mean.
     keep: tensors that stay at this site, in the same forms as params. A received model has those that were sent
     with the site's last result that counted. With several processes at a site, those of rank 0.
-    correction, personal: of a received model: what the workflow adds to the gradients of the update, and to those of
-    a personal model.
-    cut: of a received model in split learning: the way to the other half of the network.
+    correction, personal: of a received model, each a `Correction`: what the workflow adds to the gradients of the
+    update, and to those of a personal model.
+    cut: of a received model in split learning, a `Cut`: the way to the other half of the network.
     Raises ValueError for a params_type without params, or a negative round.
     """
 

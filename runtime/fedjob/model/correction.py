@@ -31,7 +31,9 @@ class LocalRule:
 
 @dataclass(eq=False)
 class Correction:
-    """The term of one round. A script calls `attach` once, or `apply` in each step.
+    """The term that a workflow such as FedProx or SCAFFOLD adds to the gradients in one round.
+
+    A script calls `attach` once, or `apply` in each step.
 
     rule: None if the workflow asks for nothing. names: of the exchanged tensors; others get no term. anchor: w_t, if
     mu is above 0. shift: empty if it is zero. state_lost: the shift lacks the state that the site should have.

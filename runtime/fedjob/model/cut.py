@@ -26,7 +26,7 @@ class Others(Protocol):
 
 
 class Batch:
-    """A call of a bottom, at the top. site: the bottom. value: what it has sent last. open: it awaits a reply."""
+    """A call of a bottom, at the top. site: the bottom. value: what it has sent last."""
 
     def __init__(self, others: Others, site: str, value: Any) -> None:
         self._others, self.site, self.value, self.open = others, site, value, True
@@ -47,7 +47,7 @@ class Batch:
 
 
 class Cut:
-    """`FLModel.cut` of a received model. interleaved: whether the bottoms take turns after each batch.
+    """`FLModel.cut`: the way to the other half in split learning. interleaved: whether the bottoms take turns after each batch.
 
     Its calls raise RoundRestarted once another site has failed. `with cut:` catches that, so that the script goes on
     to its next task.

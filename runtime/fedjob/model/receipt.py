@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True)
 class Receipt:
-    """The server's decision on a result.
+    """The server's decision on a result. A receipt is true if the result was accepted.
 
     reason: "", or why the result was refused, e.g. PastRound, NotFinite.
     message: details; for an accepted result, what the server left out of it.

@@ -79,7 +79,10 @@ def mean(answers: Iterable[Message], part: str, *, by: Callable[[Message], float
 
     The form with differences is exact, in every dtype, if all x_k are equal or there is only one; the signs
     keep a -0.0.
-    answers: at least one; their parts have the same layout. by: a result's weight, > 0.
+    answers: at least one; their parts have the same layout. part: its name, such as "params".
+    by: a result's weight, > 0; `examples` or `uniform`.
+
+        model = mean(updates, "params")
     """
     ordered = sorted(answers, key=lambda a: a.sender)
     if not ordered:
@@ -152,9 +155,14 @@ def combine(
 ) -> Tree:
     """Apply `function` element-wise to flat float64 blocks of trees with equal names and shapes.
 
-    The function has seen each element once, in order, when this returns. with_name: its first argument is the tensor's
-    name. Integers do not pass through it: they come from the first tree that is made from a site's result of this round,
-    or else from the first tree.
+    The function has seen each element once, in order, when this returns. Integers do not pass through it: they come from
+    the first tree that is made from a site's result of this round, or else from the first tree.
+
+    function: takes one block of each tree, and returns the block of the result.
+    layout: of the result; default: that of the first tree. with_name: the function first gets the tensor's name.
+    Raises ValueError if the trees differ in names or shapes.
+
+        halfway = combine(lambda old, new: (old + new) / 2, model, mean(updates, "params"))
     """
     layout = layout or trees[0].layout
     for number, tree in enumerate(trees, 1):

@@ -1,8 +1,9 @@
 """The network as a workflow sees it: messages between the server and the sites of a job.
 
-`Peers` hides retries, lost sites, stragglers, deadlines, the journal and transfers. The server has it as
-`rounds.coordinator.Coordinator`, a site as `client.site_peers.SitePeers`; `fedjob.testing` runs both in one
-thread. One conformance suite holds for the wire and for memory.
+`Peers` hides retries, lost sites, stragglers, deadlines, the journal and transfers. A workflow's `server` gets
+it as `ServerPeers`, and its `client` and handlers as `SitePeers`.
+
+    updates = peers.ask_all(peers.clients, Train(round=t, params=state.model)).all()
 """
 
 from __future__ import annotations
@@ -27,6 +28,7 @@ Close = Literal["Deadline", "Quorum"]
 class Message:
     """A task, its result, or a note.
 
+    kind: name of its `TaskKind`. round: counted from 0. meta: JSON values.
     parts: name -> tensors that travel with it; they are in files, and read when touched. sender: name of the
     site, or "server". num_examples: weight in a mean, > 0. metrics: of the received model. held: tensors
     that stay at sites; the message only names them.
@@ -147,14 +149,16 @@ class Peers(Protocol):
     def ask_all(self, to: Sequence[str], task: Message, *, quorum: int = 1, close: Close = "Deadline") -> Answers:
         """Return the results of several sites, as they arrive until the task closes.
 
+        to: names of the sites. task: the same for each.
         quorum: fewest results; 0: any number, without required sites. close: "Deadline" waits for all sites
         until the round's deadline; "Quorum" closes the round with the quorum-th result.
+        Raises JobFailed (QuorumNotMet) from the iteration if too few results can arrive.
         """
 
     def send(self, to: str | Sequence[str], note: Message) -> None:
-        """Send a note, which has no result, to one or several sites. Returns once the server has it on disk.
+        """Send a note, which has no result, to one or several sites.
 
-        Each process of a receiver gets it once, until the round is over.
+        Each process of a receiver gets it once, until the round is over. Returns once the server has it on disk.
         """
 
 
@@ -186,7 +190,10 @@ class ServerPeers(Peers, Protocol):
         """Say what the history, the status and the report show of the open round."""
 
     def warn(self, reason: str, message: str) -> None:
-        """Show a warning in the terminal, the status and the report, once however often it is given. reason: CamelCase."""
+        """Show a warning in the terminal, the status and the report, once however often it is given.
+
+        reason: one CamelCase word. message: a sentence.
+        """
 
     def missing(self) -> Sequence[Missing]:
         """Return the sites without a result for the last task, which has closed, and why."""
@@ -233,7 +240,8 @@ class SitePeers(Peers, Protocol):
     def serve(self, kind: str, handler: Handler) -> None:
         """Carry out the tasks of a kind, one after the other, beside the training script.
 
-        An exception of the handler declines the task.
+        handler: takes the task and a `SitePeers` that sends on its behalf, and returns the result as a `Message`. Its
+        exception declines the task.
         """
 
 
