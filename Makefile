@@ -6,7 +6,7 @@ PIPENV := $(if $(WHEELS),PIP_FIND_LINKS="$(abspath $(WHEELS)) $$PIP_FIND_LINKS" 
 unexport PYTHONDONTWRITEBYTECODE  # tests start thousands of processes; each would compile every module
 
 .DEFAULT_GOAL := help
-.PHONY: help demo cluster-demo cluster-demo-down test test-gpu integration trainers nightly e2e docs wheel images release cluster-up cluster-down bench chaos fuzz mutants lint surface lock clean
+.PHONY: help demo cluster-demo cluster-demo-down test test-gpu integration trainers nightly e2e docs wheel images release cluster-up cluster-down bench chaos fuzz mutants lint surface references lock clean
 
 help:  ## show this help
 	@grep -hE '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 19
@@ -92,6 +92,9 @@ lint: $(VENV)/.installed  ## run linters and type checks
 
 surface: $(VENV)/.installed  ## add today's public names, flags and fields to the snapshot that may only grow
 	PYTHONPATH=tests $(PY) -m harness.surface.current
+
+references: $(VENV)/.installed  ## write the API and CLI references from the docstrings and the help
+	PYTHONPATH=tests $(PY) -m harness.reference
 
 lock: $(VENV)/.installed  ## pin all dependencies; after a change of pyproject.toml: make lock PART=hashes
 	$(PIPENV) hack/lock $(VENV)/bin $(PART)

@@ -41,7 +41,7 @@ def _command(path: str, command: Any) -> Iterator[Entry]:
         position += positional
         spellings = [f"argument {position}"] if positional else [*parameter.opts, *parameter.secondary_opts]
         required += spellings[:1] * parameter.required
-        facts = {"switch": bool(getattr(parameter, "is_flag", False)), "enum": _choices(parameter)}
+        facts = {"switch": bool(getattr(parameter, "is_flag", False)), "enum": choices(parameter)}
         if isinstance(parameter.default, str | int | float):
             facts["default"] = parameter.default
         yield from ((f"{path} {each}", {k: v for k, v in facts.items() if v != []}) for each in spellings)
@@ -50,7 +50,7 @@ def _command(path: str, command: Any) -> Iterator[Entry]:
         yield from _command(f"{path} {name}", child)
 
 
-def _choices(parameter: Any) -> list[str]:
+def choices(parameter: Any) -> list[str]:
     if not hasattr(parameter, "type_descriptor"):  # typer before it had a parser of its own
         return list(getattr(parameter.type, "choices", ()))
     kind = parameter.type_descriptor.annotation

@@ -1,0 +1,12 @@
+"""The references that are generated from docstrings and from the command's help: `make references` writes them.
+
+They are checked in as plain Markdown, so that they can be read and searched in a clone and on a Git forge too.
+"""
+
+from functools import partial
+
+from ..sources import ROOT
+from . import api, cli
+
+FOLDER = ROOT / "docs/reference"
+PAGES = {"cli.md": cli.page, **{name: partial(api.page, name) for name in api.INTRODUCTIONS}}

@@ -1,0 +1,79 @@
+"""docs/reference/cli.md, from the commands as Typer has parsed them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+import typer
+
+from ..surface.programs import choices
+from .docstrings import cell, markdown, summary
+
+_INTRODUCTION = """\
+# Command-line (CLI) reference
+
+<!-- Generated from the commands' help by `make references`. -->
+
+Every command of `fedjob`, with its arguments and options. `fedjob COMMAND --help` prints the same, and
+`fedjob --version` the version. `kubectl fedjob` is the same program.
+
+[Exit codes](exit-codes.md) and [environment variables](environment.md) have pages of their own.
+"""
+
+
+def page() -> str:
+    """Return the page: a table of the commands, then a section for each."""
+    from fedjob.cli.commands import app
+
+    commands = dict(leaves("fedjob", typer.main.get_command(app)))
+    rows = (f"| [`{path}`](#{path.replace(' ', '-')}) | {summary(each.help)} |" for path, each in commands.items())
+    table = "\n".join(["| Command | What it does |", "|---|---|", *rows])
+    return "\n".join([_INTRODUCTION, table, *(_section(*each) for each in commands.items())]) + "\n"
+
+
+def leaves(path: str, command: Any) -> Iterator[tuple[str, Any]]:
+    """Yield the commands that are not groups of others."""
+    for name, child in getattr(command, "commands", {}).items():
+        if not child.hidden:
+            yield from leaves(f"{path} {name}", child)
+    if not hasattr(command, "commands"):
+        yield path, command
+
+
+def _section(path: str, command: Any) -> str:
+    parameters = [each for each in command.params if not each.hidden]
+    arguments = [each for each in parameters if each.param_type_name == "argument"]
+    usage = [path, *(_value(each) if each.required else f"[{_value(each)}]" for each in arguments)]
+    usage += ["[OPTIONS]"] * (len(parameters) > len(arguments))
+    rows = [f"| {_spellings(each)} | {_meaning(each)} |" for each in (*arguments, *parameters)]
+    table = "\n".join(["| Argument or option | Meaning |", "|---|---|", *dict.fromkeys(rows)]) if rows else ""
+    blocks = (f"\n## `{path}`", f"```text\n{' '.join(usage)}\n```", markdown(command.help), table)
+    return "\n\n".join(filter(None, blocks))
+
+
+def _value(parameter: Any) -> str:
+    """Return the placeholder of a value."""
+    longest = max(parameter.opts, key=len)
+    name = (parameter.metavar or longest.rpartition("-")[2].upper()).removesuffix("...")
+    return name + "..." * (parameter.nargs == -1)
+
+
+def _spellings(parameter: Any) -> str:
+    if parameter.param_type_name == "argument":
+        return f"`{_value(parameter)}`"
+    flags = sorted([*parameter.opts, *parameter.secondary_opts], key=lambda flag: flag.startswith("--"))
+    if not parameter.is_flag:
+        flags[-1] += f" {_value(parameter)}"
+    return ", ".join(f"`{flag}`" for flag in flags).replace("|", "\\|")
+
+
+def _meaning(parameter: Any) -> str:
+    sentences = [parameter.help or ""]
+    if values := choices(parameter):
+        sentences.append(f"One of `{'`, `'.join(values)}`.")
+    if parameter.required and parameter.param_type_name == "option":
+        sentences.append("Required.")
+    elif parameter.default and parameter.show_default and not getattr(parameter, "is_flag", False):
+        sentences.append(f"Default: `{parameter.default}`.")
+    return cell(" ".join(sentences))
