@@ -228,6 +228,7 @@ def run(
     job: str | os.PathLike[str] | Mapping[str, Any],
     *,
     rounds: int | None = None,
+    sites: int | None = None,
     set: Mapping[str, Any] | None = None,  # noqa: A002 - as the option --set
     data: Mapping[str, str | os.PathLike[str]] | None = None,
     runs: str | os.PathLike[str] = "runs",
@@ -239,6 +240,7 @@ def run(
 
     job: path of the job file, or its content as a dict; the files of the current folder then belong to the job.
     rounds: number of rounds, if not the job's. set: other fields to change, such as {"trainer.env.LR": 0.05}.
+    sites: simulate so many sites instead of the listed ones, as `fedjob run --sites` does.
     data: the path of each data set that `sites[].data` names. runs: the folder that holds all run folders.
     resume: continue the job's last run. in_place: run all scripts in the job's folder, instead of a copy for each site.
     policy: the file of all sites' policy, or files by site.
@@ -257,4 +259,6 @@ def run(
     policies = [f"{site}={path}" for site, path in policy.items()] if isinstance(policy, Mapping) else [policy]
     options = [os.fspath(each) for each in policies if each is not None]
     overrides = notebook.overrides_of(changed)
-    return notebook.run(job, overrides, data or {}, runs, resume=resume, in_place=in_place, policies=options)
+    return notebook.run(
+        job, overrides, data or {}, runs, resume=resume, in_place=in_place, policies=options, sites=sites
+    )

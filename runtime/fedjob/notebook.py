@@ -84,17 +84,18 @@ def run(
     resume: bool,
     in_place: bool = False,
     policies: Sequence[str] = (),
+    sites: int | None = None,
 ) -> CompleteRun:
     """Run a job and show its progress. Arguments and errors are those of `fedjob.run`."""
     if isinstance(job, Mapping):
-        parsed, source = validate(dict(job), overrides=overrides), Path.cwd()
+        parsed, source = validate(dict(job), overrides=overrides, sites=sites), Path.cwd()
     else:
-        parsed, source = load(job, overrides), Path(job).resolve().parent
+        parsed, source = load(job, overrides, sites), Path(job).resolve().parent
     admitting = for_run(policies, parsed)
     with processes.usable(f"runs {runs}"):
         shown = (run_folder.latest if resume else run_folder.claim)(Path(runs).expanduser(), parsed.metadata.name)
         folder, paths = shown.resolve(), {name: Path(path).expanduser() for name, path in data.items()}
-    this = processes.Run(parsed, folder, source, paths, in_place=in_place, policies=admitting)
+    this = processes.Run(parsed, folder, source, paths, in_place=in_place, policies=admitting, pooled=sites is not None)
     screen = console()
     if screen.is_jupyter:  # it has no cursor to move, and rich's live view there needs ipywidgets
         screen = console(force_jupyter=False, force_terminal=False)

@@ -65,6 +65,10 @@ _ENDINGS = (signal.SIGTERM, signal.SIGHUP)
 def run(
     job: JobFile,
     overrides: Overrides = None,
+    sites: Annotated[
+        int | None,
+        typer.Option(metavar="N", help="Simulate N sites, up to 256, which share memory and take turns on the cores."),
+    ] = None,
     runs: Runs = str(_RUNS),
     resume: Annotated[bool, typer.Option("--resume", help="Resume the job's last run from where it stopped.")] = False,
     data: Annotated[
@@ -93,6 +97,8 @@ def run(
 
     A shorter run, with another learning rate: `fedjob run job.yaml --set workflow.rounds=3 --set trainer.env.LR=0.05`
 
+    A hundred sites instead of the listed ones: `fedjob run job.yaml --sites 100`
+
     Resume after Ctrl-C or a crash: `fedjob run examples/mnist/job.yaml --resume`
     """
     from ..local import processes, run_folder
@@ -101,13 +107,14 @@ def run(
     _heed_endings()
     if not runs:
         _refuse("--runs '': not a folder; for the current folder, use --runs .")
-    parsed = _load(job, overrides or [])
+    parsed = _load(job, overrides or [], sites)
     where = _data(data or [], parsed)
     try:
         policies = policy_commands.for_run(policy or [], parsed)
         with processes.usable(f"--runs {runs}"):
             folder = (run_folder.latest if resume else run_folder.claim)(_expanded(Path(runs)), parsed.metadata.name)
             this = processes.Run(parsed, folder.resolve(), job.resolve().parent, where, metrics, in_place, policies)
+            this.pooled = sites is not None
     except (FedJobError, JobFileError) as e:
         _refuse(str(e))
     _note_unused(parsed)
@@ -254,9 +261,9 @@ def _root(
     pass
 
 
-def _load(path: Path, overrides: Sequence[str] = ()) -> FederatedJob:
+def _load(path: Path, overrides: Sequence[str] = (), sites: int | None = None) -> FederatedJob:
     try:
-        return load(path, [parse_override(text) for text in overrides])
+        return load(path, [parse_override(text) for text in overrides], sites)
     except JobFileError as e:
         _refuse(str(e))
 

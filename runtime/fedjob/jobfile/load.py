@@ -14,14 +14,15 @@ from fedjob.jobfile.errors import JobFileError, Problem, Spot
 from fedjob.jobfile.overrides import Override, overridden
 from fedjob.jobfile.parse import AMBIGUOUS, FLOAT, MAX_FILE_BYTES, READERS
 from fedjob.jobfile.schema import FieldPath
+from fedjob.jobfile.site_count import with_sites
 
 
-def load(path: str | os.PathLike[str], overrides: Sequence[Override] = ()) -> FederatedJob:
-    """Return the job in a YAML, JSON or TOML file, by its suffix. overrides: fields to change.
+def load(path: str | os.PathLike[str], overrides: Sequence[Override] = (), sites: int | None = None) -> FederatedJob:
+    """Return the job in a YAML, JSON or TOML file, by its suffix. overrides, sites: as for `validate`.
 
     Raises JobFileError for every problem with the file, with one line for each.
     """
-    return loads(text_of(path), os.fspath(path), overrides)
+    return loads(text_of(path), os.fspath(path), overrides, sites)
 
 
 def text_of(path: str | os.PathLike[str]) -> str:
@@ -32,7 +33,9 @@ def text_of(path: str | os.PathLike[str]) -> str:
     return _decoded(_read(source), source)
 
 
-def loads(text: str, source: str = "job.yaml", overrides: Sequence[Override] = ()) -> FederatedJob:
+def loads(
+    text: str, source: str = "job.yaml", overrides: Sequence[Override] = (), sites: int | None = None
+) -> FederatedJob:
     """Return the job in `text`. source: file name for messages; its suffix sets the format. Raises JobFileError."""
     reader = READERS.get(Path(source).suffix.lower())
     if reader is None:
@@ -42,7 +45,7 @@ def loads(text: str, source: str = "job.yaml", overrides: Sequence[Override] = (
     document, spots = reader(text, source)
     if document in (None, {}):
         raise JobFileError(source, [Problem("empty, expected a FederatedJob")])
-    return validate(document, source, spots, overrides)
+    return validate(document, source, spots, overrides, sites)
 
 
 def validate(
@@ -50,15 +53,19 @@ def validate(
     source: str = "job",
     spots: Mapping[FieldPath, Spot] | None = None,
     overrides: Sequence[Override] = (),
+    sites: int | None = None,
 ) -> FederatedJob:
     """Return the job in a document of plain mappings, lists and scalars, with camelCase names. Raises JobFileError.
 
-    spots: positions of the values in `source`, for messages. overrides: fields to change.
+    spots: positions of the values in `source`, for messages. overrides: fields to change. sites: number of sites to
+    put in the place of the listed ones.
     """
     document, spots = overridden(document, spots or {}, overrides)
     if not isinstance(document, dict):
         message = f"got {errors.shown(document)}, expected a mapping with the fields apiVersion, kind, metadata, spec"
         raise JobFileError(source, [Problem(message)])
+    if sites is not None:
+        document, spots = with_sites(document, spots, sites)
     try:
         return FederatedJob.model_validate(document, by_alias=True, by_name=False)
     except ValidationError as error:

@@ -96,6 +96,7 @@ class Run:
     watched: bool = False  # whether the processes serve metrics at the addresses in TARGETS_FILE
     in_place: bool = False  # whether scripts run in the job file's folder, and not each in a copy
     policies: Mapping[str, PolicyFile] = field(default_factory=dict)  # by site
+    pooled: bool = False  # whether the sites share memory and take turns, as with --sites
     quorum_of_one: bool = False  # whether the run began when the default quorum was 1
     uid: str = ""
     attempt: int = 1

@@ -206,6 +206,9 @@ def _broken_file_rules(files: dict[str, str]) -> Iterator[Broken]:
             yield Broken(("files", name), name, f"a path outside {taken[0]}, which is a file")
 
 
+MAX_SITES = 256
+
+
 class Site(Part):
     """A participating site: an organization that trains on its own data."""
 
@@ -612,7 +615,7 @@ class JobSpec(Part):
     workflow: AnyWorkflow = Field(description="Algorithm of the job, and when a round counts.")
     trainer: Trainer = Field(description="The training script and its environment at every site.")
     sites: tuple[Site, ...] = Field(
-        strict=False, min_length=1, max_length=256, description="Participating sites, each name once."
+        strict=False, min_length=1, max_length=MAX_SITES, description="Participating sites, each name once."
     )
     model: ModelSpec = Field(default_factory=ModelSpec, description="The model that the sites train together.")
     server: Server = Field(default_factory=Server, description="The process that runs the job's workflow.")
