@@ -23,19 +23,18 @@ def split(digits, sites, seed, alpha):
     """Return the rows of the test images and a list with the rows of each site. Together they cover all rows once.
 
     The shares of each digit are drawn from a Dirichlet distribution: a small alpha gives most of a digit to
-    one site, a large one splits it evenly. The draw is repeated until every site has at least a tenth of an
-    even share.
+    one site, a large one splits it evenly. A site with less than a tenth of an even share gets the rest from
+    the largest one.
     """
     rng = np.random.default_rng(seed)
     test, train = np.split(rng.permutation(len(digits)), [TEST_IMAGES])
-    fewest = len(train) // (10 * sites)
-    parts = []
-    while not parts or min(map(len, parts)) < fewest:
-        dealt = [[] for _ in range(sites)]
-        for digit in range(10):
-            rows = train[digits[train] == digit]
-            cuts = np.cumsum(rng.dirichlet(np.full(sites, alpha)))[:-1] * len(rows)
-            for site, share in enumerate(np.split(rows, cuts.astype(int))):
-                dealt[site].append(share)
-        parts = [np.concatenate(shares) for shares in dealt]
-    return test, parts
+    parts = [[] for _ in range(sites)]
+    for digit in range(10):
+        rows = train[digits[train] == digit]
+        cuts = np.cumsum(rng.dirichlet(np.full(sites, alpha)))[:-1] * len(rows)
+        for part, share in zip(parts, np.split(rows, cuts.astype(int)), strict=True):
+            part.extend(share)
+    for part in parts:
+        while len(part) < len(train) // (10 * sites):
+            part.append(max(parts, key=len).pop())
+    return test, [np.array(part) for part in parts]

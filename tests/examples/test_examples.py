@@ -41,7 +41,7 @@ def test_mnist_has_five_hundred_images_of_each_digit(mnist):
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-@pytest.mark.parametrize("sites", [1, 3, 50])
+@pytest.mark.parametrize("sites", [1, 3, 256])
 def test_every_mnist_image_is_at_one_site_or_in_the_test_set(mnist, seed, sites):
     data, _, _, digits = mnist
     test, parts = data.split(digits, sites, seed, alpha=0.3)
