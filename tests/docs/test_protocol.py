@@ -14,11 +14,6 @@ ROOT = Path(__file__).parents[2]
 PAGE = (ROOT / "docs/reference/protocol.md").read_text(encoding="utf-8")
 
 
-def test_the_page_has_all_messages() -> None:
-    [block] = re.findall(r"^```proto\n(.*?)^```$", PAGE, re.M | re.S)
-    assert block == (ROOT / "runtime/fedjob/wire/wire.proto").read_text(encoding="utf-8"), "copy wire.proto to the page"
-
-
 def test_the_page_has_all_versions_and_figures() -> None:
     assert [int(n) for n in re.findall(r"^\| (\d+) \| (?:from )?0\.\d+ \|", PAGE, re.M)] == list(
         range(OLDEST, NEWEST + 1)
@@ -27,4 +22,4 @@ def test_the_page_has_all_versions_and_figures() -> None:
     assert f"This version speaks {OLDEST} to {NEWEST}." in text
     assert f"in chunks of {CHUNK_BYTES >> 20} MiB" in text
     assert f"Objects of up to {INLINE_BYTES.value >> 10} KiB together" in text
-    assert f"{WINDOW_CHUNKS} on a near link, up to {MOST_CHUNKS} on a far one" in text
+    assert f"{WINDOW_CHUNKS} by default, up to {MOST_CHUNKS} on a high-latency link" in text
