@@ -1,29 +1,23 @@
-"""report.html: the report of a run on one self-contained page.
+"""report.html: the report of a run on one self-contained page."""
 
-The page includes plotly's script, and a Content-Security-Policy that forbids the browser to load anything. Text from
-users (sites, metrics, messages) is escaped by jinja in the page and by `charts` in the figures, and sanitized by `text`
-in both.
-"""
-
-import os
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
 from fedjob.api.limits import REPORT_NAMES
 from fedjob.report import plots
+from fedjob.report.layout import Section, fill, in_rows, write
 from fedjob.report.matrix import matrix_charts
-from fedjob.report.plots import Chart
 from fedjob.report.privacy_plots import epsilon_charts
 from fedjob.report.statistics import statistics_charts
 from fedjob.report.summary import Outcome, SiteOutcome, read_outcome
+from fedjob.report.time_plots import saving_charts, time_charts, traffic_charts
 from fedjob.report.workflow_plots import workflow_charts
 from fedjob.telemetry import privacy
 from fedjob.telemetry.records import HISTORY_FILE, METRICS_FILE, RoundRecord
-from fedjob.text.formatting import bytes_text, count_text, metric_text, plural, round_text, seconds_text, share_text
-from fedjob.text.sanitize import lines
+from fedjob.text.formatting import bytes_text, metric_text, plural, round_text, seconds_text
 
 REPORT_FILE = "report.html"
 
@@ -44,52 +38,18 @@ class Tile:
     remark: str = ""
 
 
-@dataclass(frozen=True)
-class Section:
-    """A heading with its charts. travel: whether the table of traffic follows."""
-
-    title: str
-    note: str
-    charts: tuple[Chart, ...]
-    travel: bool = False
-
-
-def build(run_folder: Path) -> Path:
-    """Write `report.html` to a run folder, complete or not, and return its path.
+def build(run_folder: Path, target: Path | None = None) -> Path:
+    """Write the report of a run, complete or not, and return its path. target: default: `report.html` in the folder.
 
     Replaces the file atomically. Raises OSError, and ValueError, naming the file, if a file of the run is corrupt.
     """
-    page = render(read_outcome(run_folder), _job_file(run_folder))
-    target = run_folder / REPORT_FILE
-    temporary = target.with_name(f".{target.name}.{os.getpid()}.tmp")
-    temporary.write_text(page, encoding="utf-8")
-    temporary.replace(target)
-    return target
+    return write(target or run_folder / REPORT_FILE, render(read_outcome(run_folder), _job_file(run_folder)))
 
 
 def render(outcome: Outcome, job_file: str = "") -> str:
     """Return the page's HTML. job_file: text of the job file, shown at the end."""
-    # Imported here, as they take half a second and `fedjob run` imports this module when it starts.
-    from jinja2 import Environment, PackageLoader, StrictUndefined
-    from plotly.offline import get_plotlyjs
-
-    environment = Environment(
-        loader=PackageLoader("fedjob.report", "."),
-        autoescape=True,
-        finalize=_harmless,
-        undefined=StrictUndefined,
-        trim_blocks=True,
-        lstrip_blocks=True,
-    )
-    environment.filters |= {
-        "bytes": bytes_text,
-        "seconds": seconds_text,
-        "metric": metric_text,
-        "count": count_text,
-        "plural": plural,
-        "share": share_text,
-    }
-    return environment.get_template("report.html.j2").render(
+    return fill(
+        "report.html.j2",
         outcome=outcome,
         status=outcome.status,
         tiles=_tiles(outcome),
@@ -105,13 +65,7 @@ def render(outcome: Outcome, job_file: str = "") -> str:
         missed=_missed_text,
         privacy=privacy.notes(outcome.status.privacy) + privacy.spent(outcome.status.privacy),
         job_file=job_file,
-        plotly=get_plotlyjs(),
     )
-
-
-def _harmless(value: object) -> object:
-    """Sanitize text that the template prints; leave markup as it is."""
-    return lines(value) if type(value) is str else value
 
 
 def _job_file(run_folder: Path) -> str:
@@ -154,14 +108,14 @@ def _sections(outcome: Outcome) -> list[Section]:
     scored = "Each point scores the global model at the start of its round"
     scored += "; the last one scores the final model." if outcome.evaluation else "."
     sections = [
-        Section("Cross-site evaluation", "", _rows(matrix_charts(outcome.matrix))),
-        Section("Statistics", "", _rows(list(statistics_charts(outcome.statistics)))),
-        Section("Scores", scored + _left_out(outcome.metric_names, HISTORY_FILE), _rows(plots.score_charts(outcome))),
-        Section("Logged values", _left_out(outcome.logged_keys, METRICS_FILE), _rows(plots.logged_charts(outcome))),
-        Section("Privacy", "", _rows(epsilon_charts(outcome))),
-        Section("Workflow", "", _rows(workflow_charts(outcome))),
-        Section("Time and traffic", "", _rows([*plots.time_charts(outcome), *plots.traffic_charts(outcome)])),
-        Section("Saved traffic", _TRAVEL_NOTE, tuple(plots.saving_charts(outcome)), travel=True),
+        Section("Cross-site evaluation", "", in_rows(matrix_charts(outcome.matrix))),
+        Section("Statistics", "", in_rows(list(statistics_charts(outcome.statistics)))),
+        Section("Scores", scored + _left_out(outcome.metric_names, HISTORY_FILE), in_rows(plots.score_charts(outcome))),
+        Section("Logged values", _left_out(outcome.logged_keys, METRICS_FILE), in_rows(plots.logged_charts(outcome))),
+        Section("Privacy", "", in_rows(epsilon_charts(outcome))),
+        Section("Workflow", "", in_rows(workflow_charts(outcome))),
+        Section("Time and traffic", "", in_rows([*time_charts(outcome), *traffic_charts(outcome)])),
+        Section("Saved traffic", _TRAVEL_NOTE, tuple(saving_charts(outcome)), travel=True),
     ]
     return [section for section in sections if section.charts]
 
@@ -170,14 +124,6 @@ def _left_out(names: Sequence[str], file: str) -> str:
     """Return the note on names that have no chart."""
     more = len(names) - REPORT_NAMES.value
     return f" {plural(more, 'more name')} from fewer sites: see {file}." if more > 0 else ""
-
-
-def _rows(drawn: Sequence[Chart]) -> tuple[Chart, ...]:
-    """Order charts in rows of two, then the wide ones. One that would leave half a row empty becomes wide."""
-    beside = [each for each in drawn if not each.wide]
-    if len(beside) % 2:
-        beside[-1] = replace(beside[-1], wide=True)
-    return (*beside, *(each for each in drawn if each.wide))
 
 
 def _round_row(outcome: Outcome, record: RoundRecord) -> dict[str, Any]:

@@ -14,15 +14,13 @@ from typing import Any
 
 from fedjob.api.limits import REPORT_NAMES
 from fedjob.report.summary import Outcome
-from fedjob.telemetry.records import LoggedValue, SiteRound
-from fedjob.text.formatting import binary_unit, bytes_text, names_text, plural, seconds_text
+from fedjob.telemetry.records import LoggedValue
+from fedjob.text.formatting import names_text, plural
 from fedjob.text.sanitize import one_line
 
 _COLOURED_SITES = 7  # more colours cannot be told apart; above this, sites are thin grey lines named on hover
 _MARKED_POINTS = 40  # above this, markers would hide the line
 _POINTS_PER_CHART = 12_000  # of logged values, so that the page stays fast
-_SLOWEST = 8  # sites in a bar chart, which is then as tall as its neighbour; the heatmap has all sites
-_TALL_ROWS = 16
 # plotly's name of a marker, and the character for it in the legend
 _MARKERS = (
     ("circle", "●"),
@@ -33,23 +31,22 @@ _MARKERS = (
     ("x", "✖"),
     ("star", "★"),
 )
-_PHASE_COLOURS = {"train": "--blue", "aggregate": "--orange", "checkpoint": "--green"}
-_TRANSFERS = (
-    ("download", "--sky", "seconds_down"),
-    ("train", "--blue", "seconds_train"),
-    ("upload", "--purple", "seconds_up"),
-)
 
 Trace = dict[str, Any]
 
 
 @dataclass(frozen=True)
 class Key:
-    """An entry of a chart's legend: a coloured character and its label."""
+    """An entry of a chart's legend: a coloured character and its label.
+
+    line: the `legendgroup` of the traces that it stands for, if it is drawn as a line. dash: its lengths, as in SVG.
+    """
 
     mark: str
     colour: str
     label: str
+    line: str = ""
+    dash: str = "none"
 
 
 @dataclass(frozen=True)
@@ -87,7 +84,7 @@ def _score_chart(outcome: Outcome, metric: str) -> Chart:
         data.append(_final_point(end, final))
         keys.insert(1, Key("◉", "--ink", "final model"))
     last = end if outcome.evaluation else max(end - 1, 1)
-    layout = {"xaxis": round_axis(last, outcome), "yaxis": _value_axis(data)}
+    layout = {"xaxis": round_axis(last, outcome), "yaxis": value_axis(data)}
     sent = [
         (name, site.metrics[metric])
         for _, each in points
@@ -112,7 +109,7 @@ def _gaps(sent: Sequence[tuple[str, float]]) -> str:
     return f"{number} of {plural(len(sent), 'value')} NaN or infinite: {names_text(whose)}"
 
 
-def _value_axis(data: Sequence[Trace]) -> dict[str, Any]:
+def value_axis(data: Sequence[Trace]) -> dict[str, Any]:
     """Return the axis of values, without tick labels if there are no values."""
     empty = all(y is None for trace in data for y in trace["y"])
     return {"automargin": True, **({"showticklabels": False, "range": [0, 1]} if empty else {})}
@@ -194,7 +191,7 @@ def logged_charts(outcome: Outcome) -> list[Chart]:
         if len(outcome.sites) > _COLOURED_SITES:
             data.append(_mean_line([value for value in outcome.logged if value.key == key]))
             keys.insert(0, Key("━", "--ink", "mean per round"))
-        layout = {"xaxis": round_axis(end, outcome), "yaxis": _value_axis(data)}
+        layout = {"xaxis": round_axis(end, outcome), "yaxis": value_axis(data)}
         note = _gaps(
             [(site, value.value) for (name, site), values in series.items() if name == key for value in values]
         )
@@ -244,185 +241,9 @@ def _thin(points: Sequence[tuple[float, LoggedValue]], most: int) -> list[tuple[
     return kept
 
 
-def time_charts(outcome: Outcome) -> list[Chart]:
-    """Return the charts of time: per round by phase, per site by activity, and per site and round."""
-    if not outcome.rounds:
-        return []
-    charts = [_round_times(outcome)]
-    if any(record.sites for record in outcome.rounds):
-        charts.append(_site_times(outcome))
-        if len(outcome.sites) > 1 and len(outcome.rounds) > 1:
-            charts.append(_time_map(outcome))
-    return charts
-
-
-def _round_times(outcome: Outcome) -> Chart:
-    rounds = outcome.rounds
-    spare = iter(("--purple", "--sky", "--vermillion", "--yellow"))
-    phases = {name: "" for record in rounds for name in record.phases}
-    colours = {name: _PHASE_COLOURS.get(name) or next(spare, "--faint") for name in phases}
-    data = [_bars(rounds, name, colour, [r.phases.get(name, 0.0) for r in rounds]) for name, colour in colours.items()]
-    rest = [max(record.seconds - sum(record.phases.values()), 0.0) for record in rounds]
-    if sum(rest) > 0.01 * sum(record.seconds for record in rounds):
-        colours["other"] = "--faint"
-        data.append(_bars(rounds, "other", "--faint", rest))
-    layout = {
-        "barmode": "stack",
-        "bargap": _gap(len(rounds)),
-        "xaxis": round_axis(rounds[-1].round + 1, bars=True),
-        "yaxis": {"title": {"text": "seconds"}},
-    }
-    keys = tuple(Key("■", colour, name) for name, colour in colours.items())
-    return Chart("Seconds per round", "", keys, {"data": data, "layout": layout})
-
-
-def _bars(rounds: Sequence[Any], name: str, colour: str, seconds: Sequence[float]) -> Trace:
-    return {
-        "type": "bar",
-        "name": escaped(name),
-        "x": [record.round + 1 for record in rounds],
-        "y": [plotted(value) for value in seconds],
-        "marker": {"color": colour},
-        "customdata": [seconds_text(value) for value in seconds],
-        "hovertemplate": "round %{x}, %{fullData.name}: %{customdata}<extra></extra>",
-    }
-
-
-def _site_times(outcome: Outcome) -> Chart:
-    """Return the chart of mean seconds per round for each site, slowest first."""
-    parts = {
-        site.name: [record.sites[site.name] for record in outcome.rounds if site.name in record.sites]
-        for site in outcome.sites
-    }
-    means = {
-        name: [fmean(getattr(part, attribute) for part in own) for _, _, attribute in _TRANSFERS]
-        for name, own in parts.items()
-        if own
-    }
-    slowest = sorted(means, key=lambda name: -sum(means[name]))[:_SLOWEST]
-    data = [
-        {
-            "type": "bar",
-            "orientation": "h",
-            "name": label,
-            "y": [escaped(name) for name in slowest],
-            "x": [plotted(means[name][at]) for name in slowest],
-            "marker": {"color": colour},
-            "customdata": [seconds_text(means[name][at]) for name in slowest],
-            "hovertemplate": "%{y}, %{fullData.name}: %{customdata}<extra></extra>",
-        }
-        for at, (label, colour, _) in enumerate(_TRANSFERS)
-    ]
-    layout = {
-        "barmode": "stack",
-        "xaxis": {"title": {"text": "seconds, mean per round"}},
-        "yaxis": {"type": "category", "autorange": "reversed", "automargin": True, "showgrid": False},
-        "bargap": _gap(len(slowest)),
-    }
-    note = f"The {_SLOWEST} slowest of {len(means)}, slowest first." if len(means) > len(slowest) else "Slowest first."
-    keys = tuple(Key("■", colour, label) for label, colour, _ in _TRANSFERS)
-    return Chart("Seconds per site", note, keys, {"data": data, "layout": layout})
-
-
-def _time_map(outcome: Outcome) -> Chart:
-    names = [site.name for site in outcome.sites]
-    cells = [[record.sites.get(name) for record in outcome.rounds] for name in names]
-    data = {
-        "type": "heatmap",
-        "x": [record.round + 1 for record in outcome.rounds],
-        "y": [escaped(name) for name in names],
-        "z": [[plotted(_seconds(cell)) if cell else None for cell in row] for row in cells],
-        "customdata": [[_breakdown(cell) if cell else "" for cell in row] for row in cells],
-        "hovertemplate": "%{y}, round %{x}<br>%{customdata}<extra></extra>",
-        "hoverongaps": False,
-        "colorscale": "Cividis",  # readable with colour vision deficiency
-        "xgap": 1,
-        "ygap": 1,
-        "colorbar": {"ticksuffix": " s", "thickness": 12, "outlinewidth": 0, "nticks": 5},
-    }
-    layout = {
-        "xaxis": round_axis(outcome.rounds[-1].round + 1, bars=True) | {"showgrid": False},
-        "yaxis": {"type": "category", "autorange": "reversed", "automargin": True, "showgrid": False},
-    }
-    height = 110 + len(names) * (26 if len(names) <= _TALL_ROWS else 13)
-    note = "Sum of download, train and upload. A gap is a round without the site's result."
-    return Chart("Seconds per site and round", note, (), {"data": [data], "layout": layout}, height=height, wide=True)
-
-
-def _gap(bars: int) -> float:
+def bar_gap(bars: int) -> float:
     """Return the share of the axis between bars, larger for few bars, which would else be too wide."""
     return {1: 0.8, 2: 0.65, 3: 0.5}.get(bars, 0.25)
-
-
-def _seconds(part: SiteRound) -> float:
-    return part.seconds_down + part.seconds_train + part.seconds_up
-
-
-def _breakdown(part: SiteRound) -> str:
-    return ", ".join(f"{label} {seconds_text(getattr(part, attribute))}" for label, _, attribute in _TRANSFERS)
-
-
-def traffic_charts(outcome: Outcome) -> list[Chart]:
-    """Return the chart of bytes per round, as the server counts them."""
-    rounds = outcome.rounds
-    if not any(record.bytes_in or record.bytes_out for record in rounds):
-        return []
-    unit, size = binary_unit(max(max(record.bytes_in, record.bytes_out) for record in rounds))
-    ways = (
-        ("from the sites", "--green", [record.bytes_in for record in rounds]),
-        ("to the sites", "--orange", [record.bytes_out for record in rounds]),
-    )
-    data = []
-    for label, colour, counts in ways:
-        bars = _bars(rounds, label, colour, [count / size for count in counts])
-        data.append(bars | {"customdata": [bytes_text(count) for count in counts]})
-    layout = {
-        "barmode": "group",
-        "bargap": _gap(len(rounds)),
-        "xaxis": round_axis(rounds[-1].round + 1, bars=True),
-        "yaxis": {"title": {"text": unit}},
-    }
-    keys = tuple(Key("■", colour, label) for label, colour, _ in ways)
-    return [Chart("Bytes per round", "", keys, {"data": data, "layout": layout})]
-
-
-def saving_charts(outcome: Outcome) -> list[Chart]:
-    """Return the chart of each site's traffic and of what `model.exchange` saved; none if it saved nothing."""
-    if outcome.travel.whole == outcome.travel.moved:
-        return []
-    sites = sorted((site for site in outcome.sites if site.travel.whole), key=lambda site: -site.travel.whole)
-    shown = sites[:_SLOWEST]
-    unit, size = binary_unit(max(site.travel.whole for site in shown))
-    stacks = (
-        ("transferred", "--green", [site.travel.moved for site in shown]),
-        ("saved by dtype", "--sky", [site.travel.dtype for site in shown]),
-        ("saved by partial exchange", "--faint", [site.travel.include for site in shown]),
-    )
-    used = [stack for stack in stacks if any(stack[2])]
-    data = [
-        {
-            "type": "bar",
-            "orientation": "h",
-            "name": label,
-            "y": [escaped(site.name) for site in shown],
-            "x": [plotted(count / size) for count in counts],
-            "marker": {"color": colour},
-            "customdata": [bytes_text(count) for count in counts],
-            "hovertemplate": "%{y}, %{fullData.name}: %{customdata}<extra></extra>",
-        }
-        for label, colour, counts in used
-    ]
-    layout = {
-        "barmode": "stack",
-        "xaxis": {"title": {"text": f"{unit}, both ways, whole run"}},
-        "yaxis": {"type": "category", "autorange": "reversed", "automargin": True, "showgrid": False},
-        "bargap": _gap(len(shown)),
-    }
-    note = "A full bar is the traffic of all tensors in their own dtypes."
-    note += f" The {_SLOWEST} largest of {len(sites)}." if len(sites) > len(shown) else ""
-    keys = tuple(Key("■", colour, label) for label, colour, _ in used)
-    height = 130 + 34 * len(shown)
-    return [Chart("Bytes per site", note, keys, {"data": data, "layout": layout}, height=height, wide=True)]
 
 
 def round_axis(last: int, outcome: Outcome | None = None, *, bars: bool = False) -> dict[str, Any]:

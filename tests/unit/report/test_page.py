@@ -19,6 +19,7 @@ from fedjob.cli.live import saving_text
 from fedjob.report import plots
 from fedjob.report.page import build, render
 from fedjob.report.summary import Travel, read_outcome
+from fedjob.report.time_plots import saving_charts
 from fedjob.telemetry.records import (
     HISTORY_FILE,
     METRICS_FILE,
@@ -431,7 +432,7 @@ def test_the_page_shows_the_traffic_with_and_without_each_setting(tmp_path: Path
     assert row is not None
     cells = re.findall(r">([^<]+)</td>", row.group(1))
     assert cells == ["25.0 MiB", "50.0 MiB", "142 MiB", "167 MiB", "15 %"]
-    (chart,) = plots.saving_charts(read_outcome(tmp_path / "run"))
+    (chart,) = saving_charts(read_outcome(tmp_path / "run"))
     assert [trace["name"] for trace in chart.figure["data"]] == [
         "transferred",
         "saved by dtype",
