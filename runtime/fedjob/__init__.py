@@ -63,7 +63,7 @@ if TYPE_CHECKING:
     import numpy as np
     from numpy.typing import NDArray
 
-    from .notebook import CompleteRun
+    from .notebook import ComparedRuns, CompleteRun, RunOrFolder
 
 __all__ = [
     "AnalyticsDataType",
@@ -83,6 +83,7 @@ __all__ = [
     "StaleAttempt",
     "Superseded",
     "__version__",
+    "compare",
     "get_config",
     "get_job_id",
     "get_site_name",
@@ -262,3 +263,19 @@ def run(
     return notebook.run(
         job, overrides, data or {}, runs, resume=resume, in_place=in_place, policies=options, sites=sites
     )
+
+
+def compare(runs: "Iterable[RunOrFolder] | Mapping[str, RunOrFolder]") -> "ComparedRuns":
+    """Compare runs, as `fedjob report` does. A notebook shows the result as a picture of their curves.
+
+    runs: results of `fedjob.run` or paths of run folders, in a list, or in a dict whose keys are their labels.
+    Raises ValueError for a folder that holds no run or a damaged one, and OSError if one cannot be read.
+
+        both = fedjob.compare({"FedAvg": "runs/mnist-01", "FedProx": "runs/mnist-02"})
+        print(both)
+        both.save("comparison.html")
+    """
+    errors.require_posix()
+    from . import notebook
+
+    return notebook.compare(runs)

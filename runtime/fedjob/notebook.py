@@ -5,12 +5,14 @@ from __future__ import annotations
 import json
 import logging
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
 from typing import Any
 
+from .cli.compared_runs import distinct, labels, read_comparison
+from .cli.comparison_text import summary
 from .cli.live import showing
 from .cli.policy import for_run
 from .cli.screen import console
@@ -20,9 +22,15 @@ from .jobfile import Override, load, validate
 from .local import processes, run_folder, supervisor
 from .model import values
 from .objects.tensor_file import read_values
-from .report.page import build
+from .report import comparison_page
+from .report.comparison import Comparison
+from .report.comparison_plots import logged_charts, score_charts
+from .report.layout import write
+from .report.page import build, leading_charts
+from .report.picture import svg
 from .report.summary import read_outcome
-from .telemetry.records import BEST_FILE, to_json
+from .telemetry.records import BEST_FILE, HISTORY_FILE, to_json
+from .text.sanitize import one_line
 
 log = logging.getLogger("fedjob.local")
 
@@ -73,6 +81,67 @@ class CompleteRun:
     def report(self) -> Path:
         """The HTML report."""
         return self.folder / "report.html"
+
+    def _repr_svg_(self) -> str | None:
+        """Return the picture that a notebook shows."""
+        return svg(leading_charts(read_outcome(self.folder)))
+
+
+class ComparedRuns:
+    """Several runs side by side. A notebook shows their curves, and `print` their last values and what differs."""
+
+    def __init__(self, comparison: Comparison) -> None:
+        self._comparison = comparison
+
+    @property
+    def metrics(self) -> dict[str, dict[str, float]]:
+        """The last global value of each metric, by run."""
+        return {run.label: {name: own[-1].value for name, own in run.scores.items()} for run in self._comparison.runs}
+
+    @property
+    def differences(self) -> dict[str, dict[str, str | None]]:
+        """The fields of the spec that differ, with each run's value as text; None where it is not set."""
+        labels = self._comparison.specified
+        return {each.field: dict(zip(labels, each.values, strict=True)) for each in self._comparison.differences}
+
+    def save(self, path: str | os.PathLike[str]) -> Path:
+        """Write the page that `fedjob report` writes, and return its path. Raises OSError.
+
+        path: of the HTML file.
+        """
+        return write(Path(path).expanduser(), comparison_page.render(self._comparison))
+
+    def __repr__(self) -> str:
+        """Return the summary that `fedjob report` prints."""
+        return summary(self._comparison)
+
+    def _repr_svg_(self) -> str | None:
+        """Return the picture that a notebook shows."""
+        return svg(score_charts(self._comparison) or logged_charts(self._comparison))
+
+
+RunOrFolder = CompleteRun | str | os.PathLike[str]
+
+
+def compare(runs: Iterable[RunOrFolder] | Mapping[str, RunOrFolder]) -> ComparedRuns:
+    """Read runs for a comparison. Arguments and errors are those of `fedjob.compare`."""
+    if isinstance(runs, CompleteRun | str | os.PathLike):
+        raise TypeError(f"compare(): runs is {runs!r}, expected a list of runs, such as compare([first, second])")
+    if isinstance(runs, Mapping):
+        named = {one_line(str(label)): _folder_of(each) for label, each in runs.items()}
+    else:
+        folders = distinct([_folder_of(each) for each in runs])
+        named = dict(zip(labels(folders), folders, strict=True))
+    if not named:
+        raise ValueError("compare(): runs is empty, expected results of fedjob.run or run folders")
+    return ComparedRuns(read_comparison(named))
+
+
+def _folder_of(run: RunOrFolder) -> Path:
+    folder = run.folder if isinstance(run, CompleteRun) else Path(run).expanduser()
+    if not run_folder.is_run(folder):
+        raise ValueError(f"compare(): {folder} is not a run folder (no {HISTORY_FILE})")
+    return folder
 
 
 def run(

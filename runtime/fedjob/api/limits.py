@@ -840,6 +840,22 @@ REPORT_NAMES: Final = Limit(
     "Each chart covers every site and round; the page stays fast and within a few MiB",
     "Further names are counted; history.jsonl and metrics.jsonl have all",
 )
+COMPARED_BYTES: Final = Limit(
+    _PEOPLE,
+    "Size of a script whose lines a comparison of runs compares",
+    128 * 1024,
+    "bytes",
+    "The time of a diff can grow with the square of its lines",
+    "The comparison shows the file's digest",
+)
+COMPARED_LINES: Final = Limit(
+    _PEOPLE,
+    "Lines of a script's diff in a comparison of runs",
+    200,
+    "lines",
+    "A longer diff is a rewrite",
+    "Further lines are counted",
+)
 
 _AUDIT: Final = "Audit log of a site"
 

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import difflib
 import json
-import shlex
 import signal
 from collections.abc import Sequence
 from pathlib import Path
@@ -14,7 +12,7 @@ import typer
 from typer.core import TyperGroup
 
 from .. import FedJobError, __version__
-from ..api import FederatedJob, can_be_job
+from ..api import FederatedJob
 from ..jobfile import JobFileError, cluster_only, json_schema, load, parse_override, reason
 from . import EXIT_INTERRUPTED, export, sign
 from . import policy as policy_commands
@@ -174,16 +172,21 @@ def schema() -> None:
 
 @app.command(epilog=cluster_options.EXIT_CODES)
 def report(
-    run: Annotated[
-        str,
+    runs: Annotated[
+        list[str],
         typer.Argument(
-            metavar="RUN", help="Run folder, e.g. runs/mnist-01, or name of a job on a cluster.", show_default=False
+            metavar="RUN...",
+            help="Run folders, e.g. runs/mnist-01, or names of jobs on a cluster. Several are compared.",
+            show_default=False,
         ),
     ],
     output: Annotated[
         Path | None,
         typer.Option(
-            "--output", "-o", help="Report file of a job on a cluster. Default: JOB.html.", show_default=False
+            "--output",
+            "-o",
+            help="File to write. Default: RUN/report.html, JOB.html, or comparison.html beside the run folders.",
+            show_default=False,
         ),
     ] = None,
     image: cluster_options.Image = "",
@@ -191,51 +194,19 @@ def report(
     context: cluster_options.Context = None,
     kubeconfig: cluster_options.Kubeconfig = None,
 ) -> None:
-    """Build the HTML report of a local run or of a job on a cluster, during the job or after it.
+    """Build the HTML report of a run, or compare several runs, during the job or after it.
+
+    A comparison overlays the runs' curves, and lists their last values and what differs in their specs and scripts.
 
     Example: `fedjob report runs/mnist-01`
 
+    Compare runs: `fedjob report runs/mnist-01 runs/mnist-02`
+
     For a job on a cluster: `fedjob report digits -n team-a`
     """
-    from ..local.run_folder import is_run
-    from ..report.page import build
-    from ..telemetry.records import HISTORY_FILE
+    from .report import Cluster, report
 
-    here = not (namespace or context or kubeconfig)
-    if here and is_run(Path(run)):
-        try:
-            page = build(Path(run))
-        except ValueError as e:  # a file that is damaged, or of a newer version
-            _refuse(str(e))
-        except OSError as e:
-            _refuse(f"{run}: cannot build the report: {e.strerror or e}; copy the folder to a place that you can write")
-        say(page)
-        return
-    if here and is_run(_RUNS / run):
-        _refuse(f"{run}: not a run folder; did you mean: fedjob report {shlex.quote(str(_RUNS / run))}")
-    if not can_be_job(run) or (here and Path(run).exists()):
-        _refuse(f"{run}: not a run folder (no {HISTORY_FILE}); try: fedjob report {_last_of(run)}")
-    not_here = f"{run}: no such run folder{_similar_run(run)}; as a job on a cluster: " if here else ""
-    cluster_commands.report(run, output, image, namespace, context, kubeconfig, not_here)
-
-
-def _similar_run(name: str) -> str:
-    """Suggest the run folder with the most similar name; "" if there is none."""
-    from ..local.run_folder import is_run
-
-    runs = [path.name for path in _RUNS.iterdir() if is_run(path)] if _RUNS.is_dir() else []
-    found = difflib.get_close_matches(name, runs, n=1)
-    return f" (did you mean {_RUNS / found[0]}?)" if found else ""
-
-
-def _last_of(file: str) -> str:
-    """Return the last run folder of a job file, or an example of a run folder if `file` is none."""
-    from ..local import run_folder
-
-    try:
-        return str(run_folder.latest(_RUNS, load(Path(file)).metadata.name))
-    except (FedJobError, JobFileError):
-        return str(_RUNS / "mnist-01")
+    report(runs, output and _expanded(output), Cluster(image, namespace, context, kubeconfig))
 
 
 app.command(epilog=export.EXIT_CODES)(export.export)

@@ -10,6 +10,7 @@ from fedjob.api.limits import REPORT_NAMES
 from fedjob.report import plots
 from fedjob.report.layout import Section, fill, in_rows, write
 from fedjob.report.matrix import matrix_charts
+from fedjob.report.plots import Chart
 from fedjob.report.privacy_plots import epsilon_charts
 from fedjob.report.statistics import statistics_charts
 from fedjob.report.summary import Outcome, SiteOutcome, read_outcome
@@ -66,6 +67,11 @@ def render(outcome: Outcome, job_file: str = "") -> str:
         privacy=privacy.notes(outcome.status.privacy) + privacy.spent(outcome.status.privacy),
         job_file=job_file,
     )
+
+
+def leading_charts(outcome: Outcome) -> list[Chart]:
+    """Return the charts that sum up a run: its scores, else its logged values, else its rounds' times."""
+    return plots.score_charts(outcome) or plots.logged_charts(outcome) or time_charts(outcome)[:1]
 
 
 def _job_file(run_folder: Path) -> str:

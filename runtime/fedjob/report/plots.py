@@ -18,7 +18,7 @@ from fedjob.telemetry.records import LoggedValue
 from fedjob.text.formatting import names_text, plural
 from fedjob.text.sanitize import one_line
 
-_COLOURED_SITES = 7  # more colours cannot be told apart; above this, sites are thin grey lines named on hover
+COLOURS = 7  # more colours cannot be told apart; above this, sites are thin grey lines named on hover
 _MARKED_POINTS = 40  # above this, markers would hide the line
 _POINTS_PER_CHART = 12_000  # of logged values, so that the page stays fast
 # plotly's name of a marker, and the character for it in the legend
@@ -122,14 +122,14 @@ def final_position(outcome: Outcome) -> int:
 
 def site_keys(outcome: Outcome) -> list[Key]:
     """Return the legend of the sites: an entry per site, or one for all if there are too many for colours."""
-    if len(outcome.sites) > _COLOURED_SITES:
+    if len(outcome.sites) > COLOURS:
         return [Key("─", "--soft", f"each of {len(outcome.sites)} sites (hover over a line for its name)")]
     return [Key(_MARKERS[index][1], f"--site-{index}", site.name) for index, site in enumerate(outcome.sites)]
 
 
 def site_line(outcome: Outcome, index: int, points: Sequence[tuple[float, float | None]]) -> Trace:
     """Return the line of the site with this index. points: round, counted from 1, and value."""
-    many = len(outcome.sites) > _COLOURED_SITES
+    many = len(outcome.sites) > COLOURS
     colour = "--faint" if many else f"--site-{index}"
     kept = [(x, y) for x, y in points if y is not None]
     marked = not many and len(kept) <= _MARKED_POINTS
@@ -188,7 +188,7 @@ def logged_charts(outcome: Outcome) -> list[Chart]:
             if (key, site.name) in series
         ]
         keys = site_keys(outcome)
-        if len(outcome.sites) > _COLOURED_SITES:
+        if len(outcome.sites) > COLOURS:
             data.append(_mean_line([value for value in outcome.logged if value.key == key]))
             keys.insert(0, Key("━", "--ink", "mean per round"))
         layout = {"xaxis": round_axis(end, outcome), "yaxis": value_axis(data)}

@@ -46,7 +46,7 @@ _ORDER = {
     PYTHON: {
         "fedjob": "init is_running receive send FLModel Receipt skip log is_train is_evaluate is_submit_model "
         "get_task_name get_site_name get_job_id get_config system_info shutdown patch partition private "
-        "send_statistics run CompleteRun load Client Correction Cut Batch",
+        "send_statistics run CompleteRun compare ComparedRuns load Client Correction Cut Batch",
         **dict.fromkeys(("fedjob.client", "fedjob.errors", "fedjob.lightning", "fedjob.hf", "fedjob.split"), "patch"),
         "fedjob.tracking": "SummaryWriter",
         "fedjob.jobfile": "load loads validate to_yaml json_schema JobFileError Problem",
@@ -66,6 +66,7 @@ _ORDER = {
 # Classes that no public module exports, but whose instances a script gets.
 _RETURNED = {
     "CompleteRun": "fedjob.notebook",
+    "ComparedRuns": "fedjob.notebook",
     "Correction": "fedjob.model.correction",
     "Cut": "fedjob.model.cut",
     "Batch": "fedjob.model.cut",

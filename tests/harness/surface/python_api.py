@@ -37,6 +37,7 @@ def entries() -> Iterator[Entry]:
                 else:
                     yield from described(path, thing)
         yield from described("python fedjob.run()", importlib.import_module("fedjob.notebook").CompleteRun)
+        yield from described("python fedjob.compare()", importlib.import_module("fedjob.notebook").ComparedRuns)
 
 
 def exported(module: ModuleType) -> list[str]:

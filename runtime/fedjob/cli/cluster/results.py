@@ -165,22 +165,27 @@ def _is(path: Path, model: FinalModel) -> bool:
     return path.stat().st_size == model.size and file_digest(path) == model.digest
 
 
+async def download_records(cluster: Connection, name: str, folder: Path, image: str) -> None:
+    """Download a job's spec and the records that its server has written so far, as in a run folder."""
+    job = await find(cluster, name)
+    async with Volume(cluster, job, image) as volume:
+        try:
+            await _bring(volume, folder / STATUS_FILE)
+        except NoSuchFile:
+            raise ClusterError(f"{name} has nothing to report yet: {line(job)}") from None
+        for file in (HISTORY_FILE, METRICS_FILE):
+            try:
+                await _bring(volume, folder / file)
+            except NoSuchFile:
+                (folder / file).touch()  # written with the first round or the first logged value
+    (folder / "job.yaml").write_text(_job_text(job), encoding="utf-8")
+
+
 async def report(cluster: Connection, name: str, target: Path, image: str) -> int:
     """Build a job's report on this machine from the files that its server has written so far."""
-    job = await find(cluster, name)
     with tempfile.TemporaryDirectory() as temporary:
         folder = Path(temporary)
-        async with Volume(cluster, job, image) as volume:
-            try:
-                await _bring(volume, folder / STATUS_FILE)
-            except NoSuchFile:
-                raise ClusterError(f"{name} has nothing to report yet: {line(job)}") from None
-            for file in (HISTORY_FILE, METRICS_FILE):
-                try:
-                    await _bring(volume, folder / file)
-                except NoSuchFile:
-                    (folder / file).touch()  # written with the first round or the first logged value
-        (folder / "job.yaml").write_text(_job_text(job), encoding="utf-8")
+        await download_records(cluster, name, folder, image)
         try:
             page = await asyncio.to_thread(build, folder)
         except ValueError as e:  # a file that is damaged, or of a newer version

@@ -1,0 +1,171 @@
+"""`fedjob report`: the report of one run, or the comparison of several."""
+
+from __future__ import annotations
+
+import difflib
+import shlex
+import shutil
+import tempfile
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from ..api import can_be_job
+from ..errors import FedJobError
+from ..jobfile import JobFileError, load
+from ..local.run_folder import is_run, latest
+from ..report import comparison_page
+from ..report.layout import write
+from ..report.page import build
+from ..telemetry.records import HISTORY_FILE
+from .cluster import commands as cluster_commands
+from .cluster.runner import from_cluster, refuse
+from .compared_runs import distinct, labels, read_comparison
+from .comparison_text import summary
+from .terminal import say, say_error
+
+if TYPE_CHECKING:
+    from .cluster.client import Connection
+
+_RUNS = Path("runs")
+
+
+@dataclass(frozen=True)
+class Cluster:
+    """The options that say where jobs are."""
+
+    image: str
+    namespace: str | None
+    context: str | None
+    kubeconfig: Path | None
+
+    @property
+    def named(self) -> bool:
+        """Whether the user has named a cluster, so that a name is that of a job even if a folder has it too."""
+        return bool(self.namespace or self.context or self.kubeconfig)
+
+
+def report(given: Sequence[str], output: Path | None, cluster: Cluster) -> None:
+    """Write the page of these run folders and jobs, and print its path."""
+    if len(given) == 1:
+        _report_one(given[0], output, cluster)
+        return
+    jobs = [name for name in dict.fromkeys(given) if _is_job(name, cluster)]
+    folders = _run_folders([name for name in given if name not in jobs])
+    if not folders and not jobs:
+        refuse(f"no run folder among the {len(given)} paths; try: fedjob report {_RUNS}/*")
+    if len(folders) + len(jobs) == 1:
+        say_error(f"only one run, so nothing to compare: {(*folders, *jobs)[0]}")
+        _report_one(jobs[0], output, cluster) if jobs else _build(folders[0], output)
+        return
+    named = dict(zip(labels(folders), folders, strict=True))
+    with tempfile.TemporaryDirectory() as temporary:
+        for job in jobs:
+            named[f"{job} (cluster)" if job in named else job] = _download(job, Path(temporary, job), cluster)
+        try:
+            comparison = read_comparison(named)
+        except ValueError as e:  # a file that is damaged, or of a newer version
+            refuse(str(e).removeprefix(f"{temporary}/"))
+        except OSError as e:
+            refuse(f"{e.filename}: cannot read this run: {e.strerror or e}")
+    # Beside the runs: in the job file's folder, the next run would copy the page to every site.
+    beside = folders[0].parent if len({folder.parent for folder in folders}) == 1 else Path()
+    target = output or beside / comparison_page.COMPARISON_FILE
+    try:
+        write(target, comparison_page.render(comparison))
+    except OSError as e:
+        refuse(f"{target}: cannot write the report: {e.strerror or e}; name another file with -o")
+    say(f"{summary(comparison, shutil.get_terminal_size((100, 24)).columns)}\n\nreport  {target}")
+
+
+def _is_job(name: str, cluster: Cluster) -> bool:
+    return can_be_job(name) and (cluster.named or not (Path(name).exists() or is_run(_RUNS / name)))
+
+
+def _run_folders(given: Sequence[str]) -> list[Path]:
+    """Return the run folders, each once. `runs/*` also matches other things, such as the last comparison."""
+    for name in given:
+        if is_run(path := Path(name)):
+            continue
+        if not _exists(path):
+            _refuse_if_near(name)
+            refuse(f"{name}: no such run folder{_similar_run(path.name)}")
+        if path.suffix != ".html":
+            say_error(f"skipping {name}: not a run folder (no {HISTORY_FILE})")
+    return distinct([Path(name) for name in given if is_run(Path(name))])
+
+
+def _exists(path: Path) -> bool:
+    try:
+        return path.exists() or path.is_symlink()
+    except OSError:  # an invalid name
+        return False
+
+
+def _download(job: str, folder: Path, where: Cluster) -> Path:
+    async def work(cluster: Connection) -> None:
+        from .cluster.results import download_records
+
+        await download_records(cluster, job, folder, where.image)
+
+    folder.mkdir()
+    from_cluster(where.kubeconfig, where.context, where.namespace, work, _not_here(job, where))
+    return folder
+
+
+def _report_one(run: str, output: Path | None, cluster: Cluster) -> None:
+    here = not cluster.named
+    if here and is_run(Path(run)):
+        _build(Path(run), output)
+        return
+    if here:
+        _refuse_if_near(run)
+    if not can_be_job(run) or (here and Path(run).exists()):
+        refuse(f"{run}: not a run folder (no {HISTORY_FILE}); try: fedjob report {_meant(run)}")
+    where = cluster.namespace, cluster.context, cluster.kubeconfig
+    cluster_commands.report(run, output, cluster.image, *where, _not_here(run, cluster))
+
+
+def _build(folder: Path, output: Path | None) -> None:
+    try:
+        page = build(folder, output)
+    except ValueError as e:  # a file that is damaged, or of a newer version
+        refuse(str(e))
+    except OSError as e:
+        fix = "name another file with -o" if output else "copy the folder to a place that you can write, or use -o"
+        refuse(f"{output or folder}: cannot build the report: {e.strerror or e}; {fix}")
+    say(page)
+
+
+def _refuse_if_near(name: str) -> None:
+    if is_run(_RUNS / name):
+        refuse(f"{name}: not a run folder; did you mean: fedjob report {shlex.quote(str(_RUNS / name))}")
+
+
+def _not_here(name: str, cluster: Cluster) -> str:
+    """Return the text before an error of the cluster, which the user may not have meant."""
+    return "" if cluster.named else f"{name}: no such run folder{_similar_run(name)}; as a job on a cluster: "
+
+
+def _similar_run(name: str) -> str:
+    """Suggest the run folder with the most similar name; "" if there is none."""
+    found = difflib.get_close_matches(name, _runs_in(_RUNS), n=1)
+    return f" (did you mean {_RUNS / found[0]}?)" if found else ""
+
+
+def _runs_in(folder: Path) -> list[str]:
+    try:
+        return [path.name for path in folder.iterdir() if is_run(path)]
+    except OSError:
+        return []
+
+
+def _meant(given: str) -> str:
+    """Return all runs in a folder of runs, the last run of a job file, or else an example of a run folder."""
+    if _runs_in(Path(given)):
+        return f"{shlex.quote(str(Path(given)))}/*"
+    try:
+        return str(latest(_RUNS, load(Path(given)).metadata.name))
+    except (FedJobError, JobFileError):
+        return str(_RUNS / "mnist-01")
