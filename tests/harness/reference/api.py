@@ -38,7 +38,7 @@ script](../guides/data-scientist/training-script.md) shows them together. Custom
 {_GENERATED}
 
 The functions and classes with which you write and test a federated algorithm of your own: a custom aggregation
-function or server strategy. [Write your own workflow](../guides/data-scientist/workflows/custom.md) shows them
+function or server strategy. [Write a custom workflow](../guides/data-scientist/workflows/custom.md) shows them
 together. Training scripts have the [Python API](python-api.md).""",
 }
 # Modules in the order of their page, each with the names that come first. What is missing here follows.
@@ -180,7 +180,9 @@ def _class(path: str, kind: type) -> Iterator[str]:
     if low:
         yield f"For fedjob's own use: `{'`, `'.join(low)}`."
     for name in (name for name in public if name not in (*low, *same)):
-        yield from _function("####", f"{kind.__name__}.{name}", public[name])
+        heading, *rest = _function("####", f"{kind.__name__}.{name}", public[name])
+        # Headings rank first in the search, where "MLflow" should lead to the guide and not to each method of a writer.
+        yield from rest if kind.__module__ == "fedjob.tracking" else (heading, *rest)
 
 
 def _target(node: ast.AnnAssign | ast.Assign) -> str:
