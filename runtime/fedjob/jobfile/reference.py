@@ -75,10 +75,15 @@ _SECTIONS: tuple[tuple[str, str, type[BaseModel], str], ...] = (
 
 def markdown() -> str:
     """Return the reference of job files as a Markdown page."""
-    common = "".join(_row(path, node, required) for path, node, required in fields() if _is_common(path, node))
+    common = [(path, node, required) for path, node, required in fields() if _is_common(path, node)]
+    nested = {path[:2] for path, _, _ in common if path[0] == "spec" and len(path) > 2}
+    tables = {"": _TABLE_HEAD}  # a section for each part of the spec, to which links and the site's search can lead
+    for path, node, required in common:
+        heading = f"\n## `spec.{path[1]}`\n\n" if path[:2] in nested else ""
+        tables[heading] = tables.get(heading, heading + _TABLE_HEAD) + _row(path, node, required)
     variants = (find(WORKFLOW) or {})[VARIANTS]
     sections = (_workflow(kind, variant, variants[DEFAULT_TYPE]) for kind, variant in variants.items())
-    return f"{_HEAD}{_TABLE_HEAD}{common}\n## Options by workflow\n{''.join(sections)}"
+    return f"{_HEAD}{''.join(tables.values())}\n## Options by workflow\n{''.join(sections)}"
 
 
 def _is_common(path: FieldPath, node: Schema) -> bool:
