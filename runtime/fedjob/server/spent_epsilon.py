@@ -15,9 +15,9 @@ from ..api.v1alpha1.privacy import collusion
 from ..config import ServerConfig
 from ..privacy.accounting import epsilon
 from ..privacy.settings import mechanism, noise_of
-from ..telemetry.privacy import charged_sites, rounded_up
+from ..telemetry.privacy import charged_sites, most_trainings, rounded_up, uncounted_sites
 from ..telemetry.records import HISTORY_FILE, JobWarning, PrivacyStatus, RoundRecord, SiteEpsilon, read_history
-from ..telemetry.warnings import TOO_MANY, TRAINED_AGAIN, Text
+from ..telemetry.warnings import Text
 from ..tensors.dtypes import FLOATS
 from ..tensors.tree import Tree
 from ..text.formatting import count_text
@@ -49,7 +49,7 @@ class SpentEpsilon:
         colluding = collusion(privacy, spec.workflow, len(spec.sites)).colluding_sites if privacy.masks else None
         if (asked := privacy.differential) is None:
             return PrivacyStatus(colluding_sites=colluding) if privacy.masks else None
-        uncounted = {site for each in warnings if each.reason in (TRAINED_AGAIN, TOO_MANY[0]) for site in each.sites}
+        uncounted = uncounted_sites(warnings)
         sites = {}
         for site, noise in self._noise.items():
             assert noise is not None
@@ -60,10 +60,9 @@ class SpentEpsilon:
 
     def _trainings(self, site: str, *, complete: bool) -> int:
         workflow = self._spec.workflow
-        if workflow.type == "FedBuff":  # a site may train a model whose update no round takes
-            return min(self._completed + 1, workflow.rounds)
         # Each attempt may have left a round open, with another sample than the next one.
-        return min(len(self._rounds.get(site, ())) + self._attempt - complete, self._completed + 1, workflow.rounds)
+        rounds = len(self._rounds.get(site, ())) + self._attempt - complete
+        return most_trainings(rounds, self._completed, workflow.rounds, asynchronous=workflow.type == "FedBuff")
 
 
 def of_run(config: ServerConfig) -> SpentEpsilon:

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Sequence
 
 from ..text.formatting import plural
-from .records import PrivacyStatus, RoundRecord
+from .records import JobWarning, PrivacyStatus, RoundRecord
+from .warnings import TOO_MANY, TRAINED_AGAIN
 
 _MOST_NAMED = 16
 
@@ -13,6 +15,17 @@ _MOST_NAMED = 16
 def charged_sites(record: RoundRecord) -> set[str]:
     """Return the sites that may have trained in a round."""
     return {*record.contributors, *(each.site for each in record.missing)}
+
+
+def most_trainings(rounds: int, completed: int, total: int, *, asynchronous: bool) -> int:
+    """Return how often a site may have trained. rounds: in which it had a task. completed, total: of the job."""
+    # Without rounds in common, a site may train a model whose update no round takes.
+    return min(completed + 1, total) if asynchronous else min(rounds, completed + 1, total)
+
+
+def uncounted_sites(warnings: Sequence[JobWarning]) -> set[str]:
+    """Return the sites that may have trained more often than their rounds tell."""
+    return {site for each in warnings if each.reason in (TRAINED_AGAIN, TOO_MANY[0]) for site in each.sites}
 
 
 def rounded_up(epsilon: float) -> float:
