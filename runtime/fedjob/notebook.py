@@ -7,7 +7,7 @@ import logging
 import os
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from functools import cached_property
+from functools import cached_property, partial
 from pathlib import Path
 from typing import Any
 
@@ -31,6 +31,7 @@ from .report.picture import svg
 from .report.summary import read_outcome
 from .telemetry.records import BEST_FILE, HISTORY_FILE, to_json
 from .text.sanitize import one_line
+from .trackers.companion import Companion
 
 log = logging.getLogger("fedjob.local")
 
@@ -169,8 +170,12 @@ def run(
     if screen.is_jupyter:  # it has no cursor to move, and rich's live view there needs ipywidgets
         screen = console(force_jupyter=False, force_terminal=False)
     screen.print(f"{'resuming' if resume else 'running'} {parsed.metadata.name} in {shown}", highlight=False)
+    trackers = Companion(
+        parsed, folder, partial(screen.print, highlight=False, markup=False, emoji=False, soft_wrap=True)
+    )
+    this.on_prepared = trackers.start
     try:
-        with showing(this.status, screen):
+        with trackers, showing(this.status, screen):
             code = supervisor.run_job(this, resume=resume)
     except KeyboardInterrupt:
         screen.print("interrupted; continue with resume=True" if folder.exists() else "interrupted", highlight=False)

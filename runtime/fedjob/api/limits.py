@@ -856,6 +856,14 @@ COMPARED_LINES: Final = Limit(
     "A longer diff is a rewrite",
     "Further lines are counted",
 )
+TRACKER_DRAIN_SECONDS: Final = Limit(
+    _PEOPLE,
+    "Time that `fedjob run` waits for experiment trackers, after it has printed the job's results",
+    20,
+    "seconds",
+    "A tracker may be slow or hang",
+    "The command ends with the job's exit code; `fedjob track` adds the rest",
+)
 
 _AUDIT: Final = "Audit log of a site"
 

@@ -14,7 +14,7 @@ from typer.core import TyperGroup
 from .. import FedJobError, __version__
 from ..api import FederatedJob
 from ..jobfile import JobFileError, cluster_only, json_schema, load, parse_override, reason
-from . import EXIT_INTERRUPTED, export, sign
+from . import EXIT_INTERRUPTED, export, sign, track
 from . import policy as policy_commands
 from .audit import commands as audit_commands
 from .cluster import commands as cluster_commands
@@ -209,6 +209,7 @@ def report(
     report(runs, output and _expanded(output), Cluster(image, namespace, context, kubeconfig))
 
 
+app.command(epilog=track.EXIT_CODES)(track.track)
 app.command(epilog=export.EXIT_CODES)(export.export)
 cluster_commands.register(app)
 app.command(epilog=sign.EXIT_CODES)(sign.sign)

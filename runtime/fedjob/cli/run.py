@@ -19,6 +19,7 @@ from ..report.summary import read_outcome
 from ..telemetry import logs, privacy
 from ..telemetry.records import BEST_FILE, STATISTICS_FILE, STATUS_FILE, read_status, to_json
 from ..text.formatting import plural
+from ..trackers.companion import Companion
 from . import EXIT_INTERRUPTED
 from .live import final_table, saving_text, showing
 from .options import Output
@@ -36,6 +37,14 @@ def resume_command(arguments: Sequence[str]) -> str:
 
 def run_and_show(this: processes.Run, output: Output, *, resume: bool) -> int:
     """Run a job, show its progress and print its results. Returns the exit code."""
+    with Companion(this.job, this.folder, say_error) as trackers:
+        this.on_prepared = trackers.start
+        code = _run_and_show(this, output, resume=resume)
+        trackers.interrupted = code == EXIT_INTERRUPTED
+    return code
+
+
+def _run_and_show(this: processes.Run, output: Output, *, resume: bool) -> int:
     again = resume_command(sys.argv[1:])
     logs.as_text(logging.WARNING, "%(message)s")
     folder = Path(os.path.relpath(this.folder))

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import errno
-import fcntl
 import json
 import logging
 import os
@@ -13,7 +12,7 @@ import subprocess
 import sys
 import tempfile
 import uuid
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -50,7 +49,7 @@ from . import policies, run_folder, site_folder, subreaper
 from .final_notice import FinalNotices
 from .policies import PolicyFile
 from .ports import ADDRESS, reserve_port
-from .run_folder import JOB_FILE
+from .run_folder import JOB_FILE, take_lock
 
 SERVER = "server"
 AGGREGATOR = "aggregator."  # and its number; no site has a dot in its name
@@ -98,6 +97,7 @@ class Run:
     policies: Mapping[str, PolicyFile] = field(default_factory=dict)  # by site
     pooled: bool = False  # whether the sites share memory and take turns, as with --sites
     quorum_of_one: bool = False  # whether the run began when the default quorum was 1
+    on_prepared: Callable[[], None] = lambda: None  # called once the run holds its folder
     uid: str = ""
     attempt: int = 1
     keys: Path = Path()
@@ -197,6 +197,7 @@ def prepared(run: Run, *, resume: bool) -> Iterator[Run]:
                 atomic_write(run.folder / JOB_FILE, to_yaml(run.job).encode())
                 _remember(run)  # last, so that --resume never picks a run that was refused
             began = True
+            run.on_prepared()
             yield run
     finally:
         if not began:
@@ -220,7 +221,7 @@ def _locked(run: Run) -> Iterator[None]:
         with usable(str(run.folder)):
             lock = stack.enter_context((run.folder / "state" / "lock").open("w", encoding="utf-8"))
         try:
-            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            take_lock(lock)
         except BlockingIOError:
             raise ConfigError(f"{run.folder}: another `fedjob run` is using this folder") from None
         except OSError as e:  # a network file system without locks

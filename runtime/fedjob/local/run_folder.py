@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import contextlib
+import fcntl
 import json
 import shutil
+import time
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any
+from typing import IO, Any
 
 from ..errors import ConfigError, StateError
 from ..jobfile import JobFileError, load
@@ -24,6 +26,7 @@ RECORD = Path("state") / "run.json"
 _MARKS = (HISTORY_FILE, STATUS_FILE, str(RECORD))  # every run folder has at least one of these
 _STATE = Path("state") / "checkpoint"
 _LAST_NUMBER = 999_999
+_LOCK_TRIES = 100
 
 
 def claim(runs: Path, name: str) -> Path:
@@ -66,6 +69,18 @@ def is_run(folder: Path) -> bool:
         return any((folder / mark).exists() for mark in _MARKS)
     except OSError:  # an invalid name or a folder without access
         return False
+
+
+def take_lock(lock: IO[str]) -> None:
+    """Lock a run folder. Raises BlockingIOError if another run has it, and OSError."""
+    for _ in range(_LOCK_TRIES):
+        with contextlib.suppress(BlockingIOError):
+            return fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        # A shared lock is that of `fedjob track`, which looks whether the job runs; a run's makes this call fail.
+        fcntl.flock(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
+        fcntl.flock(lock, fcntl.LOCK_UN)
+        time.sleep(0.02)
+    return fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
 
 
 def _has_name(folder: Path, name: str) -> bool:
