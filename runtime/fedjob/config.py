@@ -42,6 +42,7 @@ PEER_HOST_VARIABLE = "FEDJOB_PEER_HOST"  # IP address at which other sites reach
 AUDIT_VARIABLE = "FEDJOB_AUDIT_FILE"  # the client's audit log; empty: only the pod's log. Older images ignore it
 AUDIT_HEAD_VARIABLE = "FEDJOB_AUDIT_HEAD_FILE"  # from which the operator takes the last entry, after the process
 GPU_VARIABLE = "FEDJOB_GPU"  # nvidia or amd, if the pod has requested such a GPU
+TURNS_VARIABLE = "FEDJOB_TURNS"  # in a local run with --sites: the folder through which sites take turns
 OWN_PREFIX = "FEDJOB_"
 _SESSION_VARIABLE = "FEDJOB_SESSION"  # ID of the process that has joined the job; its child processes inherit it
 # Variables with which launchers describe a process's rank, and others that torchrun reads.
@@ -136,6 +137,7 @@ class ServerConfig(_Config):
     termination: AnyPath | None = None  # file for the job's result, read by the process's supervisor
     metrics: str | None = None  # host:port of the Prometheus endpoint
     log: LogFormat = "text"
+    slowdown: int = 1  # factor of all deadlines, in a local run whose sites take turns
 
 
 class SiteConfig(_Config):
@@ -264,6 +266,11 @@ def audit_head_file() -> str:
 def gpu_vendor() -> str:
     """Return the vendor of the GPU that this pod has requested, "" without one."""
     return os.environ.get(GPU_VARIABLE, "")
+
+
+def turns_folder() -> Path | None:
+    """Return the folder through which this site takes turns with others, None if it does not."""
+    return Path(name) if (name := os.environ.get(TURNS_VARIABLE)) else None
 
 
 def peer_host() -> str:

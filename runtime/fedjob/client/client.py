@@ -43,6 +43,7 @@ if TYPE_CHECKING:
     from .peers.keyring import Keyring
     from .peers.peer_link import Link
     from .peers.sealed_connection import SealedConnection
+    from .turn import Turn
 
 log = logging.getLogger("fedjob")
 _NOT_FINAL = (
@@ -86,6 +87,7 @@ class Client:
         self._keyring: Keyring | None = None  # if sites send each other messages
         self._mail: SealedConnection | None = None  # in a Custom workflow
         self._peer_link: Callable[[], Link | None] = lambda: None  # opens direct connections to other sites
+        self._turn: Turn | None = None  # on rank 0, if sites take turns on the cores
         self._opened = contextlib.ExitStack()
         self.group: RankGroup | None = None  # None if the site has a single process, or the script broadcasts itself
         self._offered: Any = model
@@ -122,6 +124,7 @@ class Client:
         return read_site(config_file), read_ranks(rank)
 
     def _join(self) -> None:
+        from ..config import turns_folder
         from ..state import formats
 
         (formats.mark if self.ranks.rank == 0 else formats.check)(self.config.work, formats.SITE)
@@ -135,6 +138,10 @@ class Client:
             self._attach(connection, partial(self._listen, connection), key, connection.credentials)
             if self.config.work.exists() and not os.access(self.config.work, os.W_OK):
                 self.warn("StateUnwritable", _UNWRITABLE.format(self.config.work))
+            if folder := turns_folder():
+                from .turn import Turn
+
+                self._turn = Turn(folder, self.config.site, self._offered)
 
     def _attach(
         self,
@@ -394,7 +401,9 @@ class Client:
             self._mind_final_model()  # a script that counts rounds does not ask again
         if (self._holder or self._masker) and last:
             with contextlib.suppress(FedJobError):  # the next call raises it
-                self._connection.next_task()  # a script that counts rounds would end, while others need its files
+                self._in_turn(
+                    self._connection, None
+                )  # a script that counts rounds would end, while others need its files
         return receipt
 
     def _result(
@@ -507,7 +516,7 @@ class Client:
         if not self._workflow_runs:
             self._workflow_runs = True
             self._start_workflow(connection)
-        while (task := connection.next_task(timeout)) is not None:
+        while (task := self._in_turn(connection, timeout)) is not None:
             kind = self._kinds.get(task.key.kind)
             if kind is not None and not kind.once:
                 task = self._holder.with_model(task) if self._holder else task
@@ -529,6 +538,13 @@ class Client:
             connection.done(task.key)
         self._offered = None  # the server has an initial model now; free this copy
         return task
+
+    def _in_turn(self, connection: Gate, timeout: float | None) -> Task | None:
+        """Return the server's next task; if sites take turns, the one that is current when this site's turn comes."""
+        if self._turn is not None and (self._task is None or connection.is_over(self._task.key)):
+            with self._turn.given_up():
+                connection.next_task(timeout)
+        return connection.next_task(timeout)
 
     def _start_workflow(self, connection: Gate) -> None:
         """Start what the workflow does at a site beside the script, if anything."""

@@ -15,7 +15,9 @@ import uuid
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime, timedelta
+from functools import cached_property
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from .. import config as configuration
 from ..api import EnvVar, FederatedJob, Site, Trainer
@@ -51,11 +53,16 @@ from .policies import PolicyFile
 from .ports import ADDRESS, reserve_port
 from .run_folder import JOB_FILE, take_lock
 
+if TYPE_CHECKING:
+    from .pool.forks import Fork
+    from .pool.site_pool import SitePool
+
 SERVER = "server"
 AGGREGATOR = "aggregator."  # and its number; no site has a dot in its name
 SITES = "sites"
 SPOOLS = Path("state", "aggregators")
 TARGETS_FILE = "targets.json"
+TURNS = "turns.pipes"  # in the folder of the keys
 _KEYS_PREFIX = "fedjob-"
 _AT_WORK = frozenset({"Waiting", "Downloading", "Training", "Uploading"})
 log = logging.getLogger("fedjob.local")
@@ -70,7 +77,7 @@ class Process:
     directory: Path
     environment: Mapping[str, str]
     budget: Budget
-    started: subprocess.Popen[bytes] | None = None
+    started: subprocess.Popen[bytes] | Fork | None = None
     restarts: int = 0
     due: float | None = None  # monotonic time of the next restart
     given_up: str = ""  # why it is not restarted
@@ -105,6 +112,7 @@ class Run:
     aggregators: list[str] = field(default_factory=list)  # host:port of each
     metrics: dict[str, str] = field(default_factory=dict)  # process -> host:port
     processes: dict[str, Process] = field(default_factory=dict)
+    pool: SitePool | None = None  # while a pooled run has processes
     notices: FinalNotices = field(default_factory=FinalNotices)
     over: bool = False  # whether the server has ended for good, so that its status is final
     no_room: str = ""  # why nothing can be written to the run's disk; "" if it can
@@ -112,6 +120,29 @@ class Run:
 
     def __post_init__(self) -> None:
         self.job = self.job.anonymous()  # people share run folders and reports
+
+    @cached_property
+    def at_once(self) -> int:
+        """Number of sites that work at the same time. Those of split learning wait for each other in every batch."""
+        spec = self.job.spec
+        if not self.pooled or spec.workflow.type == "Split":
+            return len(spec.sites)
+        from .pool import machine
+
+        own = {variable.name: variable.value for variable in spec.trainer.env}
+        threads = own.get("OMP_NUM_THREADS") or configuration.inherited().get("OMP_NUM_THREADS", "")
+        each = spec.trainer.processes_per_node * (int(threads) if threads.isdecimal() else 1)
+        return min(max(machine.cores() // max(each, 1), 1), len(spec.sites))
+
+    @property
+    def slowdown(self) -> int:
+        """Factor of all deadlines, so that no site misses one because it waits for its turn."""
+        return -(-len(self.job.spec.sites) // self.at_once)
+
+    @property
+    def longest_seconds(self) -> int:
+        """Time after which the job's deadlines have passed."""
+        return (self.job.spec.start_deadline_seconds + self.job.spec.active_deadline_seconds) * self.slowdown
 
     def address_for(self, site: str) -> str:
         """Return host:port to which a site connects: its aggregator, or the server."""
@@ -238,6 +269,8 @@ def _go_on(run: Run) -> None:
     saved = run_folder.recall(run.folder)
     run.uid, run.attempt = saved["uid"], saved["attempt"] + 1
     run.in_place, run.quorum_of_one = run.in_place or saved["in_place"], saved["quorum_of_one"]
+    if saved["sites"] and not run.pooled:  # else the file's few sites would take the place of the many
+        raise ConfigError(f"{run.folder.name} began with --sites {saved['sites']}; repeat this option to resume it")
     run.job = _with_own_quorum(run, run.job)
     policies.check_kept(saved["policies"], run.policies, run.job)
     if run.quorum_of_one:  # the job was admitted with today's default
@@ -257,6 +290,7 @@ def _remember(run: Run) -> None:
         keys=run.keys,
         in_place=run.in_place,
         quorum_of_one=run.quorum_of_one,
+        sites=len(run.job.spec.sites) if run.pooled else 0,
         policies={site: policy.record for site, policy in run.policies.items()},
     )
 
@@ -371,7 +405,7 @@ def write_keys(credentials: Credentials, folder: Path) -> None:
 
 def _issue_certificates(run: Run) -> None:
     now, spec = datetime.now(UTC), run.job.spec
-    lifetime = timedelta(seconds=spec.start_deadline_seconds + spec.active_deadline_seconds, hours=1)
+    lifetime = timedelta(seconds=run.longest_seconds, hours=1)
     authority = certificates.create_authority(run.uid, now=now, lifetime=lifetime)
     server = certificates.issue(
         authority,
@@ -417,6 +451,7 @@ def _server_process(run: Run, scratch: Path) -> Process:
         initial=_initial(run, scratch),
         workflow_code=site_folder.workflow_code(run.job.spec, run.source),
         metrics=run.metrics.get(SERVER),
+        slowdown=run.slowdown,
     )
     path = run.keys / "server.json"
     configuration.write(path, config)
@@ -478,6 +513,8 @@ def _site_process(run: Run, site: Site, directory: Path) -> Process:
     environment[configuration.AUDIT_VARIABLE] = str(run.folder / AUDIT_FOLDER / f"{site.name}.jsonl")
     if spec.trainer.processes_per_node > 1:
         environment[TERMINATION_VARIABLE] = str(run.keys / f"{site.name}.error")
+    if run.pooled:
+        environment[configuration.TURNS_VARIABLE] = str(run.keys / TURNS)
     if site.data is not None:
         environment[configuration.DATA_VARIABLE] = str(_data(run, site))
     budget = Budget(policy.site_restarts, policy.refill_on_rounds)

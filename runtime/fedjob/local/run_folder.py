@@ -104,6 +104,7 @@ def recall(folder: Path) -> dict[str, Any]:
             "keys": Path(str(saved.get("keys", ""))),
             "in_place": bool(saved.get("inPlace", first_release)),
             "quorum_of_one": bool(saved.get("quorumOfOne", first_release)),
+            "sites": int(saved.get("sites", 0)),
             "policies": {
                 site: {name: str(each[name]) for name in ("file", "digest")}
                 for site, each in saved.get("policies", {}).items()
@@ -145,13 +146,16 @@ def remember(
     keys: Path,
     in_place: bool = False,
     quorum_of_one: bool = False,
+    sites: int = 0,
     policies: Mapping[str, Mapping[str, str]] | None = None,
 ) -> None:
     """Record the run's job and attempt, and what it keeps when it is resumed: see `processes.Run`.
 
-    keys: the folder of its keys, which the next run removes if this one cannot. policies: by site.
+    keys: the folder of its keys, which the next run removes if this one cannot. sites: the value of --sites, or
+    0. policies: by site.
     """
     saved = {"format": formats.RUN_RECORD, "job": job, "uid": uid, "attempt": attempt, "keys": str(keys)}
+    saved |= {"sites": sites} if sites else {}
     saved |= {"policies": policies} if policies else {}
     atomic_write(folder / RECORD, json.dumps({**saved, "inPlace": in_place, "quorumOfOne": quorum_of_one}).encode())
 

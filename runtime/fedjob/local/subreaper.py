@@ -18,13 +18,14 @@ import resource
 import signal
 import subprocess
 import sys
+from collections.abc import Collection
 from pathlib import Path
 
 # By path and isolated (-I), as the script's folder may contain a signal.py; small (-S), as each site runs one of these.
 COMMAND = (sys.executable, "-I", "-S", str(Path(__file__).resolve()))
 END_NOW = signal.SIGHUP
 _SIGNALS = (signal.SIGCHLD, signal.SIGTERM, END_NOW)
-_PR_SET_PDEATHSIG, _PR_SET_CHILD_SUBREAPER = 1, 36
+PR_SET_PDEATHSIG, PR_SET_CHILD_SUBREAPER = 1, 36
 _NOT_STARTED = 127  # as in a shell
 
 
@@ -32,11 +33,11 @@ def main(command: list[str]) -> int:
     """Run the command; return its exit code, or the negative number of the signal that killed it."""
     libc = ctypes.CDLL(None, use_errno=True)
     signal.pthread_sigmask(signal.SIG_BLOCK, _SIGNALS)
-    if libc.prctl(_PR_SET_CHILD_SUBREAPER, 1) or libc.prctl(_PR_SET_PDEATHSIG, int(END_NOW)):
+    if libc.prctl(PR_SET_CHILD_SUBREAPER, 1) or libc.prctl(PR_SET_PDEATHSIG, int(END_NOW)):
         raise OSError(ctypes.get_errno(), "prctl")
 
     def in_child() -> None:
-        libc.prctl(_PR_SET_PDEATHSIG, int(signal.SIGKILL))
+        libc.prctl(PR_SET_PDEATHSIG, int(signal.SIGKILL))
         signal.pthread_sigmask(signal.SIG_UNBLOCK, _SIGNALS)
 
     try:
@@ -46,7 +47,7 @@ def main(command: list[str]) -> int:
         sys.stderr.write(f"cannot start {command[0]!r}: {e.strerror}\n")
         return _NOT_STARTED
     code = _await_end(child.pid)
-    _end_family()
+    end_family()
     return code
 
 
@@ -72,13 +73,13 @@ def _reap(pid: int) -> int | None:
             return None
 
 
-def _end_family() -> None:
-    """Kill children until there are none. Their own children then become ours, so this covers the whole tree."""
-    with contextlib.suppress(ChildProcessError):
-        while True:
-            for pid in _children():
-                os.kill(pid, signal.SIGKILL)
-            os.waitpid(-1, 0)  # does not block for long: every child has been killed, or will be on the next turn
+def end_family(spared: Collection[int] = ()) -> None:
+    """Kill children until only the spared are left. Their own children become ours, so this covers the whole tree."""
+    while doomed := [pid for pid in _children() if pid not in spared]:
+        for pid in doomed:
+            os.kill(pid, signal.SIGKILL)
+        for pid in doomed:
+            os.waitpid(pid, 0)
 
 
 def _children() -> list[int]:

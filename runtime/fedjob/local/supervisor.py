@@ -17,6 +17,7 @@ import threading
 import time
 from dataclasses import replace
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from ..api import FailureRule, endings
 from ..api.restart_policy import End, decide, delay_seconds
@@ -27,7 +28,11 @@ from ..telemetry.records import STATUS_FILE, Status, write_status
 from ..text.last_error import TERMINATION_VARIABLE
 from . import disk_check, subreaper
 from .log_tail import last_error_of
-from .processes import SERVER, SPOOLS, Process, Run, prepared
+from .pool.memory_need import NoMemory
+from .processes import SERVER, SPOOLS, Process, Run, prepared, usable
+
+if TYPE_CHECKING:
+    from .pool.forks import Fork
 
 _SERVER_REFUSES, _SERVER_STOPPED = 2, 143  # exit codes after which the server is not restarted
 _NO_ROOM = {errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.EAGAIN, errno.ENOSPC, errno.EDQUOT}  # transient
@@ -41,13 +46,19 @@ _OWN_FOLDERS = (
     "each site runs in its own copy of the job file's folder; use an absolute path, or run the job with --in-place"
 )
 
+Exits = queue.SimpleQueue[tuple[Process, int | None]]  # with the exit code; None: it is a site's turn to start
 log = logging.getLogger("fedjob.local")
 
 
 def run_job(run: Run, *, resume: bool) -> int:
     """Prepare and supervise a run; return its exit code. Raises ConfigError and KeyboardInterrupt."""
-    with prepared(run, resume=resume):
-        return supervise(run)
+    try:
+        with prepared(run, resume=resume):
+            return supervise(run)
+    except NoMemory:
+        if not resume:  # like any run that is refused
+            shutil.rmtree(run.folder, ignore_errors=True)
+        raise
 
 
 def supervise(run: Run) -> int:
@@ -56,18 +67,22 @@ def supervise(run: Run) -> int:
     Returns the exit code: 0 if the job completed, 1 if it failed. On Ctrl-C, stops all processes and raises
     KeyboardInterrupt.
     """
-    exits: queue.SimpleQueue[tuple[Process, int]] = queue.SimpleQueue()
-    spec = run.job.spec
-    until = time.monotonic() + spec.start_deadline_seconds + spec.active_deadline_seconds + _OVERTIME_SECONDS
+    exits: Exits = queue.SimpleQueue()
+    until = time.monotonic() + run.longest_seconds + _OVERTIME_SECONDS
     try:
         for process in run.processes.values():
-            _start(run, process, exits)
+            if process.serves or not run.pooled:
+                _start(run, process, exits)
+        if run.pooled and not _start_pool(run, exits):
+            return 1
         while True:
             code = _step(run, exits, until)
             if code is not None:
                 return code
     finally:
         _stop(run)
+        if run.pool is not None:
+            run.pool.close()
         run.over = True
         run.notices.close()
         if (end := run.result()) and end.state == "Complete":
@@ -76,7 +91,24 @@ def supervise(run: Run) -> int:
             _write_status(run, status)
 
 
-def _step(run: Run, exits: queue.SimpleQueue[tuple[Process, int]], until: float) -> int | None:
+def _start_pool(run: Run, exits: Exits) -> bool:
+    """Start the sites in turns. Returns False if the job has failed, as its script does not start."""
+    from .pool.site_pool import SitePool
+
+    with usable("TMPDIR"):
+        run.pool = SitePool(run, lambda site: exits.put((site, None)))
+    failed = run.pool.start_all(lambda site: _start(run, site, exits))
+    for site in failed:
+        assert site.started is not None
+        site.given_up = _last_death(run, site, _how(run, site, site.started.wait()), "before it joined the job")
+    if failed:
+        _stop(run)  # first, as a stopping server writes the state Interrupted
+        why = f"{failed[0].name} ended with {failed[0].given_up}; so did the second site, and no other was started"
+        _end(run, run.result() or JobResult("Failed", "QuorumUnreachable", why))
+    return not failed
+
+
+def _step(run: Run, exits: Exits, until: float) -> int | None:
     """Wait for the next exit or due restart and handle it. Returns the job's exit code once the job has ended.
 
     until: monotonic time at which a server that has not ended the job counts as hung.
@@ -93,6 +125,9 @@ def _step(run: Run, exits: queue.SimpleQueue[tuple[Process, int]], until: float)
         for process in run.processes.values():
             if process.due is not None and process.due <= time.monotonic():
                 _start_again(run, process, exits)
+        return None
+    if code is None:
+        _start_again(run, process, exits, has_turn=True)
         return None
     process.started = None
     if process.name == SERVER:
@@ -122,13 +157,21 @@ def _tell_room(run: Run) -> None:
         log.warning("%s: disk space available again", run.folder)
 
 
-def _start_again(run: Run, process: Process, exits: queue.SimpleQueue[tuple[Process, int]]) -> None:
+def _start_again(run: Run, process: Process, exits: Exits, *, has_turn: bool = False) -> None:
     """Restart a process. If the job has ended meanwhile, tell the server instead not to wait for it."""
-    if process.serves or run.result() is None:
-        _start(run, process, exits)
-        return
     process.due = None
-    _say_final(run, process, endings.SCRIPT_ENDED)
+    if not process.serves and run.result() is not None:
+        _leave_turn(run, process)
+        _say_final(run, process, endings.SCRIPT_ENDED)
+    elif process.serves or run.pool is None or has_turn:
+        _start(run, process, exits)
+    else:
+        run.pool.turns.ask_to_start(process.name)
+
+
+def _leave_turn(run: Run, process: Process) -> None:
+    if run.pool is not None:
+        run.pool.turns.ended(process.name)
 
 
 def _ended_late(run: Run, process: Process, code: int, end: JobResult) -> None:
@@ -139,7 +182,7 @@ def _ended_late(run: Run, process: Process, code: int, end: JobResult) -> None:
         log.warning("%s %s; see %s", process.name, told, _log_path(run, process.name))
 
 
-def _server_ended(run: Run, exits: queue.SimpleQueue[tuple[Process, int]], server: Process, code: int) -> int | None:
+def _server_ended(run: Run, exits: Exits, server: Process, code: int) -> int | None:
     """Return the job's exit code, None if the server is to be restarted.
 
     Only a conclusion on disk ends the job: exit code 1 alone may also be a crash.
@@ -232,7 +275,7 @@ def _write_status(run: Run, status: Status) -> None:
         run.unwritten = f"{STATUS_FILE}: {e.strerror}"
 
 
-def _await_sites(run: Run, exits: queue.SimpleQueue[tuple[Process, int]], end: JobResult | None) -> None:
+def _await_sites(run: Run, exits: Exits, end: JobResult | None) -> None:
     """Give the scripts a grace period in which to notice the job's end and exit."""
     until = time.monotonic() + _GRACE_SECONDS
     scripts = [process for process in run.processes.values() if not process.serves]
@@ -242,21 +285,26 @@ def _await_sites(run: Run, exits: queue.SimpleQueue[tuple[Process, int]], end: J
         except queue.Empty:
             return
         process.started = None
-        if end is not None:
+        if code is None:
+            _leave_turn(run, process)
+        elif end is not None:
             _ended_late(run, process, code, end)
+        if run.pooled:  # the next script gets its turn only now
+            until = time.monotonic() + _GRACE_SECONDS
 
 
 # ------------------------------------------------------------------------------------------------- processes
 
 
-def _start(run: Run, process: Process, exits: queue.SimpleQueue[tuple[Process, int]]) -> None:
+def _start(run: Run, process: Process, exits: Exits) -> None:
     process.due = None
     try:
         if first_error := process.environment.get(TERMINATION_VARIABLE):
             Path(first_error).unlink(missing_ok=True)
         with _log_path(run, process.name).open("ab") as out:
             process.said = out.tell()
-            started = subprocess.Popen(
+            fork = run.pool.fork(process, Path(out.name)) if run.pool and not process.serves else None
+            started = fork or subprocess.Popen(
                 process.command,
                 cwd=process.directory,
                 env=dict(process.environment),
@@ -269,20 +317,22 @@ def _start(run: Run, process: Process, exits: queue.SimpleQueue[tuple[Process, i
     except OSError as e:
         if process.restarts and e.errno in _NO_ROOM:
             log.warning("cannot start %s: %s", process.name, e.strerror)
+            _leave_turn(run, process)
             exits.put((process, _CANNOT_START))
             return
         raise ConfigError(f"{process.name}: cannot start {process.command[0]!r}: {e.strerror}") from e
     process.started = started
-    threading.Thread(target=_await_end, args=(process, started, exits), daemon=True).start()
+    if run.pool is not None and not process.serves:
+        run.pool.turns.started(process.name, started.pid)
+    threading.Thread(target=_await_end, args=(run, process, started, exits), daemon=True).start()
 
 
-def _await_end(
-    process: Process, started: subprocess.Popen[bytes], exits: queue.SimpleQueue[tuple[Process, int]]
-) -> None:
+def _await_end(run: Run, process: Process, started: subprocess.Popen[bytes] | Fork, exits: Exits) -> None:
     """Wait for the exit, kill what remains of the process group, and report the exit code."""
     code = started.wait()
     with contextlib.suppress(ProcessLookupError):
         os.killpg(started.pid, signal.SIGKILL)
+    _leave_turn(run, process)
     exits.put((process, code))
 
 
@@ -313,9 +363,8 @@ def _stop(run: Run) -> None:
 
 def _last_signal(process: Process) -> signal.Signals:
     """Return the signal that kills a process. `subreaper` needs another one, as it must first kill its descendants."""
-    return (
-        subreaper.END_NOW if tuple(process.command[: len(subreaper.COMMAND)]) == subreaper.COMMAND else signal.SIGKILL
-    )
+    held = tuple(process.command[: len(subreaper.COMMAND)]) == subreaper.COMMAND
+    return subreaper.END_NOW if held and isinstance(process.started, subprocess.Popen) else signal.SIGKILL
 
 
 def _how(run: Run, process: Process, code: int) -> str:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from ..model import ParamsType
 from ..tensors.precision import KEEP
@@ -29,3 +29,9 @@ class Limits:
     max_examples: int | None = None
     int8_diff: bool = False
     clip: float | None = None
+    slowdown: int = 1
+
+    def slowed(self, factor: int) -> Limits:
+        """Return the limits for sites that get only one part in `factor` of the time."""
+        times = ("round_seconds", "wait_seconds", "site_lost_seconds", "start_seconds", "active_seconds", "slowdown")
+        return replace(self, **{name: getattr(self, name) * factor for name in times})

@@ -181,7 +181,7 @@ def _show(run: JobRun, watcher: CertWatcher) -> None:
         status=partial(status, run.progress, coordinator),
         connected=lambda: {site.name: site.stream is not None for site in coordinator.sites()},
         counters=run.counters,
-        round_timeout_seconds=config.job.spec.workflow.round_timeout_seconds,
+        round_timeout_seconds=coordinator.limits.round_seconds,
         not_after=watcher.not_after,
     )
     serve(config.metrics, series)
@@ -193,7 +193,7 @@ def _coordinator(config: ServerConfig) -> Coordinator:
     return make(
         [s.name for s in spec.sites],
         frozenset(spec.required_sites),
-        limits_of(spec),
+        limits_of(spec).slowed(config.slowdown),
         config.state,
         attempt=config.attempt,
         kinds=_task_kinds(config),

@@ -151,10 +151,16 @@ def drain(job: Coordinator, *, complete: bool) -> None:
     """Wait after the job's end until its sites have disconnected or stopped logging, or the server must stop."""
     ended, patience = time.monotonic(), FLUSH_SECONDS.value
     late = {site.name for site in job.sites() if site.state in _BUSY}  # with a task that the job no longer needs
+    connected, departed_at = sum(site.stream is not None for site in job.sites()), ended
     job.await_departures(patience)
 
     def left() -> float:
-        return min(job.logged_at + patience, ended + DRAIN_SECONDS.value) - time.monotonic()
+        nonlocal connected, departed_at
+        before, connected = connected, sum(site.stream is not None for site in job.sites())
+        if job.limits.slowdown > 1 and connected < before:  # the next sites get their turn only now
+            departed_at = time.monotonic()
+        last = ended + DRAIN_SECONDS.value * job.limits.slowdown
+        return min(max(job.logged_at, departed_at) + patience, last) - time.monotonic()
 
     while left() > 0 and not job.await_departures(left()):
         pass

@@ -273,7 +273,7 @@ def drive(run: JobRun, sync: type[checkpoint.BackgroundSync] = checkpoint.Backgr
     unscored = _evaluate(_rounds(run, background, state, workflow, best), run.progress)
     _publish_best(run, best)
     run.coordinator.finish_round()
-    background.close(max(spec.active_deadline_seconds - run.coordinator.running_seconds(), 1.0))
+    background.close(max(run.coordinator.limits.active_seconds - run.coordinator.running_seconds(), 1.0))
     run.coordinator.end_rounds()
     everyone = {site: run.progress.participation.get(site, Participation()) for site in run.coordinator.clients}
     answers = participation.summary(run.progress.completed_rounds, run.progress.total_rounds, everyone)

@@ -1,0 +1,43 @@
+"""A site's turn on the cores, in a local run with `--sites`.
+
+The runner's folder has named pipes: all sites write lines `SITE VERB MODEL_BYTES` to one, and each reads a byte from its
+own when it gets a turn. A site starts with a turn.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import ctypes
+import os
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import Any
+
+REQUESTS = "requests.pipe"  # no site has a dot in its name
+RESTS, ASKS = "rests", "asks"
+
+
+class Turn:
+    """model: the initial one that the script offers, whose size tells the runner how much memory training takes."""
+
+    def __init__(self, folder: Path, site: str, model: Any) -> None:
+        self._folder, self._site = folder, site
+        tensors = model.values() if isinstance(model, Mapping) else model or ()
+        self._model_bytes = sum(size for each in tensors if isinstance(size := getattr(each, "nbytes", 0), int))
+
+    @contextlib.contextmanager
+    def given_up(self) -> Iterator[None]:
+        """Let other sites work during a wait, and queue behind them afterwards."""
+        getattr(ctypes.CDLL(None), "malloc_trim", int)(0)  # the next site needs the memory that this one has freed
+        self._say(RESTS)
+        yield
+        own = os.open(self._folder / self._site, os.O_RDWR)  # with a writer, the read blocks
+        try:
+            self._say(ASKS)
+            os.read(own, 1)
+        finally:
+            os.close(own)
+
+    def _say(self, verb: str) -> None:
+        with (self._folder / REQUESTS).open("wb", buffering=0) as pipe:
+            pipe.write(f"{self._site} {verb} {self._model_bytes}\n".encode())

@@ -1,0 +1,85 @@
+"""The libraries that the first site imports, in a file from which the fork server imports them too.
+
+A line is a JSON list: ["library", MODULE], ["own", MODULE] for the user's code, or ["set", VARIABLE, VALUE], as a library
+may read at import what the script has set before.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import site
+import sys
+import sysconfig
+from collections.abc import Callable, Iterator, Sequence
+from importlib.machinery import PathFinder
+from pathlib import Path
+
+
+def record(path: Path) -> None:
+    """Write the imports and the changes of the environment of this process from now on."""
+    recorder = _Recorder(path)
+    sys.meta_path.insert(0, recorder)
+    on_setting(lambda name, value: recorder.write("set", name, value))
+
+
+def on_setting(seen: Callable[[str, str], None]) -> Callable[[], None]:
+    """Call `seen` before a variable is set in `os.environ`. Returns the function that ends this."""
+    before = os.putenv
+
+    def putenv(name: bytes, value: bytes) -> None:
+        seen(os.fsdecode(name), os.fsdecode(value))
+        before(name, value)
+
+    os.putenv = putenv  # type: ignore[assignment]
+    return lambda: setattr(os, "putenv", before)
+
+
+class Reader:
+    """Follows the file while the first site writes it."""
+
+    def __init__(self, path: Path) -> None:
+        self._path, self._offset = path, 0
+
+    def new(self) -> Iterator[list[str]]:
+        """Yield the whole lines that have been added since the last call."""
+        with contextlib.suppress(FileNotFoundError), self._path.open("rb") as file:
+            file.seek(self._offset)
+            for line in file.read().split(b"\n")[:-1]:
+                self._offset += len(line) + 1
+                yield json.loads(line)
+
+
+class _Recorder:
+    """A finder of modules that only takes notes."""
+
+    def __init__(self, path: Path) -> None:
+        self._path, self._pid = path, os.getpid()
+        self._written: set[tuple[str, ...]] = set()
+        folders = [sysconfig.get_path("stdlib"), *site.getsitepackages(), site.getusersitepackages()]
+        self._libraries = tuple(f"{folder}{os.sep}" for folder in folders)
+        self._kinds = {"fedjob": "library"}  # by package; fedjob also if it is installed as editable
+
+    def find_spec(self, name: str, _path: Sequence[str] | None = None, _target: object = None) -> None:
+        """Note an import, and leave it to the next finder."""
+        package = name.partition(".")[0]
+        if not self._kinds.get(package):
+            self._kinds[package] = self._kind(package)
+        if kind := self._kinds[package]:
+            self.write(kind, name)
+
+    def _kind(self, package: str) -> str:
+        """Return "library" for an installed package, "own" for any other on the path, else ""."""
+        spec = PathFinder.find_spec(package)
+        if spec is None:
+            return ""
+        places = spec.submodule_search_locations or [spec.origin or ""]
+        return "library" if all(place.startswith(self._libraries) for place in places) else "own"
+
+    def write(self, *line: str) -> None:
+        """Add a line, once for each module and each variable."""
+        if line[:2] not in self._written and os.getpid() == self._pid:
+            self._written.add(line[:2])
+            with contextlib.suppress(OSError), self._path.open("ab") as file:  # the others then share less
+                file.write(json.dumps(line).encode() + b"\n")

@@ -1,0 +1,96 @@
+"""Cores and memory: what this machine or container has, and what a site's processes use."""
+
+from __future__ import annotations
+
+import contextlib
+import math
+import os
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+import psutil
+
+_CGROUPS = Path("/sys/fs/cgroup")
+_BUSY_SHARE = 0.05  # of a core
+_BUSY_STATES = (psutil.STATUS_RUNNING, psutil.STATUS_DISK_SLEEP)
+# Files of a limit and of its use, and the reclaimable part of that in memory.stat: cgroup v2, then v1.
+_MEMORY_FILES = (
+    ("memory.max", "memory.current", ("active_file", "inactive_file")),
+    ("memory.limit_in_bytes", "memory.usage_in_bytes", ("total_active_file", "total_inactive_file")),
+)
+
+
+def cores() -> int:
+    """Return the number of cores that this process may use."""
+    found = [len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1]
+    for folder in _cgroups("cpu"):
+        for names in (("cpu.max",), ("cpu.cfs_quota_us", "cpu.cfs_period_us")):
+            with contextlib.suppress(OSError, ValueError):  # no limit
+                quota, period = (int(word) for name in names for word in (folder / name).read_bytes().split())
+                found += [math.ceil(quota / period)] if quota > 0 else []
+    return min(found)
+
+
+def available_bytes() -> int:
+    """Return the memory that further processes can have without swapping."""
+    found = [int(psutil.virtual_memory().available)]
+    for folder in _cgroups("memory"):
+        for limit, used, caches in _MEMORY_FILES:
+            with contextlib.suppress(OSError, ValueError, KeyError):  # no limit
+                free = int((folder / limit).read_bytes()) - int((folder / used).read_bytes())
+                stat = dict(line.split() for line in (folder / "memory.stat").read_text(encoding="ascii").splitlines())
+                found.append(free + sum(int(stat[name]) for name in caches))
+    return max(min(found), 0)
+
+
+def _cgroups(controller: str) -> Iterator[Path]:
+    """Yield the folders of this process's cgroup and its ancestors, each of which may have a limit."""
+    with contextlib.suppress(OSError):
+        for line in os.fsdecode(Path("/proc/self/cgroup").read_bytes()).splitlines():
+            _, controllers, path = line.split(":", 2)
+            if not controllers or controller in controllers.split(","):
+                own = Path(path.lstrip("/"))
+                yield from (_CGROUPS / controllers / each for each in (own, *own.parents))
+
+
+def private_bytes(pid: int) -> int:
+    """Return the memory that a process and its descendants share with no other."""
+    total = 0
+    for process in _family(pid):
+        with contextlib.suppress(psutil.Error):
+            total += process.memory_full_info().uss
+    return total
+
+
+class Activity:
+    """Tells how long a process and its descendants have not used a core."""
+
+    def __init__(self, pid: int) -> None:
+        self._pid = pid
+        self.reset()
+
+    def reset(self) -> None:
+        """Count the process as busy until now."""
+        self._busy_at = self._checked_at = time.monotonic()
+        self._cpu_seconds = -math.inf
+
+    def idle_seconds(self) -> float:
+        """Return the seconds since the last call that found the processes busy."""
+        now, used, runs = time.monotonic(), 0.0, False
+        for process in _family(self._pid):
+            with contextlib.suppress(psutil.Error), process.oneshot():
+                used += sum(process.cpu_times()[:4])  # with that of children which have ended
+                runs |= process.status() in _BUSY_STATES
+        if runs or used - self._cpu_seconds > _BUSY_SHARE * (now - self._checked_at):
+            self._busy_at = now
+        self._checked_at, self._cpu_seconds = now, used
+        return now - self._busy_at
+
+
+def _family(pid: int) -> list[psutil.Process]:
+    try:
+        process = psutil.Process(pid)
+        return [process, *process.children(recursive=True)]
+    except psutil.Error:
+        return []

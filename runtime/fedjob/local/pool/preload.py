@@ -1,0 +1,121 @@
+"""Imports in the fork server, and whether a fork of it then behaves as a process that imports the same itself."""
+
+from __future__ import annotations
+
+import contextlib
+import importlib
+import os
+import sys
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+from typing import Any
+
+from . import reseed
+
+_PREFIX = "FEDJOB_"  # of the variables that differ between sites
+# What a package imports only once a site trains, which the first site has not yet done when the others are forked.
+_LATER = {
+    "torch": ("torch._dynamo", "torch.profiler._cupti_monitor"),
+    "numpy": ("numpy.random",),
+    "fedjob.client.connection": (
+        "fedjob.client.after_loop",
+        "fedjob.client.memory",
+        "fedjob.client.messages",
+        "fedjob.client.module_buffers",
+        "fedjob.client.module_watch",
+        "fedjob.client.outbound.kept_state",
+    ),
+}
+_FORK_SAFE_THREADS = ("jemalloc_bg_thd",)  # of pyarrow's allocator, which handles forks
+_STATELESS_FILES = ("/dev/null", "/dev/random", "/dev/urandom")
+
+
+class Preload:
+    """The libraries of a fork server. folder: from which the script imports its own modules.
+
+    unsafe: why a fork would differ from a new process; "" if it would not.
+    assumed: variables that libraries have read with the values that the first site's script had set.
+    """
+
+    def __init__(self, folder: Path) -> None:
+        self.assumed: dict[str, str] = {}
+        self._own = {path.stem for path in folder.glob("*.py")} | {p.parent.name for p in folder.glob("*/__init__.py")}
+        self._set: dict[str, tuple[str | None, str]] = {}  # by the script: the value before, and its own
+        self._files = _open_files()
+        self.unsafe = self._hidden_module()
+
+    def follow(self, lines: Iterable[list[str]]) -> None:
+        """Repeat what the first site has done."""
+        for kind, name, *value in lines:
+            if kind == "own":
+                self._own.add(name.partition(".")[0])
+            elif kind == "library":
+                self._import(name)
+            elif not name.startswith(_PREFIX) and os.environ.get(name) != value[0]:
+                self._set[name] = os.environ.get(name), value[0]
+                os.environ[name] = value[0]
+
+    def finish(self) -> None:
+        """Import what sites need later, undo the script's variables, and decide whether to fork."""
+        for name in [name for package, names in _LATER.items() if package in sys.modules for name in names]:
+            self._import(name)
+        if "fedjob.config" in sys.modules:
+            sys.modules["fedjob.config"].SiteConfig.model_rebuild()  # else each site builds its validator
+        for name, (before, _) in self._set.items():
+            os.environ.pop(name, None)
+            os.environ.update({} if before is None else {name: before})
+        self.unsafe = self.unsafe or self._hidden_module() or self._open_file() or _thread() or reseed.seeded()
+
+    def _import(self, name: str) -> None:
+        if name not in sys.modules and not self.unsafe:
+            with self._watching(name), contextlib.suppress(Exception, SystemExit):  # as the site may have
+                importlib.import_module(name)
+
+    @contextlib.contextmanager
+    def _watching(self, module: str) -> Iterator[None]:
+        """Note which variables an import reads. `getenv`, `get` and `in` all end in `__getitem__`."""
+        kind = type(os.environ)
+        before = kind.__getitem__
+
+        def get(environment: Any, name: Any) -> Any:
+            if isinstance(name, str) and name.startswith(_PREFIX):
+                self.unsafe = self.unsafe or f"importing {module} reads {name}, which differs between sites"
+            elif name in self._set:
+                self.assumed[name] = self._set[name][1]
+            return before(environment, name)
+
+        kind.__getitem__ = get  # type: ignore[method-assign]
+        try:
+            yield
+        finally:
+            kind.__getitem__ = before  # type: ignore[method-assign]
+
+    def _hidden_module(self) -> str:
+        both = sorted(self._own & sys.modules.keys() - {"__main__", *sys.builtin_module_names})
+        return f"the script's module {both[0]} has the name of an installed one" if both else ""
+
+    def _open_file(self) -> str:
+        """Forks would share the position in a file, or the other end of a socket."""
+        new = sorted(_open_files() - self._files - set(_STATELESS_FILES))
+        return f"a library opens {new[0]} on import" if new else ""
+
+
+def _open_files() -> set[str]:
+    found = set()
+    for link in Path("/proc/self/fd").iterdir():
+        with contextlib.suppress(OSError):  # that of this listing
+            found |= {str(link.readlink())} if int(link.name) > 2 else set()
+    return found
+
+
+def _thread() -> str:
+    """A fork lacks all other threads, but has the locks that they hold."""
+    if (child := os.fork()) == 0:  # OpenBLAS ends its threads at the first fork
+        os._exit(0)
+    os.waitpid(child, 0)
+    for task in Path("/proc/self/task").iterdir():
+        with contextlib.suppress(OSError):
+            name = (task / "comm").read_text(encoding="utf-8", errors="replace").strip()
+            if int(task.name) != os.getpid() and name not in _FORK_SAFE_THREADS:
+                return "a library starts a thread on import"
+    return ""

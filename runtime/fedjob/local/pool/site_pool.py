@@ -1,0 +1,137 @@
+"""The sites of a run with `--sites`: when each starts, and whether it is forked."""
+
+from __future__ import annotations
+
+import logging
+import statistics
+import sys
+from collections.abc import Callable
+from pathlib import Path
+
+from ... import config
+from ...text.last_error import TERMINATION_VARIABLE
+from .. import subreaper
+from ..processes import TURNS, Process, Run
+from . import machine, script
+from .fork_server import Request
+from .forks import Fork, Forks
+from .memory_need import MemoryNeed, NoMemory
+from .turn_server import TurnServer
+
+log = logging.getLogger("fedjob.local")
+_PYTHON = [*subreaper.COMMAND, sys.executable]
+_LEAST_FORKED = 3  # the first site and the fork server each hold the libraries
+_MOST_MEASURED = 4  # sites, if the first ones suggest that the run does not fit
+
+
+class SitePool:
+    """Starts the sites of a run. turn_to_start: called, in any thread, with each site that is to be started now."""
+
+    def __init__(self, run: Run, turn_to_start: Callable[[Process], None]) -> None:
+        self._run = run
+        self._sites = [process for process in run.processes.values() if not process.serves]
+        self._unforked = _unforkable(self._sites)
+        self._forks: Forks | None = None
+        self._turn_to_start: Callable[[Process], None] = turn_to_start
+        self._is_measuring, self._told = True, False
+        self.turns = TurnServer(run.keys / TURNS, [site.name for site in self._sites], run.at_once, self._granted)
+
+    def _granted(self, site: str) -> None:
+        if not self._is_measuring:
+            self._turn_to_start(self._run.processes[site])
+
+    def start_all(self, launch: Callable[[Process], None]) -> list[Process]:
+        """Start the first sites one by one to measure them, then queue the others.
+
+        Returns the first two if both have failed before they joined the job; no others are started then.
+        Raises NoMemory if the sites do not fit in memory.
+        """
+        waiting, sizes, need = list(self._sites), list[int](), None
+        while len(self._sites) >= _LEAST_FORKED and waiting and _needs_measuring(need, sizes):
+            site = waiting.pop(0)
+            size = self._start_alone(site, launch)
+            if len(first := self._sites[: -len(waiting) or None]) == 2 and all(map(self._has_failed, first)):
+                return first
+            if site is not self._sites[0]:  # that one shares nothing
+                sizes.append(size)
+                need = self._need(sizes, len(waiting))
+        if need and need.refusal:
+            raise NoMemory(need.refusal)
+        if need and need.warning:
+            log.warning("%s", need.warning)
+        self._is_measuring = False
+        for site in waiting:
+            self.turns.ask_to_start(site.name)
+        self.turns.open()
+        return []
+
+    def _start_alone(self, site: Process, launch: Callable[[Process], None]) -> int:
+        """Start a site; return its private memory once it waits."""
+        self.turns.ask_to_start(site.name)
+        launch(site)
+        self.turns.await_idle(site.name, self._run.job.spec.start_deadline_seconds)
+        return machine.private_bytes(site.started.pid) if site.started else 0
+
+    def _has_failed(self, site: Process) -> bool:
+        return site.name not in self.turns.model_bytes and site.started is not None and bool(site.started.poll())
+
+    def _need(self, sizes: list[int], left: int) -> MemoryNeed:
+        model = max(self.turns.model_bytes.copy().values(), default=0)
+        count = len(self._sites)
+        return MemoryNeed(count, count - left, int(statistics.mean(sizes)), model, machine.available_bytes())
+
+    def fork(self, site: Process, output: Path) -> Fork | None:
+        """Start a site as a fork; None if it needs an ordinary process."""
+        if len(self._sites) < _LEAST_FORKED:
+            return None
+        if not self._unforked:
+            own = {name: value for name, value in site.environment.items() if name.startswith(config.OWN_PREFIX)}
+            request = Request(site.name, site.command[len(_PYTHON) :], str(site.directory), own, str(output))
+            found = self._server(site).start(request)
+            if isinstance(found, Fork):
+                return found
+            self._unforked = found
+        if not self._told:
+            self._told = True
+            log.warning("sites cannot share their libraries, so each needs more memory and time: %s", self._unforked)
+        return None
+
+    def _server(self, site: Process) -> Forks:
+        if self._forks is None or self._forks.is_gone:
+            self._close_forks()
+            files = self._run.keys / "imports.jsonl", self._run.folder / "logs" / "fork_server.log"
+            self._forks = Forks(site.directory, _common(site), *files)
+        return self._forks
+
+    def close(self) -> None:
+        """End the fork server and the turns, after the sites."""
+        self._close_forks()
+        self.turns.close()
+
+    def _close_forks(self) -> None:
+        if self._forks is not None:
+            self._forks.close()
+
+
+def _needs_measuring(need: MemoryNeed | None, sizes: list[int]) -> bool:
+    """Whether to start one more site alone. Sites differ, so a single large one does not decide."""
+    return need is None or bool(need.refusal and len(sizes) < _MOST_MEASURED and need.available_bytes > 2 * max(sizes))
+
+
+def _common(site: Process) -> dict[str, str]:
+    return {name: value for name, value in site.environment.items() if not name.startswith(config.OWN_PREFIX)}
+
+
+def _unforkable(sites: list[Process]) -> str:
+    """Return why these sites cannot be forks of one process; "" if they can."""
+    if sys.platform != "linux":
+        return "forking is safe on Linux only"
+    for site in sites:
+        if TERMINATION_VARIABLE in site.environment:
+            return "spec.trainer.processesPerNode is above 1"
+        found = script.parse(site.command[len(_PYTHON) :]) if site.command[: len(_PYTHON)] == _PYTHON else None
+        if found is None or not (found.is_module or (site.directory / found.target).is_file()):
+            return "spec.trainer.command is neither `python FILE.py` nor `python -m MODULE`"
+        if _common(site) != _common(sites[0]):
+            return "the sites differ in env"
+    return ""
