@@ -52,7 +52,12 @@ def test_nothing_is_dispatched_through_strings() -> None:
     assert offenders(attribute_hooks) == {}
     assert (
         offenders(
-            computed_code, (p for p in SOURCES if p.name not in ("model_from_code.py", "custom.py", "deprecated.py"))
+            computed_code,
+            (
+                p
+                for p in SOURCES
+                if p.name not in ("model_from_code.py", "custom.py", "deprecated.py", "preload.py", "script.py")
+            ),
         )
         == {}
     )

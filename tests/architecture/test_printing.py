@@ -17,6 +17,8 @@ EXEMPT = {
     "runtime/fedjob/security/handshake_log.py",  # gRPC's lines, parsed and written anew
     "runtime/fedjob/errors.py",  # of the processes that make the first model: their own words, and a name in the job
     "runtime/fedjob/local/subreaper.py",  # to a site's log file
+    "runtime/fedjob/local/pool/fork_server.py",  # the same
+    "runtime/fedjob/local/pool/script.py",  # the same
     "operator/fedjob_operator/install_check.py",  # a check of the installation: our own words
 }
 _CALLS = {"echo", "secho", "confirm", "prompt", "basicConfig", "StreamHandler"}

@@ -13,6 +13,9 @@ STARTERS = {
     "runtime/fedjob/cli/image/install.py": "pip, inside a build, which the engine ends",
     "runtime/fedjob/local/supervisor.py": "server and scripts, each behind the subreaper",
     "runtime/fedjob/local/subreaper.py": "what it watches, and ends with all that came of it",
+    "runtime/fedjob/local/pool/forks.py": "the fork server, which ends when its socket closes",
+    "runtime/fedjob/local/pool/fork_server.py": "sites, whose subreaper it is",
+    "runtime/fedjob/local/pool/preload.py": "a fork that exits at once",
     "runtime/fedjob/local/processes.py": "the first model's code, which is waited for and has a deadline",
 }
 _OF_OS = ("exec", "fork", "popen", "posix_spawn", "spawn", "startfile", "system")

@@ -62,7 +62,7 @@ class SitePool:
         self._is_measuring = False
         for site in waiting:
             self.turns.ask_to_start(site.name)
-        self.turns.open()
+        self.turns.admit_tasks()
         return []
 
     def _start_alone(self, site: Process, launch: Callable[[Process], None]) -> int:

@@ -59,11 +59,11 @@ class TurnServer:
         with self._changed:
             self._changed.wait_for(lambda: site not in self._turns.holders, seconds)
 
-    def open(self) -> None:
+    def admit_tasks(self) -> None:
         """Give turns to tasks from now on."""
         with self._changed:
             self._patience = _SLEEP_SECONDS
-            self._turns.open()
+            self._turns.admit_tasks()
             self._grant()
 
     def close(self) -> None:

@@ -9,7 +9,7 @@ from __future__ import annotations
 class Turns:
     """A queue of sites, of which `at_once` hold a turn.
 
-    Starts come before tasks, and no task gets a turn before `open`: else the first sites could finish a job with a
+    Starts come before tasks, and no task gets a turn before `admit_tasks`: else the first sites could finish a job with a
     small quorum before the last ones exist.
     """
 
@@ -25,7 +25,7 @@ class Turns:
         """Whether a site waits that could use a turn."""
         return bool(self._starts or (self._open and self._tasks))
 
-    def open(self) -> None:
+    def admit_tasks(self) -> None:
         """Give turns to tasks from now on."""
         self._open = True
 
