@@ -29,19 +29,20 @@ def harmless(message: M) -> M:
     """
     for field, value in message.ListFields() if _has_text(message.DESCRIPTOR) else ():
         if field.type == FieldDescriptor.TYPE_MESSAGE:
-            for inner in _each(field, value):
+            for inner in _each(value):
                 harmless(inner)
         elif field.type == FieldDescriptor.TYPE_STRING and field.full_name not in JSON:
-            plain = [one_line(text, SENTENCE.value) for text in _each(field, value)]
-            if field.is_repeated:
-                value[:] = plain
-            else:
+            plain = [one_line(text, SENTENCE.value) for text in _each(value)]
+            if isinstance(value, str):
                 setattr(message, field.name, plain[0])
+            else:
+                value[:] = plain
     return message
 
 
-def _each(field: FieldDescriptor, value: Any) -> Iterable[Any]:
-    return value if field.is_repeated else (value,)
+def _each(value: Any) -> Iterable[Any]:
+    # Protobuf 5 lacks a field's `is_repeated`, and protobuf 7 its `label`.
+    return (value,) if isinstance(value, str | Message) else value  # type: ignore[no-any-return]
 
 
 @cache
