@@ -221,7 +221,7 @@ def fits(block: Block, dtype: str) -> bool:
     if dtype not in FLOATS or not block.size:
         return True
     most, block = largest(dtype), widened(block)
-    return bool(-most <= block.min() and block.max() <= most)  # False for NaN, which min and max propagate
+    return -most <= float(block.min()) and float(block.max()) <= most  # False for NaN, which min and max propagate
 
 
 @cache
@@ -249,7 +249,8 @@ def first_beyond(tree: Tree, before: Tree, layout: Layout) -> str | None:
 
 def _finite_part(block: Block, before: Block) -> Block:
     """Return the block with zeros where `before` is NaN or infinite."""
-    return np.where(np.isfinite(widened(before).astype(np.float64)), widened(block), 0)
+    wide = widened(block)  # numpy 1 has no common dtype for bfloat16 and a plain 0
+    return np.where(np.isfinite(widened(before).astype(np.float64)), wide, wide.dtype.type(0))
 
 
 def rounded(block: Block, dtype: str) -> Block:

@@ -53,7 +53,7 @@ def shift(task: wire.Task, control: Mapping[str, Any], config: SiteConfig) -> di
     """
     control = {name: np.asarray(value) for name, value in control.items()}  # they may have arrived as torch tensors
     state, lost = _state(task, config)
-    own = {name: control.get(name, 0) - value for name, value in state.items()}
+    own = {name: control.get(name, value.dtype.type(0)) - value for name, value in state.items()}
     return {"shift": own or control, "lost": lost}
 
 
@@ -108,7 +108,8 @@ def save_state(task: wire.Task, used: Correction, difference: Tree, config: Site
         state = _state(task, config)[0]
     else:
         state = _copied(difference)
-        for name, d in state.items():
+        for name, array in state.items():
+            d = np.atleast_1d(array)  # numpy 1 would compute a scalar in float64
             d[...] = used.rule.next_state(used.shift.get(name, 0.0), d, used.total_rate)
     kept_state.save(config.work / FOLDER, task.key, {"round": task.key.round, "state": state})
 
