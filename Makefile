@@ -46,7 +46,7 @@ trainers: $(VENV)/.trainers  ## run the tests with trainers of Lightning and Hug
 	  --junitxml build/durations/trainers.xml tests/trainers
 
 nightly: $(VENV)/.trainers  ## run all tests that CI leaves out, or those of a subject: make nightly ONLY=kueue
-	hack/nightly $(VENV)/bin
+	$(if $(WHEELS),UV_FIND_LINKS=$(abspath $(WHEELS))) hack/nightly $(VENV)/bin
 
 bench: $(VENV)/.installed  ## run benchmarks against other frameworks: make bench ONLY=round,memory ARGS="--peers ''"
 	$(PIPENV) $(PY) benchmarks/run.py $(if $(ONLY),--only $(ONLY)) $(ARGS)
