@@ -11,7 +11,7 @@ import torch.distributed as dist
 from ...model import FLModel
 from ..exchange import ModelExchange
 from ..optimizer_state import Optimization
-from ..patches import Patches
+from ..patches import Patches, nothing
 from . import callbacks, examples, switches
 from .classes import is_a, overrides, package_of
 from .data_order import DataOrder, OpenData
@@ -209,8 +209,12 @@ class Round:
         if not self._order.begun:
             self._begin()
         with Patches() as patches:
-            if self._within_epoch:
-                patches.set(self._loop, "_restart_stage", "restarted_mid_epoch")  # no hooks, and no new count
+            if self._within_epoch:  # no hooks, and no new count
+                calls = package_of(self._trainer).trainer.call
+                for name in ("_call_callback_hooks", "_call_lightning_module_hook"):
+                    patches.wrap(calls, name, _unless_epoch_start)
+                for name in ("increment_ready", "increment_started"):
+                    patches.set(self._loop.epoch_progress, name, nothing)
             on_advance_start()
 
     def _open_data(self, on_run_start: Any, fetcher: Any) -> None:
@@ -300,6 +304,10 @@ def _counters(loop: Any) -> tuple[Any, ...]:
         loop.epoch_progress, steps.batch_progress, steps.scheduler_progress,
         steps.automatic_optimization.optim_progress, steps.manual_optimization.optim_step_progress,
     )  # fmt: skip
+
+
+def _unless_epoch_start(call_hook: Any, trainer: Any, hook_name: str, *args: Any, **options: Any) -> Any:
+    return None if hook_name == "on_train_epoch_start" else call_hook(trainer, hook_name, *args, **options)
 
 
 def _of_each_rank(value: Any) -> list[Any]:

@@ -122,6 +122,7 @@ class Tasks:
                 "fit(ckpt_path=…): the weights come from the server, and the state of the last round is kept"
             )
         length, rounds = self._round_length(), list[Round]()
+        trainer.should_stop = False  # Lightning 2.4, which NeMo needs, keeps it from the last `fit`
 
         def start(received: FLModel | None, patches: Patches, unchanged: list[Any]) -> None:
             if received is None or client.get_task_name() == "validate":
