@@ -21,6 +21,7 @@ _DEFAULTS = {
     "MLFLOW_LOGGING_LEVEL": "ERROR",
     "MLFLOW_SUPPRESS_PRINTING_URL_TO_STDOUT": "true",
 }
+_UNITY_CATALOG = ("databricks-uc", "uc")  # schemes; the first is the default on Databricks
 _FOLDER = "model"
 _TAG_CHARACTERS = 5000  # what every store of MLflow takes; lineage.json is never cut
 _SHOWN_CHARACTERS = 500
@@ -36,8 +37,15 @@ def connect() -> Any:
         raise ConfigError("MLFLOW_TRACKING_URI is not set; set it to your server, e.g. https://mlflow.example.com")
     for name, value in _DEFAULTS.items():
         os.environ.setdefault(name, value)
-    from mlflow import MlflowClient  # the import reads these variables
+    from mlflow import MlflowClient, get_registry_uri  # the import reads these variables
 
+    with _explained():
+        scheme = get_registry_uri().partition(":")[0]
+    if scheme in _UNITY_CATALOG:
+        raise ConfigError(
+            "MLflow's registry is Unity Catalog, which takes only models with a signature, and a job has only weights; "
+            "set MLFLOW_REGISTRY_URI to another registry, such as `databricks` for that of the workspace"
+        )
     with _explained():
         return MlflowClient()
 
