@@ -1,4 +1,4 @@
-"""A real OCI registry on the loopback, and a token service for it. `hack/packages registry` installs its programs."""
+"""A real OCI registry on the loopback, a token service and a proxy. `hack/packages registry` installs its programs."""
 
 from __future__ import annotations
 
@@ -9,11 +9,13 @@ import ssl
 import subprocess
 import threading
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager
-from http.server import BaseHTTPRequestHandler, HTTPServer
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
+from dataclasses import dataclass
+from http.client import HTTPConnection
+from http.server import BaseHTTPRequestHandler, HTTPServer, ThreadingHTTPServer
 from pathlib import Path
-from typing import Any
+from typing import Any, Literal
 from urllib.parse import parse_qsl, urlsplit
 
 from cryptography.hazmat.primitives import hashes, serialization
@@ -101,6 +103,63 @@ def token_service(tls: dict[str, str]) -> Iterator[dict[str, Any]]:
             yield {
                 "token": {"realm": realm, "service": "models", "issuer": "test", "rootcertbundle": tls["certificate"]}
             }
+        finally:
+            server.shutdown()
+
+
+@dataclass
+class Request:
+    """A request to a proxy. What a test changes in `path` goes to the registry."""
+
+    method: str
+    path: str
+    authorization: str | None
+    size_bytes: int
+
+
+# What a proxy does: None forwards; a status with headers answers without reading the body; "cut" forwards half of the
+# body and closes the connection; "lose" forwards the request and closes the connection instead of replying.
+Action = tuple[int, dict[str, str]] | Literal["cut", "lose"] | None
+
+
+@contextmanager
+def proxy(to: str, decide: Callable[[Request], Action], tls: dict[str, str] | None = None) -> Iterator[str]:
+    """Run a reverse proxy for a server without TLS at HOST:PORT, and yield its own."""
+
+    class Handler(BaseHTTPRequestHandler):
+        def handle_any(self) -> None:
+            size = int(self.headers.get("Content-Length", 0))
+            request = Request(self.command, self.path, self.headers["Authorization"], size)
+            if isinstance(action := decide(request), tuple):
+                self.reply(*action)
+                return
+            headers = {**self.headers, "X-Forwarded-Proto": "https" if tls else "http"}
+            body = self.rfile.read(size // 2 if action == "cut" else size)
+            with closing(HTTPConnection(to)) as upstream:
+                upstream.request(self.command, request.path, body, headers)
+                if action != "cut" and (response := upstream.getresponse()) and action != "lose":
+                    self.reply(response.status, dict(response.headers), response.read())
+
+        do_GET = do_HEAD = do_POST = do_PUT = handle_any  # noqa: N815
+
+        def reply(self, status: int, headers: dict[str, str], body: bytes = b"") -> None:
+            self.send_response(status)
+            for name, value in {"Content-Length": str(len(body)), **headers}.items():
+                self.send_header(name, value)
+            self.end_headers()
+            self.wfile.write(body)
+
+        def log_message(self, *_: Any) -> None:
+            pass
+
+    with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
+        if tls:
+            context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+            context.load_cert_chain(tls["certificate"], tls["key"])
+            server.socket = context.wrap_socket(server.socket, server_side=True)
+        threading.Thread(target=server.serve_forever, args=(0.02,), daemon=True).start()
+        try:
+            yield f"127.0.0.1:{server.server_port}"
         finally:
             server.shutdown()
 

@@ -13,6 +13,7 @@ import tracemalloc
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 from unittest.mock import patch
 
@@ -22,12 +23,26 @@ from safetensors.numpy import load
 from typer.testing import CliRunner
 
 from fedjob.cli.commands import app
+from fedjob.export import oci_client
 from fedjob.model.description import Description
 from fedjob.objects.tensor_file import write
 from fedjob.tensors.tree import in_memory, with_layout
 from harness.kubernetes.kube import until
 from harness.kubernetes.processes import Processes
-from harness.registry import BASIC, HTPASSWD, PASSWORD, REFRESH_TOKEN, USER, pull, registry, self_signed, token_service
+from harness.registry import (
+    BASIC,
+    HTPASSWD,
+    PASSWORD,
+    REFRESH_TOKEN,
+    USER,
+    Action,
+    Request,
+    proxy,
+    pull,
+    registry,
+    self_signed,
+    token_service,
+)
 from process.conftest import jobs_in
 
 MODEL_BYTES = 16 << 20
@@ -187,6 +202,132 @@ def test_a_login_does_not_follow_an_upload_to_another_host(run: Path, tmp_path: 
     ):
         log_in(auths={host: {"auth": BASIC}})
         assert "401 authentication required" in export(run, f"oci://{host}/m:v1", "--plain-http", code=3)
+
+
+@pytest.fixture
+def pauses(monkeypatch: pytest.MonkeyPatch) -> list[float]:
+    """The pauses between attempts, which take no time."""
+    found: list[float] = []
+    monkeypatch.setattr(oci_client, "time", SimpleNamespace(sleep=found.append))
+    return found
+
+
+def is_model(request: Request) -> bool:
+    return request.size_bytes > MODEL_BYTES
+
+
+@pytest.mark.parametrize("status", [302, 307])
+def test_every_request_may_be_redirected(run: Path, tmp_path: Path, tls: Any, basic: Any, status: int) -> None:
+    def decide(request: Request) -> Action:
+        if not request.path.startswith("/moved/"):
+            return status, {"Location": f"/moved{request.path}"}
+        request.path = request.path.removeprefix("/moved")
+        return None
+
+    os.environ["REQUESTS_CA_BUNDLE"] = tls["certificate"]
+    with registry(tmp_path / "registry", basic) as host, proxy(host, decide, tls) as front:
+        log_in(auths={front: {"auth": BASIC}})
+        export(run, f"oci://{front}/m:v1")
+        files = pull(f"{host}/m:v1", tmp_path / "pulled")[1]
+    assert files["model.safetensors"] == (run / "model.safetensors").read_bytes()
+
+
+def test_a_login_does_not_follow_a_redirect_to_another_host(run: Path, tmp_path: Path, basic: Any) -> None:
+    seen: list[Request] = []
+
+    def decide(request: Request) -> Action:
+        if request.authorization != f"Basic {BASIC}":
+            return 401, {"WWW-Authenticate": "Basic"}
+        return 307, {"Location": f"http://{other}{request.path}"}
+
+    def challenge(request: Request) -> Action:
+        seen.append(request)
+        return 401, {"WWW-Authenticate": f'Bearer realm="http://{other}/token"'}
+
+    with registry(tmp_path / "registry") as host, proxy(host, decide) as front:
+        log_in(auths={front: {"auth": BASIC}})
+        with proxy(host, challenge) as other:
+            error = export(run, f"oci://{front}/m:v1", "--plain-http", code=3)
+            assert f"it refers to http://{other}, which gets no credentials" in error
+        with proxy(host, seen.append) as other:
+            (tmp_path / ".netrc").write_text(f"default login {USER} password {PASSWORD}")
+            export(run, f"oci://{front}/m:v1", "--plain-http")
+        assert "model.safetensors" in pull(f"{host}/m:v1", tmp_path / "pulled")[1]
+    assert any(map(is_model, seen))
+    assert {request.authorization for request in seen} == {None}
+
+
+def test_nothing_follows_a_redirect_out_of_tls(run: Path, tmp_path: Path, tls: dict[str, str]) -> None:
+    seen: list[Request] = []
+
+    def decide(request: Request) -> Action:
+        return (307, {"Location": f"http://{plain}{request.path}"}) if request.method in methods else None
+
+    os.environ["REQUESTS_CA_BUNDLE"] = tls["certificate"]
+    with registry(tmp_path / "registry") as host, proxy(host, seen.append) as plain, proxy(host, decide, tls) as front:
+        methods = ["PUT"]
+        assert f"refers to http://{plain}, expected HTTPS" in export(run, f"oci://{front}/m:v1", code=3)
+        methods = ["HEAD"]  # as to a storage without TLS
+        export(run, f"oci://{front}/m:v1")
+    assert seen == []
+
+
+@pytest.mark.parametrize("login", [{"auth": BASIC}, {"identitytoken": REFRESH_TOKEN}], ids=["password", "refresh"])
+def test_a_login_does_not_follow_a_token_service(run: Path, tmp_path: Path, tls: dict[str, str], login: Any) -> None:
+    with token_service(tls) as auth:
+        real = auth["token"]["realm"].split("/")[2]
+        with proxy(real, lambda request: (307, {"Location": f"http://{real}{request.path}"})) as front:
+            auth["token"]["realm"] = f"http://{front}/token"
+            with registry(tmp_path / "registry", auth) as host:
+                log_in(auths={host: login})
+                assert f"{real}, which gets no credentials" in export(run, f"oci://{host}/m:v1", "--plain-http", code=3)
+
+
+def test_an_export_outlasts_failures(run: Path, tmp_path: Path, tls: dict[str, str], pauses: list[float]) -> None:
+    of_first: list[Action] = ["lose", (429, {"Retry-After": "7"})]
+    of_model: list[Action] = [(503, {"Retry-After": "30"}), "cut", (502, {"Retry-After": "soon"}), "lose"]
+    of_manifest: list[Action] = [(500, {}), "lose"]
+
+    def decide(request: Request) -> Action:
+        waiting = of_model if is_model(request) else of_manifest if "/manifests/" in request.path else of_first
+        return waiting.pop(0) if waiting else None
+
+    os.environ["REQUESTS_CA_BUNDLE"] = tls["certificate"]
+    with registry(tmp_path / "registry") as host, proxy(host, decide, tls) as front:
+        export(run, f"oci://{front}/m:v1")
+        files = pull(f"{host}/m:v1", tmp_path / "pulled")[1]
+    assert files["model.safetensors"] == (run / "model.safetensors").read_bytes()
+    assert pauses == [1, 7, 30, 2, 4, 8, 1, 2]
+    assert (tmp_path / "registry" / "docker-registry.log").read_text().count('"POST /v2/') == 6  # none after "lose"
+
+
+@pytest.mark.parametrize(
+    ("action", "error", "waited"),
+    [
+        ((503, {}), "503 Service Unavailable; gave up after 6 attempts; export again later", [1, 2, 4, 8, 16]),
+        ((429, {"Retry-After": "21600"}), "429 Too Many Requests; it asks to wait 6", []),
+        ((413, {}), "the model is one layer", []),
+        ((400, {}), "400 Bad Request", []),
+        ((307, {}), "307 Temporary Redirect", []),
+        ((307, {"Location": "again"}), "redirects more than 5 times", []),
+        ((307, {"Location": "https://[::1"}), "refers to an invalid address", []),
+    ],
+)
+def test_a_lasting_failure_ends_an_export(
+    run: Path, tmp_path: Path, tls: dict[str, str], pauses: list[float], action: Action, error: str, waited: list[int]
+) -> None:
+    os.environ["REQUESTS_CA_BUNDLE"] = tls["certificate"]
+    with registry(tmp_path / "registry") as host, proxy(host, lambda r: action if is_model(r) else None, tls) as front:
+        assert error in export(run, f"oci://{front}/m:v1", code=3)
+    assert pauses == waited
+    assert "/manifests/" not in (tmp_path / "registry" / "docker-registry.log").read_text()
+
+
+@pytest.mark.parametrize("registry_uri", ["", "databricks-uc://profile", "uc:http://127.0.0.1:1"])
+def test_unity_catalog_is_refused(run: Path, registry_uri: str) -> None:
+    os.environ.update(MLFLOW_TRACKING_URI="databricks", DATABRICKS_HOST="http://127.0.0.1:1", DATABRICKS_TOKEN="none")
+    os.environ["MLFLOW_REGISTRY_URI"] = registry_uri
+    assert "Unity Catalog, which takes only models with a signature" in export(run, "mlflow:a.b.m", code=2)
 
 
 @pytest.fixture

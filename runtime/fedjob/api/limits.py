@@ -924,6 +924,33 @@ AUDIT_BACKLOG: Final = Limit(
     "Of later changes, only the last state of each job and of the policy is recorded",
 )
 
+_EXPORT: Final = "Exports to an OCI registry"
+
+EXPORT_ATTEMPTS: Final = Limit(
+    _EXPORT,
+    "Attempts to upload a file, after a broken connection or the status 408, 429 or 5xx",
+    6,
+    "attempts",
+    "The pauses double from 1 s, and bridge a restart of the registry of half a minute",
+    "The export fails; the next one skips the files that have arrived",
+)
+EXPORT_WAIT_SECONDS: Final = Limit(
+    _EXPORT,
+    "Pause that a registry asks for in `Retry-After`",
+    300,
+    "seconds",
+    "Enough for a rate limit by the minute; a quota by the hour would look like a hang",
+    "The export fails at once, and names the pause",
+)
+EXPORT_REDIRECTS: Final = Limit(
+    _EXPORT,
+    "Redirects of a request",
+    5,
+    "redirects",
+    "Each may send the file again",
+    "The export fails",
+)
+
 _CHECKS: Final = "Checks of a SitePolicy"
 
 CHECKS_TEXT: Final = Limit(

@@ -121,7 +121,7 @@ def _upload_to(target: OciTarget | MlflowTarget, *, plain_http: bool) -> Upload:
 def _to_oci(target: OciTarget, scheme: str) -> Upload:
     from ..export import oci, oci_client, oci_login, source
 
-    repository = oci_client.Repository(target, scheme, oci_login.find_login(target.host))
+    repository = oci_client.Repository(target, scheme, oci_login.find_login(target.login_names), say_error)
 
     def upload(model: Path, lineage: Lineage) -> str:
         size = lineage.model.size_bytes

@@ -10,6 +10,7 @@ from typing import Any
 from ..errors import ExportError
 from .lineage import LINEAGE_FILE, Lineage
 from .oci_client import Repository
+from .replies import resolved
 from .source import MODEL_FILE, Blocks, adapter_of
 
 _MANIFEST = "application/vnd.oci.image.manifest.v1+json"
@@ -45,7 +46,7 @@ def push(repository: Repository, model: Blocks, lineage: Lineage) -> str:
         "annotations": lineage.labels("dev.fedjob."),
     }
     target, body = repository.target, json.dumps(manifest).encode()
-    repository.write("PUT", f"manifests/{target.tag}", body, _MANIFEST)
+    repository.retrying(lambda: repository.write("PUT", f"manifests/{target.tag}", body, _MANIFEST))
     return f"{target.host}/{target.repository}@{_digest(body)}"
 
 
@@ -59,11 +60,17 @@ def _adapter_layer(repository: Repository, path: Path) -> dict[str, Any]:
 
 def _blob(repository: Repository, content: bytes | Blocks, digest: str) -> dict[str, Any]:
     """Upload a blob unless the repository has it; return its digest and size. The registry verifies the digest."""
-    if not repository.has(f"blobs/{digest}"):
-        location = repository.write("POST", "blobs/uploads/").headers.get("Location")
-        if not location:
+
+    def upload() -> None:
+        if repository.has(f"blobs/{digest}"):
+            return
+        opened = repository.write("POST", "blobs/uploads/")
+        if not opened.headers.get("Location"):
             raise ExportError(f"{repository.target.host} named no location for an upload, expected an OCI registry")
+        location = resolved(opened.url, opened.headers["Location"])
         repository.write("PUT", f"{location}{'&' if '?' in location else '?'}digest={digest}", content)
+
+    repository.retrying(upload, len(content))  # from its start: a broken upload has a part of the blob, or all
     return {"digest": digest, "size": len(content)}
 
 

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Sequence
 from dataclasses import dataclass, field
+from itertools import product
 from pathlib import Path
 
 import docker.auth
@@ -21,9 +23,9 @@ class Login:
     identity_token: str = field(repr=False)
 
 
-def find_login(host: str) -> Login | None:
-    """Return the first login for `host`. Raises ConfigError if a file is damaged or its credential helper fails."""
-    for path in _files():
+def find_login(names: Sequence[str]) -> Login | None:
+    """Return the first login under a name of a registry. Raises ConfigError for a damaged file or a failing helper."""
+    for path, host in product(_files(), names):
         try:
             entry = docker.auth.load_config(str(path)).resolve_authconfig(host) if path.is_file() else None
         except (docker.errors.DockerException, OSError, RuntimeError, ValueError) as e:

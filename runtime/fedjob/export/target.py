@@ -12,6 +12,8 @@ _COMPONENT = r"[a-z0-9]+(?:(?:\.|__?|-+)[a-z0-9]+)*"
 _HOST = r"(?:[A-Za-z0-9-]+(?:\.[A-Za-z0-9-]+)*|\[[0-9a-f:]+\])(?::\d{1,5})?"
 _OCI = re.compile(rf"oci://({_HOST})/({_COMPONENT}(?:/{_COMPONENT})*):(\w[\w.-]{{0,127}})", re.ASCII)
 _MLFLOW = re.compile(r"mlflow:(\w[\w .-]{0,255})")
+# The names of Docker Hub. `docker login` uses the first, and the second serves the API.
+_DOCKER_HUB = ("docker.io", "registry-1.docker.io", "index.docker.io", "registry.hub.docker.com")
 
 
 @dataclass(frozen=True)
@@ -21,6 +23,16 @@ class OciTarget:
     host: str
     repository: str
     tag: str
+
+    @property
+    def address(self) -> str:
+        """The host that serves the registry's API."""
+        return _DOCKER_HUB[1] if _is_docker_hub(self.host) else self.host
+
+    @property
+    def login_names(self) -> tuple[str, ...]:
+        """The names under which a login may be stored, the usual one first."""
+        return tuple(dict.fromkeys((*_DOCKER_HUB, self.host))) if _is_docker_hub(self.host) else (self.host,)
 
 
 @dataclass(frozen=True)
@@ -33,7 +45,9 @@ class MlflowTarget:
 def parse_target(text: str) -> OciTarget | MlflowTarget:
     """Return the target that `text` names. Raises ConfigError."""
     if found := _OCI.fullmatch(text):
-        return OciTarget(*found.groups())
+        host, repository, tag = found.groups()
+        official = _is_docker_hub(host) and "/" not in repository
+        return OciTarget(host, f"library/{repository}" if official else repository, tag)
     if found := _MLFLOW.fullmatch(text):
         return MlflowTarget(found[1])
     if "@" in text:  # not repeated, as it may contain a password
@@ -42,3 +56,7 @@ def parse_target(text: str) -> OciTarget | MlflowTarget:
         f"{text}: expected oci://HOST/REPOSITORY:TAG with a repository in lower case, "
         'or mlflow:NAME with letters, digits, ".", "_" and "-"'
     )
+
+
+def _is_docker_hub(host: str) -> bool:
+    return host.lower().removesuffix(":443") in _DOCKER_HUB

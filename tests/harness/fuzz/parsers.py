@@ -35,12 +35,14 @@ from fedjob.config import Masking, ServerConfig, SiteConfig, read_server, read_s
 from fedjob.errors import (
     CodecError,
     ConfigError,
+    ExportError,
     FedJobError,
     IdentityError,
     RemoteProtocolError,
     StateError,
     TransportError,
 )
+from fedjob.export import replies
 from fedjob.jobfile import JobFileError, loads
 from fedjob.jobfile.resources import policy_in
 from fedjob.model.header import Header, read_header
@@ -300,6 +302,16 @@ PARSERS = {
     "frozen-update": Parser(lambda data: roster.read(roster.Frozen, data), (ValueError,), (roster.to_json(_FROZEN),)),
     "shares": Parser(read_shares, (ValueError,), (b'{"a": "00ff"}',)),
     "envelope-content": Parser(_envelope_content, (CodecError,), (_content(),)),
+    "retry-after": Parser(
+        lambda data: replies.retry_after_seconds(data.decode("latin-1"), NOW),
+        (),
+        (b"120", b"Tue, 01 Jan 2030 00:01:00 GMT"),
+    ),
+    "location": Parser(
+        lambda data: replies.host_of(replies.resolved("https://registry.example.com/v2/", data.decode("latin-1"))),
+        (ExportError,),
+        (b"https://[::1]:5000/v2/m/blobs/uploads/1?state=2", b"../uploads/1"),
+    ),
     "origin": Parser(_origin, (), (b'["a", "Train", 0, "", 1.0, 1, true]',)),
     "spending": Parser(_spending, (ValueError,), (b'{"mechanisms":[[1.5,0.1,3]],"trainings":1,"next_round":1}',)),
     "journal": Parser(_journal, (StateError,), (b'{"event":"opened","at":0.0,"version":1}',)),
