@@ -618,6 +618,8 @@ def _encode(value: Any) -> Any:
 
 
 def _decode(annotation: Any, value: Any, where: str) -> Any:
+    if type(value) is annotation:  # most values; a run of many sites has millions
+        return one_line(value) if annotation is str else value
     if is_dataclass(annotation):
         return from_json(annotation, value)  # type: ignore[arg-type]  # a dataclass, not an instance
     origin, arguments = get_origin(annotation), get_args(annotation)
