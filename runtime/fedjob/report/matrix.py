@@ -68,5 +68,5 @@ def _heat_map(table: dict[str, list[Cell]], metric: str) -> Chart:
         "xaxis": axis | {"title": {"text": "data of"}},
         "yaxis": axis | {"title": {"text": "model of"}, "autorange": "reversed"},
     }
-    height = 110 + len(table) * (40 if labelled else 14)
+    height = 110 + min(len(table), 40) * (40 if labelled else 14)
     return Chart(metric, "", (), {"data": [scores, gaps], "layout": layout}, height=height, wide=len(sites) > 4)

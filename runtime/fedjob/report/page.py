@@ -7,14 +7,14 @@ from pathlib import Path
 from typing import Any
 
 from fedjob.api.limits import REPORT_NAMES
-from fedjob.report import plots
 from fedjob.report.layout import Section, fill, in_rows, write
 from fedjob.report.matrix import matrix_charts
-from fedjob.report.plots import Chart
+from fedjob.report.plots import LINED_SITES, Chart
 from fedjob.report.privacy_plots import epsilon_charts
 from fedjob.report.statistics import statistics_charts
-from fedjob.report.summary import Outcome, SiteOutcome, read_outcome
+from fedjob.report.summary import Outcome, SiteOutcome, read_outcome, short_message
 from fedjob.report.time_plots import saving_charts, time_charts, traffic_charts
+from fedjob.report.value_plots import logged_charts, score_charts
 from fedjob.report.workflow_plots import workflow_charts
 from fedjob.telemetry import privacy
 from fedjob.telemetry.records import HISTORY_FILE, METRICS_FILE, RoundRecord
@@ -49,14 +49,17 @@ def build(run_folder: Path, target: Path | None = None) -> Path:
 
 def render(outcome: Outcome, job_file: str = "") -> str:
     """Return the page's HTML. job_file: text of the job file, shown at the end."""
+    many = len(outcome.sites) > LINED_SITES
     return fill(
         "report.html.j2",
         outcome=outcome,
         status=outcome.status,
         tiles=_tiles(outcome),
         sections=_sections(outcome),
-        rounds=[_round_row(outcome, record) for record in outcome.records],
-        sites=outcome.sites,
+        rounds=[_round_row(record) for record in outcome.records],
+        sites=outcome.by_attention if many else outcome.sites,
+        message=short_message(outcome.status) if many else outcome.status.message,
+        attention=outcome.attention if many else "",
         metrics=outcome.metric_names[: REPORT_NAMES.value],
         keys=outcome.logged_keys[: REPORT_NAMES.value],
         troubled=[site for site in outcome.sites if site.status.message],
@@ -71,7 +74,7 @@ def render(outcome: Outcome, job_file: str = "") -> str:
 
 def leading_charts(outcome: Outcome) -> list[Chart]:
     """Return the charts that sum up a run: its scores, else its logged values, else its rounds' times."""
-    return plots.score_charts(outcome) or plots.logged_charts(outcome) or time_charts(outcome)[:1]
+    return score_charts(outcome) or logged_charts(outcome) or time_charts(outcome)[:1]
 
 
 def _job_file(run_folder: Path) -> str:
@@ -94,7 +97,7 @@ def _tiles(outcome: Outcome) -> list[Tile]:
     if outcome.records:
         tiles.append(Tile("Time in rounds", seconds_text(outcome.seconds), _mean_round(outcome)))
     if traffic:
-        ways = f"in {bytes_text(outcome.bytes_in)}, out {bytes_text(outcome.bytes_out)}"
+        ways = f"in {bytes_text(outcome.bytes_in)}\nout {bytes_text(outcome.bytes_out)}"
         tiles.append(Tile("Traffic", bytes_text(traffic), ways))
     return tiles
 
@@ -113,11 +116,12 @@ def _mean_round(outcome: Outcome) -> str:
 def _sections(outcome: Outcome) -> list[Section]:
     scored = "Each point scores the global model at the start of its round"
     scored += "; the last one scores the final model." if outcome.evaluation else "."
+    scored = scored if len(outcome.records) > 1 else ""
     sections = [
         Section("Cross-site evaluation", "", in_rows(matrix_charts(outcome.matrix))),
         Section("Statistics", "", in_rows(list(statistics_charts(outcome.statistics)))),
-        Section("Scores", scored + _left_out(outcome.metric_names, HISTORY_FILE), in_rows(plots.score_charts(outcome))),
-        Section("Logged values", _left_out(outcome.logged_keys, METRICS_FILE), in_rows(plots.logged_charts(outcome))),
+        Section("Scores", scored + _left_out(outcome.metric_names, HISTORY_FILE), in_rows(score_charts(outcome))),
+        Section("Logged values", _left_out(outcome.logged_keys, METRICS_FILE), in_rows(logged_charts(outcome))),
         Section("Privacy", "", in_rows(epsilon_charts(outcome))),
         Section("Workflow", "", in_rows(workflow_charts(outcome))),
         Section("Time and traffic", "", in_rows([*time_charts(outcome), *traffic_charts(outcome)])),
@@ -132,13 +136,12 @@ def _left_out(names: Sequence[str], file: str) -> str:
     return f" {plural(more, 'more name')} from fewer sites: see {file}." if more > 0 else ""
 
 
-def _round_row(outcome: Outcome, record: RoundRecord) -> dict[str, Any]:
+def _round_row(record: RoundRecord) -> dict[str, Any]:
     return {
         "label": str(record.round + 1) if record.kind == "Train" else round_text(record.round, record.kind),
         "record": record,
         "of": len(record.contributors) + len(record.missing),
         "missing": [(missing.site, missing.reason, missing.message) for missing in record.missing],
-        "everyone": len(record.contributors) == len(outcome.sites),
     }
 
 

@@ -4,6 +4,7 @@ plotly needs a browser to draw, and its script would add megabytes to every cell
 """
 
 import math
+import textwrap
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from html import escape, unescape
@@ -18,8 +19,16 @@ _WIDTH, _HEIGHT, _LINE, _LETTER = 440, 210, 17, 6.6  # in pixels: of a chart, of
 _KEYS = 12
 _LARGEST = 1e300  # so that the length of an axis is finite
 _SITES = ("#0072b2", "#e69f00", "#009e73", "#c4649a", "#d55e00", "#56b4e9", "#9c8f00")
-_COLOURS = {"--ink": "#14181d", "--paper": "#fff", "--blue": _SITES[0], "--band": "#0072b22b", "--faint": "#a3acb7"}
+_COLOURS = {
+    "--ink": "#14181d",
+    "--paper": "#fff",
+    "--blue": _SITES[0],
+    "--band": "#0072b22b",
+    "--bands": "#0072b24f",
+    "--faint": "#a3acb7",
+}
 _COLOURS |= {f"--site-{at}": colour for at, colour in enumerate(_SITES)}
+_COLOURS |= {f"--value-{at}": colour for at, colour in enumerate(("#3d3a94", "#cdb85c", "#44aa99", "#cc6677"))}
 _SOFT = "#59636e"
 
 
@@ -60,8 +69,9 @@ def svg(charts: Sequence[Chart]) -> str | None:
 def _head(chart: Chart) -> tuple[str, int]:
     """Return the title, note and legend of a chart, and their height."""
     parts, x, y = [_text(12, 20, name_text(chart.title, 52), 'font-size="13" font-weight="bold"', "--ink")], 12.0, 20
-    if chart.note:
-        parts.append(_text(12, y := y + _LINE, name_text(chart.note, 68)))
+    for line in textwrap.wrap("; ".join(filter(None, (chart.note, chart.finding))), 68, max_lines=2):
+        y += _LINE
+        parts.append(_text(12, y, line))
     y += _LINE if chart.keys else 0
     for key in chart.keys[:_KEYS]:
         label = name_text(key.label, 56)
@@ -126,9 +136,9 @@ def _bars(trace: Trace, x: Axis, y: Axis, place: int, of: int) -> Iterator[str]:
         (x0, x1), (y0, y1) = map(x.at, length if flat else sides), map(y.at, sides if flat else length)
         yield f'<path d="M{x0} {y0}H{x1}V{y1}H{x0}z" fill="{_colour(colour[at] if isinstance(colour, list) else colour)}"/>'
         if (label := trace["text"][at] if "text" in trace else "") and flat:
-            yield _text(
-                x0 + 6, (y0 + y1) / 2 + 4, label, 'stroke="#fff" stroke-width="3" paint-order="stroke"', "--ink"
-            )
+            inside = x1 - x0 > _LETTER * len(label) + 12
+            start = x1 - _LETTER * len(label) - 6 if inside else max(x0, x1) + 6
+            yield _text(start, (y0 + y1) / 2 + 4, label, "", "--paper" if inside else "--ink")
         elif label and x1 - x0 > 5.4 * len(label):
             yield _text((x0 + x1) / 2, min(y0, y1) - 3, label, 'text-anchor="middle" font-size="10"')
 

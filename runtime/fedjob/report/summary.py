@@ -24,10 +24,11 @@ from fedjob.telemetry.records import (
     read_metrics,
     read_status,
 )
-from fedjob.text.formatting import round_text
+from fedjob.text.formatting import names_text, round_text
 
 # Reasons for which a site sent no result. Every other reason means that its result was refused.
 _SENT_NOTHING = frozenset({"PeerLost", "DeadlineExceeded", "Declined"})
+IN_TROUBLE = frozenset({"Lost", "Refused", "Declined"})  # states of a site
 
 
 @dataclass(frozen=True)
@@ -84,6 +85,11 @@ class SiteOutcome:
     def name(self) -> str:
         """Name of the site."""
         return self.status.name
+
+    @property
+    def in_trouble(self) -> bool:
+        """Whether the site has missed a round, has restarted, or is lost or without a result now."""
+        return bool(self.missed or self.status.restarts) or self.status.state in IN_TROUBLE
 
     @property
     def refused(self) -> int:
@@ -168,6 +174,23 @@ class Outcome:
         ]
 
     @property
+    def by_attention(self) -> list[SiteOutcome]:
+        """The sites: first those in trouble, by the number of rounds that they have missed."""
+        return sorted(self.sites, key=lambda site: (not site.in_trouble, -sum(site.missed.values())))
+
+    @property
+    def attention(self) -> str:
+        """A sentence that counts the sites by their trouble."""
+        causes = Counter(reason for site in self.sites for reason in site.missed)
+        why = names_text([f"{count} {reason}" for reason, count in causes.most_common()])
+        counts = [f"{sum(bool(site.missed) for site in self.sites)} missed rounds ({why})"] if causes else []
+        states = Counter(site.status.state for site in self.sites if site.status.state in ("Lost", "Absent"))
+        counts += [f"{count} {state.lower()}" for state, count in states.items()]
+        if restarted := sum(bool(site.status.restarts) for site in self.sites):
+            counts.append(f"{restarted} restarted")
+        return f"Of {len(self.sites)} sites, {names_text(counts, 5) or 'none missed a round'}."
+
+    @property
     def metric_names(self) -> list[str]:
         """All metrics, those of the most sites first, so that many names of one site displace no common one."""
         return _by_sites(
@@ -206,6 +229,11 @@ class Outcome:
     def bytes_out(self) -> int:
         """Bytes from the server to the sites."""
         return self.status.bytes.out or sum(record.bytes_out for record in self.records)
+
+
+def short_message(status: Status) -> str:
+    """Return a job's message without its list of the sites' results, for a view that sums up many sites itself."""
+    return status.message.partition("; results: ")[0] if status.state == "Complete" else status.message
 
 
 def read_outcome(run_folder: Path) -> Outcome:

@@ -4,12 +4,13 @@ from collections.abc import Sequence
 from statistics import fmean
 from typing import Any
 
-from fedjob.report.plots import Chart, Key, Trace, bar_gap, escaped, plotted, round_axis
+from fedjob.report.bands import BAND_KEYS, bands
+from fedjob.report.plots import LINED_SITES, Chart, Key, Trace, bar_gap, escaped, plotted, round_axis
 from fedjob.report.summary import Outcome
 from fedjob.telemetry.records import SiteRound
 from fedjob.text.formatting import binary_unit, bytes_text, seconds_text
 
-_SLOWEST = 8  # sites in a bar chart, which is then as tall as its neighbour; the heatmap has all sites
+_SLOWEST = 8  # sites in a bar chart, which is then as tall as its neighbour
 _TALL_ROWS = 16
 _PHASE_COLOURS = {"train": "--blue", "aggregate": "--orange", "checkpoint": "--green"}
 _TRANSFERS = (
@@ -27,7 +28,7 @@ def time_charts(outcome: Outcome) -> list[Chart]:
     if any(record.sites for record in outcome.rounds):
         charts.append(_site_times(outcome))
         if len(outcome.sites) > 1 and len(outcome.rounds) > 1:
-            charts.append(_time_map(outcome))
+            charts.append(_time_bands(outcome) if len(outcome.sites) > LINED_SITES else _time_map(outcome))
     return charts
 
 
@@ -97,6 +98,13 @@ def _site_times(outcome: Outcome) -> Chart:
     note = f"The {_SLOWEST} slowest of {len(means)}, slowest first." if len(means) > len(slowest) else "Slowest first."
     keys = tuple(Key("■", colour, label) for label, colour, _ in _TRANSFERS)
     return Chart("Seconds per site", note, keys, {"data": data, "layout": layout})
+
+
+def _time_bands(outcome: Outcome) -> Chart:
+    seconds = [(r.round + 1, {site: _seconds(part) for site, part in r.sites.items()}) for r in outcome.rounds]
+    layout = {"xaxis": round_axis(outcome.rounds[-1].round + 1), "yaxis": {"title": {"text": "seconds"}}}
+    note = "Sum of download, train and upload."
+    return Chart("Seconds per site and round", note, BAND_KEYS, {"data": bands(seconds), "layout": layout})
 
 
 def _time_map(outcome: Outcome) -> Chart:

@@ -2,14 +2,17 @@
 
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
 from typing import Any
 
 from fedjob.report.plots import Chart, Key, Trace, escaped, plotted, round_axis
+from fedjob.report.site_bars import bars_by_site
 from fedjob.report.summary import Outcome
 from fedjob.telemetry.records import Transfer
 from fedjob.text.formatting import binary_unit, bytes_text
 
 _FEW_SITES = 12  # with more, rows are low, and values show only on hover
+_ROWS = 24  # more sites share this height; the axis names some of them, and all show on hover
 _SITE_AXIS = {"type": "category", "automargin": True, "showgrid": False}
 
 
@@ -68,6 +71,13 @@ def _shares(outcome: Outcome) -> Chart:
         }
         for key, values in zip(keys, shares, strict=True)
     ]
+    if len(outcome.sites) > _ROWS:
+        names = [site.name for site in outcome.sites]
+        values = {
+            f"share {key.label}": {name: value for name, value in zip(names, own, strict=True) if value is not None}
+            for key, own in zip(keys, shares, strict=True)
+        }
+        return replace(bars_by_site(values, {}, names, ""), title="Share", note="Over the whole run.", finding="")
     return _by_site(outcome, "Share", "Over the whole run.", keys, data, {"tickformat": ".1~%"})
 
 
@@ -125,7 +135,7 @@ def _cells(outcome: Outcome, rows: list[list[float | None]], suffix: str = "") -
         "zmax": max((value for row in rows for value in row if value), default=1),
         "hoverongaps": False,
         "colorscale": "Cividis",
-        "ygap": 1,
+        "ygap": int(len(rows) <= _ROWS),
         "colorbar": {"ticksuffix": suffix, "thickness": 12, "outlinewidth": 0, "nticks": 5},
     }
 
@@ -135,7 +145,7 @@ def _by_site(
 ) -> Chart:
     names = _names(outcome)
     yaxis = _SITE_AXIS | {"categoryarray": names, "range": [len(names) - 0.5, -0.5]}
-    height = 110 + len(names) * (26 if len(names) <= _FEW_SITES else 13)
+    height = 110 + min(len(names), _ROWS) * (26 if len(names) <= _FEW_SITES else 13)
     return Chart(title, note, keys, {"data": data, "layout": {"xaxis": xaxis, "yaxis": yaxis}}, height=height)
 
 

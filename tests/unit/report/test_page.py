@@ -2,13 +2,10 @@
 
 import json
 import math
-import random
 import re
 import subprocess
 import sys
-from collections.abc import Sequence
 from dataclasses import replace
-from html.parser import HTMLParser
 from pathlib import Path
 from typing import Any
 
@@ -20,180 +17,22 @@ from fedjob.report import plots
 from fedjob.report.page import build, render
 from fedjob.report.summary import Travel, read_outcome
 from fedjob.report.time_plots import saving_charts
+from fedjob.report.value_plots import logged_charts, score_charts
 from fedjob.telemetry.records import (
     HISTORY_FILE,
     METRICS_FILE,
     STATUS_FILE,
     Condition,
-    JobRef,
     LoggedValue,
     Missing,
-    Progress,
     RoundKind,
     RoundRecord,
     SiteRound,
-    SiteStatus,
-    Status,
-    Traffic,
     append,
     read_status,
     write_status,
 )
-
-MIB = 2**20
-
-
-def record_round(
-    number: int,
-    names: Sequence[str],
-    metrics: Sequence[str],
-    missing: Sequence[Missing] = (),
-    kind: Any = "Train",
-    seed: int = 7,
-) -> RoundRecord:
-    """Return a round as of a small image model: a learning curve, noise per site, and one slow site."""
-    chance = random.Random(f"{seed} {number} {kind}")
-    learned = 1 - math.exp(-(number + 0.2) / 3)
-    present = [name for name in names if name not in {each.site for each in missing}]
-    sites = {}
-    for place, name in enumerate(names):
-        if name not in present:
-            continue
-        skill = learned * (0.97 - 0.012 * (place % 5)) + chance.uniform(-0.015, 0.015)
-        values = [0.1 + 0.87 * skill, 2.3 * (1 - skill) + 0.06]
-        slow = 2.6 if place == 1 else 1.0
-        train = 0.0 if kind == "Evaluate" else slow * chance.uniform(1.5, 2.0)
-        sites[name] = SiteRound(
-            examples=812.0 + 97 * place,
-            metrics=dict(zip(metrics, values, strict=False)),
-            bytes_down=30 * MIB,
-            bytes_up=0 if kind == "Evaluate" else 30 * MIB,
-            seconds_down=chance.uniform(0.2, 0.5),
-            seconds_train=train,
-            seconds_up=0.0 if kind == "Evaluate" else chance.uniform(0.3, 0.9),
-        )
-    slowest = max((s.seconds_down + s.seconds_train + s.seconds_up for s in sites.values()), default=0.0)
-    weight = sum(site.examples for site in sites.values()) or 1.0
-    return RoundRecord(
-        round=number,
-        kind=kind,
-        seconds=slowest + 0.45,
-        phases={"train": slowest, "aggregate": 0.3, "checkpoint": 0.12},
-        contributors=tuple(present),
-        missing=tuple(missing),
-        sites=sites,
-        metrics={name: sum(s.examples * s.metrics[name] for s in sites.values()) / weight for name in metrics},
-        bytes_in=sum(site.bytes_up for site in sites.values()),
-        bytes_out=sum(site.bytes_down for site in sites.values()),
-        model_digest=f"{chance.getrandbits(256):064x}",
-    )
-
-
-def write_run(
-    folder: Path,
-    *,
-    sites: int = 3,
-    rounds: int = 10,
-    metrics: Sequence[str] = ("accuracy", "loss"),
-    logged: Sequence[str] = ("train_loss",),
-    evaluate: bool = True,
-) -> Path:
-    """Write a finished run. If there are several sites, round 3 lacks one."""
-    folder.mkdir(parents=True)
-    names = [f"hospital-{chr(97 + n)}" if sites <= 8 else f"hospital-{n:02d}" for n in range(sites)]
-    lost = Missing(names[-1], "PeerLost", "the connection closed and the site did not come back within 15 s")
-    records = [record_round(n, names, metrics, [lost] if n == 3 and sites > 1 else []) for n in range(rounds)]
-    if evaluate:
-        records.append(record_round(rounds, names, metrics, kind="Evaluate"))
-    append(folder / HISTORY_FILE, *records)
-    chance = random.Random(3)
-    append(
-        folder / METRICS_FILE,
-        *(
-            LoggedValue(name, n, step, key, 2.3 * math.exp(-(n + step / 20) / 3) + chance.uniform(0, 0.15))
-            for n in range(rounds)
-            for name in names
-            for key in logged
-            for step in range(20)
-        ),
-    )
-    status = Status(
-        job=JobRef(folder.name, "u-1", 1),
-        state="Complete",
-        reason="RoundsCompleted",
-        message=f"All {rounds} rounds are complete.",
-        progress=Progress(rounds, rounds, rounds, last_round_seconds=2.0, eta_seconds=0.0),
-        bytes=Traffic(sum(r.bytes_in for r in records), sum(r.bytes_out for r in records)),
-        metrics=records[-1].metrics,
-        sites=tuple(SiteStatus(name, "Left", restarts=int(name == names[-1]), examples=812.0) for name in names),
-        updated_at=1_690_000_000.0,
-    )
-    write_status(folder / STATUS_FILE, status)
-    return folder
-
-
-def write_failed_run(folder: Path) -> Path:
-    """Write a run whose only round failed: it has the result of one site of three."""
-    folder.mkdir(parents=True)
-    status = Status(
-        job=JobRef("digits", "u-1", 1),
-        state="Failed",
-        reason="QuorumNotMet",
-        message="Round 0 needs 2 of 3 sites, 1 came. Start the lost sites again, or lower spec.workflow.quorum.",
-        progress=Progress(0, 0, 10),
-        sites=(
-            SiteStatus("hospital-a", "Answered", examples=812.0),
-            SiteStatus(
-                "hospital-b", "Lost", restarts=3, message="train.py exited with code 1; see logs/hospital-b.log"
-            ),
-            SiteStatus("hospital-c", "Refused", message="fc.weight holds NaN"),
-        ),
-        updated_at=1_690_000_000.0,
-    )
-    write_status(folder / STATUS_FILE, status)
-    return folder
-
-
-class Page(HTMLParser):
-    """The parsed page: its text, its figures, and all elements with their attributes."""
-
-    def __init__(self, html: str) -> None:
-        super().__init__()
-        self.texts: list[str] = []
-        self.figures: list[Any] = []
-        self.elements: list[tuple[str, dict[str, str | None]]] = []
-        self._inside = ""
-        self.feed(html)
-
-    def handle_starttag(self, tag: str, attrs: list[tuple[str, str | None]]) -> None:
-        """Record the element."""
-        self.elements.append((tag, dict(attrs)))
-        self._inside = f"{tag} {dict(attrs).get('type', '')}"
-
-    def handle_endtag(self, tag: str) -> None:
-        """Leave the element. Scripts and styles have no children."""
-        self._inside = self._inside if not self._inside.startswith(tag) else ""
-
-    def handle_data(self, data: str) -> None:
-        """Record the text, or the figure that it holds."""
-        if self._inside == "script application/json":
-            self.figures.append(json.loads(data))
-        elif not self._inside.startswith(("script", "style")):
-            self.texts.append(data)
-
-    @property
-    def text(self) -> str:
-        """The page's text with normalized whitespace."""
-        return " ".join(" ".join(self.texts).split())
-
-
-def page_of(folder: Path) -> Page:
-    return Page(build(folder).read_text())
-
-
-def traces(page: Page, name: str) -> list[Any]:
-    return [trace for figure in page.figures for trace in figure["data"] if trace.get("name") == name]
-
+from harness.reports import MIB, Page, page_of, traces, write_failed_run, write_run
 
 RUNS: dict[str, dict[str, Any]] = {
     "three sites and ten rounds": {},
@@ -254,13 +93,62 @@ def test_the_global_curve_is_strong_and_ends_at_the_final_model(tmp_path: Path) 
     assert (final["x"], final["y"]) == ([5], [overall["y"][-1]])
 
 
-def test_64_sites_are_thin_grey_lines_below_the_global_one(tmp_path: Path) -> None:
-    page = page_of(write_run(tmp_path / "digits-01", sites=64, metrics=("accuracy",), logged=(), evaluate=False))
+def test_a_dozen_sites_are_thin_grey_lines_below_the_global_one(tmp_path: Path) -> None:
+    page = page_of(write_run(tmp_path / "digits-01", sites=12, metrics=("accuracy",), logged=(), evaluate=False))
     *sites, overall = page.figures[0]["data"]
-    assert overall["name"] == "global"
-    assert len(sites) == 64
-    assert overall["line"]["color"] == "--ink"
+    assert (overall["name"], overall["line"]["color"], len(sites)) == ("global", "--ink", 12)
     assert {(trace["line"]["color"], trace["line"]["width"]) for trace in sites} == {("--faint", 1)}
+
+
+def test_256_sites_are_bands_and_a_table_that_begins_with_those_in_trouble(tmp_path: Path) -> None:
+    outcome = read_outcome(write_run(tmp_path / "digits-01", sites=256, rounds=4, metrics=("accuracy",), steps=1))
+    page = Page(render(outcome))
+    assert max(len(figure["data"]) for figure in page.figures) <= 6
+    assert max(int(str(a["style"])[8:-2]) for _, a in page.elements if a.get("class") == "plot") <= 450
+    whole, half, lowest, highest = page.figures[0]["data"][:4]
+    ranked = sorted((part.metrics["accuracy"], site) for site, part in outcome.rounds[0].sites.items())
+    assert (lowest["customdata"][0], highest["customdata"][0]) == (ranked[0][1], ranked[-1][1])
+    assert [whole["y"][0], whole["y"][-1]] == pytest.approx([ranked[0][0], ranked[-1][0]], rel=1e-5)
+    assert sum(half["y"][0] <= value <= half["y"][-1] for value, _ in ranked) == 128
+    assert "Of 256 sites, 1 missed rounds (1 PeerLost), 1 restarted." in page.text
+    assert re.findall(r"hospital-(\d+) left", page.text) == ["255", *(f"{n:02d}" for n in range(255))]
+
+
+def scored_once(folder: Path, sites: int, final: dict[str, float]) -> list[plots.Chart]:
+    """Return the score charts of a run with `accuracy` in its rounds. In the end, site n scores n/100 less."""
+    write_run(folder, sites=sites, rounds=2, metrics=("accuracy",), logged=(), evaluate=False)
+    names = [site.name for site in read_outcome(folder).sites]
+    parts = {site: SiteRound(1, {k: v - n / 100 for k, v in final.items()}) for n, site in enumerate(names)}
+    append(folder / HISTORY_FILE, RoundRecord(2, "Evaluate", sites=parts, metrics=final))
+    return score_charts(read_outcome(folder))
+
+
+def test_a_metric_that_is_scored_once_has_bars_beside_those_of_the_same_quantity(tmp_path: Path) -> None:
+    final = {"accuracy": 0.9, "accuracyAlone": 0.7, "accuracy_count": 500.0, "recall@5": 0.0, "precision@5": 0.0}
+    curve, pair, *others = scored_once(tmp_path / "run", 3, final)
+    assert [chart.title for chart in (curve, pair, *others)] == [
+        "accuracy", "accuracy, accuracyAlone", "accuracy_count", "recall@5", "precision@5",
+    ]  # fmt: skip
+    assert (pair.note, pair.finding) == ("final evaluation", "accuracy is higher at every site")
+    assert pair.figure["layout"]["xaxis"]["ticktext"] == ["hospital-a", "hospital-b", "hospital-c", "mean"]
+    assert [(t["type"], t["y"]) for t in pair.figure["data"]] == [
+        ("bar", [0.9, 0.89, 0.88, 0.9]),
+        ("bar", [0.7, 0.69, 0.68, 0.7]),
+    ]
+    assert others[1].figure["data"][0]["text"][0] == "0"
+
+
+def test_the_bars_of_many_sites_are_ranked(tmp_path: Path) -> None:
+    _, chart = scored_once(tmp_path / "run", 41, {"auc": 0.9})
+    (bars,) = chart.figure["data"]
+    assert (bars["type"], bars["y"]) == ("bar", sorted(bars["y"]))
+    assert chart.finding == "median 0.7000, lowest at hospital-40, highest at hospital-00"
+
+
+def test_a_value_that_each_site_logs_once_has_bars(tmp_path: Path) -> None:
+    append(tmp_path / METRICS_FILE, LoggedValue("a", 0, None, "rows", 7), LoggedValue("b", 0, None, "rows", 9))
+    (chart,) = logged_charts(read_outcome(tmp_path))
+    assert [(trace["type"], trace["y"]) for trace in chart.figure["data"]] == [("bar", [7, 9])]
 
 
 def test_the_slowest_site_comes_first_among_the_times(tmp_path: Path) -> None:
@@ -335,36 +223,36 @@ def score_chart(folder: Path, *rounds: RoundRecord) -> plots.Chart:
     """Return the only score chart of a run."""
     folder.mkdir()
     append(folder / HISTORY_FILE, *rounds)
-    (chart,) = plots.score_charts(read_outcome(folder))
+    (chart,) = score_charts(read_outcome(folder))
     return chart
 
 
 def test_a_chart_names_sites_with_invalid_values_and_has_no_ticks_without_values(tmp_path: Path) -> None:
     sites = {"a": SiteRound(metrics={"loss": math.nan}), "b": SiteRound(metrics={"loss": math.inf})}
-    chart = score_chart(tmp_path / "empty", RoundRecord(0, sites=sites, metrics={}))
-    assert chart.note == "2 of 2 values NaN or infinite: a, b"
+    chart = score_chart(tmp_path / "empty", RoundRecord(0, sites=sites), RoundRecord(1, sites=sites))
+    assert chart.note == "4 of 4 values NaN or infinite: a, b"
     assert chart.figure["layout"]["yaxis"]["showticklabels"] is False
     one = RoundRecord(0, sites={"a": SiteRound(metrics={"loss": 0.5})}, metrics={"loss": 0.5})
-    chart = score_chart(tmp_path / "whole", one)
+    chart = score_chart(tmp_path / "whole", one, replace(one, round=1))
     assert chart.note == ""
     assert "showticklabels" not in chart.figure["layout"]["yaxis"]
 
 
 def test_the_axis_of_rounds_ends_at_its_last_point(tmp_path: Path) -> None:
     one = RoundRecord(0, sites={"a": SiteRound(metrics={"loss": 0.5})}, metrics={"loss": 0.5})
-    chart = score_chart(tmp_path / "trained", one)
-    assert chart.figure["layout"]["xaxis"]["range"][1] < 2
+    chart = score_chart(tmp_path / "trained", one, replace(one, round=1))
+    assert chart.figure["layout"]["xaxis"]["range"][1] < 3
     chart = score_chart(tmp_path / "evaluated", one, replace(one, kind="Evaluate", round=1))
     assert 2 < chart.figure["layout"]["xaxis"]["range"][1] < 3
 
 
 def test_the_final_evaluation_is_not_shown_as_a_further_round(tmp_path: Path) -> None:
     folder = write_run(tmp_path / "digits-01", rounds=3, metrics=("accuracy",), logged=())
-    append(folder / METRICS_FILE, LoggedValue("hospital-a", 3, 7, "val_loss", 0.5))
-    scores, logged = (draw(read_outcome(folder))[0].figure for draw in (plots.score_charts, plots.logged_charts))
+    append(folder / METRICS_FILE, *(LoggedValue("hospital-a", n, 7, "val_loss", 0.5) for n in (2, 3)))
+    scores, logged = (draw(read_outcome(folder))[0].figure for draw in (score_charts, logged_charts))
     named = {trace["name"]: trace.get("customdata") for trace in scores["data"]}
     assert named["global"] == named["hospital-a"] == ["round 1", "round 2", "round 3", "final evaluation"]
-    assert logged["data"][0]["customdata"] == [["final evaluation", 7]]
+    assert logged["data"][0]["customdata"] == [["round 3", 7], ["final evaluation", 7]]
     for figure in (scores, logged):
         assert figure["layout"]["xaxis"]["labelalias"] == {"4": "final"}
     assert logged["layout"]["xaxis"]["range"][1] > 5, "the values of the evaluation are visible"
