@@ -821,8 +821,8 @@ SUMMARY_SITES: Final = Limit(
     "Sites in the summary table of a run",
     32,
     "sites",
-    "They fill a screen or two; refused, lost and missing sites come first",
-    "Further sites are counted; the report has all",
+    "They fill a screen or two",
+    "The table has the lowest, median and highest values, and the sites in the most trouble; the report has all",
 )
 SUMMARY_VALUES: Final = Limit(
     _PEOPLE,

@@ -5,8 +5,10 @@ If the columns do not fit, the table is transposed (a row per metric) or split. 
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+import math
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from statistics import median_low
 
 from rich.cells import cell_len
 from rich.console import Console, ConsoleOptions, RenderResult
@@ -25,7 +27,8 @@ from fedjob.text.formatting import count_text, metric_text, name_text, names_tex
 _GLOBAL = "global"
 _FRAME = 3  # cells of rich's box per column: a line and two blanks
 _LINES = 66  # approximate height of all tables together
-_IN_TROUBLE = frozenset({"Lost", "Refused", "Declined"})
+_TROUBLED = 6  # rows of single sites, if the table summarizes them
+_SPREAD = {"lowest": min, "median": median_low, "highest": max}
 
 
 @dataclass(frozen=True)
@@ -65,6 +68,8 @@ def tables(outcome: Outcome, width: int) -> list[Table]:
 
 def notes(outcome: Outcome, width: int) -> Iterator[str]:
     """Yield which model the metrics score, and how much is left out."""
+    if _hides_sites(outcome):
+        yield outcome.attention
     if outcome.metric_names:
         older = f" {names_text(outcome.older_scores)} scored an older one." if outcome.older_scores else ""
         yield f"Metrics score {outcome.scored_model}.{older}"
@@ -116,7 +121,8 @@ def _statistics(features: Sequence[FeatureStatistics], width: int) -> Iterator[T
 def _laid_out(outcome: Outcome, width: int) -> tuple[list[Table], int]:
     """Return the tables, and the number of metrics and logged keys left out."""
     longest = max(min(width // 3, 24), 8)
-    names = Column("site", tuple(name_text(site.name, longest) for site in shown_sites(outcome)), _GLOBAL)
+    rows = [name_text(site.name, longest) for site in shown_sites(outcome)]
+    names = Column("site", (*rows, *(_SPREAD if _hides_sites(outcome) else ())), _GLOBAL)
     columns, values = _columns(outcome, longest)
     most = len(columns) - values + SUMMARY_VALUES.value
     upright, turned = _beside(names, columns[:most], width), _beside(*_turned(names, columns[:most]), width)
@@ -146,20 +152,18 @@ def _height(parts: Sequence[Sequence[Column]]) -> int:
 
 
 def shown_sites(outcome: Outcome) -> list[SiteOutcome]:
-    """Return the sites that get a row, in the job's order. If not all fit, sites in trouble are preferred."""
-    most = SUMMARY_SITES.value
-    if len(outcome.sites) <= most:
-        return list(outcome.sites)
-    ranked = sorted(range(len(outcome.sites)), key=lambda at: (not _in_trouble(outcome.sites[at]), at))
-    return [outcome.sites[at] for at in sorted(ranked[:most])]
+    """Return the sites that get a row: all, in the job's order, or of too many those in the most trouble."""
+    if _hides_sites(outcome):
+        return [site for site in outcome.by_attention[:_TROUBLED] if site.in_trouble]
+    return list(outcome.sites)
+
+
+def _hides_sites(outcome: Outcome) -> bool:
+    return len(outcome.sites) > SUMMARY_SITES.value
 
 
 def _hidden_sites(outcome: Outcome) -> int:
     return len(outcome.sites) - len(shown_sites(outcome))
-
-
-def _in_trouble(site: SiteOutcome) -> bool:
-    return bool(site.missed) or site.status.state in _IN_TROUBLE
 
 
 def _columns(outcome: Outcome, longest: int) -> tuple[list[Column], int]:
@@ -168,20 +172,31 @@ def _columns(outcome: Outcome, longest: int) -> tuple[list[Column], int]:
     Metrics that most sites sent come first.
     """
     sites, rounds, metrics = shown_sites(outcome), len(outcome.rounds), outcome.metric_names
-    examples = tuple(count_text(site.examples) if site.examples else "" for site in sites)
-    contributed = tuple(f"{site.contributed}/{rounds}" for site in sites)
+    spread = _SPREAD if _hides_sites(outcome) else {}
+
+    def cells(values: Mapping[str, float | None], text: Callable[[float], str] = metric_text) -> tuple[str, ...]:
+        finite = [value for value in values.values() if value is not None and math.isfinite(value)]
+        shown = [*(values[site.name] for site in sites), *(of(finite) if finite else None for of in spread.values())]
+        return tuple("" if value is None else text(value) for value in shown)
+
     values = [
-        Column(name_text(name, longest), tuple(_cell(s.metrics, name) for s in sites), _cell(outcome.metrics, name))
+        Column(
+            name_text(name, longest),
+            cells({s.name: s.metrics.get(name) for s in outcome.sites}),
+            _cell(outcome.metrics, name),
+        )
         for name in metrics
     ]
     for key in outcome.logged_keys:
         named = f"{key} (logged)" if key in metrics else key
-        values.append(Column(name_text(named, longest), tuple(_cell(s.logged, key) for s in sites)))
-    own = contribution.columns([(site.examples, site.contribution) for site in sites])
+        values.append(Column(name_text(named, longest), cells({s.name: s.logged.get(key) for s in outcome.sites})))
+    examples = cells({site.name: site.examples or None for site in outcome.sites}, count_text)
+    contributed = cells({site.name: site.contributed for site in outcome.sites}, lambda count: f"{count:g}/{rounds}")
+    own = {} if spread else contribution.columns([(site.examples, site.contribution) for site in sites])
     return [
         Column("examples", examples, count_text(outcome.examples)),
         Column("rounds", contributed, f"{rounds}/{outcome.total_rounds}"),
-        *(Column(header, cells) for header, cells in own.items()),
+        *(Column(header, texts) for header, texts in own.items()),
         *values,
     ], len(values)
 
@@ -204,6 +219,8 @@ def _table(outcome: Outcome | None, columns: Sequence[Column]) -> Table:
     for at, column in enumerate(columns):
         table.add_column(Text(column.name), justify="right" if at else "left", overflow="ellipsis", no_wrap=True)
     for row in zip(*(column.cells for column in columns), strict=True):
+        if columns[0].overall and row[0] == "lowest":
+            table.add_section()
         table.add_row(*map(Text, row))
     if columns[0].overall:
         table.add_section()

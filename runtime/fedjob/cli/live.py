@@ -4,14 +4,14 @@ All functions but `watch` turn one or two `Status` values into text, without a c
 Colours go through rich, which honours NO_COLOR; no fact depends on colour alone.
 """
 
+import math
 import threading
 import time
-from collections import Counter, deque
+from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from rich.columns import Columns
 from rich.console import Console, Group, RenderableType
 from rich.live import Live
 from rich.progress_bar import ProgressBar
@@ -19,16 +19,16 @@ from rich.table import Table
 from rich.text import Text
 
 from fedjob.cli.final_table import Summary
+from fedjob.cli.live_sites import SITES_IN_FULL, site_view
 from fedjob.cli.screen import Harmless
 from fedjob.cli.screen import console as filtered
 from fedjob.cli.warning_lines import WarningLines
-from fedjob.report.summary import read_outcome
+from fedjob.report.summary import read_outcome, short_message
 from fedjob.telemetry import contribution
-from fedjob.telemetry.records import SiteState, SiteStatus, Status
+from fedjob.telemetry.records import SiteStatus, Status
 from fedjob.text.absences import DEATHS, cause
 from fedjob.text.formatting import (
     bytes_text,
-    count_text,
     metric_text,
     name_text,
     names_text,
@@ -43,9 +43,9 @@ Latest = Callable[[], Status | None]
 _REFRESH_SECONDS = 0.2  # the shortest interval at which the server writes its status
 _RATE_WINDOW_SECONDS = 5.0  # long enough for a steady rate, short enough to show a stall
 _SILENT_SECONDS = 5.0  # a status older than this is flagged
-_SITES_IN_FULL = 16  # above this, sites are summarized, whatever the terminal's height
+_GATHER_SECONDS = 10.0  # for which plain lines gather the changes of many sites
+_SITE_LINES = 6  # at a time
 _METRICS_IN_HEAD = 4
-_NOTES = 4
 
 _JOB_STYLE: Mapping[str, str] = {
     "Starting": "cyan",
@@ -54,21 +54,6 @@ _JOB_STYLE: Mapping[str, str] = {
     "Failed": "bold red",
     "Interrupted": "yellow",
 }
-_SITE_STYLE: Mapping[str, str] = {
-    "Absent": "dim",
-    "Waiting": "dim",
-    "Downloading": "cyan",
-    "Training": "blue",
-    "Uploading": "magenta",
-    "Answered": "green",
-    "Declined": "yellow",
-    "Refused": "red",
-    "Lost": "bold red",
-    "Left": "dim",
-}
-_ORDER: tuple[SiteState, ...] = (
-    "Lost", "Refused", "Declined", "Absent", "Downloading", "Training", "Uploading", "Answered", "Waiting", "Left",
-)  # fmt: skip
 
 
 @contextmanager
@@ -116,11 +101,12 @@ def watch(latest: Latest, stop: threading.Event, console: Console) -> Status | N
 
 def _watch_plain(latest: Latest, stop: threading.Event, console: Console) -> Status | None:
     shown: Status | None = None
+    gathered = GatheredLines()
     stopped = False
     while True:
-        current = latest()
+        current = latest() or shown
         if current is not None:
-            for line in lines(shown, current):
+            for line in gathered.lines(shown, current, math.inf if stopped else time.monotonic()):
                 console.print(line, markup=False, highlight=False, soft_wrap=True)
             shown = current
         if stopped or (shown is not None and shown.ended):
@@ -151,8 +137,32 @@ def _watch_terminal(latest: Latest, stop: threading.Event, console: Console) -> 
 
 def lines(previous: Status | None, current: Status) -> list[str]:
     """Return one line per event between two statuses: of the job, its conditions, sites and rounds."""
-    told = (_job_began, _condition_lines, _site_lines, _round_lines, _evaluation_lines, _job_ended)
-    return [one_line(line) for part in told for line in part(previous, current)]
+    return GatheredLines().lines(previous, current, math.inf)
+
+
+class GatheredLines:
+    """The lines of a run. Many sites change one after the other, so their changes wait to share lines."""
+
+    def __init__(self) -> None:
+        self._changes: dict[str, list[str]] = {}
+        self._due = math.inf
+
+    def lines(self, previous: Status | None, current: Status, now: float) -> list[str]:
+        """Return the lines to print now. now: seconds of any clock; infinite for the last status."""
+        before = {site.name: site for site in previous.sites} if previous else {}
+        for site in current.sites:
+            for change in _changes(before.get(site.name, SiteStatus(site.name)), site, current.ended):
+                self._changes[change] = [*self._changes.pop(change, ()), site.name]  # the newest change last
+                self._due = min(self._due, now + _GATHER_SECONDS)
+        first = [line for part in (_job_began, _condition_lines) for line in part(previous, current)]
+        last = [line for part in (_round_lines, _evaluation_lines, _job_ended) for line in part(previous, current)]
+        few = len(current.sites) <= SITES_IN_FULL
+        if few or first or last or now >= self._due:
+            told, self._changes, self._due = _site_lines(self._changes, None if few else _SITE_LINES), {}, math.inf
+            return [
+                one_line(line) for line in ((*first, *told, *last) if few or not previous else (*told, *first, *last))
+            ]
+        return []
 
 
 def _job_began(previous: Status | None, current: Status) -> list[str]:
@@ -174,7 +184,8 @@ def _job_ended(previous: Status | None, current: Status) -> list[str]:
 
 
 def _why(status: Status) -> list[str]:
-    return [": ".join(part for part in (status.reason, status.message) if part)] if status.reason else []
+    message = short_message(status) if len(status.sites) > SITES_IN_FULL else status.message
+    return [": ".join(part for part in (status.reason, message) if part)] if status.reason else []
 
 
 def _condition_lines(previous: Status | None, current: Status) -> list[str]:
@@ -221,17 +232,15 @@ def _evaluation_lines(previous: Status | None, current: Status) -> list[str]:
     return ["  ".join([*facts, f"sites {now.contributors}/{len(current.sites)}", seconds_text(now.seconds)])]
 
 
-def _site_lines(previous: Status | None, current: Status) -> list[str]:
-    """Return changes of sites; sites with the same change share a line."""
-    before = {site.name: site for site in previous.sites} if previous else {}
-    changes: dict[str, list[str]] = {}
-    for site in current.sites:
-        for change in _changes(before.get(site.name, SiteStatus(site.name)), site, current.ended):
-            changes.setdefault(change, []).append(site.name)
-    return [
+def _site_lines(changes: Mapping[str, Sequence[str]], most: int | None) -> list[str]:
+    """Return a line for each change with its sites; at most so many, and one that counts the rest."""
+    sites = {change: sorted(set(names)) if most else names for change, names in changes.items()}
+    told = [
         f"site {names[0]} {change}" if len(names) == 1 else f"{len(names)} sites {change}: {names_text(names)}"
-        for change, names in changes.items()
+        for change, names in sites.items()
     ]
+    more = len(told[most:]) if most else 0
+    return told[:most] + [f"{plural(more, 'more change')} of sites: see logs/server.log"] * bool(more)
 
 
 def _changes(before: SiteStatus, now: SiteStatus, ended: bool) -> Iterator[str]:
@@ -241,7 +250,7 @@ def _changes(before: SiteStatus, now: SiteStatus, ended: bool) -> Iterator[str]:
     if now.state in ("Lost", "Refused", "Declined") or (now.state == "Left" and not ended):
         died = now.message.startswith(DEATHS) or (now.state == "Lost" and now.restarts > before.restarts)
         if not died:
-            yield now.state.lower() + (f": {cause(now.message)}" if now.message else "")
+            yield now.state.lower() + (f": {cause(now.message).removeprefix(f'{now.state}: ')}" if now.message else "")
     elif before.state == "Absent" and now.state != "Left":
         yield "connected"
     elif before.state == "Lost" and now.state not in ("Absent", "Left"):
@@ -270,12 +279,9 @@ def render(recent: Sequence[Status], *, now: float, height: int = 40, width: int
     parts: list[RenderableType] = [_headline(status, now), _round_bar(status), _facts(recent)]
     if course := contribution.course(status.progress.leader, status.progress.term, status.progress.order):
         parts.append(Text(f"last round: {'  '.join(course)}", no_wrap=True, overflow="ellipsis"))
-        height -= 1
     if status.sites:
-        in_full = len(status.sites) <= min(_SITES_IN_FULL, max(height - 5 - _NOTES, 1))
-        parts += [Text(""), *([_site_table(status.sites, width)] if in_full else _summary(status, height, width))]
-        if notes := _notes(status)[:_NOTES]:
-            parts += [Text(""), *notes]
+        taken = len(filtered(width=width).render_lines(Group(*parts), pad=False))
+        parts += [Text(""), *site_view(status, height - taken - 1, width)]
     return Group(*parts)
 
 
@@ -342,101 +348,6 @@ def _facts(recent: Sequence[Status]) -> RenderableType:
         line.append("  ")
     line.rstrip()
     return line
-
-
-def _site_table(sites: Sequence[SiteStatus], width: int) -> Table:
-    """Return a table with a row per site, without columns that are empty or do not fit `width`."""
-    metric = next((name for site in sites for name in site.metrics), None)
-    longest = 24 if width >= 84 else 17
-    own = contribution.columns([(site.examples, site.contribution) for site in sites])
-    room = width - longest - 29  # state and transfer
-    wanted = {"restarts": any(site.restarts for site in sites), "examples": True, "metric": metric is not None}
-    for name, needed in (("restarts", 10), ("examples", 10), ("metric", 14)):
-        wanted[name] = wanted[name] and room >= needed
-        room -= needed * wanted[name]
-    room += max(longest - max(len(name) for name in ("site", *(site.name for site in sites))), 0)
-    for name, texts in own.items():
-        room -= max(map(len, (name, *texts))) + 2
-        wanted[name] = room >= 0
-    table = Table(box=None, pad_edge=False, header_style="dim", expand=False)
-    table.add_column("site", no_wrap=True)
-    table.add_column("state", no_wrap=True, min_width=11)
-    table.add_column("transfer", no_wrap=True, min_width=14)
-    headers = {"examples": "examples", "metric": name_text(metric or "", 12), "restarts": "restarts"}
-    shown = [name for name in (*headers, *own) if wanted[name]]
-    for name in shown:
-        table.add_column(Text(headers.get(name, name)), justify="right", no_wrap=True)
-    for at, site in enumerate(sites):
-        facts: dict[str, RenderableType] = {
-            **{name: texts[at] for name, texts in own.items()},
-            "examples": count_text(site.examples) if site.examples else "",
-            "metric": metric_text(site.metrics[metric]) if metric is not None and metric in site.metrics else "",
-            "restarts": Text(str(site.restarts), style="yellow") if site.restarts else "",
-        }
-        cells = [
-            Text(name_text(site.name, longest)),
-            _state_text(site.state),
-            _transfer(site),
-            *(facts[name] for name in shown),
-        ]
-        table.add_row(*cells)
-    return table
-
-
-def _notes(status: Status) -> list[RenderableType]:
-    """Return the sites' messages, for below their table: a column at 80 cells would leave them eight characters.
-
-    Equal messages are merged. Those that a failed job's message repeats are left out.
-    """
-    names: dict[tuple[SiteState, str], list[str]] = {}
-    for site in status.sites:
-        if site.message and not (status.state == "Failed" and cause(site.message) in status.message):
-            names.setdefault((site.state, cause(site.message)), []).append(site.name)
-    return [
-        Text.assemble(f"{names_text(each)} ", _state_text(state), f": {message}")
-        for (state, message), each in names.items()
-    ]
-
-
-def _state_text(state: SiteState) -> Text:
-    return Text(state.lower(), style=_SITE_STYLE.get(state, ""))
-
-
-def _transfer(site: SiteStatus) -> RenderableType:
-    if not site.total_bytes or site.state not in ("Downloading", "Uploading"):
-        return ""
-    row = Table.grid(padding=(0, 1))
-    bar = ProgressBar(total=site.total_bytes, completed=site.done_bytes, width=8,
-                      complete_style=_SITE_STYLE[site.state], finished_style=_SITE_STYLE[site.state])  # fmt: skip
-    row.add_row(bar, f"{100 * site.done_bytes // site.total_bytes:3d} %")
-    return row
-
-
-def _summary(status: Status, height: int, width: int) -> list[RenderableType]:
-    """Return a summary of many sites: counts by state, total transfers, and a table of those in trouble."""
-    counts = Counter(site.state for site in status.sites)
-    shares = [Text(f"{len(status.sites)} sites")]
-    for state in sorted(counts, key=_urgency):
-        shares.append(Text(f"{counts[state]} {state.lower()}", style=_SITE_STYLE.get(state, "")))
-    parts: list[RenderableType] = [Columns(shares, padding=(0, 3))]
-    moving = [site for site in status.sites if site.state in ("Downloading", "Uploading") and site.total_bytes]
-    if moving:
-        done, total = sum(site.done_bytes for site in moving), sum(site.total_bytes for site in moving)
-        parts.append(
-            Text(f"{bytes_text(done)} of {bytes_text(total)} in {plural(len(moving), 'transfer')}", style="dim")
-        )
-    troubled = [site for site in status.sites if site.state in ("Lost", "Refused", "Declined") or site.restarts]
-    troubled.sort(key=lambda site: _urgency(site.state))
-    room = max(height - 9 - _NOTES, 3)
-    if troubled:
-        parts += [Text(""), _site_table(troubled[:room], width)]
-    if len(troubled) > room:
-        parts.append(Text(f"and {len(troubled) - room} more", style="dim"))
-    return parts
-
-
-def _urgency(state: SiteState) -> int:
-    return _ORDER.index(state) if state in _ORDER else len(_ORDER)
 
 
 # ---------------------------------------------------------------- the final table

@@ -67,7 +67,11 @@ def test_seven_logged_tags_are_readable_at_80_columns() -> None:
 def test_a_hundred_sites_are_counted_and_those_in_trouble_have_a_row() -> None:
     text = shown(outcome(100, ["accuracy"], lost=("hospital-099",)))
     assert "hospital-099" in text
-    assert "Not shown: 68 sites" in " ".join(text.split())
+    assert "Not shown: 99 sites" in " ".join(text.split())
+    assert "Of 100 sites, 1 missed rounds (1 PeerLost)" in text
+    rows = [line.replace("│", " ").split() for line in text.splitlines() if line.startswith("│")]
+    assert rows[1:3] == [["lowest", "10", "0/1", "0.5000"], ["median", "10", "1/1", "0.5000"]]
+    assert len(text.splitlines()) <= 24
     assert "990" in text  # the examples of all sites, not only of those shown
 
 

@@ -5,11 +5,12 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from io import StringIO
 from pathlib import Path
+from typing import get_args
 
 import pytest
 from rich.console import Console, RenderableType
 
-from fedjob.cli.live import final_table, lines, render, showing, watch
+from fedjob.cli.live import GatheredLines, final_table, lines, render, showing, watch
 from fedjob.telemetry.records import (
     HISTORY_FILE,
     METRICS_FILE,
@@ -22,6 +23,7 @@ from fedjob.telemetry.records import (
     Progress,
     RoundRecord,
     SiteRound,
+    SiteState,
     SiteStatus,
     Status,
     Traffic,
@@ -202,6 +204,22 @@ def test_the_same_change_of_many_sites_is_one_line() -> None:
     assert lines(absent, there) == ["64 sites connected: site-00, site-01, site-02, site-03 and 60 more"]
 
 
+def test_many_sites_that_change_one_after_the_other_share_lines() -> None:
+    def at(connected: int, state: SiteState = "Waiting") -> Status:
+        sites = (SiteStatus(f"s{n:03d}", state if n < connected else "Absent", message=f"row {n}") for n in range(256))
+        return replace(RUNNING, sites=tuple(sites))
+
+    gathered = GatheredLines()
+    told = [line for n in range(0, 256, 8) for line in gathered.lines(at(n), at(n + 8), now=n / 16)]
+    assert told == ["168 sites connected: s000, s001, s002, s003 and 164 more"]
+    rest, round_line = gathered.lines(at(256), finished(3, at(256)), now=16)
+    assert (rest[:20], round_line[:10]) == ("88 sites connected: ", "round 3/10")
+    assert lines(at(256), at(256, "Declined"))[5:] == [
+        "site s005 declined: row 5",
+        "250 more changes of sites: see logs/server.log",
+    ]
+
+
 def test_lines_are_plain_ascii_for_any_log() -> None:
     told = lines(None, finished(3)) + lines(RUNNING, FAILED)
     assert all(line.isascii() for line in told)
@@ -253,6 +271,23 @@ def test_64_sites_are_summarized_and_only_those_in_trouble_are_named() -> None:
     assert "63 training" in text
     assert "site-40  lost" in text
     assert "site-39" not in text
+
+
+def test_256_sites_in_every_state_fit_a_small_terminal() -> None:
+    states = get_args(SiteState)
+    sites = [
+        SiteStatus(f"site-{n:03d}", states[n % 10], 1, 2, metrics={"accuracy": n / 256}, message=f"{n} is long " * 20)
+        for n in range(256)
+    ]
+    rows = text_of(render([replace(FULL, sites=tuple(sites))], now=1000.0, height=24)).splitlines()
+    assert len(rows) <= 24
+    assert "accuracy from 0 (site-000) to 0.9961 (site-255)" in rows
+    assert next(row for row in rows if row.startswith("site-")).split()[:2] == ["site-008", "lost"]
+
+
+def test_the_last_sites_that_a_round_waits_for_are_named() -> None:
+    sites = (SiteStatus(f"site-{n:03d}", "Training" if n == 77 else "Answered") for n in range(100))
+    assert "waiting for site-077" in text_of(render([replace(RUNNING, sites=tuple(sites))], now=1000.0, height=24))
 
 
 def test_markup_in_names_and_messages_is_text() -> None:

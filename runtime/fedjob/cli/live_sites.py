@@ -1,0 +1,168 @@
+"""The sites in the live view: a row for each of a few, a summary of many."""
+
+import math
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+
+from rich.console import RenderableType
+from rich.progress_bar import ProgressBar
+from rich.table import Table
+from rich.text import Text
+
+from fedjob.report.summary import IN_TROUBLE
+from fedjob.telemetry import contribution
+from fedjob.telemetry.records import SiteState, SiteStatus, Status
+from fedjob.text.absences import cause
+from fedjob.text.formatting import bytes_text, count_text, metric_text, name_text, names_text, plural
+
+SITES_IN_FULL = 16  # above this, sites are summarized, whatever the terminal's height
+_NOTES = 4
+_AWAITED = 4  # sites that are named when they alone hold up the job
+_SITE_STYLE: Mapping[str, str] = {
+    "Absent": "dim",
+    "Waiting": "dim",
+    "Downloading": "cyan",
+    "Training": "blue",
+    "Uploading": "magenta",
+    "Answered": "green",
+    "Declined": "yellow",
+    "Refused": "red",
+    "Lost": "bold red",
+    "Left": "dim",
+}
+_ORDER: tuple[SiteState, ...] = (
+    "Lost", "Refused", "Declined", "Absent", "Downloading", "Training", "Uploading", "Answered", "Waiting", "Left",
+)  # fmt: skip
+
+
+def site_view(status: Status, height: int, width: int) -> list[RenderableType]:
+    """Return the sites and their messages. height, width: of the room for them, in lines and cells."""
+    notes = _notes(status)[:_NOTES]
+    if len(status.sites) <= min(SITES_IN_FULL, max(height - 1 - _NOTES, 1)):
+        return [_site_table(status.sites, width), *([Text(""), *notes] if notes else [])]
+    head = [*_counts(status.sites, width), *map(_cut, _summary(status))]
+    if status.state == "Complete":  # the final table follows
+        return [*head]
+    foot = [Text(""), *map(_cut, notes)] if notes else []
+    troubled = [site for site in status.sites if site.state in IN_TROUBLE or site.restarts or site.rounds.missed]
+    troubled.sort(
+        key=lambda site: (_urgency(site.state) if site.state in IN_TROUBLE else len(_ORDER), -site.rounds.missed)
+    )
+    room = max(height - len(head) - len(foot) - 3, 1)  # a blank line, the header, and the count of the rest
+    table: list[RenderableType] = [Text(""), _site_table(troubled[:room], width, missed=True)] if troubled else []
+    if len(troubled) > room:
+        table.append(Text(f"and {len(troubled) - room} more", style="dim"))
+    return [*head, *table, *foot]
+
+
+def _site_table(sites: Sequence[SiteStatus], width: int, *, missed: bool = False) -> Table:
+    """Return a table with a row per site, without columns that are empty or do not fit `width`.
+
+    missed: whether to show the rounds since each site's last result.
+    """
+    metric = next((name for site in sites for name in site.metrics), None)
+    longest = 24 if width >= 84 else 17
+    own = contribution.columns([(site.examples, site.contribution) for site in sites])
+    if missed and any(site.rounds.missed for site in sites):
+        own = {"missed in a row": tuple(str(site.rounds.missed or "") for site in sites), **own}
+    room = width - longest - 29  # state and transfer
+    wanted = {"restarts": any(site.restarts for site in sites), "examples": True, "metric": metric is not None}
+    for name, needed in (("restarts", 10), ("examples", 10), ("metric", 14)):
+        wanted[name] = wanted[name] and room >= needed
+        room -= needed * wanted[name]
+    room += max(longest - max(len(name) for name in ("site", *(site.name for site in sites))), 0)
+    for name, texts in own.items():
+        room -= max(map(len, (name, *texts))) + 2
+        wanted[name] = room >= 0
+    table = Table(box=None, pad_edge=False, header_style="dim", expand=False)
+    table.add_column("site", no_wrap=True)
+    table.add_column("state", no_wrap=True, min_width=11)
+    table.add_column("transfer", no_wrap=True, min_width=14)
+    headers = {"examples": "examples", "metric": name_text(metric or "", 12), "restarts": "restarts"}
+    shown = [name for name in (*headers, *own) if wanted[name]]
+    for name in shown:
+        table.add_column(Text(headers.get(name, name)), justify="right", no_wrap=True)
+    for at, site in enumerate(sites):
+        facts: dict[str, RenderableType] = {
+            **{name: texts[at] for name, texts in own.items()},
+            "examples": count_text(site.examples) if site.examples else "",
+            "metric": metric_text(site.metrics[metric]) if metric is not None and metric in site.metrics else "",
+            "restarts": Text(str(site.restarts), style="yellow") if site.restarts else "",
+        }
+        cells = [
+            Text(name_text(site.name, longest)),
+            _state_text(site.state),
+            _transfer(site),
+            *(facts[name] for name in shown),
+        ]
+        table.add_row(*cells)
+    return table
+
+
+def _notes(status: Status) -> list[Text]:
+    """Return the sites' messages, for below their table: a column at 80 cells would leave them eight characters.
+
+    Equal messages are merged. Those that a failed job's message repeats are left out.
+    """
+    names: dict[tuple[SiteState, str], list[str]] = {}
+    for site in status.sites:
+        if site.message and not (status.state == "Failed" and cause(site.message) in status.message):
+            names.setdefault((site.state, cause(site.message)), []).append(site.name)
+    return [
+        Text.assemble(f"{names_text(each)} ", _state_text(state), f": {message.removeprefix(f'{state}: ')}")
+        for (state, message), each in names.items()
+    ]
+
+
+def _state_text(state: SiteState) -> Text:
+    return Text(state.lower(), style=_SITE_STYLE.get(state, ""))
+
+
+def _transfer(site: SiteStatus) -> RenderableType:
+    if not site.total_bytes or site.state not in ("Downloading", "Uploading"):
+        return ""
+    row = Table.grid(padding=(0, 1))
+    bar = ProgressBar(total=site.total_bytes, completed=site.done_bytes, width=8,
+                      complete_style=_SITE_STYLE[site.state], finished_style=_SITE_STYLE[site.state])  # fmt: skip
+    row.add_row(bar, f"{100 * site.done_bytes // site.total_bytes:3d} %")
+    return row
+
+
+def _counts(sites: Sequence[SiteStatus], width: int) -> list[Text]:
+    """Return the lines that count the sites by state."""
+    lines = [Text(f"{len(sites)} sites")]
+    for state, count in sorted(Counter(site.state for site in sites).items(), key=lambda each: _urgency(each[0])):
+        share = Text(f"{count} {state.lower()}", style=_SITE_STYLE.get(state, ""))
+        if len(lines[-1]) + 3 + len(share) > width:
+            lines.append(share)
+        else:
+            lines[-1] = Text.assemble(lines[-1], "   ", share)
+    return lines
+
+
+def _summary(status: Status) -> Iterator[Text]:
+    """Yield the range of the first metric, the sum of all transfers, and the last sites that the job waits for."""
+    metric = next(iter(status.metrics), "")
+    scores = sorted(
+        (site.metrics[metric], site.name) for site in status.sites if math.isfinite(site.metrics.get(metric, math.nan))
+    )
+    if scores:
+        low, high = (f"{metric_text(value)} ({name_text(site)})" for value, site in (scores[0], scores[-1]))
+        yield Text(f"{name_text(metric)} from {low} to {high}")
+    moving = [site for site in status.sites if site.state in ("Downloading", "Uploading") and site.total_bytes]
+    if moving:
+        done, total = sum(site.done_bytes for site in moving), sum(site.total_bytes for site in moving)
+        yield Text(f"{bytes_text(done)} of {bytes_text(total)} in {plural(len(moving), 'transfer')}", style="dim")
+    awaited = [site.name for site in status.sites if site.state in ("Absent", "Downloading", "Training", "Uploading")]
+    if 0 < len(awaited) <= _AWAITED and not status.ended:
+        yield Text(f"waiting for {names_text(awaited)}", style="dim")
+
+
+def _cut(line: Text) -> Text:
+    """Keep a text on one line, so that the view's height is known."""
+    line.no_wrap, line.overflow = True, "ellipsis"
+    return line
+
+
+def _urgency(state: SiteState) -> int:
+    return _ORDER.index(state) if state in _ORDER else len(_ORDER)
