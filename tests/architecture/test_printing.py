@@ -6,7 +6,7 @@ import ast
 
 import pytest
 
-from harness.sources import ROOT, nodes, offenders
+from harness.sources import ROOT, TEMPLATES, nodes, offenders
 
 WAYS_OUT = {"terminal.py", "screen.py", "logs.py"}
 # Bytes of files, documents for programs, and processes of their own whose streams end in a file that is filtered when it is shown.
@@ -26,7 +26,7 @@ SOURCES = sorted(
     p
     for room in ("runtime/fedjob", "operator/fedjob_operator")
     for p in (ROOT / room).rglob("*.py")
-    if p.name not in WAYS_OUT and str(p.relative_to(ROOT)) not in EXEMPT
+    if p.name not in WAYS_OUT and str(p.relative_to(ROOT)) not in EXEMPT and not p.is_relative_to(TEMPLATES)
 )
 
 

@@ -36,6 +36,7 @@ WRITERS = {
     "runtime/fedjob/cli/image/build.py": "secrets of a build, in a temporary folder",
     "runtime/fedjob/cli/image/context.py": "the context of a build, in a temporary folder",
     "runtime/fedjob/cli/image/install.py": "inside a build, which is repeated if it fails",
+    "runtime/fedjob/cli/new/project.py": "copies of a template",
     "runtime/fedjob/cli/sign.py": "a new private key, synced before its public key is printed",
     "runtime/fedjob/cli/terminal.py": "/dev/null",
     "runtime/fedjob/cli/cluster/results.py": "copies of what a cluster has",

@@ -10,6 +10,8 @@ from pathlib import Path
 import pytest
 from safetensors.numpy import load_file
 
+from harness.templates import assert_learned
+
 pytestmark = pytest.mark.integration
 
 ROOT = Path(__file__).parents[2]
@@ -32,6 +34,7 @@ def test_it_has_every_file_that_the_commands_read(wheel: Path) -> None:
         source = ROOT / folder
         found = {str(path.relative_to(source)) for path in (source / package).rglob("*") if path.is_file()}
         wanted = {path for path in found if path.endswith((".py", ".j2", ".proto", ".pyi", "py.typed", ".css", ".js"))}
+        wanted |= {path for path in found if path.startswith("fedjob/templates/") and "__pycache__" not in path}
         assert wanted - inside == set()
 
 
@@ -77,3 +80,9 @@ def test_a_plain_installation_runs_a_job(wheel, tmp_path):
     assert done.returncode == 0, done.stdout + done.stderr
     assert load_file(tmp_path / "runs" / "plain-01" / "model.safetensors")["w"].tolist() == [2, 2]
     assert (tmp_path / "runs" / "plain-01" / "report.html").is_file()
+
+    # The template that needs nothing but NumPy.
+    for words in (["new", "mine", "--template", "custom-workflow"], ["run", "mine/job.yaml", "--sites", "5"]):
+        done = subprocess.run([python.with_name("fedjob"), *words], cwd=tmp_path, capture_output=True, text=True)
+        assert done.returncode == 0, done.stdout + done.stderr
+    assert_learned(tmp_path / "runs" / "mine-01", sites=5)

@@ -8,7 +8,13 @@ from functools import cache
 from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
-SOURCES = sorted(p for room in ("runtime", "operator") for p in (ROOT / room).rglob("*.py") if p.name != "wire_pb2.py")
+TEMPLATES = ROOT / "runtime" / "fedjob" / "templates"  # users' scripts, for which the rules of the examples hold
+SOURCES = sorted(
+    p
+    for room in ("runtime", "operator")
+    for p in (ROOT / room).rglob("*.py")
+    if p.name != "wire_pb2.py" and not p.is_relative_to(TEMPLATES)
+)
 
 
 @cache

@@ -60,6 +60,43 @@ _ENDINGS = (signal.SIGTERM, signal.SIGHUP)
 
 
 @app.command(epilog=EXIT_CODES)
+def new(
+    name: Annotated[
+        str | None,
+        typer.Argument(metavar="NAME", help="Folder to create, or `.`; the job is named after it.", show_default=False),
+    ] = None,
+    template: Annotated[
+        str,
+        typer.Option(
+            "--template", "-t", metavar="TEMPLATE", help="A built-in template, or a folder with a job file to copy."
+        ),
+    ] = "pytorch",
+    list_templates: Annotated[bool, typer.Option("--list", help="List the built-in templates and exit.")] = False,
+) -> None:
+    """Create a project that runs at once: a job file, a training script and its requirements.
+
+    No file is overwritten. Of your own template, everything is copied unchanged except the job's name; version
+    control, virtual environments, caches and runs are left out.
+
+    Example: `fedjob new my-project --template pytorch`
+
+    From a folder: `fedjob new next-study --template ./last-study`
+    """
+    from .new.create import create, listing
+
+    if list_templates:
+        say(listing())
+        return
+    if name is None:
+        _refuse("NAME is missing, as in: fedjob new my-project; for the templates, use --list")
+    _heed_endings()
+    try:
+        say(create(name, template))
+    except (FedJobError, JobFileError) as e:
+        _refuse(str(e))
+
+
+@app.command(epilog=EXIT_CODES)
 def run(
     job: JobFile,
     overrides: Overrides = None,

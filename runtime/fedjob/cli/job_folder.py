@@ -29,7 +29,12 @@ def walk(folder: Path) -> Iterator[str]:
 
 
 def _is_noise(folder: Path) -> bool:
-    if folder.name.startswith(".") or folder.suffix == ".egg-info":
+    return folder.name.startswith(".") or is_made_by_tools(folder)
+
+
+def is_made_by_tools(folder: Path) -> bool:
+    """Whether a folder is a virtual environment, or holds runs or other output."""
+    if folder.suffix == ".egg-info":
         return True
     if folder.name in _OF_TOOLS:
         return not os.path.lexists(folder / "__init__.py")  # else a package that happens to have this name

@@ -27,6 +27,7 @@ from fedjob.audit import chain, verification
 from fedjob.audit.logs import Logs
 from fedjob.cli.audit import files as audit_files
 from fedjob.cli.audit import views as audit_views
+from fedjob.cli.new.naming import renamed
 from fedjob.cli.sign import token_in
 from fedjob.client import validation
 from fedjob.client.peers import envelopes
@@ -282,6 +283,9 @@ PARSERS = {
     "tensors": Parser(_tensors, (CodecError,), (_tree(),)),
     "header": Parser(lambda data: read_header(data.decode("utf-8", "replace")), (), (Header().to_json().encode(),)),
     "job": Parser(lambda data: loads(data.decode("utf-8", "replace")), (JobFileError,), (_JOB,)),
+    "template": Parser(
+        lambda data: renamed(data.decode("utf-8", "replace"), "job.yaml", "no"), (JobFileError,), (_JOB,)
+    ),
     "history": Parser(
         _of_file(read_history), (ValueError,), (_line(RoundRecord(3, contributors=("a",), metrics={"m": 1.0})),)
     ),

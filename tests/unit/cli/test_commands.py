@@ -16,7 +16,7 @@ import pytest
 from fedjob.cli.run import resume_command
 from fedjob.telemetry.records import HISTORY_FILE, RoundRecord, append
 
-LOCAL = ("run", "validate", "schema", "report", "manifest", "sign")
+LOCAL = ("new", "run", "validate", "schema", "report", "manifest", "sign")
 COMMANDS = (*LOCAL, "submit", "get", "status", "logs", "suspend", "resume", "download", "cancel", "export")
 JOB = """apiVersion: fedjob.dev/v1alpha1
 kind: FederatedJob

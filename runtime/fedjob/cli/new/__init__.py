@@ -1,0 +1,1 @@
+"""`fedjob new`: a project from a template."""

@@ -1,0 +1,26 @@
+"""The built-in templates. Their files are package data, in the folder `templates` of fedjob."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from pathlib import Path
+
+FOLDER = Path(__file__).parents[2] / "templates"
+
+
+@dataclass(frozen=True)
+class Template:
+    """A built-in template. shared: whether it also has the files of the folder `shared`."""
+
+    summary: str
+    shared: bool = False
+
+
+TEMPLATES = {
+    "pytorch": Template("a classifier with a plain PyTorch training loop", shared=True),
+    "lightning": Template("a classifier with a Lightning Trainer", shared=True),
+    "huggingface": Template("a text classifier with a Hugging Face Trainer"),
+    "sklearn": Template("logistic regression with scikit-learn", shared=True),
+    "statistics": Template("means, variances and histograms of the sites' tables, without a model"),
+    "custom-workflow": Template("your own algorithm at the server, with NumPy at the sites", shared=True),
+}

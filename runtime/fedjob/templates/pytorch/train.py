@@ -1,0 +1,68 @@
+"""The script of every site: receive the global model, score it, train it and send it back."""
+
+import os
+import zlib
+
+import data
+import torch
+from torch import nn
+from torch.utils.data import DataLoader, TensorDataset
+
+import fedjob
+
+LR = float(os.environ.get("LR", "0.05"))  # fedjob run job.yaml --set trainer.env.LR=0.1
+EPOCHS = int(os.environ.get("EPOCHS", "1"))  # in each round
+
+
+def new_model():
+    return nn.Sequential(nn.Linear(len(data.FEATURES), 64), nn.ReLU(), nn.Linear(64, len(data.CLASSES)))
+
+
+def train(model, optimizer, dataset):
+    """Train for one round, and return the mean loss."""
+    model.train()
+    total = 0.0
+    for _ in range(EPOCHS):
+        for x, y in DataLoader(dataset, batch_size=32, shuffle=True):
+            optimizer.zero_grad()
+            loss = nn.functional.cross_entropy(model(x), y)
+            loss.backward()
+            optimizer.step()
+            total += loss.item() * len(y)
+    return total / (EPOCHS * len(dataset))
+
+
+@torch.no_grad()
+def evaluate(model, dataset):
+    model.eval()
+    loss = correct = 0.0
+    for x, y in DataLoader(dataset, batch_size=256):
+        logits = model(x)
+        loss += nn.functional.cross_entropy(logits, y, reduction="sum").item()
+        correct += (logits.argmax(dim=1) == y).sum().item()
+    return {"accuracy": correct / len(dataset), "loss": loss / len(dataset)}
+
+
+def main():
+    train_set, test_set = (TensorDataset(torch.from_numpy(x), torch.from_numpy(y)) for x, y in data.load())
+    torch.manual_seed(0)
+    model = new_model()
+    fedjob.init(model.state_dict())  # join the job, and offer the initial model
+
+    while fedjob.is_running():
+        received = fedjob.receive(into=model)
+        metrics = evaluate(model, test_set)  # of the global model, before local training
+        if fedjob.is_evaluate():  # the final model
+            fedjob.send(fedjob.FLModel(metrics=metrics, meta={"num_examples": len(test_set)}))
+            continue
+
+        # Seeded by site and round, so that a restarted script sends the same update.
+        torch.manual_seed(zlib.crc32(fedjob.get_site_name().encode()) + received.current_round)
+        optimizer = torch.optim.SGD(model.parameters(), lr=LR)
+        received.correction.attach(model, optimizer)  # for FedProx, SCAFFOLD and the like; else it does nothing
+        fedjob.log("train_loss", train(model, optimizer, train_set), step=received.current_round)
+        fedjob.send(fedjob.FLModel(params=model.state_dict(), metrics=metrics, meta={"num_examples": len(train_set)}))
+
+
+if __name__ == "__main__":
+    main()

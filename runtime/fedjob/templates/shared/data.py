@@ -1,0 +1,43 @@
+"""The data of one site: its own table if the job gives it one, else its part of a synthetic dataset."""
+
+import csv
+import os
+from pathlib import Path
+
+import numpy as np
+
+import fedjob
+
+# These define the model, so they are the same at all sites, whichever classes a site has.
+FEATURES = [f"x{i}" for i in range(20)]
+CLASSES = ["0", "1", "2", "3"]
+
+
+def load():
+    """Return (x, y) for training, and (x, y) of a held-out fifth. x: float32 [n, features]; y: int64 [n]."""
+    folder = os.environ.get("FEDJOB_DATA")
+    x, y = read(Path(folder, "data.csv")) if folder else simulate()
+    print(f"{len(y)} rows from {folder or 'the synthetic dataset'}")
+    test, train = np.split(np.random.default_rng(0).permutation(len(y)), [max(1, len(y) // 5)])
+    return (x[train], y[train]), (x[test], y[test])
+
+
+def read(path):
+    """Read your own data: here a table with the columns FEATURES and "label". Scale it alike at all sites."""
+    with path.open(encoding="utf-8-sig", newline="") as file:
+        table = csv.DictReader(file)
+        if missing := [name for name in (*FEATURES, "label") if name not in (table.fieldnames or ())]:
+            raise ValueError(f"{path} has no column {missing[0]}; set FEATURES and CLASSES in data.py")
+        rows = list(table)
+    x = np.array([[row[name] for name in FEATURES] for row in rows], dtype=np.float32)
+    return x, np.array([CLASSES.index(row["label"]) for row in rows])
+
+
+def simulate():
+    """Generate the same dataset at every site, and return this site's part. A smaller ALPHA is more non-IID."""
+    rng = np.random.default_rng(0)
+    y = rng.integers(len(CLASSES), size=10_000)
+    centers = rng.normal(scale=0.7, size=(len(CLASSES), len(FEATURES)))
+    x = (centers[y] + rng.normal(size=(len(y), len(FEATURES)))) * np.geomspace(3, 0.15, len(FEATURES))
+    rows = fedjob.partition(y, "dirichlet", alpha=float(os.environ.get("ALPHA", "0.5")), min_rows=10)
+    return x[rows].astype(np.float32), y[rows]

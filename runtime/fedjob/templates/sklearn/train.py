@@ -1,0 +1,50 @@
+"""The script of every site: logistic regression, whose coefficients the server averages."""
+
+import os
+
+import data
+import numpy as np
+from sklearn.linear_model import SGDClassifier
+from sklearn.metrics import accuracy_score, log_loss
+
+import fedjob
+
+LR = float(os.environ.get("LR", "0.005"))  # fedjob run job.yaml --set trainer.env.LR=0.01
+EPOCHS = int(os.environ.get("EPOCHS", "1"))  # in each round
+
+
+def new_model(params, seed=0):
+    """Return a classifier with these parameters. It knows all classes, also those that this site lacks."""
+    model = SGDClassifier(loss="log_loss", learning_rate="constant", eta0=LR, random_state=seed)
+    model.classes_ = np.arange(len(data.CLASSES))
+    model.coef_, model.intercept_ = params["coef"].copy(), params["intercept"].copy()
+    return model
+
+
+def evaluate(model, x, y):
+    loss = log_loss(y, model.predict_proba(x), labels=model.classes_)
+    return {"accuracy": accuracy_score(y, model.predict(x)), "loss": loss}
+
+
+def main():
+    (x, y), (x_test, y_test) = data.load()
+    outputs = len(data.CLASSES) if len(data.CLASSES) > 2 else 1
+    fedjob.init({"coef": np.zeros((outputs, x.shape[1]), x.dtype), "intercept": np.zeros(outputs, x.dtype)})
+
+    while fedjob.is_running():
+        received = fedjob.receive()
+        model = new_model(received.params, seed=received.current_round)
+        metrics = evaluate(model, x_test, y_test)  # of the global model, before local training
+        if fedjob.is_evaluate():  # the final model
+            fedjob.send(fedjob.FLModel(metrics=metrics, meta={"num_examples": len(y_test)}))
+            continue
+
+        for _ in range(EPOCHS):
+            model.partial_fit(x, y)
+        fedjob.log("train_loss", evaluate(model, x, y)["loss"], step=received.current_round)
+        params = {"coef": model.coef_, "intercept": model.intercept_}
+        fedjob.send(fedjob.FLModel(params=params, metrics=metrics, meta={"num_examples": len(y)}))
+
+
+if __name__ == "__main__":
+    main()

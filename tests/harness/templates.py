@@ -1,0 +1,34 @@
+"""Projects that `fedjob new` creates, and what their runs must show."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+from pathlib import Path
+
+from fedjob.cli.new.create import create
+
+
+def run(template: str, folder: Path, *options: str) -> Path:
+    """Create the project `folder`/mine unless it exists, run it, and return the run's folder."""
+    project = folder / "mine"
+    if not project.exists():
+        create(str(project), template)
+    command = [sys.executable, "-m", "fedjob.cli.main", "run", "job.yaml", *options]
+    done = subprocess.run(command, cwd=project, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert "warning" not in (done.stdout + done.stderr).lower()
+    return max((project / "runs").glob("mine-*"))
+
+
+def assert_learned(folder: Path, sites: int, metric: str = "accuracy") -> None:
+    """Check that all sites took part and logged values, and that the final model is clearly better than the first."""
+    history, logged = (
+        [json.loads(line) for line in (folder / name).read_text().splitlines()]
+        for name in ("history.jsonl", "metrics.jsonl")
+    )
+    assert {len(record["sites"]) for record in history} == {sites}
+    assert len({value["site"] for value in logged}) == sites
+    assert history[-1]["kind"] == "Evaluate"
+    assert history[-1]["metrics"][metric] > max(0.7, history[0]["metrics"][metric] + 0.2)
