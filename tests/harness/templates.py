@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import subprocess
 import sys
 from pathlib import Path
@@ -16,7 +17,8 @@ def run(template: str, folder: Path, *options: str) -> Path:
     if not project.exists():
         create(str(project), template)
     command = [sys.executable, "-m", "fedjob.cli.main", "run", "job.yaml", *options]
-    done = subprocess.run(command, cwd=project, capture_output=True, text=True, check=False)
+    variables = {**os.environ, "OMP_NUM_THREADS": "1", "HF_HUB_OFFLINE": "1"}
+    done = subprocess.run(command, cwd=project, env=variables, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
     assert "warning" not in (done.stdout + done.stderr).lower()
     return max((project / "runs").glob("mine-*"))

@@ -10,7 +10,7 @@ from torch.utils.data import DataLoader, TensorDataset
 
 import fedjob
 
-LR = float(os.environ.get("LR", "0.05"))  # fedjob run job.yaml --set trainer.env.LR=0.1
+LR = float(os.environ.get("LR", "0.1"))  # fedjob run job.yaml --set trainer.env.LR=0.05
 EPOCHS = int(os.environ.get("EPOCHS", "1"))  # in each round
 
 

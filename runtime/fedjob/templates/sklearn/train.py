@@ -28,8 +28,9 @@ def evaluate(model, x, y):
 
 def main():
     (x, y), (x_test, y_test) = data.load()
+    x = x.astype(np.float64)  # as the coefficients
     outputs = len(data.CLASSES) if len(data.CLASSES) > 2 else 1
-    fedjob.init({"coef": np.zeros((outputs, x.shape[1]), x.dtype), "intercept": np.zeros(outputs, x.dtype)})
+    fedjob.init({"coef": np.zeros((outputs, x.shape[1])), "intercept": np.zeros(outputs)})
 
     while fedjob.is_running():
         received = fedjob.receive()
