@@ -1,30 +1,27 @@
-"""The first job that a newcomer writes down from the page trains a model."""
+"""The commands with which the page begins train a model. That `track` writes what TensorBoard reads: tests/trainers."""
 
 from __future__ import annotations
 
-import json
+import os
 import re
 import subprocess
 import sys
 from pathlib import Path
 
-import numpy as np
 import pytest
-from safetensors.numpy import load_file
 
-pytestmark = pytest.mark.integration
+from harness.templates import assert_learned
 
 PAGE = Path(__file__).parents[2] / "docs" / "getting-started" / "first-job.md"
 
 
-def test_the_script_and_the_job_of_the_page_learn(tmp_path: Path) -> None:
-    for language, name in (("python", "train.py"), ("yaml", "job.yaml")):
-        [text] = re.findall(rf"^```{language}\n(.*?)^```$", PAGE.read_text("utf-8"), re.M | re.S)
-        (tmp_path / name).write_text(text)
-    command = [sys.executable, "-m", "fedjob.cli.main", "run", "job.yaml"]
-    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
+@pytest.mark.parametrize(
+    "sites", [pytest.param(2, marks=pytest.mark.integration), pytest.param(20, marks=pytest.mark.nightly)]
+)
+def test_the_commands_of_the_page_learn(tmp_path: Path, sites: int) -> None:
+    *commands, track = re.findall(r"^```sh\n(.*?)^```$", PAGE.read_text("utf-8"), re.M | re.S)[0].splitlines()
+    script = "\n".join(commands).replace("--sites 20", f"--sites {sites}")
+    variables = {**os.environ, "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}", "OMP_NUM_THREADS": "1"}
+    done = subprocess.run(["sh", "-ec", script], cwd=tmp_path, env=variables, capture_output=True, text=True)
     assert done.returncode == 0, done.stdout + done.stderr
-    folder = tmp_path / "runs" / "linear-01"
-    errors = [json.loads(line)["metrics"]["error"] for line in (folder / "history.jsonl").read_text().splitlines()]
-    assert errors == sorted(errors, reverse=True)
-    assert np.allclose(load_file(folder / "model.safetensors")["weights"], [1.0, -2.0, 0.5], atol=0.05)
+    assert_learned(tmp_path / "my-project" / track.split()[2], sites)
