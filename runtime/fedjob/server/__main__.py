@@ -210,6 +210,7 @@ def _task_kinds(config: ServerConfig) -> dict[str, TaskKind]:
 async def _report(config: ServerConfig, progress: JobProgress, coordinator: Coordinator) -> None:
     """Keep status.json up to date: rewrite it after a change, at most five times a second."""
     written, failing = None, False
+    pause = min(max(_STATUS_SECONDS, len(coordinator.clients) / 100), 1.0)  # its cost grows with the sites
     while True:
         now = status(progress, coordinator)
         if written is None or replace(now, updated_at=0.0) != written:
@@ -223,7 +224,7 @@ async def _report(config: ServerConfig, progress: JobProgress, coordinator: Coor
                 if failing:
                     log.info("the status can be written again")
                 written, failing = replace(now, updated_at=0.0), False
-        await asyncio.sleep(_STATUS_SECONDS)
+        await asyncio.sleep(pause)
 
 
 async def _watch_certificate(watcher: CertWatcher, folder: Path, conditions: Conditions) -> None:

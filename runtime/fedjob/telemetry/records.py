@@ -16,7 +16,7 @@ import os
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field, fields, is_dataclass, replace
-from functools import cache
+from functools import cache, lru_cache
 from pathlib import Path
 from types import UnionType
 from typing import Any, Literal, TypeVar, get_args, get_origin
@@ -537,7 +537,13 @@ def read_status(path: Path) -> Status | None:
         text = path.read_text(encoding="utf-8")
     except FileNotFoundError:
         return None
-    return _parse(Status, text, str(path))
+    return _parse_status(text, str(path))
+
+
+@lru_cache(maxsize=1)
+def _parse_status(text: str, where: str) -> Status:
+    """A live view reads the file more often than it changes."""
+    return _parse(Status, text, where)
 
 
 def _dumps(record: object) -> str:

@@ -1,4 +1,4 @@
-"""The process from which sites are forked: `python -P -m fedjob.local.pool.fork_server SOCKET IMPORT_LOG`, Linux only.
+"""The process from which sites are forked, on Linux. Its arguments are a socket's descriptor and the import log.
 
 It forks the first site before any import, and imports the libraries that this site imports. All other sites share
 them. It never runs the user's code, and has no key, connection or identifier of a site.
@@ -171,7 +171,3 @@ def main() -> NoReturn:
         if os.getpid() == pid:
             subreaper.end_family()
     os._exit(0)
-
-
-if __name__ == "__main__":
-    main()

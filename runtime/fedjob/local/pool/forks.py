@@ -18,6 +18,8 @@ from pathlib import Path
 from .fork_server import Request
 
 _CLOSE_SECONDS = 5.0
+# Not with -m: code that looks for the script on the stack would take the fork server for it.
+_MAIN = "from fedjob.local.pool.fork_server import main; main()"
 
 
 class Fork:
@@ -52,7 +54,7 @@ class Forks:
         self._socket, theirs = socket.socketpair()
         with theirs, log.open("ab") as out:
             self._process = subprocess.Popen(
-                [sys.executable, "-P", "-m", "fedjob.local.pool.fork_server", str(theirs.fileno()), str(imports)],
+                [sys.executable, "-P", "-c", _MAIN, str(theirs.fileno()), str(imports)],
                 cwd=directory,
                 env=dict(environment),
                 stdin=subprocess.DEVNULL,

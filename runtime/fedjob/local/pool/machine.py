@@ -12,6 +12,7 @@ from pathlib import Path
 import psutil
 
 _CGROUPS = Path("/sys/fs/cgroup")
+_SAMPLE_SECONDS = 0.2
 _BUSY_SHARE = 0.05  # of a core
 _BUSY_STATES = (psutil.STATUS_RUNNING, psutil.STATUS_DISK_SLEEP)
 # Files of a limit and of its use, and the reclaimable part of that in memory.stat: cgroup v2, then v1.
@@ -68,24 +69,32 @@ class Activity:
 
     def __init__(self, pid: int) -> None:
         self._pid = pid
+        self._cpu_seconds: dict[psutil.Process, float] = {}
         self.reset()
 
     def reset(self) -> None:
         """Count the process as busy until now."""
         self._busy_at = self._checked_at = time.monotonic()
-        self._cpu_seconds = -math.inf
 
     def idle_seconds(self) -> float:
         """Return the seconds since the last call that found the processes busy."""
-        now, used, runs = time.monotonic(), 0.0, False
-        for process in _family(self._pid):
-            with contextlib.suppress(psutil.Error), process.oneshot():
-                used += sum(process.cpu_times()[:4])  # with that of children which have ended
-                runs |= process.status() in _BUSY_STATES
-        if runs or used - self._cpu_seconds > _BUSY_SHARE * (now - self._checked_at):
+        now = time.monotonic()
+        if now - self._checked_at < _SAMPLE_SECONDS:
+            return 0.0
+        least = _BUSY_SHARE * (now - self._checked_at)
+        # The search for descendants reads the whole process table, so the known ones come first.
+        if self._works(list(self._cpu_seconds), least) or self._works(_family(self._pid), least):
             self._busy_at = now
-        self._checked_at, self._cpu_seconds = now, used
+        self._checked_at = now
         return now - self._busy_at
+
+    def _works(self, processes: list[psutil.Process], least_seconds: float) -> bool:
+        before, self._cpu_seconds, runs = self._cpu_seconds, {}, False
+        for process in processes:
+            with contextlib.suppress(psutil.Error), process.oneshot():
+                self._cpu_seconds[process] = sum(process.cpu_times()[:4])  # with that of children which have ended
+                runs |= process.status() in _BUSY_STATES
+        return runs or sum(used - before.get(each, 0.0) for each, used in self._cpu_seconds.items()) > least_seconds
 
 
 def _family(pid: int) -> list[psutil.Process]:

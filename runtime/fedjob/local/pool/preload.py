@@ -25,6 +25,7 @@ _LATER = {
         "fedjob.client.module_watch",
         "fedjob.client.outbound.kept_state",
     ),
+    "fedjob.client.outbound.noised_updates": ("fedjob.client.outbound.noised_results",),
 }
 _FORK_SAFE_THREADS = ("jemalloc_bg_thd",)  # of pyarrow's allocator, which handles forks
 _STATELESS_FILES = ("/dev/null", "/dev/random", "/dev/urandom")

@@ -94,7 +94,7 @@ def _finalize(modules: Sequence[object]) -> None:
     for module in modules:
         variables = vars(module) if type(module) is ModuleType else {}
         for name in [name for name in reversed(variables) if not name.startswith("__")]:
-            if not isinstance(variables[name], ModuleType | type | FunctionType):  # destructors use these
+            if not issubclass(type(variables[name]), ModuleType | type | FunctionType):  # destructors use these
                 variables[name] = None
     gc.collect()
     _flush_files()

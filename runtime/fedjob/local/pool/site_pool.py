@@ -16,6 +16,7 @@ from . import machine, script
 from .fork_server import Request
 from .forks import Fork, Forks
 from .memory_need import MemoryNeed, NoMemory
+from .repeats import Repeats
 from .turn_server import TurnServer
 
 log = logging.getLogger("fedjob.local")
@@ -35,6 +36,8 @@ class SitePool:
         self._turn_to_start: Callable[[Process], None] = turn_to_start
         self._is_measuring, self._told = True, False
         self.turns = TurnServer(run.keys / TURNS, [site.name for site in self._sites], run.at_once, self._granted)
+        self._repeats = Repeats()
+        log.addFilter(self._repeats)
 
     def _granted(self, site: str) -> None:
         if not self._is_measuring:
@@ -107,6 +110,7 @@ class SitePool:
         """End the fork server and the turns, after the sites."""
         self._close_forks()
         self.turns.close()
+        log.removeFilter(self._repeats)
 
     def _close_forks(self) -> None:
         if self._forks is not None:
