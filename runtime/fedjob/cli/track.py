@@ -15,13 +15,14 @@ from ..api import can_be_job
 from ..errors import ConfigError, StateError
 from ..text.formatting import cause, plural
 from .cluster.options import Context, Image, Kubeconfig, Namespace
-from .cluster.runner import EXIT_USAGE, refuse
+from .cluster.runner import EXIT_USAGE, from_cluster, refuse
 from .terminal import say, say_error
 
 if TYPE_CHECKING:
     from ..trackers.follower import Follower
     from ..trackers.source import RunFolder
     from ..trackers.target import Target
+    from .cluster.client import Connection
 
 EXIT_CODES = (
     "Exit codes: 0 the trackers have everything, whatever the job's result, 2 invalid run folder or option, 3 tracker "
@@ -75,8 +76,13 @@ def track(
 def _on_cluster(
     name: str, targets: list[Target], image: str, namespace: str | None, context: str | None, kubeconfig: Path | None
 ) -> int:
-    del targets, image, namespace, context, kubeconfig
-    refuse(f"{name}: no such run folder")
+    async def work(cluster: Connection) -> int:
+        from .cluster.track import track
+
+        return await track(cluster, name, targets, image, show)
+
+    before = "" if namespace or context or kubeconfig else f"{name}: no such run folder; as a job on a cluster: "
+    return from_cluster(kubeconfig, context, namespace, work, before)
 
 
 def _named(mlflow: str | None, experiment: str, tensorboard: str | None, wandb: str | None) -> list[Target]:
@@ -116,8 +122,11 @@ def _on_this_machine(path: Path, targets: list[Target]) -> int:
     return show(folder, targets)
 
 
-def show(folder: RunFolder, targets: Sequence[Target]) -> int:
-    """Copy a run to the trackers until its job has ended, show the progress and the result; return the exit code."""
+def show(folder: RunFolder, targets: Sequence[Target], abandoned: Callable[[], bool] = bool) -> int:
+    """Copy a run to the trackers until its job has ended, show the progress and the result; return the exit code.
+
+    abandoned: returns whether to stop at once, without a result.
+    """
     from ..trackers.companion import summary
     from ..trackers.follower import Follower
 
@@ -129,6 +138,8 @@ def show(folder: RunFolder, targets: Sequence[Target]) -> int:
     told: dict[Follower, tuple[str, str]] = dict.fromkeys(followers, ("", ""))
     with _status_line() as update:
         while busy := [follower for follower in followers if follower.is_alive()]:
+            if abandoned():
+                return _EXIT_TRACKER
             update(", ".join(map(_count, followers)))
             for follower in busy:
                 told[follower] = _tell(follower, *told[follower])

@@ -51,11 +51,16 @@ class NoSuchFile(ClusterError):  # noqa: N818 - a state
 
 @dataclass
 class Volume:
-    """The run folder of a job's server. image: of the temporary pod, "" for the one in the volume's annotations."""
+    """The run folder of a job's server.
+
+    image: of the temporary pod, "" for the one in the volume's annotations. only_server: fail instead of
+    starting such a pod.
+    """
 
     cluster: Connection
     job: Mapping[str, Any]
     image: str = ""
+    only_server: bool = False
     _reader: str = field(default="", init=False)
     _shared: bool = field(default=False, init=False)  # the reader belongs to another command
     _program: tuple[str, ...] = field(default=_READ, init=False)
@@ -110,6 +115,8 @@ class Volume:
         for pod in found["items"]:
             if _runs(pod, SERVER) and "deletionTimestamp" not in pod["metadata"]:
                 return pod["metadata"]["name"], SERVER
+        if self.only_server:
+            raise ClusterError(f"the server of {self.job['metadata']['name']} does not run")
         if self._reader and not await self._reader_runs():
             await self._remove_reader()
         if not self._reader:
