@@ -1960,6 +1960,28 @@ spec:
                           format: int64
                           minimum: 0
                     x-kubernetes-list-type: atomic
+                  tracking:
+                    description: What the sidecar of spec.tracking last said; see the condition Tracking.
+                    type: object
+                    required:
+                    - type
+                    properties:
+                      type:
+                        description: 'Type of the problem, such as DiskFull. Allowed: letters and digits, starting with a letter.'
+                        type: string
+                        minLength: 1
+                        maxLength: 64
+                        pattern: ^[A-Za-z][A-Za-z0-9]*$
+                      reason:
+                        description: 'Reason, as one CamelCase word. Allowed: letters and digits, starting with a letter.'
+                        type: string
+                        minLength: 1
+                        maxLength: 64
+                        pattern: ^[A-Za-z][A-Za-z0-9]*$
+                      message:
+                        description: Human-readable details.
+                        type: string
+                        maxLength: 1024
                   privacy:
                     description: Differential privacy and secure aggregation, if any.
                     type: object

@@ -147,6 +147,19 @@ server:
     # That code can read the key of this server and the update of each site.
     customWorkflow: Deny
 
+# Experiment trackers to which jobs may send their metrics with `spec.tracking`, from a sidecar in the server's pod.
+tracking:
+  # Each has `name`, `type` (MLflow or WandB), `address` (a URL), the `namespaces` whose jobs may use it ("*":
+  # all), and `egress`: NetworkPolicy rules with `to` and `ports`. The rules hold for the whole pod, including the
+  # server and a job's own code. Optional: `secret`, a Secret fj-tracking-NAME in each of these namespaces with the
+  # key `token`, or `username` and `password`; `caBundle` (`configMap`, `key`), also there; `proxyUrl`, or that key
+  # of the Secret if it has a password; and W&B's `entity`.
+  destinations: []
+  # Requests and limits of the sidecar. If a quota or rule refuses them, the server starts without it.
+  resources:
+    requests: {cpu: 10m, memory: 128Mi}
+    limits: {cpu: "1", memory: 512Mi}
+
 # Trust domain of the identities in certificates. Sites can tell hubs apart by it. It cannot be changed
 # while jobs run.
 trustDomain: fedjob.local

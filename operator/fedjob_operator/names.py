@@ -82,7 +82,8 @@ PEER_PORT: Final = 8445  # a client, for other sites of its job
 RENDEZVOUS_PORT: Final = 29500  # torchrun between the nodes of one site
 
 # Folders in pods. Only those below STATE, AUDIT and SCRATCH are writable; the root file system is read-only.
-OWN_INIT_CONTAINERS = INITIAL_MODEL, TAKE_MODEL = "initial-model", "take-model"
+OWN_INIT_CONTAINERS = INITIAL_MODEL, TAKE_MODEL, RUN_FOLDER_MAKER = "initial-model", "take-model", "run-folder"
+TRACKER: Final = "tracker"  # the native sidecar of a server with spec.tracking
 CONFIG_FOLDER: Final = "/etc/fedjob"
 TLS_FOLDER: Final = "/var/run/fedjob/tls"
 CODE_FOLDER: Final = "/opt/fedjob/trainer"

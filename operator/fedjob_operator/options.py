@@ -18,6 +18,7 @@ from fedjob.api.v1alpha1.site import SiteChart
 from . import cluster_dns, names
 from .bounds import ServerBounds, server_bounds
 from .ca.rotation_steps import LEAST_LIFE
+from .destinations import Tracking, tracking
 from .settings import (
     CA_KEY,
     HUB,
@@ -75,6 +76,7 @@ def _parser() -> argparse.ArgumentParser:
     )
     add("--server-limits", type=_amounts, default=SERVER_LIMITS, help="default limits of servers, such as memory=1Gi")
     add("--server-bounds", type=_server_bounds, default="{}", help="what jobs may request for their servers, as JSON")
+    add("--tracking", type=_tracking, default="{}", help="trackers that jobs may send metrics to, as JSON")
     add("--storage-class", default="", help="StorageClass of the servers' volumes; default: the cluster's default")
     _add_ports(add)
     add("--submitter-policy", default="", help="admission policy that verifies spec.submitter; default: none does")
@@ -204,6 +206,7 @@ def read(arguments: Sequence[str]) -> tuple[Settings, Ports, str]:
         server_limits=given.server_limits,
         storage_class=given.storage_class,
         bounds=given.server_bounds,
+        tracking=given.tracking,
         jobs_at_once=max(given.jobs_at_once, 0),
         server_idle_seconds=max(given.server_idle_seconds, 0.0),
         compatibility_version=given.compatibility_version or "",
@@ -228,6 +231,13 @@ def _job_pods(text: str) -> JobPods:
 def _server_bounds(text: str) -> ServerBounds:
     try:
         return server_bounds(text)
+    except ValueError as e:
+        raise argparse.ArgumentTypeError(str(e)) from None
+
+
+def _tracking(text: str) -> Tracking:
+    try:
+        return tracking(text)
     except ValueError as e:
         raise argparse.ArgumentTypeError(str(e)) from None
 

@@ -12,6 +12,7 @@ from typing import Any
 from fedjob.api.v1alpha1.site import SiteChart
 
 from .bounds import ServerBounds
+from .destinations import Tracking
 
 HUB, SITE = "hub", "site"
 CA_KEY = "ca.crt"
@@ -117,7 +118,7 @@ class Settings:
     jobs_at_once: maximum number of jobs that run at a time per namespace, 0 for no maximum.
     server_requests, server_limits: defaults for servers, as pairs of resource and amount.
     storage_class: default for servers' volumes, "" for the cluster's default.
-    bounds: limits for the servers of jobs.
+    bounds: limits for the servers of jobs. tracking: where they may send metrics.
     node_lost_seconds: how long a pod stays on a lost node before it is evicted.
     finish_grace_seconds: how long sites may keep running after a complete job.
     server_idle_seconds: how long a server keeps its pod while all its sites wait for admission.
@@ -155,6 +156,7 @@ class Settings:
     server_limits: tuple[tuple[str, str], ...] = SERVER_LIMITS
     storage_class: str = ""
     bounds: ServerBounds = field(default_factory=ServerBounds)
+    tracking: Tracking = field(default_factory=Tracking)
     workers: int = 8
     resync_seconds: float = 300.0
     lease_seconds: float = 10.0

@@ -54,6 +54,7 @@ _sessions: list[int] = []  # the process of each open session; a fork inherits t
 LogFormat = Literal["text", "json"]
 # Not a field of ServerConfig, as the servers of earlier releases reject unknown ones.
 COMPLETED_ROUNDS_VARIABLE = "FEDJOB_COMPLETED_ROUNDS"
+TRACKING_VARIABLE = "FEDJOB_TRACKING_FILE"  # in which the sidecar for spec.tracking leaves its condition
 _MALLOC_BYTES = (1 << 31) - 1  # glibc's largest threshold
 MALLOC_ENVIRONMENT: Mapping[str, str] = {
     "MALLOC_ARENA_MAX": "1",
@@ -261,6 +262,11 @@ def audit_file() -> str | None:
 def audit_head_file() -> str:
     """Return the file in which the client leaves its last audit entry for the site's operator, "" for none."""
     return os.environ.get(AUDIT_HEAD_VARIABLE, "")
+
+
+def tracking_file() -> str:
+    """Return the file with the condition of the sidecar for spec.tracking, "" if the server has none."""
+    return os.environ.get(TRACKING_VARIABLE, "")
 
 
 def gpu_vendor() -> str:

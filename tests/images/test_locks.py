@@ -15,6 +15,7 @@ from packaging.utils import canonicalize_name
 ROOT = Path(__file__).parents[2]
 PYPROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())
 LOCKS = sorted((ROOT / "images").glob("**/*.txt"))
+EXTRAS = ("operator", "torch", "privacy", "mlflow", "wandb")
 EXAMPLES = ["scikit-learn"]
 PLATFORM = {
     "os_name": "posix", "sys_platform": "linux", "platform_system": "Linux", "platform_machine": "x86_64",
@@ -36,7 +37,7 @@ def group(name: str) -> set[str]:
     """Return the packages of a dependency group, each with the versions that the project requires of it."""
     project = PYPROJECT["project"]
     extras = project["optional-dependencies"]
-    texts = (*project["dependencies"], *extras["operator"], *extras["torch"], *extras["privacy"])
+    texts = (*project["dependencies"], *(text for name in EXTRAS for text in extras[name]))
     declared = {Requirement(text).name: text for text in texts}
     found: set[str] = set()
     for entry in PYPROJECT["dependency-groups"][name]:
@@ -75,7 +76,8 @@ def test_every_pin_has_hashes_and_the_tested_version(path: Path) -> None:
     ("names", "texts"),
     [
         (["operator/requirements"], group("operator-image")),
-        (["server/requirements"], group("server-image")),
+        # Only the nightly tier has the trackers' libraries, whose dependencies this reads.
+        pytest.param(["server/requirements"], group("server-image") | group("sidecar"), marks=pytest.mark.nightly),
         (["runtime/requirements", "runtime/torch-cpu"], group("runtime-image")),
         (["examples/requirements"], EXAMPLES),
     ],
@@ -90,6 +92,11 @@ def test_a_lock_contains_exactly_the_requirements_and_their_dependencies(
     for text in texts:
         requirement = Requirement(text)
         assert requirement.specifier.contains(versions[canonicalize_name(requirement.name)]), text
+
+
+def test_the_lock_of_servers_has_their_requirements_and_the_trackers_libraries() -> None:
+    wanted = closure(group("server-image")) | {Requirement(text).name for text in group("sidecar")}
+    assert wanted <= pins(ROOT / "images" / "server" / "requirements.txt").keys(), "run make lock PART=hashes"
 
 
 def _installs(text: str) -> list[str]:

@@ -61,6 +61,9 @@ files/values.yaml links to values.yaml, which templates cannot read. */}}
 {{- $_ := set $later "rbac" (pick $defaults.rbac "admission") }}
 {{- $_ := include "fedjob.addMissing" (list .Values $later) }}
 {{- end }}
+{{- if not (hasKey (.Values.tracking | default dict) "resources") }}
+{{- $_ := include "fedjob.addMissing" (list .Values (pick (.Files.Get "files/values.yaml" | fromYaml) "tracking")) }}
+{{- end }}
 {{- end }}
 
 {{/* Like `merge`, but keeps false, 0 and "". Takes a list: the values, their defaults. */}}

@@ -138,6 +138,16 @@ capabilities: {drop: [ALL]}
 {{- $allowed | toJson | replace "$" "$$" }}
 {{- end }}
 
+{{/* The trackers of jobs, as JSON for the operator. */}}
+{{- define "fedjob.tracking" -}}
+{{- $seen := dict }}
+{{- range .Values.tracking.destinations }}
+{{- if hasKey $seen .name }}{{ fail (printf "tracking.destinations: two are named %s; rename one" .name) }}{{ end }}
+{{- $_ := set $seen .name true }}
+{{- end }}
+{{- toJson .Values.tracking }}
+{{- end }}
+
 {{/* Namespaces that may scrape, as peers of a NetworkPolicy. */}}
 {{- define "fedjob.scrapers" -}}
 {{- range .Values.metrics.scrapeFrom }}

@@ -52,6 +52,9 @@ spec:
             - {{ printf "--server-limits=%s" (include "fedjob.amounts" .Values.server.resources.limits) | quote }}
             - {{ printf "--server-bounds=%s" (include "fedjob.serverBounds" .) | quote }}
             - {{ printf "--server-idle-seconds=%d" (int64 .Values.server.idleSeconds) | quote }}
+            {{- if .Values.tracking.destinations }}
+            - {{ printf "--tracking=%s" (include "fedjob.tracking" .) | quote }}
+            {{- end }}
             {{- with .Values.server.storageClassName }}
             - {{ printf "--storage-class=%s" . | quote }}
             {{- end }}

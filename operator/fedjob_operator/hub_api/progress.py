@@ -65,6 +65,12 @@ def manifest(job: Raw, report: Status, now: datetime) -> Manifest:
             for c in report.conditions[:_MAX_CONDITIONS]
             if _is_word(c.type)
         ]
+    if report.tracking and _is_word(report.tracking.reason):
+        told["tracking"] = {
+            "type": "Tracking",
+            "reason": report.tracking.reason,
+            "message": report.tracking.message[:_MAX_TEXT],
+        }
     if warnings := _warnings(report):
         told["warnings"] = warnings
     if report.privacy:

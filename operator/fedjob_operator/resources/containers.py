@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from ..names import OWN_INIT_CONTAINERS, ROLE_LABEL
+from ..names import OWN_INIT_CONTAINERS, ROLE_LABEL, SERVER, TRACKER
 
 Raw = Mapping[str, Any]
 
@@ -22,11 +22,18 @@ class Containers:
     own: of fedjob's container, empty before the kubelet reports it.
     before: of the init containers, while fedjob's container has not run.
     sidecars: of the other regular containers. The kubelet stops native sidecars by itself.
+    tracker: of the native sidecar for spec.tracking, which is in none of the others; empty without one.
     """
 
     own: Raw
     before: tuple[Raw, ...]
     sidecars: tuple[Raw, ...]
+    tracker: Raw
+
+    @property
+    def started(self) -> bool:
+        """Whether fedjob's container has started."""
+        return _ran(self.own)
 
     @property
     def failed_init(self) -> Raw:
@@ -56,9 +63,12 @@ def read(pod: Raw) -> Containers:
     status, role = pod.get("status") or {}, (pod["metadata"].get("labels") or {}).get(ROLE_LABEL)
     regular = status.get("containerStatuses") or ()
     own: Raw = next((one for one in regular if one.get("name") == role), {})
+    first = status.get("initContainerStatuses") or ()
+    tracker: Raw = next((one for one in first if one.get("name") == TRACKER and role == SERVER), {})
     return Containers(
         own=own,
-        before=() if _ran(own) else tuple(status.get("initContainerStatuses") or ()),
+        tracker=tracker,
+        before=() if _ran(own) else tuple(one for one in first if one is not tracker),
         sidecars=tuple(one for one in regular if one is not own),
     )
 

@@ -25,6 +25,7 @@ from ..names import (
     ROLE_LABEL,
     RUN_LABEL,
     SITE_LABEL,
+    TRACKER,
 )
 from . import containers, diagnosis, final_report
 from .claim import Claim
@@ -37,6 +38,7 @@ Raw = Mapping[str, Any]
 
 STOPPED: Final = 143  # exit code after SIGTERM
 
+_WITH_RESULT = (0, 1)  # exit codes of a server
 _WITHOUT_PODS = frozenset({"Suspended", "WaitingForTurn"})  # reasons of the condition Admitted
 _MAX_WORDS = 1000
 _UNKNOWN = ("Unknown", "", "")
@@ -46,6 +48,21 @@ _COMBINED = "(combined from similar events): "
 _TIME_HAS_PASSED = "Unable to attach or mount volumes"
 _GPU = re.compile(r"^gpu\.|/gpu|/mig-")  # nvidia.com/gpu, nvidia.com/mig-1g.5gb, amd.com/gpu, gpu.intel.com/xe
 _FORBIDDEN_POD = re.compile(r'^pods "[^"]*" is forbidden: ')  # the pod's name differs at every attempt
+
+
+@dataclass(frozen=True, slots=True)
+class Sidecar:
+    """The container that sends a server's metrics to trackers.
+
+    reason, message: its last words, once it has ended in order. failure: why it does not run, or how it last died.
+    blocks: the server has not started, and waits for it in vain.
+    """
+
+    running: bool = False
+    reason: str = ""
+    message: str = ""
+    failure: str = ""
+    blocks: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,6 +108,7 @@ class Pod:
     restarts: int = 0
     previous: Pod | None = None
     audit_head: chain.Head | None = None
+    tracker: Sidecar | None = None
 
     @property
     def live(self) -> bool:
@@ -116,9 +134,10 @@ class Pod:
 
     def gone(self) -> Pod:
         """Return the pod as remembered after it disappeared: if it had not ended, it was deleted."""
+        tracker = self.tracker if self.tracker and self.tracker.reason else None
         if not self.live:
-            return replace(self, lingers=False)
-        return replace(self, phase="Failed", ready=False, mounting=False, problem="", deleted=True)
+            return replace(self, lingers=False, tracker=tracker)
+        return replace(self, phase="Failed", ready=False, mounting=False, problem="", deleted=True, tracker=tracker)
 
 
 @dataclass(frozen=True, slots=True)
@@ -131,6 +150,7 @@ class BatchJob:
     refused: the API server's message if it rejects the Job's pods, else "".
     completions: number of its pods. lingers: it has finished, and sidecars keep pods of it running.
     restrictions: digest of those under which a client was started; "" by an earlier release.
+    tracked: its pod has the sidecar for spec.tracking.
     """
 
     name: str
@@ -150,6 +170,7 @@ class BatchJob:
     completions: int = 1
     lingers: bool = False
     restrictions: str = ""
+    tracked: bool = False
 
     def by_processes(self, pods: Sequence[Pod]) -> BatchJob:
         """Return the Job as finished by the processes in its pods; the Job controller counts sidecars too."""
@@ -361,6 +382,7 @@ def read_job(raw: Raw) -> BatchJob:
     ends = [c for c in status.get("conditions") or () if c["type"] in ("Complete", "Failed") and c["status"] == "True"]
     end = ends[0] if ends else {}
     counted = sum(status.get(count) or 0 for count in ("active", "succeeded", "failed", "terminating"))
+    pod = ((raw.get("spec") or {}).get("template") or {}).get("spec") or {}
     return BatchJob(
         name=raw["metadata"]["name"],
         uid=raw["metadata"]["uid"],
@@ -377,6 +399,7 @@ def read_job(raw: Raw) -> BatchJob:
         digest=(raw["metadata"].get("annotations") or {}).get(HASH_ANNOTATION, ""),
         completions=int((raw.get("spec") or {}).get("completions") or 1),
         restrictions=(raw["metadata"].get("annotations") or {}).get(RESTRICTIONS_ANNOTATION, ""),
+        tracked=any(one["name"] == TRACKER for one in pod.get("initContainers") or ()),
     )
 
 
@@ -448,8 +471,24 @@ def read_pod(raw: Raw) -> Pod:
         claims=() if node else diagnosis.claims(raw),
         report=final_report.read(own["message"]) if verdict else None,
         audit_head=chain.last_head(str(own.get("message") or "")),
+        tracker=_tracker(inside) if inside.tracker else None,
     )
     return _with_restarts(found, inside.own) if _restarts_in_place(raw) else found
+
+
+def _tracker(inside: containers.Containers) -> Sidecar:
+    state, now = inside.tracker.get("state") or {}, containers.ended(inside.tracker)
+    end = now or (inside.tracker.get("lastState") or {}).get("terminated") or {}
+    reason, message = _last_words(end)
+    waiting, failure = state.get("waiting") or {}, ""
+    if diagnosis.container(str(waiting.get("reason", "")), "") in ("ContainerError", "ConfigMissing"):
+        failure = one_line(f"container {TRACKER} cannot start: {waiting.get('message', '')}")
+    elif end.get("reason") == "OOMKilled" and not reason:
+        failure = f"container {TRACKER} was OOM-killed"
+    elif end and not reason and end.get("reason") != "ContainerStatusUnknown":
+        failure = f"container {TRACKER} ended with exit code {end.get('exitCode')}: {message}"
+    blocks = bool(failure) and "running" not in state and not inside.started and not inside.failed_init
+    return Sidecar("running" in state, reason if now else "", message, failure, blocks)
 
 
 def _restarts_in_place(raw: Raw) -> bool:
@@ -469,7 +508,10 @@ def _phase(raw: Raw, inside: containers.Containers) -> tuple[str, bool]:
     """Return the phase that the pod would have without sidecars, and whether they keep it from ending."""
     phase, end = (raw.get("status") or {}).get("phase", "Pending"), containers.ended(inside.own)
     over = phase in ("Succeeded", "Failed")
-    lingers = bool(end) and not (over or _restarts_in_place(raw) or all(map(containers.ended, inside.sidecars)))
+    # A result does not wait for the last values to reach a tracker. After a crash, the kubelet soon ends the pod.
+    drains = "running" in (inside.tracker.get("state") or {}) and end.get("exitCode") in _WITH_RESULT
+    others = drains or not all(map(containers.ended, inside.sidecars))
+    lingers = bool(end) and others and not (over or _restarts_in_place(raw))
     if end and (over or lingers):
         return "Failed" if end.get("exitCode") else "Succeeded", lingers
     return "Running" if not over and "running" in (inside.own.get("state") or {}) else phase, False

@@ -987,6 +987,26 @@ CHECK_PATTERN: Final = Limit(
 )
 
 
+_SIDECAR: Final = "Trackers on a cluster"
+
+TRACKER_DRAIN: Final = Limit(
+    _SIDECAR,
+    "Time for the last values after a job's end",
+    22,
+    "seconds",
+    "The kubelet kills the sidecar after 30",
+    "The condition `Tracking` is `Incomplete`; `fedjob track` sends the rest",
+)
+TRACKER_CREDENTIAL: Final = Limit(
+    _SIDECAR,
+    "Size of a value in a destination's Secret",
+    16_384,
+    "bytes",
+    "HTTP servers refuse longer headers",
+    "The condition `Tracking` is `ConfigMissing`",
+)
+
+
 def table() -> tuple[Limit, ...]:
     """Return all limits of this module, in order of definition."""
     return tuple(value for value in globals().values() if isinstance(value, Limit))

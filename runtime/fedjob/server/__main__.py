@@ -18,7 +18,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from ..config import ServerConfig, read_server, tune_malloc
+from ..config import ServerConfig, read_server, tracking_file, tune_malloc
 from ..errors import FedJobError, IdentityError, JobFailed, TransportError
 from ..model.task_kinds import FOR_SCRIPTS, TaskKind
 from ..objects.files import make_folder
@@ -30,11 +30,12 @@ from ..security.cert_watcher import CertWatcher
 from ..security.handshake_log import log_refusals
 from ..state import formats
 from ..state.job_record import termination_message
-from ..telemetry import logs
+from ..telemetry import logs, tracker_condition
 from ..telemetry.conditions import CERTIFICATE_EXPIRED, Conditions
 from ..telemetry.records import (
     STATUS_FILE,
     Condition,
+    Status,
     write_status,
 )
 from ..wire import server
@@ -123,11 +124,17 @@ async def _follow_hub(run: JobRun, calls: OpenCalls) -> list[asyncio.Task[None]]
     _refuse_revoked(run, calls)
     if config.report is None:
         return []
-    current, heed = partial(status, run.progress, run.coordinator), partial(_heed, run, calls)
+    current, heed = lambda: _with_tracking(status(run.progress, run.coordinator)), partial(_heed, run, calls)
     reports = asyncio.create_task(hub_reporter.report_for_ever(config.report, config.tls, current, heed, tried))
     with contextlib.suppress(TimeoutError):
         await asyncio.wait_for(tried.wait(), _FIRST_REPLY_SECONDS)
     return [reports]
+
+
+def _with_tracking(now: Status) -> Status:
+    """Add the condition of the sidecar for spec.tracking, which has no key to report to the hub."""
+    file = tracking_file()
+    return replace(now, tracking=tracker_condition.read(Path(file))) if file else now
 
 
 def _refuse_revoked(run: JobRun, calls: OpenCalls) -> None:
@@ -256,7 +263,7 @@ async def _say_how_it_ended(config: ServerConfig, progress: JobProgress, coordin
         log.error("cannot write the final status: %s", e)
     if config.report is not None:
         try:
-            await hub_reporter.report_end(config.report, config.tls, last)
+            await hub_reporter.report_end(config.report, config.tls, _with_tracking(last))
         except Exception:
             log.exception("cannot send the final report")
 

@@ -124,6 +124,7 @@ def _cut(status: Status, most: int) -> Status:
         reason=one_line(status.reason, max(most, NAME.value)),
         message=one_line(status.message, max(most, NAME.value)),
         conditions=tuple(replace(c, message=one_line(c.message, max(most, NAME.value))) for c in status.conditions),
+        tracking=status.tracking and replace(status.tracking, message=_short(status.tracking.message, most)),
         warnings=tuple(
             replace(w, message=_short(w.message, most), sites=w.sites[: most or 1]) for w in status.warnings
         ),

@@ -443,6 +443,7 @@ class Status:
     best: BestModel | None = None
     metric_sites: Mapping[str, int] = field(default_factory=dict)  # number behind each mean that lacks some
     privacy: PrivacyStatus | None = None
+    tracking: Condition | None = None  # of the sidecar for spec.tracking; only in reports to the hub
 
     @property
     def ended(self) -> bool:

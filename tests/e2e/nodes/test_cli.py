@@ -13,6 +13,7 @@ from safetensors.numpy import load_file
 
 from fedjob_operator import names
 from harness.kubernetes.cluster.cluster import Cluster
+from harness.kubernetes.cluster.installation import tracker_secret
 from harness.kubernetes.cluster.job_fixture import HOSPITALS, JOB_SECONDS, TEAM, Submitted
 from harness.kubernetes.cluster.paused_job import HOLD, release
 from harness.kubernetes.helm import Helm
@@ -45,6 +46,7 @@ class Command:
             "workflow": {"rounds": ROUNDS},
             "trainer": {"command": ["python", "train.py"]},
             "sites": [{"name": name} for name in HOSPITALS],
+            "tracking": [{"type": "MLflow"}],  # to a tracker that is down
         }
         metadata = {"name": "by-hand"}
         document = {"apiVersion": names.API_VERSION, "kind": "FederatedJob", "metadata": metadata, "spec": spec}
@@ -77,6 +79,7 @@ def readers(kube: Kube) -> list[Any]:
 
 
 def test_a_job_is_sent_followed_and_brought_home(command: Command, cluster: Cluster, tmp_path: Path) -> None:
+    cluster.apply(tracker_secret(TEAM))
     assert "code   train.py" in command.run("submit", "job.yaml")
     job = Submitted(cluster, "by-hand")
     job.round_reached(ROUNDS - 1)
@@ -84,6 +87,8 @@ def test_a_job_is_sent_followed_and_brought_home(command: Command, cluster: Clus
         assert command.run("report", "by-hand") == "by-hand.html\n"
         assert "score" in (tmp_path / "by-hand.html").read_text()
         assert readers(cluster.admin) == [], "a running server needs no reader"
+        job.wait("to try its tracker", lambda: job.condition("Tracking")[1] == "TrackerFailed")
+        assert "Connection refused" in job.condition("Tracking")[2]
         release(job)
         assert command.run("status", "by-hand", "--wait", "--timeout", "5m") == ""
         followed, said = following.communicate(timeout=60)
@@ -92,6 +97,7 @@ def test_a_job_is_sent_followed_and_brought_home(command: Command, cluster: Clus
     assert {(name, f"begins at {name}") for name in HOSPITALS} <= lines
     assert {(name, "ends") for name in HOSPITALS} <= lines
     assert any(source == "server" and "complete" in text for source, text in lines)
+    job.wait("to give up its tracker", lambda: job.condition("Tracking")[1] == "Incomplete")
     assert len(command.run("logs", "by-hand", "--server", "--tail", "3").splitlines()) == 3
 
     assert command.run("download", "by-hand", "-o", "model.safetensors") == "model.safetensors\n"

@@ -54,7 +54,9 @@ from fedjob.privacy import roster, spending
 from fedjob.privacy.fixed_point import Scale
 from fedjob.security import cards, certificates
 from fedjob.security.sealing import Route, Untrusted, seal, unseal
+from fedjob.sidecar.config import credential
 from fedjob.state.journal import Journal
+from fedjob.telemetry import tracker_condition
 from fedjob.telemetry.records import LoggedValue, RoundRecord, Status, read_history, read_metrics, read_status, to_json
 from fedjob.tensors.safetensors import Decoder, Layout, flatten, header_length, parse
 from fedjob.tensors.tree import LazyTree
@@ -62,6 +64,7 @@ from fedjob.wire import wire_pb2 as wire
 from fedjob.wire.frames import read_chunk, read_frame
 from fedjob.workflows.decentralized import origin
 from fedjob.workflows.secure_aggregation import read_shares
+from fedjob_operator import destinations
 from fedjob_operator.controllers.audit import news, segments
 from fedjob_operator.controllers.audit.news import News
 from fedjob_operator.kube import site_key
@@ -266,7 +269,17 @@ _CHARGE = dict.fromkeys(("budget", "job", "namespace", "uid", "digest", "claim",
 _CHARGE |= {"unit": "Site", "noiseMultiplier": 1.5, "sampleRate": 1, "steps": 10}
 _LEDGER = ledger.extended("a", ledger.Ledger(), NOW, ledger.CHARGE, _CHARGE)["data"]["entries.jsonl"]
 
+_DESTINATION = {"name": "a", "type": "MLflow", "address": "https://a:1/b", "namespaces": ["*"]}
+_DESTINATION |= {"egress": [{"to": [{"ipBlock": {"cidr": "10.0.0.0/8"}}], "ports": [{"port": 1}]}]}
+
 PARSERS = {
+    "destinations": Parser(
+        lambda data: destinations.tracking(data.decode("utf-8", "replace")),
+        (ValueError,),
+        (json.dumps({"destinations": [_DESTINATION]}).encode(),),
+    ),
+    "tracker-credential": Parser(credential, (ValueError,), (b"\xef\xbb\xbftoken\r\n",)),
+    "tracker-condition": Parser(_of_file(tracker_condition.read), (), (b'{"type":"Tracking","reason":"Sending"}',)),
     "ledger": Parser(_ledger, (), (_LEDGER.encode(), json.dumps(_CHARGE).encode())),
     "token": Parser(lambda data: _token(token_in(data)), (tokens.InvalidToken,), (_TOKEN.encode(),)),
     "claims": Parser(_signed, (tokens.InvalidToken,), (b'{"alg":"ES256"}\n' + json.dumps(_CLAIMS).encode(),)),

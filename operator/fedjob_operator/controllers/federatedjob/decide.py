@@ -32,10 +32,23 @@ from ...settings import Settings
 from ..common import certificate, sidecars
 from ..common.conditions import FALSE, TRUE, State
 from ..common.diff import differing, soonest
-from . import aggregators, end, participation, replacement, revocation, script, server_bounds, sites, volume, waiting
+from . import (
+    aggregators,
+    end,
+    participation,
+    replacement,
+    revocation,
+    script,
+    server_bounds,
+    sites,
+    tracking,
+    volume,
+    waiting,
+)
 from .manifests import aggregators as build_aggregators
 from .manifests import server as build
 from .manifests import site_job as build_site
+from .manifests.tracker import chosen
 from .persisted import PersistedState, ended, remember, resumed, suspended, waits
 from .server_run import ServerStep, step
 from .sites import SiteView
@@ -199,7 +212,8 @@ def _run(case: Context, memory: PersistedState, accepted: State) -> Plan:
     if server.start:
         memory = replace(memory, completed_rounds=max(memory.completed_rounds, case.completed_rounds))
     memory = replace(memory, server=server.server, released=memory.released or server.ready.status == TRUE)
-    of, queued = case.of(memory), spec.scheduling.queue_name is not None  # a queue admits only Jobs that exist
+    of, tracked = _with_tracking(case, memory, ready)
+    queued = spec.scheduling.queue_name is not None  # a queue admits only Jobs that exist
     assigned = _assignments(case, of, views, suspend=lambda _: not (memory.released or queued))
     views = sites.unjudged(views, {m["spec"]["site"] for m in differing(assigned, case.seen.children)})
     silent = _stalled_seconds(case, memory) if server.ready.status == TRUE else None
@@ -207,7 +221,7 @@ def _run(case: Context, memory: PersistedState, accepted: State) -> Plan:
     facts = StatusInput(
         case.seen, memory, accepted, case.now,
         job=case.job, certified=certified, server=server.ready, views=views, absent=_absent(case, views),
-        stalled=_silence(case, memory, server.ready) or _stalled(case, silent),
+        stalled=_silence(case, memory, server.ready) or _stalled(case, silent), tracking=tracked,
     )  # fmt: skip
     judging = _judging_seconds(case, server.ready, views)
     hopeless = _hopeless(case, memory, views) if judging is None else None
@@ -229,6 +243,15 @@ def _run(case: Context, memory: PersistedState, accepted: State) -> Plan:
                      -silent if silent is not None and silent < 0 else None, None if without else idle,
                      _UNHEARD.total_seconds() if unheard else None, judging)  # fmt: skip
     return _plan(case, facts, wanted, issue, create, delete, again)
+
+
+def _with_tracking(case: Context, memory: PersistedState, ready: State) -> tuple[build.ServerContext, State]:
+    """Return the job as input of the builders, without a sidecar that holds up its server, and the condition Tracking."""
+    of, run, hub = case.of(memory), memory.server.run, case.settings.tracking
+    refused = tracking.refusal(case.seen, run, hub) if chosen(case.job, hub) else None
+    if refused and any(job.tracked for job in replacement.outdated(of, case.seen, run, ready)):
+        refused = None  # its Job is replaced anyway, which may remove the cause
+    return replace(of, may_track=refused is None), refused or tracking.condition(case.seen, case.job, hub, run)
 
 
 def _begun(case: Context, memory: PersistedState) -> PersistedState:
@@ -447,6 +470,7 @@ def _suspend(case: Context, memory: PersistedState, accepted: State) -> Plan:
         job=case.job, views=views, absent=_absent(case, views), certified=certified,
         admitted=State(FALSE, reason, "spec.suspend is true"),
         server=State(TRUE, "Ready") if left > 0 else State(FALSE, "NotStarted"),
+        tracking=tracking.condition(case.seen, case.job, case.settings.tracking, memory.server.run if left > 0 else 0),
     )  # fmt: skip
     delete = [] if left > 0 else active
     again = soonest(left, _issue_seconds(case) if issue else _renewal(case)) if left > 0 else None
@@ -508,7 +532,10 @@ def _after_the_end(case: Context, memory: PersistedState) -> Plan:
         kept = [view for view in views if view.name in assigned]
         wanted = _assignments(case, case.of(memory), kept, suspend=lambda view: view.state not in stays)
     told = end.ended_sites(views, case.known_sites)
-    facts = StatusInput(case.seen, memory, State(TRUE, "Accepted"), case.now, job=case.job, views=told)
+    tracked = tracking.at_the_end(case.seen, case.job, case.settings.tracking, memory.server.run)
+    facts = StatusInput(
+        case.seen, memory, State(TRUE, "Accepted"), case.now, job=case.job, views=told, tracking=tracked
+    )
     again = soonest(None if over else grace - passed, None if ttl is None else ttl - passed, later)
     return _plan(case, facts, wanted, (), (), delete, again, strays=bool(over and spec.clean_pod_policy != "All"))
 

@@ -37,7 +37,10 @@ def outdated(of: ServerContext, seen: Observed, run: int, ready: State) -> list[
     found = [
         j for j in seen.aggregator_jobs if is_stuck(j, seen.aggregator_pods) and is_outdated(j, aggregators.job(of))
     ]
-    if (job := seen.run(run)) is not None and is_stuck(job, seen.pods):
+    job = seen.run(run)
+    if job is not None and job.tracked and not (of.may_track or job.leaving):
+        found.append(job)
+    elif job is not None and is_stuck(job, seen.pods):
         limited = server.job(replace(of, limits_initial_model=True), run)
         found += [job] if is_outdated(job, server_job(of, run, ready), limited) else []
     return found

@@ -17,7 +17,7 @@ from ...resources.plan import NOTHING, Event, Plan
 from ..common import readiness, refused
 from ..common.conditions import FALSE, TRUE, UNKNOWN, State, settle, transitions
 from ..common.run import DEATHS
-from . import obstacles, participation, revocation, sites, volume
+from . import obstacles, participation, revocation, sites, tracking, volume
 from .end import last_word
 from .participation import Absence
 from .persisted import PersistedState
@@ -59,13 +59,14 @@ class StatusInput:
     stalled: State | None = None
     views: Sequence[SiteView] = ()
     absent: Sequence[Absence] = ()
+    tracking: State | None = None
 
 
 def compose(facts: StatusInput) -> Plan:
     """Return a plan with the status and the events for changes, or an empty one if nothing has changed."""
     before: Raw = facts.seen.job.get("status") or {}
     known = before.get("conditions") or ()
-    states = _conditions(facts) | volume.conditions(facts.seen)
+    states = _conditions(facts) | volume.conditions(facts.seen) | _tracking(facts)
     states |= readiness.of_job(states)
     conditions = settle(known, states, facts.seen.job["metadata"]["generation"], facts.now)
     status = {**_numbers(facts), "conditions": conditions}
@@ -81,6 +82,12 @@ def compose(facts: StatusInput) -> Plan:
     if facts.memory.verdict is not None:
         events = tuple(replace(event, remedy=without_promises(event.remedy)) for event in events)
     return Plan(status=status, events=events)
+
+
+def _tracking(facts: StatusInput) -> dict[str, State]:
+    """Return the condition Tracking, which only a job with trackers has."""
+    found = facts.tracking or _kept_from(facts, tracking.CONDITION, State(UNKNOWN, "Pending"))
+    return {tracking.CONDITION: found} if facts.seen.job["spec"].get("tracking") else {}
 
 
 def _missed_report(facts: StatusInput) -> dict[str, Any]:

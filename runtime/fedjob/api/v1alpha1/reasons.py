@@ -48,6 +48,9 @@ _REFUSED: Final = {
     ),
 }
 
+_CATCH_UP: Final = "`fedjob track JOB -n NAMESPACE` with the tracker's option sends what is missing from your machine."
+_RESTART: Final = f"`fedjob suspend` and `fedjob resume` start the server with a sidecar. {_CATCH_UP}"
+
 _KMS_UNAVAILABLE: Final = Reason(
     "The KMS with the key of the hub's CA does not sign the certificate.",
     "Ask the hub's administrator: the operator's log has the cause. Valid certificates are not affected.",
@@ -301,6 +304,40 @@ JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
             "VolumeLost": Reason(
                 "The server's PersistentVolumeClaim or its PersistentVolume no longer exists.",
                 "Restore the claim from a backup (docs/guides/hub-admin/deletion.md), or submit the job again.",
+            ),
+        },
+    ),
+    "Tracking": Condition(
+        "The trackers of spec.tracking receive the job's metrics. Set only for such jobs; it never holds up a job.",
+        {
+            "Pending": Reason("The sidecar has not reached its trackers yet, or is sending the last values."),
+            "Sending": Reason("The trackers have accepted what the sidecar has sent."),
+            "Delivered": Reason("The job has ended, and the trackers have every value."),
+            "NoDestination": Reason(
+                "A tracker does not mean exactly one destination that the job's namespace may use.",
+                f"Correct spec.tracking, or have tracking.destinations of the hub's chart changed. {_CATCH_UP}",
+            ),
+            "ConfigMissing": Reason(
+                "The destination's Secret or CA bundle is missing from the job's namespace, or is unusable.",
+                "Create or correct what the message names. A running sidecar finds it within two minutes.",
+            ),
+            "TrackerFailed": Reason(
+                "A tracker is unreachable, or refuses the sidecar. The sidecar retries and catches up.",
+                "If it lasts, check the tracker, and the destination's address, Secret and egress in the hub's chart.",
+            ),
+            "SidecarFailed": Reason(
+                "The sidecar has crashed or is out of memory, or the server's image lacks it.",
+                "See `fedjob logs`, and tracking.resources and serverImage of the hub's chart. " + _CATCH_UP,
+            ),
+            "SidecarRefused": Reason(
+                "The server's pod could not start with the sidecar, so it runs without.",
+                f"Change the quota or rule in the message, or tracking.resources of the hub's chart. {_RESTART}",
+            ),
+            "SidecarMissing": Reason("The job got a destination after its server had started.", _RESTART),
+            "Incomplete": Reason("The job has ended, and a tracker may lack values.", _CATCH_UP),
+            "NoEventFiles": Reason(
+                "TensorBoard reads files, which a cluster has no place for.",
+                "`fedjob track JOB -n NAMESPACE --tensorboard DIR` writes them on your machine, live or afterwards.",
             ),
         },
     ),

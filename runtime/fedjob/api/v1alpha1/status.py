@@ -95,6 +95,9 @@ class Progress(Part):
     warnings: tuple[JobWarning, ...] | None = Field(
         default=None, strict=False, max_length=32, description="Warnings of the server and the sites, oldest first."
     )
+    tracking: ServerCondition | None = Field(
+        default=None, description="What the sidecar of spec.tracking last said; see the condition Tracking."
+    )
     privacy: JobPrivacy | None = Field(default=None, description="Differential privacy and secure aggregation, if any.")
 
 

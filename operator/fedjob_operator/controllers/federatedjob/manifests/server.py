@@ -38,6 +38,7 @@ from ...common.manifests.pod import (
     template,
     volumes,
 )
+from . import tracker
 
 _INITIAL = f"{names.STATE_FOLDER}/initial.safetensors"
 _MADE = f"{names.FIRST_FOLDER}/initial.safetensors"
@@ -57,6 +58,7 @@ class ServerContext:
     completed_rounds: int | None = None  # that the volume must have; None if it may be empty
     limits_initial_model: bool = False  # the namespace demands limits, also for the code that creates the initial model
     submitter: str = ""  # only if it is verified
+    may_track: bool = True  # False if the pod cannot start with the sidecar for spec.tracking
 
     @property
     def base(self) -> str:
@@ -215,7 +217,7 @@ def site_peers(of: ServerContext) -> list[dict[str, Any]]:
 
 
 def network_policy(of: ServerContext) -> Manifest:
-    """Return the NetworkPolicy. Ingress: the job's aggregators or else its sites, metrics. Egress: DNS, the hub."""
+    """Return the NetworkPolicy. Ingress: the job's aggregators or else its sites, metrics. Egress: DNS, hub, trackers."""
     aggregators = [{"podSelector": {"matchLabels": of.pods(names.AGGREGATOR)}}]
     callers = aggregators if of.aggregator_services else site_peers(of)
     hub = network.namespace(of.settings.namespace)
@@ -228,7 +230,11 @@ def network_policy(of: ServerContext) -> Manifest:
             {"from": callers, "ports": [network.tcp(names.JOB_PORT)]},
             *network.scraping(of.settings.scrape_from),
         ],
-        egress=[*network.dns(of.settings), {"to": [hub], "ports": [network.tcp(names.HUB_PORT)]}],
+        egress=[
+            *network.dns(of.settings),
+            {"to": [hub], "ports": [network.tcp(names.HUB_PORT)]},
+            *tracker.egress(of.job, of.settings.tracking),
+        ],
     )
 
 
@@ -258,7 +264,7 @@ def _pod(of: ServerContext) -> dict[str, Any]:
             made["volumes"].append(code.volume(files, of.base))
         if (bundle := of.settings.ca_bundle) is not None:
             made["volumes"].append(ca_bundle.volume(bundle.config_map, bundle.key))
-    return made
+    return tracker.added_to(made, of.job, of.settings) if of.may_track else made
 
 
 def placed(of: ServerContext) -> dict[str, Any]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from fedjob.api.v1alpha1.reasons import POLICY_CONDITIONS, SITE_CONDITIONS
+from fedjob.api.v1alpha1.reasons import JOB_CONDITIONS, POLICY_CONDITIONS, SITE_CONDITIONS
 
 from . import ends, hub, pods, refusals, rounds, sites
 from .case import Case, Told, admitted, server
@@ -27,6 +27,7 @@ _KEYS: Final = "no job shows it: tests/e2e/control_plane/operator/test_site_keys
 _DELETION: Final = "it takes several steps: tests/e2e/control_plane/operator/test_deletion.py"
 _AUDIT: Final = "it concerns no job: tests/e2e/control_plane/operator/cli/test_audit.py"
 _LEDGER: Final = "a job shows it as LedgerNotReady: tests/unit/policy/test_budgets.py"
+_TRACKER: Final = "it holds up no job: tests/e2e/nodes/test_tracking.py"
 NOT_HERE: Final = {
     Told(
         "SitePolicy", "ChecksValid", "InvalidCheck"
@@ -52,6 +53,7 @@ NOT_HERE: Final = {
     Told(
         "FederatedJob", "Failed", "WorkflowFailed"
     ): "this hub denies such code: tests/process/test_custom_workflow.py",
+    **{Told("FederatedJob", "Tracking", reason): _TRACKER for reason in JOB_CONDITIONS["Tracking"].reasons},
     server("ConfigMissing"): "no variable of a server's pod comes from a Secret or ConfigMap",
     server("VolumeNotFound"): "the operator makes the claim, and reports its loss as VolumeReady",
     Told("FederatedJob", "VolumeReady", "VolumeDeleting"): _DELETION,
