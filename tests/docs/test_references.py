@@ -6,8 +6,9 @@ import re
 import pytest
 
 from fedjob import deprecated
-from harness.reference import FOLDER, PAGES, api
+from harness.reference import api
 from harness.reference.docstrings import markdown
+from harness.reference.pages import FOLDER, PAGES
 from harness.sources import ROOT, SOURCES
 from harness.surface.python_api import MODULES, exported
 

@@ -1,6 +1,6 @@
 """Write the pages."""
 
-from . import FOLDER, PAGES
+from .pages import FOLDER, PAGES
 
 for name, page in PAGES.items():
     (FOLDER / name).write_text(page(), "utf-8")
