@@ -49,6 +49,9 @@ def _run_and_show(this: processes.Run, output: Output, *, resume: bool) -> int:
     logs.as_text(logging.WARNING, "%(message)s")
     folder = Path(os.path.relpath(this.folder))
     say_error(f"{'resuming' if resume else 'running'} {this.job.metadata.name} in {folder}")
+    if this.slowdown > 1:
+        turns = f"{len(this.job.spec.sites)} sites take turns, {this.at_once} at a time"
+        say_error(f"{turns}; deadlines are {this.slowdown} times as long")
     try:
         with showing(this.status, console(stderr=output == "json")):
             code = supervisor.run_job(this, resume=resume)
