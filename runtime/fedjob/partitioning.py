@@ -8,8 +8,9 @@ The skews follow Li et al., "Federated Learning on Non-IID Data Silos: An Experi
 
 from __future__ import annotations
 
+import contextlib
 import math
-from collections.abc import Iterable, Mapping, Set, Sized
+from collections.abc import Iterable, Mapping
 from enum import Enum
 from numbers import Integral, Real
 from typing import Any
@@ -26,7 +27,7 @@ _MANY_CLASSES = 20
 _FEW_ROWS_PER_CLASS = 3
 
 
-def position(site: int | str, sites: int | Iterable[str]) -> tuple[int, int]:
+def position(site: object, sites: int | Iterable[str]) -> tuple[int, int]:
     """Return a site's position among the sorted sites, and their number. Raises ValueError."""
     names = sorted(sites) if isinstance(sites, Iterable) and not isinstance(sites, str) else None
     count = _whole("sites", sites if names is None else len(names), 1)
@@ -80,7 +81,7 @@ def _dirichlet_owners(rng: np.random.RandomState, size: int, sites: int, alpha: 
     ends = np.cumsum(np.exp(logs - logs.max()))
     # A random offset, so that rounding favours no site: it would give all small classes to the same few.
     places = (np.arange(size) + rng.random_sample()) / size * ends[-1]
-    return np.searchsorted(ends, places).astype(np.int64)
+    return np.asarray(np.searchsorted(ends, places), np.int64)
 
 
 def _label_owners(rng: np.random.RandomState, sizes: list[int], sites: int, classes: int) -> list[Rows]:
@@ -124,8 +125,10 @@ def _count(labels: Any) -> int:
         return _whole("labels", labels, 0)
     if hasattr(labels, "toarray"):  # a sparse matrix has no length
         return int(labels.shape[0])
-    if isinstance(labels, Sized) and not isinstance(labels, str | bytes | Mapping | Set) and getattr(labels, "ndim", 1):
-        return len(labels)
+    # A DataLoader has a length, that of its batches, but no index.
+    if hasattr(labels, "__getitem__") and not isinstance(labels, str | bytes | Mapping):
+        with contextlib.suppress(TypeError):  # a scalar, or a stream
+            return len(labels)
     raise TypeError(f"partition(): labels is a {type(labels).__name__}, expected a label for each row, or their number")
 
 
@@ -169,8 +172,10 @@ def _values(labels: Any) -> list[Any]:
         array = np.array([each.tolist() if hasattr(each, "tolist") else each for each in labels], dtype=object)
     if array.size == len(array):
         return [each.item() if isinstance(each, np.generic) else each for each in np.ravel(array).tolist()]
-    if array.ndim == 2 and ((array != 0).sum(axis=1) == 1).all() and (array == 1).any(axis=1).all():
-        return list(np.ravel((array == 1).argmax(axis=1)).tolist())
+    if array.ndim == 2 and (array.dtype != object or all(map(_is_label, array.flat))):
+        ones = array == 1
+        if (ones.sum(axis=1) == 1).all() and (ones | (array == 0)).all():
+            return list(ones.argmax(axis=1).tolist())
     raise ValueError(
         f"partition(): labels has the shape {array.shape}, expected one label for each row, or one-hot rows; pass the "
         "column by which to split"
@@ -178,7 +183,9 @@ def _values(labels: Any) -> list[Any]:
 
 
 def _is_label(value: Any) -> bool:
-    return isinstance(value, str | bytes | int | Enum) or (isinstance(value, float) and math.isfinite(value))
+    if type(value) in (int, str):  # most are, and the checks of abstract classes are slow
+        return True
+    return isinstance(value, str | bytes | Integral | Enum) or (isinstance(value, Real) and math.isfinite(value))
 
 
 def _continuous(distinct: set[Any], rows: int) -> bool:

@@ -78,6 +78,12 @@ def test_the_form_of_the_labels_does_not_change_the_split():
     expected = fedjob.partition(labels, "dirichlet", site=1, sites=3)
     for form in forms:
         assert np.array_equal(fedjob.partition(form, "dirichlet", site=1, sites=3), expected), type(form)
+    dataset = torch.utils.data.TensorDataset(torch.zeros(60, 2), torch.tensor(labels))
+    assert len(fedjob.partition(dataset, site=0, sites=3)) == 20
+    with pytest.raises(ValueError, match="expected one label for each row"):
+        fedjob.partition(dataset, "dirichlet", site=0, sites=3)
+    with pytest.raises(TypeError, match="labels is a DataLoader"):
+        fedjob.partition(torch.utils.data.DataLoader(dataset, batch_size=10), site=0, sites=3)
     for missing in (pd.Series([1, None], dtype="Int64"), pd.Series(["a", None], dtype="string")):
         with pytest.raises(ValueError, match="the label of row 1 is"):
             fedjob.partition(missing, "dirichlet", site=0, sites=1)
