@@ -3,6 +3,9 @@
     writer = fedjob.tracking.SummaryWriter()
     writer.add_scalar("loss", loss, global_step=step)
 
+A writer never contacts a tracker: its values go to the job's server. From there, `spec.tracking` or `fedjob track`
+copies them to any of the three trackers, whichever writer has recorded them.
+
 Only scalars are recorded. Anything else is ignored, with a warning for the first of each kind.
 """
 
@@ -22,7 +25,7 @@ _ignored: set[str] = set()  # kinds of values
 
 
 class SummaryWriter:
-    """Records what a script logs for TensorBoard. The arguments of TensorBoard's own writer have no effect."""
+    """Records scalars with the methods of TensorBoard's writer. It writes no file; its arguments have no effect."""
 
     def __init__(self, *_: Any, **__: Any) -> None: ...
 
@@ -35,7 +38,7 @@ class SummaryWriter:
         _record({f"{tag}/{name}": value for name, value in scalars.items()}, global_step)
 
     def flush(self) -> None:
-        """Do nothing: values are sent at once."""
+        """Do nothing: values are sent in the background."""
 
     def close(self) -> None:
         """Do nothing: the session ends with the script."""
@@ -49,7 +52,7 @@ class SummaryWriter:
 
 
 class MLflowWriter:
-    """Records the metrics that a script logs for MLflow."""
+    """Records metrics with the methods of the module `mlflow`. Parameters come from the job's spec instead."""
 
     def log_metric(self, key: str, value: Any, step: int | None = None) -> None:
         """Record a scalar."""
@@ -81,7 +84,7 @@ class MLflowWriter:
 
 
 class WandBWriter:
-    """Records what a script logs for Weights & Biases."""
+    """Records metrics as `wandb.log` does."""
 
     def log(self, metrics: Mapping[str, Any], step: int | None = None) -> None:
         """Record several scalars."""

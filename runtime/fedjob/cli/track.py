@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import shlex
 import sys
+import time
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
@@ -29,6 +30,7 @@ EXIT_CODES = (
     "or cluster unreachable, or request denied, 130 interrupted."
 )
 _EXIT_TRACKER = 3
+_LINE_SECONDS = 10  # between two lines of progress without a terminal
 _NAME_ONE = "name a tracker with --mlflow URI, --tensorboard DIR or --wandb PROJECT"
 
 
@@ -172,7 +174,15 @@ def _tell(follower: Follower, where: str, error: str) -> tuple[str, str]:
 @contextlib.contextmanager
 def _status_line() -> Iterator[Callable[[str], None]]:
     if not sys.stderr.isatty():
-        yield lambda _: None
+        last, due = "", time.monotonic() + _LINE_SECONDS
+
+        def tell(text: str) -> None:
+            nonlocal last, due
+            if text != last and time.monotonic() >= due:
+                last, due = text, time.monotonic() + _LINE_SECONDS
+                say_error(text)
+
+        yield tell
         return
     from .screen import console
 

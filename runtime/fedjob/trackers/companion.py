@@ -22,7 +22,7 @@ from .target import Target, targets_of
 
 _LOG = Path("logs", "tracking.log")
 _EXIT_SECONDS = 3  # beyond the drain, for the process to report
-_INTERRUPTED_SECONDS = 5
+_INTERRUPTED_SECONDS, _QUIET_SECONDS = 5, 3
 
 
 class Companion:
@@ -52,8 +52,8 @@ class Companion:
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
         """Wait a short while for the trackers, and say what they have."""
         seconds = _INTERRUPTED_SECONDS if self.interrupted or kind is KeyboardInterrupt else TRACKER_DRAIN_SECONDS.value
-        results = _drain(self._process, seconds) if self._process else []
-        stopped = Progress(error=f"tracking stopped; see {self._shown / _LOG}")
+        results = _drain(self._process, seconds, self._say) if self._process else []
+        stopped = Progress(error=f"tracking was stopped (log: {self._shown / _LOG})")
         for index, target in enumerate(self._targets if (self._run / STATUS_FILE).exists() else ()):
             progress = results[index] if results else stopped
             self._say(summary(target, progress) + ("" if progress.complete else f"; {self._catch_up}"))
@@ -87,9 +87,13 @@ def _start(run: Path, targets: list[Target]) -> subprocess.Popen[bytes] | None:
         return None
 
 
-def _drain(process: subprocess.Popen[bytes], seconds: int) -> list[Progress]:
+def _drain(process: subprocess.Popen[bytes], seconds: int, say: Callable[[str], object]) -> list[Progress]:
     try:
-        said, _ = process.communicate(str(seconds).encode(), seconds + _EXIT_SECONDS)
+        try:
+            said, _ = process.communicate(str(seconds).encode(), _QUIET_SECONDS)
+        except subprocess.TimeoutExpired:
+            say(f"waiting up to {seconds - _QUIET_SECONDS} s for the trackers; Ctrl-C skips this")
+            said, _ = process.communicate(timeout=seconds - _QUIET_SECONDS + _EXIT_SECONDS)
         return [Progress(**each) for each in json.loads(said)]
     except (subprocess.TimeoutExpired, KeyboardInterrupt, ValueError):
         return []

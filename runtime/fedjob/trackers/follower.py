@@ -147,14 +147,13 @@ class Follower(threading.Thread):
             began, (description, epsilon) = time.monotonic(), self._look()
             if description.uid != uid:
                 raise Replaced
-            if (running := description.state == "Running") and description != described:
-                sink.describe(described := description)
+            running = description.state == "Running"
             self._send(sink, reading, reading.new_points(epsilon, final=not running))
+            if description != described and not reading.tally.behind:
+                sink.describe(described := description)
             total, note = reading.tally.points, _note(reading, running=running)
             self.progress, self._failures = replace(self.progress, values=total, total=total, error="", note=note), 0
             if not running:
-                if not reading.tally.behind:
-                    sink.describe(description)
                 return
             # Waiting as long as the work took leaves the job at least half of a shared core.
             self._pause(min(max(time.monotonic() - began, _POLL_SECONDS), _LONGEST_PAUSE_SECONDS))

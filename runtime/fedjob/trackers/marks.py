@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Literal, NamedTuple
 
-from .points import Point
+from .points import JOB, Point
 
 Stream = Literal["rounds", "logged"]  # the points of history.jsonl, and of metrics.jsonl
 STREAMS: tuple[Stream, ...] = ("rounds", "logged")
@@ -45,8 +45,8 @@ class Tally:
 
     def __init__(self, stored: Callable[[str, Stream], Mark]) -> None:
         self._stored = stored
-        self._had: dict[tuple[str, Stream], Mark] = {}
-        self.marks: dict[tuple[str, Stream], Mark] = {}
+        self._had: dict[tuple[str, Stream], Mark] = {(JOB, "rounds"): stored(JOB, "rounds")}
+        self.marks = dict.fromkeys(self._had, Mark())
 
     def is_new(self, stream: Stream, point: Point) -> bool:
         """Count a point; return whether the tracker lacks it. Raises Diverged."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import os
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
 from ..errors import ConfigError, TransportError
@@ -18,7 +18,7 @@ from .points import JOB, Point
 _DEFAULTS = {
     "MLFLOW_DISABLE_TELEMETRY": "true",
     "MLFLOW_HTTP_REQUEST_MAX_RETRIES": "0",  # the follower retries, after it has asked what has arrived
-    "MLFLOW_HTTP_REQUEST_TIMEOUT": "60",
+    "MLFLOW_HTTP_REQUEST_TIMEOUT": "30",
     "MLFLOW_LOGGING_LEVEL": "ERROR",
     "MLFLOW_SUPPRESS_PRINTING_URL_TO_STDOUT": "true",
 }
@@ -45,6 +45,9 @@ class MlflowSink:
             self._client = MlflowClient(uri)
             self._experiment = self._experiment_id(experiment)
             self._runs = self._found()
+            if not any(self.mark(run, stream).points for run in self._runs for stream in STREAMS):
+                for runs in ([JOB], description.parameters):  # now, so that twins are found while they are empty
+                    self._create(runs)
             parent = self._run(JOB).info.run_id
         self.where = f"mlflow server --backend-store-uri {uri}"
         if uri.startswith("http"):
@@ -65,9 +68,10 @@ class MlflowSink:
         """Store what has changed. A parameter cannot change, so its new value becomes a tag."""
         state = _STATES.get(description.state, "KILLED")
         with self._explained():
-            for run in description.parameters:
-                self._run(run)
-            self._runs = self._found()  # as they are now
+            written = {run: found.info.run_id for run, found in self._runs.items()}
+            self._create(description.parameters)
+            if any(run not in self._runs or self._runs[run].info.run_id != own for run, own in written.items()):
+                raise TransportError("a run was deleted in MLflow")
             for run in sorted(self._runs, reverse=True):  # the parent ends last
                 found = self._runs[run]
                 self._annotate(run, found, description)
@@ -100,10 +104,16 @@ class MlflowSink:
             raise TransportError(f"the experiment {name} is deleted; restore it in MLflow, or choose another")
         return str(found.experiment_id)
 
+    def _create(self, runs: Iterable[str]) -> None:
+        """Create the runs that are missing, and read all as they are now."""
+        for run in runs:
+            self._run(run)
+        self._runs = self._found()
+
     def _run(self, run: str) -> Any:
         """Return a run; create it if there is none."""
         if run not in self._runs:
-            tags = {_KEY: self._key} | ({_SITE: run, _PARENT: self._runs[JOB].info.run_id} if run != JOB else {})
+            tags = {_KEY: self._key} | ({_SITE: run, _PARENT: self._run(JOB).info.run_id} if run != JOB else {})
             name = run or self._name
             self._runs[run] = self._client.create_run(self._experiment, self._started_ms or None, tags, name)
         return self._runs[run]
@@ -117,13 +127,13 @@ class MlflowSink:
                 found[run.data.tags.get(_SITE, JOB)].append(run)
             if not (token := page.token):
                 break
+        for site, own in self._runs.items():  # a hosted server's search may lag behind
+            if site not in found and (run := self._client.get_run(own.info.run_id)).info.lifecycle_stage == "active":
+                found[site].append(run)
         twins = [run for runs in found.values() for run in sorted(runs, key=_rank)[1:]]
         for run in twins:
             self._client.delete_run(run.info.run_id)
-        runs = {site: min(runs, key=_rank) for site, runs in found.items()}
-        if any(site not in runs or runs[site].info.run_id != own.info.run_id for site, own in self._runs.items()):
-            raise TransportError("a run was deleted in MLflow")
-        return runs
+        return {site: min(runs, key=_rank) for site, runs in found.items()}
 
     @contextlib.contextmanager
     def _explained(self) -> Iterator[None]:

@@ -23,7 +23,7 @@ _OF_JOB = ("workflow", "trainer", "model", "privacy")
 _OF_SITE = ("required", "data", "dataVersion", "examples", "args", "env")
 _SECRET_NAME = re.compile(
     r"secret|passw|passphrase|credential|token(?!s|iz)|key(?![a-z])|auth(?!or(?!iz))|bearer|cookie|signature|webhook"
-    r"|(?<![a-z])(pass|pwd?|pin|pat|dsn|salt|pepper|creds?|login|user(name)?)(?![a-z])|^-[pu]$",
+    r"|(?<![a-z])(pass|pwd?|pin|pat|dsn|salt|pepper|creds?|login|user(name)?)(?![a-z])|^-p$",
     re.IGNORECASE,
 )
 _PLAIN = re.compile(r"[\w./,+\[\]()-]{0,100}")
@@ -66,7 +66,7 @@ def _leaves(path: str, value: Any) -> Iterator[tuple[str, Any]]:
 
 
 def _field(path: str, value: Any) -> Any:
-    if not path.startswith("workflow.options."):  # those of a Custom workflow are free text
+    if not path.startswith("workflow.customOptions."):
         return value
     return value if _shown(path, str(value)) != HIDDEN else HIDDEN
 

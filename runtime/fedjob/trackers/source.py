@@ -114,11 +114,12 @@ class Tail(Generic[Record]):
                     yield record
 
     def _lines(self, file: BinaryIO, *, final: bool) -> Iterator[bytes]:
-        end = file.seek(0, 2)  # of this call, which a fast writer must not prolong
+        end = file.seek(0, 2)
         file.seek(self._offset - len(self._last))
-        if file.read(len(self._last)) != self._last:
+        if end < self._offset or file.read(len(self._last)) != self._last:
             raise Replaced
-        while self._offset < end and (line := file.readline()) and (final or line.endswith(b"\n")):
+        # Not beyond that end: a restarted server replaces a torn line, whose start may be in the buffer.
+        while (line := file.readline(end - self._offset)) and (final or line.endswith(b"\n")):
             self._offset, self._last = self._offset + len(line), line
             yield line
 

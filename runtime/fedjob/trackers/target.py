@@ -79,9 +79,9 @@ class Target:
         """Return a text on one line, without credentials."""
         password = re.search(r"^(?:[\w+-]+://)?[^:/]*:(?!//)(.+)@", self.uri)
         secrets = [*(os.environ.get(name, "").strip() for name in _SECRETS), password[1] if password else ""]
-        text = re.sub(r"(?<=://)\S*@|(?<=[\w/])\?\S+=\S*", "", text[: 10 * _SHOWN_BYTES])
         for secret in {*secrets, *map(unquote, secrets)}:
             text = text.replace(secret, "***") if len(secret) > 3 else text
+        text = re.sub(r"(?<=://)\S*@|(?<=[\w/])\?\S+=\S*", "", text[: 10 * _SHOWN_BYTES])
         return cut(one_line(text), _SHOWN_BYTES)
 
 

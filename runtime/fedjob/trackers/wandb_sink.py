@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
-import itertools
 import json
 import os
 import shlex
 import shutil
-from collections.abc import Sequence
+import threading
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -21,12 +21,12 @@ from .points import JOB, Point
 from .sink import Emptied, locked
 
 _DEFAULTS = {"WANDB_ERROR_REPORTING": "false", "WANDB_SILENT": "true"}
-# The machine, the code and the output of this process say nothing about the job.
+# The machine, the code and the output of this process say nothing about the job. W&B would also ask the cloud's
+# metadata service about the machine.
 _SETTINGS = {
     "console": "off",
     "disable_code": True,
     "disable_git": True,
-    "login_timeout": 1,
     "save_code": False,
     "symlink": False,
     "x_disable_machine_info": True,
@@ -36,6 +36,7 @@ _SETTINGS = {
 }
 _AXES = {"rounds": f"{OWN}round", "logged": f"{OWN}step"}  # W&B's own step must rise with every row
 _RECORD = "fedjob.json"
+_UPLOADS = 16
 
 
 class WandbSink:
@@ -56,6 +57,8 @@ class WandbSink:
         if settings.mode == "disabled":
             raise ConfigError("W&B is disabled; set WANDB_MODE to online or offline")
         self._offline, self._folder = settings.mode in ("offline", "dryrun"), Path(settings.wandb_dir)
+        if not self._offline and not wandb.login(prompt=False, verify=False):  # its prompt would wait in this thread
+            raise ConfigError("not logged in; run `wandb login`, or set WANDB_API_KEY or WANDB_MODE=offline")
         self._runs: dict[str, Any] = {}
         self._defined: set[tuple[str, str]] = set()
         self._folder.mkdir(parents=True, exist_ok=True)
@@ -76,15 +79,14 @@ class WandbSink:
         return read_mark(self._run(run).summary.get(f"{OWN}mark_{stream}"))
 
     def write(self, run: str, stream: Stream, points: Sequence[Point], mark: Mark) -> None:
-        """Add a row for each round, and for each logged value."""
+        """Add rows, with the round or the script's step as their axis."""
         found, axis = self._run(run), _AXES[stream]
         for name in dict.fromkeys([axis, *(point.name for point in points)]):
             if (run, name) not in self._defined:
                 self._defined.add((run, name))
                 found.define_metric(name, **({"hidden": True} if name == axis else {"step_metric": axis}))
-        by_round = (list(row) for _, row in itertools.groupby(points, lambda point: point.step))
-        for row in by_round if stream == "rounds" else ([point] for point in points):
-            found.log({p.name: p.value for p in row} | {axis: row[0].step, "_timestamp": row[0].time_ms / 1000})
+        for row in _rows(points, axis):
+            found.log(row)
         found.summary[f"{OWN}mark_{stream}"] = self._marks[f"{run} {stream}"] = mark.text
 
     def describe(self, description: Description) -> None:
@@ -97,18 +99,16 @@ class WandbSink:
         self._run(JOB).summary.update({f"{OWN}{name}": text for name, text in description.facts.items()})
         if description.state == "Running":
             return
-        runs = sorted(self._runs, reverse=True)
-        for run in runs:
-            self._runs.pop(run).finish(exit_code=0 if description.state == "Complete" else 1)
+        runs, self._runs = list(self._runs.values()), {}
+        _finish(runs, 0 if description.state == "Complete" else 1)
         if self._offline:
             record = {"marks": self._marks, "description": digest, "runs": len(runs)}
             (self._folder_of_job() / _RECORD).write_text(json.dumps(record), encoding="utf-8")
 
     def close(self) -> None:
         """Finish the runs that an error has left open."""
-        while self._runs:
-            with contextlib.suppress(Exception):  # the first error is the one to report
-                self._runs.popitem()[1].finish(exit_code=1)
+        with contextlib.suppress(Exception):  # the first error is the one to report
+            _finish(list(self._runs.values()), 1)
         self._lock.close()
 
     def _id(self, run: str) -> str:
@@ -153,3 +153,34 @@ class WandbSink:
             (folder / _RECORD).unlink(missing_ok=True)
         for folder in self._folders():
             shutil.rmtree(folder)
+
+
+def _finish(runs: list[Any], exit_code: int) -> None:
+    """Finish runs, several at once, as each waits for its last upload. An executor's threads would delay the exit."""
+    errors: list[Exception] = []
+
+    def finish(own: list[Any]) -> None:
+        for run in own:
+            try:
+                run.finish(exit_code=exit_code)
+            except Exception as e:  # noqa: BLE001 - raised below
+                errors.append(e)
+
+    threads = [threading.Thread(target=finish, args=(runs[n::_UPLOADS],), daemon=True) for n in range(_UPLOADS)]
+    for thread in threads:
+        thread.start()
+    for thread in threads:
+        thread.join()
+    if errors:
+        raise errors[0]
+
+
+def _rows(points: Sequence[Point], axis: str) -> Iterator[dict[str, float]]:
+    """Yield a row for each sequence of points with the same step and distinct names."""
+    row: dict[str, float] = {}
+    for point in points:
+        if row and (row[axis] != point.step or point.name in row):
+            yield row
+            row = {}
+        row |= {point.name: point.value, axis: point.step, "_timestamp": point.time_ms / 1000}
+    yield row
