@@ -60,6 +60,8 @@ from fedjob.telemetry import tracker_condition
 from fedjob.telemetry.records import LoggedValue, RoundRecord, Status, read_history, read_metrics, read_status, to_json
 from fedjob.tensors.safetensors import Decoder, Layout, flatten, header_length, parse
 from fedjob.tensors.tree import LazyTree
+from fedjob.trackers import marks, names, points
+from fedjob.trackers.source import Tail
 from fedjob.wire import wire_pb2 as wire
 from fedjob.wire.frames import read_chunk, read_frame
 from fedjob.workflows.decentralized import origin
@@ -116,6 +118,15 @@ def _of_file(read: Callable[[Path], object]) -> Callable[[bytes], object]:
             return read(path)
 
     return of_bytes
+
+
+def _tracked(path: Path) -> object:
+    """Read a file as each of those that a tracker follows."""
+    rounds, logged = points.RoundPoints(names.for_mlflow), points.LoggedPoints(names.for_wandb)
+    return (
+        [point for record in Tail(path, RoundRecord).read(final=True) for point in rounds.of(record)],
+        [point for value in Tail(path, LoggedValue).read(final=True) for point in logged.of(value)],
+    )
 
 
 def _journal(data: bytes) -> object:
@@ -303,6 +314,12 @@ PARSERS = {
         _of_file(read_history), (ValueError,), (_line(RoundRecord(3, contributors=("a",), metrics={"m": 1.0})),)
     ),
     "metrics": Parser(_of_file(read_metrics), (ValueError,), (_line(LoggedValue("a", 1, 2, "k", 0.5)),)),
+    "tracked-lines": Parser(
+        _of_file(_tracked),
+        (StateError,),
+        (_line(LoggedValue("a", 1, 2, "k", 0.5)), _line(RoundRecord(3, metrics={"m": 1.0}))),
+    ),
+    "tracker-mark": Parser(lambda data: marks.read_mark(data.decode("utf-8", "replace")), (), (b"12 1700000000000",)),
     "status": Parser(_of_file(read_status), (ValueError,), (_line(Status()),)),
     "server-configuration": Parser(_of_file(read_server), (ConfigError,), (_server(),)),
     "site-configuration": Parser(_of_file(lambda path: read_site(str(path))), (ConfigError,), (_site(),)),

@@ -1,0 +1,408 @@
+"""`fedjob track` and `spec.tracking`, against a real MLflow server, TensorBoard's reader and offline runs of W&B."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import math
+import os
+import random
+import shutil
+import signal
+import socket
+import subprocess
+import sys
+import threading
+from collections import defaultdict
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+from unittest.mock import patch
+
+import pytest
+from typer.testing import CliRunner
+
+from fedjob import jobfile
+from fedjob.cli.commands import app
+from fedjob.telemetry.records import LoggedValue, read_history, read_metrics
+from fedjob.trackers.companion import Companion
+from fedjob.trackers.follower import Follower, Progress
+from fedjob.trackers.source import RunFolder
+from fedjob.trackers.target import Target
+from harness import proc
+from harness.patience import wait_until
+from harness.policies import RULE
+from harness.trackers import (
+    NOW,
+    OFFLINE,
+    Runs,
+    counted,
+    in_mlflow,
+    in_tensorboard,
+    in_wandb,
+    mlflow_server,
+    scored,
+    write_run,
+)
+from process.conftest import MARK, live_processes
+
+pytestmark = pytest.mark.timeout(600)
+TYPES = ("MLflow", "TensorBoard", "WandB")
+NAMES = [
+    "recall@5", "recall_at_5", "loss (val)", "loss _val_", "a//b", "a/b", "../x", "/", ".", "", "acc%", "точность", "精度…",
+    "Loss", "loss", "a*", "_step", "a.b", "fedjob/step", "@" * 128,
+]  # fmt: skip
+SCRIPT = """
+import pathlib, time
+import numpy as np
+import fedjob
+from fedjob.tracking import MLflowWriter
+
+fedjob.init({"w": np.zeros(4, np.float32)})
+site = fedjob.get_site_name()
+while fedjob.is_running():
+    model = fedjob.receive()
+    number = model.current_round
+    for step in range(10 * number, 10 * number + 10):
+        MLflowWriter().log_metric("loss", step / 8, step)
+        fedjob.log("logged_by_" + site, step)
+        while step % 10 == 4 and pathlib.Path(f"hold-{number}").exists():
+            time.sleep(0.02)
+    metrics = {"loss": 8 - number, "recall@5": number / 8, "scored_by_" + site: 1}
+    fedjob.send(fedjob.FLModel(params=None if fedjob.is_evaluate() else model.params, metrics=metrics))
+"""
+INITIAL = "import numpy as np\ndef model(): return {'w': np.zeros(4, np.float32)}"
+
+
+@pytest.fixture(scope="module")
+def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+    with mlflow_server(tmp_path_factory.mktemp("mlflow")) as address:
+        yield address
+
+
+@pytest.fixture(autouse=True)
+def environment(tmp_path: Path) -> Iterator[None]:
+    """An environment without the user's logins and servers, in which nothing leaves this machine."""
+    kept = {name: value for name, value in os.environ.items() if name in ("PATH", "OMP_NUM_THREADS")}
+    with patch.dict(os.environ, {**kept, **OFFLINE, "HOME": str(tmp_path), "WANDB_DIR": str(tmp_path)}, clear=True):
+        yield
+        if "wandb" in sys.modules:
+            sys.modules["wandb"].teardown()
+
+
+@dataclass
+class Tracker:
+    """A tracker of one test. read: returns its jobs."""
+
+    target: Target
+    read: Callable[[], list[Runs]]
+
+    def add(self, run: Path) -> Progress:
+        """Copy a run that has ended."""
+        follower = Follower(RunFolder(run), self.target)
+        follower.run()
+        assert follower.progress.complete, follower.progress
+        return follower.progress
+
+    @property
+    def options(self) -> list[str]:
+        """Its options of `fedjob track`."""
+        more = ["--experiment", self.target.project] if self.target.type == "MLflow" else []
+        return [f"--{self.target.type.lower()}", self.target.address or self.target.project, *more]
+
+
+def tracker_of(kind: str, folder: Path, request: pytest.FixtureRequest) -> Tracker:
+    if kind == "MLflow":
+        uri = request.getfixturevalue("server")
+        return Tracker(Target(kind, uri, folder.name), lambda: in_mlflow(uri, folder.name))
+    if kind == "TensorBoard":
+        return Tracker(Target(kind, str(folder / "events")), lambda: in_tensorboard(folder / "events"))
+    return Tracker(Target(kind, project="p"), lambda: in_wandb(folder))
+
+
+@pytest.fixture(params=TYPES)
+def tracker(request: pytest.FixtureRequest, tmp_path: Path) -> Tracker:
+    return tracker_of(request.param, tmp_path, request)
+
+
+def assert_as_in_the_report(runs: Runs, folder: Path) -> None:
+    """Assert that a tracker has each metric and logged value of a run folder once, and no other."""
+    wanted = defaultdict[tuple[str, str], list[tuple[int, float]]](list)
+    for record in read_history(folder / "history.jsonl"):
+        for run, metrics in {"": record.metrics, **{s: part.metrics for s, part in record.sites.items()}}.items():
+            for name, value in metrics.items():
+                wanted[run, name].append((record.round + 1, value))
+    for each in read_metrics(folder / "metrics.jsonl"):
+        curve = wanted[each.site, f"logged/{each.key}"]
+        curve.append((len(curve) if each.step is None else each.step, each.value))
+    found = {
+        (run, name.replace("_at_", "@")): counted(points)
+        for run, own in runs.items()
+        for name, points in own.curves.items()
+        if not name.startswith(("fedjob/", "cross_site/", "statistics/"))
+    }
+    assert found == {key: counted(points) for key, points in wanted.items()}
+
+
+def test_awkward_names_and_values_arrive_once_each(tracker: Tracker, tmp_path: Path) -> None:
+    named = [LoggedValue("a", 0, 0, name, index, NOW, "p") for index, name in enumerate(NAMES)]
+    odd = [(0, 1.0), (0, 1.0), (0, 1.0), (1, math.nan), (1, math.nan), (2, math.inf), (3, 1e300), (2**63 - 1, 2.0)]
+    values = [LoggedValue("b", 0, step, "odd", value, 1e300 * (step == 3), "p") for step, value in odd]
+    record = scored(0, 0.5)
+    record.metrics.update({name: 100 + index for index, name in enumerate([*NAMES, "logged/loss"])})
+    record.sites["a"].metrics["logged/loss"] = 200
+    run = write_run(tmp_path / "job-01", record, *named, *values)
+    with (run / "metrics.jsonl").open("a") as file:
+        file.write('{"site":"a","round":0,"st')
+
+    assert tracker.add(run).added == tracker.add(run).values
+    [runs] = tracker.read()
+    for site, wanted in (("a", [*range(len(NAMES)), 0.5, 200]), ("", range(100, 101 + len(NAMES)))):
+        curves = [points for name, points in runs[site].curves.items() if not name.startswith("fedjob/")]
+        assert sorted(value for [(_, value)] in curves) == sorted(wanted)
+    assert counted(runs["b"].curves["logged/odd"]) == counted(odd)
+    assert runs[""].state in ("FINISHED", "Complete", "exit 0")
+
+
+def test_a_run_is_continued_wherever_its_folder_is_and_no_other_joins_it(tracker: Tracker, tmp_path: Path) -> None:
+    def more(number: int, at: float = NOW) -> list[Any]:
+        return [scored(number, number, at=at), LoggedValue("a", number, None, "k", number, at + number, "p")]
+
+    first = write_run(tmp_path / "job-01", *more(0), state="Running", workflow={"rounds": 2})
+    tracker.add(first)
+    assert tracker.read()[0][""].state in ("KILLED", "Interrupted", "exit 1")  # as no runner holds the folder
+
+    copy, moved = shutil.copytree(first, tmp_path / "copy"), first.rename(tmp_path / "moved")
+    write_run(moved, *more(1), *more(2), workflow={"rounds": 31337})
+    tracker.add(moved)
+    assert (tracker.add(moved).added, "earlier copy" in tracker.add(copy).note) == (0, True)
+    [runs] = tracker.read()
+    assert_as_in_the_report(runs, moved)
+    assert runs[""].state in ("FINISHED", "Complete", "exit 0")
+    assert "31337" in runs[""].text
+
+    write_run(copy, *more(1, NOW + 50))  # resumed by itself
+    namesake = write_run(tmp_path / "other" / "job-01", *more(0), uid="other")
+    assert [tracker.add(run).added > 0 for run in (copy, namesake, copy, moved)] == [True, True, False, False]
+    for runs, run in zip(
+        sorted(tracker.read(), key=lambda runs: len(runs[""].curves["loss"])), (namesake, copy, moved), strict=True
+    ):
+        assert_as_in_the_report(runs, run)
+
+
+def test_two_followers_at_once_and_a_deletion_leave_every_value_once(tracker: Tracker, tmp_path: Path) -> None:
+    run = write_run(tmp_path / "job-01", scored(0, 1), *(LoggedValue("a", 0, i, "k", i, NOW) for i in range(1200)))
+    tracker.add(write_run(tmp_path / "job-02", uid="other", sites=[{"name": "z"}]))
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(tracker.add, [run, run]))
+    [runs] = [runs for runs in tracker.read() if "z" not in runs]
+    assert_as_in_the_report(runs, run)
+
+    ended = threading.Event()
+    follower = Follower(RunFolder(run, lambda: not ended.is_set()), tracker.target)
+    follower.start()
+    wait_until(lambda: follower.progress.values)
+    if tracker.target.type == "MLflow":
+        client = sys.modules["mlflow"].MlflowClient(tracker.target.address)
+        for each in client.search_runs([client.get_experiment_by_name(tracker.target.project).experiment_id]):
+            client.delete_run(each.info.run_id)
+    else:
+        for folder in [*tmp_path.glob("events/*"), *tmp_path.glob("wandb/offline-run-*")]:
+            shutil.rmtree(folder, ignore_errors=True)
+    write_run(run, scored(1, 2))
+    ended.set()
+    follower.join()
+    [runs] = tracker.read()
+    assert_as_in_the_report(runs, run)
+
+
+def test_an_event_file_goes_on_after_a_torn_record_and_stays_in_its_folder(tmp_path: Path, request: Any) -> None:
+    tracker, run = tracker_of("TensorBoard", tmp_path, request), write_run(tmp_path / "run", scored(0, 1), scored(1, 2))
+    tracker.add(run)
+    [path] = tmp_path.glob("events/*/a/*")
+    whole = path.read_bytes()
+    for size in range(0, len(whole), 37):
+        path.write_bytes(whole[:size] + b"\0" * (size % 2 * 20))
+        tracker.add(run)
+        assert_as_in_the_report(tracker.read()[0], run)
+    tracker.add(write_run(run, LoggedValue("../../out", 0, 0, "k", 1.0)))
+    assert sorted(path.name for path in tmp_path.iterdir()) == ["events", "run"]
+
+
+@contextlib.contextmanager
+def closed_port() -> Iterator[socket.socket]:
+    with socket.socket() as listener:
+        listener.bind(("127.0.0.1", 0))
+        yield listener
+
+
+def relay(listener: socket.socket, uri: str) -> None:
+    """From now on, pass a port's connections to a server."""
+
+    def pump(source: socket.socket, sink: socket.socket) -> None:
+        with contextlib.suppress(OSError), source:
+            while data := source.recv(1 << 16):
+                sink.sendall(data)
+            sink.shutdown(socket.SHUT_RDWR)
+
+    def accept() -> None:
+        with contextlib.suppress(OSError):
+            while True:
+                ends = listener.accept()[0], socket.create_connection(("127.0.0.1", int(uri.rpartition(":")[2])))
+                for pair in (ends, ends[::-1]):
+                    threading.Thread(target=pump, args=pair, daemon=True).start()
+
+    listener.listen()
+    threading.Thread(target=accept, daemon=True).start()
+
+
+@pytest.mark.security
+def test_a_job_with_an_outage_kills_and_a_resume_arrives_once_without_what_is_withheld(
+    new_job: Callable[..., Any], server: str, tmp_path: Path
+) -> None:
+    sites = [{"name": "a", "env": [{"name": "DB_PASSWORD", "value": "s3cret"}]}, "b"]
+    workflow = {"rounds": 3, "options": {"evaluate": True}}
+    job = new_job(SCRIPT, sites, workflow=workflow, tracking=[{"type": kind} for kind in TYPES])
+    (job / "site.yaml").write_text(json.dumps({"rules": [RULE], "limits": {"exchange": {"metrics": "Withhold"}}}))
+    for number in (1, 2):
+        (job / f"hold-{number}").touch()
+
+    def has(step: int) -> bool:
+        return any(len(runs["a"].curves["logged/loss"]) > step for runs in in_mlflow(server, "job") if "a" in runs)
+
+    with closed_port() as port:
+        os.environ["MLFLOW_TRACKING_URI"] = f"http://me:s3cret@127.0.0.1:{port.getsockname()[1]}"
+        run = job.start("--policy", "b=site.yaml")
+        wait_until(lambda: run.popen.poll() or ("MLflow: cannot reach" in run.log("tracking") and run.history), 120)
+        assert run.popen.poll() is None, run.story()
+        relay(port, server)
+        wait_until(lambda: has(14), 120, 1)  # within the second round
+        run.kill("server")
+        [sink] = [pid for pid, words, _ in proc.marked(MARK, job.mark) if "fedjob.trackers" in words]
+        os.kill(sink, signal.SIGKILL)
+        by_hand = job.python("-m", "fedjob.cli.main", "track", str(run.folder), "--mlflow", server)
+        (job / "hold-1").unlink()
+        wait_until(lambda: has(24), 120, 1)
+        run.popen.kill()
+        run.wait()
+        assert by_hand.wait(120) == 0, job.output
+        assert {each.state for each in in_mlflow(server, "job")[0].values()} == {"KILLED"}
+        wait_until(lambda: not live_processes(job.mark))
+
+        (job / "hold-2").unlink()
+        job.run("--resume", "--policy", "b=site.yaml", "--set", "workflow.rounds=4")
+        caught_up = CliRunner().invoke(app, ["track", str(run.folder)])  # a busy machine may need longer than the drain
+        assert caught_up.exit_code == 0, caught_up.output
+    assert "s3cret" not in job.output + run.log("tracking") + caught_up.output
+    for [runs] in (in_mlflow(server, "job"), in_tensorboard(run.folder / "tensorboard"), in_wandb(tmp_path)):
+        assert_as_in_the_report(runs, run.folder)
+        assert counted(runs["a"].curves["logged/loss"]) == counted((step, step / 8) for step in range(50))
+        assert sorted(step for step, _ in runs[""].curves["fedjob/round_seconds"]) == [1, 2, 3, 4]
+        assert [word in repr(runs) for word in ("scored_by_a", "_by_b", "s3cret")] == [True, False, False]
+        assert sorted(runs["b"].curves) == ["fedjob/examples", "fedjob/train_seconds"]
+        assert runs[""].state in ("FINISHED", "Complete", "exit 0")
+
+
+@pytest.mark.security
+def test_under_differential_privacy_epsilon_arrives_and_no_metric(new_job: Callable[..., Any]) -> None:
+    privacy = {"differential": {"unit": "Site", "epsilon": 8, "clip": 1}}
+    model = {"initial": {"object": "first:model"}}
+    job = new_job(
+        SCRIPT, "ab", workflow={"rounds": 3}, privacy=privacy, model=model, tracking=[{"type": "TensorBoard"}]
+    )
+    (job / "first.py").write_text(INITIAL)
+    run = job.run()
+    [runs] = in_tensorboard(run.folder / "tensorboard")
+    assert not [name for own in runs.values() for name in own.curves if not name.startswith("fedjob/")]
+    for own in runs.values():
+        first, second, last = (value for _, value in own.curves["fedjob/epsilon"])
+        assert 0 < first < second < last == pytest.approx(run.status["privacy"]["sites"]["a"]["epsilon"])
+
+
+def test_a_hanging_tracker_holds_up_neither_the_run_nor_another_tracker(tmp_path: Path) -> None:
+    run = write_run(tmp_path / "run", scored(0, 1), tracking=[{"type": "MLflow"}, {"type": "TensorBoard"}])
+    said: list[str] = []
+    with closed_port() as port, Companion(jobfile.load(run / "job.yaml"), run, said.append) as trackers:
+        port.listen()
+        os.environ.update(
+            MLFLOW_TRACKING_URI=f"http://127.0.0.1:{port.getsockname()[1]}", MLFLOW_HTTP_REQUEST_TIMEOUT="9999"
+        )
+        trackers.start()
+        request = port.accept()[0]
+        wait_until(lambda: [runs for runs in in_tensorboard(run / "tensorboard") if runs[""].state], pause=0.2)
+        trackers.interrupted = True
+    request.close()
+    assert said[-2].startswith("MLflow: incomplete: not finished in time; catch up with: fedjob track ")
+    assert said[-1].startswith("TensorBoard: 10 values: tensorboard --logdir ")
+
+
+@pytest.mark.nightly
+def test_kills_of_the_command_at_any_time_leave_every_value_once(tracker: Tracker, tmp_path: Path) -> None:
+    values = (LoggedValue("ab"[i % 2], i // 9000, i // 2, "k", i, NOW + i / 1e4, "p") for i in range(40_000))
+    run = write_run(tmp_path / "job-01", *(scored(number, number) for number in range(5)), *values)
+    command = [sys.executable, "-m", "fedjob.cli.main", "track", str(run), *tracker.options]
+    kills, seconds = 0, 1.0
+    while True:
+        try:
+            subprocess.run(command, timeout=(seconds := seconds * random.uniform(1.05, 1.25)), check=True)
+            break
+        except subprocess.TimeoutExpired:
+            kills += 1
+    [runs] = tracker.read()
+    assert kills
+    assert_as_in_the_report(runs, run)
+
+
+@pytest.mark.nightly
+def test_a_million_values_of_a_hundred_sites_take_little_memory(tmp_path: Path) -> None:
+    sites, run = [f"site-{number}" for number in range(100)], tmp_path / "run"
+    for number in range(20):
+        steps = range(500 * number, 500 * number + 500)
+        values = (LoggedValue(site, number, step, "k", step, NOW + step, "p") for step in steps for site in sites)
+        write_run(run, scored(number, 1, sites=sites), *values, sites=[{"name": site} for site in sites])
+    code = "import atexit; atexit.register(lambda: print(open('/proc/self/status').read())); import fedjob.cli.main as m; m.main()"
+    said = subprocess.check_output(
+        [sys.executable, "-c", code, "track", run, "--tensorboard", tmp_path / "events"], text=True
+    )
+    assert "TensorBoard: 1,006,080 values" in said
+    assert int(said.partition("VmHWM:")[2].split()[0]) < 200 << 10
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize(
+    ("name", "curve"),
+    [
+        ("cross-site", "cross_site/hospital-b/accuracy"),
+        ("statistics", "statistics/ink/mean"),
+        ("fedbuff", "fedjob/staleness"),
+        ("gossip", "accuracy"),
+        ("custom", "accuracy"),
+    ],
+)
+def test_each_kind_of_workflow_has_its_curves(name: str, curve: str, tmp_path: Path, request: Any) -> None:
+    example = Path(__file__).parents[2] / "examples" / "workflows" / f"{name}.yaml"
+    command = [
+        sys.executable,
+        "-m",
+        "fedjob.cli.main",
+        "run",
+        example,
+        "--runs",
+        tmp_path,
+        "--set",
+        "workflow.rounds=2",
+    ]
+    subprocess.run(command, check=True)
+    tracker, run = tracker_of("TensorBoard", tmp_path, request), tmp_path / f"{name}-01"
+    tracker.add(run)
+    [runs] = tracker.read()
+    assert_as_in_the_report(runs, run)
+    assert any(curve in own.curves for site, own in runs.items() if site)
+    if name == "statistics":  # another spec forgets the rounds
+        subprocess.run([*command, "--resume", "--set", "workflow.options.bins=5"], check=True)
+        assert [tracker.add(run).added > 0 for _ in range(2)] == [True, False]
+        assert [len(runs["hospital-a"].curves[curve]) for runs in tracker.read()] == [
+            len(runs["hospital-a"].curves[curve])
+        ] * 2
