@@ -199,6 +199,9 @@ UNSAFE = {
     "reads-site": (f"import os; VALUE = {SITE_OF}", "importing library reads FEDJOB_CONFIG"),
     "thread": ("import threading; threading.Thread(target=threading.Event().wait, daemon=True).start()", "a thread"),
     "file": ("file = open(__file__)", "a library opens"),
+    "directory": ("CACHE = os.path.abspath('cache')", "library keeps the working directory"),
+    "scratch": ("import tempfile; SCRATCH = tempfile.mkdtemp()", "or a temporary one"),
+    "arguments": ("import argparse; VALUE = argparse.ArgumentParser().parse_known_args()[1][0]", "reads the arguments"),
     "seeds": ("import numpy; numpy.random.seed(1)", "a library seeds numpy"),
 }
 
@@ -208,7 +211,7 @@ def test_a_library_that_is_unsafe_to_fork_gets_ordinary_processes(new_job, insta
     code, reason = UNSAFE[case]
     install("library", f"import os; IMPORTED_BY = os.getpid(); VALUE = None\n{code}")
     work = "import library\ndef work(site, _): note(site=site, value=library.VALUE, own=library.IMPORTED_BY == os.getpid())\n"
-    job = new_job(NOTE + work + LOOP, "a", workflow={"rounds": 1})
+    job = new_job(NOTE + work + LOOP, [{"name": name, "args": [name]} for name in FEW[:3]], workflow={"rounds": 1})
     job.run("--sites", "3")
     assert job.output.count(UNSHARED) == 1
     assert reason in job.output

@@ -72,12 +72,11 @@ class ForkServer:
         assert command is not None
         is_first = not self._imports.exists()  # it exists for a fork server that replaces a killed one
         if self._preload is None:
-            self._preload = Preload(command.folder(Path(request.directory)))
-            sys.argv = [command.target, *command.arguments]
+            self._preload = Preload(command.folder(Path(request.directory)), command.argv)
         if not is_first and not self._is_warm:
             self._warm(self._preload)
-        if self._preload.unsafe:
-            return {"unsafe": self._preload.unsafe}
+        if why := self._preload.objection(command.argv):
+            return {"unsafe": why}
         self._imports.touch()
         parent = os.getpid()
         if (pid := os.fork()) == 0:

@@ -69,11 +69,15 @@ class Forks:
         self._thread = threading.Thread(target=self._listen, name="forks", daemon=True)
         self._thread.start()
 
-    def start(self, request: Request) -> Fork | str:
-        """Return the process of a site, or why it cannot be forked."""
+    def start(self, request: Request, seconds: float) -> Fork | str:
+        """Return the process of a site, or why it cannot be forked. seconds: for the imports that come first."""
         with contextlib.suppress(OSError):  # `_listen` replies
             self._socket.sendall(json.dumps(asdict(request)).encode() + b"\n")
-        return self._replies.get()
+        try:
+            return self._replies.get(timeout=seconds)
+        except queue.Empty:
+            os.killpg(self._process.pid, signal.SIGKILL)
+            return f"importing them a second time took more than {seconds} s (spec.startDeadlineSeconds)"
 
     def close(self) -> None:
         """End the fork server and all its descendants."""

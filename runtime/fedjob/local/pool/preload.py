@@ -6,8 +6,10 @@ import contextlib
 import importlib
 import os
 import sys
-from collections.abc import Iterable, Iterator
-from pathlib import Path
+import tempfile
+from collections.abc import Iterable, Iterator, Sequence
+from pathlib import Path, PurePath
+from types import ModuleType
 from typing import Any
 
 from . import reseed
@@ -28,17 +30,21 @@ _LATER = {
     "fedjob.client.outbound.noised_updates": ("fedjob.client.outbound.noised_results",),
 }
 _FORK_SAFE_THREADS = ("jemalloc_bg_thd",)  # of pyarrow's allocator, which handles forks
+_HARMLESS_FOLDERS = {*sys.stdlib_module_names, "multiprocess", "torch"}  # packages that keep no data of a site there
 _STATELESS_FILES = ("/dev/null", "/dev/random", "/dev/urandom")
 
 
 class Preload:
-    """The libraries of a fork server. folder: from which the script imports its own modules.
+    """The libraries of a fork server. folder: from which the script imports its own modules. argv: of the first site.
 
     unsafe: why a fork would differ from a new process; "" if it would not.
     assumed: variables that libraries have read with the values that the first site's script had set.
     """
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, argv: Sequence[str]) -> None:
+        sys.argv = self._argv = _Arguments(argv)
+        self._first_argv = list(argv)
+        self._made: list[str] = []  # temporary folders
         self.assumed: dict[str, str] = {}
         self._own = {path.stem for path in folder.glob("*.py")} | {p.parent.name for p in folder.glob("*/__init__.py")}
         self._set: dict[str, tuple[str | None, str]] = {}  # by the script: the value before, and its own
@@ -65,7 +71,13 @@ class Preload:
         for name, (before, _) in self._set.items():
             os.environ.pop(name, None)
             os.environ.update({} if before is None else {name: before})
-        self.unsafe = self.unsafe or self._hidden_module() or self._open_file() or _thread() or reseed.seeded()
+        checks = (self._hidden_module, self._open_file, self._kept_folder, _thread, reseed.seeded)
+        self.unsafe = self.unsafe or next(filter(None, (check() for check in checks)), "")
+
+    def objection(self, argv: Sequence[str]) -> str:
+        """Return why a site with this command line cannot be a fork; "" if it can."""
+        parsed = self._argv.was_read and list(argv) != self._first_argv
+        return self.unsafe or ("a library reads the arguments on import, which differ between sites" if parsed else "")
 
     def _import(self, name: str) -> None:
         if name not in sys.modules and not self.unsafe:
@@ -74,9 +86,16 @@ class Preload:
 
     @contextlib.contextmanager
     def _watching(self, module: str) -> Iterator[None]:
-        """Note which variables an import reads. `getenv`, `get` and `in` all end in `__getitem__`."""
+        """Note the folders that an import makes, and the variables that it reads.
+
+        `getenv`, `get` and `in` all end in `__getitem__`.
+        """
         kind = type(os.environ)
-        before = kind.__getitem__
+        before, mkdtemp = kind.__getitem__, tempfile.mkdtemp
+
+        def make(*arguments: Any, **options: Any) -> Any:
+            self._made.append(os.fsdecode(made := mkdtemp(*arguments, **options)))
+            return made
 
         def get(environment: Any, name: Any) -> Any:
             if isinstance(name, str) and name.startswith(_PREFIX):
@@ -85,11 +104,11 @@ class Preload:
                 self.assumed[name] = self._set[name][1]
             return before(environment, name)
 
-        kind.__getitem__ = get  # type: ignore[method-assign]
+        kind.__getitem__, tempfile.mkdtemp = get, make  # type: ignore[method-assign]
         try:
             yield
         finally:
-            kind.__getitem__ = before  # type: ignore[method-assign]
+            kind.__getitem__, tempfile.mkdtemp = before, mkdtemp  # type: ignore[method-assign]
 
     def _hidden_module(self) -> str:
         both = sorted(self._own & sys.modules.keys() - {"__main__", *sys.builtin_module_names})
@@ -99,6 +118,26 @@ class Preload:
         """Forks would share the position in a file, or the other end of a socket."""
         new = sorted(_open_files() - self._files - set(_STATELESS_FILES))
         return f"a library opens {new[0]} on import" if new else ""
+
+    def _kept_folder(self) -> str:
+        """Forks would all write to a folder that a library has chosen for one process."""
+        folders = (str(Path.cwd()), *self._made)
+        for name, module in list(sys.modules.items()):
+            if name.partition(".")[0] not in _HARMLESS_FOLDERS and type(module) is ModuleType:
+                paths = (v for k, v in vars(module).items() if issubclass(type(v), str | PurePath) and k[:2] != "__")
+                if any(str(path).startswith(folders) for path in paths):
+                    return f"{name} keeps the working directory or a temporary one on import"
+        return ""
+
+
+class _Arguments(list[str]):
+    """`sys.argv`, which notes a read of more than the script's name."""
+
+    was_read = False
+
+    def __getitem__(self, index: Any) -> Any:
+        self.was_read |= index != 0
+        return super().__getitem__(index)
 
 
 def _open_files() -> set[str]:

@@ -28,6 +28,11 @@ class Script:
     is_module: bool
     arguments: tuple[str, ...]
 
+    @property
+    def argv(self) -> list[str]:
+        """A new `sys.argv`."""
+        return [self.target, *self.arguments]
+
     def folder(self, working: Path) -> Path:
         """Return the first entry of `sys.path`."""
         return working if self.is_module else (working / self.target).resolve().parent
@@ -47,7 +52,7 @@ def run(script: Script) -> NoReturn:
     """Run the script as `__main__`, and exit."""
     inherited, main = set(sys.modules), ModuleType("__main__")
     vars(main)["__builtins__"] = builtins
-    sys.modules["__main__"], sys.argv = main, [script.target, *script.arguments]
+    sys.modules["__main__"], sys.argv = main, script.argv
     sys.path.insert(0, str(script.folder(Path.cwd())))
     code = _exit_code(script, main)
     threading._shutdown()  # type: ignore[attr-defined]

@@ -90,7 +90,7 @@ class SitePool:
         if not self._unforked:
             own = {name: value for name, value in site.environment.items() if name.startswith(config.OWN_PREFIX)}
             request = Request(site.name, site.command[len(_PYTHON) :], str(site.directory), own, str(output))
-            found = self._server(site).start(request)
+            found = self._server(site).start(request, self._run.job.spec.start_deadline_seconds)
             if isinstance(found, Fork):
                 return found
             self._unforked = found
