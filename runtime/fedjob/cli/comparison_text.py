@@ -8,13 +8,13 @@ from collections.abc import Iterator, Sequence
 
 from rich.cells import cell_len
 
-from ..report.comparison import Column, Comparison, by_value
+from ..report.comparison import Column, Comparison
 from ..text.formatting import name_text, names_text, plural
 from ..text.sanitize import one_line
 
 _COLUMNS = 6
 _FIELDS = 12
-_VALUES = 4
+_VALUES = 6
 _CHARACTERS = 44  # of a value
 
 
@@ -52,6 +52,9 @@ def _last_values(comparison: Comparison, width: int) -> Iterator[str]:
         if shown and _width([*table, cells]) > width:
             break
         table, shown = [*table, cells], shown + 1
+    settings = ["", *map(comparison.settings, runs)]
+    if len(runs) > _VALUES and _width([*table, settings]) <= width:  # too many for a table of the fields
+        table.append(settings)
     yield from _aligned(table)
     if left := [name_text(column.name) for column in columns[shown:]]:
         yield f"Also in the report: {names_text(left, 3)}."
@@ -71,11 +74,9 @@ def _fields(comparison: Comparison, width: int) -> Iterator[str]:
         yield from _aligned(table)
     else:
         for each in shown:
-            groups = by_value(labels, each)
-            yield f"{each.field} differs:"
-            for value, own in list(zip(_shortened(list(groups)), groups.values(), strict=True))[:_VALUES]:
-                yield f"  {value}  ({names_text(own, 2)})"
-            yield from [f"  and {plural(len(groups) - _VALUES, 'more value')}"] * (len(groups) > _VALUES)
+            values = _shortened(list(dict.fromkeys(each.values)))
+            rest = [f"{len(values) - _VALUES} more"] * (len(values) > _VALUES)
+            yield f"{each.field} differs: {' | '.join([*values[:_VALUES], *rest])}"
     if more := len(comparison.differences) - len(shown):
         yield f"The report has {plural(more, 'more field')}."
 

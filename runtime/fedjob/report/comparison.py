@@ -196,7 +196,7 @@ class Comparison:
             told = names_text([f"{own[0]} ({model})" for model, own in models.items()], 3)
             lacking = any(run.last and not run.last.final and _is_complete(run) for run in self.runs)
             hint = " To score the final model, set workflow.options.evaluate." if lacking else ""
-            yield f"The last scores are of different models, as in {told}.{hint}"
+            yield f"The last scores are from different stages of training, as in {told}.{hint}"
         types = self._groups(lambda run: run.job.spec.workflow.type if run.job and run.scores else None)
         for name, own in types.items() if len(types) > 1 else ():
             if name in _RECEIVED:

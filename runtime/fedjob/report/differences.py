@@ -80,10 +80,11 @@ def _of_names(jobs: Sequence[Mapping[str, Fields]]) -> list[Difference]:
     texts = []
     for names in lists:
         own = [name for name in names if name not in shared]
-        if len(names) <= _SITES_NAMED or not shared:
-            texts.append(f"{plural(len(names), 'site')}: {names_text(names, _SITES_NAMED if shared else 3)}")
+        if len(names) <= _SITES_NAMED:
+            texts.append(f"{plural(len(names), 'site')}: {', '.join(names)}")
         else:
-            texts.append(plural(len(names), "site") + (f", with {names_text(own, 3)}" if own else ""))
+            named = names_text(own, 1 if len(own) > 3 else 3)
+            texts.append(plural(len(names), "site") + (f"{', with' if shared else ':'} {named}" if own else ""))
     return [Difference("sites", tuple(texts))]
 
 

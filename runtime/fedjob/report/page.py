@@ -11,7 +11,7 @@ from fedjob.report.layout import Section, fill, in_rows, write
 from fedjob.report.matrix import matrix_charts
 from fedjob.report.plots import LINED_SITES, Chart
 from fedjob.report.privacy_plots import epsilon_charts
-from fedjob.report.statistics import statistics_charts
+from fedjob.report.statistics import histogram, statistics_charts
 from fedjob.report.summary import Outcome, SiteOutcome, read_outcome, short_message
 from fedjob.report.time_plots import saving_charts, time_charts, traffic_charts
 from fedjob.report.value_plots import logged_charts, score_charts
@@ -73,8 +73,9 @@ def render(outcome: Outcome, job_file: str = "") -> str:
 
 
 def leading_charts(outcome: Outcome) -> list[Chart]:
-    """Return the charts that sum up a run: its scores, else its logged values, else its rounds' times."""
-    return score_charts(outcome) or logged_charts(outcome) or time_charts(outcome)[:1]
+    """Return the charts that sum up a run: its histograms, else its scores, its logged values or its rounds' times."""
+    histograms = [histogram(feature, feature.histogram) for feature in outcome.statistics if feature.histogram]
+    return histograms or score_charts(outcome) or logged_charts(outcome) or time_charts(outcome)[:1]
 
 
 def _job_file(run_folder: Path) -> str:

@@ -8,6 +8,7 @@ import textwrap
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from html import escape, unescape
+from itertools import pairwise
 from typing import Any
 
 from fedjob.report.plots import Chart, Trace
@@ -114,6 +115,8 @@ def _axis(data: Sequence[Trace], name: str, layout: dict[str, Any], start: float
         ticks = list(zip(layout["tickvals"], labels, strict=True))
         return Axis(min(values) - 0.6, max(values) + 0.6, start, end, ticks)
     lengths = any(trace["type"] == "bar" and (trace.get("orientation") == "h") == (name == "x") for trace in data)
+    if not lengths and any(trace["type"] == "bar" for trace in data):
+        values += [min(values) - _spacing(data[0][name]) / 2, max(values) + _spacing(data[0][name]) / 2]
     low, high = min(values + [0] * lengths), max(values + [0] * lengths)
     margin = max(0.06 * (high - low), 1e-6 * abs(high), 1e-300) if high > low else 0.1 * abs(high) or 1
     low, high = layout.get("range") or (low - margin * (low < 0 or not lengths), high + margin)
@@ -128,11 +131,12 @@ def _axis(data: Sequence[Trace], name: str, layout: dict[str, Any], start: float
 def _bars(trace: Trace, x: Axis, y: Axis, place: int, of: int) -> Iterator[str]:
     """Yield the bars of a trace, which is the one at `place` of so many in each group."""
     flat, colour = trace.get("orientation") == "h", trace["marker"]["color"]
+    spacing = _spacing(trace["y" if flat else "x"])
     for at, (across, up) in enumerate(zip(trace["x"], trace["y"], strict=True)):
         if across is None or up is None:
             continue
-        first = (up if flat else across) - 0.38 + 0.76 * place / of
-        sides, length = (first, first + 0.72 / of), (0, across if flat else up)
+        first = (up if flat else across) + spacing * (0.76 * place / of - 0.38)
+        sides, length = (first, first + spacing * 0.72 / of), (0, across if flat else up)
         (x0, x1), (y0, y1) = map(x.at, length if flat else sides), map(y.at, sides if flat else length)
         yield f'<path d="M{x0} {y0}H{x1}V{y1}H{x0}z" fill="{_colour(colour[at] if isinstance(colour, list) else colour)}"/>'
         if (label := trace["text"][at] if "text" in trace else "") and flat:
@@ -141,6 +145,10 @@ def _bars(trace: Trace, x: Axis, y: Axis, place: int, of: int) -> Iterator[str]:
             yield _text(start, (y0 + y1) / 2 + 4, label, "", "--paper" if inside else "--ink")
         elif label and x1 - x0 > 5.4 * len(label):
             yield _text((x0 + x1) / 2, min(y0, y1) - 3, label, 'text-anchor="middle" font-size="10"')
+
+
+def _spacing(positions: Sequence[float]) -> float:
+    return min((after - before for before, after in pairwise(positions)), default=1)
 
 
 def _scatter(trace: Trace, x: Axis, y: Axis) -> Iterator[str]:

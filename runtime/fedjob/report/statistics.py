@@ -16,11 +16,12 @@ def statistics_charts(features: Sequence[FeatureStatistics]) -> Iterator[Chart]:
     """Yield the histogram of each feature, if it has one, and its mean at each site."""
     for feature in features:
         if feature.histogram is not None:
-            yield _histogram(feature, feature.histogram)
+            yield histogram(feature, feature.histogram)
         yield _by_site(feature)
 
 
-def _histogram(feature: FeatureStatistics, h: Histogram) -> Chart:
+def histogram(feature: FeatureStatistics, h: Histogram) -> Chart:
+    """Return the chart of a feature's histogram."""
     bars = {
         "type": "bar",
         "x": [(low + high) / 2 for low, high in pairwise(h.edges)],

@@ -41,8 +41,8 @@ def test_many_other_sites_are_one_difference() -> None:
 
     assert found(sites(100, 3), sites(20, 2)) == {
         "sites": (
-            "100 sites: site-001, site-002, site-003 and 97 more",
-            "20 sites: site-01, site-02, site-03 and 17 more",
+            "100 sites: site-001 and 99 more",
+            "20 sites: site-01 and 19 more",
         )
     }
     assert found(sites(21, 2), sites(20, 2)) == {"sites": ("21 sites, with site-21", "20 sites")}

@@ -28,6 +28,7 @@ from fedjob_operator import names
 from fedjob_operator.names import SERVER
 from harness.kubernetes.fake_kubelet import KubeletPort
 from harness.registry import pull, registry
+from harness.reports import write_job, write_run
 
 pytestmark = pytest.mark.timeout(CLI_SECONDS)
 
@@ -156,6 +157,10 @@ def test_a_report_is_built_from_a_running_servers_volume(
     page = (tmp_path / "digits.html").read_text()
     assert page.startswith("<!doctype html>")
     assert "0.75" in page
+    local = write_job(write_run(tmp_path / "local" / "digits", rounds=1, steps=1), {"rounds": 1}, {"ONLY_HERE": "1"})
+    compared = fedjob("report", "digits", str(local)).stdout
+    assert "digits (cluster)" in compared
+    assert "trainer.env.ONLY_HERE" in compared
     assert admin.list(names.POD, namespace, f"{names.ROLE_LABEL}=reader") == []
 
 
