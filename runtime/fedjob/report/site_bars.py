@@ -49,7 +49,7 @@ def bars_by_site(values: Mapping[str, BySite], means: BySite, sites: Sequence[st
     if len(present) > _NAMED_SITES:
         ranked = _finite(values[keys[-1].label])
         present.sort(key=lambda site: ranked.get(site, math.inf))
-        data = [_ranked(key, values[key.label], present, alone=len(keys) == 1) for key in keys]
+        data = [_ranked(key, values[key.label], present, keys.index(key), len(keys)) for key in keys]
         title = {"text": escaped(f"{len(present)} sites, ranked by {name_text(keys[-1].label)}")}
         layout = {"xaxis": {"title": title, "showgrid": False, "tickformat": "d"}, "bargap": 0.1}
     else:
@@ -85,14 +85,15 @@ def _bars(key: Key, row: Sequence[float | None], names: Sequence[str], beside: i
     }
 
 
-def _ranked(key: Key, values: BySite, sites: Sequence[str], *, alone: bool) -> Trace:
+def _ranked(key: Key, values: BySite, sites: Sequence[str], place: int, of: int) -> Trace:
     """Return thin bars, or points beside other metrics: hundreds of grouped bars would blur."""
+    alone = of == 1
     return {
         **({"type": "bar"} if alone else {"type": "scatter", "mode": "markers"}),
         "name": escaped(key.label),
         "x": list(range(1, len(sites) + 1)),
         "y": [plotted(values.get(site)) for site in sites],
-        "marker": {"color": key.colour, **({} if alone else {"size": 6})},
+        "marker": {"color": key.colour, **({} if alone else {"size": 2 + 3 * (of - place)})},  # equal ones all show
         "customdata": [escaped(site) for site in sites],
         "hovertemplate": "%{fullData.name}<br>%{customdata}: %{y:.4g}<extra></extra>",
     }
