@@ -93,7 +93,8 @@ def _shortened(values: Sequence[str | None]) -> list[str]:
 
 def _files(comparison: Comparison) -> Iterator[str]:
     if files := comparison.changed_files:
-        yield f"The scripts differ: {names_text([file.name for file in files])}."
+        names = [file.name if len(file.versions) > 1 else f"{file.name} (not in all runs)" for file in files]
+        yield f"The scripts differ: {names_text(names)}."
 
 
 def _width(columns: Sequence[Sequence[str]]) -> int:

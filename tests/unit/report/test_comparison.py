@@ -19,6 +19,7 @@ from fedjob.cli.compared_runs import labels, read_comparison
 from fedjob.notebook import CompleteRun
 from fedjob.report.comparison import Comparison
 from fedjob.report.comparison_plots import logged_charts, score_charts
+from fedjob.report.layout import write
 from fedjob.telemetry.records import (
     HISTORY_FILE,
     METRICS_FILE,
@@ -70,6 +71,26 @@ def test_everything_in_a_folder_of_runs_is_compared_on_a_page_beside_them(tmp_pa
     assert "-rate = 1 +rate = 2" in page.text
     assert "Compare with care" not in page.text
     assert not [tag for tag, attributes in page.elements if {"src", "href"} & set(attributes)]
+
+
+def test_a_large_script_is_compared_by_its_digest_and_a_link_or_a_job_file_not_at_all(tmp_path: Path) -> None:
+    folders = [run(tmp_path / name, env={"NAME": name}) for name in "ab"]
+    for folder in folders:
+        (working := folder / "sites" / "hospital-a").mkdir(parents=True)
+        (working / "table.py").write_text(f"{folder.name} = 1\n" * 30_000)
+        (folder / "today.py").write_text(folder.name)
+        (working / "linked.py").symlink_to(folder / "today.py")
+        shutil.copy(folder / "job.yaml", working)
+    (file,) = compared(*folders).changed_files
+    assert (file.name, [line[:9] for line in file.versions[1].diff[1:]]) == ("table.py", ["-SHA-256 ", "+SHA-256 "])
+
+
+def test_a_page_goes_through_a_pipe_instead_of_replacing_it(tmp_path: Path) -> None:
+    os.mkfifo(pipe := tmp_path / "pipe")
+    reader = os.open(pipe, os.O_RDONLY | os.O_NONBLOCK)
+    write(pipe, "page")
+    assert os.read(reader, 9) == b"page"
+    os.close(reader)
 
 
 def test_the_same_run_twice_is_one_run_and_o_names_its_file(tmp_path: Path) -> None:
