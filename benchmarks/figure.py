@@ -34,6 +34,7 @@ class Settings:
     links, round_trip_seconds: the links of P10, empty for all, and their round trip. It uses `model` and `seed` too.
     exchanges, example_seeds: params/dtype of each job of P11, and the seeds with which it runs each example.
     masked_values: numbers in the model whose secure sum is timed. Its memory is measured with `model`.
+    simulated_sites, simulated_rounds: the size of the simulated job.
     """
 
     peers: tuple[str, ...] = ()
@@ -64,6 +65,8 @@ class Settings:
     exchanges: tuple[str, ...] = ("Full/Keep", "Diff/BF16", "Int8Diff/BF16")
     example_seeds: int = 3
     masked_values: int = 10_000_000
+    simulated_sites: int = 100
+    simulated_rounds: int = 10
 
 
 @dataclass(frozen=True)

@@ -31,6 +31,11 @@ _SUMS = {
     "flower": "Flower, default ranges",
     "flower-tuned": "Flower, tuned",
 }
+_SIMULATORS = {
+    "fedjob": plot.OURS,
+    "flower": "Flower, 2 CPUs a client (default)",
+    "flower-tuned": "Flower, 1 CPU a client",
+}
 _FUNCTIONS = 8
 
 
@@ -100,6 +105,18 @@ def _many_sites(result: dict[str, Any]) -> str:
         f"{detail['client_peak_anonymous_mib_mean']:.0f} MiB. While it waits for the last site, the server uses "
         f"{detail['idle_cpu_percent_of_a_core']['server']:.1f} % of a core."
     )
+
+
+def _simulation(result: dict[str, Any]) -> str:
+    if not (detail := result.get("simulation", {}).get("detail")):
+        return "No result is recorded."
+    rows = [
+        [_SIMULATORS[name], *(f"{plot.rounded(run[key])} s" for key in ("seconds", "first_round_seconds", "later_round_seconds")),
+         f"{sum(run['cpu_seconds'].values()):.0f} s", f"{sum(run['peak_mib'].values()):,.0f} MiB", f"{run['accuracy']:.3f}"]
+        for name, run in detail["runs"].items()
+    ]  # fmt: skip
+    job = f"{detail['sites']} sites, {detail['rounds']} rounds"
+    return _table([job, "Total", "Start and round 1", "Later round", "CPU", "Peak PSS", "Accuracy"], rows)
 
 
 def _transfer(result: dict[str, Any]) -> str:
@@ -185,7 +202,7 @@ def _table(head: Sequence[str], rows: Iterable[Sequence[Any]]) -> str:
 _BLOCKS: dict[str, Callable[[dict[str, Any]], str]] = {
     "machine": _machine, "comparison": _comparison, "round": _round, "many-sites": _many_sites, "transfer": _transfer,
     "large-object": _large_object, "memory": _memory, "secure-sums": _secure_sums, "masked-jobs": _masked_jobs,
-    "profile": _profile,
+    "simulation": _simulation, "profile": _profile,
 }  # fmt: skip
 
 

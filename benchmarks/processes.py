@@ -78,6 +78,19 @@ def await_port(port: int, process: subprocess.Popen[bytes], log: Path, seconds: 
     _await(accepts, f"port {port}", process, log, seconds)
 
 
+def await_listener(port: int, process: subprocess.Popen[bytes], log: Path, seconds: float) -> None:
+    """Like `await_port`, for a process that `isolated` has wrapped."""
+    own, listening = Path("/proc/self/ns/net").readlink(), f":{port:04X} 00000000:0000 0A "
+
+    def listens() -> bool:
+        with contextlib.suppress(OSError):
+            folder = Path(f"/proc/{process.pid}")
+            return (folder / "ns/net").readlink() != own and listening in (folder / "net/tcp").read_text("utf-8")
+        return False
+
+    _await(listens, f"port {port}", process, log, seconds)
+
+
 def free_ports(count: int) -> list[int]:
     """Return unused ports of 127.0.0.1."""
     with contextlib.ExitStack() as stack:

@@ -33,6 +33,7 @@ import p11_traffic
 import plot
 import profile_round
 import secure_aggregation
+import simulation
 import w4_aggregators
 from comparison import PEERS
 from figure import GIB, MIB, Figure, Settings, load_text
@@ -55,6 +56,7 @@ MEASURES: dict[str, Callable[[Settings], Figure]] = {
     "aggregators": w4_aggregators.measure,
     "encryption": encryption.measure,
     "secure-aggregation": secure_aggregation.measure,
+    "simulation": simulation.measure,
     "profile": profile_round.measure,
 }
 FORMER_NAMES = {
@@ -66,7 +68,7 @@ SMOKE = Settings(
     peer_model_rounds=2, grid=((16 * MIB, 2),), sizes=(16 * MIB, 32 * MIB), clients=(2, 3), client_model=16 * MIB,
     object=64 * MIB, cuts=2, sites=4, site_rounds=8, idle_seconds=1.0, crowds=((MIB, 2),), aggregators=1,
     links=("resets",), round_trip_seconds=0.004,
-    exchanges=(p11_traffic.INT8,), example_seeds=0, masked_values=1_000_000,
+    exchanges=(p11_traffic.INT8,), example_seeds=0, masked_values=1_000_000, simulated_sites=4, simulated_rounds=2,
 )  # fmt: skip
 
 
@@ -77,6 +79,8 @@ def main() -> int:
     signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))
     for name in settings.peers:
         PEERS[name].install()
+    if "simulation" in only and "flower" in settings.peers:
+        simulation.install()
     result, described, figures, failures = settings.folder.with_suffix(".json"), machine.describe(), {}, {}
     written: dict[str, Any] = {"machine": described}
     for name in only:
@@ -244,6 +248,8 @@ _OPTIONS: dict[str, tuple[Callable[[str], Any], str, str]] = {
     "crowds": (_grid, "SIZExN,…", "model sizes and numbers of sites (aggregators)"),
     "aggregators": (int, "N", "number of aggregators (aggregators)"),
     "masked_values": (int, "N", "parameters of the model whose masking is timed (secure-aggregation)"),
+    "simulated_sites": (int, "N", "number of sites (simulation)"),
+    "simulated_rounds": (int, "N", "rounds (simulation)"),
 }
 
 

@@ -19,31 +19,31 @@ INSTALL_SECONDS = 1200.0
 _REQUIREMENTS = """
 import importlib.metadata, sys
 from pip._vendor.packaging.requirements import Requirement
-name, *unbound = sys.argv[1:]
+name, extra, *unbound = sys.argv[1:]
 for line in importlib.metadata.requires(name) or []:
     requirement = Requirement(line)
-    if requirement.marker is None or requirement.marker.evaluate({"extra": ""}):
+    if requirement.marker is None or requirement.marker.evaluate({"extra": extra}):
         print(requirement.name if requirement.name in unbound else str(requirement).split(";")[0])
 """
 
 
-def environment(peer: str, version: str, *others: str, unbound: tuple[str, ...] = ()) -> Path:
+def environment(peer: str, version: str, *others: str, unbound: tuple[str, ...] = (), extra: str = "") -> Path:
     """Return the folder of a virtual environment with `peer==version`, torch and `others`.
 
-    unbound: requirements of the peer whose version bounds are ignored.
+    unbound: requirements of the peer whose version bounds are ignored. extra: one of the peer's extras.
     Raises subprocess.SubprocessError if pip fails or times out. The next call starts over.
     """
-    folder = CACHE / f"{peer}-{version}"
+    folder = CACHE / "-".join(filter(None, (peer, extra, version)))
     ready = folder / ".complete"
     if ready.exists():
         return folder
     shutil.rmtree(folder, ignore_errors=True)
     print(f"installing {peer} {version} into {folder} (once)", file=sys.stderr, flush=True)
     subprocess.run([sys.executable, "-m", "venv", folder], check=True, timeout=INSTALL_SECONDS)
-    wanted = [f"{peer}=={version}", "torch", *others]
+    wanted = [f"{peer}[{extra}]=={version}" if extra else f"{peer}=={version}", "torch", *others]
     if unbound:
         _pip(folder, "--no-deps", wanted[0])
-        wanted[:1] = _requirements(folder, peer, unbound)
+        wanted[:1] = _requirements(folder, peer, extra, unbound)
     _pip(folder, *wanted)
     ready.touch()
     return folder
@@ -58,8 +58,8 @@ def versions(folder: Path, *names: str) -> dict[str, str]:
     return dict(zip(names, found.stdout.split(), strict=True))
 
 
-def _requirements(folder: Path, peer: str, unbound: tuple[str, ...]) -> list[str]:
-    command: list[str | Path] = [folder / "bin/python", "-c", _REQUIREMENTS, peer, *unbound]
+def _requirements(folder: Path, peer: str, extra: str, unbound: tuple[str, ...]) -> list[str]:
+    command: list[str | Path] = [folder / "bin/python", "-c", _REQUIREMENTS, peer, extra, *unbound]
     found = subprocess.run(command, check=True, capture_output=True, text=True, encoding="utf-8").stdout
     return found.splitlines()
 

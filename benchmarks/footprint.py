@@ -1,0 +1,93 @@
+"""CPU seconds and proportional memory (PSS) of all descendants, sampled at the same cost however many they are.
+
+PSS divides each page among the processes that share it, so its sum counts forks and shared memory once. Reading it
+walks a process's page tables. Therefore memory is sampled as often as a fixed share of a core allows.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import threading
+import time
+from collections import Counter
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from processes import descendants
+from usage import cpu_seconds
+
+SHARE_OF_A_CORE = 0.03
+_CPU_PERIOD_SECONDS, _LOOK_PERIOD_SECONDS = 0.2, 1.0
+
+
+@dataclass
+class Footprint:
+    """What the processes have used. role_of: returns the role of a process from its name and command line.
+
+    before: CPU seconds that running processes have used already, which do not count.
+    peak: bytes by role, of the sample with the largest sum. cost_seconds: CPU time of the sampling.
+    sample_now: set it to have memory sampled ahead of its time.
+    """
+
+    role_of: Callable[[str], str]
+    before: dict[int, float]
+    roles: dict[int, str] = field(default_factory=dict)
+    seconds: dict[int, float] = field(default_factory=dict)
+    peak: Counter[str] = field(default_factory=Counter)
+    samples: int = 0
+    cost_seconds: float = 0.0
+    sample_now: threading.Event = field(default_factory=threading.Event)
+
+    def cpu(self) -> dict[str, float]:
+        """Return the CPU seconds of each role, largest first."""
+        found: Counter[str] = Counter()
+        for pid, seconds in self.seconds.items():
+            found[self.roles[pid]] += seconds
+        return dict(found.most_common())
+
+    def watch(self, stop: threading.Event) -> None:
+        """Sample until `stop`."""
+        began, looked, running = time.monotonic(), 0.0, set[int]()
+        while not stop.wait(_CPU_PERIOD_SECONDS):
+            if time.monotonic() - looked >= _LOOK_PERIOD_SECONDS:
+                looked, running = time.monotonic(), self._look()
+            for pid in running:
+                with contextlib.suppress(OSError):  # the process has exited
+                    self.seconds[pid] = max(cpu_seconds([pid]) - self.before.get(pid, 0.0), self.seconds.get(pid, 0.0))
+            if self.sample_now.is_set() or time.thread_time() <= SHARE_OF_A_CORE * (time.monotonic() - began):
+                self.sample_now.clear()
+                self._sample_memory(running)
+        self.cost_seconds = time.thread_time()
+
+    def _look(self) -> set[int]:
+        found = descendants()
+        for pid in found:
+            with contextlib.suppress(OSError):
+                name, command = (Path(f"/proc/{pid}/{file}").read_bytes() for file in ("comm", "cmdline"))
+                if command:  # a zombie has none
+                    self.roles[pid] = self.role_of((name + command.replace(b"\0", b" ")).decode(errors="replace"))
+        return found & self.roles.keys()
+
+    def _sample_memory(self, pids: set[int]) -> None:
+        now: Counter[str] = Counter()
+        for pid in pids:
+            with contextlib.suppress(OSError, IndexError):  # the process has exited
+                now[self.roles[pid]] += (
+                    int(Path(f"/proc/{pid}/smaps_rollup").read_bytes().split(b"\nPss:")[1].split()[0]) << 10
+                )
+        self.peak, self.samples = max(self.peak, now, key=Counter.total), self.samples + 1
+
+
+@contextlib.contextmanager
+def sampled(role_of: Callable[[str], str]) -> Iterator[Footprint]:
+    """Sample all descendants during the block."""
+    footprint, stop = Footprint(role_of, {pid: cpu_seconds([pid]) for pid in descendants()}), threading.Event()
+    with ThreadPoolExecutor(1) as pool:
+        watch = pool.submit(footprint.watch, stop)
+        try:
+            yield footprint
+        finally:
+            stop.set()
+        watch.result()
