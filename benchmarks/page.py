@@ -54,7 +54,7 @@ def filled(text: str, result: dict[str, Any]) -> str:
 
 def _machine(result: dict[str, Any]) -> str:
     machine = result["machine"]
-    dates = " and ".join(sorted({result[name]["taken"][:10] for name in SUBJECTS}))
+    dates = " and ".join(sorted({result[name]["taken"][:10] for name in (*SUBJECTS, "simulation") if name in result}))
     return (
         f"{machine['processor']}, {machine['cores']} cores, {machine['memory_gib']} GiB, {machine['system']}; "
         f"Python {machine['python']}, grpcio {machine['grpcio']}, NumPy {machine['numpy']}; measured on {dates}."

@@ -85,7 +85,7 @@ def await_listener(port: int, process: subprocess.Popen[bytes], log: Path, secon
     def listens() -> bool:
         with contextlib.suppress(OSError):
             folder = Path(f"/proc/{process.pid}")
-            return (folder / "ns/net").readlink() != own and listening in (folder / "net/tcp").read_text("utf-8")
+            return (folder / "ns/net").readlink() != own and listening.encode() in (folder / "net/tcp").read_bytes()
         return False
 
     _await(listens, f"port {port}", process, log, seconds)
