@@ -45,7 +45,7 @@ def test_a_simulation_is_shown_once_recorded_and_meets_its_goal_only_with_the_sa
     ours = {"seconds": 30.0, "first_round_seconds": 12.0, "later_round_seconds": 2.0, "accuracy": 0.773}
     ours |= {"cpu_seconds": {"sites": 50.0, "server": 8.0}, "peak_mib": {"sites": 3000.0, "server": 90.0}}
     runs = {"fedjob": ours, "flower": {**ours, "seconds": 90.0}, "flower-tuned": {**ours, "seconds": 60.0}}
-    result = {**RECORDED, "simulation": {"detail": {"sites": 100, "rounds": 10, "runs": runs}}}
+    result = {**RECORDED, "simulation": {"taken": "2027-01-05", "detail": {"sites": 100, "rounds": 10, "runs": runs}}}
     text = page.filled(page.PAGES[0].read_text("utf-8"), result)
     assert "| fedjob | 30.0 s | 12.0 s | 2.00 s | 58 s | 3,090 MiB | 0.773 |" in text
     assert "| Flower, 1 CPU a client | 60.0 s |" in text
