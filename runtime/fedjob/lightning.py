@@ -81,6 +81,12 @@ def _check(trainer: Any) -> None:
     for strategy, why in _REFUSED.items():
         if is_a(trainer.strategy, strategy):
             raise ValueError(f"fedjob cannot train with {strategy}: {why}; use ModelParallelStrategy with fully_shard")
+    for kind in ("tensor", "pipeline", "expert"):  # of NeMo's MegatronStrategy
+        if getattr(trainer.strategy, name := f"{kind}_model_parallel_size", 1) not in (None, 1):
+            raise ValueError(
+                f"fedjob cannot train with {type(trainer.strategy).__name__}({name}=…): each process holds another "
+                "part of the model under the same names; set it to 1"
+            )
     if trainer.world_size != (started := read_ranks().world_size):
         raise ValueError(
             f"the trainer uses {trainer.world_size} processes, but the job starts {started} at this site; set "

@@ -63,6 +63,14 @@ def test_a_trainer_that_cannot_train_in_rounds_is_refused(
         fedjob.lightning.patch(trainer)
 
 
+def test_a_model_that_megatron_splits_is_refused() -> None:
+    """NeMo's MegatronStrategy needs a GPU. It is a DDPStrategy with this attribute."""
+    trainer = lightning.pytorch.Trainer(accelerator="cpu", strategy="ddp", max_steps=1, logger=False)
+    trainer.strategy.pipeline_model_parallel_size = 2
+    with pytest.raises(ValueError, match=r"pipeline_model_parallel_size.*set it to 1"):
+        fedjob.lightning.patch(trainer)
+
+
 @pytest.mark.nightly
 def test_common_settings_keep_their_meaning(new_job: Callable[..., Any], tmp_path: Path) -> None:
     """Early stopping, NumPy in a schedule, a frozen BatchNorm, a head that stays at the site, a data module."""
