@@ -206,7 +206,7 @@ class Repository:
             with _Session() as session, session.request(method, url, **options) as response:
                 self._has_replied = True
                 return Reply(url, response.status_code, response.reason, response.headers, _document(response))
-        except (OSError, ValueError) as e:  # the bases of the errors of requests
+        except (OSError, ValueError) as e:  # of requests, and of http.client for an invalid header
             raise _failure(host_of(url), e, self._has_replied) from e
 
     def _refusal(self, reply: Reply, realm: str = "") -> str:
@@ -245,7 +245,8 @@ def _document(response: requests.Response) -> Mapping[str, Any]:
 
 def _failure(host: str, error: BaseException, has_replied: bool) -> ExportError:
     """Return the first cause of a failed request, and what to do. Before any reply, the address may be wrong."""
-    is_network = not isinstance(error, ValueError)
+    if not isinstance(error, OSError):  # its text may have the token
+        return ExportError(f"{host}: its address or its token is invalid; ask its administrator to correct it")
     while cause := error.__cause__ or error.__context__:
         error = cause
     if isinstance(error, ssl.SSLCertVerificationError):
@@ -254,8 +255,6 @@ def _failure(host: str, error: BaseException, has_replied: bool) -> ExportError:
     if isinstance(error, ssl.SSLError) and error.reason in ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE"):
         remedy = "to send the model and the login unencrypted, add --plain-http"
         return ExportError(f"{host}: does not use TLS; {remedy}")
-    if not is_network:  # its text may have the token
-        return ExportError(f"{host}: the address or the registry's token is invalid; check the address")
     text = f"{host}: {one_line(str(getattr(error, 'strerror', None) or error), _SHOWN_CHARACTERS)}"
     if has_replied or isinstance(error, ConnectionResetError | ssl.SSLEOFError):
         return _TemporaryError(text)
