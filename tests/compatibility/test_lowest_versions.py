@@ -29,6 +29,7 @@ while fedjob.is_running():
     versions = {"numpy": int(np.__version__[0]), "protobuf": int(google.protobuf.__version__[0])}
     fedjob.send(fedjob.FLModel(params={"w": w + np.float32(0.25)}, metrics=versions))
 """
+TRACKERS = ("tensorboard", "wandb")
 # The tests of code that calls the dependencies.
 TESTS = (
     *(f"tests/unit/{name}" for name in (
@@ -86,6 +87,8 @@ def test_the_tests_pass_with_the_lowest_versions(tmp_path: Path) -> None:
     ["flwr==1.42.*", "flwr[simulation]==1.42.*", "nemo-toolkit[asr,nlp]==2.7.*", "tensorflow==2.19.*", "wandb==0.25.*"],
 )
 def test_it_resolves_beside(other: str, tmp_path: Path) -> None:
-    (tmp_path / "wanted.txt").write_text("\n".join([other, *environments.requirements(*environments.EXTRAS)]))
+    (tmp_path / "wanted.txt").write_text(
+        "\n".join([other, *environments.requirements(*environments.EXTRAS, *TRACKERS)])
+    )
     resolved = environments.uv("pip", "compile", "--python", sys.executable, tmp_path / "wanted.txt")
     assert f"\n{Requirement(other).name}==" in resolved
