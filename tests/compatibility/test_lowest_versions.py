@@ -29,12 +29,11 @@ while fedjob.is_running():
     versions = {"numpy": int(np.__version__[0]), "protobuf": int(google.protobuf.__version__[0])}
     fedjob.send(fedjob.FLModel(params={"w": w + np.float32(0.25)}, metrics=versions))
 """
-TRACKERS = ("tensorboard", "wandb")
 # The tests of code that calls the dependencies.
 TESTS = (
     *(f"tests/unit/{name}" for name in (
         "api", "cli", "client", "export", "filters", "jobfile", "model", "objects", "policy", "privacy", "report",
-        "security", "telemetry", "tensors", "wire", "workflows",
+        "security", "telemetry", "test_partition.py", "tensors", "wire", "workflows",
     )),
     *(f"tests/process/test_{name}.py" for name in ("certificates", "hostile", "metrics", "renewal", "revocation")),
 )  # fmt: skip
@@ -88,7 +87,7 @@ def test_the_tests_pass_with_the_lowest_versions(tmp_path: Path) -> None:
 )
 def test_it_resolves_beside(other: str, tmp_path: Path) -> None:
     (tmp_path / "wanted.txt").write_text(
-        "\n".join([other, *environments.requirements(*environments.EXTRAS, *TRACKERS)])
+        "\n".join([other, *environments.requirements(*environments.EXTRAS, "tensorboard")])
     )
     resolved = environments.uv("pip", "compile", "--python", sys.executable, tmp_path / "wanted.txt")
     assert f"\n{Requirement(other).name}==" in resolved
