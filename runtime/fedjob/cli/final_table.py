@@ -28,7 +28,7 @@ _GLOBAL = "global"
 _FRAME = 3  # cells of rich's box per column: a line and two blanks
 _LINES = 66  # approximate height of all tables together
 _TROUBLED = 6  # rows of single sites, if the table summarizes them
-_SPREAD = {"lowest": min, "median": median_low, "highest": max}
+_SPREAD: Mapping[str, Callable[[list[float]], float]] = {"lowest": min, "median": median_low, "highest": max}
 
 
 @dataclass(frozen=True)

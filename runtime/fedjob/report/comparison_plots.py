@@ -54,7 +54,7 @@ def _curves(comparison: Comparison, name: str, drawn: Drawn, xaxis: dict[str, An
         alone = [
             left is None and right is None for left, right in zip([None, *values], [*values[1:], None], strict=False)
         ]
-        line = {
+        line: Trace = {
             "type": "scatter",
             "mode": "lines+markers" if any(alone) else "lines",
             "name": escaped(_caption(comparison, run)),
