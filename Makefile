@@ -6,7 +6,7 @@ PIPENV := $(if $(WHEELS),PIP_FIND_LINKS="$(abspath $(WHEELS)) $$PIP_FIND_LINKS" 
 unexport PYTHONDONTWRITEBYTECODE  # tests start thousands of processes; each would compile every module
 
 .DEFAULT_GOAL := help
-.PHONY: help demo cluster-demo cluster-demo-down test test-gpu integration trainers nightly e2e docs wheel images release cluster-up cluster-down bench chaos fuzz mutants lint surface references lock clean
+.PHONY: help demo cluster-demo cluster-demo-down test test-gpu integration trainers nightly e2e docs tutorial wheel images release cluster-up cluster-down bench chaos fuzz mutants lint surface references lock clean
 
 help:  ## show this help
 	@grep -hE '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 19
@@ -56,6 +56,9 @@ e2e: $(VENV)/.installed  ## run the tests on Kubernetes, which the first run bui
 
 docs: $(VENV)/.installed  ## build the documentation as a site in build/site
 	hack/docs $(VENV)/bin
+
+tutorial: $(VENV)/.trainers  ## rewrite the diffs and outputs of the notebooks, with chromium: make tutorial ONLY=2,3
+	PYTHONPATH=tests $(PY) -m harness.tutorial $(ONLY)
 
 wheel: $(VENV)/.installed  ## build a wheel in build/wheel
 	$(PY) -m pip wheel --quiet --disable-pip-version-check --no-deps --wheel-dir build/wheel .
