@@ -50,7 +50,7 @@ def overridden(
             value = {"name": name, "value": _parsed(override, find((*path, "value")) or {}, path)}
         else:
             value = _parsed(override, node, path)
-        document = _replaced(document, path, value)
+        document = _without(document, path) if value is None else _replaced(document, path, value)
         others = {known: spot for known, spot in spots.items() if known[: len(path)] != path}
         spots = {**others, path: Spot(None, source=override.origin)}
     return document, spots
@@ -153,6 +153,15 @@ def _replaced(document: object, path: FieldPath, value: object) -> object:
             entries = document or []
             return [*entries[:step], inner, *entries[step + 1 :]]
     return document  # of the wrong type, as validation will say
+
+
+def _without(document: object, path: FieldPath) -> object:
+    """Return the document without the field at `path`, which then has its default. An entry of a list has none."""
+    if isinstance(path[-1], int):
+        return _replaced(document, path, None)
+    if not isinstance(parent := _inner(document, path[:-1]), dict):
+        return document
+    return _replaced(document, path[:-1], {name: value for name, value in parent.items() if name != path[-1]})
 
 
 def _wrong(message: str, path: FieldPath, override: Override) -> JobFileError:

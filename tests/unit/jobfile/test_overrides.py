@@ -68,7 +68,26 @@ def test_a_value_is_yaml_and_dots_belong_to_the_names_of_a_mapping() -> None:
     assert spec["trainer"]["image"] == "quoted"
     assert spec["trainer"]["resources"] == {"limits": {"nvidia.com/gpu": "2"}}
     assert spec["trainer"]["files"] == {"train.py": "print(1)"}
-    assert changed("trainer.image=null")["trainer"]["image"] is None
+
+
+@pytest.mark.parametrize(
+    ("setting", "field"),
+    [
+        ("trainer.image=quoted", "trainer.image"),
+        ("workflow.seed=7", "workflow.seed"),
+        ("workflow.type=FedProx", "workflow.type"),
+        ("privacy.metrics=Withhold", "privacy"),
+        ("sites.b.args=[x]", "sites.b.args"),
+        ("workflow.rounds=10", "privacy.differential.clip"),
+    ],
+)
+def test_null_resets_a_field_to_its_default(setting: str, field: str) -> None:
+    assert changed(setting, f"{field}=null") == changed()
+
+
+def test_null_for_a_field_without_a_default_is_an_error() -> None:
+    assert problem("trainer=null").startswith("--set: spec.trainer: ")
+    assert problem("sites.b=null").startswith("--set: spec.sites[1]: ")
 
 
 def test_a_value_that_an_alias_shares_changes_in_one_place() -> None:

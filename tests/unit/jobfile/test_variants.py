@@ -27,7 +27,6 @@ def test_the_tables_of_types_agree() -> None:
     ("changes", "message"),
     [
         ("type=fedbuf", r'type: got "fedbuf", expected FedAvg, .*; did you mean FedBuff\?$'),
-        ("type=null", "type: got nothing, expected FedAvg, [^;]*$"),
         ("file=a.py", "file: belongs to Custom, but the type is FedAvg"),
         ("options.maxStaleness=1", "options.maxStaleness: belongs to FedBuff, but the type is FedAvg"),
         ("type=FedBuff options.maxStaleness=-1", "options.maxStaleness: got -1, expected an integer from "),
@@ -41,6 +40,11 @@ def test_the_tables_of_types_agree() -> None:
 def test_an_error_names_the_field_as_it_is_written(changes: str, message: str) -> None:
     with pytest.raises(JobFileError, match=f" spec.workflow.{message}"):
         job(changes)
+
+
+def test_an_empty_type_gets_no_suggestion() -> None:
+    with pytest.raises(JobFileError, match=r" spec.workflow.type: got nothing, expected FedAvg, [^;]*$"):
+        load(Path(__file__).parent / "ten-lines.yaml", [parse_override("workflow={rounds: 1, type: null}")])
 
 
 def test_a_dump_without_defaults_has_every_type_but_the_default() -> None:
