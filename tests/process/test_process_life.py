@@ -19,6 +19,7 @@ import multiprocessing, os, subprocess, sys
 import numpy as np
 import fedjob
 
+fedjob.init()  # as fedjob.private does; the next call's model is still offered
 fedjob.init({"w": np.zeros(4, np.float32)})
 
 def forked():

@@ -92,6 +92,9 @@ def init(model: Weights | None = None, *, rank: int | str | None = None, config_
                 "fork; use fedjob only in the process that called init()"
             )
         _log.warning("fedjob.init() was already called; continuing the existing session")
+        if model is not None:  # `private` may have joined the job, without a model
+            check_offer(model)
+            _client.offer(model)
         return _client
     _client = Client(model, rank=rank, config_file=config_file)
     _report_exceptions()
