@@ -21,6 +21,7 @@ from fedjob.jobfile import loads
 from fedjob.telemetry import tracker_condition
 from fedjob.telemetry.records import JobRef, Status, write_status
 from fedjob_operator.controllers.federatedjob.manifests.tracker import _MAIN
+from harness import proc
 from harness.kubernetes.kube import until
 
 JOB = """
@@ -102,8 +103,8 @@ def test_the_sidecar_outlasts_its_tracker_and_its_sender_and_tells_no_token(tmp_
         assert "research: the job's namespace has no Secret fj-tracking-a" in said("ConfigMissing")
         token("q7z\n")
         assert "mlflow.invalid refuses Bearer ***." in said("TrackerFailed")
-        [sender] = Path(f"/proc/{process.pid}/task/{process.pid}/children").read_text().split()
-        os.kill(int(sender), signal.SIGKILL)
+        [sender] = proc.children(process.pid)
+        os.kill(sender, signal.SIGKILL)
         assert "lack of memory" in said("SidecarFailed")
         token("slow")
         until("the tracker to hang", Refusing.hanging.is_set)

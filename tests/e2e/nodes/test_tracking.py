@@ -17,7 +17,8 @@ import pytest
 
 from fedjob_operator import names
 from fedjob_operator.names import SERVER
-from harness.kubernetes.cluster import job_fixture
+from harness import proc
+from harness.kubernetes.cluster import cgroups, job_fixture
 from harness.kubernetes.cluster.cluster import Cluster
 from harness.kubernetes.cluster.installation import TRACKER_PORT, tracker_secret
 from harness.kubernetes.cluster.job_fixture import HOSPITALS, JOB_SECONDS, TEAM, Submitted
@@ -204,9 +205,13 @@ def test_a_sidecar_that_runs_out_of_memory_costs_the_job_nothing(cluster: Cluste
     job = submit(cluster, "hungry", SCRIPT.replace("in (2, 4)", "== 2"))
     job.round_reached(2)
     tracking(job, "TrackerFailed")
-    first = "open('/proc/1/oom_score_adj', 'w').write('1000')"  # with cgroups v1, the kernel kills one process
-    with contextlib.suppress(subprocess.CalledProcessError):  # killed with the container
-        inside(job, names.TRACKER, f"{first}; import time; held = [b'x' * 2**20 for _ in range(2000)]")
+    with pytest.raises(subprocess.CalledProcessError):
+        inside(job, names.TRACKER, "held = [b'x' * 2**20 for _ in range(2000)]")
+    [pod] = job.pods(SERVER)
+    for pid in cgroups.pids(cluster.node(pod["spec"]["nodeName"]).namespace, pod["metadata"]["uid"]):
+        if "sidecar.supervisor" in " ".join(proc.command(pid)):  # only cgroups v2 kill a whole container
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGKILL)
     job.wait(
         "to restart its sidecar", lambda: job.pods(SERVER)[0]["status"]["initContainerStatuses"][-1]["restartCount"]
     )
