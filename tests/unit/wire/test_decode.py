@@ -23,6 +23,10 @@ KINDS = [wire.DESCRIPTOR.message_types_by_name[name] for name in sorted(wire.DES
 RUNTIME = Path(frames.__file__).parents[1]
 
 
+def is_repeated(field: FieldDescriptor) -> bool:
+    return field.is_repeated if hasattr(field, "is_repeated") else field.label == field.LABEL_REPEATED  # protobuf 5
+
+
 def filled(kind: Descriptor, text: str) -> Message:
     """A message with this text in every place for text, but one of each choice: the last."""
     message = GetMessageClass(kind)()
@@ -30,16 +34,16 @@ def filled(kind: Descriptor, text: str) -> Message:
         if field.type == FieldDescriptor.TYPE_MESSAGE:
             inner = filled(field.message_type, text)
             value = getattr(message, field.name)
-            value.append(inner) if field.is_repeated else value.CopyFrom(inner)
+            value.append(inner) if is_repeated(field) else value.CopyFrom(inner)
         elif field.type == FieldDescriptor.TYPE_STRING:
-            getattr(message, field.name).append(text) if field.is_repeated else setattr(message, field.name, text)
+            getattr(message, field.name).append(text) if is_repeated(field) else setattr(message, field.name, text)
     return message
 
 
 def texts(message: Message) -> Iterator[tuple[str, str]]:
     """Every text in a message, with its field's name."""
     for field, value in message.ListFields():
-        for each in value if field.is_repeated else [value]:
+        for each in value if is_repeated(field) else [value]:
             if field.type == FieldDescriptor.TYPE_MESSAGE:
                 yield from texts(each)
             elif field.type == FieldDescriptor.TYPE_STRING:
