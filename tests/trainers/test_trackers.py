@@ -370,39 +370,50 @@ def test_a_million_values_of_a_hundred_sites_take_little_memory(tmp_path: Path) 
     assert int(said.partition("VmHWM:")[2].split()[0]) < 200 << 10
 
 
+ANY_WORKFLOW = """
+import numpy as np
+import fedjob
+
+own = {"w": np.zeros(4, np.float32)}
+if os.environ.get("STATISTICS"):
+    fedjob.init()
+    fedjob.send_statistics({"x": np.arange(200.0)})
+else:
+    fedjob.init(own)
+    while fedjob.is_running():
+        model = fedjob.receive()
+        fedjob.log("loss", 1)
+        fedjob.send(fedjob.FLModel(params=None if fedjob.is_evaluate() else own, metrics={"accuracy": 0.5}))
+"""
+
+
 @pytest.mark.nightly
 @pytest.mark.parametrize(
-    ("name", "curve"),
+    ("workflow", "curve"),
     [
-        ("cross-site", "cross_site/hospital-b/accuracy"),
-        ("statistics", "statistics/ink/mean"),
-        ("fedbuff", "fedjob/staleness"),
-        ("gossip", "accuracy"),
-        ("custom", "accuracy"),
+        ({"type": "CrossSiteEvaluation"}, "cross_site/b/accuracy"),
+        ({"type": "FedBuff", "quorum": 1}, "fedjob/staleness"),
+        ({"type": "Gossip", "options": {"evaluate": True, "neighbors": 1}}, "accuracy"),
+        ({"type": "Custom", "file": "worst_first.py", "customOptions": {"sites": 1}}, "accuracy"),
     ],
 )
-def test_each_kind_of_workflow_has_its_curves(name: str, curve: str, tmp_path: Path, request: Any) -> None:
-    example = Path(__file__).parents[2] / "examples" / "workflows" / f"{name}.yaml"
-    command = [
-        sys.executable,
-        "-m",
-        "fedjob.cli.main",
-        "run",
-        example,
-        "--runs",
-        tmp_path,
-        "--set",
-        "workflow.rounds=2",
-    ]
-    subprocess.run(command, check=True)
-    tracker, run = tracker_of("TensorBoard", tmp_path, request), tmp_path / f"{name}-01"
-    tracker.add(run)
-    [runs] = tracker.read()
+def test_each_kind_of_workflow_has_its_curves(new_job: Callable[..., Any], workflow: Any, curve: str) -> None:
+    job = new_job(ANY_WORKFLOW, "ab", workflow={"rounds": 2, **workflow})
+    shutil.copy(Path(__file__).parents[2] / "examples/workflows/worst_first.py", job.folder)
+    run = job.run().folder
+    Tracker(Target("TensorBoard", str(job / "events")), list).add(run)
+    [runs] = in_tensorboard(job / "events")
     assert_as_in_the_report(runs, run)
-    assert any(curve in own.curves for site, own in runs.items() if site)
-    if name == "statistics":  # another spec forgets the rounds
-        subprocess.run([*command, "--resume", "--set", "workflow.options.bins=5"], check=True)
-        assert [tracker.add(run).added > 0 for _ in range(2)] == [True, False]
-        assert [len(runs["hospital-a"].curves[curve]) for runs in tracker.read()] == [
-            len(runs["hospital-a"].curves[curve])
-        ] * 2
+    assert any(curve in runs[site].curves for site in "ab")
+
+
+@pytest.mark.nightly
+def test_statistics_that_a_resume_computes_again_get_new_runs(new_job: Callable[..., Any]) -> None:
+    workflow = {"type": "Statistics", "rounds": 2, "options": {"features": [{"name": "x"}]}}
+    trainer = {"command": ["python", "train.py"], "env": [{"name": "STATISTICS", "value": "1"}]}
+    job = new_job(ANY_WORKFLOW, "ab", workflow=workflow, trainer=trainer, tracking=[{"type": "TensorBoard"}])
+    job.run()
+    jobs = in_tensorboard(job.run("--resume", "--set", "workflow.options.bins=5").folder / "tensorboard")
+    assert [(runs[""].state, runs[""].curves["statistics/x/mean"][-1]) for runs in jobs] == [
+        ("Complete", (2, 99.5))
+    ] * 2

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
@@ -23,6 +24,7 @@ _DEFAULTS = {
     "MLFLOW_SUPPRESS_PRINTING_URL_TO_STDOUT": "true",
 }
 _KEY, _SITE, _PARENT = "fedjob.run", "fedjob.site", "mlflow.parentRunId"
+_KIND = {"mlflow.experimentKind": "custom_model_development"}  # else its pages are those for generative AI
 _STATES = {"Running": "RUNNING", "Complete": "FINISHED", "Failed": "FAILED"}
 _TEXT_BYTES = 500  # of a parameter in every version of the server
 _DENIED = ("UNAUTHENTICATED", "CUSTOMER_UNAUTHORIZED", "PERMISSION_DENIED")
@@ -99,7 +101,7 @@ class MlflowSink:
 
     def _experiment_id(self, name: str) -> str:
         if (found := self._client.get_experiment_by_name(name)) is None:
-            return str(self._client.create_experiment(name))
+            return str(self._client.create_experiment(name, tags=_KIND))
         if found.lifecycle_stage != "active":
             raise TransportError(f"the experiment {name} is deleted; restore it in MLflow, or choose another")
         return str(found.experiment_id)
@@ -137,18 +139,20 @@ class MlflowSink:
 
     @contextlib.contextmanager
     def _explained(self) -> Iterator[None]:
-        """Replace the longest of MLflow's errors by their cause and a remedy."""
+        """Shorten MLflow's errors to their cause and a remedy."""
         try:
             yield
         except Exception as e:
             code, causes = getattr(e, "error_code", ""), list(_causes(e))
             if code in _DENIED:
                 remedy = "check MLFLOW_TRACKING_TOKEN, or MLFLOW_TRACKING_USERNAME and MLFLOW_TRACKING_PASSWORD"
-                raise TransportError(f"access denied; {remedy}: {e}") from e
+                raise TransportError(f"access denied; {remedy}") from e
             if type(e).__name__ == "UnsupportedModelRegistryStoreURIException" or isinstance(e, ImportError):
                 raise ConfigError(f"cannot open {self._uri}; for a database, pip install mlflow and its driver") from e
             if self._uri.startswith("http") and (lost := [each for each in causes if isinstance(each, OSError)]):
                 raise TransportError(f"cannot reach {self._uri} ({lost[-1].strerror or lost[-1]})") from e
+            if page := re.match(r"(.*) Response body: '\s*<", str(e)):  # of a proxy, or of another program
+                raise TransportError(f"no MLflow answers at {self._uri}: {page[1]}") from e
             raise
 
 

@@ -52,6 +52,8 @@ class Target:
             raise ConfigError("MLFLOW_TRACKING_URI is not set; set it to your server, e.g. http://localhost:5000")
         if self.type == "MLflow" and not re.match(r"[\w+-]+://|file:|databricks|arn:|[./~]", self.uri):
             raise ConfigError(f"got {self.shown(self.uri)}, expected a tracking URI such as http://localhost:5000")
+        if self.type == "MLflow" and "/#/" in self.uri:
+            raise ConfigError(f"got the address of a page, expected {self.shown(self.uri.partition('/#/')[0])}")
         if self.type == "TensorBoard" and (not self.address or "://" in self.address):
             raise ConfigError(f"got '{self.shown(self.address)}', expected a folder on this machine")
         if self.type == "WandB" and not re.fullmatch(r"[^/\\#?%:]{0,128}", self.project):

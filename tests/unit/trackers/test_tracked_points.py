@@ -165,6 +165,7 @@ def test_a_look_at_the_lock_does_not_refuse_a_resume(tmp_path: Path) -> None:
         ("runs --tensorboard logs", "expected a run folder"),
         ("runs/job-01 --wandb p", "--wandb: the package wandb is missing: pip install 'fedjob[wandb]'"),
         ("runs/job-01 --mlflow localhost:5000", "expected a tracking URI such as http://"),
+        ("runs/job-01 --mlflow http://me:pw@host/#/experiments/1", "a page, expected http://host\n"),
         ("runs/job-01 --tensorboard s3://logs", "expected a folder on this machine"),
         ("runs/job-01 --experiment e", "only with --mlflow"),
     ],
