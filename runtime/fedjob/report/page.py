@@ -117,7 +117,7 @@ def _mean_round(outcome: Outcome) -> str:
 def _sections(outcome: Outcome) -> list[Section]:
     scored = "Each point scores the global model at the start of its round"
     scored += "; the last one scores the final model." if outcome.evaluation else "."
-    scored = scored if len(outcome.records) > 1 else ""
+    scored = scored if sum(bool(record.metrics) for record in outcome.records) > 1 else ""  # else there are only bars
     sections = [
         Section("Cross-site evaluation", "", in_rows(matrix_charts(outcome.matrix))),
         Section("Statistics", "", in_rows(list(statistics_charts(outcome.statistics)))),
