@@ -30,7 +30,7 @@ WRITERS = {
     "runtime/fedjob/local/processes.py": "of a run that is being started: a lock, an empty file",
     "runtime/fedjob/security/certificates.py": "keys of a local run; those of a cluster are in Secrets",
     "runtime/fedjob/server/best_model.py": "synced before its record names it",
-    "runtime/fedjob/report/page.py": "a page that the next report makes again",
+    "runtime/fedjob/report/layout.py": "a page that the next report makes again",
     "runtime/fedjob/local/supervisor.py": "logs",
     "runtime/fedjob/security/handshake_log.py": "the terminal",
     "runtime/fedjob/cli/image/build.py": "secrets of a build, in a temporary folder",
