@@ -4,10 +4,8 @@ import gzip
 import itertools
 import json
 import shutil
-import site
 import subprocess
 import sys
-from pathlib import Path
 
 import numpy as np
 import psutil
@@ -36,12 +34,9 @@ while fedjob.is_running():
 
 @pytest.fixture
 def install(tmp_path, monkeypatch):
-    """Install a module in a folder that counts as that of the user's packages."""
-    monkeypatch.setenv("PYTHONUSERBASE", str(tmp_path / "user"))
-    monkeypatch.setattr(site, "USER_SITE", None)
-    monkeypatch.setattr(site, "USER_BASE", None)
-    folder = Path(site.getusersitepackages())
-    folder.mkdir(parents=True)
+    """Install a module as a package is."""
+    folder = tmp_path / "site-packages"
+    folder.mkdir()
     monkeypatch.setenv("PYTHONPATH", f"{folder}:src")
     return lambda name, code: (folder / f"{name}.py").write_text(code)
 

@@ -18,6 +18,7 @@ import select
 import signal
 import socket
 import sys
+import weakref
 from dataclasses import dataclass
 from pathlib import Path
 from typing import NoReturn
@@ -118,6 +119,8 @@ class ForkServer:
         os.chdir(request.directory)
         os.environ.update(request.variables)
         sys.orig_argv = [sys.executable, *request.words]
+        for finalizer in weakref.finalize._registry.values():  # type: ignore[attr-defined]
+            finalizer.atexit = False  # what libraries have made on import is shared, so the fork server removes it
         if not self._is_warm:
             self._generators.collect()
         self._generators.reseed()
@@ -169,4 +172,5 @@ def main() -> NoReturn:
     finally:
         if os.getpid() == pid:
             subreaper.end_family()
+    weakref.finalize._exitfunc()  # type: ignore[attr-defined]
     os._exit(0)

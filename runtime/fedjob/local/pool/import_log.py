@@ -9,12 +9,13 @@ from __future__ import annotations
 import contextlib
 import json
 import os
-import site
 import sys
 import sysconfig
 from collections.abc import Callable, Iterator, Sequence
 from importlib.machinery import PathFinder
 from pathlib import Path
+
+_INSTALLED = ("site-packages", "dist-packages")
 
 
 def record(path: Path) -> None:
@@ -57,7 +58,7 @@ class _Recorder:
     def __init__(self, path: Path) -> None:
         self._path, self._pid = path, os.getpid()
         self._written: set[tuple[str, ...]] = set()
-        folders = [sysconfig.get_path("stdlib"), *site.getsitepackages(), site.getusersitepackages()]
+        folders = [sysconfig.get_path("stdlib"), *(entry for entry in sys.path if Path(entry).name in _INSTALLED)]
         self._libraries = tuple(f"{folder}{os.sep}" for folder in folders)
         self._kinds = {"fedjob": "library"}  # by package; fedjob also if it is installed as editable
 

@@ -19,6 +19,8 @@ from pathlib import Path
 from types import FunctionType, ModuleType
 from typing import NoReturn
 
+_FILE = io.IOBase.__base__ or io.IOBase  # of all files; a check against the abstract class takes 30 times as long
+
 
 @dataclass(frozen=True)
 class Script:
@@ -95,6 +97,7 @@ def _finalize(modules: Sequence[object]) -> None:
 
     The interpreter would free the libraries too, which copies their shared memory and takes longer than a small round.
     """
+    threading.excepthook = lambda _: None  # daemon threads may miss a variable; the interpreter would stop them
     _flush_files()
     for module in modules:
         variables = vars(module) if type(module) is ModuleType else {}
@@ -107,7 +110,7 @@ def _finalize(modules: Sequence[object]) -> None:
 
 
 def _flush_files() -> None:
-    made_here = [each for each in gc.get_objects() if issubclass(type(each), io.IOBase)]  # the inherited are frozen
+    made_here = [each for each in gc.get_objects() if issubclass(type(each), _FILE)]  # the inherited are frozen
     for file in (*reversed(made_here), sys.stdout, sys.stderr):
         with contextlib.suppress(Exception):
             file.flush()

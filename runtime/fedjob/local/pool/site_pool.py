@@ -21,6 +21,8 @@ from .turn_server import TurnServer
 
 log = logging.getLogger("fedjob.local")
 _PYTHON = [*subreaper.COMMAND, sys.executable]
+# A site returns its free memory after each turn. With huge pages, taking it again costs a fifth of the time.
+_HUGE_PAGES = {"GLIBC_TUNABLES": "glibc.malloc.hugetlb=1"}
 _LEAST_FORKED = 3  # the first site and the fork server each hold the libraries
 _MOST_MEASURED = 4  # sites, if the first ones suggest that the run does not fit
 
@@ -103,7 +105,7 @@ class SitePool:
         if self._forks is None or self._forks.is_gone:
             self._close_forks()
             files = self._run.keys / "imports.jsonl", self._run.folder / "logs" / "fork_server.log"
-            self._forks = Forks(site.directory, _common(site), *files)
+            self._forks = Forks(site.directory, _HUGE_PAGES | _common(site), *files)
         return self._forks
 
     def close(self) -> None:
