@@ -70,7 +70,7 @@ def parses(source: str) -> list[str]:
 
 
 def test_no_other_module_makes_a_message_from_bytes() -> None:
-    """distributed.py reads what its own rank 0 has written."""
+    """distributed.py reads what its own rank 0 has written, and tensorboard_sink.py its own event files."""
     found = {p.name for p in RUNTIME.glob("**/*.py") if p.name != "wire_pb2.py" and parses(p.read_text("utf-8"))}
-    assert found == {"decode.py", "distributed.py"}
+    assert found == {"decode.py", "distributed.py", "tensorboard_sink.py"}
     assert parses("grpc.stream_stream(path, None, wire.Reply.FromString)") == ["FromString"]
