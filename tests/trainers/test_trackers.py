@@ -6,7 +6,6 @@ import contextlib
 import json
 import math
 import os
-import random
 import shutil
 import signal
 import socket
@@ -16,7 +15,7 @@ import threading
 from collections import defaultdict
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass
+from dataclasses import astuple, dataclass
 from pathlib import Path
 from typing import Any
 from unittest.mock import patch
@@ -105,12 +104,6 @@ class Tracker:
         follower.run()
         assert follower.progress.complete, follower.progress
         return follower.progress
-
-    @property
-    def options(self) -> list[str]:
-        """Its options of `fedjob track`."""
-        more = ["--experiment", self.target.project] if self.target.type == "MLflow" else []
-        return [f"--{self.target.type.lower()}", self.target.address or self.target.project, *more]
 
 
 def tracker_of(kind: str, folder: Path, request: pytest.FixtureRequest) -> Tracker:
@@ -338,20 +331,28 @@ def test_a_hanging_tracker_holds_up_neither_the_run_nor_another_tracker(tmp_path
     assert said[-1].startswith("TensorBoard: 10 values: tensorboard --logdir ")
 
 
+KILLED = """
+import os, pathlib, random, sys, time
+from fedjob.trackers.follower import Follower, RunFolder, Target
+
+follower = Follower(RunFolder(pathlib.Path(sys.argv[1])), Target(*sys.argv[2:]))
+follower.start()
+while follower.progress.added < 900 and follower.is_alive():
+    time.sleep(0.001)
+time.sleep(random.uniform(0, 0.03))
+os.killpg(0, 9)
+"""
+
+
 @pytest.mark.nightly
-def test_kills_of_the_command_at_any_time_leave_every_value_once(tracker: Tracker, tmp_path: Path) -> None:
-    values = (LoggedValue("ab"[i % 2], i // 9000, i // 2, "k", i, NOW + i / 1e4, "p") for i in range(40_000))
-    run = write_run(tmp_path / "job-01", *(scored(number, number) for number in range(5)), *values)
-    command = [sys.executable, "-m", "fedjob.cli.main", "track", str(run), *tracker.options]
-    kills, seconds = 0, 1.0
-    while True:
-        try:
-            subprocess.run(command, timeout=(seconds := seconds * random.uniform(1.05, 1.25)), check=True)
-            break
-        except subprocess.TimeoutExpired:
-            kills += 1
+def test_kills_in_the_middle_of_a_copy_leave_every_value_once(tracker: Tracker, tmp_path: Path) -> None:
+    values = (LoggedValue("ab"[i % 2], i // 2000, i // 2, "k", i, NOW + i / 1e4, "p") for i in range(8000))
+    run = write_run(tmp_path / "job-01", *(scored(number, number) for number in range(4)), *values)
+    for _ in range(2):
+        killed = subprocess.run([sys.executable, "-c", KILLED, run, *astuple(tracker.target)], process_group=0)
+        assert killed.returncode == -signal.SIGKILL
+    assert tracker.add(run).added
     [runs] = tracker.read()
-    assert kills
     assert_as_in_the_report(runs, run)
 
 
