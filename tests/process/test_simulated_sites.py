@@ -68,14 +68,16 @@ class Own:
 
 def work(site, number):
     if number == 0:
-        child = multiprocessing.get_context("spawn").Process(target=repr, args=(Own(),))
+        spawned = None
         if site == "site-003":
-            child.start(), child.join()
+            with multiprocessing.get_context("spawn").Pool(1) as pool:
+                spawned = type(pool.apply_async(Own).get(120)) is Own
         note(
             site=site, shared=library.IMPORTED_BY != os.getpid(), own=own.SITE, on_path=on_path.__file__,
-            file=__file__, argv=sys.argv, backend=[before, library.BACKEND], spawned=child.exitcode,
+            file=__file__, argv=sys.argv, backend=[before, library.BACKEND], spawned=spawned,
             seeded=library.seeded.random(),
-            draws=[random.random(), library.np.random.random(), library.unseeded.random(), library.of_python.random()],
+            draws=[random.random(), library.np.random.random(), library.unseeded.random(), library.of_python.random(),
+                   library.unseeded.spawn(1)[0].random()],
         )
 
 if __name__ == "__main__":
@@ -110,8 +112,8 @@ def test_forks_give_the_bytes_and_the_surroundings_of_separate_processes(new_job
         assert facts["seeded"] == np.random.default_rng(7).random()
         assert (job / f"{name}.txt").read_text() == "unclosed, thread, at exit"
         assert gzip.decompress((job / f"{name}.gz").read_bytes()) == b"packed"
-    assert len({draw for facts in seen.values() for draw in facts["draws"]}) == 16
-    assert seen["site-003"]["spawned"] == 0
+    assert len({draw for facts in seen.values() for draw in facts["draws"]}) == 20
+    assert seen["site-003"]["spawned"] is True
     assert "site-004 ended with exit code 1 after the job completed: gave up" in job.output
     assert len((forked.folder / "metrics.jsonl").read_text().splitlines()) == 4
     assert forked.model == job.run().model
@@ -197,6 +199,8 @@ UNSAFE = {
     "directory": ("CACHE = os.path.abspath('cache')", "library keeps the working directory"),
     "scratch": ("import tempfile; SCRATCH = tempfile.mkdtemp()", "or a temporary one"),
     "arguments": ("import argparse; VALUE = argparse.ArgumentParser().parse_known_args()[1][0]", "reads the arguments"),
+    "seeds-python": ("import random; random.seed(1)", "a library seeds random"),
+    "draws-seed": ("import numpy, secrets; own = numpy.random.default_rng(secrets.randbits(64))", "may be random"),
     "seeds": ("import numpy; numpy.random.seed(1)", "a library seeds numpy"),
 }
 
@@ -213,12 +217,19 @@ def test_a_library_that_is_unsafe_to_fork_gets_ordinary_processes(new_job, insta
     assert [facts["own"] and facts["value"] in (None, name) for name, facts in notes(job).items()] == [True] * 3
 
 
-def test_a_library_sees_the_variable_that_its_own_site_has_set(new_job, install):
+@pytest.mark.parametrize("setting", [["site-001", "site-003"], pytest.param(["site-002"], marks=pytest.mark.nightly)])
+def test_a_library_sees_the_variable_that_its_own_site_has_set(new_job, install, setting):
     install("library", LIBRARY)
-    work = f"os.environ['BACKEND'] = {SITE_OF}\nimport library\ndef work(site, _): note(site=site, value=library.BACKEND)\n"
+    work = f"""
+if {SITE_OF} in {setting}:
+    os.environ["BACKEND"] = {SITE_OF}
+import library
+def work(site, _): note(site=site, value=library.BACKEND)
+"""
     job = new_job(NOTE + work + LOOP, "a", workflow={"rounds": 1})
     job.run("--sites", "3")
-    assert {name: facts["value"] for name, facts in notes(job).items()} == {name: name for name in FEW[:3]}
+    seen = {name: facts["value"] for name, facts in notes(job).items()}
+    assert seen == {name: name if name in setting else None for name in FEW[:3]}
 
 
 @pytest.mark.nightly

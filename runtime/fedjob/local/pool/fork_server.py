@@ -9,6 +9,7 @@ Messages are lines of JSON on the socket. A request has the fields of `Request`.
 
 from __future__ import annotations
 
+import builtins
 import contextlib
 import ctypes
 import gc
@@ -20,13 +21,14 @@ import socket
 import sys
 import weakref
 from dataclasses import dataclass
+from itertools import accumulate
 from pathlib import Path
-from typing import NoReturn
+from types import ModuleType
+from typing import Any, NoReturn
 
 from .. import subreaper
 from . import import_log, script
 from .preload import Preload
-from .reseed import Generators
 
 _POLL_SECONDS = 0.02
 _PR_SET_NAME = 15
@@ -52,7 +54,6 @@ class ForkServer:
         self._lines = runner.makefile("rb")
         self._reader = import_log.Reader(imports)
         self._environment = dict(os.environ)
-        self._generators = Generators()
         self._preload: Preload | None = None
         self._is_warm = False
         self._sites: set[int] = set()
@@ -83,8 +84,10 @@ class ForkServer:
         if (pid := os.fork()) == 0:
             self._become(request, parent)
             if is_first:
+                self._preload.generators.collect()
                 import_log.record(self._imports)
             else:
+                self._preload.generators.reseed()
                 self._mind(self._preload.assumed, request)
             script.run(command)
         self._sites.add(pid)
@@ -93,7 +96,6 @@ class ForkServer:
     def _warm(self, preload: Preload) -> None:
         preload.follow(self._reader.new())
         preload.finish()
-        self._generators.collect()
         gc.collect()
         gc.freeze()  # a collection in a fork would write to every inherited object, and so copy it
         getattr(_libc, "malloc_trim", int)(0)
@@ -121,22 +123,22 @@ class ForkServer:
         sys.orig_argv = [sys.executable, *request.words]
         for finalizer in weakref.finalize._registry.values():  # type: ignore[attr-defined]
             finalizer.atexit = False  # what libraries have made on import is shared, so the fork server removes it
-        if not self._is_warm:
-            self._generators.collect()
-        self._generators.reseed()
 
-    def _mind(self, assumed: dict[str, str], request: Request) -> None:
-        """Start the script again in a new interpreter if it sets a variable to another value than the libraries saw."""
-        pid = os.getpid()
+    def _mind(self, assumed: dict[str, dict[str, str | None]], request: Request) -> None:
+        """Start the script again in a new interpreter if it imports a library that has read other variables."""
+        pid, before = os.getpid(), builtins.__import__
 
-        def check(name: str, value: str) -> None:
-            if assumed.pop(name, value) != value and os.getpid() == pid:
-                sys.stderr.write(f"fedjob: {name} differs between sites; starting again without shared libraries\n")
-                os.chdir(request.directory)
-                os.execve(sys.executable, sys.orig_argv, self._environment | request.variables)
+        def checked(name: str, *context: Any, **named: Any) -> ModuleType:
+            members = named.get("fromlist") or (context[2] if len(context) > 2 else None) or ()
+            for module in (*accumulate(name.split("."), "{}.{}".format), *(f"{name}.{each}" for each in members)):
+                for variable, value in assumed.pop(module, {}).items():
+                    if os.environ.get(variable) != value and os.getpid() == pid:
+                        sys.stderr.write(f"fedjob: {variable} differs between sites; starting again, not as a fork\n")
+                        os.chdir(request.directory)
+                        os.execve(sys.executable, sys.orig_argv, self._environment | request.variables)
+            return before(name, *context, **named)
 
-        if assumed:
-            import_log.on_setting(check)
+        builtins.__import__ = checked
 
     def _reap(self) -> None:
         ended = {}

@@ -11,7 +11,7 @@ import json
 import os
 import sys
 import sysconfig
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from importlib.machinery import PathFinder
 from pathlib import Path
 
@@ -22,19 +22,13 @@ def record(path: Path) -> None:
     """Write the imports and the changes of the environment of this process from now on."""
     recorder = _Recorder(path)
     sys.meta_path.insert(0, recorder)
-    on_setting(lambda name, value: recorder.write("set", name, value))
-
-
-def on_setting(seen: Callable[[str, str], None]) -> Callable[[], None]:
-    """Call `seen` before a variable is set in `os.environ`. Returns the function that ends this."""
     before = os.putenv
 
     def putenv(name: bytes, value: bytes) -> None:
-        seen(os.fsdecode(name), os.fsdecode(value))
+        recorder.write("set", os.fsdecode(name), os.fsdecode(value))
         before(name, value)
 
-    os.putenv = putenv  # type: ignore[assignment]
-    return lambda: setattr(os, "putenv", before)
+    os.putenv = putenv  # type: ignore[assignment]  # `os.environ` calls it
 
 
 class Reader:

@@ -12,7 +12,7 @@ from pathlib import Path, PurePath
 from types import ModuleType
 from typing import Any
 
-from . import reseed
+from .reseed import Generators
 
 _PREFIX = "FEDJOB_"  # of the variables that differ between sites
 # What a package imports only once a site trains, which the first site has not yet done when the others are forked.
@@ -38,14 +38,15 @@ class Preload:
     """The libraries of a fork server. folder: from which the script imports its own modules. argv: of the first site.
 
     unsafe: why a fork would differ from a new process; "" if it would not.
-    assumed: variables that libraries have read with the values that the first site's script had set.
+    assumed: by module, the variables that its import has read, with the values that they had.
     """
 
     def __init__(self, folder: Path, argv: Sequence[str]) -> None:
         sys.argv = self._argv = _Arguments(argv)
         self._first_argv = list(argv)
         self._made: list[str] = []  # temporary folders
-        self.assumed: dict[str, str] = {}
+        self.assumed: dict[str, dict[str, str | None]] = {}
+        self.generators = Generators()
         self._own = {path.stem for path in folder.glob("*.py")} | {p.parent.name for p in folder.glob("*/__init__.py")}
         self._set: dict[str, tuple[str | None, str]] = {}  # by the script: the value before, and its own
         self._files = _open_files()
@@ -71,7 +72,10 @@ class Preload:
         for name, (before, _) in self._set.items():
             os.environ.pop(name, None)
             os.environ.update({} if before is None else {name: before})
-        checks = (self._hidden_module, self._open_file, self._kept_folder, _thread, reseed.seeded)
+        for read in self.assumed.values():  # what no script has set, a fork inherits as the libraries have left it
+            read |= {name: os.environ.get(name) for name, value in read.items() if value is None}
+        self.generators.collect()
+        checks = (self._hidden_module, self._open_file, self._kept_folder, _thread, self.generators.objection)
         self.unsafe = self.unsafe or next(filter(None, (check() for check in checks)), "")
 
     def objection(self, argv: Sequence[str]) -> str:
@@ -100,8 +104,8 @@ class Preload:
         def get(environment: Any, name: Any) -> Any:
             if isinstance(name, str) and name.startswith(_PREFIX):
                 self.unsafe = self.unsafe or f"importing {module} reads {name}, which differs between sites"
-            elif name in self._set:
-                self.assumed[name] = self._set[name][1]
+            elif isinstance(name, str):
+                self.assumed.setdefault(module, {})[name] = self._set[name][1] if name in self._set else None
             return before(environment, name)
 
         kind.__getitem__, tempfile.mkdtemp = get, make  # type: ignore[method-assign]

@@ -55,6 +55,8 @@ def run(script: Script) -> NoReturn:
     inherited, main = set(sys.modules), ModuleType("__main__")
     vars(main)["__builtins__"] = builtins
     sys.modules["__main__"], sys.argv = main, script.argv
+    if "__mp_main__" in sys.modules:  # as multiprocessing does on import, for objects from spawned workers
+        sys.modules["__mp_main__"] = main
     sys.path.insert(0, str(script.folder(Path.cwd())))
     code = _exit_code(script, main)
     threading._shutdown()  # type: ignore[attr-defined]

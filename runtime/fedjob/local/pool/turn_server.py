@@ -58,6 +58,7 @@ class TurnServer:
         """Wait until a site that has been started waits for a task, sleeps or has ended; at most `seconds`."""
         with self._changed:
             self._changed.wait_for(lambda: site not in self._turns.holders, seconds)
+            self._turns.holders.discard(site)  # the next site starts in any case
 
     def admit_tasks(self) -> None:
         """Give turns to tasks from now on."""
