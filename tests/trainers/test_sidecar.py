@@ -109,5 +109,5 @@ def test_the_sidecar_outlasts_its_tracker_and_its_sender_and_tells_no_token(tmp_
         token("slow")
         until("the tracker to hang", Refusing.hanging.is_set)
         process.terminate()
-        assert process.wait(20) == 0, "the kubelet would kill it after 30 s, without its last words"
+        assert process.wait(20) == 0, "the kubelet would kill it after 30 s, without a termination message"
     assert tracker_condition.read(tmp_path / "termination").reason == "Incomplete"

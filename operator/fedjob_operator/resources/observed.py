@@ -54,7 +54,7 @@ _FORBIDDEN_POD = re.compile(r'^pods "[^"]*" is forbidden: ')  # the pod's name d
 class Sidecar:
     """The container that sends a server's metrics to trackers.
 
-    reason, message: its last words, once it has ended in order. failure: why it does not run, or how it last died.
+    reason, message: of its termination message. failure: why it does not run, or how it last crashed.
     blocks: the server has not started, and waits for it in vain.
     """
 
@@ -180,11 +180,13 @@ class BatchJob:
         if self.finished:
             cut_short = any(pod.exit_code == 0 and not pod.succeeded for pod in ended)
             return replace(self, finished="Complete" if complete else "Failed" if cut_short else self.finished)
-        held = [pod for pod in ended if pod.lingers and not pod.deleted]  # the Job controller reports the others
+        # The Job controller reports the others.
+        held = [pod for pod in ended if (pod.lingers or (pod.tracker and pod.tracker.running)) and not pod.deleted]
         if self.suspended or not held or not (complete or any(not pod.succeeded for pod in held)):
             return self
         at = max((pod.holding.until for pod in held if pod.holding.until), default=None)
-        return replace(self, finished="Complete" if complete else "Failed", finished_at=at, lingers=True)
+        lingers = any(pod.lingers for pod in held)  # the kubelet ends the tracker's sidecar, and so keeps the log
+        return replace(self, finished="Complete" if complete else "Failed", finished_at=at, lingers=lingers)
 
 
 @dataclass(frozen=True, slots=True)
@@ -508,11 +510,10 @@ def _phase(raw: Raw, inside: containers.Containers) -> tuple[str, bool]:
     """Return the phase that the pod would have without sidecars, and whether they keep it from ending."""
     phase, end = (raw.get("status") or {}).get("phase", "Pending"), containers.ended(inside.own)
     over = phase in ("Succeeded", "Failed")
+    lingers = bool(end) and not (over or _restarts_in_place(raw) or all(map(containers.ended, inside.sidecars)))
     # A result does not wait for the last values to reach a tracker. After a crash, the kubelet soon ends the pod.
     drains = "running" in (inside.tracker.get("state") or {}) and end.get("exitCode") in _WITH_RESULT
-    others = drains or not all(map(containers.ended, inside.sidecars))
-    lingers = bool(end) and others and not (over or _restarts_in_place(raw))
-    if end and (over or lingers):
+    if end and (over or lingers or drains):
         return "Failed" if end.get("exitCode") else "Succeeded", lingers
     return "Running" if not over and "running" in (inside.own.get("state") or {}) else phase, False
 

@@ -75,7 +75,7 @@ def condition(seen: Observed, job: FederatedJob, tracking: Tracking, run: int) -
 
 
 def at_the_end(seen: Observed, job: FederatedJob, tracking: Tracking, run: int) -> State:
-    """Return the condition of a job that has ended. The sidecar's last words are in its pod."""
+    """Return the condition of a job that has ended. The sidecar's termination message has it."""
     said, sidecar = present(seen.job, CONDITION), _sidecar(seen, run)
     if sidecar is None:
         if said.status == FALSE or said.reason == "Delivered":

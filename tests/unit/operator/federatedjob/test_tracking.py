@@ -159,7 +159,9 @@ def test_the_condition_follows_the_sidecar_and_the_result_does_not_wait_for_it(w
     ended = exits(0, DONE, finishedAt=stamp(world.now))
     kubelet(world, ended, RUNS)
     assert (world.status(key)["state"], said(world, key)[1]) == ("Complete", "Pending")
-    assert world.jobs(SERVER), "the sidecar has time for the last values"
+    world.now += timedelta(seconds=45)
+    world.settle()
+    assert world.jobs(SERVER), "a slow tracker does not cost the server's log"
     kubelet(world, ended, exits(0, json.dumps({"reason": "Delivered", "message": ""})), "Succeeded")
     world.edit(key, cleanPodPolicy="All")
     world.settle()
