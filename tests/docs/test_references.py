@@ -22,7 +22,7 @@ def test_the_page_is_current(name):
 @pytest.mark.integration
 def test_every_public_name_is_in_the_section_of_its_module():
     text = "".join((FOLDER / name).read_text("utf-8") for name in api.INTRODUCTIONS)
-    sections = dict(re.findall(r"^## `([\w.]+)`\n(.*?)(?=^## |\Z)", text, re.M | re.S))
+    sections = dict(re.findall(r"^## Module `([\w.]+)`\n(.*?)(?=^## |\Z)", text, re.M | re.S))
     missing = [
         f"{module}.{name}"
         for module in MODULES

@@ -102,7 +102,7 @@ def page(name: str) -> str:
     """Return a page: a section for each of its modules."""
     others = [each for each in MODULES if not any(each in order for order in _ORDER.values())]
     modules = _ORDER[name] | dict.fromkeys(others if name == PYTHON else (), "")
-    contents = " · ".join(f"[`{each}`](#{each.replace('.', '')})" for each in modules)
+    contents = " · ".join(f"[`{each}`](#module-{each.replace('.', '')})" for each in modules)
     sections = (block for each, first in modules.items() for block in _module(each, first.split()))
     return "\n\n".join(filter(None, [INTRODUCTIONS[name], f"Modules: {contents}", *sections])) + "\n"
 
@@ -110,19 +110,19 @@ def page(name: str) -> str:
 def _module(name: str, first: list[str]) -> Iterator[str]:
     module, client = importlib.import_module(name), importlib.import_module("fedjob.client")
     things = {each: getattr(module, each) for each in exported(module) if f"{name}.{each}" not in deprecated.NAMES}
-    yield f"## `{name}`"
+    yield f"## Module `{name}`"  # else the anchors of `fedjob.client` and `fedjob.Client` would be equal
     yield markdown(inspect.cleandoc(module.__doc__))
     if module is fedjob:
         things |= {each: getattr(importlib.import_module(home), each) for each, home in _RETURNED.items()}
         errors = sorted(each for each, thing in things.items() if getattr(thing, "__module__", "") == "fedjob.errors")
         things = {each: thing for each, thing in things.items() if each not in errors}
-        yield f"It also exports these [errors](#fedjoberrors): `{'`, `'.join(errors)}`."
+        yield f"It also exports these [errors](#module-fedjoberrors): `{'`, `'.join(errors)}`."
     elif shared := sorted(
         each for each, thing in things.items() if vars(client).get(each) is thing and each in client.__all__
     ):
         things = {each: thing for each, thing in things.items() if each not in shared}
         names = f": `{'`, `'.join(shared)}`" if module is client else ", like `fedjob.client`"
-        yield f"It has the client's functions and classes from [`fedjob`](#fedjob){names}."
+        yield f"It has the client's functions and classes from [`fedjob`](#module-fedjob){names}."
     low, rows = _LOW_LEVEL.get(name, "").split(), []
     for each in dict.fromkeys(each for each in (*first, *things) if each in things):
         thing = things[each]
