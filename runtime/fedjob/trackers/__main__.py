@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import NoReturn
 
 from ..api.limits import TRACKER_DRAIN_SECONDS
+from ..telemetry import logs
 from ..text.formatting import cause
 from .follower import Follower
 from .source import RunFolder
@@ -28,8 +29,8 @@ def main() -> NoReturn:
     parser.add_argument("run", type=Path)
     parser.add_argument("targets", type=json.loads, help='such as [["TensorBoard", "FOLDER", ""]]')
     arguments = parser.parse_args()
-    logging.basicConfig(format="%(asctime)s %(message)s")
-    results = os.fdopen(os.dup(1), "w")
+    logs.as_text(logging.WARNING, "%(asctime)s %(message)s")
+    results = os.fdopen(os.dup(1), "w", encoding="utf-8")
     os.dup2(2, 1)  # libraries print
     ended = threading.Event()
     folder = RunFolder(arguments.run, lambda: not ended.is_set())

@@ -77,7 +77,7 @@ class Follower(threading.Thread):
         self._failures, self._started_at = 0, 0.0
 
     def run(self) -> None:
-        """Copy until all is there. While the job runs, retry for ever; afterwards, a few times."""
+        """Copy until all is there. While the job runs, keep retrying; afterwards, a few times."""
         last_tries = 0
         while not self.progress.complete and last_tries < _LAST_TRIES:
             alive, before = self.folder.alive(), self.progress.values

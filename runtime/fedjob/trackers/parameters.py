@@ -53,7 +53,7 @@ def _leaves(path: str, value: Any) -> Iterator[tuple[str, Any]]:
     elif path in ("trainer.command", "args"):
         yield path, " ".join(_arguments(value))
     elif path == "trainer.files":
-        yield path, "sha256:" + hashlib.sha256(json.dumps(value, sort_keys=True).encode()).hexdigest()[:16]
+        yield path, "sha256:" + hashlib.sha256(json.dumps(value, sort_keys=True).encode()).hexdigest()
     elif isinstance(value, dict):
         for key, member in value.items():
             yield from _leaves(f"{path}.{key}", member)
