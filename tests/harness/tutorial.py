@@ -81,7 +81,7 @@ def _png(svg: str) -> str:
     size = ElementTree.fromstring(svg).attrib
     with tempfile.TemporaryDirectory() as folder:
         source, target = Path(folder, "picture.svg"), Path(folder, "picture.png")
-        source.write_text(svg, "utf-8")
+        source.write_text(svg, encoding="utf-8")
         command = ["chromium", *CHROMIUM.split(), *(["--no-sandbox"] if os.geteuid() == 0 else [])]
         command += [f"--user-data-dir={folder}/profile", f"--screenshot={target}", "--window-size=1000,1000"]
         subprocess.run([*command, source.as_uri()], check=True, capture_output=True, timeout=200)
