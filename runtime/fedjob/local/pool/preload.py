@@ -30,7 +30,8 @@ _LATER = {
     "fedjob.client.outbound.noised_updates": ("fedjob.client.outbound.noised_results",),
 }
 _FORK_SAFE_THREADS = ("jemalloc_bg_thd",)  # of pyarrow's allocator, which handles forks
-_HARMLESS_FOLDERS = {*sys.stdlib_module_names, "multiprocess", "torch"}  # packages that keep no data of a site there
+# Packages that remember a folder on import, but keep no data of a site there.
+_HARMLESS_FOLDERS = {*sys.stdlib_module_names, "multiprocess", "rich", "torch", "transformers"}
 _STATELESS_FILES = ("/dev/null", "/dev/random", "/dev/urandom")
 
 
