@@ -21,6 +21,7 @@ def run(template: str, folder: Path, *options: str) -> Path:
     done = subprocess.run(command, cwd=project, env=variables, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
     assert "warning" not in (done.stdout + done.stderr).lower()
+    assert "cannot share their libraries" not in done.stderr
     return max((project / "runs").glob("mine-*"))
 
 

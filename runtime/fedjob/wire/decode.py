@@ -42,7 +42,7 @@ def harmless(message: M) -> M:
 
 def _each(value: Any) -> Iterable[Any]:
     # Protobuf 5 lacks a field's `is_repeated`, and protobuf 7 its `label`.
-    return (value,) if isinstance(value, str | Message) else value  # type: ignore[no-any-return]
+    return (value,) if isinstance(value, str | Message) else value
 
 
 @cache
