@@ -22,6 +22,7 @@ def run(template: str, folder: Path, *options: str) -> Path:
     assert done.returncode == 0, done.stdout + done.stderr
     assert "warning" not in (done.stdout + done.stderr).lower()
     assert "cannot share their libraries" not in done.stderr
+    assert not any("not as a fork" in log.read_text() for log in project.glob("runs/*/logs/*"))
     return max((project / "runs").glob("mine-*"))
 
 

@@ -275,6 +275,7 @@ draws = [torch.rand(()).item(), torch.nn.Linear(1, 1).weight.item()]
 random.seed(0), np.random.seed(0), torch.manual_seed(0)
 fedjob.init()
 while fedjob.is_running():
+    torch.optim.SGD([torch.zeros(1)])  # imports more
     fedjob.send(fedjob.FLModel(params=fedjob.receive().params))
     note(site=fedjob.get_site_name(), draws=draws, name=open("/proc/self/comm").read().strip())
 """

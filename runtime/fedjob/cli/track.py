@@ -68,6 +68,8 @@ def track(
         raise typer.Exit(_on_this_machine(Path(run), targets))
     if here and is_run(Path("runs", run)):
         refuse(f"{run}: not a run folder; did you mean {shlex.quote(f'runs/{run}')}?")
+    if here and "/" in run and not Path(run).exists():
+        refuse(f"{run}: no such run folder in {Path.cwd()}")
     if not can_be_job(run) or (here and Path(run).exists()):
         refuse(f"{run}: expected {'a run folder such as runs/mnist-01, or ' if here else ''}the name of a job")
     if not targets:

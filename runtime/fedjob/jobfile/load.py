@@ -86,7 +86,9 @@ def _read(source: str) -> bytes:
     try:
         status = Path(source).stat()
         if not stat.S_ISREG(status.st_mode):  # opening a pipe or device could block forever
-            raise JobFileError(source, [Problem("not a regular file")])
+            inside = Path(source, "job.yaml")
+            meant = f"; did you mean {inside}?" if inside.is_file() else ""
+            raise JobFileError(source, [Problem(f"not a regular file{meant}")])
         with Path(source).open("rb") as file:
             data = file.read(MAX_FILE_BYTES + 1)
     except OSError as error:

@@ -118,6 +118,8 @@ def _step(run: Run, exits: Exits, until: float) -> int | None:
         process, code = exits.get(timeout=min(max(min(due, until) - time.monotonic(), 0.0), _ROOM_SECONDS))
     except queue.Empty:
         _tell_room(run)
+        if run.pool is not None:
+            run.pool.check_memory()
         if time.monotonic() >= until:
             why = "the server did not end the job at its deadline; see logs/server.log"
             _end(run, run.result() or JobResult("Failed", "DeadlineExceeded", why))

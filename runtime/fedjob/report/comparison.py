@@ -116,7 +116,7 @@ class Comparison:
             points = [run.logged[key][-1] if key in run.logged else None for run in self.runs]
             alike = len({(point.rounds, point.final) for point in points if point}) == 1
             cells = ((metric_text(p.value), "" if alike else logged_in(p)) if p else ("", "") for p in points)
-            columns.append(Column(f"{key} (logged)", tuple(cells)))
+            columns.append(Column(f"{key} (logged, mean)", tuple(cells)))
         return columns
 
     def privacy_columns(self) -> list[Column]:

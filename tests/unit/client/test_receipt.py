@@ -47,7 +47,7 @@ def test_what_is_logged_after_an_answer_is_of_the_round_answered_last(monkeypatc
         counters=ClientCounters(), tell=said.append, next_task=lambda _: tasks.pop(0), done=lambda _: None
     )
     joined = at_work(connection)
-    joined._holder, joined._kinds = None, FOR_SCRIPTS
+    joined._holder, joined._turn, joined._kinds = None, None, FOR_SCRIPTS
     joined._warnings = SimpleNamespace(collect=lambda: None)
     monkeypatch.setattr(client, "_client", joined)
     assert client.is_running()

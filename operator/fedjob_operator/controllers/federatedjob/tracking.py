@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Sequence
-from typing import Final
+from typing import Final, Literal
 
 from fedjob.api import FederatedJob
 from fedjob.api.quantity import number
@@ -20,7 +20,7 @@ from .manifests.tracker import candidates, chosen
 CONDITION: Final = "Tracking"
 _REFUSED: Final = "SidecarRefused"
 _PENDING: Final = State(UNKNOWN, "Pending")
-_REPORTED: Final = {
+_REPORTED: Final[dict[str, Literal["True", "False", "Unknown"]]] = {
     "Pending": UNKNOWN, "Sending": TRUE, "Delivered": TRUE, "ConfigMissing": FALSE, "TrackerFailed": FALSE,
     "SidecarFailed": FALSE, "Incomplete": FALSE,
 }  # fmt: skip

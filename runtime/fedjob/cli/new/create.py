@@ -60,7 +60,8 @@ def _check_target(name: str, target: Path) -> None:
     if target.exists() and not target.is_dir():
         raise ConfigError(f"{name}: a file of this name exists; choose another name")
     if target.exists() and not target.samefile(".") and any(not each.name.startswith(".") for each in target.iterdir()):
-        raise ConfigError(f"{name}: this folder is not empty; choose another name, or run `fedjob new .` in it")
+        here = "" if (target / "job.yaml").exists() else ", or run `fedjob new .` in it"
+        raise ConfigError(f"{name}: this folder is not empty; choose another name{here}")
 
 
 def _folders(template: str) -> list[Path]:

@@ -1,7 +1,7 @@
 """The libraries that the first site imports, in a file from which the fork server imports them too.
 
 A line is a JSON list: ["library", MODULE], ["own", MODULE] for the user's code, or ["set", VARIABLE, VALUE], as a library
-may read at import what the script has set before.
+may read at import what the script has set before. Without a value, the variable is unset.
 """
 
 from __future__ import annotations
@@ -14,6 +14,8 @@ import sysconfig
 from collections.abc import Iterator, Sequence
 from importlib.machinery import PathFinder
 from pathlib import Path
+from traceback import walk_stack
+from types import FrameType
 
 _INSTALLED = ("site-packages", "dist-packages")
 
@@ -22,13 +24,17 @@ def record(path: Path) -> None:
     """Write the imports and the changes of the environment of this process from now on."""
     recorder = _Recorder(path)
     sys.meta_path.insert(0, recorder)
-    before = os.putenv
+    put, unset = os.putenv, os.unsetenv
 
     def putenv(name: bytes, value: bytes) -> None:
-        recorder.write("set", os.fsdecode(name), os.fsdecode(value))
-        before(name, value)
+        recorder.note_variable(os.fsdecode(name), os.fsdecode(value))
+        put(name, value)
 
-    os.putenv = putenv  # type: ignore[assignment]  # `os.environ` calls it
+    def unsetenv(name: bytes) -> None:
+        recorder.note_variable(os.fsdecode(name))
+        unset(name)
+
+    os.putenv, os.unsetenv = putenv, unsetenv  # type: ignore[assignment]  # `os.environ` calls them
 
 
 class Reader:
@@ -72,9 +78,23 @@ class _Recorder:
         places = spec.submodule_search_locations or [spec.origin or ""]
         return "library" if all(place.startswith(self._libraries) for place in places) else "own"
 
+    def note_variable(self, name: str, *value: str) -> None:
+        """Note a change, unless a library makes it on import: it does so in the fork server too."""
+        files = [frame.f_code.co_filename for frame, _ in walk_stack(None) if _is_import(frame)]
+        if not (files and files[0].startswith(self._libraries)):
+            self.write("set", name, *value)
+
     def write(self, *line: str) -> None:
-        """Add a line, once for each module and each variable."""
-        if line[:2] not in self._written and os.getpid() == self._pid:
-            self._written.add(line[:2])
+        """Add a line, once."""
+        if line not in self._written and os.getpid() == self._pid:
+            self._written.add(line)
             with contextlib.suppress(OSError), self._path.open("ab") as file:  # the others then share less
                 file.write(json.dumps(line).encode() + b"\n")
+
+
+def _is_import(frame: FrameType) -> bool:
+    return (
+        frame.f_code.co_name == "<module>"
+        and "__file__" in frame.f_globals
+        and frame.f_globals.get("__name__") != "__main__"
+    )

@@ -49,7 +49,8 @@ class Preload:
         self.assumed: dict[str, dict[str, str | None]] = {}
         self.generators = Generators()
         self._own = {path.stem for path in folder.glob("*.py")} | {p.parent.name for p in folder.glob("*/__init__.py")}
-        self._set: dict[str, tuple[str | None, str]] = {}  # by the script: the value before, and its own
+        self._before: dict[str, str | None] = {}  # the variables that the script has changed
+        self._inherited: list[tuple[str, str]] = []  # module and variable, where the script had not
         self._files = _open_files()
         self.unsafe = self._hidden_module()
 
@@ -60,9 +61,9 @@ class Preload:
                 self._own.add(name.partition(".")[0])
             elif kind == "library":
                 self._import(name)
-            elif not name.startswith(_PREFIX) and os.environ.get(name) != value[0]:
-                self._set[name] = os.environ.get(name), value[0]
-                os.environ[name] = value[0]
+            elif not name.startswith(_PREFIX):
+                self._before.setdefault(name, os.environ.get(name))
+                _assign(name, next(iter(value), None))
 
     def finish(self) -> None:
         """Import what sites need later, undo the script's variables, and decide whether to fork."""
@@ -70,11 +71,10 @@ class Preload:
             self._import(name)
         if "fedjob.config" in sys.modules:
             sys.modules["fedjob.config"].SiteConfig.model_rebuild()  # else each site builds its validator
-        for name, (before, _) in self._set.items():
-            os.environ.pop(name, None)
-            os.environ.update({} if before is None else {name: before})
-        for read in self.assumed.values():  # what no script has set, a fork inherits as the libraries have left it
-            read |= {name: os.environ.get(name) for name, value in read.items() if value is None}
+        for name, before in self._before.items():
+            _assign(name, before)
+        for module, name in self._inherited:  # a fork has them as the libraries have left them
+            self.assumed.setdefault(module, {}).setdefault(name, os.environ.get(name))
         self.generators.collect()
         checks = (self._hidden_module, self._open_file, self._kept_folder, _thread, self.generators.objection)
         self.unsafe = self.unsafe or next(filter(None, (check() for check in checks)), "")
@@ -95,7 +95,7 @@ class Preload:
 
         `getenv`, `get` and `in` all end in `__getitem__`.
         """
-        kind = type(os.environ)
+        kind, started = type(os.environ), {name: os.environ.get(name) for name in self._before}
         before, mkdtemp = kind.__getitem__, tempfile.mkdtemp
 
         def make(*arguments: Any, **options: Any) -> Any:
@@ -105,8 +105,10 @@ class Preload:
         def get(environment: Any, name: Any) -> Any:
             if isinstance(name, str) and name.startswith(_PREFIX):
                 self.unsafe = self.unsafe or f"importing {module} reads {name}, which differs between sites"
+            elif name in self._before:
+                self.assumed.setdefault(module, {}).setdefault(name, started.get(name))
             elif isinstance(name, str):
-                self.assumed.setdefault(module, {})[name] = self._set[name][1] if name in self._set else None
+                self._inherited.append((module, name))
             return before(environment, name)
 
         kind.__getitem__, tempfile.mkdtemp = get, make  # type: ignore[method-assign]
@@ -143,6 +145,13 @@ class _Arguments(list[str]):
     def __getitem__(self, index: Any) -> Any:
         self.was_read |= index != 0
         return super().__getitem__(index)
+
+
+def _assign(name: str, value: str | None) -> None:
+    if value is None:
+        os.environ.pop(name, None)
+    else:
+        os.environ[name] = value
 
 
 def _open_files() -> set[str]:

@@ -9,6 +9,8 @@ from collections.abc import Callable
 from pathlib import Path
 
 from ... import config
+from ...errors import ConfigError
+from ...text.formatting import bytes_text
 from ...text.last_error import TERMINATION_VARIABLE
 from .. import subreaper
 from ..processes import TURNS, Process, Run
@@ -23,6 +25,7 @@ log = logging.getLogger("fedjob.local")
 _PYTHON = [*subreaper.COMMAND, sys.executable]
 # A site returns its free memory after each turn. With huge pages, taking it again costs a fifth of the time.
 _HUGE_PAGES = {"GLIBC_TUNABLES": "glibc.malloc.hugetlb=1"}
+_RESERVE_BYTES = 512 << 20
 _LEAST_FORKED = 3  # the first site and the fork server each hold the libraries
 _MOST_MEASURED = 4  # sites, if the first ones suggest that the run does not fit
 
@@ -38,6 +41,7 @@ class SitePool:
         self._turn_to_start: Callable[[Process], None] = turn_to_start
         self._is_measuring, self._told = True, False
         self.turns = TurnServer(run.keys / TURNS, [site.name for site in self._sites], run.at_once, self._granted)
+        self._reserve_bytes = min(machine.available_bytes() // 20, _RESERVE_BYTES)
         self._repeats = Repeats()
         log.addFilter(self._repeats)
 
@@ -84,6 +88,12 @@ class SitePool:
         model = max(self.turns.model_bytes.copy().values(), default=0)
         count = len(self._sites)
         return MemoryNeed(count, count - left, int(statistics.mean(sizes)), model, machine.available_bytes())
+
+    def check_memory(self) -> None:
+        """Raise ConfigError if the sites have grown until the machine is about to run out of memory."""
+        if len(self._sites) >= _LEAST_FORKED and (left := machine.available_bytes()) < self._reserve_bytes:
+            why = f"stopped, as only {bytes_text(left)} of memory is left"
+            raise ConfigError(f"--sites {len(self._sites)}: {why}; use fewer sites, or free memory and add --resume")
 
     def fork(self, site: Process, output: Path) -> Fork | None:
         """Start a site as a fork; None if it needs an ordinary process."""

@@ -71,7 +71,7 @@ def added_to(pod: Mapping[str, Any], job: FederatedJob, settings: Settings) -> d
     }
     command = ["python", "-c", _MAIN, literal(json.dumps(_config(job, places)))]
     sidecar = {
-        **container(names.TRACKER, server["image"], command, settings.tracking.resources),
+        **container(names.TRACKER, server["image"], command, dict(settings.tracking.resources.items())),
         "restartPolicy": "Always",
         "env": environment({**base_variables({}), "PYTHONUNBUFFERED": "1", "OPENBLAS_NUM_THREADS": "1"}),
         "volumeMounts": [
