@@ -258,6 +258,30 @@ def test_a_run_that_cannot_fit_in_memory_is_refused_before_its_first_round(new_j
     assert not list((job / "runs").iterdir())
 
 
+# Filling the machine's memory would endanger other tests, so the runner is told that it is full.
+FILLED = """
+import os, sys
+from fedjob.cli.main import main
+from fedjob.local.pool import machine
+real = machine.available_bytes
+machine.available_bytes = lambda: 1 << 20 if os.path.exists("full") else real()
+sys.argv = ["fedjob", "run", "job.yaml", "--sites", "3"]
+main()
+"""
+
+
+@pytest.mark.nightly
+def test_a_run_that_outgrows_the_memory_is_stopped_and_can_be_resumed(new_job):
+    work = (
+        "import time\ndef work(*_):\n    if not os.path.exists('freed'):\n        open('full', 'w'), time.sleep(600)\n"
+    )
+    job = new_job(work + LOOP, "a", workflow={"rounds": 1})
+    assert job.python("-c", FILLED).wait(120) == 2
+    assert "--sites 3: stopped, as only 1.00 MiB of memory is left" in job.output
+    (job / "freed").touch()
+    assert job.run("--sites", "3", "--resume").missing(0) == {}
+
+
 def test_a_script_that_cannot_start_fails_at_two_sites_not_at_all(new_job):
     job = new_job(NOTE + "note(site=os.getpid())\nimport no_such_package", "a", workflow={"rounds": 1})
     job.run("--sites", "50", code=1)

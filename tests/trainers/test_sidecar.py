@@ -44,8 +44,8 @@ class Refusing(BaseHTTPRequestHandler):
             self.hanging.set()
             self.over.wait()
             return
-        body = json.dumps({"error_code": "UNAUTHENTICATED", "message": f"{self.headers['Host']} refuses {token}."})
-        self.send_response(401)
+        body = json.dumps({"error_code": "BAD_REQUEST", "message": f"{self.headers['Host']} refuses {token}."})
+        self.send_response(400)
         self.end_headers()
         self.wfile.write(body.encode())
 

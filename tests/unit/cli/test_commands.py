@@ -323,7 +323,7 @@ main()
 HELD = """
 import sys, time
 from fedjob.cli import commands, main
-def load(path, overrides):
+def load(*_):
     print("loading", flush=True)
     time.sleep(60)
 commands.load = load
