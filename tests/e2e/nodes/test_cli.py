@@ -98,7 +98,8 @@ def test_a_job_is_sent_followed_and_brought_home(command: Command, cluster: Clus
     assert {(name, "ends") for name in HOSPITALS} <= lines
     assert any(source == "server" and "complete" in text for source, text in lines)
     job.wait("to give up its tracker", lambda: job.condition("Tracking")[1] == "Incomplete")
-    assert len(command.run("logs", "by-hand", "--server", "--tail", "3").splitlines()) == 3
+    sources = [line.split()[0] for line in command.run("logs", "by-hand", "--server", "--tail", "3").splitlines()]
+    assert sorted(sources) == ["server"] * 3 + ["server/tracker"] * 3
 
     assert command.run("download", "by-hand", "-o", "model.safetensors") == "model.safetensors\n"
     assert load_file(tmp_path / "model.safetensors")["w"].tolist() == [float(ROUNDS)] * 300_000

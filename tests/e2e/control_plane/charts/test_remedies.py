@@ -78,6 +78,7 @@ class Installation:
             r"\{_place\(cluster\)\}": "",
             r"\{key(s\[0\])?\}|\bKEY\b": KEY,
             r"\bNODE\b": NODE,
+            r"\bDIR\b": "events",
             r"\bPOD\b": pods[0] if pods else "",
             r"fj-digits-0a1b2c3d": names.base("digits", (self.job.raw or {"metadata": {"uid": ""}})["metadata"]["uid"]),
         }
@@ -291,6 +292,12 @@ def _end_the_job(there: Installation, model: Path) -> None:
             assert list(read_values(there.folder / run().strip())["w"]) == [1, 1, 1]
         for run in there.each(r"fedjob download"):
             assert file_digest(there.folder / run().strip()) == file_digest(model)
+        for run in there.each(r"fedjob track .*--tensorboard"):
+            run()
+            assert list((there.folder / "events").rglob("*tfevents*"))
+        for run in there.each(r"fedjob track"):
+            run(" --tensorboard more")
+            assert list((there.folder / "more").rglob("*tfevents*"))
 
 
 def _lose_the_node(there: Installation) -> None:
