@@ -181,7 +181,8 @@ class BatchJob:
             cut_short = any(pod.exit_code == 0 and not pod.succeeded for pod in ended)
             return replace(self, finished="Complete" if complete else "Failed" if cut_short else self.finished)
         # The Job controller reports the others.
-        held = [pod for pod in ended if (pod.lingers or (pod.tracker and pod.tracker.running)) and not pod.deleted]
+        tracked = [pod for pod in ended if pod.tracker and (pod.tracker.running or pod.exit_code in _WITH_RESULT)]
+        held = [pod for pod in ended if (pod.lingers or pod in tracked) and not pod.deleted]
         if self.suspended or not held or not (complete or any(not pod.succeeded for pod in held)):
             return self
         at = max((pod.holding.until for pod in held if pod.holding.until), default=None)
@@ -512,7 +513,7 @@ def _phase(raw: Raw, inside: containers.Containers) -> tuple[str, bool]:
     over = phase in ("Succeeded", "Failed")
     lingers = bool(end) and not (over or _restarts_in_place(raw) or all(map(containers.ended, inside.sidecars)))
     # A result does not wait for the last values to reach a tracker. After a crash, the kubelet soon ends the pod.
-    drains = "running" in (inside.tracker.get("state") or {}) and end.get("exitCode") in _WITH_RESULT
+    drains = bool(inside.tracker.get("state")) and end.get("exitCode") in _WITH_RESULT
     if end and (over or lingers or drains):
         return "Failed" if end.get("exitCode") else "Succeeded", lingers
     return "Running" if not over and "running" in (inside.own.get("state") or {}) else phase, False
