@@ -162,7 +162,9 @@ def test_the_condition_follows_the_sidecar_and_the_result_does_not_wait_for_it(w
     world.now += timedelta(seconds=45)
     world.settle()
     assert world.jobs(SERVER), "a slow tracker does not cost the server's log"
-    kubelet(world, ended, exits(0, json.dumps({"reason": "Delivered", "message": ""})), "Succeeded")
+    for phase in ("Running", "Succeeded"):  # the pod's phase follows its containers, and the Job's follows the pod's
+        kubelet(world, ended, exits(0, json.dumps({"reason": "Delivered", "message": ""})), phase)
+        assert world.jobs(SERVER), phase
     world.edit(key, cleanPodPolicy="All")
     world.settle()
     world.orphans_die()
