@@ -2268,6 +2268,13 @@ spec:
                       maxLength: 35
                       pattern: ^[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9]{2}:[0-9]{2}:[0-9]{2}(\.[0-9]{1,9})?(Z|[+-][0-9]{2}:[0-9]{2})$
                       format: date-time
+                    scriptLog:
+                      description: 'Sent: the server has a log of the site''s script. Stopped: it has one, but the site sends no more. Unset:
+                        it has none. Allowed: letters and digits, starting with a letter.'
+                      type: string
+                      minLength: 1
+                      maxLength: 64
+                      pattern: ^[A-Za-z][A-Za-z0-9]*$
                     bytesSent:
                       description: Bytes sent by the site to the server.
                       type: integer

@@ -152,6 +152,14 @@ spec:
                         - Full
                         - ExitCode
                         default: Full
+                      scriptLog:
+                        description: 'Whether the output of scripts goes to the job''s server, where `fedjob logs` reads it. It can contain anything,
+                          so it stays despite Send with lastWords: ExitCode, metrics: Withhold, differential privacy or secure aggregation. Default:
+                          Withhold.'
+                        type: string
+                        enum:
+                        - Send
+                        - Withhold
                       minSites:
                         description: Fewest sites whose updates must be combined before another site receives the result. Jobs with a lower quorum,
                           and workflows that can hand on one site's model, are refused.
@@ -292,6 +300,14 @@ spec:
                         - Full
                         - ExitCode
                         default: Full
+                      scriptLog:
+                        description: 'Whether the output of scripts goes to the job''s server, where `fedjob logs` reads it. It can contain anything,
+                          so it stays despite Send with lastWords: ExitCode, metrics: Withhold, differential privacy or secure aggregation. Default:
+                          Withhold.'
+                        type: string
+                        enum:
+                        - Send
+                        - Withhold
                       minSites:
                         description: Fewest sites whose updates must be combined before another site receives the result. Jobs with a lower quorum,
                           and workflows that can hand on one site's model, are refused.

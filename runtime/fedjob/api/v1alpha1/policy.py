@@ -93,6 +93,13 @@ class ExchangeLimits(Part):
         "characters. With ExitCode, the client also keeps the texts of exceptions, warnings and declined tasks at the "
         "site, and images of fedjob 0.2.0 and earlier do not run.",
     )
+    # No default in the definition: the API server would store it, and an earlier operator would reject the policy.
+    script_log: Literal["Withhold", "Send"] | None = Field(
+        default=None,
+        description="Whether the output of scripts goes to the job's server, where `fedjob logs` reads it. It can "
+        "contain anything, so it stays despite Send with lastWords: ExitCode, metrics: Withhold, differential privacy "
+        "or secure aggregation. Default: Withhold.",
+    )
     min_sites: int = Field(
         default=1,
         ge=1,

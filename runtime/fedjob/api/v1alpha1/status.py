@@ -161,6 +161,11 @@ class SiteState(Part):
         default=None,
         description="Time at which the job began to run rounds without the site. Unset while the site takes part.",
     )
+    script_log: Word | None = Field(
+        default=None,
+        description="Sent: the server has a log of the site's script. Stopped: it has one, but the site sends no more. "
+        "Unset: it has none.",
+    )
     bytes_sent: Count | None = Field(default=None, description="Bytes sent by the site to the server.")
     bytes_direct: Count | None = Field(default=None, description="Bytes sent by the site directly to other sites.")
     bytes_relayed: Count | None = Field(
