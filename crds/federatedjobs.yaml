@@ -1366,8 +1366,16 @@ spec:
                   and false resumes it.
                 type: boolean
                 default: false
+              resumeAfterAttempt:
+                description: 'Continues the job from its last completed round if this attempt (status.attempt) has failed. Written by `fedjob
+                  resume`. A later failure needs its own number. Default: a failed job stays failed.'
+                type: integer
+                format: int64
+                minimum: 1
+                maximum: 2147483647
               ttlSecondsAfterFinished:
-                description: 'Seconds after which a finished job is deleted, with its server''s volume and the model on it. Default: never.'
+                description: 'Seconds after which a complete or failed job is deleted, with its server''s volume. That deletes the model, or the
+                  checkpoint from which a failed job could continue, even if it is the only copy. Default: never.'
                 type: integer
                 format: int64
                 minimum: 0
@@ -1782,7 +1790,7 @@ spec:
                 pattern: ^[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9]{2}:[0-9]{2}:[0-9]{2}(\.[0-9]{1,9})?(Z|[+-][0-9]{2}:[0-9]{2})$
                 format: date-time
               suspendedSeconds:
-                description: Total seconds that the job was paused, without the current pause. They do not count towards deadlines.
+                description: Total seconds that the job was paused or failed, without the current pause. They do not count towards deadlines.
                 type: integer
                 format: int64
                 minimum: 0
@@ -2121,6 +2129,11 @@ spec:
                     type: integer
                     format: int64
                     minimum: 0
+                  continuedAfter:
+                    description: Last attempt that failed and was continued, or after which the sites were changed.
+                    type: integer
+                    format: int64
+                    minimum: 0
                   job:
                     description: Name of the Kubernetes Job of the current run.
                     type: string
@@ -2130,7 +2143,8 @@ spec:
                     type: string
                     maxLength: 512
                   image:
-                    description: 'Container image of the server: the hub''s server image when the job started.'
+                    description: 'Container image of the server: the hub''s server image when the job started, or when it was continued after
+                      a failure or with other sites.'
                     type: string
                     maxLength: 512
                   externalEndpoint:

@@ -21,7 +21,8 @@ spec:
   # What any editor may change: when the job runs, and the hub's resources for it.
   - name: operational
     expression: >-
-      ["suspend", "server", "startDeadlineSeconds", "activeDeadlineSeconds", "ttlSecondsAfterFinished", "cleanPodPolicy"]
+      ["suspend", "resumeAfterAttempt", "server", "startDeadlineSeconds", "activeDeadlineSeconds",
+      "ttlSecondsAfterFinished", "cleanPodPolicy"]
   validations:
   - expression: >-
       !variables.named || variables.own

@@ -25,6 +25,7 @@ CLUSTER_ONLY: Mapping[str, str] = MappingProxyType(
         "spec.failurePolicy.rules[].onReasons": "a local run has no evictions or memory limits, so the rule "
         "never matches",
         "spec.suspend": "stop a local run with Ctrl-C and continue it with --resume",
+        "spec.resumeAfterAttempt": "continue a failed local run with --resume",
         "spec.ttlSecondsAfterFinished": "run folders are kept until you delete them",
         "spec.cleanPodPolicy": "a local run has no pods",
         "spec.scheduling": "a local run has no queues or taints",

@@ -210,8 +210,8 @@ def test_a_job_that_carries_train_py_needs_no_command() -> None:
         pytest.param(
             change("spec/quota", {}),
             "spec.quota: unknown field, expected one of workflow, trainer, sites, model, server, failurePolicy, "
-            "startDeadlineSeconds, activeDeadlineSeconds, suspend, ttlSecondsAfterFinished, cleanPodPolicy, scheduling, "
-            "privacy, tracking, submitter",
+            "startDeadlineSeconds, activeDeadlineSeconds, suspend, resumeAfterAttempt, ttlSecondsAfterFinished, "
+            "cleanPodPolicy, scheduling, privacy, tracking, submitter",
             id="an unknown field is rejected",
         ),
     ],
@@ -243,6 +243,7 @@ def test_fields_without_effect_in_a_local_run_are_listed() -> None:
         "spec.trainer.sharedMemory",
         "spec.failurePolicy.rules[1].onReasons",
         "spec.suspend",
+        "spec.resumeAfterAttempt",
         "spec.ttlSecondsAfterFinished",
         "spec.cleanPodPolicy",
         "spec.scheduling",

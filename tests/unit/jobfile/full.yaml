@@ -78,6 +78,7 @@ spec:
   startDeadlineSeconds: 40
   activeDeadlineSeconds: 50
   suspend: true
+  resumeAfterAttempt: 3
   ttlSecondsAfterFinished: 60
   cleanPodPolicy: All
   scheduling:

@@ -636,11 +636,19 @@ class JobSpec(Part):
         description="Whether the job is paused. The open round is completed first, then the pods are removed. "
         "The job keeps its state, and false resumes it.",
     )
+    resume_after_attempt: int | None = Field(
+        default=None,
+        ge=1,
+        le=2**31 - 1,
+        description="Continues the job from its last completed round if this attempt (status.attempt) has failed. "
+        "Written by `fedjob resume`. A later failure needs its own number. Default: a failed job stays failed.",
+    )
     ttl_seconds_after_finished: int | None = Field(
         default=None,
         ge=0,
         le=MAX_SECONDS,
-        description="Seconds after which a finished job is deleted, with its server's volume and the model on it. "
+        description="Seconds after which a complete or failed job is deleted, with its server's volume. That deletes "
+        "the model, or the checkpoint from which a failed job could continue, even if it is the only copy. "
         "Default: never.",
     )
     clean_pod_policy: Literal["Running", "All", "None"] = Field(
@@ -748,8 +756,12 @@ class FederatedJob(Part):
         return self.model_copy(update={"spec": self.spec.model_copy(update={"workflow": workflow})})
 
     def untracked(self) -> "FederatedJob":
-        """Return the same job without trackers, for its server: they change no result, and earlier ones reject them."""
-        return self.model_copy(update={"spec": self.spec.model_copy(update={"tracking": None})})
+        """Return the same job without trackers and resumeAfterAttempt, for its server.
+
+        They change no result, and earlier servers reject them.
+        """
+        spec = self.spec.model_copy(update={"tracking": None, "resume_after_attempt": None})
+        return self.model_copy(update={"spec": spec})
 
     def anonymous(self) -> "FederatedJob":
         """Return the same job without submitter and tokens, which are for the sites' policies alone."""

@@ -226,6 +226,9 @@ class ServerState(Part):
     completed_rounds: Count | None = Field(
         default=None, description="Number of rounds that were complete when the current run started."
     )
+    continued_after: Count | None = Field(
+        default=None, description="Last attempt that failed and was continued, or after which the sites were changed."
+    )
     job: str | None = Field(
         default=None, max_length=63, title="text", description="Name of the Kubernetes Job of the current run."
     )
@@ -236,7 +239,8 @@ class ServerState(Part):
         default=None,
         max_length=512,
         title="text",
-        description="Container image of the server: the hub's server image when the job started.",
+        description="Container image of the server: the hub's server image when the job started, or when it was "
+        "continued after a failure or with other sites.",
     )
     external_endpoint: str | None = Field(
         default=None,
@@ -306,7 +310,7 @@ class JobStatus(Status):
     )
     suspended_seconds: Count | None = Field(
         default=None,
-        description="Total seconds that the job was paused, without the current pause. They do not count "
+        description="Total seconds that the job was paused or failed, without the current pause. They do not count "
         "towards deadlines.",
     )
     waiting_time: Timestamp | None = Field(
