@@ -917,12 +917,26 @@ spec:
                     properties:
                       path:
                         description: 'Path of a safetensors file, or of a folder in which PEFT has saved an adapter. A relative path starts at
-                          the folder of the job file. Allowed: the path of a .safetensors file, or of an adapter''s folder (ending in ''/'' if
-                          its name has a dot).'
+                          the folder of the job file. `fedjob submit` uploads the file to the server''s volume. Allowed: the path of a .safetensors
+                          file, or of an adapter''s folder (ending in ''/'' if its name has a dot).'
                         type: string
                         minLength: 1
                         maxLength: 1024
                         pattern: ^([^\x00]+\.safetensors|[^\x00]*/|([^\x00]*/)?[^\x00/.]+)$
+                      fromJob:
+                        description: 'Job in the same namespace whose final model is copied, once that job is complete. Not for local runs. Allowed:
+                          lower-case letters, digits and ''-'', starting with a letter and ending with a letter or digit.'
+                        type: string
+                        minLength: 1
+                        maxLength: 40
+                        pattern: ^[a-z]([-a-z0-9]*[a-z0-9])?$
+                      digest:
+                        description: 'Digest that the model of path or fromJob must have, as `fedjob digest FILE` prints it; for an adapter, that
+                          of adapter_model.safetensors. Default: that of the file when the job is submitted. Allowed: 64 hexadecimal digits.'
+                        type: string
+                        minLength: 64
+                        maxLength: 64
+                        pattern: ^[0-9a-f]{64}$
                       object:
                         description: 'Module, state dict or list of arrays in the trainer''s code, or a class or function that returns one. Arguments
                           are Python literals. It is evaluated once. On a cluster, this code runs at the hub, in the runtime image or in an image
@@ -932,8 +946,10 @@ spec:
                         maxLength: 256
                         pattern: ^[A-Za-z_][A-Za-z0-9_]*(\.[A-Za-z_][A-Za-z0-9_]*)*:[A-Za-z_][A-Za-z0-9_]*(\.[A-Za-z_][A-Za-z0-9_]*)*(\([ -~]*\))?$
                     x-kubernetes-validations:
-                    - rule: has(self.path) != has(self.object)
-                      message: must set exactly one of path and object
+                    - rule: '[has(self.path), has(self.fromJob), has(self.object)].exists_one(given, given)'
+                      message: must set exactly one of path, fromJob and object
+                    - rule: '!has(self.digest) || !has(self.object)'
+                      message: 'digest: must not be set with object'
                   exchange:
                     description: Tensors that a site and the server exchange, and their format.
                     type: object
@@ -2075,6 +2091,35 @@ spec:
                 x-kubernetes-list-type: map
                 x-kubernetes-list-map-keys:
                 - name
+              initialModel:
+                description: The model of spec.model.initial.path or fromJob.
+                type: object
+                properties:
+                  digest:
+                    description: 'Digest of the model, once it is known. Allowed: 64 hexadecimal digits.'
+                    type: string
+                    minLength: 64
+                    maxLength: 64
+                    pattern: ^[0-9a-f]{64}$
+                  job:
+                    description: 'Job that the model is copied from. Allowed: lower-case letters, digits and ''-'', starting with a letter and
+                      ending with a letter or digit.'
+                    type: string
+                    minLength: 1
+                    maxLength: 40
+                    pattern: ^[a-z]([-a-z0-9]*[a-z0-9])?$
+                  jobUid:
+                    description: 'UID of that job when it was first seen. Allowed: a Kubernetes UID.'
+                    type: string
+                    minLength: 1
+                    maxLength: 64
+                    pattern: ^[A-Za-z0-9-]+$
+                  claimUid:
+                    description: 'UID of the PersistentVolumeClaim that has the model. Unset until it has arrived. Allowed: a Kubernetes UID.'
+                    type: string
+                    minLength: 1
+                    maxLength: 64
+                    pattern: ^[A-Za-z0-9-]+$
               model:
                 description: The final model, once the job is complete.
                 type: object
@@ -2354,6 +2399,8 @@ spec:
         - rule: size(self.metadata.name) <= 40 && self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')
           message: 'metadata.name: must have at most 40 lower-case letters, digits and ''-'', starting with a letter and ending with a letter
             or digit'
+        - rule: self.spec.?model.?initial.?fromJob.orValue('') != self.metadata.name
+          message: 'spec.model.initial.fromJob: must name an earlier job; give this one another metadata.name'
         - rule: '!(has(oldSelf.status) && has(oldSelf.status.completionTime)) || self.spec.sites == oldSelf.spec.sites || [self.spec.sites.map(s,
             [dyn(s.?name), dyn(s.?required.orValue(false)), dyn(s.?data), dyn(s.?dataVersion), dyn(s.?examples), dyn(s.?args.orValue([])), dyn(s.?env.orValue([])),
             dyn(s.?resources.?limits.orValue({})), dyn(s.?resources.?requests.orValue({})), dyn(s.?gpuType), dyn(s.?token), dyn(has(s.resources))])]
@@ -2364,7 +2411,8 @@ spec:
             sites, model, privacy, scheduling and server (except server.storage.size) are fixed'
         - rule: self.spec == oldSelf.spec || !(has(oldSelf.status) && has(oldSelf.status.completionTime) || has(oldSelf.status) && has(oldSelf.status.startTime)
             && !has(oldSelf.status.completionTime) && true) || [self.spec.?workflow.?type.orValue('FedAvg')] == [oldSelf.spec.?workflow.?type.orValue('FedAvg')]
-            && [self.spec.?model.?initial.?path] == [oldSelf.spec.?model.?initial.?path] && [self.spec.?model.?initial.?object] == [oldSelf.spec.?model.?initial.?object]
+            && [self.spec.?model.?initial.?path] == [oldSelf.spec.?model.?initial.?path] && [self.spec.?model.?initial.?fromJob] == [oldSelf.spec.?model.?initial.?fromJob]
+            && [self.spec.?model.?initial.?digest] == [oldSelf.spec.?model.?initial.?digest] && [self.spec.?model.?initial.?object] == [oldSelf.spec.?model.?initial.?object]
             && [self.spec.?model.?exchange.?params.orValue('Full')] == [oldSelf.spec.?model.?exchange.?params.orValue('Full')] && [self.spec.?model.?exchange.?include.orValue([])]
             == [oldSelf.spec.?model.?exchange.?include.orValue([])] && [self.spec.?model.?exchange.?buffers] == [oldSelf.spec.?model.?exchange.?buffers]
             && [self.spec.?model.?exchange.?dtype.orValue('Keep')] == [oldSelf.spec.?model.?exchange.?dtype.orValue('Keep')] && [self.spec.?model.?exchange.?filters.orValue([])]

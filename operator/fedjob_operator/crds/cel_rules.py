@@ -248,6 +248,10 @@ JOB: Final[Mapping[str, tuple[Rule, ...]]] = {
             "metadata.name: must have at most 40 lower-case letters, digits and '-', starting with a letter and "
             "ending with a letter or digit",
         ),
+        Rule(
+            "self.spec.?model.?initial.?fromJob.orValue('') != self.metadata.name",
+            "spec.model.initial.fromJob: must name an earlier job; give this one another metadata.name",
+        ),
         Rule(f"!({_ENDED}) || self.spec.sites == oldSelf.spec.sites || {_same('sites')}", _ENDED_MESSAGE),
         _fixed(
             "true",
@@ -341,7 +345,13 @@ JOB: Final[Mapping[str, tuple[Rule, ...]]] = {
         Rule("self != 'server'", "must not be server, which is reserved for the job's server"),
     ),
     **_environment("spec.sites[].env[]"),
-    "spec.model.initial": (Rule("has(self.path) != has(self.object)", "must set exactly one of path and object"),),
+    "spec.model.initial": (
+        Rule(
+            "[has(self.path), has(self.fromJob), has(self.object)].exists_one(given, given)",
+            "must set exactly one of path, fromJob and object",
+        ),
+        Rule("!has(self.digest) || !has(self.object)", "digest: must not be set with object"),
+    ),
     "spec.server.scheduling.tolerations[]": _TOLERATION,
     "spec.model.exchange": (
         Rule(

@@ -170,7 +170,7 @@ def test_a_job_that_carries_train_py_needs_no_command() -> None:
         ),
         pytest.param(
             change("spec/model/initial", {"path": "a.safetensors", "object": "a:b"}),
-            'spec.model.initial.path: got "a.safetensors", expected exactly one of path and object',
+            'spec.model.initial.path: got "a.safetensors", expected exactly one of path, fromJob and object',
             id="the initial model has one source",
         ),
         pytest.param(
@@ -179,8 +179,19 @@ def test_a_job_that_carries_train_py_needs_no_command() -> None:
             id="a version needs its data",
         ),
         pytest.param(
+            change("spec/model/initial", {"object": "a:b", "digest": "a" * 64}),
+            f'spec.model.initial.digest: got "{"a" * 60}…", expected a digest only with path or fromJob',
+            id="code has no digest",
+        ),
+        pytest.param(
+            change("spec/model/initial", {"fromJob": "digits"}),
+            'spec.model.initial.fromJob: got "digits", expected the name of an earlier job; give this one another '
+            "metadata.name",
+            id="a job does not start from itself",
+        ),
+        pytest.param(
             change("spec/model/initial", {}),
-            "spec.model.initial.path: missing, expected exactly one of path and object",
+            "spec.model.initial.path: missing, expected exactly one of path, fromJob and object",
             id="the initial model needs a source",
         ),
         pytest.param(

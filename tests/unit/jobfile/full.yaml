@@ -1,4 +1,4 @@
-# Sets every field except spec.model.initial.path, which excludes object.
+# Sets every field except spec.model.initial.path, fromJob and digest, which exclude object.
 apiVersion: fedjob.dev/v1alpha1
 kind: FederatedJob
 metadata:

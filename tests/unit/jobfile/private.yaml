@@ -5,7 +5,7 @@ metadata: {name: private}
 spec:
   workflow: {rounds: 10}
   trainer: {command: [python, train.py]}
-  model: {initial: {path: initial.safetensors}}
+  model: {initial: {path: initial.safetensors, digest: abababababababababababababababababababababababababababababababab}}
   sites:
     - {name: a, examples: 2000}
     - {name: b, examples: 1500}

@@ -105,4 +105,4 @@ def test_the_full_document_sets_every_field() -> None:
 
     private = yaml.safe_load(Path(__file__).with_name("private.yaml").read_text(encoding="utf-8"))
     assert FederatedJob.model_validate(private).spec.privacy.masks
-    assert known - paths(FULL_DOCUMENT) - paths(private) == set()
+    assert known - paths(FULL_DOCUMENT) - paths(private) == {("spec", "model", "initial", "fromJob")}  # excludes both

@@ -146,7 +146,7 @@ def read(raw: Raw) -> FederatedJob:
 def _objection(case: Context) -> State | None:
     """Return why the job cannot run, None if it can."""
     initial = case.job.spec.model.initial
-    if initial is not None and initial.path is not None:
+    if initial is not None and initial.object is None:
         why = (
             "spec.model.initial.path: a cluster cannot read a local file; "
             "set spec.model.initial.object, or let a site offer the initial model"

@@ -36,6 +36,7 @@ from fedjob.api.v1alpha1.fields import (
     Part,
     Quantity,
     ResourceName,
+    Sha256Hex,
     TensorPattern,
     byte_count,
     repeated,
@@ -270,7 +271,17 @@ class InitialModel(Part):
     path: ModelPath | None = Field(
         default=None,
         description="Path of a safetensors file, or of a folder in which PEFT has saved an adapter. A relative path "
-        "starts at the folder of the job file.",
+        "starts at the folder of the job file. `fedjob submit` uploads the file to the server's volume.",
+    )
+    from_job: JobName | None = Field(
+        default=None,
+        description="Job in the same namespace whose final model is copied, once that job is complete. Not for local "
+        "runs.",
+    )
+    digest: Sha256Hex | None = Field(
+        default=None,
+        description="Digest that the model of path or fromJob must have, as `fedjob digest FILE` prints it; for an "
+        "adapter, that of adapter_model.safetensors. Default: that of the file when the job is submitted.",
     )
     object: ObjectName | None = Field(
         default=None,
@@ -280,8 +291,10 @@ class InitialModel(Part):
     )
 
     def _broken_rules(self) -> Iterator[Broken]:
-        if (self.path is None) == (self.object is None):
-            yield Broken(("path",), self.path, "exactly one of path and object")
+        if sum(source is not None for source in (self.path, self.from_job, self.object)) != 1:
+            yield Broken(("path",), self.path, "exactly one of path, fromJob and object")
+        elif self.digest is not None and self.object is not None:
+            yield Broken(("digest",), self.digest, "a digest only with path or fromJob")
 
 
 class Filter(Part):
@@ -749,6 +762,11 @@ class FederatedJob(Part):
     kind: Literal["FederatedJob"] = Field(description="Kind of the resource.")
     metadata: Metadata = Field(description="Name, namespace, labels and annotations of the job.")
     spec: JobSpec = Field(description="Specification of the job.")
+
+    def _broken_rules(self) -> Iterator[Broken]:
+        if (initial := self.spec.model.initial) and initial.from_job == self.metadata.name:
+            why = "the name of an earlier job; give this one another metadata.name"
+            yield Broken(("spec", "model", "initial", "fromJob"), initial.from_job, why)
 
     def with_quorum(self, quorum: int) -> "FederatedJob":
         """Return the same job with an explicit quorum, so that it does not depend on the reader's default."""

@@ -20,6 +20,8 @@ TEMPLATE_ANNOTATION: Final = (
 PLACEMENT_ANNOTATION: Final = f"{GROUP}/placement"  # where the pod may run, and its pull secrets, as JSON
 IMAGE_ANNOTATION: Final = f"{GROUP}/runtime-image"  # the image that can read the files
 SECURITY_ANNOTATION: Final = f"{GROUP}/pod-security"  # the user that wrote the files, if not USER, as JSON
+# Of a job, after an upload: the claim's UID, the model's digest and that of an adapter's configuration, with blanks.
+UPLOADED_ANNOTATION: Final = f"{GROUP}/uploaded"
 
 SERVER, AGGREGATOR, CLIENT = "server", "aggregator", "client"
 
@@ -36,6 +38,8 @@ OWN_SECRETS: Final = (AUTHORITY_SECRET, SITE_SECRET, JOINING_SECRET, SITE_KEY_SE
 CHILD_PREFIX: Final = "fj-"  # of all objects that the operator creates for a job, including Secrets with keys
 STATE_FOLDER: Final = "/var/lib/fedjob"  # mount path of a pod's volume
 RUN_FOLDER: Final = f"{STATE_FOLDER}/run"  # the server's results, laid out like the folder of a local run
+INITIAL_FOLDER: Final = f"{STATE_FOLDER}/initial"
+INITIAL_FILE: Final = f"{INITIAL_FOLDER}/model.safetensors"  # of spec.model.initial.path and fromJob
 
 
 def is_own(name: str) -> bool:

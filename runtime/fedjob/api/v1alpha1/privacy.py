@@ -225,7 +225,7 @@ def broken_noise_rules(
         yield Broken(("privacy", "differential"), asked.unit, f"no value for the workflow {workflow.type}: {why}")
     elif not has_initial:
         why = "a model that a site offers could depend on its data"
-        yield Broken(("model", "initial"), None, f"a path or an object with privacy.differential: {why}")
+        yield Broken(("model", "initial"), None, f"a path, fromJob or an object with privacy.differential: {why}")
     if asked.unit == "Record" or stated:
         for at in [at for at, count in enumerate(examples) if count is None][:1]:
             why = "a counted number would not be private" if asked.unit == "Record" else "another site has one"

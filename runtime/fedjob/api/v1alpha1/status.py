@@ -5,7 +5,19 @@ from typing import Annotated, Literal
 from pydantic import Field
 
 from fedjob.api.v1alpha1.conditions import Status
-from fedjob.api.v1alpha1.fields import Count, DnsLabel, MetricName, Note, Part, Sentence, Timestamp, Word
+from fedjob.api.v1alpha1.fields import (
+    Count,
+    DnsLabel,
+    JobName,
+    MetricName,
+    Note,
+    Part,
+    Sentence,
+    Sha256Hex,
+    Timestamp,
+    Uid,
+    Word,
+)
 
 Amount = Annotated[str, Field(max_length=32, pattern=r"^[0-9]+(\.[0-9]+)?(e[-+][0-9]+)?$", title="a number in quotes")]
 
@@ -122,6 +134,17 @@ class FinalModel(Part):
         description="Digest of the model, as printed by `fedjob digest FILE`.",
     )
     size: Count | None = Field(default=None, description="Size of the model in bytes.")
+
+
+class InitialModelState(Part):
+    """The model of spec.model.initial.path or fromJob."""
+
+    digest: Sha256Hex | None = Field(default=None, description="Digest of the model, once it is known.")
+    job: JobName | None = Field(default=None, description="Job that the model is copied from.")
+    job_uid: Uid | None = Field(default=None, description="UID of that job when it was first seen.")
+    claim_uid: Uid | None = Field(
+        default=None, description="UID of the PersistentVolumeClaim that has the model. Unset until it has arrived."
+    )
 
 
 class SiteState(Part):
@@ -326,6 +349,9 @@ class JobStatus(Status):
     progress: Progress | None = Field(default=None, description="Progress of the job, as reported by its server.")
     metrics: tuple[Metric, ...] | None = Field(
         default=None, strict=False, max_length=32, description="Metrics of the global model."
+    )
+    initial_model: InitialModelState | None = Field(
+        default=None, description="The model of spec.model.initial.path or fromJob."
     )
     model: FinalModel | None = Field(default=None, description="The final model, once the job is complete.")
     server: ServerState | None = Field(default=None, description="State of the job's server.")
