@@ -38,11 +38,19 @@ def claim(folder: Path, recycled: Path, promised: Mapping[str, int], reserve: in
     if wanted > _free(folder):
         for path in recycled.glob("*"):
             path.unlink(missing_ok=True)
+    if wanted > _free(folder):
+        drop_downloads(folder)
     if wanted > (free := _free(folder)):
         most = sorted(promised.items(), key=lambda of: -of[1])[:_NAMED]
         held = ", ".join(f"{site} {bytes_text(size)}" for site, size in most if size)
         why = f"{bytes_text(wanted)} needed for updates ({held}) and the next state, {bytes_text(free)} free"
         raise OSError(errno.ENOSPC, why, str(folder))
+
+
+def drop_downloads(state: Path) -> None:
+    """Delete the checkpoints that `fedjob download` holds, or has left behind: training comes first."""
+    for path in state.glob("checkpoint/.download-*"):
+        path.unlink(missing_ok=True)
 
 
 def _free(folder: Path) -> int:

@@ -460,6 +460,7 @@ class Coordinator:
             except OSError as e:
                 if not disk_space.is_full(e):
                     raise
+                disk_space.drop_downloads(self.folder)
                 self.conditions.no_room(_SERVER, e, self.folder)
             else:
                 self.conditions.has_room(_SERVER)

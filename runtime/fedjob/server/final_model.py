@@ -8,6 +8,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from ..config import ServerConfig
+from ..model.description import Description
 from ..objects.adapter_files import write_adapter
 from ..objects.files import sync_file, sync_folder
 from ..objects.tensor_file import existing_file, file_digest, open_tensor_file, write
@@ -19,6 +20,17 @@ from ..tensors.tree import Tree, with_layout
 MODEL_FILE = "model.safetensors"
 
 
+def assembled(master: Tree, rest: Tree | None, known: Description) -> Tree:
+    """Return a model as it is published: in its own dtypes, described, and with the tensors that only `rest` has."""
+    model = precision.own_form(master)
+    if rest is not None:
+        model = precision.joined(precision.overlay(rest, model), model)
+    description = known.of_file(master.layout.by_name, model.layout.by_name)
+    if (text := description.to_json() if description else "") != model.layout.description:
+        model = with_layout(model, replace(model.layout, description=text))
+    return model
+
+
 def publish(config: ServerConfig, master: Tree, initial: str, name: str = MODEL_FILE) -> FinalModel:
     """Write the final model under its public name, in its own dtypes, atomically; return its digest and size.
 
@@ -28,13 +40,10 @@ def publish(config: ServerConfig, master: Tree, initial: str, name: str = MODEL_
     path = config.run / name
     temporary = path.with_name(f".{path.name}")
     temporary.unlink(missing_ok=True)
-    model = precision.own_form(master)
+    rest = None
     if config.initial is not None and (initial or config.job.spec.model.exchange.include):
-        model = precision.joined(precision.overlay(open_tensor_file(config.initial, initial), model), model)
-    known = DescriptionRecord(config.state, config.attempt).description
-    description = known.of_file(master.layout.by_name, model.layout.by_name)
-    if (text := description.to_json() if description else "") != model.layout.description:
-        model = with_layout(model, replace(model.layout, description=text))
+        rest = open_tensor_file(config.initial, initial)
+    model = assembled(master, rest, DescriptionRecord(config.state, config.attempt).description)
     if (kept := existing_file(model)) is None:
         kept = write(temporary, with_layout(model, model.layout))  # `model` must not come to depend on this name
     else:

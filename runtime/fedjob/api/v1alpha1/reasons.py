@@ -298,7 +298,7 @@ JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
             "VolumeDeleting": Reason(
                 "The server's PersistentVolumeClaim is being deleted. A running server continues, but no other pod "
                 "can mount the volume, which goes with the last pod that refers to it.",
-                "Do not delete the job's pods. While the server runs, `fedjob download JOB --latest` saves the model "
+                "Do not delete the job's pods. While the server runs, `fedjob download JOB --checkpoint` saves the model "
                 "of the last round. To keep the volume, see docs/guides/hub-admin/deletion.md.",
             ),
             "VolumeLost": Reason(

@@ -291,8 +291,14 @@ def download(
     context: Context = None,
     kubeconfig: Kubeconfig = None,
     best: Annotated[bool, BestOption] = False,
-    latest: Annotated[
-        bool, typer.Option("--latest", help="The model of the last completed round, also of a running or failed job.")
+    checkpoint: Annotated[
+        bool,
+        typer.Option(
+            "--checkpoint",
+            "--latest",
+            help="The model after the last completed round, also of a running, suspended or failed job. Default file: "
+            "JOB-round-N.safetensors.",
+        ),
     ] = False,
 ) -> None:
     """Download the final model of a job from its server's volume and verify its digest.
@@ -301,17 +307,16 @@ def download(
 
     Example: `fedjob download digits -o model.safetensors`
     """
-    if best and latest:
-        refuse("--best and --latest name different models; use one of them")
+    if best and checkpoint:
+        refuse("--best and --checkpoint name different models; use one of them")
 
     async def work(cluster: Connection) -> int:
         from . import results
 
-        if latest:
-            from . import latest_model  # loads numpy
+        if checkpoint:
+            from .checkpoint import download  # loads numpy
 
-            target = output or Path(f"{name}-latest.safetensors")
-            return await latest_model.download(cluster, name, target, image, force=force)
+            return await download(cluster, name, output, image, force=force)
         target = output or Path(f"{name}{'-best' if best else ''}.safetensors")
         return await results.download(cluster, name, target, image, force=force, best=best)
 

@@ -38,6 +38,7 @@ from .rights import missing
 
 _START_SECONDS = 300.0
 _QUOTA_SECONDS = 90.0  # a sidecar may keep the server's pod, and its share of a quota, for a minute after its end
+_COMMAND_TRIES = 5
 _KILLED = 137  # exit code of a command whose pod is deleted
 # The settings of a job that has ended are fixed, so that only the namespace's rules can change.
 _FIELDS = refusal.Fields("", {"image": "--image"})
@@ -88,6 +89,21 @@ class Volume:
             if e.status in (404, 500):  # the pod has just ended
                 raise StreamCut(str(e)) from e
             raise
+
+    async def output(self, command: Sequence[str]) -> bytes:
+        """Run a command where the volume is mounted, again if that pod has just ended; return what it prints."""
+        for _ in range(_COMMAND_TRIES):
+            pod, container = await self._place()
+            what = f"run a command in pod {pod} (create pods/exec in namespace {self._namespace})"
+            try:
+                stream = self.cluster.execute(self._namespace, pod, container, command, what)
+                return b"".join([data async for data in stream])
+            except (ExecFailed, ApiFailure, StreamCut) as e:
+                if isinstance(e, ApiFailure) and e.status not in (404, 500):
+                    raise
+                why = f"exit code {e.exit_code}: {e.words}" if isinstance(e, ExecFailed) else str(e)
+            await asyncio.sleep(1.0)
+        raise ClusterError(f"cannot run a command in pod {pod}: {why}")
 
     async def __aenter__(self) -> Volume:
         return self

@@ -50,15 +50,15 @@ async def download(cluster: Connection, name: str, target: Path, image: str, *, 
         if target.exists() and not force:
             if await asyncio.to_thread(_is, target, model):
                 say(f"{target} already has this model", err=True)
-                return _with_adapter(target)
+                return with_adapter(target)
             raise InTheWay(f"{target} exists and differs; choose another file with -o, or overwrite it with --force")
         part = await _fetched(volume, file, model, target)
     await asyncio.to_thread(settle, part, target, model.digest)
     say(target)
-    return _with_adapter(target)
+    return with_adapter(target)
 
 
-def _with_adapter(model: Path) -> int:
+def with_adapter(model: Path) -> int:
     """Write the files of PEFT to a folder beside a downloaded model, if it holds an adapter; return the exit code."""
     from ...objects.adapter_files import write_adapter  # loads numpy, which other commands do not need
 
@@ -103,19 +103,26 @@ def _images(job: Raw) -> dict[str, str]:
     return {role: image for role, image in found.items() if image}
 
 
+def check_published(job: Raw) -> None:
+    """Raise ClusterError if a job's server never gets its model."""
+    if not publishes(job):
+        name = job["metadata"]["name"]
+        raise ClusterError(f"{name} leaves its model at the sites (spec.workflow.options.publish is false); ask a site")
+
+
 async def _complete(cluster: Connection, name: str) -> Raw:
     """Return a job. Raises ClusterError unless it is complete and publishes its model."""
     job = await find(cluster, name)
-    if not publishes(job):
-        raise ClusterError(f"{name} leaves its model at the sites (spec.workflow.options.publish is false); ask a site")
-    end = verdict(job)
+    check_published(job)
+    end, call = verdict(job), f"{program()} {{}} {name} -n {cluster.namespace}"
+    trained = (job.get("status") or {}).get("progress", {}).get("completedRounds")
+    so_far = f"; for the model of its last round: {call.format('download')} --checkpoint" if trained else ""
     if end is None:
         raise ClusterError(
-            f"{name} has no final model yet: {line(job)}; "
-            f"wait for it with: {program()} status {name} -n {cluster.namespace} --wait"
+            f"{name} has no final model yet: {line(job)}; wait for it with: {call.format('status')} --wait{so_far}"
         )
     if not end[0]:
-        raise ClusterError(f"{name} has no final model: {end[1]}")
+        raise ClusterError(f"{name} has no final model: {end[1]}{so_far}")
     return job
 
 

@@ -288,7 +288,7 @@ def _end_the_job(there: Installation, model: Path) -> None:
     checkpoint.save(folder, State(3, open_tensor_file(made.path, made.digest)), 0.0)
     checkpoint.make_durable(folder)
     with Hands(admin, TEAM):
-        for run in there.each(r"fedjob download .*--latest"):
+        for run in there.each(r"fedjob download .*--checkpoint"):
             assert list(read_values(there.folder / run().strip())["w"]) == [1, 1, 1]
         for run in there.each(r"fedjob download"):
             assert file_digest(there.folder / run().strip()) == file_digest(model)
