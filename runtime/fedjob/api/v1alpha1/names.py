@@ -40,6 +40,7 @@ STATE_FOLDER: Final = "/var/lib/fedjob"  # mount path of a pod's volume
 RUN_FOLDER: Final = f"{STATE_FOLDER}/run"  # the server's results, laid out like the folder of a local run
 INITIAL_FOLDER: Final = f"{STATE_FOLDER}/initial"
 INITIAL_FILE: Final = f"{INITIAL_FOLDER}/model.safetensors"  # of spec.model.initial.path and fromJob
+MADE_INITIAL_FILE: Final = f"{STATE_FOLDER}/initial.safetensors"  # of spec.model.initial.object
 
 
 def is_own(name: str) -> bool:

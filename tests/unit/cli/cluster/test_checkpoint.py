@@ -24,13 +24,13 @@ from fedjob.objects.tensor_file import in_memory
 from fedjob.state import checkpoint
 
 NUMBERS = 300_000  # enough for a server to reuse the file
-JOB = {"metadata": {"name": "digits"}, "spec": {"workflow": {"type": "Swarm"}}}
+JOB = {"metadata": {"name": "digits"}, "spec": {"workflow": {"rounds": 20}, "sites": [{"name": "a"}]}}
 SCRIPT = """
 import fedjob, numpy as np
 with fedjob.init():
     while fedjob.is_running():
         head = fedjob.receive().params["head"]
-        fedjob.send(fedjob.FLModel(params={"head": head + np.float16(0.3)}, num_examples=1))
+        fedjob.send(fedjob.FLModel(params={"head": head + np.float16(0.3)}, meta={"num_examples": 1}))
 """
 
 
