@@ -1056,6 +1056,9 @@ spec:
                         enum:
                         - Minimize
                         - Maximize
+                  deliver:
+                    description: 'Whether sites that name a volume for it (outputs.claim of their SitePolicy) get the final model. Default: true.'
+                    type: boolean
               server:
                 description: The process that runs the job's workflow.
                 type: object
@@ -2418,8 +2421,9 @@ spec:
             && [self.spec.?model.?exchange.?dtype.orValue('Keep')] == [oldSelf.spec.?model.?exchange.?dtype.orValue('Keep')] && [self.spec.?model.?exchange.?filters.orValue([])]
             == [oldSelf.spec.?model.?exchange.?filters.orValue([])] && [self.spec.?model.?exchange.?maxBytes.orValue('256Gi')] == [oldSelf.spec.?model.?exchange.?maxBytes.orValue('256Gi')]
             && [self.spec.?model.?best.?metric] == [oldSelf.spec.?model.?best.?metric] && [self.spec.?model.?best.?goal] == [oldSelf.spec.?model.?best.?goal]
-            && [self.spec.?server.?storage.?storageClassName] == [oldSelf.spec.?server.?storage.?storageClassName] && [self.spec.?server.?aggregators.orValue(0)]
-            == [oldSelf.spec.?server.?aggregators.orValue(0)] && self.spec.sites.map(site, site.name) == oldSelf.spec.sites.map(site, site.name)
+            && [self.spec.?model.?deliver] == [oldSelf.spec.?model.?deliver] && [self.spec.?server.?storage.?storageClassName] == [oldSelf.spec.?server.?storage.?storageClassName]
+            && [self.spec.?server.?aggregators.orValue(0)] == [oldSelf.spec.?server.?aggregators.orValue(0)] && self.spec.sites.map(site, site.name)
+            == oldSelf.spec.sites.map(site, site.name)
           message: 'spec: workflow.type, model, the names of sites, server.aggregators and server.storage.storageClassName cannot be changed once
             the job has started; create a new job'
           messageExpression: 'has(oldSelf.status) && has(oldSelf.status.completionTime) ? ''spec: the job has ended and cannot run again; create

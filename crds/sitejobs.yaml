@@ -666,6 +666,9 @@ spec:
                     maxLength: 32
                     pattern: ^[0-9]+(\.[0-9]+)?(k|[MGTPE]|[KMGTPE]i)?$
                     default: 256Gi
+              deliverModel:
+                description: 'Whether the job lets sites have its final model (spec.model.deliver). Default: true.'
+                type: boolean
               privacy:
                 description: What the job keeps from its server.
                 type: object
@@ -1260,6 +1263,52 @@ spec:
                     minLength: 1
                     maxLength: 64
                     pattern: ^[A-Za-z0-9-]+$
+              progress:
+                description: The site's part in the job over all runs, as its client counts it.
+                type: object
+                properties:
+                  rounds:
+                    description: Number of rounds in which the site's update was accepted.
+                    type: integer
+                    format: int64
+                    minimum: 0
+                  bytesSent:
+                    description: Bytes of tensors that have left the site.
+                    type: integer
+                    format: int64
+                    minimum: 0
+                  bytesReceived:
+                    description: Bytes of tensors that the site has received.
+                    type: integer
+                    format: int64
+                    minimum: 0
+              outputs:
+                description: The job's folder on the site's outputs.claim.
+                type: object
+                required:
+                - claim
+                - folder
+                properties:
+                  claim:
+                    description: 'PersistentVolumeClaim with the folder. Allowed: a DNS name of lower-case letters, digits, ''-'' and ''.''.'
+                    type: string
+                    minLength: 1
+                    maxLength: 253
+                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                  folder:
+                    description: 'Path of the folder on the claim. Allowed: a path.'
+                    type: string
+                    maxLength: 512
+                  modelDigest:
+                    description: 'Digest of model.safetensors in the folder. Allowed: 64 hexadecimal digits.'
+                    type: string
+                    minLength: 64
+                    maxLength: 64
+                    pattern: ^[0-9a-f]{64}$
+                  message:
+                    description: Why the folder has no final model, once that is known.
+                    type: string
+                    maxLength: 4096
               lastTermination:
                 description: Termination message of the last process that ended.
                 type: string
@@ -1352,6 +1401,23 @@ spec:
     - name: Restarts
       jsonPath: .status.restarts
       type: integer
+    - name: Rounds
+      jsonPath: .status.progress.rounds
+      type: integer
+    - name: Sent
+      jsonPath: .status.progress.bytesSent
+      type: integer
+    - name: Received
+      jsonPath: .status.progress.bytesReceived
+      type: integer
+    - name: Folder
+      jsonPath: .status.outputs.folder
+      type: string
+      priority: 1
+    - name: Model
+      jsonPath: .status.outputs.modelDigest
+      type: string
+      priority: 1
     - name: Cost
       jsonPath: .status.budget.cost
       type: number

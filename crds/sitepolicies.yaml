@@ -519,6 +519,18 @@ spec:
                     minLength: 1
                     maxLength: 253
                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+              outputs:
+                description: Storage of what jobs leave at the site.
+                type: object
+                properties:
+                  claim:
+                    description: 'PersistentVolumeClaim with a folder for each job, below outputs/JOB: the final model, a record of rounds and
+                      bytes, and what the script writes to FEDJOB_OUTPUT. Not a claim in data. Default: the site gets no final model, and the
+                      script''s files are lost with the pod. Allowed: a DNS name of lower-case letters, digits, ''-'' and ''.''.'
+                    type: string
+                    minLength: 1
+                    maxLength: 253
+                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
               peers:
                 description: Direct connections to other sites, and their pinned keys.
                 type: object
@@ -991,6 +1003,8 @@ spec:
               message: 'rules[].from.issuers: must name entries of issuers'
             - rule: '!has(self.audit) || !has(self.audit.claim) || !has(self.data) || self.data.all(entry, entry.claim != self.audit.claim)'
               message: 'audit.claim: must not be a claim in data, which scripts can mount'
+            - rule: '!has(self.outputs) || !has(self.outputs.claim) || !has(self.data) || self.data.all(entry, entry.claim != self.outputs.claim)'
+              message: 'outputs.claim: must not be a claim in data, which scripts can mount'
             - rule: self.?pods.?stateClaim.hasValue() || !('Required' in [self.?limits.?exchange.?secureAggregation.orValue(''), self.?floor.?exchange.?secureAggregation.orValue('')])
               message: 'pods.stateClaim: must be set with secureAggregation: Required; clients record there what they open'
             - rule: '!has(self.budgets) || size(self.budgets) == 0 || self.?pods.?stateClaim.hasValue() && (!has(self.data) || self.data.all(entry,

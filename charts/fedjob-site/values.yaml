@@ -49,6 +49,9 @@ policy:
   # Storage of the clients' audit logs (claim), such as an entry of `claims`. Empty: `pods.stateClaim`, and without it
   # only the logs of the pods.
   audit: {}
+  # Storage of each job's final model and of its script's files (claim), such as an entry of `claims`. Empty: the site
+  # keeps neither.
+  outputs: {}
   # Issuers of tokens that rules can require: name, issuer, audience, jwks, usernameClaim.
   issuers: []
   # Privacy budgets that entries of `data` refer to: name, epsilon, delta, unit, metrics. They need `pods.stateClaim`.

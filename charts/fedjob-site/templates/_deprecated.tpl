@@ -20,7 +20,7 @@ also erased a stored `floor`, and Helm 3 sends no field that is unchanged in the
 {{- $policy := omit .Values.policy "floor" }}
 {{- with (include "fedjob-site.metrics" . | fromYaml).clientsFrom }}{{ $_ := set $policy "metrics" (dict "scrapeFrom" .) }}{{ end }}
 {{- /* Server-side apply turns an object that loses its last field into null, which the API server rejects. */}}
-{{- range list "limits" "pods" "peers" "metrics" "audit" "issuers" "budgets" }}
+{{- range list "limits" "pods" "peers" "metrics" "audit" "outputs" "issuers" "budgets" }}
 {{- if not (get $policy .) }}{{ $_ := unset $policy . }}{{ end }}
 {{- end }}
 {{- with .Values.policy.floor }}

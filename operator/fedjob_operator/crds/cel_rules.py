@@ -428,6 +428,11 @@ POLICY: Final[Mapping[str, tuple[Rule, ...]]] = {
             "audit.claim: must not be a claim in data, which scripts can mount",
         ),
         Rule(
+            "!has(self.outputs) || !has(self.outputs.claim) || !has(self.data)"
+            " || self.data.all(entry, entry.claim != self.outputs.claim)",
+            "outputs.claim: must not be a claim in data, which scripts can mount",
+        ),
+        Rule(
             "self.?pods.?stateClaim.hasValue() || !('Required' in ["
             "self.?limits.?exchange.?secureAggregation.orValue(''), self.?floor.?exchange.?secureAggregation.orValue('')])",
             "pods.stateClaim: must be set with secureAggregation: Required; clients record there what they open",

@@ -23,7 +23,8 @@ from fedjob.text.sanitize import one_line
 ENROL, RENEW, SYNC, SIGN = "/v1/enrol", "/v1/renew", "/v1/sync", "/v1/sign"
 MOST_JOBS = 2048  # in one message
 SUBMITTER = "Submitter"  # a feature: the site takes spec.submitter
-FEATURES = (SUBMITTER,)
+DELIVER_MODEL = "DeliverModel"  # and spec.deliverModel
+FEATURES = (SUBMITTER, DELIVER_MODEL)
 
 Jobs = Annotated[tuple[Uid, ...], Field(max_length=MOST_JOBS, fail_fast=True)]
 Pem = Annotated[str, Field(max_length=16_384)]
@@ -188,9 +189,10 @@ def assignment(name: str, digest: str, spec: SiteJobSpec, features: Collection[s
     """Return a SiteJob for its site, without the decision of the site's administrator. digest: changes with the spec.
 
     Default values are left out, so that an older version at the site does not refuse fields that the job does not use.
-    So is the submitter, unless it is among the site's features: no policy of such a site depends on it.
+    So are the submitter and deliverModel, unless they are among the site's features: nothing there depends on them.
     """
-    unsent = {"approval"} if SUBMITTER in features else {"approval", "submitter"}
+    optional = {SUBMITTER: "submitter", DELIVER_MODEL: "deliver_model"}
+    unsent = {"approval", *(field for feature, field in optional.items() if feature not in features)}
     plain = spec.model_dump(mode="json", exclude_defaults=True, exclude=unsent)
     plain["workflow"]["type"] = spec.workflow.type  # also the default, as in earlier versions
     return Assignment(name=name, digest=digest, spec=plain)

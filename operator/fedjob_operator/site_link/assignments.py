@@ -114,8 +114,8 @@ def held(raw: Raw) -> Held | None:
 
 
 def _for_the_hub(status: Raw) -> dict[str, Any]:
-    """Return a status without the site's own name for an issuer of tokens, and without its budget."""
-    return {key: value for key, value in status.items() if key not in ("signedBy", "budget")}
+    """Return a status without the site's own name for an issuer of tokens, its budget, its counts and its folder."""
+    return {key: value for key, value in status.items() if key not in ("signedBy", "budget", "progress", "outputs")}
 
 
 def size_bytes(site_job: Raw) -> int:

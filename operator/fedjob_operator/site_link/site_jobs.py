@@ -141,14 +141,15 @@ class SiteJobs:
         self._refused.pop(manifest["spec"]["job"]["uid"], None)
 
     async def _store(self, manifest: Manifest) -> None:
-        """Apply an assignment; without its submitter if the site still has the definitions of an earlier release."""
+        """Apply an assignment; without fields that only inform, if the site's definitions are of an earlier release."""
         try:
             await self._apply(manifest)
         except ApiError as e:
-            if refusal.unknown_field(e.message) != "spec.submitter":
+            unknown = refusal.unknown_field(e.message)
+            spec = {key: value for key, value in manifest["spec"].items() if f"spec.{key}" != unknown}
+            if unknown not in ("spec.submitter", "spec.deliverModel") or spec == manifest["spec"]:
                 raise
-            spec = {key: value for key, value in manifest["spec"].items() if key != "submitter"}
-            await self._apply({**manifest, "spec": spec})
+            await self._store({**manifest, "spec": spec})
 
     def _refuse(self, given: link.Assignment, before: Raw | None, why: str, until: float) -> None:
         log.warning("refused an assignment", extra={"object": given.name, "peer": "hub", "why": one_line(why, 1024)})

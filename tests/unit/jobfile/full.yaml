@@ -54,6 +54,7 @@ spec:
     initial: {object: "train:Net.initial"}
     exchange: {params: Diff, include: ["*lora*", head.*], buffers: ["*.ema"], dtype: BF16, filters: [{clip: 10, bufferClip: 100}], maxBytes: 4Gi}
     best: {metric: loss, goal: Minimize}
+    deliver: false
   server:
     aggregators: 0
     summation: InOrder

@@ -410,6 +410,11 @@ class ModelSpec(Part):
         description="Keeps the model with the best score as best.safetensors. Default: by the metric and goal of "
         "spec.workflow.stopWhen, if that is set.",
     )
+    deliver: bool | None = Field(
+        default=None,
+        description="Whether sites that name a volume for it (outputs.claim of their SitePolicy) get the final model. "
+        "Default: true.",
+    )
 
 
 class Storage(Part):

@@ -247,6 +247,17 @@ class SiteAudit(Part):
     )
 
 
+class SiteOutputs(Part):
+    """Storage of what jobs leave at the site."""
+
+    claim: DnsName | None = Field(
+        default=None,
+        description="PersistentVolumeClaim with a folder for each job, below outputs/JOB: the final model, a record of "
+        "rounds and bytes, and what the script writes to FEDJOB_OUTPUT. Not a claim in data. Default: the site gets no "
+        "final model, and the script's files are lost with the pod.",
+    )
+
+
 class DirectPeers(Part):
     """Other sites, for workflows whose sites send each other messages."""
 
@@ -495,6 +506,7 @@ class PolicySpec(Part):
     )
     metrics: SiteMetrics = Field(default_factory=SiteMetrics, description="Access to the metrics of the site's pods.")
     audit: SiteAudit = Field(default_factory=SiteAudit, description="Storage of the clients' audit logs.")
+    outputs: SiteOutputs = Field(default_factory=SiteOutputs, description="Storage of what jobs leave at the site.")
     peers: DirectPeers = Field(
         default_factory=DirectPeers, description="Direct connections to other sites, and their pinned keys."
     )
@@ -540,8 +552,9 @@ class PolicySpec(Part):
                     yield Broken(("rules", number, "from", "issuers", at), name, "the name of an entry of spec.issuers")
         yield from repeated([gpu.name for gpu in self.pods.gpu_types], ("pods", "gpuTypes"), "GPU type")
         yield from repeated([variable.name for variable in self.pods.env], ("pods", "env"), "variable")
-        if any(volume.claim == self.audit.claim for volume in self.data):
-            yield Broken(("audit", "claim"), self.audit.claim, "a claim that is not in data, which scripts can mount")
+        for field, claim in (("audit", self.audit.claim), ("outputs", self.outputs.claim)):
+            if any(volume.claim == claim for volume in self.data):
+                yield Broken((field, "claim"), claim, "a claim that is not in data, which scripts can mount")
         yield from self._broken_state_rules()
         yield from self._broken_budget_rules()
 

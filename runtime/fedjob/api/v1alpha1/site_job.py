@@ -128,6 +128,9 @@ class SiteJobSpec(Part):
     exchange: Exchange = Field(
         default_factory=Exchange, description="Tensors that the site and the server exchange, and their format."
     )
+    deliver_model: bool | None = Field(
+        default=None, description="Whether the job lets sites have its final model (spec.model.deliver). Default: true."
+    )
     privacy: Privacy = Field(default_factory=Privacy, description="What the job keeps from its server.")
     trainer: AssignedTrainer = Field(description="The training script at the site.")
     data: DnsLabel | None = Field(
@@ -163,6 +166,23 @@ class Usage(Part):
     job: Uid | None = Field(default=None, description="UID of the last Kubernetes Job included.")
 
 
+class SiteProgress(Part):
+    """The site's part in the job over all runs, as its client counts it."""
+
+    rounds: Count | None = Field(default=None, description="Number of rounds in which the site's update was accepted.")
+    bytes_sent: Count | None = Field(default=None, description="Bytes of tensors that have left the site.")
+    bytes_received: Count | None = Field(default=None, description="Bytes of tensors that the site has received.")
+
+
+class JobOutputs(Part):
+    """The job's folder on the site's outputs.claim."""
+
+    claim: DnsName = Field(description="PersistentVolumeClaim with the folder.")
+    folder: str = Field(max_length=512, title="a path", description="Path of the folder on the claim.")
+    model_digest: Sha256Hex | None = Field(default=None, description="Digest of model.safetensors in the folder.")
+    message: Sentence | None = Field(default=None, description="Why the folder has no final model, once that is known.")
+
+
 class SiteJobStatus(Status):
     """Observed state of the assignment."""
 
@@ -172,6 +192,10 @@ class SiteJobStatus(Status):
     usage: Usage | None = Field(
         default=None, description="Resources held by the script's pods, over all finished runs."
     )
+    progress: SiteProgress | None = Field(
+        default=None, description="The site's part in the job over all runs, as its client counts it."
+    )
+    outputs: JobOutputs | None = Field(default=None, description="The job's folder on the site's outputs.claim.")
     last_termination: Sentence | None = Field(
         default=None, description="Termination message of the last process that ended."
     )

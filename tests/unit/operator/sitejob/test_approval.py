@@ -43,7 +43,7 @@ POLICY = PolicySpec.model_validate(
     },
 )
 # Fields that the hub changes while a job runs, and the approval itself.
-UNJUDGED = {"suspend", "job.attempt", "restarts.forgiven", "submitter", "approval"}
+UNJUDGED = {"suspend", "job.attempt", "restarts.forgiven", "submitter", "deliverModel", "approval"}
 
 Path = tuple[str | int, ...]
 
@@ -62,7 +62,7 @@ def asked() -> dict[str, Any]:
     noise = {"unit": "Record", "epsilon": 3.0, "delta": 1e-5, "clip": 1.0, "batchSize": 8, "stepsPerRound": 2}
     spec["privacy"] |= {"metrics": "Send", "secureAggregation": "Masks", "colludingSites": 1, "differential": noise}
     spec |= {"examples": 8, "sites": ["hospital-a", "hospital-b", "hospital-c"]}
-    spec |= {"dataVersion": "v3", "submitter": "author@uni.example", "token": "e30.e30.e30"}
+    spec |= {"dataVersion": "v3", "submitter": "author@uni.example", "token": "e30.e30.e30", "deliverModel": False}
     for name, kind, source in (("TOKEN", "secretKeyRef", "tracking"), ("WARD", "configMapKeyRef", "ward")):
         spec["trainer"]["env"].append({"name": name, "valueFrom": {kind: {"name": source, "key": "value"}}})
     del spec["approval"]
