@@ -1550,6 +1550,25 @@ spec:
                         format: int64
                         minimum: 1
                         maximum: 1000000
+                      calibration:
+                        description: 'The ε and rounds that set the noise. To add rounds to a job that has started, enter those that it began
+                          with, and raise epsilon to cover all rounds. Default: epsilon and workflow.rounds.'
+                        type: object
+                        required:
+                        - epsilon
+                        - rounds
+                        properties:
+                          epsilon:
+                            description: ε that a site has spent after these rounds.
+                            type: number
+                            minimum: 0.1
+                            maximum: 1000
+                          rounds:
+                            description: Number of rounds.
+                            type: integer
+                            format: int64
+                            minimum: 1
+                            maximum: 100000
                     x-kubernetes-validations:
                     - rule: self.unit == 'Record' || !has(self.batchSize) && !has(self.stepsPerRound)
                       message: 'batchSize, stepsPerRound: must not be set with the unit Site, which adds noise once a round'
@@ -2432,21 +2451,55 @@ spec:
             once the job has started; create a new job'''
         - rule: self.spec == oldSelf.spec || !(has(oldSelf.status) && has(oldSelf.status.completionTime) || has(oldSelf.status) && has(oldSelf.status.startTime)
             && !has(oldSelf.status.completionTime) && (self.spec.?privacy.?differential.hasValue() || oldSelf.spec.?privacy.?differential.hasValue()))
-            || [self.spec.?workflow.?rounds] == [oldSelf.spec.?workflow.?rounds] && [self.spec.?privacy.?peerEncryption.orValue('Preferred')]
-            == [oldSelf.spec.?privacy.?peerEncryption.orValue('Preferred')] && [self.spec.?privacy.?metrics] == [oldSelf.spec.?privacy.?metrics]
-            && [self.spec.?privacy.?secureAggregation.orValue('None')] == [oldSelf.spec.?privacy.?secureAggregation.orValue('None')] && [self.spec.?privacy.?colludingSites]
-            == [oldSelf.spec.?privacy.?colludingSites] && [self.spec.?privacy.?differential.?unit] == [oldSelf.spec.?privacy.?differential.?unit]
-            && [self.spec.?privacy.?differential.?epsilon] == [oldSelf.spec.?privacy.?differential.?epsilon] && [self.spec.?privacy.?differential.?delta.orValue(1e-05)]
-            == [oldSelf.spec.?privacy.?differential.?delta.orValue(1e-05)] && [self.spec.?privacy.?differential.?clip.orValue(1.0)] == [oldSelf.spec.?privacy.?differential.?clip.orValue(1.0)]
-            && [self.spec.?privacy.?differential.?batchSize] == [oldSelf.spec.?privacy.?differential.?batchSize] && [self.spec.?privacy.?differential.?stepsPerRound]
-            == [oldSelf.spec.?privacy.?differential.?stepsPerRound] && self.spec.sites.map(site, site.?examples.orValue(0)) == oldSelf.spec.sites.map(site,
-            site.?examples.orValue(0))
-          message: 'spec: with privacy.differential, workflow.rounds, privacy and sites[].examples cannot be changed once the job has started,
-            because they set the noise; create a new job'
+            || [self.spec.?privacy.?peerEncryption.orValue('Preferred')] == [oldSelf.spec.?privacy.?peerEncryption.orValue('Preferred')] && [self.spec.?privacy.?metrics]
+            == [oldSelf.spec.?privacy.?metrics] && [self.spec.?privacy.?secureAggregation.orValue('None')] == [oldSelf.spec.?privacy.?secureAggregation.orValue('None')]
+            && [self.spec.?privacy.?colludingSites] == [oldSelf.spec.?privacy.?colludingSites] && [self.spec.?privacy.?differential.?unit] ==
+            [oldSelf.spec.?privacy.?differential.?unit] && [self.spec.?privacy.?differential.?delta.orValue(1e-05)] == [oldSelf.spec.?privacy.?differential.?delta.orValue(1e-05)]
+            && [self.spec.?privacy.?differential.?clip.orValue(1.0)] == [oldSelf.spec.?privacy.?differential.?clip.orValue(1.0)] && [self.spec.?privacy.?differential.?batchSize]
+            == [oldSelf.spec.?privacy.?differential.?batchSize] && [self.spec.?privacy.?differential.?stepsPerRound] == [oldSelf.spec.?privacy.?differential.?stepsPerRound]
+          message: 'spec.privacy: with privacy.differential, only its epsilon and calibration can be changed once the job has started; create
+            a new job'
           messageExpression: 'has(oldSelf.status) && has(oldSelf.status.completionTime) ? ''spec: the job has ended and cannot run again; create
             a job with another name, or delete this one first. Its workflow, trainer, sites, model, privacy, scheduling and server (except server.storage.size)
-            are fixed'' : ''spec: with privacy.differential, workflow.rounds, privacy and sites[].examples cannot be changed once the job has
-            started, because they set the noise; create a new job'''
+            are fixed'' : ''spec.privacy: with privacy.differential, only its epsilon and calibration can be changed once the job has started;
+            create a new job'''
+        - rule: self.spec == oldSelf.spec || !(has(oldSelf.status) && has(oldSelf.status.completionTime) || has(oldSelf.status) && has(oldSelf.status.startTime)
+            && !has(oldSelf.status.completionTime) && self.spec.?privacy.?differential.hasValue() && oldSelf.spec.?privacy.?differential.hasValue())
+            || self.spec.privacy.differential.epsilon >= oldSelf.spec.privacy.differential.epsilon && self.spec.workflow.rounds >= oldSelf.spec.workflow.rounds
+          message: 'spec: with privacy.differential, workflow.rounds and epsilon can only be raised once the job has started'
+          messageExpression: 'has(oldSelf.status) && has(oldSelf.status.completionTime) ? ''spec: the job has ended and cannot run again; create
+            a job with another name, or delete this one first. Its workflow, trainer, sites, model, privacy, scheduling and server (except server.storage.size)
+            are fixed'' : ''spec: with privacy.differential, workflow.rounds and epsilon can only be raised once the job has started'''
+        - rule: self.spec == oldSelf.spec || !(has(oldSelf.status) && has(oldSelf.status.completionTime) || has(oldSelf.status) && has(oldSelf.status.startTime)
+            && !has(oldSelf.status.completionTime) && self.spec.?privacy.?differential.hasValue() && oldSelf.spec.?privacy.?differential.hasValue())
+            || self.spec.privacy.differential.?calibration.?epsilon.orValue(self.spec.privacy.differential.epsilon) == oldSelf.spec.privacy.differential.?calibration.?epsilon.orValue(oldSelf.spec.privacy.differential.epsilon)
+            && self.spec.privacy.differential.?calibration.?rounds.orValue(self.spec.workflow.rounds) == oldSelf.spec.privacy.differential.?calibration.?rounds.orValue(oldSelf.spec.workflow.rounds)
+          message: 'spec.privacy.differential.calibration: must have the epsilon and workflow.rounds that the job began with, because they set
+            the noise; fedjob submit then names the epsilon that more rounds need'
+          messageExpression: 'has(oldSelf.status) && has(oldSelf.status.completionTime) ? ''spec: the job has ended and cannot run again; create
+            a job with another name, or delete this one first. Its workflow, trainer, sites, model, privacy, scheduling and server (except server.storage.size)
+            are fixed'' : ''spec.privacy.differential.calibration: must have the epsilon and workflow.rounds that the job began with, because
+            they set the noise; fedjob submit then names the epsilon that more rounds need'''
+        - rule: self.spec == oldSelf.spec || !(has(oldSelf.status) && has(oldSelf.status.completionTime) || has(oldSelf.status) && has(oldSelf.status.startTime)
+            && !has(oldSelf.status.completionTime) && (self.spec.?privacy.?differential.hasValue() || oldSelf.spec.?privacy.?differential.hasValue()))
+            || self.spec.sites.all(a, oldSelf.spec.sites.all(b, a.name != b.name || a.?examples.orValue(0) == b.?examples.orValue(0)))
+          message: 'spec.sites[].examples: cannot be changed once the job has started, because it sets the site''s noise'
+          messageExpression: 'has(oldSelf.status) && has(oldSelf.status.completionTime) ? ''spec: the job has ended and cannot run again; create
+            a job with another name, or delete this one first. Its workflow, trainer, sites, model, privacy, scheduling and server (except server.storage.size)
+            are fixed'' : "spec.sites[].examples: cannot be changed once the job has started, because it sets the site''s noise"'
+        - rule: 'self.spec == oldSelf.spec || !(has(oldSelf.status) && has(oldSelf.status.completionTime) || has(oldSelf.status) && has(oldSelf.status.startTime)
+            && !has(oldSelf.status.completionTime) && self.spec.?privacy.?secureAggregation.orValue('''') == ''Masks'' && oldSelf.spec.?privacy.?secureAggregation.orValue('''')
+            == ''Masks'' && !has(self.spec.privacy.colludingSites)) || self.spec.workflow.?quorum.orValue((self.spec.workflow.clientsPerRound
+            == 0 ? size(self.spec.sites) : self.spec.workflow.clientsPerRound)) > ((self.spec.workflow.clientsPerRound == 0 ? size(self.spec.sites)
+            : self.spec.workflow.clientsPerRound) + 1) / 2 || oldSelf.spec.privacy.?colludingSites.orValue(oldSelf.spec.workflow.?quorum.orValue((oldSelf.spec.workflow.clientsPerRound
+            == 0 ? size(oldSelf.spec.sites) : oldSelf.spec.workflow.clientsPerRound)) > ((oldSelf.spec.workflow.clientsPerRound == 0 ? size(oldSelf.spec.sites)
+            : oldSelf.spec.workflow.clientsPerRound) + 1) / 2 ? 1 : 0) == 0'
+          message: 'spec.workflow.quorum: must be more than half of the sites in a round and one colluding site together, or the masks would no
+            longer withstand that site (privacy.colludingSites); raise it'
+          messageExpression: 'has(oldSelf.status) && has(oldSelf.status.completionTime) ? ''spec: the job has ended and cannot run again; create
+            a job with another name, or delete this one first. Its workflow, trainer, sites, model, privacy, scheduling and server (except server.storage.size)
+            are fixed'' : ''spec.workflow.quorum: must be more than half of the sites in a round and one colluding site together, or the masks
+            would no longer withstand that site (privacy.colludingSites); raise it'''
         - rule: 'self.spec == oldSelf.spec || !(has(oldSelf.status) && has(oldSelf.status.completionTime) || has(oldSelf.status) && has(oldSelf.status.startTime)
             && !has(oldSelf.status.completionTime) && !(self.spec.suspend && oldSelf.spec.suspend)) || [self.spec.?workflow.?type.orValue(''FedAvg'')]
             == [oldSelf.spec.?workflow.?type.orValue(''FedAvg'')] && [self.spec.?workflow.?rounds] == [oldSelf.spec.?workflow.?rounds] && [self.spec.?workflow.?quorum]
@@ -2495,11 +2548,13 @@ spec:
             == [oldSelf.spec.?privacy.?differential.?epsilon] && [self.spec.?privacy.?differential.?delta.orValue(1e-05)] == [oldSelf.spec.?privacy.?differential.?delta.orValue(1e-05)]
             && [self.spec.?privacy.?differential.?clip.orValue(1.0)] == [oldSelf.spec.?privacy.?differential.?clip.orValue(1.0)] && [self.spec.?privacy.?differential.?batchSize]
             == [oldSelf.spec.?privacy.?differential.?batchSize] && [self.spec.?privacy.?differential.?stepsPerRound] == [oldSelf.spec.?privacy.?differential.?stepsPerRound]
-            && [self.spec.?trainer.?image] == [oldSelf.spec.?trainer.?image] && [self.spec.?trainer.?files.orValue({})] == [oldSelf.spec.?trainer.?files.orValue({})]
-            && [self.spec.?trainer.?command.orValue([''python'', ''train.py''])] == [oldSelf.spec.?trainer.?command.orValue([''python'', ''train.py''])]
-            && [self.spec.?trainer.?env.orValue([])] == [oldSelf.spec.?trainer.?env.orValue([])] && [self.spec.?trainer.?gpuType] == [oldSelf.spec.?trainer.?gpuType]
-            && [self.spec.?trainer.?processesPerNode.orValue(1)] == [oldSelf.spec.?trainer.?processesPerNode.orValue(1)] && [self.spec.?trainer.?nodes.orValue(1)]
-            == [oldSelf.spec.?trainer.?nodes.orValue(1)] && [self.spec.?trainer.?sharedMemory] == [oldSelf.spec.?trainer.?sharedMemory] && [self.spec.?server.?summation.orValue(''Parallel'')]
+            && [self.spec.?privacy.?differential.?calibration.?epsilon] == [oldSelf.spec.?privacy.?differential.?calibration.?epsilon] && [self.spec.?privacy.?differential.?calibration.?rounds]
+            == [oldSelf.spec.?privacy.?differential.?calibration.?rounds] && [self.spec.?trainer.?image] == [oldSelf.spec.?trainer.?image] &&
+            [self.spec.?trainer.?files.orValue({})] == [oldSelf.spec.?trainer.?files.orValue({})] && [self.spec.?trainer.?command.orValue([''python'',
+            ''train.py''])] == [oldSelf.spec.?trainer.?command.orValue([''python'', ''train.py''])] && [self.spec.?trainer.?env.orValue([])] ==
+            [oldSelf.spec.?trainer.?env.orValue([])] && [self.spec.?trainer.?gpuType] == [oldSelf.spec.?trainer.?gpuType] && [self.spec.?trainer.?processesPerNode.orValue(1)]
+            == [oldSelf.spec.?trainer.?processesPerNode.orValue(1)] && [self.spec.?trainer.?nodes.orValue(1)] == [oldSelf.spec.?trainer.?nodes.orValue(1)]
+            && [self.spec.?trainer.?sharedMemory] == [oldSelf.spec.?trainer.?sharedMemory] && [self.spec.?server.?summation.orValue(''Parallel'')]
             == [oldSelf.spec.?server.?summation.orValue(''Parallel'')] && [self.spec.?server.?exposure.?type.orValue(''ClusterIP'')] == [oldSelf.spec.?server.?exposure.?type.orValue(''ClusterIP'')]
             && [self.spec.?server.?exposure.?annotations.orValue({})] == [oldSelf.spec.?server.?exposure.?annotations.orValue({})] && (!(has(oldSelf.status)
             && has(oldSelf.status.completionTime)) && oldSelf.status.?state.orValue('''') in [''QuotaExceeded'', ''LimitRange'', ''PodSecurity'',

@@ -88,6 +88,13 @@ spec:
                     format: int64
                     minimum: 1
                     maximum: 2147483647
+                  earlierRounds:
+                    description: 'Number of rounds that were complete before this assignment, in a job with privacy.differential. A privacy budget
+                      is not charged for them. Default: none.'
+                    type: integer
+                    format: int64
+                    minimum: 1
+                    maximum: 2147483647
               site:
                 description: 'Name of the site. Allowed: lower-case letters, digits and ''-'', starting and ending with a letter or digit.'
                 type: string
@@ -747,6 +754,25 @@ spec:
                         format: int64
                         minimum: 1
                         maximum: 1000000
+                      calibration:
+                        description: 'The ε and rounds that set the noise. To add rounds to a job that has started, enter those that it began
+                          with, and raise epsilon to cover all rounds. Default: epsilon and workflow.rounds.'
+                        type: object
+                        required:
+                        - epsilon
+                        - rounds
+                        properties:
+                          epsilon:
+                            description: ε that a site has spent after these rounds.
+                            type: number
+                            minimum: 0.1
+                            maximum: 1000
+                          rounds:
+                            description: Number of rounds.
+                            type: integer
+                            format: int64
+                            minimum: 1
+                            maximum: 100000
                     x-kubernetes-validations:
                     - rule: self.unit == 'Record' || !has(self.batchSize) && !has(self.stepsPerRound)
                       message: 'batchSize, stepsPerRound: must not be set with the unit Site, which adds noise once a round'

@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from fedjob.api import FederatedJob, FederatedSite
+from fedjob.api import Differential, FederatedJob, FederatedSite, Privacy
 from fedjob.api.v1alpha1.job import AVERAGING, Trainer
 from fedjob.api.v1alpha1.names import CHILD_PREFIX, OWN_SECRETS
 from fedjob.api.v1alpha1.privacy import ENCRYPTED, FEWEST_MASKED, MOST_MASKED, NOISED, SCORING
@@ -234,7 +234,64 @@ _DIFFERENTIAL: Final = (
     ),
 )
 _NOISED_EVER: Final = " || ".join(f"{each}.spec.?privacy.?differential.hasValue()" for each in ("self", "oldSelf"))
-_EXAMPLES: Final = "spec.sites.map(site, site.?examples.orValue(0))"
+_NOISED_STILL: Final = _NOISED_EVER.replace("||", "&&")
+_NOISE_FIELDS: Final = [
+    *(f"privacy.{field.alias}" for name, field in Privacy.model_fields.items() if name != "differential"),
+    *(
+        f"privacy.differential.{field.alias}"
+        for name, field in Differential.model_fields.items()
+        if name not in ("epsilon", "calibration")
+    ),
+]
+_EPSILON: Final = "@.spec.privacy.differential.epsilon"
+_CALIBRATED: Final = (  # `Differential.calibrated_for`
+    f"@.spec.privacy.differential.?calibration.?epsilon.orValue({_EPSILON})",
+    "@.spec.privacy.differential.?calibration.?rounds.orValue(@.spec.workflow.rounds)",
+)
+_SAMPLED: Final = _ASKED.replace("self.", "@.spec.")
+_MASKED: Final = _MASKS.replace("self.", "@.spec.")
+_WITHSTANDS_ONE: Final = f"@.spec.workflow.?quorum.orValue({_SAMPLED}) > ({_SAMPLED} + 1) / 2"
+
+
+def _new(value: str) -> str:
+    return value.replace("@", "self")
+
+
+def _old(value: str) -> str:
+    return value.replace("@", "oldSelf")
+
+
+_PRIVACY_CHANGES: Final = (  # as `fedjob.jobfile.changes` refuses them
+    _fixed(
+        f"({_NOISED_EVER})",
+        _same(*_NOISE_FIELDS),
+        "spec.privacy: with privacy.differential, only its epsilon and calibration can be changed once the job has "
+        "started; create a new job",
+    ),
+    _fixed(
+        _NOISED_STILL,
+        " && ".join(f"{_new(value)} >= {_old(value)}" for value in (_EPSILON, "@.spec.workflow.rounds")),
+        "spec: with privacy.differential, workflow.rounds and epsilon can only be raised once the job has started",
+    ),
+    _fixed(
+        _NOISED_STILL,
+        " && ".join(f"{_new(value)} == {_old(value)}" for value in _CALIBRATED),
+        "spec.privacy.differential.calibration: must have the epsilon and workflow.rounds that the job began with, "
+        "because they set the noise; fedjob submit then names the epsilon that more rounds need",
+    ),
+    _fixed(
+        f"({_NOISED_EVER})",
+        "self.spec.sites.all(a, oldSelf.spec.sites.all(b, a.name != b.name || a.?examples.orValue(0) == "
+        "b.?examples.orValue(0)))",
+        "spec.sites[].examples: cannot be changed once the job has started, because it sets the site's noise",
+    ),
+    _fixed(
+        f"{_new(_MASKED)} && {_old(_MASKED)} && !has(self.spec.privacy.colludingSites)",
+        f"{_new(_WITHSTANDS_ONE)} || oldSelf.spec.privacy.?colludingSites.orValue({_old(_WITHSTANDS_ONE)} ? 1 : 0) == 0",
+        "spec.workflow.quorum: must be more than half of the sites in a round and one colluding site together, or the "
+        "masks would no longer withstand that site (privacy.colludingSites); raise it",
+    ),
+)
 
 
 def _below(path: str, rules: Mapping[str, tuple[Rule, ...]]) -> dict[str, tuple[Rule, ...]]:
@@ -260,12 +317,7 @@ JOB: Final[Mapping[str, tuple[Rule, ...]]] = {
             "spec: workflow.type, model, the names of sites, server.aggregators and server.storage.storageClassName "
             "cannot be changed once the job has started; create a new job",
         ),
-        _fixed(
-            f"({_NOISED_EVER})",
-            f"{_same('workflow.rounds', 'privacy')} && self.{_EXAMPLES} == oldSelf.{_EXAMPLES}",
-            "spec: with privacy.differential, workflow.rounds, privacy and sites[].examples cannot be changed once the "
-            "job has started, because they set the noise; create a new job",
-        ),
+        *_PRIVACY_CHANGES,
         _fixed(
             f"!({_PAUSED})",
             f"{_same('workflow', 'privacy', *_SCRIPT, 'server.summation', 'server.exposure')}"

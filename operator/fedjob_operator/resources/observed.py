@@ -265,6 +265,7 @@ class SiteJob:
     created: str = ""
     usage: Usage = NOTHING_USED
     named: bool = False
+    earlier_rounds: int = 0
 
     @property
     def needs_approval(self) -> bool:
@@ -653,6 +654,7 @@ def read_site_job(raw: Raw) -> SiteJob:
         created=str(raw["metadata"].get("creationTimestamp") or ""),
         usage=read_usage(raw),
         named="submitter" in spec,
+        earlier_rounds=int(origin.get("earlierRounds") or 0),
     )
 
 

@@ -33,7 +33,7 @@ from fedjob.api.v1alpha1.job import (
     Trainer,
 )
 from fedjob.api.v1alpha1.policy import POLICY_NAME, PolicySpec, PolicyStatus, SitePolicy
-from fedjob.api.v1alpha1.privacy import Differential, Privacy
+from fedjob.api.v1alpha1.privacy import Calibration, Differential, Privacy
 from fedjob.api.v1alpha1.site import FederatedSite, SiteSpec, SiteStatus
 from fedjob.api.v1alpha1.site_job import SiteJob, SiteJobSpec, SiteJobStatus
 from fedjob.api.v1alpha1.status import JobStatus
@@ -70,6 +70,7 @@ __all__ = [
     "RFA",
     "AnyWorkflow",
     "Best",
+    "Calibration",
     "CenteredClipping",
     "Condition",
     "CrossSiteEvaluation",

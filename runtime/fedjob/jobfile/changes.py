@@ -6,7 +6,9 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import Any, Literal
 
-from ..api import FederatedJob
+from ..api import FederatedJob, JobSpec
+from ..api.v1alpha1.privacy import collusion
+from . import added_rounds
 
 _ROUNDS = "spec.workflow.rounds"
 _SHOWN_CHARACTERS = 60
@@ -18,6 +20,7 @@ _FEATURES = "spec.workflow.options.features"
 _IN_ORDER = ("Cyclic", "PeerCyclic", "CrossSiteEvaluation", "PeerCrossSiteEvaluation")
 _ORDER = ("spec.workflow.seed", "spec.workflow.clientsPerRound", "spec.workflow.options.order")
 _NOISE = ("spec.privacy.differential", "spec.privacy.metrics")
+_EPSILON, _CALIBRATION = "spec.privacy.differential.epsilon", "spec.privacy.differential.calibration"
 _CONTENTS = "spec.trainer.files."  # too long to show
 
 
@@ -54,17 +57,41 @@ def changes(before: FederatedJob, after: FederatedJob, completed_rounds: int) ->
     found = [_change(name, old, new, completed_rounds) for name in differ if not name.startswith(whole)]
     if before.spec.workflow.type == after.spec.workflow.type == "Statistics":
         return _of_statistics(found, old, new)
-    noised = any(job.spec.privacy.differential for job in (before, after))
-    return [_with_state(_under_noise(change) if noised else change, after.spec.workflow.type) for change in found]
+    if any(job.spec.privacy.differential for job in (before, after)):
+        found = [_under_noise(change, before.spec, after.spec) for change in found]
+    found += _fewer_colluders(before.spec, after.spec)
+    return [_with_state(change, after.spec.workflow.type) for change in found]
 
 
-def _under_noise(change: Change) -> Change:
-    """Refuse a change to what the noise of the completed rounds was set for, or to what ε covers."""
-    name = change.field
+def _under_noise(change: Change, before: JobSpec, after: JobSpec) -> Change:
+    """Refuse a change to the noise of a step, or to what ε covers. Rounds and ε may rise."""
+    name, was, now = change.field, before.privacy.differential, after.privacy.differential
+    if was and now and (name in (_ROUNDS, _EPSILON) or name.startswith(_CALIBRATION)):
+        if after.workflow.rounds < before.workflow.rounds or now.epsilon < was.epsilon:
+            effect = "sites may have spent their epsilon already, so rounds and epsilon can only be raised"
+        elif was.calibrated_for(before.workflow.rounds) != now.calibrated_for(after.workflow.rounds):
+            effect = (
+                f"the noise must stay as it is; in spec.privacy.differential, set {added_rounds.fields(before, after)}"
+            )
+        else:
+            return change if name == _ROUNDS else replace(change, effect="the noise of a step stays as it is")
+        return replace(change, effect=effect, refused=True)
     if name == _ROUNDS or (name.startswith("spec.sites[") and name.endswith("].examples")) or name.startswith(_NOISE):
         effect = "epsilon covers a run from its first round, so this cannot change"
         return replace(change, effect=effect, refused=True)
     return change
+
+
+def _fewer_colluders(before: JobSpec, after: JobSpec) -> list[Change]:
+    """Refuse more sites or a lower quorum if that would lower the default of colludingSites."""
+    if not (before.privacy.masks and after.privacy.masks) or after.privacy.colluding_sites is not None:
+        return []
+    was, now = (collusion(each.privacy, each.workflow, len(each.sites)).colluding_sites for each in (before, after))
+    if not was or now:
+        return []
+    least = collusion(after.privacy.model_copy(update={"colluding_sites": 1}), after.workflow, len(after.sites))
+    effect = f"the masks would withstand no colluding site; set spec.workflow.quorum to {least.least_sites} or more"
+    return [Change("spec.privacy.colludingSites", str(was), str(now), effect, refused=True)]
 
 
 def _of_statistics(found: list[Change], old: Mapping[str, Any], new: Mapping[str, Any]) -> list[Change]:

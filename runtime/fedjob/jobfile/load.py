@@ -9,7 +9,7 @@ import yaml
 from pydantic import ValidationError
 
 from fedjob.api.v1alpha1.job import FederatedJob
-from fedjob.jobfile import errors
+from fedjob.jobfile import added_rounds, errors
 from fedjob.jobfile.errors import JobFileError, Problem, Spot
 from fedjob.jobfile.overrides import Override, overridden
 from fedjob.jobfile.parse import AMBIGUOUS, FLOAT, MAX_FILE_BYTES, READERS
@@ -67,9 +67,12 @@ def validate(
     if sites is not None:
         document, spots = with_sites(document, spots, sites)
     try:
-        return FederatedJob.model_validate(document, by_alias=True, by_name=False)
+        job = FederatedJob.model_validate(document, by_alias=True, by_name=False)
     except ValidationError as error:
         raise errors.from_validation(error, source, spots) from None
+    if problem := added_rounds.problem(job.spec, spots):
+        raise JobFileError(source, [problem])
+    return job
 
 
 def to_yaml(job: FederatedJob) -> str:

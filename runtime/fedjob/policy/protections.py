@@ -8,7 +8,7 @@ from fedjob.api import SiteJobSpec
 from fedjob.api.v1alpha1.fields import Broken
 from fedjob.api.v1alpha1.privacy import broken_mask_rules, broken_noise_rules, broken_privacy_rules
 from fedjob.policy.verdict import Objection
-from fedjob.privacy.settings import noise_of
+from fedjob.privacy.settings import noise_of, shortfall
 
 _IN_AN_ASSIGNMENT = {"sites.0.examples": "examples", "model.exchange.params": "exchange.params"}
 
@@ -35,3 +35,6 @@ def _broken(spec: SiteJobSpec) -> Iterator[Broken]:
         noise_of(privacy, workflow.rounds, spec.examples)
     except ValueError as e:
         yield Broken(("privacy", "differential", "epsilon"), None, f"a larger value, or fewer steps: {e}")
+    else:
+        if needed := shortfall(privacy, workflow.rounds, [spec.examples]):
+            yield Broken(("privacy", "differential", "epsilon"), None, needed)

@@ -25,7 +25,7 @@ _CONTEXT: Final = "fedjob assignment 1\n"
 _UNSIGNED: Final[dict[str, Any]] = {
     "approval": True,
     "authorities": True,
-    "job": {"uid", "attempt"},
+    "job": {"uid", "attempt", "earlier_rounds"},
     "restarts": {"forgiven"},
     "server": True,
     "server_lost_seconds": True,  # its default differs among hubs

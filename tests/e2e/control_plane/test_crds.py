@@ -452,18 +452,39 @@ def test_the_volume_of_a_job_may_grow_at_any_time(admin: Kube, namespace: str, s
     assert grown["spec"]["server"]["storage"] == {"size": "2Ti", "storageClassName": "fast"}
 
 
-SETS_THE_NOISE = "because they set the noise"
+KEEPS_PRIVACY = (  # refusals of the next two tests
+    "calibration: must have", "only its epsilon", "sets the site's noise", "can only be raised", "no longer withstand",
+)  # fmt: skip
 
 
-def test_what_sets_the_noise_cannot_change_even_while_a_job_is_paused(admin: Kube, namespace: str) -> None:
+def test_the_noise_of_a_step_cannot_change_even_while_a_job_is_paused(admin: Kube, namespace: str) -> None:
     spec = {**NOISED, "suspend": True, "sites": [{"name": "a", "examples": 9}]}
     document = in_state(admin, namespace, "noised", spec)
-    for path, value in (("workflow/rounds", 2), ("privacy/differential/epsilon", 4), ("sites/0/examples", 8)):
-        assert SETS_THE_NOISE in refusal(admin, namespace, changed(document, f"spec/{path}", value), remake)
-    remake(admin, namespace, changed(document, "spec/trainer/command", ["false"]))
+    for path, value, why in (
+        ("workflow/rounds", 200, "calibration: must have"),
+        ("privacy/differential/epsilon", 400, "calibration: must have"),
+        ("privacy/differential/calibration", {"epsilon": 400, "rounds": 1}, "calibration: must have"),
+        ("privacy/differential/clip", 4, "only its epsilon and calibration"),
+        ("sites/0/examples", 8, "sets the site's noise"),
+    ):
+        assert why in refusal(admin, namespace, changed(document, f"spec/{path}", value), remake)
+    began = {"epsilon": SITE_NOISE["epsilon"], "rounds": spec["workflow"]["rounds"]}
+    longer = changed(document, "spec/privacy/differential", {**SITE_NOISE, "epsilon": 400.5, "calibration": began})
+    remake(admin, namespace, changed(changed(longer, "spec/workflow/rounds", 200), "spec/trainer/command", ["false"]))
+    assert "can only be raised" in refusal(admin, namespace, document, remake)
     for before, after in ((NOISED["privacy"], {}), ({}, NOISED["privacy"])):
         document = in_state(admin, namespace, f"job-{len(before)}", {**NOISED, "suspend": True, "privacy": before})
-        assert SETS_THE_NOISE in refusal(admin, namespace, changed(document, "spec/privacy", after), remake)
+        assert "only its epsilon" in refusal(admin, namespace, changed(document, "spec/privacy", after), remake)
+
+
+def test_an_edit_does_not_lower_the_colluders_that_masks_withstand(admin: Kube, namespace: str) -> None:
+    sites = [{"name": f"site-{number}", "examples": 9} for number in range(256)]
+    workflow = {"rounds": 1, "quorum": 3, "clientsPerRound": 3}
+    privacy = {"secureAggregation": "Masks", "differential": SITE_NOISE}
+    spec = {**NOISED, "suspend": True, "sites": sites, "workflow": workflow, "privacy": privacy}
+    document = changed(in_state(admin, namespace, "masked", spec), "spec/workflow/clientsPerRound", 5)
+    assert "no longer withstand" in refusal(admin, namespace, document, remake)
+    remake(admin, namespace, changed(document, "spec/workflow/quorum", 4))
 
 
 def test_privacy_changes_only_while_a_job_is_paused(admin: Kube, namespace: str) -> None:
@@ -740,7 +761,7 @@ def test_every_rule_has_been_shown_refusing_an_object() -> None:
         FEDERATED_JOB.name: [
             *(why for _, _, why in (*JOB_RULES, *JOB_EDITS)),
             OVER,
-            SETS_THE_NOISE,
+            *KEEPS_PRIVACY,
             *(why for _, why in WRONG_RESOURCES),
         ],
         **{kind.name: [] for kind in (FEDERATED_SITE, SITE_JOB, SITE_POLICY)},

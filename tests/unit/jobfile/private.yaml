@@ -13,4 +13,11 @@ spec:
   privacy:
     secureAggregation: Masks
     colludingSites: 1
-    differential: {unit: Record, epsilon: 3, delta: 1.0e-5, clip: 1.0, batchSize: 64, stepsPerRound: 30}
+    differential:
+      unit: Record
+      epsilon: 3
+      delta: 1.0e-5
+      clip: 1.0
+      batchSize: 64
+      stepsPerRound: 30
+      calibration: {epsilon: 2, rounds: 8}

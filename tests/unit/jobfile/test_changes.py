@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import pytest
 
 from fedjob.api import FederatedJob
-from fedjob.jobfile import loads
+from fedjob.jobfile import JobFileError, loads
 from fedjob.jobfile.changes import Change, changes
 
 JOB = """
@@ -88,23 +90,52 @@ def test_results_that_answer_another_question_are_not_kept(workflow, before, aft
     assert {c.repeats for c in changes(loads(text), loads(text.replace(before, after)), 1)} == {repeats}
 
 
+PRIVATE = JOB.replace("{name: a}, {name: b}", "{name: a, examples: 10}") + (
+    "  model: {initial: {path: m.safetensors}}\n  privacy: {differential: {unit: Record, epsilon: 3}, metrics: Send}\n"
+)
+
+
 @pytest.mark.parametrize(
-    ("before", "after", "refused"),
+    ("before", "after", "why"),
     [
-        ("rounds: 4", "rounds: 6", True),
-        ("rounds: 4", "rounds: 3", True),
-        ("epsilon: 3", "epsilon: 4", True),
-        ("examples: 10", "examples: 11", True),
-        (", metrics: Send", "", True),
-        ('"0.1"', '"0.2"', False),
+        ("rounds: 4", "rounds: 6", "the noise must stay"),
+        ("rounds: 4", "rounds: 3", "can only be raised"),
+        ("epsilon: 3", "epsilon: 4", "the noise must stay"),
+        ("epsilon: 3", "epsilon: 2", "can only be raised"),
+        ("epsilon: 3", "epsilon: 3, clip: 2", "epsilon covers a run"),
+        ("examples: 10", "examples: 11", "epsilon covers a run"),
+        (", metrics: Send", "", "epsilon covers a run"),
+        ('"0.1"', '"0.2"', ""),
+        ("{name: a,", "{name: c, examples: 7}, {name: a,", ""),
     ],
 )
-def test_under_differential_privacy_a_run_keeps_what_its_noise_was_set_for(
-    before: str, after: str, refused: bool
-) -> None:
-    private = JOB.replace("{name: a}, {name: b}", "{name: a, examples: 10}") + (
-        "  model: {initial: {path: m.safetensors}}\n"
-        "  privacy: {differential: {unit: Record, epsilon: 3}, metrics: Send}\n"
-    )
-    (change,) = changes(loads(private), loads(private.replace(before, after)), 2)
-    assert (change.refused, "epsilon covers a run" in change.text) == (refused, refused)
+def test_under_differential_privacy_a_run_keeps_its_noise(before: str, after: str, why: str) -> None:
+    (change,) = changes(loads(PRIVATE), loads(PRIVATE.replace(before, after)), 2)
+    assert (change.refused, why in change.text) == (bool(why), True)
+
+
+def test_more_rounds_need_the_epsilon_that_the_refusal_names() -> None:
+    longer = PRIVATE.replace("rounds: 4", "rounds: 6")
+    (change,) = changes(loads(PRIVATE), loads(longer), 2)
+    fields = change.effect.partition(" set ")[2].replace(" and ", ", ")
+    assert fields == "epsilon: 3.78, calibration: {epsilon: 3, rounds: 4}"
+    assert not any(each.refused for each in changes(loads(PRIVATE), loads(longer.replace("epsilon: 3", fields)), 2))
+    with pytest.raises(JobFileError, match=r"epsilon: got 3\.77, expected at least 3\.78, which 6 rounds cost"):
+        loads(longer.replace("epsilon: 3", fields.replace("3.78", "3.77")))
+
+
+def test_added_sites_do_not_lower_the_colluders_that_masks_withstand() -> None:
+    def masked(sites: str, quorum: int) -> FederatedJob:
+        text = JOB.replace("{name: a}, {name: b}", ", ".join(f"{{name: {each}}}" for each in sites))
+        return loads(
+            text.replace("rounds: 4", f"rounds: 4, quorum: {quorum}") + "  privacy: {secureAggregation: Masks}\n"
+        )
+
+    def refused(*after: Any) -> list[str]:
+        return [each.text for each in changes(masked("abc", 3), masked(*after), 2) if each.refused]
+
+    assert refused("abcd", 3) == refused("abcde", 4) == []
+    assert refused("abcde", 3) == [
+        "spec.privacy.colludingSites: 1 -> 0: the masks would withstand no colluding site; set spec.workflow.quorum "
+        "to 4 or more"
+    ]

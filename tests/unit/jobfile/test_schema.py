@@ -89,6 +89,8 @@ def test_only_fields_without_a_sensible_default_are_required() -> None:
         "spec.failurePolicy.rules.[].action",
         "spec.privacy.differential.unit",
         "spec.privacy.differential.epsilon",
+        "spec.privacy.differential.calibration.epsilon",
+        "spec.privacy.differential.calibration.rounds",
         "spec.tracking.[].type",
     ]
 

@@ -312,10 +312,12 @@ def _assignments(
         site = case.seen.sites[view.name]
         if (place := site.place(here)) in case.seen.forbidden:
             continue
+        earlier = build_site.earlier_rounds(view.name, case.seen.site_jobs, case.completed_rounds)
+        forgiven, idle = view.forgiven, suspend(view)
         if site.remote:
-            found.append(build_site.remote_site_job(of, view.name, forgiven=view.forgiven, suspend=suspend(view)))
+            found.append(build_site.remote_site_job(of, view.name, forgiven=forgiven, suspend=idle, earlier=earlier))
         else:
-            made = build_site.site_job(of, view.name, place, forgiven=view.forgiven, suspend=suspend(view))
+            made = build_site.site_job(of, view.name, place, forgiven=forgiven, suspend=idle, earlier=earlier)
             found.append(build_site.under_policy(made, case.seen.policies.get(place, "")))
     return found
 

@@ -35,6 +35,13 @@ FEWEST_MASKED, MOST_MASKED = 3, 32  # sites in a secure sum
 DEFAULT_BATCH_SIZE = 64
 
 
+class Calibration(Part):
+    """The job for which the noise of a step is set."""
+
+    epsilon: float = Field(ge=0.1, le=1000, description="ε that a site has spent after these rounds.")
+    rounds: int = Field(ge=1, le=100_000, description="Number of rounds.")
+
+
 class Differential(Part):
     """Differential privacy (DP): each site adds noise before anything leaves it."""
 
@@ -66,6 +73,15 @@ class Differential(Part):
         le=1_000_000,
         description="Optimizer steps in each round, for the unit Record. Default: one epoch, examples / batchSize.",
     )
+    calibration: Calibration | None = Field(
+        default=None,
+        description="The ε and rounds that set the noise. To add rounds to a job that has started, enter those that it "
+        "began with, and raise epsilon to cover all rounds. Default: epsilon and workflow.rounds.",
+    )
+
+    def calibrated_for(self, rounds: int) -> tuple[float, int]:
+        """Return the ε and the rounds that set the noise. rounds: of the job."""
+        return (self.calibration.epsilon, self.calibration.rounds) if self.calibration else (self.epsilon, rounds)
 
     def _broken_rules(self) -> Iterator[Broken]:
         for name, value in (("batchSize", self.batch_size), ("stepsPerRound", self.steps_per_round)):

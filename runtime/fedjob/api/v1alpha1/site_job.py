@@ -42,6 +42,13 @@ class AssignedJob(Part):
         le=2**31 - 1,
         description="Number of the attempt. It never decreases, and clients of earlier attempts are stopped.",
     )
+    earlier_rounds: int | None = Field(
+        default=None,
+        ge=1,
+        le=2**31 - 1,
+        description="Number of rounds that were complete before this assignment, in a job with privacy.differential. A "
+        "privacy budget is not charged for them. Default: none.",
+    )
 
 
 class AssignedServer(Part):

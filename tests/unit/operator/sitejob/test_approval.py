@@ -60,6 +60,7 @@ def asked() -> dict[str, Any]:
     spec["restarts"]["rules"].append({"name": "oom", "onReasons": ["OOMKilled"], "action": "FailJob"})
     spec["workflow"] |= {"quorum": 3, "maxExamples": 1000}
     noise = {"unit": "Record", "epsilon": 3.0, "delta": 1e-5, "clip": 1.0, "batchSize": 8, "stepsPerRound": 2}
+    noise["calibration"], spec["job"]["earlierRounds"] = {"epsilon": 1.0, "rounds": 1000}, 2
     spec["privacy"] |= {"metrics": "Send", "secureAggregation": "Masks", "colludingSites": 1, "differential": noise}
     spec |= {"examples": 8, "sites": ["hospital-a", "hospital-b", "hospital-c"]}
     spec |= {"dataVersion": "v3", "submitter": "author@uni.example", "token": "e30.e30.e30", "deliverModel": False}

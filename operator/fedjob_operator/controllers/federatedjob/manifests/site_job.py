@@ -2,30 +2,45 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from fedjob.policy.assignment import requested
 
 from .... import names
+from ....resources.observed import SiteJob
 from ....resources.plan import Manifest
 from ...common.manifests.meta import child, signed
 from .server import ServerContext
 
 
-def remote_site_job(of: ServerContext, site: str, *, forgiven: int, suspend: bool) -> Manifest:
+def earlier_rounds(site: str, present: Iterable[SiteJob], completed: int) -> int:
+    """Return the rounds that were complete when a site's SiteJob was created, or fewer if the job has gone back."""
+    kept = next((each.earlier_rounds for each in present if each.site == site), completed)
+    return min(kept, completed or kept)
+
+
+def remote_site_job(of: ServerContext, site: str, *, forgiven: int, suspend: bool, earlier: int = 0) -> Manifest:
     """Return the hub's SiteJob of a site in another cluster, which connects to the server through the gateway."""
-    made = site_job(of, site, of.job.metadata.namespace, forgiven=forgiven, suspend=suspend)
+    made = site_job(of, site, of.job.metadata.namespace, forgiven=forgiven, suspend=suspend, earlier=earlier)
     metadata = {key: value for key, value in made["metadata"].items() if key != "annotations"}
     labels = {**metadata["labels"], names.REMOTE_LABEL: "true"}
     server = {"address": of.settings.gateway, "name": of.remote_host(of.service_for(site))}
     return signed({**made, "metadata": {**metadata, "labels": labels}, "spec": {**made["spec"], "server": server}})
 
 
-def site_job(of: ServerContext, site: str, namespace: str, *, forgiven: int, suspend: bool) -> Manifest:
-    """Return a site's SiteJob. suspend: evaluate the policy, but run no pods. forgiven: restarts that do not count."""
+def site_job(
+    of: ServerContext, site: str, namespace: str, *, forgiven: int, suspend: bool, earlier: int = 0
+) -> Manifest:
+    """Return a site's SiteJob.
+
+    suspend: evaluate the policy, but run no pods. forgiven: restarts that do not count. earlier: see `earlier_rounds`.
+    """
     spec, metadata = of.job.spec, of.job.metadata
+    job = {"name": metadata.name, "namespace": metadata.namespace, "uid": of.uid, "attempt": of.attempt}
     host = names.service_host(of.service_for(site), metadata.namespace)
     body = {
         "trustDomain": of.settings.trust_domain,
-        "job": {"name": metadata.name, "namespace": metadata.namespace, "uid": of.uid, "attempt": of.attempt},
+        "job": job | ({"earlierRounds": earlier} if earlier and spec.privacy.differential else {}),
         "suspend": suspend,
         "server": {"address": f"{host}:{names.JOB_PORT}", "name": of.host},
         **requested(spec, site, of.settings.runtime_image, forgiven),
