@@ -43,6 +43,8 @@ AUDIT_VARIABLE = "FEDJOB_AUDIT_FILE"  # the client's audit log; empty: only the 
 AUDIT_HEAD_VARIABLE = "FEDJOB_AUDIT_HEAD_FILE"  # from which the operator takes the last entry, after the process
 GPU_VARIABLE = "FEDJOB_GPU"  # nvidia or amd, if the pod has requested such a GPU
 TURNS_VARIABLE = "FEDJOB_TURNS"  # in a local run with --sites: the folder through which sites take turns
+SCRIPT_LOG_VARIABLE = "FEDJOB_SCRIPT_LOG"  # ScriptLogSettings as JSON, if the script runs behind the relay of its log
+SCRIPT_LOG_PERMIT = "script-log"  # file beside the configuration, as a job's command could set any variable
 OWN_PREFIX = "FEDJOB_"
 _SESSION_VARIABLE = "FEDJOB_SESSION"  # ID of the process that has joined the job; its child processes inherit it
 # Variables with which launchers describe a process's rank, and others that torchrun reads.
@@ -119,6 +121,15 @@ class Noise(_Part):
     examples: int  # declared: the weight of each update
     epsilon: float  # of the whole job
     delta: float
+
+
+class ScriptLogSettings(BaseModel):
+    """How a pod sends its script's log. node: its number among the site's `nodes`. secrets: names of variables."""
+
+    model_config = ConfigDict(frozen=True, defer_build=True)
+    node: int = 0
+    nodes: int = 1
+    secrets: tuple[str, ...] = ()
 
 
 class ServerConfig(_Config):
@@ -264,6 +275,25 @@ def audit_head_file() -> str:
     return os.environ.get(AUDIT_HEAD_VARIABLE, "")
 
 
+def is_relayed() -> bool:
+    """Return whether the output of this process passes the relay of the script's log."""
+    return SCRIPT_LOG_VARIABLE in os.environ
+
+
+def script_log() -> ScriptLogSettings | None:
+    """Return how to send the script's log; None unless the site's operator has permitted it."""
+    if not (is_site() and is_relayed() and Path(os.environ[CONFIG_VARIABLE]).with_name(SCRIPT_LOG_PERMIT).exists()):
+        return None
+    told = json.loads(os.environ[SCRIPT_LOG_VARIABLE])
+    node = os.environ.get("JOB_COMPLETION_INDEX", "")
+    return ScriptLogSettings(**told, node=int(node) % told.get("nodes", 1) if node.isdecimal() else 0)
+
+
+def values_of(variables: tuple[str, ...]) -> list[str]:
+    """Return the values of environment variables, "" for one that is not set."""
+    return [os.environ.get(name, "") for name in variables]
+
+
 def tracking_file() -> str:
     """Return the file with the condition of the sidecar for spec.tracking, "" if the server has none."""
     return os.environ.get(TRACKING_VARIABLE, "")
@@ -326,9 +356,9 @@ def _lives(pid: int) -> bool:
 def read_ranks(rank: int | str | None = None) -> Ranks:
     """Read rank and world size from torchrun's environment; `rank` overrides it. Raises ConfigError.
 
-    Ignores the environment for PID 1: no launcher started it, so the variables have another origin.
+    Ignores the environment for a container's command: no launcher started it, so the variables have another origin.
     """
-    if rank is None and os.getpid() == 1:
+    if rank is None and (os.getppid() if is_relayed() else os.getpid()) == 1:
         return Ranks()
     try:
         return Ranks(rank=int(os.environ.get("RANK", "0") if rank is None else rank),

@@ -109,6 +109,7 @@ def _sites(report: Status) -> list[dict[str, Any]]:
             "missed": site.rounds.missed,
             "missedMessage": site.rounds.why[:_MAX_TEXT],
             **_contribution(site.contribution),
+            **({"scriptLog": site.script_log} if _is_word(site.script_log) else {}),
         }
         for site in report.sites
     ]
@@ -176,6 +177,12 @@ def answer(job: Raw, attempt: int) -> dict[str, Any]:
 def _why_gone(site: Raw) -> str:
     reason = SCRIPT_ENDED if site["state"] == "Finished" else site.get("reason") or site["state"]
     return f"{reason}: {one_line(site.get('message') or '', _MAX_WHY)}"
+
+
+def without_script_logs(wanted: Manifest) -> Manifest:
+    """Return a report without the field that earlier CustomResourceDefinitions lack."""
+    sites = [{key: value for key, value in site.items() if key != "scriptLog"} for site in wanted["status"]["sites"]]
+    return {**wanted, "status": {**wanted["status"], "sites": sites}}
 
 
 def without_metrics(wanted: Manifest) -> Manifest:

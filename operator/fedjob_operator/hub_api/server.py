@@ -220,12 +220,14 @@ class Endpoint:
         A report that the API server rejects for good is only logged, as the server still needs the
         response: it says whether to pause.
         """
-        for wanted in (manifest, progress.without_metrics(manifest)):
+        earlier = progress.without_script_logs(manifest)
+        for wanted in (manifest, *([earlier] if earlier != manifest else []), progress.without_metrics(earlier)):
             try:
                 await self.cluster.apply(wanted, status=True, manager=names.PROGRESS_MANAGER)
                 return "written"
             except ApiError as e:
-                if e.conflict or not e.refused:
+                unknown_field = "field not declared in schema" in e.message  # its status is 500
+                if e.conflict or not (e.refused or unknown_field):
                     raise
                 job = f"{manifest['metadata']['namespace']}/{manifest['metadata']['name']}"
                 log.error("the API server rejected a progress report: %s", e, extra={"job": job})

@@ -987,6 +987,65 @@ CHECK_PATTERN: Final = Limit(
 )
 
 
+_SCRIPT_LOG: Final = "The log that a site sends of its script"
+_DROPPED: Final = "The oldest lines are dropped, and `fedjob logs` shows their number"
+
+SCRIPT_LOG_LINE: Final = Limit(
+    _SCRIPT_LOG, "Length of a line", 2000, "bytes", "A line is meant to be read", "The line is cut, and ends with …"
+)
+SCRIPT_LOG_RATE: Final = Limit(
+    _SCRIPT_LOG,
+    "Text of a site per second, with 32 bytes added to each line",
+    2048,
+    "bytes",
+    "A log must neither compete with updates nor carry a data set",
+    _DROPPED,
+)
+SCRIPT_LOG_BURST: Final = Limit(
+    _SCRIPT_LOG,
+    "Text that a pod sends at once, after its start or a pause; the server takes four times as much of a site",
+    64 << 10,
+    "bytes",
+    "Scripts print much as they start. A quarter is reserved for the last lines, such as a traceback",
+    _DROPPED,
+)
+SCRIPT_LOG_TOTAL: Final = Limit(
+    _SCRIPT_LOG,
+    "Text of a site per job. The server counts across restarts, the site only with `pods.stateClaim` and the same code",
+    64 << 20,
+    "bytes",
+    "It bounds what a careless script reveals",
+    "Only the number of further lines is sent",
+)
+SCRIPT_LOG_SLOW_RATE: Final = Limit(
+    _SCRIPT_LOG,
+    "Text of a site per second in the last quarter of that total",
+    16,
+    "bytes",
+    "The newest lines of a script that never stops printing arrive for twelve more days",
+    _DROPPED,
+)
+SCRIPT_LOG_WAITING: Final = Limit(
+    _SCRIPT_LOG, "Lines that wait at a site for the server", 2000, "lines", "They take the pod's memory", _DROPPED
+)
+SCRIPT_LOG_FILE: Final = Limit(
+    _SCRIPT_LOG,
+    "Lines of all sites on the server's volume, and at most 1% of it. None are added with less than eight times that free",
+    8 << 20,
+    "bytes",
+    "The volume is for the job's state",
+    "Each site keeps its newest lines, in an equal part of half the size",
+)
+SCRIPT_LOG_SECONDS: Final = Limit(
+    _SCRIPT_LOG,
+    "Time for the last lines after a script's end; a server waits half as long after the job's",
+    10,
+    "seconds",
+    "A restart waits for the pod",
+    "They are only in the pod's log",
+)
+
+
 _SIDECAR: Final = "Trackers on a cluster"
 
 TRACKER_DRAIN: Final = Limit(

@@ -186,7 +186,7 @@ def _report(policy: PolicySpec, spec: SiteJobSpec, created: datetime | None, *, 
             "image": spec.trainer.image,
             "files": sorted(spec.trainer.files),
         },
-        "limits": [asdict(each) for each in explanation.of_limits(policy, decision)],
+        "limits": [asdict(each) for each in explanation.of_limits(policy, decision, spec.privacy)],
         "rules": [asdict(each) for each in explanation.of_rules(policy, decision)],
     }
 

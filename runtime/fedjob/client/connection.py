@@ -21,6 +21,7 @@ from typing import TypeVar
 
 from ..api.limits import DRAIN_SECONDS, FLUSH_SECONDS, INLINE_BYTES, QUEUED_PACKETS
 from ..api.result import JobResult
+from ..config import is_relayed
 from ..errors import (
     CodecError,
     FedJobError,
@@ -304,7 +305,7 @@ class ServerConnection:
 
     def _upward(self, line: queue.SimpleQueue[wire.Upward | None]) -> Iterator[wire.Upward]:
         """Yield the events of one control stream, until None."""
-        yield hello(self._attempt, self._introduce(self.credentials()))
+        yield hello(self._attempt, self._introduce(self.credentials()), script_log=is_relayed())
         sent = Sent()
         while (event := line.get()) is not None:
             yield from self._logged(sent) if event is _LOG else (event,)

@@ -7,7 +7,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Literal
 
-from fedjob.api import PolicySpec
+from fedjob.api import PolicySpec, Privacy
+from fedjob.policy import script_log
 from fedjob.policy.budgets import shown
 from fedjob.policy.decision import Decision
 from fedjob.policy.limits import sections
@@ -25,12 +26,15 @@ class Finding:
     checks: tuple[Finding, ...] = ()
 
 
-def of_limits(policy: PolicySpec, decision: Decision) -> Iterator[Finding]:
+def of_limits(policy: PolicySpec, decision: Decision, privacy: Privacy) -> Iterator[Finding]:
     """Yield a finding for each limit that the policy sets, and one for what the job needs and the policy lacks."""
     if not (decision.limits or decision.matches):
         return
     left = list(decision.limits)
     for field, value in _set_limits(policy):
+        if field.endswith(".scriptLog") and value == "Send":
+            yield _of_the_log(f"{field}: {value}", script_log.overridden_by(policy, privacy))
+            continue
         own = [each for each in left if f"({field}" in each.message]
         left = [each for each in left if each not in own]
         yield Finding(f"{field}: {value}", "Failed" if own else "Passed", tuple(map(_in_full, own)))
@@ -43,6 +47,12 @@ def of_limits(policy: PolicySpec, decision: Decision) -> Iterator[Finding]:
         )
         subject = f"budget {budget.name}: ε {budget.epsilon:g} at δ {budget.delta:g}"
         yield Finding(subject, "Failed" if quote.total > budget.epsilon else "Passed", (cost,))
+
+
+def _of_the_log(subject: str, stricter: list[str]) -> Finding:
+    if stricter:
+        return Finding(subject, "Skipped", (f"the script's log stays at the site because of {', '.join(stricter)}",))
+    return Finding(subject, "Passed", ("the script's log goes to the job's server",))
 
 
 def _set_limits(policy: PolicySpec) -> Iterator[tuple[str, str]]:

@@ -45,6 +45,7 @@ from .aggregators.root_coordinator import RootCoordinator
 from .aggregators.root_service import RootService
 from .logged import drain
 from .runner import JobRun, algorithm_of, conclude, given_up, job_run, limits_of
+from .script_logs import ScriptLogs
 from .servicer import JobService
 from .status import JobProgress, status
 
@@ -83,7 +84,8 @@ async def _run(config: ServerConfig) -> int:
         logs.as_json(logging.getLogger(), partial(_facts, config, coordinator))
     run = job_run(config, coordinator)
     progress, watcher = run.progress, _watcher(config)
-    service, sharers = _service(run), config.job.spec.server.aggregators or 1
+    script_logs = ScriptLogs(config.run, progress.script_logs)
+    service, sharers = _service(run, script_logs), config.job.spec.server.aggregators or 1
     _show(run, watcher)
     calls = OpenCalls()
     tasks = await _follow_hub(run, calls)
@@ -99,6 +101,7 @@ async def _run(config: ServerConfig) -> int:
         code = await asyncio.to_thread(conclude, run)
         if code in (EXIT_COMPLETE, EXIT_FAILED):
             await asyncio.to_thread(drain, coordinator, complete=code == EXIT_COMPLETE)
+            await script_logs.drain()
         return code
     finally:
         for task in tasks:
@@ -111,11 +114,13 @@ async def _run(config: ServerConfig) -> int:
             await grpc_server.stop(grace=1.0)
 
 
-def _service(run: JobRun) -> server.Service:
+def _service(run: JobRun, script_logs: ScriptLogs) -> server.Service:
     uid, trust_domain = run.config.uid, run.config.trust_domain
     if isinstance(run.coordinator, RootCoordinator):
-        return RootService(run.coordinator, uid, trust_domain, run.emit, run.config.run)
-    return JobService(SiteEvents(run.coordinator), uid, trust_domain, run.emit, folder=run.config.run)
+        return RootService(run.coordinator, uid, trust_domain, run.emit, run.config.run, script_logs)
+    return JobService(
+        SiteEvents(run.coordinator), uid, trust_domain, run.emit, folder=run.config.run, script_logs=script_logs
+    )
 
 
 async def _follow_hub(run: JobRun, calls: OpenCalls) -> list[asyncio.Task[None]]:

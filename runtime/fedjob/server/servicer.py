@@ -21,6 +21,7 @@ from ..wire import versions
 from ..wire import wire_pb2 as wire
 from ..wire.server import Refused
 from .logged import Logged
+from .script_logs import ScriptLogs
 from .transfers import Transfers
 
 log = logging.getLogger(__name__)
@@ -46,15 +47,21 @@ class JobService(Transfers):
         emit: Emit,
         windows: Windows | None = None,
         folder: Path | None = None,
+        script_logs: ScriptLogs | None = None,
     ) -> None:
         super().__init__(sites, uid, trust_domain, emit, windows)
         self._sites: SiteEvents
         self._logged = Logged(sites.job, emit, folder)
+        self._script_logs = script_logs
 
     async def attend(self, peer: str | None, events: AsyncIterator[wire.Upward]) -> AsyncIterator[wire.Downward]:
         """See wire.proto."""
         site = self._admit(peer)
         hello = await anext(aiter(events), None)
+        if hello is not None and hello.HasField("script_log") and self._script_logs:
+            if not self._sites.is_revoked(site):
+                self._script_logs.take(site, hello.script_log)
+            return
         if hello is None or not hello.HasField("hello"):
             raise Refused("invalid control stream: expected hello as its first message")
         said = hello.hello
@@ -73,6 +80,8 @@ class JobService(Transfers):
         push(wire.Downward(welcome=wire.Welcome(version=__version__, protocol=protocol)))
         introduction = (said.introduction or None) if protocol >= 4 else b""
         self._sites.connect(site, said.attempt, push, older=protocol < 3, introduction=introduction)
+        if self._script_logs:
+            self._script_logs.connected(site, sends=said.script_log)
         taken = _Taken()
         reader = asyncio.create_task(self._read(site, push, events, outbox, taken))
         acknowledger, closer = asyncio.create_task(self._acknowledge(taken, outbox)), None

@@ -58,6 +58,7 @@ class JobProgress:
     participation: dict[str, Participation] = field(default_factory=dict)  # by site, from its first task on
     contributions: Contributions = field(default_factory=Contributions)
     spent: SpentEpsilon | None = None
+    script_logs: dict[str, str] = field(default_factory=dict)  # by site; see `SiteStatus`
 
     def apply(self, event: Event) -> None:
         """Follow an event."""
@@ -152,6 +153,7 @@ def status(progress: JobProgress, coordinator: Coordinator) -> Status:
                 message=s.message,
                 rounds=progress.participation.get(s.name, Participation()),
                 contribution=progress.contributions.of(s.name),
+                script_log=progress.script_logs.get(s.name, ""),
             )
             for s in coordinator.sites()
         ),

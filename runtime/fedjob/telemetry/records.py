@@ -332,6 +332,7 @@ class SiteStatus:
     message: str = ""
     rounds: Participation = field(default_factory=Participation)
     contribution: Contribution = field(default_factory=Contribution)
+    script_log: str = ""  # Sent or Stopped, once the site has sent its script's log
 
 
 @dataclass(frozen=True)

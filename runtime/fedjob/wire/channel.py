@@ -219,10 +219,11 @@ def mapped(call: Any) -> Iterator[Any]:
         call.cancel()
 
 
-def hello(attempt: int, introduction: bytes = b"") -> wire.Upward:
+def hello(attempt: int, introduction: bytes = b"", *, script_log: bool = False) -> wire.Upward:
     """Return the first message of a control stream."""
-    versions = {"newest_protocol": NEWEST, "oldest_protocol": OLDEST}
-    return wire.Upward(hello=wire.Hello(attempt=attempt, version=__version__, introduction=introduction, **versions))
+    said = wire.Hello(attempt=attempt, version=__version__, introduction=introduction, script_log=script_log)
+    said.newest_protocol, said.oldest_protocol = NEWEST, OLDEST
+    return wire.Upward(hello=said)
 
 
 def say_final(channel: Channel, attempt: int, reason: str, message: str) -> None:

@@ -8,7 +8,9 @@ from ..errors import TransportError
 NEWEST, OLDEST = 4, 1
 """2 (fedjob 0.2): small files travel within messages, and the server grants the window of an upload.
 3: logged values and warnings are acknowledged; buffers travel unrounded.
-4: the server passes on key cards, and takes encrypted messages between sites."""
+4: the server passes on key cards, and takes encrypted messages between sites.
+
+A script's log needs no version: it has a stream of its own, which earlier servers refuse for its lack of a Hello."""
 
 
 def common(newest: int, oldest: int, peer: str, peer_version: str) -> int:

@@ -41,7 +41,7 @@ class Part(_message.Message):
     def __init__(self, name: _Optional[str] = ..., size: _Optional[int] = ..., digest: _Optional[str] = ..., data: _Optional[bytes] = ...) -> None: ...
 
 class Upward(_message.Message):
-    __slots__ = ("hello", "value", "farewell", "renewed", "result", "done", "batch", "packet", "log")
+    __slots__ = ("hello", "value", "farewell", "renewed", "result", "done", "batch", "packet", "log", "script_log")
     HELLO_FIELD_NUMBER: _ClassVar[int]
     VALUE_FIELD_NUMBER: _ClassVar[int]
     FAREWELL_FIELD_NUMBER: _ClassVar[int]
@@ -51,6 +51,7 @@ class Upward(_message.Message):
     BATCH_FIELD_NUMBER: _ClassVar[int]
     PACKET_FIELD_NUMBER: _ClassVar[int]
     LOG_FIELD_NUMBER: _ClassVar[int]
+    SCRIPT_LOG_FIELD_NUMBER: _ClassVar[int]
     hello: Hello
     value: Value
     farewell: Farewell
@@ -60,21 +61,48 @@ class Upward(_message.Message):
     batch: Batch
     packet: Packet
     log: Log
-    def __init__(self, hello: _Optional[_Union[Hello, _Mapping]] = ..., value: _Optional[_Union[Value, _Mapping]] = ..., farewell: _Optional[_Union[Farewell, _Mapping]] = ..., renewed: _Optional[_Union[Renewed, _Mapping]] = ..., result: _Optional[_Union[Announce, _Mapping]] = ..., done: _Optional[_Union[Key, _Mapping]] = ..., batch: _Optional[_Union[Batch, _Mapping]] = ..., packet: _Optional[_Union[Packet, _Mapping]] = ..., log: _Optional[_Union[Log, _Mapping]] = ...) -> None: ...
+    script_log: ScriptLog
+    def __init__(self, hello: _Optional[_Union[Hello, _Mapping]] = ..., value: _Optional[_Union[Value, _Mapping]] = ..., farewell: _Optional[_Union[Farewell, _Mapping]] = ..., renewed: _Optional[_Union[Renewed, _Mapping]] = ..., result: _Optional[_Union[Announce, _Mapping]] = ..., done: _Optional[_Union[Key, _Mapping]] = ..., batch: _Optional[_Union[Batch, _Mapping]] = ..., packet: _Optional[_Union[Packet, _Mapping]] = ..., log: _Optional[_Union[Log, _Mapping]] = ..., script_log: _Optional[_Union[ScriptLog, _Mapping]] = ...) -> None: ...
 
 class Hello(_message.Message):
-    __slots__ = ("attempt", "version", "newest_protocol", "oldest_protocol", "introduction")
+    __slots__ = ("attempt", "version", "newest_protocol", "oldest_protocol", "introduction", "script_log")
     ATTEMPT_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
     NEWEST_PROTOCOL_FIELD_NUMBER: _ClassVar[int]
     OLDEST_PROTOCOL_FIELD_NUMBER: _ClassVar[int]
     INTRODUCTION_FIELD_NUMBER: _ClassVar[int]
+    SCRIPT_LOG_FIELD_NUMBER: _ClassVar[int]
     attempt: int
     version: str
     newest_protocol: int
     oldest_protocol: int
     introduction: bytes
-    def __init__(self, attempt: _Optional[int] = ..., version: _Optional[str] = ..., newest_protocol: _Optional[int] = ..., oldest_protocol: _Optional[int] = ..., introduction: _Optional[bytes] = ...) -> None: ...
+    script_log: bool
+    def __init__(self, attempt: _Optional[int] = ..., version: _Optional[str] = ..., newest_protocol: _Optional[int] = ..., oldest_protocol: _Optional[int] = ..., introduction: _Optional[bytes] = ..., script_log: _Optional[bool] = ...) -> None: ...
+
+class ScriptLog(_message.Message):
+    __slots__ = ("process", "number", "node", "dropped", "lines", "last")
+    PROCESS_FIELD_NUMBER: _ClassVar[int]
+    NUMBER_FIELD_NUMBER: _ClassVar[int]
+    NODE_FIELD_NUMBER: _ClassVar[int]
+    DROPPED_FIELD_NUMBER: _ClassVar[int]
+    LINES_FIELD_NUMBER: _ClassVar[int]
+    LAST_FIELD_NUMBER: _ClassVar[int]
+    process: str
+    number: int
+    node: int
+    dropped: int
+    lines: _containers.RepeatedCompositeFieldContainer[ScriptLine]
+    last: bool
+    def __init__(self, process: _Optional[str] = ..., number: _Optional[int] = ..., node: _Optional[int] = ..., dropped: _Optional[int] = ..., lines: _Optional[_Iterable[_Union[ScriptLine, _Mapping]]] = ..., last: _Optional[bool] = ...) -> None: ...
+
+class ScriptLine(_message.Message):
+    __slots__ = ("text", "age_seconds")
+    TEXT_FIELD_NUMBER: _ClassVar[int]
+    AGE_SECONDS_FIELD_NUMBER: _ClassVar[int]
+    text: str
+    age_seconds: float
+    def __init__(self, text: _Optional[str] = ..., age_seconds: _Optional[float] = ...) -> None: ...
 
 class Value(_message.Message):
     __slots__ = ("key", "value", "round", "step", "time")

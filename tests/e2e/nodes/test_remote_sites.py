@@ -10,6 +10,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -53,6 +54,7 @@ from .conftest import NAME
 SEED = 20261223
 LOCAL = ("hospital-a", "hospital-b")
 FAR = remote_site.NAME
+SENDS_LOG = {"policy": {"limits": {"exchange": {"scriptLog": "Send"}}}}
 
 
 @pytest.fixture(scope="module")
@@ -83,13 +85,14 @@ def test_a_job_with_a_site_in_another_cluster_gives_the_bytes_of_a_local_run(
     path.write_text(yaml.safe_dump(remote_site.job("far-digits", (*LOCAL, FAR), 3)))
     expected = job_fixture.local_model(path, tmp_path)
     before = _gateway(far)
-    with remote_site.captured(far.hub) as seen:
+    with far.having(SENDS_LOG), remote_site.captured(far.hub) as seen:
         began = time.monotonic()
         job = job_fixture.applied(far.hub, path)
         job.round_reached(1)
         first = round(time.monotonic() - began, 1)
         job.complete()
     assert job.model() == expected
+    assert re.search(rf"^{FAR} .*round", far.paste(far.hub, tmp_path, f"fedjob logs {job.name} -n {TEAM}"), re.M)
     assert _gateway(far) == before
     assert seen["other"] == []
     assert seen["records"] > 100
@@ -97,6 +100,55 @@ def test_a_job_with_a_site_in_another_cluster_gives_the_bytes_of_a_local_run(
     seconds = {"until connected": far.seconds, "until the first round": first}
     measured(inbound, "inbound connections", "0, and only TLS records", inbound == 0, seconds=seconds, **seen)
     assert inbound == 0
+
+
+_STUCK = """
+import ctypes, faulthandler, os, time
+faulthandler.enable()
+print("loading")
+print("stuck at 3%", end="")
+while not os.path.exists("/var/lib/fedjob/go"):
+    time.sleep(0.1)
+print("\\nlast words")
+ctypes.string_at(0)
+"""
+
+
+@pytest.mark.nightly
+def test_the_log_of_a_far_script_is_shown_while_it_hangs_after_a_withdrawal_and_after_its_crash(
+    far: RemoteSite, tmp_path: Path
+) -> None:
+    document = remote_site.steady("far-log", (LOCAL[0], FAR), 1)
+    document["spec"]["trainer"]["files"]["train.py"] = _STUCK
+    document["spec"]["failurePolicy"] = {"siteRestarts": 1}
+
+    def logs(options: str = f"--site {FAR}") -> str:
+        return far.paste(far.hub, tmp_path, f"fedjob logs far-log -n {TEAM} {options} 2>&1 || true")
+
+    job = job_fixture.submit(far.hub, document)
+    scripts = RemoteScripts(far.cluster, job.name, remote_site.NAMESPACE)
+    job.wait("to load", partial(scripts.printed, FAR, "loading"))
+    assert re.fullmatch(rf".*{FAR}: .*limits.exchange.scriptLog: Send.*\n", logs())
+    with far.having(SENDS_LOG):
+        until("the unfinished line", lambda: logs() == f"{FAR}  loading\n{FAR}  stuck at 3%\n", 120.0)
+    until("the note", lambda: "since its last restart" in logs(), 120.0)
+    with far.having(SENDS_LOG), ThreadPoolExecutor() as pool:
+        until("the next run", lambda: logs().count("stuck at 3%") == 2, 120.0)
+        followed = pool.submit(logs, "--follow --tail 1")
+        volume = far.cluster.volume(remote_site.NAMESPACE, "state")
+        assert volume is not None
+        time.sleep(10)  # the command follows a running job for a while; the assertions hold either way
+        for used in volume.rglob("script-log-0.bytes"):
+            used.with_name("go").touch()
+        until("the job to fail", lambda: job.condition("Failed")[0] == "True", 180.0)
+        assert followed.result().count("last words") <= 2
+        assert "Extension modules" in followed.result() or "string_at" in followed.result()
+        assert scripts.printed(FAR, "Segmentation fault")
+    whole = logs("")
+    print(followed.result(), whole, job.raw["status"]["sites"])  # noqa: T201 - shown when the test fails
+    assert whole.count(f"{FAR}  Fatal Python error: Segmentation fault") == 2
+    assert len(re.findall(rf"^{LOCAL[0]} +loading", whole, re.M)) <= 1
+    job.delete()
 
 
 @pytest.mark.nightly

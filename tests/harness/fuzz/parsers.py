@@ -32,6 +32,8 @@ from fedjob.cli.sign import token_in
 from fedjob.client import validation
 from fedjob.client.peers import envelopes
 from fedjob.client.peers.identity import OwnKey, verified
+from fedjob.client.script_log.lines import Lines
+from fedjob.client.script_log.masks import Masks
 from fedjob.config import Masking, ServerConfig, SiteConfig, read_server, read_site
 from fedjob.errors import (
     CodecError,
@@ -56,7 +58,7 @@ from fedjob.security import cards, certificates
 from fedjob.security.sealing import Route, Untrusted, seal, unseal
 from fedjob.sidecar.config import credential
 from fedjob.state.journal import Journal
-from fedjob.telemetry import tracker_condition
+from fedjob.telemetry import script_log, tracker_condition
 from fedjob.telemetry.records import LoggedValue, RoundRecord, Status, read_history, read_metrics, read_status, to_json
 from fedjob.tensors.safetensors import Decoder, Layout, flatten, header_length, parse
 from fedjob.tensors.tree import LazyTree
@@ -118,6 +120,14 @@ def _of_file(read: Callable[[Path], object]) -> Callable[[bytes], object]:
             return read(path)
 
     return of_bytes
+
+
+def _script_output(data: bytes) -> None:
+    lines, masks = Lines(), Masks(["hunter22"])
+    for piece in (data[: len(data) // 2], data[len(data) // 2 :]):
+        lines.add(1, piece, 0.0)
+    kept, *_ = script_log.newest(lines.take(0.0, last=True)[0], lambda line: masks.text(line.data), 4096)
+    assert all(text.isprintable() and "hunter22" not in text for _, text in kept)
 
 
 def _tracked(path: Path) -> object:
@@ -318,6 +328,17 @@ PARSERS = {
         _of_file(_tracked),
         (StateError,),
         (_line(LoggedValue("a", 1, 2, "k", 0.5)), _line(RoundRecord(3, metrics={"m": 1.0}))),
+    ),
+    "script-output": Parser(_script_output, (), (b"a\r\x1b[31mb\x1b[A\nhunter22\n\xff",)),
+    "script-secret": Parser(
+        lambda data: Masks([data.decode(errors="surrogateescape")]).text(data),
+        (),
+        (b'{"url": "https://a:hunter%2022@b", "key": "one\\ntwo"}',),
+    ),
+    "script-logs": Parser(
+        lambda data: list(script_log.compacted(script_log.records(io.BytesIO(data)), 32)),
+        (),
+        (b"1\ta\t0\t40\t0\tloading\n2\ta\t1\t40\t7\t\n",),
     ),
     "tracker-mark": Parser(lambda data: marks.read_mark(data.decode("utf-8", "replace")), (), (b"12 1700000000000",)),
     "status": Parser(_of_file(read_status), (ValueError,), (_line(Status()),)),

@@ -7,6 +7,7 @@ from typing import Any
 
 from fedjob.api import PolicySpec, SiteJobSpec
 from fedjob.config import restrictions
+from fedjob.policy import script_log
 from fedjob.privacy.settings import protections
 
 from ... import names
@@ -35,6 +36,7 @@ def _in_force(spec: SiteJobSpec, policy: PolicySpec) -> dict[str, Any]:
     # Else a hub could make a job look protected by changing its assignment, while the earlier client runs on.
     protected = protections(spec.privacy, spec.workflow, len(spec.sites), spec.examples)
     found |= {name: value and value.model_dump() for name, value in protected.items()}
+    found["script_log"] = script_log.is_sent(policy, spec.privacy)
     if found["min_sites"] == 1:
         del found["min_sites"]
     return {name: value for name, value in found.items() if value}

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from datetime import datetime
 
 from ...audit.chain import LOG_FIELD
-from ...text.sanitize import lines
+from ...text.sanitize import lines, one_line
 
 _COLOURS = (36, 33, 35, 34, 32, 96, 93, 95, 94, 92)  # ANSI codes, without red, which means an error
 _SERVER_COLOUR = 1  # bold
@@ -113,8 +113,8 @@ def _said(text: str) -> str:
     try:
         record = json.loads(text)
         if "level" not in record:  # `fedjob audit show` has the details
-            return f"INFO audit: {record[LOG_FIELD]['event']}"
-        said = f"{record['level']} {record['message']}"
+            return one_line(f"INFO audit: {record[LOG_FIELD]['event']}")
+        said = one_line(f"{record['level']} {record['message']}")  # a line end in it could forge another's line
     except (ValueError, KeyError, TypeError, RecursionError):
         return text
     error = str(record.get("error") or "").strip().splitlines()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import difflib
 import os
 import sys
@@ -11,9 +12,10 @@ from ...api.v1alpha1.names import SERVER
 from ..terminal import emit, say
 from .client import Connection
 from .errors import EXIT_CLUSTER, ClusterError
-from .jobs import Raw, find, verdict
+from .jobs import find, verdict
 from .log_merge import Line, Page
 from .pod_logs import Access, Follower, Last, Wanted, asked_for, history, nothing_yet, sources
+from .sent_logs import SentLogs, withheld
 
 
 async def print_logs(cluster: Connection, name: str, wanted: Wanted, *, follow: bool) -> int:
@@ -28,30 +30,35 @@ async def print_logs(cluster: Connection, name: str, wanted: Wanted, *, follow: 
 
     access = Access(cluster, wanted)
     found = await access.pods(job)
-    there, last = sources(found, wanted), Last()
-    closed = "\n".join(filter(None, (*access.closed.values(), elsewhere(job, wanted))))
-    if not there and not follow:
+    there, last, sent = sources(found, wanted), Last(), SentLogs(access)
+    without_pods = set(known) - {source.name.partition("/")[0] for source in there}
+    has_logs = there or sent.sites(job, without_pods)
+    closed = "\n".join(filter(None, (*access.closed.values(), withheld(job, wanted))))
+    if not has_logs and not follow:
         raise ClusterError(closed or nothing_yet(asked_for(found, wanted), job))
     if closed:
         say(closed, err=True)
     access.tell = partial(say, err=True)
-    async for line in history(access, there, last):
+    async for line in history(access, there, last, sent.history(job, without_pods)):
         tell(line)
     if follow and verdict(job) is None:
-        if not there and not closed:
+        if not has_logs and not closed:
             say(nothing_yet(asked_for(found, wanted), job), err=True)
-        await Follower(access, job, tell, last).run()
-    return EXIT_CLUSTER if access.closed and not last else 0
+        await _follow(Follower(access, job, tell, last), sent)
+    return EXIT_CLUSTER if (any(access.closed.values()) or sent.failed) and not (last or sent.newest) else 0
 
 
-def elsewhere(job: Raw, wanted: Wanted) -> str:
-    """Return a line about the selected sites in other clusters, whose logs stay there; "" without such sites."""
-    sites = (job.get("status") or {}).get("sites") or ()
-    far = [site["name"] for site in sites if site.get("remote") and wanted.covers(site["name"])]
-    if not far:
-        return ""
-    how = f"its administrator can read them: kubectl -n fedjob logs -l fedjob.dev/job={job['metadata']['name']}"
-    return f"{', '.join(far)}: in another cluster, where the logs stay; {how}"
+async def _follow(follower: Follower, sent: SentLogs) -> None:
+    tasks = [asyncio.create_task(each) for each in (follower.run(), sent.follow(lambda: follower.job, follower.tell))]
+    try:
+        for task in (await asyncio.wait(tasks, return_when="FIRST_COMPLETED"))[0]:
+            task.result()
+    finally:
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+    for line in await sent.new(follower.job) if verdict(follower.job) is not None else ():
+        follower.tell(line)
 
 
 def _check_sites(wanted: Wanted, known: list[str]) -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Iterable, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from typing import Any
@@ -56,7 +56,8 @@ Last = dict[Source, int]  # time of the newest printed line, in nanoseconds
 class Access:
     """The pods of a job in the namespaces that the user may read.
 
-    closed: message for each namespace that is not readable. tell: called once with each such message.
+    closed: message for each namespace that is not readable; "" if the server has all of its logs. tell: called once
+    with each such message.
     """
 
     cluster: Connection
@@ -64,10 +65,12 @@ class Access:
     tell: Callable[[str], None] = lambda _: None
     closed: dict[str, str] = field(default_factory=dict)
     _everywhere: bool = True  # False once a cluster-wide list was denied
+    _sent: Collection[str] = ()  # sites whose logs the server has
 
     async def pods(self, job: Raw) -> list[Raw]:
         """Return the current pods, oldest first."""
         query = [("labelSelector", f"{UID_LABEL}={job['metadata']['uid']}")]
+        self._sent = [site["name"] for site in (job.get("status") or {}).get("sites") or () if site.get("scriptLog")]
         items: list[Raw] = []
         if self._everywhere:
             try:
@@ -96,12 +99,13 @@ class Access:
         """Whether a call failed for a missing permission; the namespace is then reported and skipped from now on."""
         right = missing(failure.message) if failure.status == 403 else None
         if right is not None and namespace not in self.closed:
-            names = names_text(list(who), _MOST_NAMED)
-            self.closed[namespace] = (
-                f"no logs of {names}: not allowed to {right.text}; an administrator there can grant it with: "
-                f"{right.commands_for_logs()}"
-            )
-            self.tell(self.closed[namespace])
+            self.closed[namespace] = ""
+            if unsent := [name for name in who if name.partition("/")[0] not in self._sent]:
+                self.closed[namespace] = (
+                    f"no logs of {names_text(unsent, _MOST_NAMED)}: not allowed to {right.text}; an administrator "
+                    f"there can grant it with: {right.commands_for_logs()}"
+                )
+                self.tell(self.closed[namespace])
         return right is not None
 
 
@@ -146,8 +150,10 @@ def sources(found: Iterable[Raw], wanted: Wanted) -> list[Source]:
     return made
 
 
-async def history(access: Access, found: Sequence[Source], last: Last) -> AsyncIterator[Line]:
-    """Yield all lines written so far, merged by time, and keep `last` up to date."""
+async def history(
+    access: Access, found: Sequence[Source], last: Last, *further: AsyncIterator[Line]
+) -> AsyncIterator[Line]:
+    """Yield all lines written so far, merged by time with those of `further` logs, and keep `last` up to date."""
     query: list[tuple[str, str]] = []
     wanted = access.wanted
     if wanted.since_seconds is not None:
@@ -155,7 +161,7 @@ async def history(access: Access, found: Sequence[Source], last: Last) -> AsyncI
     if wanted.tail is not None:
         query.append(("tailLines", str(wanted.tail)))
     logs = [_told(access, source, query, last) for source in found]
-    async for line in merged(logs if query else [from_the_beginning(log) for log in logs]):
+    async for line in merged([*(logs if query else map(from_the_beginning, logs)), *further]):
         yield line
 
 

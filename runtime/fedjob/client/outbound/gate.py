@@ -7,12 +7,14 @@ may not leave (`refusals`), removes what the site withholds (`withheld`), record
 from __future__ import annotations
 
 import logging
+import math
 import os
+import time
 from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, TypeVar
 
 from ...api.v1alpha1.job import SERVER_NAME
-from ...errors import AuditUnwritable, LocalProtocolError, PeerFailed
+from ...errors import AuditUnwritable, ConfigError, LocalProtocolError, PeerFailed
 from ...telemetry.warnings import NOT_ENCRYPTED
 from ...wire import wire_pb2 as wire
 from ...workflows.decentralized.leader import LEAD
@@ -38,6 +40,7 @@ _METRICS_WITHHELD = wire.SiteWarning(
     message="the site's policy withholds its metrics (limits.exchange.metrics); the job's mean metrics and its choice of "
     "the best model rest on the other sites alone",
 )
+_LOG_ENTRY_SECONDS = 300.0
 log = logging.getLogger("fedjob")
 
 
@@ -223,6 +226,42 @@ class Gate:
     def now(self) -> float:
         """See `ServerConnection.now`."""
         return self._inner.now()
+
+
+class LogGate:
+    """The gate of the process that sends a script's log. Raises ConfigError if the site withholds what a log can tell.
+
+    An entry for each batch would fill the pod's log. So one batch in five minutes is recorded before it leaves, and
+    those that follow it as one entry.
+    """
+
+    def __init__(self, send: Callable[[wire.ScriptLog], None], config: SiteConfig) -> None:
+        if config.withhold_words or config.withhold_metrics or config.noise or config.masking:
+            raise ConfigError("the site withholds texts or metrics, or the job has noise or masks")
+        self._send, self._audit = send, ClientAudit(config)
+        self._number, self._recorded_at = 0, -math.inf
+        self._further: list[int] = []  # bytes of each batch
+
+    def send(self, batch: wire.ScriptLog) -> None:
+        """Record and send a batch; a retry is not recorded again. Raises AuditUnwritable, and what sending raises."""
+        if batch.number != self._number and (batch.lines or batch.dropped):
+            size = sum(len(line.text.encode()) for line in batch.lines)
+            if time.monotonic() < self._recorded_at + _LOG_ENTRY_SECONDS:
+                self._further.append(size)
+            else:
+                self._record([*self._further, size])
+            self._number = batch.number
+        self._send(batch)
+
+    def close(self) -> None:
+        """Record the batches since the last entry. Raises AuditUnwritable."""
+        if self._further:
+            self._record(self._further)
+
+    def _record(self, sizes: Sequence[int]) -> None:
+        facts = {"purpose": Purpose.SCRIPT_LOG, "receiver": SERVER_NAME}
+        self._audit.record("release", **facts, bytes=sum(sizes), count=len(sizes))
+        self._further, self._recorded_at = [], time.monotonic()
 
 
 def _receiver(key: wire.Key) -> str:

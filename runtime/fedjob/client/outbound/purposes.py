@@ -35,6 +35,7 @@ class Purpose(StrEnum):
     WARNING = "Warning"
     DECLINED_TASK = "DeclinedTask"
     FAREWELL = "Farewell"
+    SCRIPT_LOG = "ScriptLog"
 
 
 _OF_KIND = {
@@ -48,7 +49,9 @@ _OF_KIND = {
     RELAY.name: Purpose.PEER_MODEL,
     COLLECT.name: Purpose.PUBLISHED_MODEL,
 }
-_ALWAYS = frozenset({Purpose.LOGGED_VALUE, Purpose.WARNING, Purpose.DECLINED_TASK, Purpose.FAREWELL})
+_ALWAYS = frozenset(
+    {Purpose.LOGGED_VALUE, Purpose.WARNING, Purpose.DECLINED_TASK, Purpose.FAREWELL, Purpose.SCRIPT_LOG}
+)
 
 
 def task_kinds(workflow: str, *, masks: bool = False) -> Mapping[str, TaskKind]:

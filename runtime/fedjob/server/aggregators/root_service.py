@@ -23,6 +23,7 @@ from ...text.sanitize import one_line
 from ...wire import wire_pb2 as wire
 from ...wire.frames import read_small
 from ...wire.server import NotThere, Refused
+from ..script_logs import ScriptLogs
 from ..servicer import JobService
 from ..transfers import read_chunks
 from .batches import Send, batch, sender
@@ -37,12 +38,18 @@ class RootService:
     """Implements `wire.server.Service` for the aggregators of one job. emit, folder: see `JobService`."""
 
     def __init__(
-        self, job: RootCoordinator, uid: str, trust_domain: str, emit: Emit, folder: Path | None = None
+        self,
+        job: RootCoordinator,
+        uid: str,
+        trust_domain: str,
+        emit: Emit,
+        folder: Path | None = None,
+        script_logs: ScriptLogs | None = None,
     ) -> None:
         self._job, self._emit = job, emit
         self._identity = partial(Identity, trust_domain, uid)
         self._sites = RootEvents(job)
-        self._for_sites = JobService(self._sites, uid, trust_domain, emit, folder=folder)
+        self._for_sites = JobService(self._sites, uid, trust_domain, emit, folder=folder, script_logs=script_logs)
 
     async def attend(self, peer: str | None, events: AsyncIterator[wire.Upward]) -> AsyncIterator[wire.Downward]:
         """Serve the link of an aggregator."""

@@ -29,6 +29,8 @@ def limit(**exchange):
         ({}, limit(lastWords="ExitCode"), True),
         ({}, limit(minSites=2), True),
         ({}, limit(peerEncryption="Required"), True),
+        ({}, limit(scriptLog="Withhold"), False),
+        (limit(scriptLog="Send"), {}, True),
         (pins("b1"), pins("b2"), True),
         (pins("b1"), pins("c2", "b1"), False),
         (None, limit(lastWords="ExitCode"), False),

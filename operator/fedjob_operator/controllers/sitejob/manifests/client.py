@@ -29,6 +29,7 @@ from fedjob.config import (
     text,
 )
 from fedjob.policy.limits import accelerators
+from fedjob.policy.script_log import is_sent
 from fedjob.privacy.settings import protections
 from fedjob.text.last_error import TERMINATION_VARIABLE
 
@@ -56,7 +57,7 @@ from ...common.manifests.pod import (
 )
 from ..mirrors import mirrored
 from ..restrictions import digest as restrictions_digest
-from . import ownership
+from . import ownership, script_log
 
 _MIG = re.compile(r"^nvidia\.com/mig-.*")  # a part of a GPU, such as nvidia.com/mig-1g.5gb
 _SHARED_MEMORY = "1Gi"  # /dev/shm without a memory limit: PyTorch's data loaders pass batches through it
@@ -135,6 +136,8 @@ def config_map(at: ClientContext) -> Manifest:
         log="json",
     )
     data = {names.CONFIG_FILE: text(config), **code.data(spec.trainer.files)}
+    if is_sent(at.policy, spec.privacy):
+        data |= script_log.PERMIT
     return child(names.CONFIG_MAP, at.owner.name, at.owner, at.labels, data=data)
 
 
@@ -223,6 +226,8 @@ def _pod(at: ClientContext, job_name: str) -> dict[str, Any]:
     key_mode = 0o440 if "fsGroup" in user else 0o444  # without an fsGroup, the key belongs to root and its group
     image, secret = mirrored(at.spec.trainer.image, pods.image_mirrors)
     made = pod([_container(at, job_name, image)], _volumes(at, key_mode), at.settings) | {"securityContext": user}
+    if is_sent(at.policy, at.spec.privacy):
+        made = script_log.added_to(made, at.spec.trainer.nodes)
     if secret and secret not in at.settings.image_pull_secrets:
         made["imagePullSecrets"] = [*made.get("imagePullSecrets", ()), {"name": secret}]
     if at.spec.trainer.nodes > 1:

@@ -1,0 +1,47 @@
+"""What a client's pod gets if the site sends the log of its script.  PURE"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from typing import Any
+
+from fedjob.config import SCRIPT_LOG_PERMIT, SCRIPT_LOG_VARIABLE, ScriptLogSettings
+
+from ...common.manifests.pod import environment, literal
+
+PERMIT = {SCRIPT_LOG_PERMIT: "Send"}
+"""Data of the ConfigMap."""
+_PYTHON = re.compile(r"(.*/)?python[0-9.]*")
+# The job's files must not shadow the relay's modules. An image with an earlier fedjob runs the script by itself.
+_RELAY = f"""import os, sys
+sys.path[:] = filter(None, sys.path)
+try:
+    from fedjob.client.script_log.relay import main
+except ImportError:
+    del os.environ["{SCRIPT_LOG_VARIABLE}"]
+    os.execvp(sys.argv[1], sys.argv[1:])
+main(sys.argv[1:])"""
+_ANY_PYTHON = f'command -v python3 >/dev/null && exec python3 -c "$0" "$@"; unset {SCRIPT_LOG_VARIABLE}; exec "$@"'
+
+
+def added_to(pod: Mapping[str, Any], nodes: int) -> dict[str, Any]:
+    """Return a pod spec whose script runs behind the relay, which masks every variable that comes from a Secret."""
+    (client,) = pod["containers"]
+    secrets = tuple(each["name"] for each in client["env"] if "secretKeyRef" in each.get("valueFrom", ()))
+    settings = ScriptLogSettings(nodes=nodes, secrets=secrets).model_dump_json(exclude_defaults=True)
+    program = client["command"][0]
+    relay = [program, "-c", _RELAY] if _PYTHON.fullmatch(program) else ["/bin/sh", "-c", literal(_ANY_PYTHON), _RELAY]
+    client = {
+        **client,
+        "command": [*relay, *client["command"]],
+        "env": [*client["env"], *environment({SCRIPT_LOG_VARIABLE: settings})],
+    }
+    return {**pod, "containers": [client], "volumes": [_with_permit(volume) for volume in pod["volumes"]]}
+
+
+def _with_permit(volume: Mapping[str, Any]) -> Mapping[str, Any]:
+    if volume["name"] != "config":
+        return volume
+    items = [*volume["configMap"]["items"], {"key": SCRIPT_LOG_PERMIT, "path": SCRIPT_LOG_PERMIT}]
+    return {**volume, "configMap": {**volume["configMap"], "items": items}}
