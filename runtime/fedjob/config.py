@@ -144,6 +144,7 @@ class ServerConfig(_Config):
     run: AnyPath  # folder of the results: model, history, status
     state: AnyPath  # folder of the state from which a restarted server continues
     initial: AnyPath | None = None  # safetensors file of the initial model
+    initial_job_uid: str = ""  # of the job that it was copied from
     workflow_code: str = ""  # text of the file of a Custom workflow
     report: Report | None = None
     termination: AnyPath | None = None  # file for the job's result, read by the process's supervisor

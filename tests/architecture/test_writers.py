@@ -12,6 +12,7 @@ WRITERS = {
     "runtime/fedjob/objects/files.py": "forced to disk before it takes its name",
     "runtime/fedjob/server/final_model.py": "the published model, by `files.sync_file`",
     "runtime/fedjob/server/script_logs.py": "lines for people to read; a torn one is skipped",
+    "runtime/fedjob/server/initial_file.py": "an arriving model: synced and checked by its digest before it takes its name",
     "runtime/fedjob/server/__main__.py": "the termination message, for a process that lives",
     "runtime/fedjob/telemetry/tracker_condition.py": "for a process that lives",
     "runtime/fedjob/cli/cluster/mirror.py": "a temporary copy",

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Literal
 
 from ..api import FederatedJob
-from ..telemetry.records import Metrics, RoundRecord, to_json
+from ..telemetry.records import InitialModel, Metrics, RoundRecord, to_json
 
 LINEAGE_FILE = "lineage.json"
 
@@ -49,7 +49,10 @@ class Site:
 
 @dataclass(frozen=True)
 class Lineage:
-    """Contents of lineage.json. rounds: number of completed ones. metrics: of the final evaluation, if any."""
+    """Contents of lineage.json. rounds: number of completed ones. metrics: of the final evaluation, if any.
+
+    initial_model: None if a site has offered it, or an earlier release has begun the job.
+    """
 
     job: Job
     model: Model
@@ -57,6 +60,7 @@ class Lineage:
     rounds: int
     sites: tuple[Site, ...]
     metrics: Metrics
+    initial_model: InitialModel | None = None
 
     def document(self) -> str:
         """Return the text of lineage.json."""
@@ -65,6 +69,7 @@ class Lineage:
     def labels(self, prefix: str) -> dict[str, str]:
         """Return the lineage as flat text, for annotations and tags."""
         data = (f"{s.name}={s.data}" + (f"@{s.data_version}" if s.data_version else "") for s in self.sites if s.data)
+        initial = self.initial_model or InitialModel()
         found = {
             "job.name": self.job.name,
             "job.uid": self.job.uid,
@@ -72,6 +77,11 @@ class Lineage:
             "job.environment": self.job.environment,
             **{f"image.{role}": image for role, image in self.job.images.items()},
             "model.digest": self.model.digest,
+            "initial.digest": initial.digest,
+            "initial.file": initial.file,
+            "initial.job.name": initial.job,
+            "initial.job.uid": initial.job_uid,
+            "initial.object": initial.object,
             "workflow": self.workflow,
             "rounds": str(self.rounds),
             "sites": ",".join(site.name for site in self.sites),
@@ -80,7 +90,9 @@ class Lineage:
         return {prefix + key: value for key, value in found.items() if value}
 
 
-def derive(job: Job, model: Model, resource: FederatedJob, history: Sequence[RoundRecord]) -> Lineage:
+def derive(
+    job: Job, model: Model, resource: FederatedJob, history: Sequence[RoundRecord], initial: InitialModel | None = None
+) -> Lineage:
     """Return the lineage of a model. A site counts by its updates, even if a later attempt no longer lists it."""
     trained = [record for record in history if record.kind == "Train"]
     updates = Counter(site for record in trained for site in record.contributors)
@@ -88,4 +100,4 @@ def derive(job: Job, model: Model, resource: FederatedJob, history: Sequence[Rou
     sites = tuple(Site(name, rounds, *data.get(name, (None, None))) for name, rounds in sorted(updates.items()))
     # The metrics of a training round score the model before it, not the final one.
     metrics = history[-1].metrics if history and history[-1].kind == "Evaluate" else {}
-    return Lineage(job, model, resource.spec.workflow.type, len(trained), sites, metrics)
+    return Lineage(job, model, resource.spec.workflow.type, len(trained), sites, metrics, initial)

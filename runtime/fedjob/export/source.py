@@ -76,7 +76,7 @@ def read_lineage(folder: Path, progress: Callable[[int, int], None], *, best: bo
         resource, history = load(folder / _JOB_FILE), read_history(folder / HISTORY_FILE)
         name, digest = (BEST_FILE, best_of(status).digest) if best else (MODEL_FILE, status.model.digest)
         model = _verified(Blocks(folder / name, progress), digest)
-        lineage = derive(_job(folder, status.job), model, resource, history)
+        lineage = derive(_job(folder, status.job), model, resource, history, status.initial_model)
     except OSError as e:
         raise StateError(f"{e.filename or folder}: {e.strerror}") from e
     except (JobFileError, ValueError) as e:
@@ -86,7 +86,9 @@ def read_lineage(folder: Path, progress: Callable[[int, int], None], *, best: bo
     if best:  # later rounds have not made it
         chosen = best_of(status)
         earlier = [record for record in history if record.round < chosen.rounds]
-        return replace(derive(lineage.job, model, resource, earlier), metrics={chosen.metric: chosen.value})
+        return replace(
+            derive(lineage.job, model, resource, earlier, status.initial_model), metrics={chosen.metric: chosen.value}
+        )
     return lineage
 
 

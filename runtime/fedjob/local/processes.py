@@ -27,7 +27,6 @@ from ..api.v1alpha1.workflows.peer import PeerWorkflow
 from ..audit import AUDIT_FOLDER
 from ..errors import ConfigError, StateError
 from ..jobfile import JobFileError, changes, load, to_yaml
-from ..objects.adapter_files import WEIGHTS_FILE
 from ..objects.files import atomic_write, make_folder, sync_folder
 from ..privacy.settings import protections
 from ..security import certificates, spiffe
@@ -47,7 +46,7 @@ from ..telemetry.records import (
     read_status,
 )
 from ..text.last_error import TERMINATION_VARIABLE
-from . import policies, run_folder, site_folder, subreaper
+from . import initial_file, policies, run_folder, site_folder, subreaper
 from .final_notice import FinalNotices
 from .policies import PolicyFile
 from .ports import ADDRESS, reserve_port
@@ -594,11 +593,12 @@ def _initial(run: Run, scratch: Path) -> Path | None:
         return None
     if initial.path is not None:
         with usable(f"spec.model.initial.path: {initial.path}"):
-            path = (run.source / initial.path).resolve()
-            path = path / WEIGHTS_FILE if path.is_dir() else path
-            if path.is_file():
-                return path
-        raise ConfigError(f"spec.model.initial.path: no such file: {path}")
+            return initial_file.checked(run.source / initial.path, initial.digest, run.folder / "state")
+    if initial.from_job is not None:
+        raise ConfigError(
+            f"spec.model.initial.fromJob: {initial.from_job}: only a cluster has earlier jobs; use "
+            "spec.model.initial.path with the file of `fedjob download`, or with model.safetensors of a local run"
+        )
     path = run.folder / "state" / "initial.safetensors"
     if not path.exists():
         command = [sys.executable, "-m", "fedjob.server.model_from_code", "make", str(initial.object), str(path)]

@@ -5,17 +5,21 @@ from __future__ import annotations
 import json
 import logging
 from dataclasses import replace
+from functools import partial
+from pathlib import Path, PurePath
 
+from ..api.v1alpha1.names import INITIAL_FILE
 from ..api.v1alpha1.workflows.peer import PeerWorkflow
 from ..client.adapters import replaced
 from ..config import ServerConfig
-from ..errors import JobFailed, PeerFailed
+from ..errors import JobFailed, PeerFailed, StateError
 from ..model.description import Description, read_description
 from ..model.held import MODEL, Held
 from ..model.task_kinds import DESCRIBE
 from ..objects.adapter_files import CONFIG_FILE, WEIGHTS_FILE
 from ..objects.tensor_file import TensorFile, open_tensor_file
 from ..rounds.coordinator import Coordinator
+from ..telemetry.records import InitialModel
 from ..tensors import precision
 from ..tensors.tree import Tree, with_layout
 from ..text.absences import grouped
@@ -25,11 +29,27 @@ from . import buffer_checks
 log = logging.getLogger("fedjob.server")
 
 
-def choose(config: ServerConfig, coordinator: Coordinator) -> Tree | Held:
-    """Return the initial model in master weights: the included tensors of the configured file or of the first offer."""
+def verified(config: ServerConfig, coordinator: Coordinator) -> TensorFile | None:
+    """Open the configured file, if any, and record it for the lineage. Raises JobFailed if it is not the job's."""
+    if config.initial is None:
+        return None
+    if (asked := config.job.spec.model.initial) is None:  # as in `fedjob.testing`
+        return open_tensor_file(config.initial)
+    file, code = PurePath(asked.path or "").name, (asked.object or "").partition("(")[0]
+    origin = InitialModel("", file, asked.from_job or "", config.initial_job_uid, code)
+    try:
+        initial = open_tensor_file(config.initial, asked.digest)
+    except StateError as e:
+        raise JobFailed("InitialModelInvalid", f"spec.model.initial: {origin.source}: {e}") from e
+    coordinator.until_space(partial(coordinator.record.begin_from, replace(origin, digest=initial.digest)))
+    return initial
+
+
+def choose(config: ServerConfig, coordinator: Coordinator, initial: TensorFile | None) -> Tree | Held:
+    """Return the initial model in master weights: the included tensors of the `verified` file or of the first offer."""
     checked = include = config.job.spec.model.exchange.include
     model: Tree | Held
-    if config.initial is None:
+    if initial is None:
         site, model = _offered(config, coordinator)
         if isinstance(model, Held):
             return model  # the site has checked it
@@ -40,7 +60,6 @@ def choose(config: ServerConfig, coordinator: Coordinator) -> Tree | Held:
         )
         left = f" that spec.model.exchange.include {list(include)} includes" if include else ""
     else:
-        initial = open_tensor_file(config.initial)
         model = _not_at_sites(config, coordinator, initial)
         if include or len(model.layout.specs) < len(initial.layout.specs):  # the final model takes the rest from it
             coordinator.record.begin(initial.digest)
@@ -80,7 +99,7 @@ def _description(initial: TensorFile) -> Description:
     """Return what the file's metadata says, or the configuration beside an adapter that PEFT has saved."""
     beside = initial.path.with_name(CONFIG_FILE)
     try:
-        if initial.path.name == WEIGHTS_FILE and beside.is_file():
+        if (initial.path.name == WEIGHTS_FILE or initial.path == Path(INITIAL_FILE)) and beside.is_file():
             return read_description(json.dumps({"adapter": json.loads(beside.read_bytes())}))
         return read_description(initial.layout.description)
     except ValueError as e:

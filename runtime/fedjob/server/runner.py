@@ -249,8 +249,9 @@ def drive(run: JobRun, sync: type[checkpoint.BackgroundSync] = checkpoint.Backgr
     background = sync(folder, [run.config.run / HISTORY_FILE], run.coordinator.recycled)
     workflow, reason = _remaining(spec.workflow.model_copy(update={"quorum": spec.effective_quorum}), run.progress)
     if state is None:
+        file = initial_model.verified(run.config, run.coordinator)
         run.coordinator.await_sites(spec.effective_quorum)
-        state = algorithm.start(initial_model.choose(run.config, run.coordinator) if workflow.has_model else None)
+        state = algorithm.start(initial_model.choose(run.config, run.coordinator, file) if workflow.has_model else None)
         run.coordinator.until_space(partial(checkpoint.save, folder, state, run.coordinator.running_seconds()))
         _sync(run, background.saved)
         page_cache.prepare(run.coordinator.recycled, first_files(spec, state.model), page_cache.free_bytes() // 2)

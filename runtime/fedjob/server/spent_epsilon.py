@@ -88,6 +88,12 @@ def warnings_of(spec: JobSpec, model: Tree | None) -> Iterator[Text]:
     """Yield the warnings about a job's differential privacy. model: the initial one."""
     if (asked := spec.privacy.differential) is None:
         return
+    if spec.model.initial is not None and (earlier := spec.model.initial.from_job):
+        yield (
+            "InitialModelOutsideEpsilon",
+            f"epsilon does not cover what the model of job {earlier} has learned from the same data; add the epsilons "
+            "and deltas of both jobs, or, if that job had no differential privacy, claim no guarantee for its data",
+        )
     largest = max(spec.sites, key=lambda site: site.examples or 0)
     if asked.unit == "Record" and largest.examples and asked.delta >= 1 / largest.examples:
         what = f"spec.privacy.differential.delta is {asked.delta:g}, which allows publishing a whole record of"

@@ -158,6 +158,7 @@ def status(progress: JobProgress, coordinator: Coordinator) -> Status:
             for s in coordinator.sites()
         ),
         model=progress.model,
+        initial_model=coordinator.record.origin,
         best=progress.best,
         updated_at=time.time(),
         evaluation=progress.evaluation or _open_evaluation(coordinator),

@@ -19,6 +19,7 @@ from blake3 import blake3
 from ..api.result import Absence, JobResult
 from ..errors import StateError
 from ..objects.files import atomic_write, remove_temporary
+from ..telemetry.records import InitialModel, from_json, to_json
 from ..text.formatting import version_text
 from . import earlier_record
 
@@ -39,6 +40,7 @@ class JobRecord:
         self._path = folder / FILE
         self._attempt = attempt
         self._lock = threading.Lock()
+        self.origin: InitialModel | None = None  # for the lineage; None if a site has offered the model
         self._initial, self._departed, self._end, self._revoked = self._read()
 
     @property
@@ -73,6 +75,12 @@ class JobRecord:
         with self._lock:
             self._write(initial_model, self._departed, self._end)
 
+    def begin_from(self, origin: InitialModel) -> None:
+        """Record where the initial model comes from."""
+        with self._lock:
+            self.origin = origin
+            self._write(self._initial, self._departed, self._end)
+
     def depart(self, site: str, why: Absence) -> None:
         """Record that a site has departed."""
         with self._lock:
@@ -104,6 +112,8 @@ class JobRecord:
         text = {"version": VERSION, "initialModel": initial, "departed": gone, "end": end}
         if self._revoked:
             text["revoked"] = sorted(self._revoked)
+        if self.origin:
+            text["origin"] = to_json(self.origin)
         remove_temporary(self._path)
         atomic_write(self._path, json.dumps(text).encode())
         self._initial, self._departed, self._end = initial, departed, end
@@ -122,6 +132,7 @@ class JobRecord:
                 end["attempt"], end["job"]
             if not isinstance(revoked := saved.get("revoked", []), list):
                 raise TypeError("revoked is not a list")
+            self.origin = from_json(InitialModel, saved["origin"]) if "origin" in saved else None
             # fedjob 0.2.0 wrote this file beside the earlier ones without reading them.
             initial = str(saved["initialModel"]) or earlier_record.initial_model(folder)
             return initial, departed, end, frozenset(map(str, revoked))

@@ -370,6 +370,30 @@ class FinalModel:
 
 
 @dataclass(frozen=True)
+class InitialModel:
+    """The model of spec.model.initial. digest: as printed by `fedjob digest`.
+
+    Its source is one of: file, without its folder; job and job_uid, of an earlier job; object, without arguments.
+    """
+
+    digest: str = ""
+    file: str = ""
+    job: str = ""
+    job_uid: str = ""
+    object: str = ""
+
+    @property
+    def source(self) -> str:
+        """Where it comes from, in words."""
+        return f"the final model of job {self.job}" if self.job else self.file or self.object
+
+    @property
+    def text(self) -> str:
+        """Its source and the beginning of its digest."""
+        return f"{self.source} (digest {self.digest[:16]}…)" if self.digest else self.source
+
+
+@dataclass(frozen=True)
 class BestModel:
     """The file best.safetensors: the global model after so many `rounds`, whose `metric` has the best `value`.
 
@@ -423,7 +447,7 @@ class Status:
 
     metrics: the newest means, those of the most sites first. metrics_left_out: number of further metrics.
     evaluation: None before the final evaluation. warnings: oldest first. warnings_left_out: number of further ones.
-    best: None until the job has published such a model.
+    best: None until the job has published such a model. initial_model: None if a site offers it.
     """
 
     job: JobRef = field(default_factory=JobRef)
@@ -445,6 +469,7 @@ class Status:
     metric_sites: Mapping[str, int] = field(default_factory=dict)  # number behind each mean that lacks some
     privacy: PrivacyStatus | None = None
     tracking: Condition | None = None  # of the sidecar for spec.tracking; only in reports to the hub
+    initial_model: InitialModel | None = None
 
     @property
     def ended(self) -> bool:
