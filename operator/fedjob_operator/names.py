@@ -15,11 +15,14 @@ from fedjob.api.v1alpha1.names import (
     FEDERATED_SITE as FEDERATED_SITE,
     GROUP as GROUP,
     IMAGE_ANNOTATION as IMAGE_ANNOTATION,
+    INITIAL_FILE as INITIAL_FILE,
+    INITIAL_FOLDER as INITIAL_FOLDER,
     JOB as JOB,
     JOB_LABEL as JOB_LABEL,
     JOINING_SECRET as JOINING_SECRET,
     LEASE as LEASE,
     LIMIT_RANGE as LIMIT_RANGE,
+    MADE_INITIAL_FILE as MADE_INITIAL_FILE,
     OPERATOR_LEASE as OPERATOR_LEASE,
     PLACEMENT_ANNOTATION as PLACEMENT_ANNOTATION,
     POD as POD,
@@ -36,6 +39,7 @@ from fedjob.api.v1alpha1.names import (
     STATE_FOLDER as STATE_FOLDER,
     TEMPLATE_ANNOTATION as TEMPLATE_ANNOTATION,
     UID_LABEL as UID_LABEL,
+    UPLOADED_ANNOTATION as UPLOADED_ANNOTATION,
     USER as USER,
     VOLUME_CLAIM as VOLUME_CLAIM,
     Kind as Kind,
@@ -55,6 +59,8 @@ QUEUE_LABEL: Final = "kueue.x-k8s.io/queue-name"
 METRICS_LABEL: Final = f"{GROUP}/metrics"  # of pods whose metrics may be scraped
 REMOTE_LABEL: Final = f"{GROUP}/remote"  # of SiteJobs at the hub whose site is in another cluster, and runs them
 HASH_ANNOTATION: Final = f"{GROUP}/desired-hash"
+COPY: Final = "copy"  # role of the pod that copies the model of spec.model.initial.fromJob
+CLAIM_ANNOTATION: Final = f"{GROUP}/claim-uid"  # of its Job: the claim that it copies to
 GATEWAY: Final = "gateway"  # role of the pods through which sites in other clusters reach the hub
 # Of SiteJobs in another cluster: digest of what the hub has sent. Of a client's Secret: digest of its key's assignment.
 RESTRICTIONS_ANNOTATION: Final = f"{GROUP}/restrictions"  # of a client's Job: digest of what its policy demands of it

@@ -24,6 +24,7 @@ from typing import TypeVar
 from .. import names
 from ..names import Kind
 from ..resources.claim import Claim, read_claim
+from ..resources.initial_model import source_job
 from ..resources.keys import Key, keys
 from ..resources.ledger import Ledger
 from ..resources.observed import (
@@ -105,6 +106,7 @@ class Store:
     _of_kind: defaultdict[str, set[Place]] = field(default_factory=lambda: defaultdict(set))
     _files: defaultdict[File, set[Place]] = field(default_factory=lambda: defaultdict(set))
     _remote: defaultdict[str, set[Place]] = field(default_factory=lambda: defaultdict(set))  # SiteJobs by site
+    _awaiting: dict[Place, set[Place]] = field(default_factory=dict)  # FederatedJobs by the job that they copy from
     _drifted: set[Place] = field(default_factory=set)  # children that others have changed
     # Objects of others with a name that the key needs. They lack our labels, so no watch or list has them.
     _foreign_owned: dict[Key, Child] = field(default_factory=dict)
@@ -145,6 +147,7 @@ class Store:
         return (
             *self._concerned(place, seen),
             *self._next_in_turn(place, old, seen),
+            *self._sharing_a_model(place, old, seen),
             *self._note_policy(place, seen.uid),
         )
 
@@ -167,7 +170,7 @@ class Store:
         if kind == names.POD.name and "status" in raw:
             seen.record = read_pod(raw).after(seen.record)  # its final state
         self._drop(place)
-        return (*self._concerned(place, seen), *self._next_in_turn(place, seen, None), *self._note_policy(place, ""))
+        return self._after_deletion(place, seen)
 
     def listed(self, kind: str, raws: Iterable[Raw]) -> tuple[Key, ...]:
         """Store a page of a list. Return the keys that new or changed objects concern."""
@@ -192,11 +195,7 @@ class Store:
         for place in [p for p in missing if self._objects[p].version <= version]:
             seen = self._objects[place]
             self._drop(place)
-            found += (
-                *self._concerned(place, seen),
-                *self._next_in_turn(place, seen, None),
-                *self._note_policy(place, ""),
-            )
+            found += self._after_deletion(place, seen)
         return tuple(found)
 
     def forget_before(self, space: str, since: str) -> None:
@@ -271,9 +270,9 @@ class Store:
         raw = self._parse(place)
         uid = raw["metadata"]["uid"]
         base = names.base(key.name, uid)
-        server, aggregators = (
+        server, aggregators, copies = (
             [p for p in sorted(self._files.get((uid, role, ""), ())) if p[1] == key.namespace]
-            for role in (names.SERVER, names.AGGREGATOR)
+            for role in (names.SERVER, names.AGGREGATOR, names.COPY)
         )
         assigned = sorted(self._files.get((uid, _ASSIGNED, ""), ()))
         wanted = self._wanted(place)
@@ -282,8 +281,16 @@ class Store:
         others = self._records(Site, registered) if wanted - sites.keys() else ()
         foreign = self._foreign_owned.get(key)
         spaces = {site.place(key.namespace) for site in sites.values()}
+        source = (*place[:2], source_job(raw))
         return Observed(
             job=raw,
+            source=self._parse(source) if source in self._objects else None,
+            circular=self._awaits_itself(place),
+            awaited=any(
+                entry.awaited_uid in ("", uid) for entry in self._records(Entry, self._awaiting.get(place, ()))
+            ),
+            copy_jobs=self._jobs(copies),
+            copy_pods=self._pods(copies),
             server_jobs=self._jobs(server),
             pods=self._pods(server),
             claim=next((claim for claim in self._records(Claim, server) if claim.name == base), None),
@@ -462,6 +469,31 @@ class Store:
         waiting = [place for entry, place in self._entries(job[1]) if entry.turn == "waits"]
         return tuple(Key(HUB, *place[1:]) for place in waiting[: self.jobs_at_once])
 
+    def _after_deletion(self, place: Place, seen: _Seen) -> tuple[Key, ...]:
+        return (
+            *self._concerned(place, seen),
+            *self._next_in_turn(place, seen, None),
+            *self._sharing_a_model(place, seen, None),
+            *self._note_policy(place, ""),
+        )
+
+    def _sharing_a_model(self, job: Place, old: _Seen | None, new: _Seen | None) -> tuple[Key, ...]:
+        """Note whose model a FederatedJob waits for. Return the keys of that job, and of those that wait for this one."""
+        before, now = ((*job[:2], _awaited_by(seen)) for seen in (old, new))
+        if others := self._awaiting.pop(before, set()) - {job}:
+            self._awaiting[before] = others
+        if now[2]:
+            self._awaiting.setdefault(now, set()).add(job)
+        sources = {before, now} if before != now else ()
+        return tuple(Key(HUB, *place[1:]) for place in (*sources, *self._awaiting.get(job, ())) if place[2])
+
+    def _awaits_itself(self, job: Place) -> bool:
+        at, passed = job, set[Place]()
+        while at not in passed:
+            passed.add(at)
+            at = (*job[:2], _awaited_by(self._objects.get(at)))
+        return at == job
+
     def _note_policy(self, place: Place, uid: str) -> tuple[Key, ...]:
         """Note the UID of a site's policy, "" after its deletion. Return the keys of the jobs that a change concerns."""
         kind, space, name = place
@@ -599,6 +631,10 @@ def place_of(kind: str, raw: Raw) -> Place:
 
 def _may_wait_for_a_volume(pod: Pod) -> bool:
     return bool(pod.claims) and pod.live and pod.problem in ("", "VolumeNotBound")
+
+
+def _awaited_by(job: _Seen | None) -> str:
+    return job.record.awaits if job is not None and isinstance(job.record, Entry) else ""
 
 
 def _turn_of(job: _Seen | None) -> str:

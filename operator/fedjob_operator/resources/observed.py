@@ -29,6 +29,7 @@ from ..names import (
 )
 from . import containers, diagnosis, final_report
 from .claim import Claim
+from .initial_model import awaited_job, read_initial_model
 from .usage import NOTHING_HELD, NOTHING_USED, Holding, Usage
 
 if TYPE_CHECKING:
@@ -40,6 +41,7 @@ STOPPED: Final = 143  # exit code after SIGTERM
 
 _WITH_RESULT = (0, 1)  # exit codes of a server
 _WITHOUT_PODS = frozenset({"Suspended", "WaitingForTurn"})  # reasons of the condition Admitted
+_WITHOUT_MODEL = frozenset({"WaitingForUpload", "WaitingForJob", "CopyingModel", "CopyFailed"})  # likewise
 _MAX_WORDS = 1000
 _UNKNOWN = ("Unknown", "", "")
 _RUN_DIGITS = 9
@@ -277,13 +279,16 @@ class SiteJob:
 class Entry:
     """A FederatedJob in the queue of its namespace. since: sort key, the oldest job first.
 
-    turn: "holds" if the job may have pods, "waits" if it is queued, "" if it has ended, is suspended or was refused.
+    turn: "holds" if the job may have pods, "waits" if it is queued, "" if it has ended, is suspended, was refused or
+    lacks its initial model. awaits, awaited_uid: the job whose model it has yet to copy, and its UID once it is known.
     """
 
     sites: frozenset[str]
     since: tuple[str, str]
     turn: Literal["holds", "waits", ""]
     over: bool = False
+    awaits: str = ""
+    awaited_uid: str = ""
 
 
 @dataclass(frozen=True)
@@ -311,6 +316,11 @@ class Observed:
     aggregator_pods: tuple[Pod, ...] = ()
     policies: Mapping[str, str] = field(default_factory=dict)  # UID by namespace of a site; "" if it was seen to go
     submitter: str = ""  # spec.submitter, if the admission policy has verified it
+    source: Raw | None = None  # the job of spec.model.initial.fromJob
+    circular: bool = False  # that job waits for this one's model, directly or not
+    awaited: bool = False  # another job has yet to copy this one's model
+    copy_jobs: tuple[BatchJob, ...] = ()
+    copy_pods: tuple[Pod, ...] = ()
 
     @property
     def raw(self) -> Raw:
@@ -588,11 +598,14 @@ def _silent(status: Raw, conditions: Mapping[str, Raw], leaving: bool) -> bool:
 def read_entry(raw: Raw) -> Entry:
     """Parse the fields of a FederatedJob that matter for other jobs."""
     spec, metadata = raw.get("spec") or {}, raw["metadata"]
+    awaits, known = "" if _over(raw) else awaited_job(raw), read_initial_model(raw)
     return Entry(
         sites=frozenset(site["name"] for site in spec.get("sites") or ()),
         since=(metadata.get("creationTimestamp") or "", metadata["name"]),
         turn=_turn(raw),
         over=_over(raw),
+        awaits=awaits,
+        awaited_uid=known.job_uid if known.job == awaits else "",
     )
 
 
@@ -606,6 +619,8 @@ def _turn(raw: Raw) -> Literal["holds", "waits", ""]:
         return ""
     status, spec = raw.get("status") or {}, raw.get("spec") or {}
     if not (status.get("server") or {}).get("run") and condition(raw, "Accepted")[0] == "False":
+        return ""
+    if condition(raw, "Admitted")[1] in _WITHOUT_MODEL:
         return ""
     if status.get("startTime") and condition(raw, "Admitted")[1] not in _WITHOUT_PODS:
         return "holds"

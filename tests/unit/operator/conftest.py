@@ -334,7 +334,7 @@ class World:
             for name, entry in theirs.items()
         }
         sites = [{**kept.get(entry["name"], {}), **entry} for entry in status.get("sites") or ()]
-        reported = {k: old[k] for k in ("progress", "metrics") if k in old}
+        reported = {k: old[k] for k in ("progress", "metrics", "model") if k in old}
         self._wrote("status")
         self.put(kind, key.namespace, key.name, status={**reported, **status, **({"sites": sites} if sites else {})})
 

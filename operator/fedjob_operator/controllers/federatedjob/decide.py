@@ -35,6 +35,7 @@ from ..common.diff import differing, soonest
 from . import (
     aggregators,
     end,
+    initial_model,
     participation,
     replacement,
     revocation,
@@ -99,7 +100,7 @@ class Context:
         rounds = volume.completed_rounds(self.seen.job)
         return build.ServerContext(
             self.job, self.uid, memory.attempt, settings, memory.quorum, memory.storage_class, rounds,
-            submitter=self.seen.submitter,
+            submitter=self.seen.submitter, initial=memory.initial,
         )  # fmt: skip
 
 
@@ -122,12 +123,33 @@ def desired_state(seen: Observed, now: datetime, settings: Settings, trust: Trus
     memory = remember(seen.job, job.spec, version)
     if memory.verdict is not None:
         return _after_the_end(case, memory)
-    problem = _objection(case)
+    memory, first = _with_initial_model(case, memory)
+    return first.added_to(_before_the_end(case, memory, first))
+
+
+def _with_initial_model(case: Context, memory: PersistedState) -> tuple[PersistedState, initial_model.InitialStep]:
+    """Return the step that brings a file or an earlier job's model to the volume, and the state after it."""
+    initial, served = case.job.spec.model.initial, memory.server.run > 0
+    early = not served and initial is not None and initial.object is None
+    if early and memory.started_at is None:
+        memory = replace(memory, storage_class=_storage_class(case, memory))
+    barred = _refused(case, memory) or _name_conflict(case) if early else None
+    first = initial_model.step(case.of(memory), case.seen, case.now, served=served, barred=barred)
+    return replace(memory, initial=first.model), first
+
+
+def _before_the_end(case: Context, memory: PersistedState, first: initial_model.InitialStep) -> Plan:
+    seen, job, now = case.seen, case.job, case.now
+    problem = _objection(case) or first.refused
     if memory.server.run == 0 and (problem := problem or sites.out_of_reach(job.spec, seen)) is not None:
         return compose(StatusInput(seen, memory, problem, now, job=job))
     accepted = problem or State(TRUE, "Accepted")  # a running job continues without sites that it may no longer use
     if job.spec.suspend:
         return _suspend(case, suspended(memory, now), accepted)
+    if first.waiting is not None:
+        memory = waits(memory, now, held=True) if memory.started_at and not memory.suspended_since else memory
+        waiting_for = None if seen.last_error else first.waiting  # the volume may be refused
+        return compose(StatusInput(seen, memory, accepted, now, job=job, admitted=waiting_for))
     if turn := _turn(case, memory):
         return compose(StatusInput(seen, memory, accepted, now, job=job, admitted=turn))
     present = seen.run(memory.server.run)
@@ -145,19 +167,12 @@ def read(raw: Raw) -> FederatedJob:
 
 def _objection(case: Context) -> State | None:
     """Return why the job cannot run, None if it can."""
-    initial = case.job.spec.model.initial
-    if initial is not None and initial.object is None:
-        why = (
-            "spec.model.initial.path: a cluster cannot read a local file; "
-            "set spec.model.initial.object, or let a site offer the initial model"
-        )
-        return State(FALSE, "Unsupported", why)
     exposure = case.job.spec.server.exposure
     if exposure.type != "ClusterIP":
         why = f"{exposure.type} is not supported; use ClusterIP, as remote sites use the gateway"
         return State(FALSE, "Unsupported", f"spec.server.exposure.type: {why}")
-    if foreign := [child for child in case.seen.children if not child.owned]:
-        return State(FALSE, "NameConflict", f"{foreign[0].kind} {foreign[0].name} exists and has another owner")
+    if conflict := _name_conflict(case):
+        return conflict
     spec = case.job.spec
     # 0.1 started every job, and a hub's own runtime image may contain the script.
     checks = case.settings.compatibility_version != deprecated.V0_1
@@ -168,6 +183,11 @@ def _objection(case: Context) -> State | None:
         why = f"{sites.named(far)}: in another cluster, but the hub has no gateway (gateway.address of its chart)"
         return State(FALSE, "NoGateway", why)
     return sites.admission(case.job.spec, case.job.metadata.namespace, case.seen)
+
+
+def _name_conflict(case: Context) -> State | None:
+    foreign = next((child for child in case.seen.children if not child.owned), None)
+    return foreign and State(FALSE, "NameConflict", f"{foreign.kind} {foreign.name} exists and has another owner")
 
 
 def _refused(case: Context, memory: PersistedState) -> State | None:
@@ -257,12 +277,17 @@ def _with_tracking(case: Context, memory: PersistedState, ready: State) -> tuple
 def _begun(case: Context, memory: PersistedState) -> PersistedState:
     """Record what is fixed when a job starts, and when its first round begins."""
     if memory.started_at is None:
-        wanted_class = case.job.spec.server.storage.storage_class_name or case.settings.storage_class
-        memory = replace(memory, started_at=case.now, storage_class=wanted_class)
+        memory = replace(memory, started_at=case.now, storage_class=_storage_class(case, memory))
     if memory.running_at is None and case.progress.get("state") == "Running":
         memory = replace(memory, running_at=case.now)
     own = case.of(memory).settings
     return replace(memory, image=own.runtime_image, server_image=own.server_image)
+
+
+def _storage_class(case: Context, memory: PersistedState) -> str:
+    """Return the class of the server's volume. One that was created for an initial model keeps its own."""
+    kept = memory.storage_class if case.seen.claim is not None else case.settings.storage_class
+    return case.job.spec.server.storage.storage_class_name or kept
 
 
 def _supporting_objects(of: build.ServerContext) -> list[Manifest]:
@@ -507,6 +532,8 @@ def _after_the_end(case: Context, memory: PersistedState) -> Plan:
     spec, ended_at = case.job.spec, memory.ended_at or case.now
     passed = (case.now - ended_at) / timedelta(seconds=1)
     ttl = spec.ttl_seconds_after_finished
+    if case.seen.awaited and memory.verdict is not None and memory.verdict.complete:
+        ttl = None  # until its model is copied
     if ttl is not None and passed >= ttl:
         metadata = case.job.metadata
         return Plan(delete=(Delete(FEDERATED_JOB.name, metadata.namespace, metadata.name, case.uid),))

@@ -9,6 +9,7 @@ from fedjob.api import JobSpec
 from fedjob.api.restart_policy import Budget
 from fedjob.api.result import JobResult
 
+from ...resources.initial_model import NO_INITIAL_MODEL, InitialModel, read_initial_model
 from ...resources.observed import Raw, condition, moment
 from .server_run import NEVER_STARTED, Server, next_run
 
@@ -48,6 +49,7 @@ class PersistedState:
     server_image: str = ""
     compatibility_version: str = ""
     completed_rounds: int = 0
+    initial: InitialModel = NO_INITIAL_MODEL
 
     def active_seconds(self, now: datetime) -> float:
         """Return the seconds since the start, without the time suspended or waiting for admission of the sites."""
@@ -86,6 +88,7 @@ def remember(job: Raw, spec: JobSpec | None, compatibility_version: str = "") ->
             last=str(server.get("lastTermination") or ""),
             aggregator_restarts=int(server.get("aggregatorRestarts") or 0),
         ),
+        initial=read_initial_model(job),
         verdict=_verdict(job),
         ended_at=moment(status.get("completionTime")),
         image=str(status.get("runtimeImage") or ""),

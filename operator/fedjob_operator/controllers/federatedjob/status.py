@@ -40,7 +40,7 @@ _SITE_KEYS = (
 _KEYS = (
     "observedGeneration", "operatorNamespace", "state", "attempt", "runtimeImage", "quorum", "startTime", "runningTime",
     "completionTime", "duration", "failure", "suspendedTime", "suspendedSeconds", "waitingTime", "waitingSeconds",
-    "conditions", "server", "sites", "siteSummary", "certificates", "compatibilityVersion",
+    "conditions", "server", "sites", "siteSummary", "certificates", "compatibilityVersion", "initialModel",
 )  # fmt: skip
 
 
@@ -211,6 +211,7 @@ def _numbers(facts: StatusInput) -> dict[str, Any]:
         "suspendedSeconds": int(memory.suspended_seconds),
         "waitingTime": _time(memory.waiting_since),
         "waitingSeconds": int(memory.waited_seconds),
+        "initialModel": memory.initial.status or None,
         "server": _server(facts),
         "sites": (_sites(facts) if facts.job is not None else _sites_before(facts)) or None,
         "siteSummary": _summary(facts.views) if facts.job is not None else _before(facts).get("siteSummary"),

@@ -778,6 +778,14 @@ class FederatedJob(Part):
         workflow = self.spec.workflow.model_copy(update={"quorum": quorum})
         return self.model_copy(update={"spec": self.spec.model_copy(update={"workflow": workflow})})
 
+    def with_initial_digest(self, digest: str) -> "FederatedJob":
+        """Return the same job with spec.model.initial.digest."""
+        assert self.spec.model.initial is not None
+        model = self.spec.model.model_copy(
+            update={"initial": self.spec.model.initial.model_copy(update={"digest": digest})}
+        )
+        return self.model_copy(update={"spec": self.spec.model_copy(update={"model": model})})
+
     def untracked(self) -> "FederatedJob":
         """Return the same job without trackers and resumeAfterAttempt, for its server.
 

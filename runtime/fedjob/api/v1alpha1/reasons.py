@@ -186,6 +186,16 @@ JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
                 "Remove the field that the message names, or have the hub's administrator set the chart value "
                 "that it names.",
             ),
+            "InitialJobNotFound": Reason(
+                "The job of spec.model.initial.fromJob is not in the namespace, or was deleted before its model was "
+                "copied.",
+                "Correct the name, or create that job. If it was deleted and created again, delete this job too, and "
+                "submit it again.",
+            ),
+            "InitialJobUnusable": Reason(
+                "The job of spec.model.initial.fromJob has failed, or has no model that this job can use.",
+                "Follow the message.",
+            ),
             "NameConflict": Reason(
                 "An object that the job needs already exists and has another owner.",
                 "Rename the job, or delete that object.",
@@ -205,6 +215,20 @@ JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
         {
             "Admitted": Reason("The job may have pods."),
             "NotAccepted": Reason("The job is not accepted yet.", "See the condition Accepted."),
+            "WaitingForUpload": Reason(
+                "The file of spec.model.initial.path has not been uploaded completely. No deadline runs.",
+                "Unless an upload is in progress, start or resume it: `fedjob upload JOB FILE -n NAMESPACE`.",
+            ),
+            "WaitingForJob": Reason(
+                "The job of spec.model.initial.fromJob is not complete yet. No deadline runs.",
+                "Wait for that job. This one then starts automatically.",
+            ),
+            "CopyingModel": Reason("A pod copies the model of spec.model.initial.fromJob to the server's volume."),
+            "CopyFailed": Reason(
+                "The pod that copies the model of spec.model.initial.fromJob cannot start, or has failed. It is retried.",
+                "Fix what the message names. If no node can mount the volumes of both jobs, download the model and use "
+                "spec.model.initial.path.",
+            ),
             "WaitingForTurn": Reason(
                 "The namespace has reached the hub's limit of running jobs. The oldest waiting job is next.",
                 "Wait, suspend another job, or raise jobsAtOnce of the hub's chart.",
@@ -396,6 +420,11 @@ JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
             "NoInitialModel": Reason(
                 "No site offered an initial model.",
                 "Call fedjob.init(model.state_dict()), or set spec.model.initial.",
+            ),
+            "InitialModelInvalid": Reason(
+                "The initial model on the server's volume is missing or damaged. No site has trained.",
+                "Upload the file again with `fedjob upload JOB FILE -n NAMESPACE`, then resume the job. With "
+                "spec.model.initial.fromJob, submit a new job.",
             ),
             "WorkflowFailed": Reason(
                 "The job's own workflow (spec.workflow.file) or its options are invalid, or it raised an exception.",

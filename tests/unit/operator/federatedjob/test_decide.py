@@ -113,9 +113,6 @@ def test_the_active_deadline_stops_a_job_whose_server_cannot(world: Any) -> None
     [
         pytest.param({"sites": [{"name": "nowhere"}]}, "SiteNotFound", id="a site that is not registered"),
         pytest.param(
-            {"model": {"initial": {"path": "model.safetensors"}}}, "Unsupported", id="a file of the user's machine"
-        ),
-        pytest.param(
             {"workflow": {"type": "FedAvg", "rounds": 3, "quorum": 5}}, "Invalid", id="a quorum above the sites"
         ),
     ],

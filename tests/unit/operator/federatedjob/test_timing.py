@@ -516,16 +516,6 @@ def test_a_server_job_is_not_deleted_twice(world: Any) -> None:
     assert [target.name for target in plan.delete] == ["y"]
 
 
-def test_a_local_initial_model_is_unsupported(world: Any) -> None:
-    key = world.submit(model={"initial": {"path": "model.safetensors"}})
-    world.settle()
-    said = (
-        "spec.model.initial.path: a cluster cannot read a local file; "
-        "set spec.model.initial.object, or let a site offer the initial model"
-    )
-    assert (world.condition(key, "Accepted"), message(world, key, "Accepted")) == (("False", "Unsupported"), said)
-
-
 def test_an_overdue_round_causes_no_hot_loop(world: Any) -> None:
     key = up(world, workflow={"type": "FedAvg", "rounds": 3, "roundTimeoutSeconds": 100})
     wait(world, 400)

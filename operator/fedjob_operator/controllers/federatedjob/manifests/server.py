@@ -18,6 +18,7 @@ from fedjob.security.tls import SERVER_ENVIRONMENT
 
 from .... import names
 from ....resources import deprecated
+from ....resources.initial_model import NO_INITIAL_MODEL, InitialModel
 from ....resources.plan import Create, Issue, Manifest
 from ....settings import Settings
 from ...common.manifests import ca_bundle, code, network
@@ -40,7 +41,6 @@ from ...common.manifests.pod import (
 )
 from . import tracker
 
-_INITIAL = f"{names.STATE_FOLDER}/initial.safetensors"
 _MADE = f"{names.FIRST_FOLDER}/initial.safetensors"
 _FIRST, _FIRST_SCRATCH = "first-model", "first-scratch"  # volumes of the code that creates it
 
@@ -59,6 +59,12 @@ class ServerContext:
     limits_initial_model: bool = False  # the namespace demands limits, also for the code that creates the initial model
     submitter: str = ""  # only if it is verified
     may_track: bool = True  # False if the pod cannot start with the sidecar for spec.tracking
+    initial: InitialModel = NO_INITIAL_MODEL
+
+    @property
+    def makes_model(self) -> bool:
+        """Whether the job's code creates the initial model."""
+        return self.job.spec.model.initial is not None and self.job.spec.model.initial.object is not None
 
     @property
     def base(self) -> str:
@@ -111,8 +117,10 @@ def supporting_objects(of: ServerContext) -> list[Manifest]:
 def config_map(of: ServerContext) -> Manifest:
     """Return the ConfigMap with the server's configuration, and the trainer's files if they make the initial model."""
     settings, initial = of.settings, of.job.spec.model.initial
+    job = of.job.with_initial_digest(of.initial.digest) if of.initial.digest else of.job
+    file = names.MADE_INITIAL_FILE if of.makes_model else names.INITIAL_FILE
     config = ServerConfig(
-        job=deprecated.for_server(of.job.anonymous().untracked().with_quorum(of.quorum), settings.server_image),
+        job=deprecated.for_server(job.anonymous().untracked().with_quorum(of.quorum), settings.server_image),
         uid=of.uid,
         attempt=of.attempt,
         trust_domain=settings.trust_domain,
@@ -120,7 +128,8 @@ def config_map(of: ServerContext) -> Manifest:
         tls=Path(names.TLS_FOLDER),
         run=Path(names.RUN_FOLDER),
         state=Path(names.STATE_FOLDER, "state"),
-        initial=Path(_INITIAL) if initial is not None else None,
+        initial=Path(file) if initial is not None else None,
+        initial_job_uid=of.initial.job_uid,
         workflow_code=code_in(of.job.spec.trainer.files, of.job.spec.workflow),
         termination=Path(names.TERMINATION_FILE),
         report=_report(of),
@@ -128,7 +137,7 @@ def config_map(of: ServerContext) -> Manifest:
         log="json",
     )
     data = {names.CONFIG_FILE: text(config)}
-    if initial is not None:
+    if of.makes_model:
         data.update(code.data(of.job.spec.trainer.files))
     return child(names.CONFIG_MAP, of.base, of.owner, of.labels, data=data)
 
@@ -253,11 +262,11 @@ def job(of: ServerContext, run: int) -> Create:
 
 
 def _pod(of: ServerContext) -> dict[str, Any]:
-    spec, files = of.job.spec, of.job.spec.trainer.files
+    files = of.job.spec.trainer.files
     own = resources(of, of.settings.server_limits)
     found = volumes(of.base, {"persistentVolumeClaim": {"claimName": of.base}}, own)
     made = pod([main_container(of)], found, of.settings) | placed(of)
-    if spec.model.initial is not None:
+    if of.makes_model:
         made["initContainers"] = [_initial_model(of), _taken_over(of)]
         made["volumes"] += [{"name": name, **empty_folder(own)} for name in (_FIRST, _FIRST_SCRATCH)]
         if files:
@@ -331,7 +340,9 @@ def _initial_model(of: ServerContext) -> dict[str, Any]:
 
 def _taken_over(of: ServerContext) -> dict[str, Any]:
     """Return the init container that moves the initial model to the state volume, once. It runs no code of the job."""
-    command = deprecated.copying_model(["python", "-m", "fedjob.server.model_from_code", "copy", _MADE, _INITIAL])
+    command = deprecated.copying_model(
+        ["python", "-m", "fedjob.server.model_from_code", "copy", _MADE, names.MADE_INITIAL_FILE]
+    )
     return {
         **container(names.TAKE_MODEL, of.settings.server_image, command, resources(of, of.settings.server_limits)),
         "env": environment({"PYTHONDONTWRITEBYTECODE": "1", **base_variables(of.job.spec.server.resources.limits)}),

@@ -28,7 +28,14 @@ _DELETION: Final = "it takes several steps: tests/e2e/control_plane/operator/tes
 _AUDIT: Final = "it concerns no job: tests/e2e/control_plane/operator/cli/test_audit.py"
 _LEDGER: Final = "a job shows it as LedgerNotReady: tests/unit/policy/test_budgets.py"
 _TRACKER: Final = "it holds up no job: tests/e2e/nodes/test_tracking.py"
+_INITIAL: Final = "it takes a file or a second job: tests/e2e/nodes/test_initial_model.py"
+_SOURCE: Final = "it takes a second job: tests/unit/operator/federatedjob/test_initial_model.py"
 NOT_HERE: Final = {
+    **dict.fromkeys((admitted("WaitingForUpload"), admitted("WaitingForJob")), _INITIAL),
+    Told("FederatedJob", "Failed", "InitialModelInvalid"): _INITIAL,
+    Told("FederatedJob", "Accepted", "InitialJobNotFound"): _INITIAL,
+    Told("FederatedJob", "Accepted", "InitialJobUnusable"): _SOURCE,
+    admitted("CopyFailed"): _SOURCE,
     Told(
         "SitePolicy", "ChecksValid", "InvalidCheck"
     ): "no job shows it: tests/e2e/control_plane/operator/test_acceptance.py",
