@@ -17,7 +17,7 @@ import typer
 from ..api import FederatedJob
 from ..jobfile import JobFileError, validate
 from ..jobfile.load import dumped
-from .cluster.commands import Files, Include, parsed_source
+from .cluster.commands import Files, Include, parsed_source, pinned_source
 from .cluster.runner import refuse
 from .options import Overrides
 from .terminal import emit, say, secret
@@ -108,7 +108,7 @@ def _pinned(
     """Return the job as it will be submitted, with nothing left for `submit` or the hub to fill in."""
     from .cluster.manifest import Refused, addressed
 
-    source = parsed_source(job, files, include, overrides, image)
+    source = pinned_source(parsed_source(job, files, include, overrides, image))
     try:
         document = addressed(source, namespace, "")
     except Refused as e:

@@ -8,10 +8,12 @@ and the API server's proxying.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 import ssl
 import sys
 import threading
+from asyncio.subprocess import PIPE
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
@@ -44,6 +46,7 @@ class KubeletPort:
     port: int = 0
     _loop: asyncio.AbstractEventLoop = field(default_factory=asyncio.new_event_loop)
     _thread: threading.Thread | None = None
+    _feeding: asyncio.Task[None] | None = None
 
     def start(self, certificate: Path, key: Path) -> None:
         """Listen on a free port of the loopback."""
@@ -107,8 +110,9 @@ class KubeletPort:
         self.commands.append(command)
         cut = self.cut_after.pop(0) if self.cut_after else None
         process = await asyncio.create_subprocess_exec(
-            *command, stdout=asyncio.subprocess.PIPE, stderr=asyncio.subprocess.PIPE, cwd=self.working_folder
+            *command, stdin=PIPE, stdout=PIPE, stderr=PIPE, cwd=self.working_folder
         )
+        self._feeding = asyncio.create_task(_feed(stream, process)) if "input" in request.query else None
         assert process.stdout is not None
         assert process.stderr is not None
         told = 0
@@ -135,6 +139,16 @@ class KubeletPort:
             if word.startswith(f"{there}/"):
                 return f"{here}{word.removeprefix(there)}"
         return word
+
+
+async def _feed(stream: web.WebSocketResponse, process: asyncio.subprocess.Process) -> None:
+    """Pass a stream's input to a command, until either ends."""
+    assert process.stdin is not None
+    with contextlib.closing(process.stdin), contextlib.suppress(ConnectionError):
+        async for message in stream:
+            if message.type is web.WSMsgType.BINARY:
+                process.stdin.write(message.data[1:])
+                await process.stdin.drain()
 
 
 def _status(code: int) -> Mapping[str, Any]:

@@ -7,7 +7,7 @@ import json
 import os
 import time
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import asynccontextmanager
+from contextlib import aclosing, asynccontextmanager
 from dataclasses import dataclass
 from email.utils import parsedate_to_datetime
 from pathlib import Path
@@ -31,7 +31,7 @@ _CONNECT_SECONDS = 10.0
 _LOGIN_SECONDS = 30.0  # shortest time between two log-ins: a rejected new token is not retried at once
 _HEARTBEAT_SECONDS = 20.0  # detects a dead connection, and keeps proxies from dropping an idle one
 _EXEC_PROTOCOLS = ("v4.channel.k8s.io",)  # supported by old and new clusters, and passed through to the kubelet
-_STDOUT, _STDERR, _ERROR = 1, 2, 3  # channels of this protocol
+_STDIN, _STDOUT, _STDERR, _ERROR = 0, 1, 2, 3  # channels of this protocol
 _USUAL = Path("~/.kube/config").expanduser()
 _IN_CLUSTER_NAMESPACE = Path("/var/run/secrets/kubernetes.io/serviceaccount/namespace")
 
@@ -131,14 +131,21 @@ class Connection:
             response.close()
 
     async def execute(
-        self, namespace: str, pod: str, container: str, command: Sequence[str], what: str
+        self,
+        namespace: str,
+        pod: str,
+        container: str,
+        command: Sequence[str],
+        what: str,
+        stdin: AsyncGenerator[bytes] | None = None,
     ) -> AsyncGenerator[bytes]:
-        """Run a command in a container and yield its stdout.
+        """Run a command in a container and yield its stdout. stdin: its input, whose end the protocol cannot signal.
 
         Raises ExecFailed if the command fails, StreamCut if the stream ends before it.
         """
         query = [("command", word) for word in command]
         query += [("container", container), ("stdout", "true"), ("stderr", "true")]
+        query += [("stdin", "true")] if stdin else []
         path = f"/api/v1/namespaces/{namespace}/pods/{pod}/exec"
         _, url, headers, _, _ = await self._client.param_serialize(
             "GET", f"{path}?{urlencode(query)}", header_params={}, auth_settings=["BearerToken"]
@@ -158,7 +165,7 @@ class Connection:
         except (aiohttp.ClientError, TimeoutError, OSError) as e:
             raise StreamCut(_why(e)) from e
         words = b""
-        async with stream:
+        async with stream, _feeding(stream, stdin):
             async for message in stream:
                 if message.type is not aiohttp.WSMsgType.BINARY or not message.data:
                     continue
@@ -213,6 +220,31 @@ class Connection:
             rest.pool_manager = rest._create_pool_manager()
         session: aiohttp.ClientSession = rest.pool_manager
         return session
+
+
+@asynccontextmanager
+async def _feeding(stream: aiohttp.ClientWebSocketResponse, stdin: AsyncGenerator[bytes] | None) -> AsyncIterator[None]:
+    """Send a command's input inside the block. An error of `stdin` closes the stream, and is raised after the block."""
+
+    async def feed(blocks: AsyncGenerator[bytes]) -> None:
+        try:
+            async with aclosing(blocks):
+                async for block in blocks:
+                    await stream.send_bytes(bytes([_STDIN]) + block)
+        except ClusterError as e:
+            errors.append(e)
+            await stream.close()
+
+    errors: list[ClusterError] = []
+    tasks = [asyncio.create_task(feed(stdin))] if stdin else []
+    try:
+        yield
+    finally:
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)  # the reader of a broken stream reports it
+    if errors:
+        raise errors[0]
 
 
 @asynccontextmanager

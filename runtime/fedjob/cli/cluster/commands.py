@@ -6,6 +6,7 @@ Those modules are imported when a command runs, so that a local run neither wait
 from __future__ import annotations
 
 import re
+import shlex
 import sys
 from contextlib import redirect_stdout
 from pathlib import Path
@@ -31,7 +32,7 @@ def register(app: typer.Typer) -> None:
     """Add the commands to the CLI, in the order in which a job needs them."""
     command = app.command
     command(epilog=EXIT_CODES)(manifest)  # works without a cluster
-    for function in (submit, get, status, logs, suspend, resume, download, cancel):
+    for function in (submit, upload, get, status, logs, suspend, resume, download, cancel):
         command(epilog=EXIT_CODES, rich_help_panel=_PANEL)(function)
     app.add_typer(site_commands.app, name="site", rich_help_panel=_PANEL)
 
@@ -66,12 +67,15 @@ def manifest(
     from ...jobfile import JobFileError
     from .manifest import needs_server_side, one_file
 
-    source = parsed_source(job, files, include, overrides, image)
+    source = pinned_source(parsed_source(job, files, include, overrides, image))
     try:
         document = one_file(source, image)
     except JobFileError as e:
         refuse(str(e))
     emit(document)
+    if source.model_path:
+        upload_it = f"{program()} upload {source.job.metadata.name} {shlex.quote(str(source.model_path))}"
+        say(f"{job}: once applied, the job waits for its initial model: {upload_it} -n NAMESPACE", err=True)
     if needs_server_side(document):
         say(f"{job}: too large for a client-side `kubectl apply`; use: kubectl apply --server-side", err=True)
 
@@ -97,6 +101,8 @@ def submit(
     command names; with an image or files of its own, it includes neither. Other files, such as data, are sent only if
     --include or --files selects them. For packages and more code, see `fedjob image build`.
 
+    The file of spec.model.initial.path is uploaded. After an interruption, the same command resumes the upload.
+
     Example: `fedjob submit job.yaml -n team-a --watch`
 
     Would every site run it? `fedjob submit job.yaml --check`
@@ -114,7 +120,7 @@ def submit(
         document = addressed(source, namespace, cluster.namespace)
         check_tokens(source, document)
         with redirect_stdout(sys.stderr if output == "json" else sys.stdout):
-            code = await _submit(cluster, document, check=check, watch=watch)
+            code = await _submit(cluster, source, document, check=check, watch=watch)
         metadata = document["metadata"]
         if output == "json" and (latest := await existing(cluster, metadata["namespace"], metadata["name"])):
             print_objects(latest, output)
@@ -123,19 +129,60 @@ def submit(
     on_cluster(kubeconfig, context, namespace, work)
 
 
-async def _submit(cluster: Connection, document: dict[str, Any], *, check: bool, watch: bool) -> int:
+async def _submit(cluster: Connection, source: Source, document: dict[str, Any], *, check: bool, watch: bool) -> int:
     from ..screen import console
     from .check import ask_sites
+    from .initial_model import prepared, upload, upload_checked
     from .lifecycle import submitted, tell_first_look
     from .status import until_the_end
 
+    model = await prepared(cluster, source, document)
     if check:
-        return await ask_sites(cluster, document, console())
+        code = await ask_sites(cluster, document, console())
+        if model is not None:
+            await upload_checked(cluster, document, model)
+        return code
     made = await submitted(cluster, document)
-    if watch:
-        return await until_the_end(cluster, made, console(), watch=True, seconds=None)
-    await tell_first_look(cluster, made)
-    return 0
+    if model is not None or not watch:
+        await tell_first_look(cluster, made)
+    if model is not None:
+        made = await upload(cluster, made, model)
+    return await until_the_end(cluster, made, console(), watch=True, seconds=None) if watch else 0
+
+
+def upload(
+    name: JobName,
+    file: Annotated[
+        Path, typer.Argument(metavar="FILE", help="Safetensors file, or folder of a PEFT adapter.", show_default=False)
+    ],
+    namespace: Namespace = None,
+    context: Context = None,
+    kubeconfig: Kubeconfig = None,
+) -> None:
+    """Upload the file of spec.model.initial.path to a job that was created without `submit`.
+
+    An interrupted upload resumes by itself, or when the command is run again. The job's spec is not changed.
+
+    Example: `fedjob upload digits start.safetensors`
+    """
+
+    async def work(cluster: Connection) -> int:
+        from .initial_model import upload_file
+
+        return await upload_file(cluster, name, file)
+
+    on_cluster(kubeconfig, context, namespace, work)
+
+
+def pinned_source(source: Source) -> Source:
+    """Return a job with the digest of its initial model's file. Exits with one line if that is no usable model."""
+    from .initial_model import with_digest
+    from .manifest import Refused
+
+    try:
+        return with_digest(source)
+    except Refused as e:
+        refuse(str(e))
 
 
 def parsed_source(

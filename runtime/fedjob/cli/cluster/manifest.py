@@ -37,6 +37,12 @@ class Source:
     job: FederatedJob
     code: Mapping[str, str]
 
+    @property
+    def model_path(self) -> Path | None:
+        """The file or folder of spec.model.initial.path, if that is set."""
+        initial = self.job.spec.model.initial
+        return self.path.resolve().parent / initial.path if initial and initial.path else None
+
 
 def parsed(
     path: Path, patterns: Sequence[str], overrides: Sequence[Override] = (), include: Sequence[str] = ()
@@ -48,9 +54,6 @@ def parsed(
     Raises JobFileError for an invalid file, Refused for a job that a cluster cannot run as it is.
     """
     job = load(path, overrides)
-    initial = job.spec.model.initial
-    if initial is not None and initial.path is not None:
-        raise Refused(f"{path}: spec.model.initial.path: not available on a cluster; use spec.model.initial.object")
     source = Source(path, job, _code(job, path, patterns, include))
     validate(_document(source), str(path))  # again, as the added files have rules of their own
     return source

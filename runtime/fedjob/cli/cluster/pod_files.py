@@ -186,7 +186,7 @@ class Volume:
             if "exceeded quota" not in words or loop.time() > until:
                 words = refusal.explained(refusal.with_limit_ranges(words, await self._list(LIMIT_RANGE)), _FIELDS)
                 raise ClusterError(
-                    f"namespace {self._namespace} refuses a pod like the server to read its volume: {words}"
+                    f"namespace {self._namespace} refuses a pod like the server to mount its volume: {words}"
                 )
             if await self._share_reader():
                 return
@@ -234,7 +234,7 @@ async def await_reader(cluster: Connection, namespace: str, name: str) -> None:
         if _runs(pod, READER):
             return
         if loop.time() > until or _ended(pod):
-            raise ClusterError(f"pod {name}, which reads the volume, did not start: {_why(pod)}")
+            raise ClusterError(f"pod {name}, which mounts the volume, did not start: {_why(pod)}")
         await asyncio.sleep(0.5)
 
 

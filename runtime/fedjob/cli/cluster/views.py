@@ -16,7 +16,7 @@ from rich.text import Text
 
 from ...api.v1alpha1.reasons import DERIVED, JOB_CONDITIONS, SITE_JOB_CONDITIONS, SITE_REASONS, Condition
 from ...telemetry import contribution, privacy
-from ...telemetry.records import Contribution, PrivacyStatus, from_json
+from ...telemetry.records import Contribution, InitialModel, PrivacyStatus, from_json
 from ...text.formatting import bytes_text, count_text, plural, seconds_text, warning_text
 from ...text.promises import without_promises
 from ...text.sanitize import one_line
@@ -27,12 +27,12 @@ _BAD_WHEN_TRUE: Final = frozenset({"Degraded", "Failed"})
 # Not a problem in itself: a stage that is still to come, or a consequence of another condition.
 _QUIET: Final = frozenset({
     "NotAccepted", "NotStarted", "NotFinished", "Waiting", "Finished", "Issuing", "Pending", "AllSites",
-    "Complete", "Failed",
+    "Complete", "Failed", "CopyingModel",
 })  # fmt: skip
 _STYLES: Final[Mapping[str, str]] = {
     "Complete": "green", "Training": "cyan", "Starting": "cyan", "Running": "cyan", "Finished": "green",
     "Answered": "green", "Accepted": "green", "Suspended": "yellow", "Suspending": "yellow", "Pending": "yellow", "Restarting": "yellow",
-    "Waiting": "dim",
+    "Waiting": "dim", "WaitingForUpload": "yellow", "WaitingForJob": "yellow", "CopyingModel": "cyan",
 }  # fmt: skip
 _METRICS = 4
 
@@ -133,6 +133,8 @@ def render(job: Raw) -> RenderableType:
     parts: list[RenderableType] = [_headline(job), _round_bar(job)]
     if facts := _facts(job):
         parts.append(facts)
+    if initial := _initial_model(job):
+        parts.append(Text(one_line(f"initial model: {initial.text}"), style="dim"))
     if course := _course(_progress(job)):
         parts.append(Text(f"last round: {'  '.join(course)}"))
     if sites := _sites(job):
@@ -146,6 +148,14 @@ def render(job: Raw) -> RenderableType:
     if ending := _ending(job):
         parts += [Text(""), ending]
     return Group(*parts)
+
+
+def _initial_model(job: Raw) -> InitialModel | None:
+    """Return the model of spec.model.initial.path or fromJob."""
+    asked = (job["spec"].get("model") or {}).get("initial") or {}
+    digest = ((job.get("status") or {}).get("initialModel") or {}).get("digest", "")
+    found = InitialModel(digest, asked.get("path", ""), asked.get("fromJob", ""))
+    return found if found.source else None
 
 
 def _privacy(job: Raw) -> list[str]:

@@ -240,6 +240,17 @@ def _change_the_job(there: Installation) -> None:
         admin.delete(names.FEDERATED_JOB, TEAM, "other")
 
 
+def _upload_a_model(there: Installation) -> None:
+    file, job = write_values(there.folder / "start.safetensors", {"w": np.ones(3)}), TheJob(there.admin, TEAM, "tuned")
+    spec = {**JOB, "suspend": True, "model": {"initial": {"path": file.path.name}}}
+    there.admin.create(names.FEDERATED_JOB, TEAM, job.name, spec=spec)
+    with Hands(there.admin, TEAM, "writer"):
+        for command in [command for command in there.left if "fedjob upload" in command]:
+            there.run(command.replace("JOB FILE", f"{job.name} {file.path.name}"), there.left.pop(command))
+    assert until("the model", lambda: job.raw["status"].get("initialModel"))["digest"] == file.digest
+    there.admin.delete(names.FEDERATED_JOB, TEAM, job.name)
+
+
 def _change_sites(there: Installation) -> None:
     admin = there.admin
     for run in there.each(r"fedjob site invite"):
@@ -340,6 +351,7 @@ def test_every_command_of_a_remedy_works(there: Installation, node: KubeletPort,
         assert "successfully" in run()
     _grant_rights(there)
     _end_the_job(there, volume / "run" / "model.safetensors")
+    _upload_a_model(there)
     _change_sites(there)
     _lose_the_node(there)
     assert there.left == {}, "add a step that runs these commands and checks their effect"

@@ -195,8 +195,6 @@ def test_the_namespace_comes_from_the_file_the_command_line_or_the_context(
         pytest.param("name: digits}", "name: digits, namespace: m}", {"namespace": "n"},
                      r"metadata\.namespace: m conflicts with -n n", id="two namespaces"),
         pytest.param("train.py", "trian.py", {}, r"spec\.trainer\.command: trian\.py is not in ", id="no such script"),
-        pytest.param("spec:", "spec:\n  model: {initial: {path: m.safetensors}}", {},
-                     r"spec\.model\.initial\.path: not available on a cluster", id="a local file"),
         pytest.param("", "", {"patterns": ("*.txt",)}, r"--files \*\.txt: matches no file in ", id="no such file"),
         pytest.param("", "", {"patterns": ("../*",)}, r"--files \.\./\*: expected a path relative to", id="outside"),
     ],

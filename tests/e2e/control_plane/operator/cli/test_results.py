@@ -60,9 +60,9 @@ def finished(kubelet: Any, admin: Any, job: Any, namespace: str, digest: str) ->
 class Hands:
     """Runs each pod that reads a volume, like a scheduler and a kubelet. pods: all such pods so far."""
 
-    def __init__(self, admin: Any, namespace: str) -> None:
+    def __init__(self, admin: Any, namespace: str, role: str = "reader") -> None:
         self.pods: list[Any] = []
-        self._admin, self._namespace = admin, namespace
+        self._admin, self._namespace, self._role = admin, namespace, role
         self._stop = threading.Event()
         self._thread = threading.Thread(target=self._work)
 
@@ -76,7 +76,7 @@ class Hands:
 
     def _work(self) -> None:
         while not self._stop.wait(0.2):
-            for pod in self._admin.list(names.POD, self._namespace, f"{names.ROLE_LABEL}=reader"):
+            for pod in self._admin.list(names.POD, self._namespace, f"{names.ROLE_LABEL}={self._role}"):
                 if pod["metadata"]["uid"] not in [known["metadata"]["uid"] for known in self.pods]:
                     self.pods.append(pod)
                     place(self._admin, self._namespace, pod, "reader")
