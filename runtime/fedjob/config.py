@@ -151,6 +151,7 @@ class ServerConfig(_Config):
     metrics: str | None = None  # host:port of the Prometheus endpoint
     log: LogFormat = "text"
     slowdown: int = 1  # factor of all deadlines, in a local run whose sites take turns
+    continued_after: int = 0  # as in status.server; a server that cannot continue such a job rejects it
 
 
 class SiteConfig(_Config):

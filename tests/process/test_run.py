@@ -193,7 +193,7 @@ def test_a_complete_run_can_be_resumed_with_more_rounds_but_not_with_fewer(
         "changed since attempt 1: spec.sites[c]: present -> none: takes no part any more; completed rounds keep its share",
         "changed since attempt 1: spec.sites[d]: none -> present: takes part from now on",
     ):
-        assert said in job.output.splitlines()
+        assert any(line.startswith(said) for line in job.output.splitlines())
     before = (run.folder / "job.yaml").read_bytes()
     job.run("--resume", "--set", "workflow.rounds=1", code=2)
     assert "spec.workflow.rounds: 2 -> 1: 2 rounds are complete already and cannot be undone" in job.output

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+import re
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Literal
 
 from ..api import FederatedJob, JobSpec
 from ..api.v1alpha1.privacy import collusion
+from ..api.v1alpha1.workflows.peer import PeerWorkflow
 from . import added_rounds
 
 _ROUNDS = "spec.workflow.rounds"
@@ -19,9 +21,14 @@ _FEATURES = "spec.workflow.options.features"
 # A round's results are saved by the number of their task. In these workflows, that is a place in an order of sites.
 _IN_ORDER = ("Cyclic", "PeerCyclic", "CrossSiteEvaluation", "PeerCrossSiteEvaluation")
 _ORDER = ("spec.workflow.seed", "spec.workflow.clientsPerRound", "spec.workflow.options.order")
+# What a site's script computes. No round mixes the results of two versions.
+_CODE = re.compile(r"spec\.(trainer\.(image|command|files|env)|sites\[[^]]+\]\.(args|env|data|dataVersion))\b")
 _NOISE = ("spec.privacy.differential", "spec.privacy.metrics")
 _EPSILON, _CALIBRATION = "spec.privacy.differential.epsilon", "spec.privacy.differential.calibration"
 _CONTENTS = "spec.trainer.files."  # too long to show
+
+Repeats = Literal["", "LastTask", "OpenRound", "AllRounds"]
+"""What runs again: nothing, the missing results of the last task, the round that was open, or all rounds."""
 
 
 @dataclass(frozen=True)
@@ -36,7 +43,7 @@ class Change:
     after: str
     effect: str
     refused: bool = False
-    repeats: Literal["", "OpenRound", "AllRounds"] = ""
+    repeats: Repeats = ""
 
     @property
     def text(self) -> str:
@@ -61,6 +68,17 @@ def changes(before: FederatedJob, after: FederatedJob, completed_rounds: int) ->
         found = [_under_noise(change, before.spec, after.spec) for change in found]
     found += _fewer_colluders(before.spec, after.spec)
     return [_with_state(change, after.spec.workflow.type) for change in found]
+
+
+def repeated(found: Sequence[Change], spec: JobSpec, *, failed: bool) -> Repeats:
+    """Return what a new attempt runs again. failed: whether the last one has."""
+    if any(change.repeats == "AllRounds" for change in found):
+        return "AllRounds"
+    # FedBuff's tasks outlive their rounds, and the journal of a peer workflow names files that sites may have lost.
+    whole = failed and (spec.workflow.type == "FedBuff" or isinstance(spec.workflow, PeerWorkflow))
+    if whole or any(change.repeats for change in found) or not spec.workflow.has_model:  # its data may be mended
+        return "OpenRound"
+    return "LastTask" if failed else ""
 
 
 def _under_noise(change: Change, before: JobSpec, after: JobSpec) -> Change:
@@ -109,8 +127,9 @@ def _of_statistics(found: list[Change], old: Mapping[str, Any], new: Mapping[str
 def _with_state(change: Change, workflow: str) -> Change:
     """Add what a change does to the state that a workflow has saved."""
     other_sites = _is_member(change.field, "spec.sites")
-    if workflow in _IN_ORDER and (other_sites or change.field in _ORDER):
-        return replace(change, effect=f"{change.effect}; an unfinished round starts again", repeats="OpenRound")
+    reorders = workflow in _IN_ORDER and change.field in _ORDER
+    if not change.refused and (other_sites or reorders or _CODE.match(change.field)):
+        change = replace(change, effect=f"{change.effect}; an unfinished round starts again", repeats="OpenRound")
     if workflow in ("SCAFFOLD", "FedDyn") and other_sites:
         return replace(change, effect=f"{change.effect}; the corrections of all sites start again from zero")
     if workflow == "FedOpt" and change.field == "spec.workflow.options.optimizer":

@@ -25,14 +25,14 @@ from ..api.restart_policy import Budget
 from ..api.result import JobResult
 from ..api.v1alpha1.workflows.peer import PeerWorkflow
 from ..audit import AUDIT_FOLDER
-from ..errors import ConfigError, StateError
+from ..errors import ConfigError, JobFailed, StateError
 from ..jobfile import JobFileError, changes, load, to_yaml
 from ..objects.files import atomic_write, make_folder, sync_folder
 from ..privacy.settings import protections
 from ..security import certificates, spiffe
 from ..security.certificates import Credentials
 from ..security.tls import SERVER_ENVIRONMENT
-from ..state import formats
+from ..state import attempts, formats
 from ..state.job_record import JobRecord
 from ..telemetry.records import (
     HISTORY_FILE,
@@ -224,6 +224,7 @@ def prepared(run: Run, *, resume: bool) -> Iterator[Run]:
                     _go_on(run)
                 formats.mark(run.folder, formats.RUN)
                 _write_inputs(run)
+                _begin_attempt(run)
                 atomic_write(run.folder / JOB_FILE, to_yaml(run.job).encode())
                 _remember(run)  # last, so that --resume never picks a run that was refused
             began = True
@@ -317,13 +318,18 @@ def _tell_changes(run: Run) -> bool:
         raise ConfigError(f"{'; '.join(refused)}; or start a new run without --resume")
     for change in found:
         log.warning("changed since attempt %d: %s", run.attempt - 1, change.text)
-    if any(change.repeats == "AllRounds" for change in found):
-        run_folder.forget_rounds(run.folder, run.attempt - 1)
-    elif any(change.repeats for change in found) or not run.job.spec.workflow.has_model:  # its data may be mended
-        run_folder.forget_open_round(run.folder)
-    elif run.job.spec.workflow.type != "FedBuff":  # its tasks outlive their rounds
-        run_folder.retry_failed_task(run.folder, run.attempt - 1)
+    if attempts.read(run.folder / "state") is None:  # a run of an earlier release
+        code = site_folder.workflow_code(run.job.spec, run.source)
+        attempts.write(run.folder / "state", attempts.Attempt(run.attempt - 1, before, code))
     return all(change.field in changes.NEW_DEFAULTS for change in found)
+
+
+def _begin_attempt(run: Run) -> None:
+    """Do now what the server would do at its start, as the live view and the trackers read the run before that."""
+    try:
+        attempts.begin(configuration.read_server(run.keys / "server.json"))
+    except JobFailed as e:
+        raise ConfigError(e.message) from None
 
 
 def _stay_complete(run: Run) -> None:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import fcntl
 import json
-import shutil
 import time
 from collections.abc import Mapping
 from pathlib import Path
@@ -15,10 +14,7 @@ from ..errors import ConfigError, StateError
 from ..jobfile import JobFileError, load
 from ..objects.files import atomic_write
 from ..state import formats
-from ..state.job_record import JobRecord
-from ..state.journal import Journal
-from ..state.warnings import WARNINGS_FILE
-from ..telemetry.records import HISTORY_FILE, STATISTICS_FILE, STATUS_FILE
+from ..telemetry.records import HISTORY_FILE, STATUS_FILE
 from ..text.formatting import version_text
 
 JOB_FILE = "job.yaml"
@@ -158,33 +154,3 @@ def remember(
     saved |= {"sites": sites} if sites else {}
     saved |= {"policies": policies} if policies else {}
     atomic_write(folder / RECORD, json.dumps({**saved, "inPlace": in_place, "quorumOfOne": quorum_of_one}).encode())
-
-
-def forget_open_round(folder: Path) -> None:
-    """Delete the results of a round that is not complete, so that the sites get its tasks again. Raises OSError."""
-    for each in (folder / "state").glob("round-*"):
-        shutil.rmtree(each)
-
-
-def retry_failed_task(folder: Path, attempt: int) -> None:
-    """Reopen the last task if this attempt failed for lack of a quorum. Raises OSError."""
-    with contextlib.suppress(StateError):  # the server reports it
-        end = JobRecord(folder / "state", attempt).result("")
-        if end is not None and end.reason in ("QuorumNotMet", "QuorumUnreachable"):
-            for each in (folder / "state").glob("round-*"):
-                with contextlib.closing(Journal(each)) as journal:
-                    journal.reopen_last_task()
-
-
-def forget_rounds(folder: Path, attempt: int) -> None:
-    """Let a run of statistics start again; keep the result of this attempt under another name. Raises OSError."""
-    if (result := folder / STATISTICS_FILE).exists():
-        result.rename(result.with_stem(f"{result.stem}-attempt-{attempt}"))
-    forget_open_round(folder)
-    for path in (
-        *(folder / _STATE).glob("*"),
-        folder / "state" / WARNINGS_FILE,
-        folder / HISTORY_FILE,
-        folder / STATUS_FILE,
-    ):
-        path.unlink(missing_ok=True)

@@ -18,6 +18,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from ..api.result import JobResult
 from ..config import ServerConfig, read_server, tracking_file, tune_malloc
 from ..errors import FedJobError, IdentityError, JobFailed, TransportError
 from ..model.task_kinds import FOR_SCRIPTS, TaskKind
@@ -28,8 +29,8 @@ from ..rounds.site_events import SiteEvents
 from ..security import certificates, spiffe
 from ..security.cert_watcher import CertWatcher
 from ..security.handshake_log import log_refusals
-from ..state import formats
-from ..state.job_record import termination_message
+from ..state import attempts, formats
+from ..state.job_record import JobRecord, termination_message
 from ..telemetry import logs, tracker_condition
 from ..telemetry.conditions import CERTIFICATE_EXPIRED, Conditions
 from ..telemetry.records import (
@@ -79,6 +80,7 @@ async def _run(config: ServerConfig) -> int:
     formats.mark(config.run, formats.RUN)
     for folder in (config.run, config.state):
         make_folder(folder)  # a fresh volume is empty
+    _begin_attempt(config)
     coordinator = _coordinator(config)
     if config.log == "json":
         logs.as_json(logging.getLogger(), partial(_facts, config, coordinator))
@@ -112,6 +114,14 @@ async def _run(config: ServerConfig) -> int:
             coordinator.dismiss()
         with contextlib.suppress(Exception):
             await grpc_server.stop(grace=1.0)
+
+
+def _begin_attempt(config: ServerConfig) -> None:
+    """Prepare the state for this attempt, or record that the attempt has failed; `conclude` then reports that."""
+    try:
+        attempts.begin(config)
+    except JobFailed as e:
+        JobRecord(config.state, config.attempt).conclude(JobResult("Failed", e.reason, e.message), "")
 
 
 def _service(run: JobRun, script_logs: ScriptLogs) -> server.Service:

@@ -8,6 +8,7 @@ from pathlib import Path
 
 from ..config import COMPLETED_ROUNDS_VARIABLE
 from ..errors import JobFailed
+from ..state import attempts
 from ..text.formatting import plural
 
 
@@ -17,7 +18,7 @@ def check(found: int | None, folder: Path, warn: Callable[[str, str], None]) -> 
     Raises JobFailed if there is no checkpoint. An older one, as after a power cut or from a snapshot, is a warning.
     """
     told = os.environ.get(COMPLETED_ROUNDS_VARIABLE, "")
-    if not told.isdecimal():
+    if not told.isdecimal() or ((last := attempts.read(folder)) and last.began_again):
         return
     rounds = plural(int(told), "completed round")
     if found is None:

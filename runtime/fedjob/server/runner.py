@@ -246,6 +246,8 @@ def drive(run: JobRun, sync: type[checkpoint.BackgroundSync] = checkpoint.Backgr
     checkpoint.tidy(folder)
     state = _saved(run)
     earlier_rounds.check(state.round if state else None, run.config.state, run.coordinator.warn)
+    if isinstance(state, holding.State):
+        state = holding.among(state, run.coordinator.clients)
     background = sync(folder, [run.config.run / HISTORY_FILE], run.coordinator.recycled)
     workflow, reason = _remaining(spec.workflow.model_copy(update={"quorum": spec.effective_quorum}), run.progress)
     if state is None:

@@ -67,8 +67,9 @@ def test_what_the_runs_model_was_made_with_cannot_change(model: str) -> None:
 
 def test_a_first_variable_is_one_change_and_so_is_the_last_one_removed() -> None:
     bare = loads(JOB.replace(' env: [{name: LR, value: "0.1"}],', ""))
-    assert [c.text for c in changes(bare, job(), 2)] == ["spec.trainer.env[LR]: none -> present: applies from now on"]
-    assert [c.text for c in changes(job(), bare, 2)] == ["spec.trainer.env[LR]: present -> none: applies from now on"]
+    effect = "applies from now on; an unfinished round starts again"
+    assert [c.text for c in changes(bare, job(), 2)] == [f"spec.trainer.env[LR]: none -> present: {effect}"]
+    assert [c.text for c in changes(job(), bare, 2)] == [f"spec.trainer.env[LR]: present -> none: {effect}"]
 
 
 @pytest.mark.parametrize(
@@ -81,7 +82,10 @@ def test_a_first_variable_is_one_change_and_so_is_the_last_one_removed() -> None
         ("Statistics", "rounds: 1", "rounds: 2", ""),
         ("Cyclic", "{name: b}", "{name: c}", "OpenRound"),
         ("CrossSiteEvaluation", "{name: b}", "{name: c}", "OpenRound"),
-        ("FedAvg", "{name: b}", "{name: c}", ""),
+        ("FedAvg", "{name: b}", "{name: c}", "OpenRound"),
+        ("FedAvg", '"pass"', '"import os"', "OpenRound"),
+        ("FedAvg", "{name: b}", "{name: b, args: [--fast]}", "OpenRound"),
+        ("FedAvg", "{name: b}", "{name: b, required: true}", ""),
     ],
 )
 def test_results_that_answer_another_question_are_not_kept(workflow, before, after, repeats) -> None:

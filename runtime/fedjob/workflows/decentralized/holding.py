@@ -17,7 +17,7 @@ from functools import partial
 from itertools import islice
 
 from ...api.v1alpha1.workflows.peer import PeerWorkflow
-from ...errors import PeerFailed
+from ...errors import JobFailed, PeerFailed
 from ...model.held import MODEL, Held, read_held
 from ...model.task_kinds import EVALUATE, OFFER, TRAIN, TaskKind, table
 from ...tensors.tree import Tree
@@ -62,6 +62,17 @@ def start(model: Tree | Held) -> State:
 
 
 # -------------------------------------------------------------------------------------------------------- the server
+
+
+def among(s: State, sites: Sequence[str]) -> State:
+    """Return a state without the sites that the job no longer has. Raises JobFailed if only they hold its model."""
+    held = {name: file.at(*(site for site in file.holders if site in sites)) for name, file in s.held.items()}
+    if s.mass:  # each site has a model of its own; one that lacks it adopts another's
+        held = {site: file for site, file in held.items() if site in sites and file.holders}
+    if s.held and s.model is None and not (held and all(file.holders for file in held.values())):
+        gone = ", ".join(sorted({site for file in s.held.values() for site in file.holders} - {*sites}))
+        raise JobFailed("ChangeRefused", f"spec.sites: only removed sites hold the model; add {gone} again")
+    return replace(s, held=held, mass={site: mass for site, mass in s.mass.items() if site in held})
 
 
 def at_sites(peers: ServerPeers, s: State, w: PeerWorkflow) -> Mapping[str, Held]:

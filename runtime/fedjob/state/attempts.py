@@ -1,0 +1,153 @@
+"""The job with which a server's state was last used, and what a new attempt keeps of that state.
+
+A round's journal names results by task number and site. Replayed with other sites or other code, it would give them to
+the wrong task, or mix two versions of a script in one mean. So each attempt compares its job before it reads any state.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import logging
+import shutil
+from dataclasses import dataclass
+from pathlib import Path
+
+from ..api import FederatedJob
+from ..config import ServerConfig
+from ..errors import JobFailed, StateError
+from ..jobfile.changes import Change, Repeats, changes, repeated
+from ..objects.files import atomic_write, remove_temporary
+from ..telemetry.records import HISTORY_FILE, STATISTICS_FILE, STATUS_FILE, read_history
+from ..text.formatting import round_text
+from ..workflows.secure_aggregation import OPEN
+from .job_record import JobRecord
+from .journal import Journal
+from .warnings import WARNINGS_FILE
+
+FILE = "attempt.json"
+_CHECKPOINT = "checkpoint"
+log = logging.getLogger(__name__)
+
+
+@dataclass(frozen=True)
+class Attempt:
+    """An attempt that has used the state. began_again: it or an earlier one has discarded completed rounds."""
+
+    number: int
+    job: FederatedJob
+    workflow_code: str = ""
+    began_again: bool = False
+
+
+def read(state: Path) -> Attempt | None:
+    """Return the last attempt; None if it is unknown, as after a server of an earlier release."""
+    try:
+        saved = json.loads((state / FILE).read_bytes())
+        job = FederatedJob.model_validate(saved["job"])
+        return Attempt(int(saved["attempt"]), job, str(saved["workflowCode"]), bool(saved["beganAgain"]))
+    except FileNotFoundError:
+        return None
+    except (ValueError, KeyError, TypeError, OverflowError, RecursionError) as e:
+        log.warning("%s: damaged: %s; ignoring it", state / FILE, type(e).__name__)
+        return None
+
+
+def write(state: Path, attempt: Attempt) -> None:
+    """Record an attempt. On a full disk it stays unknown, which at worst repeats a round."""
+    path, job = state / FILE, attempt.job.model_dump(mode="json", by_alias=True, exclude_defaults=True)
+    saved = {"attempt": attempt.number, "job": job, "workflowCode": attempt.workflow_code}
+    try:
+        remove_temporary(path)
+        atomic_write(path, json.dumps({**saved, "beganAgain": attempt.began_again}).encode())
+    except OSError:
+        path.unlink(missing_ok=True)
+
+
+def begin(config: ServerConfig) -> None:
+    """Discard what the last attempt has left and this one must not use; nothing if this one has begun already.
+
+    Raises JobFailed, having changed nothing, if the job cannot go on as it is; and OSError.
+    """
+    last, what = read(config.state), ""
+    if last is not None and last.number == config.attempt:
+        return
+    failed = _has_failed(config, last)
+    if last is not None:
+        what = repeated(_changes(config, last), config.job.spec, failed=failed)
+    elif (failed or config.continued_after) and (config.state / _CHECKPOINT).exists():  # anything may have changed
+        what = "OpenRound" if config.job.spec.workflow.has_model else "AllRounds"
+    if what:
+        _repeat(config, what, last)
+    began_again = what == "AllRounds" or (last is not None and last.began_again)
+    write(config.state, Attempt(config.attempt, config.job, config.workflow_code, began_again))
+
+
+def _has_failed(config: ServerConfig, last: Attempt | None) -> bool:
+    """Return whether the last attempt has failed. The operator may have ended it without its server's knowing."""
+    since = last.number if last else config.attempt - 1
+    with contextlib.suppress(StateError):  # the server reports it
+        ends = (JobRecord(config.state, number).result("") for number in {since, config.attempt - 1})
+        if any(end is not None and not end.complete for end in ends):
+            return True
+    return 0 < since <= config.continued_after
+
+
+def _changes(config: ServerConfig, last: Attempt) -> list[Change]:
+    completed = 0
+    with contextlib.suppress(ValueError):  # the server reports a damaged history
+        completed = sum(record.kind == "Train" for record in read_history(config.run / HISTORY_FILE))
+    found = changes(last.job, config.job, completed)
+    if last.workflow_code != config.workflow_code:
+        found.append(Change("spec.workflow.file", "its code", "other code", "applies from now on", repeats="OpenRound"))
+    if refused := [change.text for change in found if change.refused]:
+        raise JobFailed("ChangeRefused", "; ".join(refused))
+    for change in found:
+        log.info("changed since attempt %d: %s", last.number, change.text)
+    return found
+
+
+def _repeat(config: ServerConfig, what: Repeats, last: Attempt | None) -> None:
+    folders = sorted(config.state.glob("round-*"))
+    if what == "LastTask" or (config.job.spec.privacy.masks and _is_being_opened(config, folders, last)):
+        for folder in folders:
+            with contextlib.suppress(StateError), contextlib.closing(Journal(folder)) as journal:
+                journal.reopen_last_task()
+        return
+    for folder in folders:
+        log.info("%s starts again, without the results that it had", round_text(_number(folder)))
+        shutil.rmtree(folder)
+    if what == "AllRounds":
+        if (result := config.run / STATISTICS_FILE).exists():
+            result.rename(result.with_stem(f"{result.stem}-attempt-{config.attempt - 1}"))
+        others = (config.state / WARNINGS_FILE, config.run / HISTORY_FILE, config.run / STATUS_FILE)
+        for path in (*(config.state / _CHECKPOINT).glob("*"), *others):
+            path.unlink(missing_ok=True)
+
+
+def _is_being_opened(config: ServerConfig, folders: list[Path], last: Attempt | None) -> bool:
+    """Return whether the open round has asked for its secure sum: sites open no other one of that round.
+
+    Raises JobFailed if the sites have changed, as they would refuse its roster. With noise, the server discards
+    such a round instead.
+    """
+    records = []
+    for folder in folders[-1:]:
+        with contextlib.suppress(StateError), contextlib.closing(Journal(folder)) as journal:
+            records = journal.records
+    if not any(record.get("ask", [""])[0] == OPEN.name for record in records):
+        return False
+    now = {site.name for site in config.job.spec.sites}
+    then = {site.name for site in last.job.spec.sites} if last else now | {r["site"] for r in records if "site" in r}
+    if then != now and config.job.spec.privacy.differential is None:
+        raise JobFailed(
+            "ChangeRefused",
+            f"spec.sites: {round_text(_number(folders[-1]))} has begun to open its secure sum, and sites open only one "
+            f"sum a round; complete it with the former sites ({', '.join(sorted(then))}), or start a new job from the "
+            "checkpoint",
+        )
+    return then == now
+
+
+def _number(folder: Path) -> int:
+    return int(folder.name.partition("-")[2])

@@ -1,0 +1,172 @@
+"""A new attempt after a failure, or with other sites: no result of the open round counts for the wrong site or code."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Callable
+from typing import Any
+
+import numpy as np
+import pytest
+
+from fedjob import config
+from fedjob.errors import FedJobError
+from fedjob.model import FLModel
+from fedjob.objects.tensor_file import read_values
+from fedjob.state import attempts
+
+# Site b fails in the third round while the file `broken` exists, once site a has answered.
+SCRIPT = """
+import pathlib, time
+import numpy as np
+import fedjob
+
+fedjob.init({"w": np.zeros(4, np.float32)})
+site = fedjob.get_site_name()
+while (model := fedjob.receive()) is not None:
+    if not fedjob.is_train():
+        fedjob.send(fedjob.FLModel(params=model.params) if fedjob.is_submit_model() else fedjob.FLModel(metrics={"m": 1.0}))
+        continue
+    if (site, model.current_round) == ("b", 2) and pathlib.Path("broken").exists():
+        while not pathlib.Path("sent-a-2").exists():
+            time.sleep(0.02)
+        raise SystemExit(3)
+    params = {"w": model.params["w"] * np.float32(0.7) + np.float32(ord(site) - 96)}
+    fedjob.send(fedjob.FLModel(params=params, meta={"NUM_STEPS_CURRENT_ROUND": 1, "total_learning_rate": 0.5}))
+    pathlib.Path(f"sent-{site}-{model.current_round}").touch()
+"""
+WORKFLOWS = [
+    "FedOpt",
+    "Cyclic",
+    "FedDyn",
+    "FedBuff",
+    "CrossSiteEvaluation",
+    "Swarm",
+    "Gossip",
+    "PeerCyclic",
+    "aggregators",
+]
+
+
+def job_of(new_job: Callable[..., Any], kind: str, **more: Any) -> Any:
+    spec = {"server": {"aggregators": 2, "summation": "InOrder"}} if kind == "aggregators" else {}
+    workflow = {"type": "FedAvgM" if spec else kind, "rounds": 4, "quorum": 3, **more}
+    return new_job(SCRIPT, "abc", workflow=workflow, failurePolicy={"siteRestarts": 0}, **spec)
+
+
+def failed(job: Any) -> Any:
+    (job / "broken").touch()
+    run = job.run(code=1)
+    assert len(run.history) == 2, run.story()
+    (job / "broken").unlink()
+    return job
+
+
+def with_sites(job: Any, sites: str, **workflow: Any) -> Any:
+    document = job.document()
+    document["spec"]["sites"] = [{"name": name} for name in sites]
+    document["spec"]["workflow"] |= workflow
+    job.write(document)
+    return job
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("kind", WORKFLOWS)
+def test_a_failed_job_that_is_continued_has_the_bytes_of_an_undisturbed_one(new_job, kind: str) -> None:
+    assert failed(job_of(new_job, kind)).run("--resume").model == job_of(new_job, kind).run().model
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("kind", [kind for kind in WORKFLOWS if kind != "Gossip"])  # whose end averages its models
+def test_sites_that_change_in_an_open_round_give_the_bytes_of_a_change_between_rounds(new_job, kind: str) -> None:
+    between = job_of(new_job, kind)
+    between.run("--set", "workflow.rounds=2")
+    run = with_sites(failed(job_of(new_job, kind)), "bcd").run("--resume")
+    assert run.model == with_sites(between, "bcd").run("--resume").model
+    assert [record.contributors for record in run.history][1:4] == [tuple("abc"), tuple("bcd"), tuple("bcd")]
+    assert run.status["message"].endswith("b 4 of 4, c 4 of 4, d 2 of 2")
+
+
+@pytest.mark.nightly
+def test_gossip_goes_on_without_the_model_of_a_removed_site(new_job) -> None:
+    run = with_sites(failed(job_of(new_job, "Gossip")), "bcd").run("--resume")
+    assert run.history[-1].details.weights.keys() == set("bcd")
+
+
+@pytest.mark.nightly
+def test_the_only_holder_of_a_model_cannot_be_removed_and_a_lost_model_is_named(new_job) -> None:
+    job = failed(job_of(new_job, "Swarm", options={"replicas": 1}))
+    with_sites(job, "def").run("--resume", code=1)
+    assert "ChangeRefused: spec.sites: only removed sites hold the model; add " in job.output
+    run = with_sites(job, "abc").run("--resume")
+    assert run.model == job_of(new_job, "Swarm").run().model
+    job = failed(job_of(new_job, "Swarm"))
+    shutil.rmtree(job / "runs/job-01/state/sites")
+    job.run("--resume", code=1)
+    assert "XXX" in job.output[-900:]
+
+
+def serve(hosted: Any, attempt: int, sites: str, *, continued: bool = True, **workflow: Any) -> None:
+    """Start a server for a new attempt, as the operator does: only its configuration changes."""
+    path = hosted.run.keys / "server.json"
+    before = config.read_server(path)
+    known = {site.name: site for site in hosted.run.job.spec.sites}
+    changed = {
+        "sites": tuple(known[name] for name in sites),
+        "workflow": before.job.spec.workflow.model_copy(update=workflow),
+    }
+    job = before.job.model_copy(update={"spec": before.job.spec.model_copy(update=changed)})
+    hosted.end()
+    hosted.puppets.clear()
+    config.write(
+        path, before.model_copy(update={"job": job, "attempt": attempt, "continued_after": (attempt - 1) * continued})
+    )
+    hosted.serve_again()
+
+
+def add(puppet: Any, number: int, amount: float) -> None:
+    task = puppet.task("Train", number)
+    assert puppet.answer(task, FLModel(params={"w": puppet.fetch(task)["w"] + np.float32(amount)})).accepted
+
+
+def test_a_server_by_itself_repeats_the_open_round_for_other_sites_and_refuses_the_removed_one(host, until) -> None:
+    hosted = host("abc", workflow={"type": "Cyclic", "rounds": 3, "quorum": 2})
+    a, b, c = (hosted.puppet(name) for name in "abc")
+    a.offer({"w": np.zeros(1, np.float32)})
+    for number in (0, 1):
+        for puppet in (a, b, c):
+            add(puppet, number, 1)
+    add(a, 2, 100)
+    add(b, 2, 1000)  # to the model of site a
+
+    serve(hosted, 2, "bc", rounds=1)
+    until(lambda: hosted.status["reason"] == "ChangeRefused")
+    assert "set it to 2 or more" in hosted.status["message"]
+
+    serve(hosted, 3, "bc", rounds=3)
+    b, c = (hosted.puppet(name, attempt=3) for name in "bc")
+    add(b, 2, 10)
+    with pytest.raises(FedJobError, match="the job has no such site"):
+        hosted.puppet("a", attempt=3).task()
+    add(c, 2, 20)
+    assert hosted.wait() == 0
+    assert read_values(hosted.folder / "model.safetensors")["w"].tolist() == [36]
+    assert [record.contributors for record in hosted.history] == [tuple("abc"), tuple("abc"), tuple("bc")]
+
+
+@pytest.mark.parametrize("release", ["this", pytest.param("earlier", marks=pytest.mark.nightly)])
+def test_a_job_that_the_operator_has_failed_asks_again_whom_it_has_left_out(host, release: str) -> None:
+    hosted = host("abc", workflow={"rounds": 1, "quorum": 2})
+    a, b, _ = (hosted.puppet(name) for name in "abc")
+    a.offer({"w": np.zeros(1, np.float32)})
+    add(a, 0, 3)
+    assert not b.answer(b.task(), FLModel(params={"w": np.full(1, np.nan, np.float32)})).accepted
+    if release == "earlier":  # its server has not recorded the job, which may have changed
+        (hosted.folder / "state" / attempts.FILE).unlink()
+
+    serve(hosted, 2, "abc")
+    a, b, c = (hosted.puppet(name, attempt=2) for name in "abc")
+    for puppet in (b, c) if release == "this" else (a, b, c):
+        add(puppet, 0, 6)
+    assert hosted.wait() == 0
+    assert read_values(hosted.folder / "model.safetensors")["w"].tolist() == [5 if release == "this" else 6]
