@@ -2423,34 +2423,52 @@ spec:
             or digit'
         - rule: self.spec.?model.?initial.?fromJob.orValue('') != self.metadata.name
           message: 'spec.model.initial.fromJob: must name an earlier job; give this one another metadata.name'
-        - rule: '!(has(oldSelf.status) && has(oldSelf.status.completionTime)) || self.spec.sites == oldSelf.spec.sites || [self.spec.sites.map(s,
-            [dyn(s.?name), dyn(s.?required.orValue(false)), dyn(s.?data), dyn(s.?dataVersion), dyn(s.?examples), dyn(s.?args.orValue([])), dyn(s.?env.orValue([])),
-            dyn(s.?resources.?limits.orValue({})), dyn(s.?resources.?requests.orValue({})), dyn(s.?gpuType), dyn(s.?token), dyn(has(s.resources))])]
-            == [oldSelf.spec.sites.map(s, [dyn(s.?name), dyn(s.?required.orValue(false)), dyn(s.?data), dyn(s.?dataVersion), dyn(s.?examples),
-            dyn(s.?args.orValue([])), dyn(s.?env.orValue([])), dyn(s.?resources.?limits.orValue({})), dyn(s.?resources.?requests.orValue({})),
-            dyn(s.?gpuType), dyn(s.?token), dyn(has(s.resources))])]'
-          message: 'spec: the job has ended and cannot run again; create a job with another name, or delete this one first. Its workflow, trainer,
-            sites, model, privacy, scheduling and server (except server.storage.size) are fixed'
-        - rule: self.spec == oldSelf.spec || !(has(oldSelf.status) && has(oldSelf.status.completionTime) || has(oldSelf.status) && has(oldSelf.status.startTime)
-            && !has(oldSelf.status.completionTime) && true) || [self.spec.?workflow.?type.orValue('FedAvg')] == [oldSelf.spec.?workflow.?type.orValue('FedAvg')]
-            && [self.spec.?model.?initial.?path] == [oldSelf.spec.?model.?initial.?path] && [self.spec.?model.?initial.?fromJob] == [oldSelf.spec.?model.?initial.?fromJob]
-            && [self.spec.?model.?initial.?digest] == [oldSelf.spec.?model.?initial.?digest] && [self.spec.?model.?initial.?object] == [oldSelf.spec.?model.?initial.?object]
-            && [self.spec.?model.?exchange.?params.orValue('Full')] == [oldSelf.spec.?model.?exchange.?params.orValue('Full')] && [self.spec.?model.?exchange.?include.orValue([])]
-            == [oldSelf.spec.?model.?exchange.?include.orValue([])] && [self.spec.?model.?exchange.?buffers] == [oldSelf.spec.?model.?exchange.?buffers]
-            && [self.spec.?model.?exchange.?dtype.orValue('Keep')] == [oldSelf.spec.?model.?exchange.?dtype.orValue('Keep')] && [self.spec.?model.?exchange.?filters.orValue([])]
-            == [oldSelf.spec.?model.?exchange.?filters.orValue([])] && [self.spec.?model.?exchange.?maxBytes.orValue('256Gi')] == [oldSelf.spec.?model.?exchange.?maxBytes.orValue('256Gi')]
-            && [self.spec.?model.?best.?metric] == [oldSelf.spec.?model.?best.?metric] && [self.spec.?model.?best.?goal] == [oldSelf.spec.?model.?best.?goal]
-            && [self.spec.?model.?deliver] == [oldSelf.spec.?model.?deliver] && [self.spec.?server.?storage.?storageClassName] == [oldSelf.spec.?server.?storage.?storageClassName]
-            && [self.spec.?server.?aggregators.orValue(0)] == [oldSelf.spec.?server.?aggregators.orValue(0)] && self.spec.sites.map(site, site.name)
-            == oldSelf.spec.sites.map(site, site.name)
-          message: 'spec: workflow.type, model, the names of sites, server.aggregators and server.storage.storageClassName cannot be changed once
-            the job has started; create a new job'
-          messageExpression: 'has(oldSelf.status) && has(oldSelf.status.completionTime) ? ''spec: the job has ended and cannot run again; create
-            a job with another name, or delete this one first. Its workflow, trainer, sites, model, privacy, scheduling and server (except server.storage.size)
-            are fixed'' : ''spec: workflow.type, model, the names of sites, server.aggregators and server.storage.storageClassName cannot be changed
-            once the job has started; create a new job'''
-        - rule: self.spec == oldSelf.spec || !(has(oldSelf.status) && has(oldSelf.status.completionTime) || has(oldSelf.status) && has(oldSelf.status.startTime)
-            && !has(oldSelf.status.completionTime) && (self.spec.?privacy.?differential.hasValue() || oldSelf.spec.?privacy.?differential.hasValue()))
+        - rule: '!(has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions) && oldSelf.status.conditions.exists(c,
+            c.type == ''Failed'' && c.status == ''True'' || c.type == ''Admitted'' && c.reason in [''Suspended'', ''Resuming'']))) || self.spec.sites
+            == oldSelf.spec.sites || [self.spec.sites.map(s, [dyn(s.?name), dyn(s.?required.orValue(false)), dyn(s.?data), dyn(s.?dataVersion),
+            dyn(s.?examples), dyn(s.?args.orValue([])), dyn(s.?env.orValue([])), dyn(s.?resources.?limits.orValue({})), dyn(s.?resources.?requests.orValue({})),
+            dyn(s.?gpuType), dyn(s.?token), dyn(has(s.resources))])] == [oldSelf.spec.sites.map(s, [dyn(s.?name), dyn(s.?required.orValue(false)),
+            dyn(s.?data), dyn(s.?dataVersion), dyn(s.?examples), dyn(s.?args.orValue([])), dyn(s.?env.orValue([])), dyn(s.?resources.?limits.orValue({})),
+            dyn(s.?resources.?requests.orValue({})), dyn(s.?gpuType), dyn(s.?token), dyn(has(s.resources))])]'
+          message: 'spec: the job has ended and cannot run again; create a job with another name, whose model.initial.fromJob may name this one.
+            Its workflow, trainer, sites, model, privacy, scheduling and server (except server.storage.size) are fixed'
+        - rule: self.spec == oldSelf.spec || !(has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
+            && oldSelf.status.conditions.exists(c, c.type == 'Failed' && c.status == 'True' || c.type == 'Admitted' && c.reason in ['Suspended',
+            'Resuming'])) || has(oldSelf.status) && has(oldSelf.status.startTime) && true) || [self.spec.?workflow.?type.orValue('FedAvg')] ==
+            [oldSelf.spec.?workflow.?type.orValue('FedAvg')] && [self.spec.?model.?initial.?path] == [oldSelf.spec.?model.?initial.?path] && [self.spec.?model.?initial.?fromJob]
+            == [oldSelf.spec.?model.?initial.?fromJob] && [self.spec.?model.?initial.?digest] == [oldSelf.spec.?model.?initial.?digest] && [self.spec.?model.?initial.?object]
+            == [oldSelf.spec.?model.?initial.?object] && [self.spec.?model.?exchange.?params.orValue('Full')] == [oldSelf.spec.?model.?exchange.?params.orValue('Full')]
+            && [self.spec.?model.?exchange.?include.orValue([])] == [oldSelf.spec.?model.?exchange.?include.orValue([])] && [self.spec.?model.?exchange.?buffers]
+            == [oldSelf.spec.?model.?exchange.?buffers] && [self.spec.?model.?exchange.?dtype.orValue('Keep')] == [oldSelf.spec.?model.?exchange.?dtype.orValue('Keep')]
+            && [self.spec.?model.?exchange.?filters.orValue([])] == [oldSelf.spec.?model.?exchange.?filters.orValue([])] && [self.spec.?model.?exchange.?maxBytes.orValue('256Gi')]
+            == [oldSelf.spec.?model.?exchange.?maxBytes.orValue('256Gi')] && [self.spec.?model.?best.?metric] == [oldSelf.spec.?model.?best.?metric]
+            && [self.spec.?model.?best.?goal] == [oldSelf.spec.?model.?best.?goal] && [self.spec.?model.?deliver] == [oldSelf.spec.?model.?deliver]
+            && [self.spec.?server.?storage.?storageClassName] == [oldSelf.spec.?server.?storage.?storageClassName] && [self.spec.?server.?aggregators.orValue(0)]
+            == [oldSelf.spec.?server.?aggregators.orValue(0)]
+          message: 'spec: workflow.type, model, server.aggregators and server.storage.storageClassName cannot be changed once the job has started;
+            create a new job'
+          messageExpression: 'has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
+            && oldSelf.status.conditions.exists(c, c.type == ''Failed'' && c.status == ''True'' || c.type == ''Admitted'' && c.reason in [''Suspended'',
+            ''Resuming''])) ? ''spec: the job has ended and cannot run again; create a job with another name, whose model.initial.fromJob may
+            name this one. Its workflow, trainer, sites, model, privacy, scheduling and server (except server.storage.size) are fixed'' : ''spec:
+            workflow.type, model, server.aggregators and server.storage.storageClassName cannot be changed once the job has started; create a
+            new job'''
+        - rule: self.spec == oldSelf.spec || !(has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
+            && oldSelf.status.conditions.exists(c, c.type == 'Failed' && c.status == 'True' || c.type == 'Admitted' && c.reason in ['Suspended',
+            'Resuming'])) || has(oldSelf.status) && has(oldSelf.status.startTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions) &&
+            oldSelf.status.conditions.exists(c, c.type == 'Failed' && c.status == 'True' || c.type == 'Admitted' && c.reason in ['Suspended',
+            'Resuming']))) || self.spec.sites.map(site, site.name) == oldSelf.spec.sites.map(site, site.name)
+          message: 'spec.sites: sites can only be added or removed while the job is stopped; set suspend to true, wait until its state is Suspended,
+            change the sites, then resume it (fedjob suspend; fedjob submit --resume)'
+          messageExpression: 'has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
+            && oldSelf.status.conditions.exists(c, c.type == ''Failed'' && c.status == ''True'' || c.type == ''Admitted'' && c.reason in [''Suspended'',
+            ''Resuming''])) ? ''spec: the job has ended and cannot run again; create a job with another name, whose model.initial.fromJob may
+            name this one. Its workflow, trainer, sites, model, privacy, scheduling and server (except server.storage.size) are fixed'' : ''spec.sites:
+            sites can only be added or removed while the job is stopped; set suspend to true, wait until its state is Suspended, change the sites,
+            then resume it (fedjob suspend; fedjob submit --resume)'''
+        - rule: self.spec == oldSelf.spec || !(has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
+            && oldSelf.status.conditions.exists(c, c.type == 'Failed' && c.status == 'True' || c.type == 'Admitted' && c.reason in ['Suspended',
+            'Resuming'])) || has(oldSelf.status) && has(oldSelf.status.startTime) && (self.spec.?privacy.?differential.hasValue() || oldSelf.spec.?privacy.?differential.hasValue()))
             || [self.spec.?privacy.?peerEncryption.orValue('Preferred')] == [oldSelf.spec.?privacy.?peerEncryption.orValue('Preferred')] && [self.spec.?privacy.?metrics]
             == [oldSelf.spec.?privacy.?metrics] && [self.spec.?privacy.?secureAggregation.orValue('None')] == [oldSelf.spec.?privacy.?secureAggregation.orValue('None')]
             && [self.spec.?privacy.?colludingSites] == [oldSelf.spec.?privacy.?colludingSites] && [self.spec.?privacy.?differential.?unit] ==
@@ -2459,56 +2477,72 @@ spec:
             == [oldSelf.spec.?privacy.?differential.?batchSize] && [self.spec.?privacy.?differential.?stepsPerRound] == [oldSelf.spec.?privacy.?differential.?stepsPerRound]
           message: 'spec.privacy: with privacy.differential, only its epsilon and calibration can be changed once the job has started; create
             a new job'
-          messageExpression: 'has(oldSelf.status) && has(oldSelf.status.completionTime) ? ''spec: the job has ended and cannot run again; create
-            a job with another name, or delete this one first. Its workflow, trainer, sites, model, privacy, scheduling and server (except server.storage.size)
-            are fixed'' : ''spec.privacy: with privacy.differential, only its epsilon and calibration can be changed once the job has started;
-            create a new job'''
-        - rule: self.spec == oldSelf.spec || !(has(oldSelf.status) && has(oldSelf.status.completionTime) || has(oldSelf.status) && has(oldSelf.status.startTime)
-            && !has(oldSelf.status.completionTime) && self.spec.?privacy.?differential.hasValue() && oldSelf.spec.?privacy.?differential.hasValue())
+          messageExpression: 'has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
+            && oldSelf.status.conditions.exists(c, c.type == ''Failed'' && c.status == ''True'' || c.type == ''Admitted'' && c.reason in [''Suspended'',
+            ''Resuming''])) ? ''spec: the job has ended and cannot run again; create a job with another name, whose model.initial.fromJob may
+            name this one. Its workflow, trainer, sites, model, privacy, scheduling and server (except server.storage.size) are fixed'' : ''spec.privacy:
+            with privacy.differential, only its epsilon and calibration can be changed once the job has started; create a new job'''
+        - rule: self.spec == oldSelf.spec || !(has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
+            && oldSelf.status.conditions.exists(c, c.type == 'Failed' && c.status == 'True' || c.type == 'Admitted' && c.reason in ['Suspended',
+            'Resuming'])) || has(oldSelf.status) && has(oldSelf.status.startTime) && self.spec.?privacy.?differential.hasValue() && oldSelf.spec.?privacy.?differential.hasValue())
             || self.spec.privacy.differential.epsilon >= oldSelf.spec.privacy.differential.epsilon && self.spec.workflow.rounds >= oldSelf.spec.workflow.rounds
           message: 'spec: with privacy.differential, workflow.rounds and epsilon can only be raised once the job has started'
-          messageExpression: 'has(oldSelf.status) && has(oldSelf.status.completionTime) ? ''spec: the job has ended and cannot run again; create
-            a job with another name, or delete this one first. Its workflow, trainer, sites, model, privacy, scheduling and server (except server.storage.size)
-            are fixed'' : ''spec: with privacy.differential, workflow.rounds and epsilon can only be raised once the job has started'''
-        - rule: self.spec == oldSelf.spec || !(has(oldSelf.status) && has(oldSelf.status.completionTime) || has(oldSelf.status) && has(oldSelf.status.startTime)
-            && !has(oldSelf.status.completionTime) && self.spec.?privacy.?differential.hasValue() && oldSelf.spec.?privacy.?differential.hasValue())
+          messageExpression: 'has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
+            && oldSelf.status.conditions.exists(c, c.type == ''Failed'' && c.status == ''True'' || c.type == ''Admitted'' && c.reason in [''Suspended'',
+            ''Resuming''])) ? ''spec: the job has ended and cannot run again; create a job with another name, whose model.initial.fromJob may
+            name this one. Its workflow, trainer, sites, model, privacy, scheduling and server (except server.storage.size) are fixed'' : ''spec:
+            with privacy.differential, workflow.rounds and epsilon can only be raised once the job has started'''
+        - rule: self.spec == oldSelf.spec || !(has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
+            && oldSelf.status.conditions.exists(c, c.type == 'Failed' && c.status == 'True' || c.type == 'Admitted' && c.reason in ['Suspended',
+            'Resuming'])) || has(oldSelf.status) && has(oldSelf.status.startTime) && self.spec.?privacy.?differential.hasValue() && oldSelf.spec.?privacy.?differential.hasValue())
             || self.spec.privacy.differential.?calibration.?epsilon.orValue(self.spec.privacy.differential.epsilon) == oldSelf.spec.privacy.differential.?calibration.?epsilon.orValue(oldSelf.spec.privacy.differential.epsilon)
             && self.spec.privacy.differential.?calibration.?rounds.orValue(self.spec.workflow.rounds) == oldSelf.spec.privacy.differential.?calibration.?rounds.orValue(oldSelf.spec.workflow.rounds)
           message: 'spec.privacy.differential.calibration: must have the epsilon and workflow.rounds that the job began with, because they set
             the noise; fedjob submit then names the epsilon that more rounds need'
-          messageExpression: 'has(oldSelf.status) && has(oldSelf.status.completionTime) ? ''spec: the job has ended and cannot run again; create
-            a job with another name, or delete this one first. Its workflow, trainer, sites, model, privacy, scheduling and server (except server.storage.size)
-            are fixed'' : ''spec.privacy.differential.calibration: must have the epsilon and workflow.rounds that the job began with, because
-            they set the noise; fedjob submit then names the epsilon that more rounds need'''
-        - rule: self.spec == oldSelf.spec || !(has(oldSelf.status) && has(oldSelf.status.completionTime) || has(oldSelf.status) && has(oldSelf.status.startTime)
-            && !has(oldSelf.status.completionTime) && (self.spec.?privacy.?differential.hasValue() || oldSelf.spec.?privacy.?differential.hasValue()))
+          messageExpression: 'has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
+            && oldSelf.status.conditions.exists(c, c.type == ''Failed'' && c.status == ''True'' || c.type == ''Admitted'' && c.reason in [''Suspended'',
+            ''Resuming''])) ? ''spec: the job has ended and cannot run again; create a job with another name, whose model.initial.fromJob may
+            name this one. Its workflow, trainer, sites, model, privacy, scheduling and server (except server.storage.size) are fixed'' : ''spec.privacy.differential.calibration:
+            must have the epsilon and workflow.rounds that the job began with, because they set the noise; fedjob submit then names the epsilon
+            that more rounds need'''
+        - rule: self.spec == oldSelf.spec || !(has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
+            && oldSelf.status.conditions.exists(c, c.type == 'Failed' && c.status == 'True' || c.type == 'Admitted' && c.reason in ['Suspended',
+            'Resuming'])) || has(oldSelf.status) && has(oldSelf.status.startTime) && (self.spec.?privacy.?differential.hasValue() || oldSelf.spec.?privacy.?differential.hasValue()))
             || self.spec.sites.all(a, oldSelf.spec.sites.all(b, a.name != b.name || a.?examples.orValue(0) == b.?examples.orValue(0)))
           message: 'spec.sites[].examples: cannot be changed once the job has started, because it sets the site''s noise'
-          messageExpression: 'has(oldSelf.status) && has(oldSelf.status.completionTime) ? ''spec: the job has ended and cannot run again; create
-            a job with another name, or delete this one first. Its workflow, trainer, sites, model, privacy, scheduling and server (except server.storage.size)
-            are fixed'' : "spec.sites[].examples: cannot be changed once the job has started, because it sets the site''s noise"'
-        - rule: 'self.spec == oldSelf.spec || !(has(oldSelf.status) && has(oldSelf.status.completionTime) || has(oldSelf.status) && has(oldSelf.status.startTime)
-            && !has(oldSelf.status.completionTime) && self.spec.?privacy.?secureAggregation.orValue('''') == ''Masks'' && oldSelf.spec.?privacy.?secureAggregation.orValue('''')
-            == ''Masks'' && !has(self.spec.privacy.colludingSites)) || self.spec.workflow.?quorum.orValue((self.spec.workflow.clientsPerRound
+          messageExpression: 'has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
+            && oldSelf.status.conditions.exists(c, c.type == ''Failed'' && c.status == ''True'' || c.type == ''Admitted'' && c.reason in [''Suspended'',
+            ''Resuming''])) ? ''spec: the job has ended and cannot run again; create a job with another name, whose model.initial.fromJob may
+            name this one. Its workflow, trainer, sites, model, privacy, scheduling and server (except server.storage.size) are fixed'' : "spec.sites[].examples:
+            cannot be changed once the job has started, because it sets the site''s noise"'
+        - rule: 'self.spec == oldSelf.spec || !(has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
+            && oldSelf.status.conditions.exists(c, c.type == ''Failed'' && c.status == ''True'' || c.type == ''Admitted'' && c.reason in [''Suspended'',
+            ''Resuming''])) || has(oldSelf.status) && has(oldSelf.status.startTime) && self.spec.?privacy.?secureAggregation.orValue('''') ==
+            ''Masks'' && oldSelf.spec.?privacy.?secureAggregation.orValue('''') == ''Masks'' && !has(self.spec.privacy.colludingSites)) || self.spec.workflow.?quorum.orValue((self.spec.workflow.clientsPerRound
             == 0 ? size(self.spec.sites) : self.spec.workflow.clientsPerRound)) > ((self.spec.workflow.clientsPerRound == 0 ? size(self.spec.sites)
             : self.spec.workflow.clientsPerRound) + 1) / 2 || oldSelf.spec.privacy.?colludingSites.orValue(oldSelf.spec.workflow.?quorum.orValue((oldSelf.spec.workflow.clientsPerRound
             == 0 ? size(oldSelf.spec.sites) : oldSelf.spec.workflow.clientsPerRound)) > ((oldSelf.spec.workflow.clientsPerRound == 0 ? size(oldSelf.spec.sites)
             : oldSelf.spec.workflow.clientsPerRound) + 1) / 2 ? 1 : 0) == 0'
           message: 'spec.workflow.quorum: must be more than half of the sites in a round and one colluding site together, or the masks would no
             longer withstand that site (privacy.colludingSites); raise it'
-          messageExpression: 'has(oldSelf.status) && has(oldSelf.status.completionTime) ? ''spec: the job has ended and cannot run again; create
-            a job with another name, or delete this one first. Its workflow, trainer, sites, model, privacy, scheduling and server (except server.storage.size)
-            are fixed'' : ''spec.workflow.quorum: must be more than half of the sites in a round and one colluding site together, or the masks
-            would no longer withstand that site (privacy.colludingSites); raise it'''
-        - rule: 'self.spec == oldSelf.spec || !(has(oldSelf.status) && has(oldSelf.status.completionTime) || has(oldSelf.status) && has(oldSelf.status.startTime)
-            && !has(oldSelf.status.completionTime) && !(self.spec.suspend && oldSelf.spec.suspend)) || [self.spec.?workflow.?type.orValue(''FedAvg'')]
-            == [oldSelf.spec.?workflow.?type.orValue(''FedAvg'')] && [self.spec.?workflow.?rounds] == [oldSelf.spec.?workflow.?rounds] && [self.spec.?workflow.?quorum]
-            == [oldSelf.spec.?workflow.?quorum] && [self.spec.?workflow.?clientsPerRound.orValue(0)] == [oldSelf.spec.?workflow.?clientsPerRound.orValue(0)]
-            && [self.spec.?workflow.?close.orValue(''Deadline'')] == [oldSelf.spec.?workflow.?close.orValue(''Deadline'')] && [self.spec.?workflow.?roundTimeoutSeconds.orValue(3600)]
-            == [oldSelf.spec.?workflow.?roundTimeoutSeconds.orValue(3600)] && [self.spec.?workflow.?maxExamples.orValue(1000000000)] == [oldSelf.spec.?workflow.?maxExamples.orValue(1000000000)]
-            && [self.spec.?workflow.?seed.orValue(0)] == [oldSelf.spec.?workflow.?seed.orValue(0)] && [self.spec.?workflow.?stopWhen.?metric]
-            == [oldSelf.spec.?workflow.?stopWhen.?metric] && [self.spec.?workflow.?stopWhen.?goal.orValue(''Maximize'')] == [oldSelf.spec.?workflow.?stopWhen.?goal.orValue(''Maximize'')]
-            && [self.spec.?workflow.?stopWhen.?value] == [oldSelf.spec.?workflow.?stopWhen.?value] && [self.spec.?workflow.?stopWhen.?patienceRounds]
+          messageExpression: 'has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
+            && oldSelf.status.conditions.exists(c, c.type == ''Failed'' && c.status == ''True'' || c.type == ''Admitted'' && c.reason in [''Suspended'',
+            ''Resuming''])) ? ''spec: the job has ended and cannot run again; create a job with another name, whose model.initial.fromJob may
+            name this one. Its workflow, trainer, sites, model, privacy, scheduling and server (except server.storage.size) are fixed'' : ''spec.workflow.quorum:
+            must be more than half of the sites in a round and one colluding site together, or the masks would no longer withstand that site (privacy.colludingSites);
+            raise it'''
+        - rule: 'self.spec == oldSelf.spec || !(has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
+            && oldSelf.status.conditions.exists(c, c.type == ''Failed'' && c.status == ''True'' || c.type == ''Admitted'' && c.reason in [''Suspended'',
+            ''Resuming''])) || has(oldSelf.status) && has(oldSelf.status.startTime) && !(self.spec.suspend && oldSelf.spec.suspend || (has(oldSelf.status)
+            && has(oldSelf.status.conditions) && oldSelf.status.conditions.exists(c, c.type == ''Failed'' && c.status == ''True'' || c.type ==
+            ''Admitted'' && c.reason in [''Suspended'', ''Resuming''])))) || [self.spec.?workflow.?type.orValue(''FedAvg'')] == [oldSelf.spec.?workflow.?type.orValue(''FedAvg'')]
+            && [self.spec.?workflow.?rounds] == [oldSelf.spec.?workflow.?rounds] && [self.spec.?workflow.?quorum] == [oldSelf.spec.?workflow.?quorum]
+            && [self.spec.?workflow.?clientsPerRound.orValue(0)] == [oldSelf.spec.?workflow.?clientsPerRound.orValue(0)] && [self.spec.?workflow.?close.orValue(''Deadline'')]
+            == [oldSelf.spec.?workflow.?close.orValue(''Deadline'')] && [self.spec.?workflow.?roundTimeoutSeconds.orValue(3600)] == [oldSelf.spec.?workflow.?roundTimeoutSeconds.orValue(3600)]
+            && [self.spec.?workflow.?maxExamples.orValue(1000000000)] == [oldSelf.spec.?workflow.?maxExamples.orValue(1000000000)] && [self.spec.?workflow.?seed.orValue(0)]
+            == [oldSelf.spec.?workflow.?seed.orValue(0)] && [self.spec.?workflow.?stopWhen.?metric] == [oldSelf.spec.?workflow.?stopWhen.?metric]
+            && [self.spec.?workflow.?stopWhen.?goal.orValue(''Maximize'')] == [oldSelf.spec.?workflow.?stopWhen.?goal.orValue(''Maximize'')] &&
+            [self.spec.?workflow.?stopWhen.?value] == [oldSelf.spec.?workflow.?stopWhen.?value] && [self.spec.?workflow.?stopWhen.?patienceRounds]
             == [oldSelf.spec.?workflow.?stopWhen.?patienceRounds] && [self.spec.?workflow.?options.?evaluate.orValue(self.spec.workflow.type in
             [''CrossSiteEvaluation'', ''PeerCrossSiteEvaluation''] ? true : false)] == [oldSelf.spec.?workflow.?options.?evaluate.orValue(oldSelf.spec.workflow.type
             in [''CrossSiteEvaluation'', ''PeerCrossSiteEvaluation''] ? true : false)] && [self.spec.?workflow.?options.?weighting.orValue(''Examples'')]
@@ -2557,23 +2591,29 @@ spec:
             && [self.spec.?trainer.?sharedMemory] == [oldSelf.spec.?trainer.?sharedMemory] && [self.spec.?server.?summation.orValue(''Parallel'')]
             == [oldSelf.spec.?server.?summation.orValue(''Parallel'')] && [self.spec.?server.?exposure.?type.orValue(''ClusterIP'')] == [oldSelf.spec.?server.?exposure.?type.orValue(''ClusterIP'')]
             && [self.spec.?server.?exposure.?annotations.orValue({})] == [oldSelf.spec.?server.?exposure.?annotations.orValue({})] && (!(has(oldSelf.status)
-            && has(oldSelf.status.completionTime)) && oldSelf.status.?state.orValue('''') in [''QuotaExceeded'', ''LimitRange'', ''PodSecurity'',
-            ''WebhookDenied'', ''PodRefused'', ''Forbidden'', ''Unschedulable'', ''NodesTainted'', ''NodesUnsuitable''] || [self.spec.?trainer.?resources.?limits.orValue({})]
-            == [oldSelf.spec.?trainer.?resources.?limits.orValue({})] && [self.spec.?trainer.?resources.?requests.orValue({})] == [oldSelf.spec.?trainer.?resources.?requests.orValue({})]
-            && [self.spec.?scheduling.?queueName] == [oldSelf.spec.?scheduling.?queueName] && [self.spec.?scheduling.?priorityClassName] == [oldSelf.spec.?scheduling.?priorityClassName]
-            && [self.spec.?scheduling.?runtimeClassName] == [oldSelf.spec.?scheduling.?runtimeClassName] && [self.spec.?scheduling.?tolerations.orValue([])]
-            == [oldSelf.spec.?scheduling.?tolerations.orValue([])]) && (!(has(oldSelf.status) && has(oldSelf.status.completionTime)) && oldSelf.status.?state.orValue('''')
+            && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions) && oldSelf.status.conditions.exists(c,
+            c.type == ''Failed'' && c.status == ''True'' || c.type == ''Admitted'' && c.reason in [''Suspended'', ''Resuming'']))) && oldSelf.status.?state.orValue('''')
             in [''QuotaExceeded'', ''LimitRange'', ''PodSecurity'', ''WebhookDenied'', ''PodRefused'', ''Forbidden'', ''Unschedulable'', ''NodesTainted'',
-            ''NodesUnsuitable''] && !oldSelf.status.?server.?ready.orValue(false) || [self.spec.?server.?resources.?limits.orValue({})] == [oldSelf.spec.?server.?resources.?limits.orValue({})]
-            && [self.spec.?server.?resources.?requests.orValue({})] == [oldSelf.spec.?server.?resources.?requests.orValue({})] && [self.spec.?server.?scheduling.?nodeSelector.orValue({})]
-            == [oldSelf.spec.?server.?scheduling.?nodeSelector.orValue({})] && [self.spec.?server.?scheduling.?tolerations.orValue([])] == [oldSelf.spec.?server.?scheduling.?tolerations.orValue([])]
-            && [self.spec.?server.?scheduling.?priorityClassName] == [oldSelf.spec.?server.?scheduling.?priorityClassName])'
+            ''NodesUnsuitable''] || [self.spec.?trainer.?resources.?limits.orValue({})] == [oldSelf.spec.?trainer.?resources.?limits.orValue({})]
+            && [self.spec.?trainer.?resources.?requests.orValue({})] == [oldSelf.spec.?trainer.?resources.?requests.orValue({})] && [self.spec.?scheduling.?queueName]
+            == [oldSelf.spec.?scheduling.?queueName] && [self.spec.?scheduling.?priorityClassName] == [oldSelf.spec.?scheduling.?priorityClassName]
+            && [self.spec.?scheduling.?runtimeClassName] == [oldSelf.spec.?scheduling.?runtimeClassName] && [self.spec.?scheduling.?tolerations.orValue([])]
+            == [oldSelf.spec.?scheduling.?tolerations.orValue([])]) && (!(has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status)
+            && has(oldSelf.status.conditions) && oldSelf.status.conditions.exists(c, c.type == ''Failed'' && c.status == ''True'' || c.type ==
+            ''Admitted'' && c.reason in [''Suspended'', ''Resuming'']))) && oldSelf.status.?state.orValue('''') in [''QuotaExceeded'', ''LimitRange'',
+            ''PodSecurity'', ''WebhookDenied'', ''PodRefused'', ''Forbidden'', ''Unschedulable'', ''NodesTainted'', ''NodesUnsuitable''] && !oldSelf.status.?server.?ready.orValue(false)
+            || [self.spec.?server.?resources.?limits.orValue({})] == [oldSelf.spec.?server.?resources.?limits.orValue({})] && [self.spec.?server.?resources.?requests.orValue({})]
+            == [oldSelf.spec.?server.?resources.?requests.orValue({})] && [self.spec.?server.?scheduling.?nodeSelector.orValue({})] == [oldSelf.spec.?server.?scheduling.?nodeSelector.orValue({})]
+            && [self.spec.?server.?scheduling.?tolerations.orValue([])] == [oldSelf.spec.?server.?scheduling.?tolerations.orValue([])] && [self.spec.?server.?scheduling.?priorityClassName]
+            == [oldSelf.spec.?server.?scheduling.?priorityClassName])'
           message: 'spec: workflow, privacy, trainer, scheduling and server (except server.storage.size) can only be changed while the job is
             paused; set suspend to true first'
-          messageExpression: 'has(oldSelf.status) && has(oldSelf.status.completionTime) ? ''spec: the job has ended and cannot run again; create
-            a job with another name, or delete this one first. Its workflow, trainer, sites, model, privacy, scheduling and server (except server.storage.size)
-            are fixed'' : ''spec: workflow, privacy, trainer, scheduling and server (except server.storage.size) can only be changed while the
-            job is paused; set suspend to true first'''
+          messageExpression: 'has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
+            && oldSelf.status.conditions.exists(c, c.type == ''Failed'' && c.status == ''True'' || c.type == ''Admitted'' && c.reason in [''Suspended'',
+            ''Resuming''])) ? ''spec: the job has ended and cannot run again; create a job with another name, whose model.initial.fromJob may
+            name this one. Its workflow, trainer, sites, model, privacy, scheduling and server (except server.storage.size) are fixed'' : ''spec:
+            workflow, privacy, trainer, scheduling and server (except server.storage.size) can only be changed while the job is paused; set suspend
+            to true first'''
     subresources:
       status: {}
     additionalPrinterColumns:

@@ -41,9 +41,13 @@ _LEAST: Final = (  # `fedjob.api.v1alpha1.workflow.least_results`
     f"(has(self.workflow.quorum) ? self.workflow.quorum : {_REQUIRED} > {_MOST} ? {_REQUIRED} : {_MOST})"
 )
 _FLAT: Final = "!has(self.server) || self.server.aggregators == 0"
-_ENDED: Final = "has(oldSelf.status) && has(oldSelf.status.completionTime)"
-_STARTED: Final = "has(oldSelf.status) && has(oldSelf.status.startTime) && !has(oldSelf.status.completionTime)"
-_PAUSED: Final = "self.spec.suspend && oldSelf.spec.suspend"
+_STOPPED: Final = (  # it has no server, and will have a new attempt. The operator writes this before it starts one
+    "(has(oldSelf.status) && has(oldSelf.status.conditions) && oldSelf.status.conditions.exists(c, "
+    "c.type == 'Failed' && c.status == 'True' || c.type == 'Admitted' && c.reason in ['Suspended', 'Resuming']))"
+)
+_ENDED: Final = f"has(oldSelf.status) && has(oldSelf.status.completionTime) && !{_STOPPED}"  # for good
+_STARTED: Final = "has(oldSelf.status) && has(oldSelf.status.startTime)"
+_PAUSED: Final = f"self.spec.suspend && oldSelf.spec.suspend || {_STOPPED}"
 _UNPLACED: Final = [  # states of a job whose pods are refused or fit no node; the operator replaces them after an edit
     "QuotaExceeded", "LimitRange", "PodSecurity", "WebhookDenied", "PodRefused", "Forbidden", "Unschedulable",
     "NodesTainted", "NodesUnsuitable",
@@ -51,8 +55,9 @@ _UNPLACED: Final = [  # states of a job whose pods are refused or fit no node; t
 _STUCK: Final = f"oldSelf.status.?state.orValue('') in {_UNPLACED}"
 _SERVER_STUCK: Final = f"{_STUCK} && !oldSelf.status.?server.?ready.orValue(false)"
 _ENDED_MESSAGE: Final = (
-    "spec: the job has ended and cannot run again; create a job with another name, or delete this one first. Its "
-    "workflow, trainer, sites, model, privacy, scheduling and server (except server.storage.size) are fixed"
+    "spec: the job has ended and cannot run again; create a job with another name, whose model.initial.fromJob may "
+    "name this one. Its workflow, trainer, sites, model, privacy, scheduling and server (except server.storage.size) "
+    "are fixed"
 )
 
 
@@ -312,10 +317,15 @@ JOB: Final[Mapping[str, tuple[Rule, ...]]] = {
         Rule(f"!({_ENDED}) || self.spec.sites == oldSelf.spec.sites || {_same('sites')}", _ENDED_MESSAGE),
         _fixed(
             "true",
-            f"{_same('workflow.type', 'model', 'server.storage.storageClassName', 'server.aggregators')}"
-            " && self.spec.sites.map(site, site.name) == oldSelf.spec.sites.map(site, site.name)",
-            "spec: workflow.type, model, the names of sites, server.aggregators and server.storage.storageClassName "
+            _same("workflow.type", "model", "server.storage.storageClassName", "server.aggregators"),
+            "spec: workflow.type, model, server.aggregators and server.storage.storageClassName "
             "cannot be changed once the job has started; create a new job",
+        ),
+        _fixed(
+            f"!{_STOPPED}",
+            "self.spec.sites.map(site, site.name) == oldSelf.spec.sites.map(site, site.name)",
+            "spec.sites: sites can only be added or removed while the job is stopped; set suspend to true, wait until "
+            "its state is Suspended, change the sites, then resume it (fedjob suspend; fedjob submit --resume)",
         ),
         *_PRIVACY_CHANGES,
         _fixed(

@@ -40,7 +40,7 @@ Raw = Mapping[str, Any]
 STOPPED: Final = 143  # exit code after SIGTERM
 
 _WITH_RESULT = (0, 1)  # exit codes of a server
-_WITHOUT_PODS = frozenset({"Suspended", "WaitingForTurn"})  # reasons of the condition Admitted
+_WITHOUT_PODS = frozenset({"Suspended", "Resuming", "WaitingForTurn"})  # reasons of the condition Admitted
 _WITHOUT_MODEL = frozenset({"WaitingForUpload", "WaitingForJob", "CopyingModel", "CopyFailed"})  # likewise
 _MAX_WORDS = 1000
 _UNKNOWN = ("Unknown", "", "")
@@ -246,7 +246,7 @@ class SiteJob:
     forgiven: restarts that the hub has forgiven.
     origin: namespace/name of its FederatedJob. over: whether that job has ended.
     judged_at: last transition of `accepted`. remote: its site is in another cluster.
-    job: UID of its FederatedJob. digest: of its manifest. named: it has a submitter.
+    job: UID of its FederatedJob. digest: of its manifest. named: it has a submitter. attempt: in its spec.
     """
 
     site: str
@@ -268,6 +268,7 @@ class SiteJob:
     usage: Usage = NOTHING_USED
     named: bool = False
     earlier_rounds: int = 0
+    attempt: int = 1
 
     @property
     def needs_approval(self) -> bool:
@@ -670,6 +671,7 @@ def read_site_job(raw: Raw) -> SiteJob:
         usage=read_usage(raw),
         named="submitter" in spec,
         earlier_rounds=int(origin.get("earlierRounds") or 0),
+        attempt=int(origin.get("attempt") or 1),
     )
 
 

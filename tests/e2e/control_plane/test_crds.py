@@ -427,9 +427,10 @@ def test_resources_that_no_pod_may_have_are_refused(admin: Kube, namespace: str,
 
 NEVER = "cannot be changed once the job has started"
 PAUSED = "can only be changed while the job is paused"
+STOPPED = "sites can only be added or removed while the job is stopped; set suspend to true, wait until"
 JOB_EDITS = [
     ("spec/model/exchange/dtype", "Keep", NEVER),
-    ("spec/sites", [{"name": "hospital-a", "required": True}, {"name": "hospital-c"}], NEVER),
+    ("spec/sites", [{"name": "hospital-a", "required": True}, {"name": "hospital-c"}], STOPPED),
     ("spec/server/aggregators", 2, NEVER),
     ("spec/server/summation", "Parallel", PAUSED),
     ("spec/workflow/rounds", 11, PAUSED),
@@ -511,7 +512,7 @@ def test_a_paused_job_may_be_edited_but_for_what_its_state_depends_on(
     paused = changed(started(admin, namespace), "spec/suspend", True)
     remake(admin, namespace, paused)
     edited = changed(paused, path, value)
-    if why == NEVER:
+    if why in (NEVER, STOPPED):  # its last round may still run
         assert why in refusal(admin, namespace, edited, remake)
     else:
         remake(admin, namespace, edited)
@@ -528,6 +529,25 @@ def test_a_job_that_has_not_started_may_be_edited(admin: Kube, namespace: str, p
 def test_deadlines_and_pausing_may_be_edited_at_any_time(admin: Kube, namespace: str, path: str) -> None:
     value = True if path == "spec/suspend" else 7200
     assert remake(admin, namespace, changed(started(admin, namespace), path, value))
+
+
+@pytest.mark.parametrize(
+    ("kind", "status", "reason"), [("Failed", "True", "QuorumNotMet"), ("Admitted", "False", "Suspended")]
+)
+def test_a_job_that_has_failed_or_stopped_may_be_edited_and_get_other_sites(
+    admin: Kube, namespace: str, kind: str, status: str, reason: str
+) -> None:
+    document = started(admin, namespace)
+    told = {"type": kind, "status": status, "reason": reason, "message": "", "lastTransitionTime": NOW}
+    ended = {"completionTime": NOW} if kind == "Failed" else {}
+    admin.patch(
+        FEDERATED_JOB, namespace, document["metadata"]["name"], {"status": {"conditions": [told], **ended}}, "/status"
+    )
+    for path, value, why in JOB_EDITS:
+        if why == NEVER:
+            assert why in refusal(admin, namespace, changed(document, path, value), remake)
+        else:
+            remake(admin, namespace, document := changed(document, path, value))
 
 
 OVER = "the job has ended and cannot run again; create a job with another name"

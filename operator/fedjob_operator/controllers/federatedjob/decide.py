@@ -1,6 +1,6 @@
 """Desired state of a FederatedJob.  PURE
 
-    ended? ──► clean up, wait for the TTL
+    ended? ──► clean up, wait for the TTL; or continue, if it has failed and its spec says so
       │
     invalid spec, missing sites? ──► report it, change nothing
       │
@@ -8,7 +8,7 @@
       │
     server: which run ──► sites: assignments ──► result? ──► conditions
 
-A job's result is final: whatever happens to its objects afterwards, an ended job does not run again.
+A job's result is final: whatever happens to its objects afterwards, only spec.resumeAfterAttempt runs it again.
 """
 
 from __future__ import annotations
@@ -34,6 +34,7 @@ from ..common.conditions import FALSE, TRUE, State
 from ..common.diff import differing, soonest
 from . import (
     aggregators,
+    continuation,
     end,
     initial_model,
     participation,
@@ -100,7 +101,7 @@ class Context:
         rounds = volume.completed_rounds(self.seen.job)
         return build.ServerContext(
             self.job, self.uid, memory.attempt, settings, memory.quorum, memory.storage_class, rounds,
-            submitter=self.seen.submitter, initial=memory.initial,
+            submitter=self.seen.submitter, initial=memory.initial, continued_after=memory.continued_after,
         )  # fmt: skip
 
 
@@ -117,10 +118,16 @@ def desired_state(seen: Observed, now: datetime, settings: Settings, trust: Trus
         job = read({**seen.job, "spec": deprecated.with_defaults(seen.job["spec"], version)})
     except JobFileError as e:
         memory = remember(seen.job, None, version)
+        if continuation.is_requested(seen.job, memory):
+            return compose(StatusInput(seen, memory, continuation.refusal(str(e)), now))
         wrong = State(FALSE, "Invalid", str(e))
         return compose(StatusInput(seen, memory, wrong, now)) if memory.verdict is None else NOTHING
     case = Context(seen, job, now, settings, trust)
-    memory = remember(seen.job, job.spec, version)
+    memory = continuation.noted(
+        remember(seen.job, job.spec, version), job.spec, case.known_sites, settings.server_image
+    )
+    if continuation.is_requested(seen.job, memory):
+        return _after_the_failure(case, memory)
     if memory.verdict is not None:
         return _after_the_end(case, memory)
     memory, first = _with_initial_model(case, memory)
@@ -144,8 +151,12 @@ def _before_the_end(case: Context, memory: PersistedState, first: initial_model.
     if memory.server.run == 0 and (problem := problem or sites.out_of_reach(job.spec, seen)) is not None:
         return compose(StatusInput(seen, memory, problem, now, job=job))
     accepted = problem or State(TRUE, "Accepted")  # a running job continues without sites that it may no longer use
+    if continuation.is_pending(memory):
+        case = replace(case, seen=continuation.in_attempt(seen, memory.attempt + 1))
     if job.spec.suspend:
         return _suspend(case, suspended(memory, now), accepted)
+    if continuation.is_pending(memory) and (waiting_plan := _before_continuing(case, memory, accepted)):
+        return waiting_plan
     if first.waiting is not None:
         memory = waits(memory, now, held=True) if memory.started_at and not memory.suspended_since else memory
         waiting_for = None if seen.last_error else first.waiting  # the volume may be refused
@@ -154,7 +165,8 @@ def _before_the_end(case: Context, memory: PersistedState, first: initial_model.
         return compose(StatusInput(seen, memory, accepted, now, job=job, admitted=turn))
     present = seen.run(memory.server.run)
     active = present is not None and not present.finished and not present.leaving
-    return _run(case, resumed(memory, now, active=active), accepted)
+    memory = resumed(memory, now, active=active)
+    return _run(replace(case, seen=continuation.in_attempt(seen, memory.attempt)), memory, accepted)
 
 
 def read(raw: Raw) -> FederatedJob:
@@ -528,10 +540,44 @@ def _finish(case: Context, facts: StatusInput, verdict: JobResult) -> Plan:
     return replace(compose(last), again=0.0)
 
 
-def _after_the_end(case: Context, memory: PersistedState) -> Plan:
+def _after_the_failure(case: Context, failed: PersistedState) -> Plan:
+    """Return the plan for a failed job that is to continue: lift the failure, or say why it stays."""
+    spec, seen = case.job.spec, continuation.in_attempt(case.seen, failed.attempt + 1)
+    memory = continuation.after_failure(failed, seen, case.now)
+    memory = continuation.noted(memory, spec, case.known_sites, case.settings.server_image)
+    views = sites.views(spec, seen, case.completed_rounds)
+    edited = differing(_assignments(case, case.of(memory), views, suspend=lambda _: True), seen.children)
+    views = continuation.refilled(sites.unjudged(views, {manifest["spec"]["site"] for manifest in edited}))
+    if why := continuation.objection(spec, failed, seen, _hopeless(case, memory, views)):
+        return _after_the_end(case, failed, continuation.refusal(why))
+    return replace(_resuming(case, memory, State(TRUE, "Accepted"), views), again=0.0)
+
+
+def _before_continuing(case: Context, memory: PersistedState, accepted: State) -> Plan | None:
+    """Return the plan while the last attempt's server runs, or a new site may not be used; None once it may go on."""
+    spec, active = case.job.spec, _active(case)
+    problem = continuation.unadmitted(spec, case.job.metadata.namespace, case.seen, case.known_sites)
+    if not (active or problem):
+        return None
+    views = sites.views(spec, case.seen, case.completed_rounds)
+    return replace(_resuming(case, memory, problem or accepted, views), delete=tuple(active))
+
+
+def _resuming(case: Context, memory: PersistedState, accepted: State, views: Sequence[SiteView]) -> Plan:
+    facts = StatusInput(
+        case.seen, memory, accepted, case.now,
+        job=case.job, views=views, server=State(FALSE, "NotStarted"),
+        admitted=continuation.resuming(memory, case.completed_rounds),
+        tracking=tracking.condition(case.seen, case.job, case.settings.tracking, 0),
+    )  # fmt: skip
+    return compose(facts)
+
+
+def _after_the_end(case: Context, memory: PersistedState, refusal: State | None = None) -> Plan:
+    """Return the plan for a job that has ended. refusal: why it cannot continue yet; it has no TTL meanwhile."""
     spec, ended_at = case.job.spec, memory.ended_at or case.now
     passed = (case.now - ended_at) / timedelta(seconds=1)
-    ttl = spec.ttl_seconds_after_finished
+    ttl = None if refusal else spec.ttl_seconds_after_finished
     if case.seen.awaited and memory.verdict is not None and memory.verdict.complete:
         ttl = None  # until its model is copied
     if ttl is not None and passed >= ttl:
@@ -563,7 +609,7 @@ def _after_the_end(case: Context, memory: PersistedState) -> Plan:
     told = end.ended_sites(views, case.known_sites)
     tracked = tracking.at_the_end(case.seen, case.job, case.settings.tracking, memory.server.run)
     facts = StatusInput(
-        case.seen, memory, State(TRUE, "Accepted"), case.now, job=case.job, views=told, tracking=tracked
+        case.seen, memory, refusal or State(TRUE, "Accepted"), case.now, job=case.job, views=told, tracking=tracked
     )
     again = soonest(None if over else grace - passed, None if ttl is None else ttl - passed, later)
     return _plan(case, facts, wanted, (), (), delete, again, strays=bool(over and spec.clean_pod_policy != "All"))

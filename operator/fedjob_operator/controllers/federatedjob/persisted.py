@@ -30,6 +30,7 @@ class PersistedState:
     quorum: the fewest results with which a round counts; 0 if the spec is invalid.
     compatibility_version: the earlier version whose defaults the job keeps, "" for none.
     completed_rounds: the most that were reported before the server's present run.
+    continued_after: the last attempt that failed and was continued, or after which the sites changed; 0 for none.
     """
 
     attempt: int = 1
@@ -50,6 +51,7 @@ class PersistedState:
     compatibility_version: str = ""
     completed_rounds: int = 0
     initial: InitialModel = NO_INITIAL_MODEL
+    continued_after: int = 0
 
     def active_seconds(self, now: datetime) -> float:
         """Return the seconds since the start, without the time suspended or waiting for admission of the sites."""
@@ -97,6 +99,7 @@ def remember(job: Raw, spec: JobSpec | None, compatibility_version: str = "") ->
         server_image=str(server.get("image") or status.get("runtimeImage") or ""),
         compatibility_version=compatibility_version,
         completed_rounds=int(server.get("completedRounds") or 0),
+        continued_after=int(server.get("continuedAfter") or 0),
     )
 
 
@@ -135,7 +138,7 @@ def resumed(memory: PersistedState, now: datetime, *, active: bool) -> Persisted
     if memory.suspended_since is None:
         return memory
     seconds = memory.suspended_seconds + _seconds(now, memory.suspended_since)
-    begun = memory.server.run > 0
+    begun = memory.server.run > 0 or memory.continued_after == memory.attempt
     if active:
         return replace(memory, suspended_since=None, suspended_seconds=seconds)
     return replace(

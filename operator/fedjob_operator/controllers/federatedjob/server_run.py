@@ -70,6 +70,10 @@ def step(server: Server, seen: Observed, spec: JobSpec, completed_rounds: int, n
     if verdict is not None and _REJECTED in verdict.message and (asked := protections_of(spec.privacy)):
         why = f"the server's image is too old for {asked}; set serverImage of the hub's chart to the operator's version"
         verdict = replace(verdict, message=f"{why}, and create the job again")
+    elif verdict is not None and _REJECTED in verdict.message and "continuedAfter" in seen.job["status"]["server"]:
+        why = "the server's image is too old to continue a job after a failure or with other sites"
+        todo = "set serverImage of the hub's chart to the operator's version, and resume the job"
+        verdict = replace(verdict, message=f"{why}; {todo}")
     if verdict is not None:
         return ServerStep(server, State(FALSE, "Finished"), verdict=verdict)
     return _after_death(server, job, seen, spec, completed_rounds, now)

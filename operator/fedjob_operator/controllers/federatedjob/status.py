@@ -8,6 +8,7 @@ from datetime import datetime
 from typing import Any
 
 from fedjob.api import FederatedJob
+from fedjob.api.v1alpha1.reasons import REMOVED
 from fedjob.text.formatting import seconds_text
 from fedjob.text.promises import without_promises
 
@@ -17,7 +18,7 @@ from ...resources.plan import NOTHING, Event, Plan
 from ..common import readiness, refused
 from ..common.conditions import FALSE, TRUE, UNKNOWN, State, settle, transitions
 from ..common.run import DEATHS
-from . import obstacles, participation, revocation, sites, tracking, volume
+from . import continuation, obstacles, participation, revocation, sites, tracking, volume
 from .end import last_word
 from .participation import Absence
 from .persisted import PersistedState
@@ -76,6 +77,8 @@ def compose(facts: StatusInput) -> Plan:
         return NOTHING
     if facts.memory.verdict is not None:  # server-side apply would remove what was taken from the server's pod
         status |= {key: before[key] for key in _REPORTED if key in before} | missed
+    else:
+        status |= continuation.last_report(before, facts.memory)
     others = [condition for condition in conditions if condition["type"] != "Degraded"]
     news = obstacles.news(before.get("sites") or (), status.get("sites") or ()) if facts.memory.verdict is None else ()
     events = (*transitions(known, others, _BAD_WHEN_TRUE, _QUIET), *news, *_absentees(facts))
@@ -194,6 +197,7 @@ def _progressing(facts: StatusInput) -> State:
 
 def _numbers(facts: StatusInput) -> dict[str, Any]:
     memory = facts.memory
+    judged = facts.job is not None and (bool(facts.views) or not memory.server.run)  # not while it waits for its turn
     return {
         "observedGeneration": facts.seen.job["metadata"]["generation"],
         "operatorNamespace": facts.seen.operator or None,
@@ -213,8 +217,8 @@ def _numbers(facts: StatusInput) -> dict[str, Any]:
         "waitingSeconds": int(memory.waited_seconds),
         "initialModel": memory.initial.status or None,
         "server": _server(facts),
-        "sites": (_sites(facts) if facts.job is not None else _sites_before(facts)) or None,
-        "siteSummary": _summary(facts.views) if facts.job is not None else _before(facts).get("siteSummary"),
+        "sites": (_sites(facts) if judged else _sites_before(facts)) or None,
+        "siteSummary": _summary(facts.views) if judged else _before(facts).get("siteSummary"),
         "certificates": _certificates(facts),
     }
 
@@ -267,6 +271,7 @@ def _server(facts: StatusInput) -> dict[str, Any]:
         "counted": server.budget.used,
         "countedRound": server.budget.at_round,
         **({"completedRounds": memory.completed_rounds} if memory.completed_rounds else {}),
+        **({"continuedAfter": memory.continued_after} if memory.continued_after else {}),
         "job": names.server_job(metadata["name"], metadata["uid"], server.run) if server.run else "",
         "endpoint": f"{names.service_host(names.base(metadata['name'], metadata['uid']), metadata['namespace'])}"
         f":{names.JOB_PORT}",
@@ -287,7 +292,7 @@ def _sites_before(facts: StatusInput) -> list[dict[str, Any]]:
     found = []
     for entry in (entry for entry in _before(facts).get("sites") or () if "state" in entry):
         found.append({key: entry[key] for key in ("name", *_SITE_KEYS) if key in entry})
-        if revoked := revocation.of_site(entry["name"], facts.seen, entry):
+        if entry["state"] != REMOVED and (revoked := revocation.of_site(entry["name"], facts.seen, entry)):
             found[-1] |= {"state": "Refused", "reason": revoked[0], "message": revoked[1]}
     return found
 
@@ -305,7 +310,7 @@ def _sites(facts: StatusInput) -> list[dict[str, Any]]:
         _site(view, facts.seen, known.get(view.name, {}))
         | ({"absentSince": since[view.name]} if view.name in absent else {})
         for view in facts.views
-    ]
+    ] + continuation.removed_sites(_before(facts), facts.seen.job["spec"])
 
 
 def _site(view: SiteView, seen: Observed, before: Raw) -> dict[str, Any]:

@@ -29,6 +29,9 @@ class Condition:
     reasons: Mapping[str, Reason]
 
 
+REMOVED: Final = "Removed"
+"""The state in status.sites of a site that has left spec.sites, until the job's server reports again."""
+
 _REFUSED: Final = {
     "QuotaExceeded": Reason(
         "A ResourceQuota of the namespace refuses an object, or demands limits; the message names it and the field.",
@@ -196,6 +199,10 @@ JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
                 "The job of spec.model.initial.fromJob has failed, or has no model that this job can use.",
                 "Follow the message.",
             ),
+            "NotResumable": Reason(
+                "spec.resumeAfterAttempt asks to continue the failed job, but it would fail again at once.",
+                "Follow the message. The job continues as soon as the cause is gone.",
+            ),
             "NameConflict": Reason(
                 "An object that the job needs already exists and has another owner.",
                 "Rename the job, or delete that object.",
@@ -237,6 +244,7 @@ JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
                 "spec.suspend is true. The job has no pods and keeps its state.", "Set spec.suspend to false."
             ),
             "Suspending": Reason("spec.suspend is true. The open round is completed first."),
+            "Resuming": Reason("The job is about to continue after a failure, or with other sites."),
             **_REFUSED,
             "Forbidden": Reason(
                 "The API server rejects an object of the job, because of an admission rule or the operator's Role.",
@@ -387,12 +395,12 @@ JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
             "StartDeadlineExceeded": Reason(
                 "The job was not running within spec.startDeadlineSeconds; the message has the last state of "
                 "the server and each site.",
-                "Fix what the message names, then submit a new job. If the start was only slow, raise "
+                "Fix what the message names, then resume the job. If the start was only slow, raise "
                 "spec.startDeadlineSeconds.",
             ),
             "DeadlineExceeded": Reason(
                 "The job ran longer than spec.activeDeadlineSeconds.",
-                "Raise the deadline, or lower the number of rounds.",
+                "Raise the deadline, then resume the job.",
             ),
             "RestartBudgetExhausted": Reason(
                 "The server has no restarts left, as it kept failing without completing a round.",
@@ -404,16 +412,16 @@ JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
             ),
             "RequiredSiteFailed": Reason(
                 "A required site has failed or refused the job.",
-                "Fix the site's problem that the message names, then submit a new job. Or set required of the "
+                "Fix the site's problem that the message names, then resume the job. Or set required of the "
                 "site to false.",
             ),
             "QuorumUnreachable": Reason(
                 "Too few sites are left to reach the quorum; the message has the reason for each missing site.",
-                "Fix the problems that the message names, then submit a new job. Or lower spec.workflow.quorum.",
+                "Fix the problems that the message names, then resume the job. Or lower spec.workflow.quorum.",
             ),
             "QuorumNotMet": Reason(
                 "A round ended with fewer results than the quorum; the message has the reason for each missing result.",
-                "Fix the problems that the message names, then submit a new job. Or lower "
+                "Fix the problems that the message names, then resume the job. Or lower "
                 "spec.workflow.quorum, raise spec.workflow.roundTimeoutSeconds, or set "
                 "spec.failurePolicy.onQuorumLost to Wait.",
             ),
@@ -428,7 +436,11 @@ JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
             ),
             "WorkflowFailed": Reason(
                 "The job's own workflow (spec.workflow.file) or its options are invalid, or it raised an exception.",
-                "Correct the line or the option that the message names, and submit the job again.",
+                "Correct the line or the option that the message names, and submit the job again with --resume.",
+            ),
+            "ChangeRefused": Reason(
+                "The job was changed in a way that its state does not allow; the message names the field.",
+                "Undo that change, then resume the job.",
             ),
             "StateLost": Reason(
                 "The server's volume was deleted, emptied or replaced; the message says how many rounds it had.",

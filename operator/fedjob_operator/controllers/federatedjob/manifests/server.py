@@ -59,6 +59,7 @@ class ServerContext:
     limits_initial_model: bool = False  # the namespace demands limits, also for the code that creates the initial model
     submitter: str = ""  # only if it is verified
     may_track: bool = True  # False if the pod cannot start with the sidecar for spec.tracking
+    continued_after: int = 0  # see `PersistedState`
     initial: InitialModel = NO_INITIAL_MODEL
 
     @property
@@ -123,6 +124,7 @@ def config_map(of: ServerContext) -> Manifest:
         job=deprecated.for_server(job.anonymous().untracked().with_quorum(of.quorum), settings.server_image),
         uid=of.uid,
         attempt=of.attempt,
+        continued_after=of.continued_after,
         trust_domain=settings.trust_domain,
         listen=f"[::]:{names.JOB_PORT}",
         tls=Path(names.TLS_FOLDER),

@@ -66,6 +66,10 @@ NOT_HERE: Final = {
     Told("FederatedJob", "VolumeReady", "VolumeDeleting"): _DELETION,
     Told("FederatedJob", "VolumeReady", "VolumeLost"): _DELETION,
     Told("FederatedJob", "Failed", "StateLost"): _DELETION,
+    Told("FederatedJob", "Failed", "ChangeRefused"): "it takes two attempts: tests/process/test_attempts.py",
+    Told(
+        "FederatedJob", "Accepted", "NotResumable"
+    ): "it follows a failure: tests/e2e/control_plane/operator/cli/test_resume.py",
     server("Evicted"): "a server writes only to its volume: tests/unit/operator/common/test_restart_causes.py",
     admitted("PodSecurity"): "it judges pods alone",
 }
