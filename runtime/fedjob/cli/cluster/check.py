@@ -8,6 +8,7 @@ from typing import Any
 
 from rich.console import Console
 
+from ...api.v1alpha1.reasons import REMOVED
 from ...text.formatting import names_text
 from ..terminal import say
 from .client import Connection
@@ -67,7 +68,7 @@ async def _told(cluster: Connection, job: Raw) -> int:
         say(await neglect(cluster, job) or f"no answer after {_ANSWER_SECONDS:g} s from: {missing}", err=True)
         return EXIT_TIMEOUT
     accepted = condition(job, "Accepted").get("status") == "True"
-    if not accepted or any(site["state"] != "Accepted" for site in job["status"]["sites"]):
+    if not accepted or any(site["state"] not in ("Accepted", REMOVED) for site in job["status"]["sites"]):
         say(f"{name} would not run as it is; change it and check again", err=True)
         return 1
     say(f"every site accepts {name}; start it with: {program()} resume {name} -n {namespace}")

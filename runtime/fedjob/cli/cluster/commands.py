@@ -94,6 +94,9 @@ def submit(
     context: Context = None,
     kubeconfig: Kubeconfig = None,
     include: Include = None,
+    resume: Annotated[
+        bool, typer.Option("--resume", help="Apply the file to the suspended or failed job of its name, and resume it.")
+    ] = False,
 ) -> None:
     """Submit a job to a cluster. The job file is the same as for `fedjob run`.
 
@@ -111,6 +114,8 @@ def submit(
 
     if check and watch:
         refuse("--check: does not start the job, so there is nothing for --watch")
+    if check and resume:
+        refuse("--check leaves a job suspended and --resume continues it; use one of them")
     source = parsed_source(job, files, include, overrides)
 
     async def work(cluster: Connection) -> int:
@@ -120,7 +125,7 @@ def submit(
         document = addressed(source, namespace, cluster.namespace)
         check_tokens(source, document)
         with redirect_stdout(sys.stderr if output == "json" else sys.stdout):
-            code = await _submit(cluster, source, document, check=check, watch=watch)
+            code = await _submit(cluster, source, document, check=check, watch=watch, resume=resume)
         metadata = document["metadata"]
         if output == "json" and (latest := await existing(cluster, metadata["namespace"], metadata["name"])):
             print_objects(latest, output)
@@ -129,11 +134,14 @@ def submit(
     on_cluster(kubeconfig, context, namespace, work)
 
 
-async def _submit(cluster: Connection, source: Source, document: dict[str, Any], *, check: bool, watch: bool) -> int:
+async def _submit(
+    cluster: Connection, source: Source, document: dict[str, Any], *, check: bool, watch: bool, resume: bool
+) -> int:
     from ..screen import console
     from .check import ask_sites
     from .initial_model import prepared, upload, upload_checked
     from .lifecycle import submitted, tell_first_look
+    from .resume import resubmitted
     from .status import until_the_end
 
     model = await prepared(cluster, source, document)
@@ -142,7 +150,7 @@ async def _submit(cluster: Connection, source: Source, document: dict[str, Any],
         if model is not None:
             await upload_checked(cluster, document, model)
         return code
-    made = await submitted(cluster, document)
+    made = await (resubmitted if resume else submitted)(cluster, document)
     if model is not None or not watch:
         await tell_first_look(cluster, made)
     if model is not None:
@@ -308,21 +316,23 @@ def suspend(name: JobName, namespace: Namespace = None, context: Context = None,
     async def work(cluster: Connection) -> int:
         from .lifecycle import pause
 
-        return await pause(cluster, name, suspend=True)
+        return await pause(cluster, name)
 
     on_cluster(kubeconfig, context, namespace, work)
 
 
 def resume(name: JobName, namespace: Namespace = None, context: Context = None, kubeconfig: Kubeconfig = None) -> None:
-    """Resume a suspended job from where it stopped.
+    """Resume a suspended or failed job after its last completed round.
 
     Example: `fedjob resume digits`
+
+    With other code, resources or sites: `fedjob submit job.yaml --resume`
     """
 
     async def work(cluster: Connection) -> int:
-        from .lifecycle import pause
+        from .resume import resume
 
-        return await pause(cluster, name, suspend=False)
+        return await resume(cluster, name)
 
     on_cluster(kubeconfig, context, namespace, work)
 
@@ -377,7 +387,7 @@ def cancel(
     context: Context = None,
     kubeconfig: Kubeconfig = None,
 ) -> None:
-    """Delete a job and everything it owns: pods, state and model. To only pause it, use `suspend`.
+    """Delete a job and everything it owns: pods, checkpoint and model. To only pause it, use `suspend`.
 
     Example: `fedjob cancel digits`
     """

@@ -110,13 +110,26 @@ def publishes(job: Raw) -> bool:
 
 
 def verdict(job: Raw) -> tuple[bool, str] | None:
-    """Return whether the job completed, with its reason and message; None while it has not ended."""
+    """Return whether the job completed, with its reason and message; None while it has not ended or is resuming."""
+    if _is_resuming(job):
+        return None
     for kind in ("Complete", "Failed"):
         found = condition(job, kind)
         if found.get("status") == "True":
             text = ": ".join(filter(None, (str(found.get("reason") or ""), str(found.get("message") or ""))))
             return kind == "Complete", text
     return None
+
+
+def _is_resuming(job: Raw) -> bool:
+    """Return whether a failed job is asked to continue, and the operator has not refused that."""
+    status = job.get("status") or {}
+    if condition(job, "Failed").get("status") != "True" or job["spec"].get("resumeAfterAttempt", 0) != status.get(
+        "attempt"
+    ):
+        return False
+    seen = status.get("observedGeneration") == job["metadata"]["generation"]
+    return not (seen and condition(job, "Accepted").get("reason") == "NotResumable")
 
 
 def condition(job: Raw, kind: str) -> Raw:

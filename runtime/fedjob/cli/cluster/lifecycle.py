@@ -1,4 +1,4 @@
-"""Submitting, suspending, resuming and deleting jobs."""
+"""Submitting, suspending and deleting jobs."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from typing import Any
 
 from ...api.v1alpha1.names import FEDERATED_JOB
 from ..terminal import say
+from . import next_steps
 from .client import FIELD_MANAGER, MERGE, Connection
 from .errors import ApiFailure, ClusterError
 from .jobs import Raw, find, publishes, verdict
@@ -29,6 +30,10 @@ async def submitted(cluster: Connection, document: dict[str, Any]) -> Raw:
     result = ("model", "download", "") if publishes(job) else ("report", "report", "")
     for word, command, option in (("watch", "status", " --watch"), ("logs", "logs", " -f"), result):
         say(f"{word:<6} {program()} {call.format(command)}{option}")
+    if job["spec"].get("suspend") and not document["spec"].get("suspend"):
+        say(f"{name} stays suspended; resume it with: {next_steps.call('resume', job)}", err=True)
+    if expiry := next_steps.expiry(job):
+        say(expiry, err=True)
     return job
 
 
@@ -42,25 +47,30 @@ async def tell_first_look(cluster: Connection, job: Raw) -> None:
             say(f"{obstacle.text}\n  → {obstacle.remedy}" if obstacle.remedy else obstacle.text, err=True)
 
 
-async def apply(cluster: Connection, document: dict[str, Any]) -> tuple[Raw, str]:
-    """Apply a job; return it and "created", "configured" or "unchanged". Raises ClusterError if it has ended."""
+async def apply(cluster: Connection, document: dict[str, Any], *, resumes: bool = False) -> tuple[Raw, str]:
+    """Apply a job; return it and "created", "configured" or "unchanged".
+
+    Raises ClusterError if it has ended, unless it has failed and the document `resumes` it.
+    """
     for _ in range(_TRIES - 1):
         try:
-            return await _apply_once(cluster, document)
+            return await _apply_once(cluster, document, resumes=resumes)
         except ApiFailure as e:
             if e.status != 409:  # the operator has just written the job's status
                 raise
-    return await _apply_once(cluster, document)
+    return await _apply_once(cluster, document, resumes=resumes)
 
 
-async def _apply_once(cluster: Connection, document: dict[str, Any]) -> tuple[Raw, str]:
+async def _apply_once(cluster: Connection, document: dict[str, Any], *, resumes: bool) -> tuple[Raw, str]:
     metadata = document["metadata"]
     name, namespace = metadata["name"], metadata["namespace"]
     before = await existing(cluster, namespace, name)
-    if before is not None and (end := verdict(before)) is not None:
-        how = "is complete" if end[0] else "has failed"
+    if before is None and resumes:
+        raise ClusterError(f"{name} was deleted")
+    if before is not None and (end := verdict(before)) is not None and (end[0] or not resumes):
+        how = "is complete;" if end[0] else "has failed; to continue it with this file, add --resume. Otherwise"
         raise ClusterError(
-            f"{name} already exists in namespace {namespace} and {how}; change metadata.name, or delete the old job "
+            f"{name} already exists in namespace {namespace} and {how} change metadata.name, or delete the old job "
             f"and its model with: {program()} cancel {name} -n {namespace}"
         )
     status, job = await apply_as_submitter(cluster, document, before)
@@ -82,35 +92,35 @@ async def existing(cluster: Connection, namespace: str, name: str) -> Raw | None
     return found
 
 
-async def pause(cluster: Connection, name: str, *, suspend: bool) -> int:
+async def pause(cluster: Connection, name: str) -> int:
     """Set spec.suspend and print the effect."""
     job = await find(cluster, name)
     if (end := verdict(job)) is not None:
-        raise ClusterError(f"{name} has already ended ({end[1]}); cannot {'suspend' if suspend else 'resume'} it")
-    namespace, there = job["metadata"]["namespace"], bool(job["spec"].get("suspend"))
-    if there == suspend:
-        say(f"{name} {'is already suspended' if suspend else 'is not suspended'}")
+        raise ClusterError(f"{name} has already ended ({end[1]}); cannot suspend it")
+    if job["spec"].get("suspend"):
+        say(f"{name} is already suspended")
         return 0
-    what = f"update the job {name} in namespace {namespace} (patch federatedjobs.fedjob.dev)"
-    # With the uid, the patch cannot hit another job that was just created under the same name.
-    body = {"metadata": {"uid": job["metadata"]["uid"]}, "spec": {"suspend": suspend}}
-    path, query = FEDERATED_JOB.path(namespace, name), [("fieldManager", FIELD_MANAGER)]
-    await cluster.call("PATCH", path, what, query=query, body=body, content=MERGE)
+    await patch(cluster, job, {"suspend": True})
     if absent := await neglect(cluster, job):
-        say(f"{absent}\n{name} is {'suspended' if suspend else 'resumed'} only when an operator runs again", err=True)
+        say(f"{absent}\n{name} is suspended only when an operator runs again", err=True)
         return 0
-    say(
-        _paused(job, name, namespace)
-        if suspend
-        else f"{name} resumed; watch it with: {program()} status {name} -n {namespace} -w"
-    )
+    running = ((job.get("status") or {}).get("progress") or {}).get("state") == "Running"
+    first = "stops after its current round" if running else "is suspended"
+    say(f"{name} {first} and keeps its state; resume it with: {next_steps.call('resume', job)}")
+    if running and not publishes(job):
+        say("its model is only at the sites, and is lost with their pods unless one has pods.stateClaim", err=True)
     return 0
 
 
-def _paused(job: Raw, name: str, namespace: str) -> str:
-    running = ((job.get("status") or {}).get("progress") or {}).get("state") == "Running"
-    first = "stops after its current round" if running else "is suspended"
-    return f"{name} {first} and keeps its state; resume it with: {program()} resume {name} -n {namespace}"
+async def patch(cluster: Connection, job: Raw, spec: Raw) -> Raw:
+    """Set fields of a job's spec; return the job."""
+    name, namespace = job["metadata"]["name"], job["metadata"]["namespace"]
+    what = f"update the job {name} in namespace {namespace} (patch federatedjobs.fedjob.dev)"
+    # With the uid, the patch cannot hit another job that was just created under the same name.
+    body = {"metadata": {"uid": job["metadata"]["uid"]}, "spec": spec}
+    path, query = FEDERATED_JOB.path(namespace, name), [("fieldManager", FIELD_MANAGER), ("fieldValidation", "Strict")]
+    patched: Raw = (await cluster.call("PATCH", path, what, query=query, body=body, content=MERGE))[1]
+    return patched
 
 
 async def delete(cluster: Connection, name: str, confirm: Callable[[str], bool]) -> int:
@@ -144,10 +154,13 @@ def _loss(job: Raw, name: str, namespace: str) -> str:
     end = verdict(job)
     if end is None:
         keep = f"to pause it instead: {program()} suspend {name} -n {namespace}"
-        return f"this deletes {name} in namespace {namespace} ({line(job)}) and its state; {keep}"
+        return f"this deletes {name} in namespace {namespace} ({line(job)}) and its state, with the checkpoint; {keep}"
     if end[0] and not publishes(job):
         return f"this deletes {name} in namespace {namespace} and its report; its model stays at the sites"
     if end[0]:
         keep = f"to keep the model: {program()} download {name} -n {namespace}"
         return f"this deletes {name} in namespace {namespace}, its model and its report; {keep}"
-    return f"this deletes {name} in namespace {namespace}, which has failed, and its report"
+    keep = f"to continue it instead: {next_steps.call('resume', job)}"
+    if next_steps.has_checkpoint(job):
+        keep += f"; to keep its model: {next_steps.call('download', job)} --checkpoint"
+    return f"this deletes {name} in namespace {namespace}, which has failed, its checkpoint and its report; {keep}"

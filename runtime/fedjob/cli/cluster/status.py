@@ -14,6 +14,7 @@ from ...text.sanitize import one_line
 from ..options import Output
 from ..screen import Harmless, console
 from ..terminal import say
+from . import next_steps
 from .client import Connection
 from .errors import ClusterError
 from .jobs import Raw, changes, find, verdict
@@ -32,6 +33,8 @@ async def show(cluster: Connection, name: str, output: Output) -> int:
         print_objects(job, output)
     else:
         console().print(render(job))
+        if steps := next_steps.lines(job):
+            say("\n".join(["", *steps]))
     if text := await neglect(cluster, job):
         say(f"\n{text}", err=output == "json")
     return 0
@@ -59,6 +62,8 @@ async def until_the_end(cluster: Connection, job: Raw, screen: Console, *, watch
             tell(latest)
             if (end := verdict(latest)) is not None:
                 say(f"{latest['metadata']['name']}: {one_line(end[1])}", err=True)
+                for step in next_steps.lines(latest):
+                    say(step, err=True)
                 return 0 if end[0] else 1
         raise ClusterError(f"{job['metadata']['name']} was deleted")
 

@@ -43,6 +43,14 @@ async def apply_as_submitter(cluster: Connection, document: Raw, before: Raw | N
         return await _apply(cluster, unnamed)  # the hub has the definitions of an earlier release
 
 
+async def preview(cluster: Connection, document: Raw, before: Raw) -> Raw:
+    """Return the job that `apply_as_submitter` would store, apart from its submitter. before: as it is now."""
+    spec = {key: value for key, value in document["spec"].items() if key != "submitter"}
+    if "submitter" in before["spec"] and (user := await _whoami(cluster)) is not None:
+        spec["submitter"] = user
+    return (await _apply(cluster, {**document, "spec": spec}, ("dryRun", "All")))[1]
+
+
 async def _without_name(cluster: Connection, document: Raw) -> tuple[int, Raw]:
     why = "the job on the cluster has fields that the file lacks; to be named, delete it and submit again"
     say(f"{document['metadata']['name']}: sites are told no submitter: {why}", err=True)

@@ -27,12 +27,13 @@ _BAD_WHEN_TRUE: Final = frozenset({"Degraded", "Failed"})
 # Not a problem in itself: a stage that is still to come, or a consequence of another condition.
 _QUIET: Final = frozenset({
     "NotAccepted", "NotStarted", "NotFinished", "Waiting", "Finished", "Issuing", "Pending", "AllSites",
-    "Complete", "Failed", "CopyingModel",
+    "Complete", "Failed", "CopyingModel", "Resuming",
 })  # fmt: skip
 _STYLES: Final[Mapping[str, str]] = {
     "Complete": "green", "Training": "cyan", "Starting": "cyan", "Running": "cyan", "Finished": "green",
     "Answered": "green", "Accepted": "green", "Suspended": "yellow", "Suspending": "yellow", "Pending": "yellow", "Restarting": "yellow",
     "Waiting": "dim", "WaitingForUpload": "yellow", "WaitingForJob": "yellow", "CopyingModel": "cyan",
+    "Resuming": "yellow", "Removed": "dim",
 }  # fmt: skip
 _METRICS = 4
 

@@ -21,7 +21,7 @@ from fedjob_operator.hub_api import progress as reports
 from fedjob_operator.names import PROGRESS_MANAGER
 from fedjob_operator.resources.observed import stamp
 from harness.kubernetes.control_plane import ADMIN, OPERATOR, ControlPlane
-from harness.kubernetes.kube import PATIENCE_SECONDS, Kube, until
+from harness.kubernetes.kube import APPLY, PATIENCE_SECONDS, Kube, until
 from harness.kubernetes.replica import Kept, Operator, begin
 
 ROOT = Path(__file__).parents[4]
@@ -258,7 +258,10 @@ class TheJob:
         job = JobRef(self.name, raw["metadata"]["uid"], int(self.status.get("attempt") or 1))
         told = Status(job=job, state="Running", progress=Progress(1, 1, 3), metrics={}, sites=sites)
         status = reports.manifest(raw, told, datetime.now(UTC))["status"]
-        self.kube.apply(names.FEDERATED_JOB, self.namespace, self.name, PROGRESS_MANAGER, "/status", status=status)
+        place = {"namespace": self.namespace, "name": self.name}
+        body = {"apiVersion": names.API_VERSION, "kind": names.FEDERATED_JOB.name, "metadata": place, "status": status}
+        path = f"{names.FEDERATED_JOB.path(self.namespace, self.name)}/status"
+        self.kube.call("PATCH", path, body, APPLY, fieldManager=PROGRESS_MANAGER, force="true")  # as the hub does
 
     def wait(self, kind: str, status: str, reason: str, seconds: float = PATIENCE_SECONDS) -> None:
         """Wait for a condition."""

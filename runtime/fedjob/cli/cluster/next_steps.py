@@ -1,0 +1,49 @@
+"""What a user should know of a job's end: how a failed one continues, and when a TTL deletes its model."""
+
+from __future__ import annotations
+
+from datetime import datetime, timedelta
+
+from ...text.formatting import seconds_text
+from .jobs import Raw, condition, publishes, verdict
+from .runner import program
+
+
+def call(command: str, job: Raw) -> str:
+    """Return a command for a job, as it can be copied."""
+    return f"{program()} {command} {job['metadata']['name']} -n {job['metadata']['namespace']}"
+
+
+def has_checkpoint(job: Raw) -> bool:
+    """Return whether the job's volume has the model of a completed round, as far as its status tells."""
+    rounds = ((job.get("status") or {}).get("progress") or {}).get("completedRounds")
+    kept = condition(job, "VolumeReady").get("status") != "False"
+    return bool(rounds) and kept and publishes(job) and job["spec"]["workflow"].get("type") != "Statistics"
+
+
+def lines(job: Raw) -> list[str]:
+    """Return the commands for a failed job, and what its TTL will delete."""
+    end, found = verdict(job), []
+    if end is not None and not end[0] and condition(job, "VolumeReady").get("status") != "False":
+        found.append(f"to continue it: {call('resume', job)}; with a changed file: {program()} submit FILE --resume")
+        if has_checkpoint(job):
+            found.append(f"to save the model of its last round: {call('download', job)} --checkpoint")
+    return [*found, *filter(None, [expiry(job)])]
+
+
+def expiry(job: Raw) -> str:
+    """Return when a job's TTL deletes it, with what, and how to keep that; "" if it has none."""
+    ttl, end = job["spec"].get("ttlSecondsAfterFinished"), verdict(job)
+    if ttl is None or condition(job, "Accepted").get("reason") == "NotResumable":
+        return ""
+    when = f"{seconds_text(ttl)} after it completes or fails" if ttl else "as soon as it completes or fails"
+    if end is not None and (ended := job["status"].get("completionTime")):
+        when = f"at {datetime.fromisoformat(ended) + timedelta(seconds=ttl):%Y-%m-%dT%H:%M:%SZ}"
+    if end is not None and not end[0]:
+        loss = "its checkpoint; it cannot continue after that"
+    elif publishes(job):
+        keep = f"download it before: {call('download', job)}" if ttl else "no time is left to download it"
+        loss = f"{'its model' if end else 'its model or checkpoint'}; {keep}"
+    else:
+        loss = "its report, and the sites' pods; a site without a volume for the model loses it"
+    return f"spec.ttlSecondsAfterFinished deletes {job['metadata']['name']} {when}, with {loss}"
