@@ -15,6 +15,8 @@ from ..api.v1alpha1.privacy import collusion
 from ..config import ServerConfig
 from ..privacy.accounting import epsilon
 from ..privacy.settings import mechanism, noise_of
+from ..state import attempt_rounds
+from ..state.attempt_rounds import AttemptRounds
 from ..telemetry.privacy import charged_sites, most_trainings, rounded_up, uncounted_sites
 from ..telemetry.records import HISTORY_FILE, JobWarning, PrivacyStatus, RoundRecord, SiteEpsilon, read_history
 from ..telemetry.warnings import Text
@@ -28,8 +30,8 @@ _DROWNING = 10  # norm of the noise divided by that of the updates
 class SpentEpsilon:
     """Counts the rounds of each site. history: of earlier processes; None if it is unreadable."""
 
-    def __init__(self, spec: JobSpec, attempt: int, history: Sequence[RoundRecord] | None) -> None:
-        self._spec, self._attempt, self._known = spec, attempt, history is not None
+    def __init__(self, spec: JobSpec, attempts: AttemptRounds, history: Sequence[RoundRecord] | None) -> None:
+        self._spec, self._attempts, self._known = spec, attempts, history is not None
         self._noise = {site.name: noise_of(spec.privacy, spec.workflow.rounds, site.examples) for site in spec.sites}
         self._rounds = defaultdict[str, set[int]](set)
         self._completed = 0
@@ -59,20 +61,28 @@ class SpentEpsilon:
         return PrivacyStatus(asked.unit, asked.epsilon, asked.delta, sites, tuple(_outside(spec)), colluding)
 
     def _trainings(self, site: str, *, complete: bool) -> int:
-        workflow = self._spec.workflow
+        workflow, attempts = self._spec.workflow, self._attempts
         # Each attempt may have left a round open, with another sample than the next one.
-        rounds = len(self._rounds.get(site, ())) + self._attempt - complete
-        return most_trainings(rounds, self._completed, workflow.rounds, asynchronous=workflow.type == "FedBuff")
+        opened = attempts.left_open.get(site, frozenset()) | (set() if complete else {self._completed})
+        rounds = len(self._rounds.get(site, set()) | opened) + attempts.unknown
+        joined = min(attempts.joined.get(site, 0), self._completed)
+        asynchronous = workflow.type == "FedBuff"
+        return most_trainings(rounds, self._completed - joined, workflow.rounds - joined, asynchronous=asynchronous)
 
 
 def of_run(config: ServerConfig) -> SpentEpsilon:
     """Return the count with the rounds of earlier processes, also those whose checkpoint is lost."""
     spec = config.job.spec
+    unknown = AttemptRounds(attempt=config.attempt, unknown=config.attempt - 1)
+    if spec.privacy.differential is None:
+        return SpentEpsilon(spec, unknown, [])
     try:
-        history = read_history(config.run / HISTORY_FILE) if spec.privacy.differential else []
+        history = read_history(config.run / HISTORY_FILE)
     except (OSError, ValueError):  # the run reports it
-        history = None
-    return SpentEpsilon(spec, config.attempt, history)
+        return SpentEpsilon(spec, unknown, None)
+    completed = max((record.round + 1 for record in history if record.kind == "Train"), default=0)
+    sites = [site.name for site in spec.sites]
+    return SpentEpsilon(spec, attempt_rounds.updated(config.state, config.attempt, sites, completed), history)
 
 
 def _outside(spec: JobSpec) -> Iterator[str]:

@@ -66,7 +66,9 @@ def epsilon_of(job: FederatedJob | None, status: Status) -> Epsilon | None:
             return budget.epsilon
         more, total = status.job.attempt - 1, max(status.progress.total_rounds, completed)
         trainings = most_trainings(rounds + more, completed, total, asynchronous=asynchronous)
-        return min(_spent(privacy.sites[site], trainings, privacy.delta), budget.epsilon)
+        # The server knows which attempts a site was in, but its status may be older than the round.
+        known = privacy.sites[site].epsilon if completed <= status.progress.completed_rounds else budget.epsilon
+        return min(_spent(privacy.sites[site], trainings, privacy.delta), known, budget.epsilon)
 
     return bound
 
