@@ -41,6 +41,8 @@ NAMESPACE_VARIABLE = "FEDJOB_JOB_NAMESPACE"  # not a field: older images would r
 PEER_HOST_VARIABLE = "FEDJOB_PEER_HOST"  # IP address at which other sites reach this one: that of the pod
 AUDIT_VARIABLE = "FEDJOB_AUDIT_FILE"  # the client's audit log; empty: only the pod's log. Older images ignore it
 AUDIT_HEAD_VARIABLE = "FEDJOB_AUDIT_HEAD_FILE"  # from which the operator takes the last entry, after the process
+# The folder that all code of a job shares at a site, for what it has released. Older images ignore it.
+PRIVACY_VARIABLE = "FEDJOB_PRIVACY_FOLDER"
 GPU_VARIABLE = "FEDJOB_GPU"  # nvidia or amd, if the pod has requested such a GPU
 TURNS_VARIABLE = "FEDJOB_TURNS"  # in a local run with --sites: the folder through which sites take turns
 SCRIPT_LOG_VARIABLE = "FEDJOB_SCRIPT_LOG"  # ScriptLogSettings as JSON, if the script runs behind the relay of its log
@@ -109,6 +111,13 @@ class Masking(_Part):
     least_sites: int
 
 
+class Charged(_Part):
+    """What a site's ledger covers of a job. account: under which the client counts these steps."""
+
+    account: str
+    steps: int
+
+
 class Noise(_Part):
     """Differential privacy at a site. Its operator sets the multiplier, so that it is the one in the ledger."""
 
@@ -121,6 +130,7 @@ class Noise(_Part):
     examples: int  # declared: the weight of each update
     epsilon: float  # of the whole job
     delta: float
+    charged: Charged | None = None  # with a budget. An image that counts only beside its other state rejects it
 
 
 class ScriptLogSettings(BaseModel):
@@ -189,6 +199,7 @@ class SiteConfig(_Config):
     require_audit: bool = False  # nothing leaves unless it is in the file of AUDIT_VARIABLE
     masking: Masking | None = None
     noise: Noise | None = None
+    privacy_folder: AnyPath | None = None  # from PRIVACY_VARIABLE; default: `work`
 
     @property
     def has_keys(self) -> bool:
@@ -254,7 +265,8 @@ def read_site(path: str | None = None) -> SiteConfig:
             f"{CONFIG_VARIABLE} is not set: this script was started directly. Use `fedjob run job.yaml`, which starts "
             "a server, and this script for each site"
         )
-    return _read(SiteConfig, Path(name))
+    found, folder = _read(SiteConfig, Path(name)), os.environ.get(PRIVACY_VARIABLE)
+    return found.model_copy(update={"privacy_folder": Path(folder)}) if folder else found
 
 
 def is_site() -> bool:

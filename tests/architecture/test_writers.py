@@ -24,6 +24,7 @@ WRITERS = {
     "runtime/fedjob/client/first_error.py": "the termination message, for a supervisor that lives",
     "runtime/fedjob/client/outbound/audit.py": "in a cluster, forced to disk before the data leaves; a torn line is dropped",
     "runtime/fedjob/client/outbound/noised_updates.py": "synced before the record that names them, and before they leave",
+    "runtime/fedjob/client/outbound/folder_lock.py": "a lock",
     "runtime/fedjob/client/outbound/kept_state.py": "a script's state: a damaged one gives way to the one before",
     "runtime/fedjob/client/peers/held_files.py": "models at a site: named by digest, forced to disk before the job relies on them",
     "runtime/fedjob/hf/round.py": "counters of a trainer, for the call that follows",

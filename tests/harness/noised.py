@@ -32,7 +32,7 @@ def echo(got: FLModel) -> FLModel:
 
 def record_path(config: SiteConfig) -> Path:
     """Return the file in which a site counts its trainings."""
-    return config.work / FOLDER / RECORD
+    return (config.privacy_folder or config.work) / FOLDER / RECORD
 
 
 def spending(config: SiteConfig) -> Spending:

@@ -2,11 +2,16 @@
 
 A job is charged in full before its first pod, and nothing is refunded: pods cannot reach the API server, and the site
 would have to trust their counts. Charges compose by RDP, so a total is less than the sum of the costs.
+
+The charges of a job form an account: one folder in which its clients count their steps, one data folder, and one noise.
+The client releases no more steps under an account than its charges have, so a job that goes on pays only for rounds
+that the account lacks. Whatever the hub changes either leaves the count in place or opens another account.
 """
 
 from __future__ import annotations
 
 import hashlib
+import json
 import math
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
@@ -18,18 +23,20 @@ from pydantic import Field
 from fedjob.api import PolicySpec, SiteJobSpec
 from fedjob.api.v1alpha1.budget import PrivacyBudget
 from fedjob.api.v1alpha1.fields import Part
-from fedjob.config import restrictions
+from fedjob.config import Charged, restrictions
 from fedjob.policy.approval import assignment_digest
 from fedjob.policy.verdict import Objection
 from fedjob.privacy import accounting
 from fedjob.privacy.settings import mechanism, noise_of
+from fedjob.text.formatting import plural
 
 
 class Charge(Part):
-    """The noise that one assignment may release of the data on a claim.
+    """Steps that a job may release of the data on a claim.
 
     uid: of the SiteJob. digest: of its assignment. mounts: digest of the folder of its data, and of the claim on which
-    its client counts the trained rounds.
+    its client counts the trained rounds. folder: see `privacy_folder`; "" if the client counted beside the state of its
+    code. earlier_rounds, rounds: the account covers the rounds between them from now on.
     """
 
     budget: str
@@ -43,6 +50,14 @@ class Charge(Part):
     noise_multiplier: float = Field(ge=1e-6, le=1e12)
     sample_rate: float = Field(gt=0, le=1)
     steps: int = Field(ge=0, le=2**80)
+    folder: str = ""
+    earlier_rounds: int = Field(default=0, ge=0)
+    rounds: int = Field(default=0, ge=0)
+
+    @property
+    def account(self) -> tuple[str | float, ...]:
+        """What the charges of one account have in common."""
+        return self.folder, self.claim, self.mounts, self.unit, self.noise_multiplier, self.sample_rate
 
     @property
     def mechanism(self) -> accounting.Mechanism:
@@ -64,13 +79,28 @@ class Account:
 
 @dataclass(frozen=True)
 class Quote:
-    """What a job takes from a budget. cost: its ε alone. total: with all earlier charges. paid: it is in the ledger."""
+    """What a job takes from a budget.
+
+    charge: of the rounds that it has not paid for. cost: the ε of all its rounds. total: with all earlier charges.
+    paid: all are in the ledger. charged: what its client may release; None under a charge without a folder.
+    note: how earlier charges of the job bear on it, for people.
+    """
 
     budget: PrivacyBudget
     charge: Charge
     cost: float
     total: float
     paid: bool
+    charged: Charged | None = None
+    note: str = ""
+
+
+def privacy_folder(spec: SiteJobSpec, claim: str | None) -> str:
+    """Return the name of the folder in which a job's clients record what they release of the data on a claim.
+
+    Any code of the job can write there. All data on a claim has one budget, so the site has chosen all that code.
+    """
+    return _digest([spec.trust_domain, spec.job.uid, spec.site, claim])
 
 
 def budget_of(policy: PolicySpec, data: str | None) -> PrivacyBudget | None:
@@ -113,13 +143,56 @@ def quote(policy: PolicySpec, spec: SiteJobSpec, account: Account) -> Quote | No
         **mechanism(noise, spec.workflow.rounds)._asdict(),
     )
     charges = account.charges or ()
-    # Only a SiteJob's last charge holds: the client of another assignment may have replaced its count of rounds.
+    # Without a folder, only a SiteJob's last charge holds: the client of another assignment counts elsewhere.
     last = max((at for at, each in enumerate(charges) if each.uid == account.uid), default=-1)
-    paid = last >= 0 and charges[last].model_copy(update={"budget": budget.name}) == charge
-    earlier = charges[:last] if paid else charges
-    return Quote(
-        budget, charge, _epsilon((charge.mechanism,), budget.delta), spent(policy, budget, (*earlier, charge)), paid
-    )
+    if last >= 0 and charges[last].model_copy(update={"budget": budget.name}) == charge:
+        cost = _epsilon((charge.mechanism,), budget.delta)
+        return Quote(budget, charge, cost, spent(policy, budget, (*charges[:last], charge)), paid=True)
+    rounds = {"earlier_rounds": spec.job.earlier_rounds or 0, "rounds": spec.workflow.rounds}
+    charge = charge.model_copy(update={"folder": privacy_folder(spec, entry.claim), **rounds})
+    return _of_account(policy, budget, charge, noise.steps_per_round, charges)
+
+
+def _of_account(
+    policy: PolicySpec, budget: PrivacyBudget, wanted: Charge, steps_per_round: int, charges: Sequence[Charge]
+) -> Quote:
+    """Return the quote for those rounds of `wanted` that the charges of its account lack."""
+    places = [at for at, each in enumerate(charges) if each.account == wanted.account]
+    own = [charges[at] for at in places]
+    due = _unpaid_rounds(wanted, own)
+    charge, paid = wanted.model_copy(update={"steps": due * steps_per_round}), bool(own) and not due
+    steps = charge.steps + sum(each.steps for each in own)
+    cost = _epsilon((charge.mechanism._replace(steps=steps),), budget.delta)
+    total = spent(policy, budget, (*(charges[: places[-1] + 1] if paid else charges), charge))
+    if own:
+        note = f"all but {plural(due, 'round')} are paid for" if due else _charged_again(own[0], charges[: places[0]])
+    else:
+        note = _charged_again(charge, charges)
+    return Quote(budget, charge, cost, total, paid, Charged(account=_digest(charge.account), steps=steps), note)
+
+
+def _unpaid_rounds(wanted: Charge, own: Sequence[Charge]) -> int:
+    due, reached = 0, wanted.earlier_rounds
+    for start, stop in (*sorted((each.earlier_rounds, each.rounds) for each in own), (wanted.rounds, wanted.rounds)):
+        due += max(min(start, wanted.rounds) - reached, 0)
+        reached = max(reached, stop)
+    return due
+
+
+def _charged_again(first: Charge, earlier: Sequence[Charge]) -> str:
+    """Return why a job has opened an account although it was charged before; "" if it was not."""
+    for each in reversed(earlier):
+        goes_on = first.earlier_rounds > 0 and (each.job, each.namespace) == (first.job, first.namespace)
+        if not each.folder and (each.uid == first.uid or goes_on):
+            return "it is charged again, because its earlier charge names no count of rounds"
+        if each.uid == first.uid or each.folder == first.folder:
+            same = (each.claim, each.mounts) == (first.claim, first.mounts)
+            return f"it is charged again, because its {'noise' if same else 'data or state claim'} has changed"
+    return ""
+
+
+def _digest(parts: Sequence[object]) -> str:
+    return hashlib.sha256(json.dumps(parts).encode()).hexdigest()
 
 
 def spent(policy: PolicySpec, budget: PrivacyBudget, charges: Sequence[Charge]) -> float:

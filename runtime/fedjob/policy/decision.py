@@ -81,10 +81,12 @@ def _within_budget(verdict: Verdict, spec: SiteJobSpec, quote: Quote, account: A
         why = f"data {spec.data} has a privacy budget, and the site's ledger is not ready"
         return Verdict("False", "LedgerNotReady", why)
     cost = f"the job costs ε {shown(quote.cost)} of the privacy budget of data {spec.data}"
+    note = f"; {quote.note}" if quote.note else ""
     if quote.total > quote.budget.epsilon:
         reached = f"and would bring it to {shown(quote.total)} of {quote.budget.epsilon:g} at δ {quote.budget.delta:g}"
-        return Verdict("False", "Refused", f"privacy.differential.epsilon: {cost}, {reached} (budgets[].epsilon)")
-    return verdict if verdict.status == "True" else verdict._replace(message=f"{verdict.message}; {cost}")
+        return Verdict("False", "Refused", f"privacy.differential.epsilon: {cost}, {reached} (budgets[].epsilon){note}")
+    told = "" if verdict.status == "True" and not note else f"; {cost}{note}"
+    return verdict._replace(message=verdict.message + told)
 
 
 def _refusal(spec: SiteJobSpec, exceeded: Sequence[Objection], matches: Sequence[Match]) -> str:

@@ -8,14 +8,20 @@ from typing import Any
 
 from ..api import Privacy, Workflow
 from ..api.v1alpha1.privacy import DEFAULT_BATCH_SIZE, collusion
-from ..config import Masking, Noise
+from ..config import Charged, Masking, Noise
 from ..text.formatting import plural
 from .accounting import Mechanism, calibrated, epsilon
 
 
-def protections(privacy: Privacy, workflow: Workflow, sites: int, examples: int | None) -> dict[str, Any]:
+def protections(
+    privacy: Privacy, workflow: Workflow, sites: int, examples: int | None, charged: Charged | None = None
+) -> dict[str, Any]:
     """Return the fields of a SiteConfig for masks and noise. sites: of the job. examples: declared for this one."""
-    return {"masking": masking_of(privacy, workflow, sites), "noise": noise_of(privacy, workflow.rounds, examples)}
+    noise = noise_of(privacy, workflow.rounds, examples)
+    return {
+        "masking": masking_of(privacy, workflow, sites),
+        "noise": noise and noise.model_copy(update={"charged": charged}),
+    }
 
 
 def masking_of(privacy: Privacy, workflow: Workflow, sites: int) -> Masking | None:

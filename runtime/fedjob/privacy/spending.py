@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import hashlib
+from collections import Counter
 
-from pydantic import BaseModel, ConfigDict
+from pydantic import BaseModel, ConfigDict, NonNegativeInt
 
 from ..config import Noise
 from .accounting import Mechanism, epsilon
@@ -32,7 +33,8 @@ class Spending(_Part):
 
     mechanisms: one for each noise that the job has had. next_round: after the highest one that the site has trained.
     irregular: it has trained a round twice or with other noise, so that the server cannot count for it.
-    frozen: the last update.
+    frozen: the last update. charged: steps by the account of the ledger that has covered them. adopted: digest of the
+    last record that was added to this one.
     """
 
     mechanisms: tuple[Mechanism, ...] = ()
@@ -40,33 +42,57 @@ class Spending(_Part):
     next_round: int = 0
     irregular: bool = False
     frozen: FrozenUpdate | None = None
+    charged: dict[str, NonNegativeInt] = {}
+    adopted: str = ""
 
     def after(self, noise: Noise, number: int) -> Spending:
         """Return the spending after one more training, in the round of this number."""
         new = mechanism(noise, 1)
         others = tuple(each for each in self.mechanisms if each[:2] != new[:2])
         steps = sum(each.steps for each in self.mechanisms if each[:2] == new[:2])
+        covered = {noise.charged.account: new.steps} if noise.charged else {}
         return Spending(
             mechanisms=(*others, new._replace(steps=steps + new.steps)),
             trainings=self.trainings + 1,
             next_round=max(self.next_round, number + 1),
             irregular=self.irregular or number < self.next_round or bool(others),
             frozen=self.frozen,
+            charged=dict(Counter(self.charged) + Counter(covered)),
+            adopted=self.adopted,
+        )
+
+    def adopting(self, other: Spending) -> Spending:
+        """Return the spending with the trainings of another record, unless it has them already."""
+        if (digest := hashlib.sha256(other.encoded()).hexdigest()) == self.adopted:
+            return self
+        return Spending(
+            mechanisms=(*self.mechanisms, *other.mechanisms),
+            trainings=self.trainings + other.trainings,
+            next_round=max(self.next_round, other.next_round),
+            irregular=self.irregular or other.irregular or bool(self.trainings),
+            frozen=self.frozen or other.frozen,
+            charged=dict(Counter(self.charged) + Counter(other.charged)),
+            adopted=digest,
         )
 
     def objection(self, noise: Noise, rounds: int) -> str:
-        """Return why the site may not train once more, or "". rounds: of the job; the site's ledger has no more."""
-        reached = epsilon(self.after(noise, 0).mechanisms, noise.delta)
-        if self.trainings < rounds and reached <= noise.epsilon:
+        """Return why the site may not train once more, or "". rounds: of the job."""
+        after = self.after(noise, 0)
+        if self.trainings >= rounds or epsilon(after.mechanisms, noise.delta) > noise.epsilon:
+            bound = f"epsilon {noise.epsilon:g} (spec.privacy.differential)"
+        elif noise.charged and after.charged[noise.charged.account] > noise.charged.steps:
+            bound = "the rounds that its privacy budget was charged for"
+        else:
             return ""
         return (
-            f"{BUDGET_SPENT}: this site has trained {self.trainings} times, and once more would exceed epsilon "
-            f"{noise.epsilon:g} (spec.privacy.differential); only a new job can train further"
+            f"{BUDGET_SPENT}: this site has trained {self.trainings} times, and once more would exceed {bound}; only a "
+            "new job can train further"
         )
 
     def encoded(self) -> bytes:
         """Return the content of its file: a line of JSON, and a line with its SHA-256."""
-        return _with_checksum(self.model_dump_json().encode())
+        unset = {name for name in ("charged", "adopted") if not getattr(self, name)}  # earlier readers reject them
+        return _with_checksum(self.model_dump_json(exclude=unset).encode())
 
 
 def decoded(data: bytes) -> Spending:

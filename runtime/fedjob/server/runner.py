@@ -22,7 +22,7 @@ from ..privacy.settings import masking_of
 from ..rounds.coordinator import Coordinator, Interrupted
 from ..rounds.limits import Limits
 from ..rounds.record import round_record, scores_of
-from ..state import checkpoint
+from ..state import checkpoint, opened_round
 from ..telemetry import participation
 from ..telemetry.conditions import STOP_METRIC
 from ..telemetry.counters import ServerCounters
@@ -124,8 +124,8 @@ def algorithm_of(config: ServerConfig) -> AnyAlgorithm:
     algorithm = algorithm_for(spec.workflow.model_dump(), config.workflow_code)
     if (bounds := masking_of(spec.privacy, spec.workflow, len(spec.sites))) is None:
         return algorithm
-    noised = spec.privacy.differential is not None
-    return secured(algorithm, Settings(config.uid, bounds, spec.model.exchange.dtype, noised))
+    noised, opened = spec.privacy.differential is not None, opened_round.read(config.state)
+    return secured(algorithm, Settings(config.uid, bounds, spec.model.exchange.dtype, noised, opened))
 
 
 def conclude(run: JobRun) -> int:

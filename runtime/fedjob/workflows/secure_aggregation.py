@@ -42,6 +42,7 @@ from .peers import Answers, Close, Message, ServerPeers
 ROSTER, INTRODUCTIONS, SEALED = "roster", "introductions", "sealed"  # parts of tasks
 FROZEN, MASKED, SHARES = "frozen", "masked", "shares"  # parts of results
 DIGEST = "roster"  # in the meta of a result: the roster that it is for. A site that has lost its update omits it
+NEW_KEY = "NewKey"  # in its place: the site no longer has the key with which it has masked
 MASK = TaskKind("Mask", returns=(MASKED, SHARES))
 OPEN = TaskKind("Open", returns=(SHARES,), aside=True)
 _SHARES_BYTES = 1 << 14
@@ -58,12 +59,16 @@ def task_kinds(kinds: Mapping[str, TaskKind]) -> dict[str, TaskKind]:
 
 @dataclass(frozen=True)
 class Settings:
-    """A job's secure aggregation. job: its UID. noised: whether the sites add noise."""
+    """A job's secure aggregation. job: its UID. noised: whether the sites add noise.
+
+    opened_round: whose sum an earlier attempt began to open, and whose journal is deleted.
+    """
 
     job: str
     bounds: Masking
     wire_dtype: str
     noised: bool
+    opened_round: int | None = None
 
 
 def secured(algorithm: AnyAlgorithm, settings: Settings) -> AnyAlgorithm:
@@ -103,6 +108,10 @@ class _SummingPeers:
         return _Sum(self, tuple(sorted(to)), task, max(quorum, self.settings.bounds.least_sites), close)
 
 
+class _NewKeys(Exception):  # noqa: N818 - the cause
+    """Too few members still have the keys of a roster to open it. Its text names the others."""
+
+
 class _Sum:
     """The secure sum of one round. A restarted server takes the same path, as each step follows from the journal."""
 
@@ -120,11 +129,30 @@ class _Sum:
     def all(self) -> list[Message]:
         """Return the updates of the roster that was opened, each with the mean of all as its params."""
         self._updates = self._ask(self._sample, self._task, self._quorum, self._close)
-        roster, uploads = self._uploads()
-        self._peers.sync()  # from here on, no power cut may lead to another roster
-        mean = Summed(self._mean(roster, self._opened(roster, uploads)))
-        self._mind_resolution(roster)
-        return [replace(update, parts={"params": mean}) for update in self._updates.values()]
+        if self._task.round == self._settings.opened_round:
+            mean = self._discarded("the job's sites have changed")
+        else:
+            roster, uploads = self._uploads()
+            self._peers.sync()  # from here on, no power cut may lead to another roster
+            try:
+                mean = self._mean(roster, self._opened(roster, uploads))
+            except _NewKeys as e:
+                mean = self._discarded(f"the changed job has given {e} a new key")
+            self._mind_resolution(roster)
+        summed = Summed(mean)
+        return [replace(update, parts={"params": summed}) for update in self._updates.values()]
+
+    def _discarded(self, cause: str) -> Tree:
+        """Return the round's own model, as no second sum may be opened. Raises JobFailed without noise.
+
+        The next round has the same model, so only fresh noise keeps its sum from being that second one.
+        """
+        what = f"{round_text(self._task.round)}: the sites had begun to open its sum, and {cause} since"
+        if not self._settings.noised:
+            remedy = "start a new job from the checkpoint (fedjob download --checkpoint)"
+            raise JobFailed("AlreadyOpened", f"{what}; a second sum could reveal an update, so {remedy}")
+        self._peers.warn("RoundDiscarded", f"{what}; its updates are discarded, and their epsilon is spent")
+        return self._model
 
     def _ask(self, to: Sequence[str], task: Message, quorum: int, close: Close = "Deadline") -> dict[str, Message]:
         results = self._peers.ask_all(to, task, quorum=quorum, close=close).all()
@@ -201,11 +229,15 @@ class _Sum:
         parts = {ROSTER: opaque(to_json(roster)), SEALED: opaque(to_json(sealed))}
         task = Message(OPEN.name, roster.round, parts, encodings={SHARES: _shares_of(roster)})
         held: dict[str, dict[str, bytes]] = {}
+        new_keys: set[str] = set()
         for _ in range(1 + MASK_RETRIES.value):
             if (needed := roster.threshold - len(held)) > 0:
                 results = self._ask([site for site in uploads if site not in held], task, needed, self._close)
                 answers = (result for result in results.values() if _is_for(result, roster) and result.parts)
                 held |= {answer.sender: read_shares(bytes_in(answer.parts[SHARES])) for answer in answers}
+                new_keys |= {site for site, result in results.items() if result.meta.get(DIGEST) == NEW_KEY}
+        if len(held) < roster.threshold and new_keys:
+            raise _NewKeys(", ".join(sorted(new_keys)))
         if len(held) >= roster.threshold:
             total = masks.opened(
                 [each.parts[MASKED] for each in uploads.values()], double_masking.self_seeds(roster, held)

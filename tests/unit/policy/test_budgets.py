@@ -13,6 +13,7 @@ import yaml
 from fedjob.api import PolicySpec, SiteJobSpec
 from fedjob.api.limits import LEDGER_ENTRIES
 from fedjob.audit import ENTRIES_KEY
+from fedjob.config import PRIVACY_VARIABLE
 from fedjob.jobfile import JobFileError
 from fedjob.jobfile.resources import policy_in
 from fedjob.policy import tokens
@@ -25,7 +26,7 @@ from fedjob_operator.controllers.sitejob import restrictions
 from fedjob_operator.controllers.sitejob.decide import desired_state
 from fedjob_operator.controllers.sitepolicy.status import policy_status
 from fedjob_operator.resources import ledger
-from fedjob_operator.resources.observed import BatchJob, Certificate, ObservedSite
+from fedjob_operator.resources.observed import BatchJob, Certificate, ObservedSite, Pod
 from fedjob_operator.resources.plan import Plan
 from fedjob_operator.resources.trust import Trust
 from fedjob_operator.settings import Settings
@@ -35,10 +36,10 @@ from harness.policies import NOW, RULE, SPEC, TRAINER, checking, decided
 
 pytestmark = pytest.mark.security
 
-DIGEST = "sha256:" + "0" * 64
+DIGEST, OTHER_DIGEST = "sha256:" + "0" * 64, "sha256:" + "1" * 64
 PINNED = {
     **RULE,
-    "images": [{"repository": "reg.example/digits", "digests": [DIGEST]}],
+    "images": [{"repository": "reg.example/digits", "digests": [DIGEST, OTHER_DIGEST]}],
     "inlineCode": "Deny",
     "commands": [TRAINER["command"]],
 }
@@ -56,6 +57,7 @@ POLICY: dict[str, Any] = {
 MASKS = {"secureAggregation": "Masks"}
 NOISE = {"differential": {"unit": "Site", "epsilon": 3}}
 JOB = {**SPEC, "data": "ct", "privacy": NOISE, "trainer": {**TRAINER, "image": f"reg.example/digits@{DIGEST}"}}
+MENDED = changed(JOB, "trainer/image", f"reg.example/digits@{OTHER_DIGEST}")
 RECORD = changed(JOB, "privacy/differential/unit", "Record") | {"examples": 64}
 SETTINGS = Settings(namespace="hub", runtime_image="i", identity="test")
 METADATA = {"name": "j", "namespace": "site-a", "uid": "new", "generation": 1, "resourceVersion": "1"}
@@ -68,7 +70,20 @@ def judged(policy: Any = POLICY, job: Any = JOB, *charges: Charge, uid: str = "n
 
 
 def charge_of(job: Any = JOB, uid: str = "old") -> Charge:
-    return judged(POLICY, job, uid=uid).quote.charge
+    """Return the charge of a SiteJob; with the UID old, that of another job."""
+    return judged(POLICY, changed(job, "job/uid", "another") if uid == "old" else job, uid=uid).quote.charge
+
+
+def without_folder(charge: Charge) -> Charge:
+    """Return a charge as it was stored while clients counted beside their state."""
+    return Charge.model_validate(charge.model_dump(exclude={"folder", "earlier_rounds", "rounds"}))
+
+
+def with_rounds(rounds: int, earlier: int | None = None, **differential: Any) -> Any:
+    """Return JOB with other rounds, at the noise of its ten."""
+    noise = NOISE["differential"] | {"epsilon": 9, "calibration": {"epsilon": 3, "rounds": 10}} | differential
+    job = changed(JOB, "workflow/rounds", rounds) | {"privacy": {"differential": noise}}
+    return changed(job, "job/earlierRounds", earlier) if earlier else job
 
 
 def stored(*charges: Charge) -> dict[str, Any]:
@@ -84,7 +99,7 @@ def planned(job: Any = JOB, policy: Any = POLICY, *charges: Charge, **seen: Any)
     identity = spiffe(Identity("hub.example", "u", "a"))
     certificate = Certificate(NOW, NOW + timedelta(days=7), (), identity, "", "")
     seen = {"certificate": certificate, "ledger": ledger.read(stored(*charges), 0), **seen}
-    site = ObservedSite({"metadata": METADATA, "spec": job}, {"spec": policy}, **seen)
+    site = ObservedSite({"metadata": METADATA, **seen.pop("raw", {}), "spec": job}, {"spec": policy}, **seen)
     return desired_state(site, NOW, SETTINGS, Trust("", ""))
 
 
@@ -193,19 +208,84 @@ def test_no_assignment_lowers_what_is_spent() -> None:
         (True, POLICY, JOB | {"suspend": True, "restarts": {"allowed": 3, "forgiven": 2}}),
         (True, POLICY, changed(JOB, "job/attempt", 2) | {"approval": {"decision": "Approved", "digest": "0" * 64}}),
         (True, json.loads(json.dumps(POLICY).replace("patients", "new")), JOB),
-        (False, POLICY, JOB | {"sites": ["a"]}),
+        (True, POLICY, JOB | {"sites": ["a"], "serverLostSeconds": 9}),
+        (True, POLICY, MENDED),
+        (True, POLICY, changed(JOB, "job/earlierRounds", 4)),
+        (False, POLICY, changed(JOB, "job/uid", "other")),
+        (False, POLICY, JOB | {"site": "b"}),
+        (False, POLICY, JOB | {"trustDomain": "other.example"}),
+        (False, POLICY, JOB | {"data": "mr"}),
+        (False, POLICY, changed(JOB, "workflow/rounds", 9)),
         (False, changed(POLICY, "pods/stateClaim", "empty"), JOB),
         (False, changed(POLICY, "data/0/claim", "other"), JOB),
         (False, changed(POLICY, "data/0/subPath", "other"), JOB),
     ],
 )
 def test_a_charge_holds_while_the_client_keeps_its_count_and_its_data(paid: bool, policy: Any, job: Any) -> None:
-    assert judged(policy, job, charge_of(uid="new")).quote.paid is paid
+    first = judged().quote
+    for uid in ("new", "recreated"):
+        quote = judged(policy, job, first.charge, uid=uid).quote
+        assert (quote.paid, quote.charged.account == first.charged.account) == (paid, paid)
+        assert (quote.total == first.total) is paid
 
 
-def test_a_job_that_is_changed_back_pays_again_and_a_lowered_budget_stops_the_last_jobs() -> None:
-    own, other = charge_of(uid="new"), charge_of(JOB | {"sites": ["a"]}, uid="new")
-    assert not judged(POLICY, JOB, own, other).quote.paid
+def test_only_added_rounds_are_charged_and_the_client_gets_their_sum() -> None:
+    policy, charges, seen = changed(POLICY, "budgets/0/epsilon", 5), [], []
+    for job in (with_rounds(10, 6), with_rounds(12, 8), with_rounds(20, 18), with_rounds(20, 7), with_rounds(20)):
+        quote = judged(policy, job, *charges).quote
+        charges.append(quote.charge)
+        assert judged(policy, job, *charges).quote.paid
+        assert quote.cost == pytest.approx(quote.total)
+        seen.append((quote.charge.steps, quote.charged.steps))
+    assert seen == [(4, 4), (2, 6), (2, 8), (6, 14), (6, 20)]
+    assert judged(policy, with_rounds(30), *charges).verdict.message == (
+        "privacy.differential.epsilon: the job costs ε 5.61 of the privacy budget of data ct, and would bring it to 5.61 "
+        "of 5 at δ 1e-05 (budgets[].epsilon); all but 10 rounds are paid for"
+    )
+    assert "epsilon: expected at least 4.45" in judged(policy, with_rounds(20, epsilon=4), *charges).verdict.message
+
+
+def test_a_charge_without_a_folder_holds_only_for_its_assignment_and_says_so_afterwards() -> None:
+    policy, earlier = changed(POLICY, "budgets/0/epsilon", 8), without_folder(charge_of(uid="new"))
+    assert (judged(policy, JOB, earlier).quote.paid, judged(policy, JOB, earlier).quote.charged) == (True, None)
+    again = judged(policy, JOB | {"sites": ["a"]}, earlier)
+    assert (again.quote.charge.steps, round(again.quote.total, 2)) == (10, 4.44)
+    assert again.verdict.message.endswith("charged again, because its earlier charge names no count of rounds")
+    assert judged(policy, JOB, earlier, again.quote.charge).quote.charged is not None
+    assert not judged(policy, JOB, earlier, uid="recreated").quote.paid
+    assert "its noise has changed" in judged(policy, changed(JOB, "workflow/rounds", 9), again.quote.charge).quote.note
+
+
+def test_all_code_of_a_job_counts_in_one_folder_that_code_for_other_data_cannot_reach() -> None:
+    def folders(job: Any) -> tuple[str, str]:
+        made = planned(job, POLICY, charge_of(uid="new")).create[0].manifest
+        [container] = made["spec"]["template"]["spec"]["containers"]
+        assert {"name": PRIVACY_VARIABLE, "value": names.PRIVACY_MOUNT} in container["env"]
+        paths = {each["mountPath"]: each.get("subPath") for each in container["volumeMounts"]}
+        return paths[names.STATE_FOLDER], paths[names.PRIVACY_MOUNT]
+
+    state, counts = folders(JOB)
+    mended = folders(MENDED)
+    assert (mended[0] == state, mended[1], counts) == (False, counts, f"_privacy/{charge_of(uid='new').folder}")
+    assert counts not in (folders(JOB | {"data": "open"})[1], folders(JOB | {"data": None})[1])
+
+
+def test_a_pod_never_gets_the_configuration_of_another_assignment() -> None:
+    """Else it could start on its data with the noise, the code or the charge that were allowed for other data."""
+    own = charge_of(uid="new")
+    first = planned(JOB, POLICY, own)
+    assert '"charged": {"account"' in first.apply[0]["data"][names.CONFIG_FILE]
+    started = first.create[0].manifest["metadata"]["annotations"][names.RESTRICTIONS_ANNOTATION]
+    raw = {"metadata": METADATA, "status": first.status}
+    seen = {"jobs": (BatchJob("c1", "uid-c1", 1, restrictions=started),), "pods": (Pod("p", "uid-p", 1),)}
+    for job in (JOB, JOB | {"data": "open"}, MENDED):
+        plan = planned(job, POLICY, own, raw=raw, **seen)
+        applied = [each["kind"] for each in plan.apply]
+        assert ("ConfigMap" in applied, len(plan.delete)) == ((True, 0) if job == JOB else (False, 1))
+
+
+def test_a_lowered_budget_stops_the_last_jobs() -> None:
+    own = charge_of(uid="new")
     assert judged(POLICY, JOB, own, charge_of()).verdict.status == "True"
     assert judged(POLICY, JOB, charge_of(), own).verdict.reason == "Refused"
 

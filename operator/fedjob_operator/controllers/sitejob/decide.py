@@ -36,7 +36,7 @@ from fedjob.security.spiffe import Identity, spiffe
 from ... import names
 from ...resources import deprecated
 from ...resources.observed import BatchJob, ObservedSite, Raw, condition, moment, read_usage, stamp
-from ...resources.plan import NOTHING, Create, Delete, Issue, Plan
+from ...resources.plan import NOTHING, Create, Delete, Issue, Manifest, Plan
 from ...resources.trust import Trust
 from ...settings import Settings
 from ..common import certificate, readiness, refused, sidecars
@@ -120,7 +120,9 @@ def _plan(seen: ObservedSite, now: datetime, settings: Settings, trust: Trust) -
     if spec.suspend:
         return _without_pods(seen, accepted, now, _final_step(seen, spec, now))
     owner = Owner(names.SITE_JOB, metadata["namespace"], metadata["name"], metadata["uid"])
-    at = build.ClientContext(owner, spec, settings, policy, decision.data)
+    at = build.ClientContext(
+        owner, spec, settings, policy, decision.data, decision.quote.charged if decision.quote else None
+    )
     return _with_pods(at, seen, accepted, now, trust, decision.quote)
 
 
@@ -146,11 +148,19 @@ def _with_pods(
     return replace(
         told,
         issue=issue,
-        apply=tuple(differing(build.supporting_objects(at), seen.children)),
+        apply=tuple(differing(_supporting(at, seen), seen.children)),
         create=create,
         delete=(*_old_runs(seen, found.script, attempt), *_outdated(at, seen, found.script.run)),
         again=min(soon, default=None),
     )
+
+
+def _supporting(at: build.ClientContext, seen: ObservedSite) -> list[Manifest]:
+    """Return the objects that a run needs. A pod must not start on its data with the noise of another assignment."""
+    active = (job for job in seen.jobs if job.restrictions and not job.finished)
+    waits = any(restrictions.have_changed(job, at.spec, at.policy, at.charged) for job in active)
+    held_back = names.CONFIG_MAP.name if waits and previous_run_alive(seen.pods) else ""
+    return [each for each in build.supporting_objects(at) if each["kind"] != held_back]
 
 
 def _unpaid(seen: ObservedSite, accepted: State, now: datetime, quote: Quote, issue: tuple[Issue, ...]) -> Plan:
@@ -294,7 +304,9 @@ def _outdated(at: build.ClientContext, seen: ObservedSite, run: int) -> list[Del
 
     def is_outdated(job: BatchJob) -> bool:
         stuck = refused.is_stuck(job, seen.pods) and refused.is_outdated(job, build.job(at, run))
-        return stuck or (not (job.finished or job.leaving) and restrictions.have_changed(job, at.spec, at.policy))
+        return stuck or (
+            not (job.finished or job.leaving) and restrictions.have_changed(job, at.spec, at.policy, at.charged)
+        )
 
     return [_delete(seen, job) for job in seen.jobs if job.run == run and is_outdated(job)]
 

@@ -6,37 +6,39 @@ import json
 from typing import Any
 
 from fedjob.api import PolicySpec, SiteJobSpec
-from fedjob.config import restrictions
+from fedjob.config import Charged, restrictions
 from fedjob.policy import script_log
+from fedjob.policy.approval import assignment_digest
 from fedjob.privacy.settings import protections
 
 from ... import names
 from ...resources.observed import BatchJob
 
 
-def digest(spec: SiteJobSpec, policy: PolicySpec) -> str:
+def digest(spec: SiteJobSpec, policy: PolicySpec, charged: Charged | None = None) -> str:
     """Return the digest of a client's restrictions, for its Job."""
-    return names.digest(json.dumps(_in_force(spec, policy), sort_keys=True), 64)
+    return names.digest(json.dumps(_in_force(spec, policy, charged), sort_keys=True), 64)
 
 
-def have_changed(job: BatchJob, spec: SiteJobSpec, policy: PolicySpec) -> bool:
+def have_changed(job: BatchJob, spec: SiteJobSpec, policy: PolicySpec, charged: Charged | None = None) -> bool:
     """Return whether a Job was started under other restrictions."""
     if job.restrictions:
-        return job.restrictions != digest(spec, policy)
+        return job.restrictions != digest(spec, policy, charged)
     # An earlier release knew only lastWords, and an upgrade alone must stop no client.
-    return bool(_in_force(spec, policy).keys() - {"withhold_words"})
+    return bool(_in_force(spec, policy, charged).keys() - {"withhold_words"})
 
 
-def _in_force(spec: SiteJobSpec, policy: PolicySpec) -> dict[str, Any]:
+def _in_force(spec: SiteJobSpec, policy: PolicySpec, charged: Charged | None) -> dict[str, Any]:
     """Return the restrictions without defaults, which a later version may add to, and without pins for other jobs."""
     found = restrictions(spec.workflow, spec.privacy, policy)
     found["peer_keys"] = sorted(
         {(pin.site, pin.fingerprint) for pin in found.get("peer_keys", ()) if pin.site in spec.sites}
     )
     # Else a hub could make a job look protected by changing its assignment, while the earlier client runs on.
-    protected = protections(spec.privacy, spec.workflow, len(spec.sites), spec.examples)
-    found |= {name: value and value.model_dump() for name, value in protected.items()}
     found["script_log"] = script_log.is_sent(policy, spec.privacy)
+    protected = protections(spec.privacy, spec.workflow, len(spec.sites), spec.examples, charged)
+    found |= {name: value and value.model_dump(exclude_none=True) for name, value in protected.items()}
+    found["assignment"] = charged and assignment_digest(spec)  # other code must not run on this one's state
     if found["min_sites"] == 1:
         del found["min_sites"]
     return {name: value for name, value in found.items() if value}

@@ -16,7 +16,9 @@ from ...privacy.roster import Frozen, Roster, read, to_json
 from ...tensors.dtypes import FLOATS
 from ...tensors.safetensors import TensorSpec
 from ...tensors.tree import Block, LazyTree, Tree
+from .folder_lock import locked
 
+_OPENED = "opened.json"
 log = logging.getLogger("fedjob")
 
 
@@ -42,10 +44,13 @@ class NotFinite(ValueError):  # noqa: N818 - the reason
 
 
 class FrozenUpdates:
-    """The files in a folder. An update is not synced: if a power cut damages it, the site trains again."""
+    """The files in a folder. An update is not synced: if a power cut damages it, the site trains again.
 
-    def __init__(self, folder: Path) -> None:
-        self._folder = folder
+    shared: the folder of the opened roster, if other code of the job must find it too.
+    """
+
+    def __init__(self, folder: Path, shared: Path | None = None) -> None:
+        self._folder, self._shared = folder, shared or folder
         self._last: tuple[Stored, TensorFile] | None = None  # need not be verified
 
     def freeze(self, number: int, update: Tree, examples: float, model: str, key: str, introduction: str) -> Frozen:
@@ -90,18 +95,33 @@ class FrozenUpdates:
             log.warning("lost the update of round %d: %s", number + 1, e)
             return None
 
-    def commit_to(self, roster: Roster) -> bool:
-        """Record on disk that this site opens a roster; return False if it has opened another for that round or a later one.
+    def may_open(self, roster: Roster) -> bool:
+        """Return False if this site has opened another roster for that round or a later one.
 
         Raises ValueError if the record is damaged, and OSError.
         """
-        path, wanted = self._folder / "opened.json", _Opened(roster.job, roster.round, roster.digest.hex())
-        last = read(_Opened, path.read_bytes()) if path.exists() else None
-        if last is not None and last != wanted and last.job == wanted.job and last.round >= wanted.round:
-            return False
-        make_folder(self._folder)
-        atomic_write(path, to_json(wanted))  # also if it is there: an earlier process may not have synced it
-        return True
+        wanted = _Opened(roster.job, roster.round, roster.digest.hex())
+        return not any(
+            last != wanted and last.job == wanted.job and last.round >= wanted.round for last in self._opened()
+        )
+
+    def commit_to(self, roster: Roster) -> bool:
+        """Record on disk that this site opens a roster, if it `may_open` it; return whether it may."""
+        with locked(self._shared):
+            if allowed := self.may_open(roster):  # also if it is there: an earlier process may not have synced it
+                atomic_write(self._shared / _OPENED, to_json(_Opened(roster.job, roster.round, roster.digest.hex())))
+        return allowed
+
+    def adopt(self, job: str) -> None:
+        """Share the roster that a client without the shared folder has opened. Raises as `may_open` does."""
+        if self._shared != self._folder and (self._folder / _OPENED).exists():
+            with locked(self._shared):
+                if found := [each for each in self._opened() if each.job == job]:
+                    atomic_write(self._shared / _OPENED, to_json(max(found, key=lambda each: each.round)))
+
+    def _opened(self) -> list[_Opened]:
+        paths = dict.fromkeys(folder / _OPENED for folder in (self._shared, self._folder))
+        return [read(_Opened, path.read_bytes()) for path in paths if path.exists()]
 
     def _path(self, number: int, name: str) -> Path:
         return self._folder / f"update-{number}-{name}.safetensors"

@@ -5,6 +5,7 @@ The site checks each roster against its own configuration. `workflows.secure_agg
 
 from __future__ import annotations
 
+import contextlib
 import logging
 from collections.abc import Sequence
 from typing import NoReturn
@@ -31,6 +32,7 @@ from ...workflows.secure_aggregation import (
     INTRODUCTIONS,
     MASK,
     MASKED,
+    NEW_KEY,
     OPEN,
     ROSTER,
     SEALED,
@@ -57,7 +59,9 @@ class Masker:
 
     def __init__(self, line: Line, config: SiteConfig, keyring: Keyring, key: OwnKey) -> None:
         self._line, self._config, self._keyring, self._key = line, config, keyring, key
-        self._updates = FrozenUpdates(config.work / _FOLDER)
+        self._updates = FrozenUpdates(config.work / _FOLDER, (config.privacy_folder or config.work) / _FOLDER)
+        with contextlib.suppress(OSError, ValueError):  # each roster is checked against both records
+            self._updates.adopt(config.uid)
 
     def serve(self) -> None:
         """Begin to take the server's tasks."""
@@ -102,6 +106,8 @@ class Masker:
 
     def _mask(self, task: Message) -> Message:
         roster, site = self._roster(task), self._config.site
+        if not self._updates.may_open(roster):  # sites that have joined since could open it without this one
+            raise PeerFailed(site, "AlreadyOpened", _OPENED)
         found = self._updates.find(roster.round, roster.by_site[site].update)
         if found is None or roster.by_site[site].key != self._key.card.key:
             return Message(MASK.name, task.round)
@@ -144,7 +150,7 @@ class Masker:
         sealed = read(dict[str, dict[str, str]], bytes_in(task.parts[SEALED]))
         own = {owner: bytes.fromhex(shares.get(site, "")) for owner, shares in sealed.items()}
         if roster.by_site[site].key != self._key.card.key:
-            self._refuse("this site's key has changed")
+            return Message(OPEN.name, task.round, meta={DIGEST: NEW_KEY})
         shares = Participant(roster, site, self._key.private).opened_shares(own)
         if not self._updates.commit_to(roster):
             raise PeerFailed(site, "AlreadyOpened", _OPENED)

@@ -2,30 +2,36 @@
 
 The record names the files of the last update. Replacing it counts a training and freezes its update in one step, after
 those files are synced and before a byte leaves. Files that it does not name are never read.
+
+On a cluster, record and update lie in a folder that all code of the job shares. What has no noise stays in the folder
+of the code that made it: the kept state, and the header with the script's metrics.
 """
 
 from __future__ import annotations
 
 import contextlib
-import fcntl
 import logging
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
+from pathlib import Path
 from typing import Any
 
 from ...config import SiteConfig
 from ...errors import StateError
-from ...objects.files import atomic_write, make_folder, sync_file, sync_folder
+from ...model.task_kinds import TRAIN
+from ...objects.files import atomic_write, sync_file, sync_folder
 from ...objects.tensor_file import TensorFile, open_tensor_file, write
 from ...privacy.accounting import epsilon
 from ...privacy.spending import FrozenUpdate, Spending, decoded
 from ...telemetry.warnings import TRAINED_AGAIN
-from ...tensors.tree import Tree, in_memory
+from ...tensors.tree import LazyTree, Tree, in_memory
 from ...wire import wire_pb2 as wire
 from . import kept_state
-from .withheld import WARNINGS_UNDER_NOISE
+from .folder_lock import LOCK, locked
+from .purposes import task_kinds
+from .withheld import WARNINGS_UNDER_NOISE, without_metrics
 
-FOLDER, RECORD = "noised", "spending"  # within the site's work folder
-_LOCK = "lock"
+FOLDER, RECORD = "noised", "spending"  # within the site's work folder, and within its privacy folder
+_MOVED = b"moved to the job's privacy folder\n"  # a client that lacks that folder finds its record damaged
 _UNKNOWN = (
     "SpendingUnknown: this site's record of the epsilon that it has spent is damaged, lost or out of date, so it trains "
     "no more; start a new job (pods.stateClaim of a SitePolicy keeps the record)"
@@ -39,25 +45,29 @@ class NoisedUpdates:
     def __init__(self, config: SiteConfig, warn: Callable[[str, str], None]) -> None:
         assert config.noise is not None
         self._config, self._noise, self._warn = config, config.noise, warn
-        self._folder = config.work / FOLDER
+        self._own, self._folder = config.work / FOLDER, (config.privacy_folder or config.work) / FOLDER
         self._training: int | None = None  # the round that the script trains, until it is counted
         self._received = False
+        if self._own != self._folder:
+            with contextlib.suppress(OSError, StateError), locked(self._folder):  # `frozen` tries again
+                self._adopt()
 
     @property
     def is_untouched(self) -> bool:
         """Whether the script has had no task, as far as this process and the record know."""
-        return not self._received and not (self._folder / RECORD).exists()
+        return not (self._received or (self._folder / RECORD).exists() or self._is_unadopted())
 
     def frozen(self, task: wire.Task) -> tuple[str, TensorFile] | None:
         """Return the header and the update that the site has made for a task's round and model, if any.
 
         The state that the script has kept with it becomes that of this task.
         """
-        with self._locked(), contextlib.suppress(StateError):  # `objection` tells of a damaged record
+        with locked(self._folder), contextlib.suppress(StateError):  # `objection` tells of a damaged record
+            self._adopt()
             spent = self._read()
             if (last := spent.frozen) and (last.round, last.base) == (task.key.round, model_digest(task)):
-                update = open_tensor_file(self._folder / last.update, last.update)
-                keep = open_tensor_file(self._folder / last.keep, last.keep) if last.keep else None
+                update, last = open_tensor_file(self._folder / last.update, last.update), self._whole(last)
+                keep = open_tensor_file(self._own / last.keep, last.keep) if last.keep else None
                 sync_folder(self._folder)  # the process that has replaced the record may have died before this
                 if keep and not task.key.HasField("sender"):
                     kept_state.link(self._config.work, task.key, keep)
@@ -86,20 +96,21 @@ class NoisedUpdates:
     def count(self) -> None:
         """Count a training that has ended without an update: the optimizer may carry it into the next one."""
         if self._training is not None:
-            with self._locked(), contextlib.suppress(StateError):  # a damaged record lets nothing leave anyway
+            with locked(self._folder), contextlib.suppress(StateError):  # a damaged record lets nothing leave anyway
                 self._write(self._read().after(self._noise, self._training))
             self._training = None
 
     def freeze(self, task: wire.Task, header: str, update: Tree, keep: Any) -> None:
         """Read an update once, into its file, and count its training. Raises StateError or CodecError."""
-        with self._locked():
+        with locked(self._folder):
             spent = self._read()
             if why := spent.objection(self._noise, self._config.workflow["rounds"]):  # another process was faster
                 raise StateError(why)
             self._tidy(spent)
-            files = {"update": self._stored(update), "keep": "" if keep is None else self._stored(in_memory(keep))}
+            kept = "" if keep is None else _stored(self._own, in_memory(keep))
+            files = {"update": _stored(self._folder, update), "keep": kept}
+            last = self._shared(FrozenUpdate(round=task.key.round, base=model_digest(task), header=header, **files))
             sync_folder(self._folder)
-            last = FrozenUpdate(round=task.key.round, base=model_digest(task), header=header, **files)
             spent = spent.after(self._noise, task.key.round).model_copy(update={"frozen": last})
             self._write(spent)
             self._training = None
@@ -109,38 +120,77 @@ class NoisedUpdates:
         if spent.irregular:  # the server then reports the job's whole ε for this site
             self._warn(TRAINED_AGAIN, WARNINGS_UNDER_NOISE[TRAINED_AGAIN])
 
-    def _stored(self, tree: Tree) -> str:
-        file = write(self._folder / "new", tree)
-        sync_file(file.path)
-        file.path.rename(self._folder / file.digest)
-        return file.digest
+    def _shared(self, last: FrozenUpdate) -> FrozenUpdate:
+        """Return what other code may read of an update; store all of it in this code's folder."""
+        if self._own == self._folder:
+            return last
+        atomic_write(self._own / f"{last.update}.json", last.model_dump_json().encode())
+        kind = task_kinds(self._config.workflow["type"])[TRAIN.name]
+        return last.model_copy(update={"header": without_metrics(last.header, kind, ()), "keep": ""})
+
+    def _whole(self, last: FrozenUpdate) -> FrozenUpdate:
+        """Return an update with its header and kept state, if this code has made it."""
+        with contextlib.suppress(FileNotFoundError, ValueError):
+            return FrozenUpdate.model_validate_json((self._own / f"{last.update}.json").read_bytes())
+        return last
+
+    def _is_unadopted(self) -> bool:
+        path = self._own / RECORD
+        return self._own != self._folder and path.exists() and path.read_bytes() != _MOVED
+
+    def _adopt(self) -> None:
+        """Add the record that a client without the privacy folder has left beside its state. Raises StateError."""
+        path = self._own / RECORD
+        if self._own == self._folder or (path.exists() and not self._is_unadopted()):
+            return
+        with locked(self._own):
+            if path.exists():
+                earlier = _read(path)
+                if last := earlier.frozen:
+                    with contextlib.suppress(StateError):  # then the site trains again, and counts that
+                        _stored(self._folder, _copy(open_tensor_file(self._own / last.update, last.update)))
+                    sync_folder(self._folder)
+                    earlier = earlier.model_copy(update={"frozen": self._shared(last)})
+                self._write(_read(self._folder / RECORD).adopting(earlier))
+            atomic_write(path, _MOVED)
 
     def _tidy(self, spent: Spending) -> None:
-        named = (RECORD, _LOCK, *((spent.frozen.update, spent.frozen.keep) if spent.frozen else ()))
-        for path in self._folder.iterdir():
+        last = spent.frozen and self._whole(spent.frozen)
+        named = (RECORD, LOCK, *((last.update, f"{last.update}.json", last.keep) if last else ()))
+        for path in {*self._folder.iterdir(), *self._own.iterdir()}:
             if path.name not in named and not path.name.startswith(".nfs"):  # NFS keeps deleted files that are open
                 path.unlink()
 
     def _read(self) -> Spending:
-        path = self._folder / RECORD
-        try:
-            return decoded(path.read_bytes())
-        except FileNotFoundError:
-            return Spending()
-        except ValueError as e:
-            raise StateError(f"{path}: damaged: {e}") from e
+        if self._is_unadopted():
+            raise StateError(
+                f"{self._own / RECORD}: cannot be added to {self._folder / RECORD}; one of them is damaged"
+            )
+        return _read(self._folder / RECORD)
 
     def _write(self, spent: Spending) -> None:
         atomic_write(self._folder / RECORD, spent.encoded())
         log.info("epsilon %.4g of %g spent", epsilon(spent.mechanisms, self._noise.delta), self._noise.epsilon)
 
-    @contextlib.contextmanager
-    def _locked(self) -> Iterator[None]:
-        """Exclude other processes of the site: a pod that is cut off may outlive the start of its successor."""
-        make_folder(self._folder)
-        with (self._folder / _LOCK).open("ab") as file:
-            fcntl.flock(file, fcntl.LOCK_EX)
-            yield
+
+def _read(path: Path) -> Spending:
+    try:
+        return decoded(path.read_bytes())
+    except FileNotFoundError:
+        return Spending()
+    except ValueError as e:
+        raise StateError(f"{path}: damaged: {e}") from e
+
+
+def _stored(folder: Path, tree: Tree) -> str:
+    file = write(folder / "new", tree)
+    sync_file(file.path)
+    file.path.rename(folder / file.digest)
+    return file.digest
+
+
+def _copy(file: TensorFile) -> Tree:
+    return LazyTree(file.layout, file.read)
 
 
 def model_digest(task: wire.Task) -> str:

@@ -22,12 +22,15 @@ from fedjob.config import (
     MALLOC_ENVIRONMENT,
     NAMESPACE_VARIABLE,
     PEER_HOST_VARIABLE,
+    PRIVACY_VARIABLE,
     PROXY_VARIABLE,
+    Charged,
     SiteConfig,
     exchanged,
     restrictions,
     text,
 )
+from fedjob.policy.budgets import privacy_folder
 from fedjob.policy.limits import accelerators
 from fedjob.policy.script_log import is_sent
 from fedjob.privacy.settings import protections
@@ -68,7 +71,7 @@ class ClientContext:
     """A SiteJob with the site's policy: the input of the builders.
 
     owner: the SiteJob; its ConfigMap, Secret, Service and NetworkPolicy have its name.
-    data: the policy's entry for the job's data, None if the job names none.
+    data: the policy's entry for the job's data, None if the job names none. charged: to the budget of that data.
     """
 
     owner: Owner
@@ -76,6 +79,7 @@ class ClientContext:
     settings: Settings
     policy: PolicySpec
     data: DataVolume | None = None
+    charged: Charged | None = None
 
     @property
     def labels(self) -> dict[str, str]:
@@ -124,7 +128,7 @@ def config_map(at: ClientContext) -> Manifest:
         workflow=spec.workflow.model_dump(mode="json", exclude_none=True),
         workflow_code=code_in(spec.trainer.files, spec.workflow),  # never from the image: inlineCode covers it
         **exchanged(spec.exchange, spec.privacy),
-        **protections(spec.privacy, spec.workflow, len(spec.sites), spec.examples),
+        **protections(spec.privacy, spec.workflow, len(spec.sites), spec.examples, at.charged),
         **restrictions(spec.workflow, spec.privacy, at.policy),
         server=spec.server.address,
         server_name=spec.server.name,
@@ -216,7 +220,7 @@ def job(at: ClientContext, run: int) -> Create:
         spec["suspend"] = True  # until the queue admits it
     if any(variable.value_from for variable in at.spec.trainer.env):
         tags = {**tags, names.REFERENCES_LABEL: "true"}  # an admission policy compares them with the SitePolicy
-    demands = {names.RESTRICTIONS_ANNOTATION: restrictions_digest(at.spec, at.policy)}
+    demands = {names.RESTRICTIONS_ANNOTATION: restrictions_digest(at.spec, at.policy, at.charged)}
     return Create(child(names.JOB, name, at.owner, tags, demands, spec=spec), require_no_live_pods=at.selector)
 
 
@@ -293,6 +297,14 @@ def _code_and_data(at: ClientContext) -> str:
     return json.dumps(asked, sort_keys=True)
 
 
+def _privacy_mounts(at: ClientContext) -> list[dict[str, Any]]:
+    """Return the mount of the folder with the count of rounds and the opened roster, which outlives code and SiteJob."""
+    if not (at.policy.pods.state_claim and (at.spec.privacy.masks or at.spec.privacy.differential)):
+        return []
+    folder = f"{names.PRIVACY_FOLDER}/{privacy_folder(at.spec, at.data.claim if at.data else None)}"
+    return [mount("state", names.PRIVACY_MOUNT, read_only=False, sub_path=folder)]
+
+
 def _audit_mounts(at: ClientContext) -> list[dict[str, Any]]:
     """Return the mount of the job's folder for its audit log. Neither a later SiteJob nor other code gets this one."""
     if at.audit_claim is None:
@@ -328,11 +340,13 @@ def _container(at: ClientContext, job_name: str, image: str) -> dict[str, Any]:
         CONFIG_VARIABLE: f"{names.CONFIG_FOLDER}/{names.CONFIG_FILE}",
         NAMESPACE_VARIABLE: at.spec.job.namespace,
         **_audit_variables(at),
+        **({PRIVACY_VARIABLE: names.PRIVACY_MOUNT} if _privacy_mounts(at) else {}),
         **({PROXY_VARIABLE: at.settings.proxy_url} if at.settings.proxy_url and not at.settings.proxy_secret else {}),
     }
     made = container(names.CLIENT, image, command, trainer.resources.model_dump(exclude_defaults=True))
     state = _state_folder(at) if at.policy.pods.state_claim else ""
     made["volumeMounts"] = [*mounts(state), mount("shm", "/dev/shm", read_only=False), *_audit_mounts(at)]
+    made["volumeMounts"] += _privacy_mounts(at)
     if trainer.files:
         made["volumeMounts"].append(mount(code.VOLUME, names.CODE_FOLDER))
         made["workingDir"] = names.CODE_FOLDER
