@@ -243,6 +243,8 @@ class Client:
                 self._took("download", self._received_at - began)
                 found, self._views = self._model, {target is None: self._model} if self._model else {}
                 self._note_received(found)
+                if found is not None and target is None and self._connection is not None:
+                    self.module_watch.received(found)
                 if found is not None and self._noised is not None:
                     self._noised.begin(task.key.round if task.key.kind == TRAIN.name else None)
                 self._begin_private_round()
@@ -536,6 +538,8 @@ class Client:
                     announce = self.module_watch.described(task, announce, self._offered)
                 (self._holder or connection).submit(announce, parts)
             connection.done(task.key)
+        if isinstance(self._offered, Mapping):
+            self.module_watch.offered = tuple(self._offered)
         self._offered = None  # the server has an initial model now; free this copy
         return task
 

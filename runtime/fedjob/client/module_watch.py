@@ -29,6 +29,7 @@ class ModuleWatch:
         self._config, self._warn = config, warn
         self.chosen = precision.chooser(config.include) or (lambda _: True)
         self.frozen: FrozenTensors | None = None  # None until the script passes a module
+        self.offered: tuple[Any, ...] = ()  # the names in the script's offer
         self._travelling: Collection[str] = ()
         self._own_loop = False  # the script chooses what it sends
         self._warned: set[str] = set()
@@ -45,6 +46,13 @@ class ModuleWatch:
             self.frozen = FrozenTensors(module, self._config.include, gather)
             self._warn_of_unmatched(module)
         return self.frozen
+
+    def received(self, model: FLModel) -> None:
+        """Warn if the global model has no name of the offered one: `load_state_dict(strict=False)` would load nothing."""
+        names = list(model.params) if isinstance(model.params, Mapping) else []
+        if names and self.offered and self._config.workflow["type"] != "Custom" and set(names).isdisjoint(self.offered):
+            what = f"the global model has none of the script's tensors: it has {names[0]!r}, the script {self.offered[0]!r}"
+            self.warn_once("TensorsNotExchanged", f"{what}; check the names in spec.model.initial")
 
     def received_into(self, task: wire.Task, module: Any, received: FLModel) -> None:
         """Watch the module that a script's own loop has passed to `receive`, if any. Raises as `compare` does."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 from pathlib import Path
 
 import numpy as np
@@ -31,6 +32,7 @@ _BEGINNINGS = {
     b"\x1f\x8b": "compressed with gzip; unpack it",
     **dict.fromkeys((b"\x80\x02", b"\x80\x03", b"\x80\x04", b"\x80\x05"), _PICKLE),
 }
+_SHARD = re.compile(r"-\d{5}-of-(\d{5})\.safetensors$")
 _SNIFFED_BYTES = 1024
 
 
@@ -99,6 +101,12 @@ def adapter_config(path: Path) -> bytes:
     if not valid:
         raise ConfigError(f"{beside}: expected a JSON object of at most {DESCRIPTION_TEXT.value} bytes; save it again")
     return text
+
+
+def check_whole(path: Path) -> None:
+    """Raise ConfigError for one shard of a model, which is a valid file by itself."""
+    if (shard := _SHARD.search(path.name)) and int(shard[1]) > 1:
+        raise ConfigError(f"{path}: is one of {int(shard[1])} shards; {_SHARDS}")
 
 
 def check_digest(path: Path, found: str, stated: str | None) -> None:

@@ -10,6 +10,7 @@ from functools import cache, partial
 from typing import cast
 
 from ..api import Custom, JobSpec, Workflow
+from ..api.misfit import with_initial_model
 from ..api.result import JobResult
 from ..api.v1alpha1.workflows.peer import PeerWorkflow
 from ..config import ServerConfig, exchanged
@@ -135,7 +136,7 @@ def conclude(run: JobRun) -> int:
         end = run.coordinator.record.result(job)
         if end is None:
             with scratch.using(partial(ScratchFile, run.config.state, run.coordinator.until_space)):
-                end = _end(run)
+                end = with_initial_model(_end(run), run.config.job.spec, run.progress.completed_rounds)
             _conclude_on_disk(run.coordinator, job, end)
         else:
             _stand_by(run, end)

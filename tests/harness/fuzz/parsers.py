@@ -49,7 +49,10 @@ from fedjob.export import replies
 from fedjob.jobfile import JobFileError, loads
 from fedjob.jobfile.resources import policy_in
 from fedjob.model.header import Header, read_header
+from fedjob.objects import model_file
+from fedjob.objects.adapter_files import CONFIG_FILE, WEIGHTS_FILE
 from fedjob.objects.chunks import ChunkTable
+from fedjob.objects.tensor_file import TensorFile
 from fedjob.policy import budgets, signing, tokens
 from fedjob.policy.checks import problems
 from fedjob.privacy import roster, spending
@@ -120,6 +123,14 @@ def _of_file(read: Callable[[Path], object]) -> Callable[[bytes], object]:
             return read(path)
 
     return of_bytes
+
+
+def _model_file(path: Path) -> None:
+    path = path.rename(path.with_name(WEIGHTS_FILE))
+    layout = model_file.layout_of(path)
+    model_file.first_diverged(TensorFile(path, layout, "", b""), list(layout.by_name))
+    path.with_name(CONFIG_FILE).write_bytes(layout.header[8:])
+    model_file.adapter_config(path)
 
 
 def _script_output(data: bytes) -> None:
@@ -314,6 +325,7 @@ PARSERS = {
     "chunk": Parser(read_chunk, (TransportError,), (_CHUNK.SerializeToString(),)),
     "frame": Parser(read_frame, (TransportError,), (wire.Frame(chunk=_CHUNK).SerializeToString(), b"\x0a\x00")),
     "event": Parser(_downward, (RemoteProtocolError, DecodeError), (wire.Downward(task=_TASK).SerializeToString(),)),
+    "model-file": Parser(_of_file(_model_file), (ConfigError,), (_tree(), b"version https://git-lfs")),
     "tensors": Parser(_tensors, (CodecError,), (_tree(),)),
     "header": Parser(lambda data: read_header(data.decode("utf-8", "replace")), (), (Header().to_json().encode(),)),
     "job": Parser(lambda data: loads(data.decode("utf-8", "replace")), (JobFileError,), (_JOB,)),

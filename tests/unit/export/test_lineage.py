@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from fedjob.export.lineage import Job, Lineage, Model, Site, derive
 from fedjob.jobfile import loads
-from fedjob.telemetry.records import RoundRecord
+from fedjob.telemetry.records import InitialModel, RoundRecord
 
 JOB = """apiVersion: fedjob.dev/v1alpha1
 kind: FederatedJob
@@ -29,3 +31,9 @@ def test_sites_are_those_whose_updates_are_in_the_model() -> None:
 
 def test_only_the_final_evaluation_scores_the_final_model() -> None:
     assert (lineage(TRAINED).metrics, lineage(EVALUATED).metrics) == ({}, {"loss": 1.0})
+
+
+def test_the_labels_name_the_job_that_the_initial_model_comes_from() -> None:
+    found = replace(lineage(TRAINED), initial_model=InitialModel("c0ffee", job="first", job_uid="1-2")).labels("")
+    expected = {"initial.digest": "c0ffee", "initial.job.name": "first", "initial.job.uid": "1-2"}
+    assert {key: value for key, value in found.items() if key.startswith("initial.")} == expected

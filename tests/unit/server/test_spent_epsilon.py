@@ -9,7 +9,7 @@ import pytest
 from rich.console import Console
 
 from fedjob import JobFailed, testing
-from fedjob.api import FedAvg
+from fedjob.api import FedAvg, ModelSpec
 from fedjob.api.v1alpha1.status import Progress
 from fedjob.cli.cluster import views
 from fedjob.privacy.accounting import epsilon
@@ -128,3 +128,5 @@ def test_the_server_warns_of_noise_that_drowns_the_model_and_of_a_large_delta(se
         sites = [site.model_copy(update={"examples": count}) for site in run.config.job.spec.sites]
         spec = run.config.job.spec.model_copy(update={"privacy": privacy(unit="Record"), "sites": sites})
         assert [reason for reason, _ in runner.spent_epsilon.warnings_of(spec, None)] == reasons
+    spec = spec.model_copy(update={"model": ModelSpec.model_validate({"initial": {"fromJob": "first"}})})
+    assert "the model of job first" in dict(runner.spent_epsilon.warnings_of(spec, None))["InitialModelOutsideEpsilon"]

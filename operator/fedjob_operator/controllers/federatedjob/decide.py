@@ -18,6 +18,7 @@ from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 
 from fedjob.api import FederatedJob
+from fedjob.api.misfit import with_initial_model
 from fedjob.api.result import JobResult
 from fedjob.jobfile import JobFileError, validate
 from fedjob.security.spiffe import Identity, spiffe
@@ -529,7 +530,8 @@ def _finish(case: Context, facts: StatusInput, verdict: JobResult) -> Plan:
     """Record the result and what led to it. The next reconcile, which follows at once, cleans up."""
     assert facts.server is not None
     refused = State(FALSE, "Forbidden", case.seen.last_error) if case.seen.last_error else None
-    memory = ended(facts.memory, end.explained(verdict, refused or facts.server, facts.views), case.now)
+    verdict = end.explained(verdict, refused or facts.server, facts.views)
+    memory = ended(facts.memory, with_initial_model(verdict, case.job.spec, case.completed_rounds), case.now)
     last = replace(
         facts,
         memory=memory,

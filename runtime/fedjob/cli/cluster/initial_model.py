@@ -138,6 +138,7 @@ def _read(path: Path, stated: str | None) -> LocalModel:
 def _check(model: LocalModel, spec: JobSpec) -> None:
     """Raise ConfigError for a model with which the job would fail after the upload."""
     file, exchange = TensorFile(model.path, model_file.layout_of(model.path), model.digest, b""), spec.model.exchange
+    model_file.check_whole(model.path)
     if not file.layout.specs:
         raise ConfigError(f"{model.path}: has no tensors, so there is nothing to train")
     for pattern in precision.unmatched_patterns(list(file.layout.by_name), exchange.include):

@@ -28,7 +28,7 @@ GOOD = save({"w": np.ones(100, np.float32), "mask": np.array([0, -np.inf]), "lea
 def manifest(folder: Path, content: bytes | None, path: str = "m.safetensors", **spec: Any) -> Any:
     """Return spec.model.initial of the manifest of a job that starts from a file."""
     if content is not None:
-        (folder / "m.safetensors").write_bytes(content)
+        (folder / (path if path.endswith(".safetensors") else "m.safetensors")).write_bytes(content)
     model = {"initial": {"path": path, **spec.pop("initial", {})}, "exchange": spec.pop("exchange", {})}
     trainer = {"files": {"train.py": "pass"}}
     spec |= {"workflow": {"rounds": 1}, "trainer": trainer, "sites": [{"name": "a"}], "model": model}
@@ -64,6 +64,7 @@ def test_a_manifest_has_the_digest_and_needs_no_file_if_the_job_states_it(tmp_pa
         (GOOD, {"exchange": {"maxBytes": 400}}, "raise spec.model.exchange.maxBytes"),
         (GOOD, {"exchange": {"include": ["head.*"]}}, "no tensor that matches 'head.*'"),
         (GOOD, {"server": {"storage": {"size": "1k"}}}, "raise spec.server.storage.size"),
+        (GOOD, {"path": "m-00001-of-00003.safetensors"}, "is one of 3 shards"),
         (GOOD, {"path": "./"}, "name its file, such as m.safetensors"),
     ],
     ids=lambda value: value if isinstance(value, str) else "",
@@ -71,7 +72,9 @@ def test_a_manifest_has_the_digest_and_needs_no_file_if_the_job_states_it(tmp_pa
 def test_a_file_that_a_job_cannot_start_from_is_refused_by_name(
     content: bytes | None, spec: dict[str, Any], why: str, tmp_path: Path
 ) -> None:
-    with pytest.raises(Refused, match=r"job.yaml: spec\.model\.initial\.path: .*m\.safetensors") as refused:
+    with pytest.raises(
+        Refused, match=r"job.yaml: spec\.model\.initial\.path: .*[/ ]m[-0-9of]*\.safetensors"
+    ) as refused:
         manifest(tmp_path, content, **spec)
     assert why in str(refused.value)
 

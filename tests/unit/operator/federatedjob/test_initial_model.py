@@ -184,3 +184,14 @@ def test_each_of_the_two_jobs_is_reconciled_when_the_other_changes(world: Any) -
     assert second in world.store.see(FEDERATED_JOB.name, changed)
     assert first in world.store.gone(FEDERATED_JOB.name, raw(world, second))
     assert second not in world.store.gone(FEDERATED_JOB.name, changed)
+
+
+def test_a_script_that_cannot_load_the_model_fails_the_job_with_the_files_name(world: Any) -> None:
+    key = world.submit(model=FILE, failurePolicy={"siteRestarts": 0}, sites=[{"name": "a"}])
+    world.settle()
+    annotate(world, key, f"{of(world, VOLUME_CLAIM, key)[0]['metadata']['uid']} {DIGEST}")
+    world.up(key)
+    world.end_pod(world.script("a"), 1, "ValueError: receive(into=…): the received model has 'module.w', yours has not")
+    world.next_run(timedelta(minutes=1))
+    assert "'module.w'" in said(world, key, "Failed")
+    assert "the tensors of start.safetensors (spec.model.initial)" in said(world, key, "Failed")
