@@ -2484,8 +2484,9 @@ spec:
             with privacy.differential, only its epsilon and calibration can be changed once the job has started; create a new job'''
         - rule: self.spec == oldSelf.spec || !(has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
             && oldSelf.status.conditions.exists(c, c.type == 'Failed' && c.status == 'True' || c.type == 'Admitted' && c.reason in ['Suspended',
-            'Resuming'])) || has(oldSelf.status) && has(oldSelf.status.startTime) && self.spec.?privacy.?differential.hasValue() && oldSelf.spec.?privacy.?differential.hasValue())
-            || self.spec.privacy.differential.epsilon >= oldSelf.spec.privacy.differential.epsilon && self.spec.workflow.rounds >= oldSelf.spec.workflow.rounds
+            'Resuming'])) || has(oldSelf.status) && has(oldSelf.status.startTime) && true) || !(self.spec.?privacy.?differential.hasValue() &&
+            oldSelf.spec.?privacy.?differential.hasValue()) || self.spec.privacy.differential.epsilon >= oldSelf.spec.privacy.differential.epsilon
+            && self.spec.workflow.rounds >= oldSelf.spec.workflow.rounds
           message: 'spec: with privacy.differential, workflow.rounds and epsilon can only be raised once the job has started'
           messageExpression: 'has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
             && oldSelf.status.conditions.exists(c, c.type == ''Failed'' && c.status == ''True'' || c.type == ''Admitted'' && c.reason in [''Suspended'',
@@ -2494,9 +2495,10 @@ spec:
             with privacy.differential, workflow.rounds and epsilon can only be raised once the job has started'''
         - rule: self.spec == oldSelf.spec || !(has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
             && oldSelf.status.conditions.exists(c, c.type == 'Failed' && c.status == 'True' || c.type == 'Admitted' && c.reason in ['Suspended',
-            'Resuming'])) || has(oldSelf.status) && has(oldSelf.status.startTime) && self.spec.?privacy.?differential.hasValue() && oldSelf.spec.?privacy.?differential.hasValue())
-            || self.spec.privacy.differential.?calibration.?epsilon.orValue(self.spec.privacy.differential.epsilon) == oldSelf.spec.privacy.differential.?calibration.?epsilon.orValue(oldSelf.spec.privacy.differential.epsilon)
-            && self.spec.privacy.differential.?calibration.?rounds.orValue(self.spec.workflow.rounds) == oldSelf.spec.privacy.differential.?calibration.?rounds.orValue(oldSelf.spec.workflow.rounds)
+            'Resuming'])) || has(oldSelf.status) && has(oldSelf.status.startTime) && true) || !(self.spec.?privacy.?differential.hasValue() &&
+            oldSelf.spec.?privacy.?differential.hasValue()) || self.spec.privacy.differential.?calibration.?epsilon.orValue(self.spec.privacy.differential.epsilon)
+            == oldSelf.spec.privacy.differential.?calibration.?epsilon.orValue(oldSelf.spec.privacy.differential.epsilon) && self.spec.privacy.differential.?calibration.?rounds.orValue(self.spec.workflow.rounds)
+            == oldSelf.spec.privacy.differential.?calibration.?rounds.orValue(oldSelf.spec.workflow.rounds)
           message: 'spec.privacy.differential.calibration: must have the epsilon and workflow.rounds that the job began with, because they set
             the noise; fedjob submit then names the epsilon that more rounds need'
           messageExpression: 'has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
@@ -2517,10 +2519,10 @@ spec:
             cannot be changed once the job has started, because it sets the site''s noise"'
         - rule: 'self.spec == oldSelf.spec || !(has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
             && oldSelf.status.conditions.exists(c, c.type == ''Failed'' && c.status == ''True'' || c.type == ''Admitted'' && c.reason in [''Suspended'',
-            ''Resuming''])) || has(oldSelf.status) && has(oldSelf.status.startTime) && self.spec.?privacy.?secureAggregation.orValue('''') ==
-            ''Masks'' && oldSelf.spec.?privacy.?secureAggregation.orValue('''') == ''Masks'' && !has(self.spec.privacy.colludingSites)) || self.spec.workflow.?quorum.orValue((self.spec.workflow.clientsPerRound
-            == 0 ? size(self.spec.sites) : self.spec.workflow.clientsPerRound)) > ((self.spec.workflow.clientsPerRound == 0 ? size(self.spec.sites)
-            : self.spec.workflow.clientsPerRound) + 1) / 2 || oldSelf.spec.privacy.?colludingSites.orValue(oldSelf.spec.workflow.?quorum.orValue((oldSelf.spec.workflow.clientsPerRound
+            ''Resuming''])) || has(oldSelf.status) && has(oldSelf.status.startTime) && true) || !(self.spec.?privacy.?secureAggregation.orValue('''')
+            == ''Masks'' && oldSelf.spec.?privacy.?secureAggregation.orValue('''') == ''Masks'' && !has(self.spec.privacy.colludingSites)) ||
+            self.spec.workflow.?quorum.orValue((self.spec.workflow.clientsPerRound == 0 ? size(self.spec.sites) : self.spec.workflow.clientsPerRound))
+            > ((self.spec.workflow.clientsPerRound == 0 ? size(self.spec.sites) : self.spec.workflow.clientsPerRound) + 1) / 2 || oldSelf.spec.privacy.?colludingSites.orValue(oldSelf.spec.workflow.?quorum.orValue((oldSelf.spec.workflow.clientsPerRound
             == 0 ? size(oldSelf.spec.sites) : oldSelf.spec.workflow.clientsPerRound)) > ((oldSelf.spec.workflow.clientsPerRound == 0 ? size(oldSelf.spec.sites)
             : oldSelf.spec.workflow.clientsPerRound) + 1) / 2 ? 1 : 0) == 0'
           message: 'spec.workflow.quorum: must be more than half of the sites in a round and one colluding site together, or the masks would no

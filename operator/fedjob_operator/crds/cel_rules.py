@@ -74,6 +74,11 @@ def _fixed(when: str, same: str, message: str) -> Rule:
     )
 
 
+def _only_if(when: str, same: str, message: str) -> Rule:
+    """Return `_fixed` for an expression that reads fields which exist only while `when` holds."""
+    return _fixed("true", f"!({when}) || {same}", message)
+
+
 def present(root: str, path: str) -> str:
     """Return an expression for the presence of a path. It checks each part, as `has` fails on a missing parent."""
     first, *names = path.split(".") if path.startswith("spec.") else ("", *path.split("."))
@@ -273,12 +278,12 @@ _PRIVACY_CHANGES: Final = (  # as `fedjob.jobfile.changes` refuses them
         "spec.privacy: with privacy.differential, only its epsilon and calibration can be changed once the job has "
         "started; create a new job",
     ),
-    _fixed(
+    _only_if(
         _NOISED_STILL,
         " && ".join(f"{_new(value)} >= {_old(value)}" for value in (_EPSILON, "@.spec.workflow.rounds")),
         "spec: with privacy.differential, workflow.rounds and epsilon can only be raised once the job has started",
     ),
-    _fixed(
+    _only_if(
         _NOISED_STILL,
         " && ".join(f"{_new(value)} == {_old(value)}" for value in _CALIBRATED),
         "spec.privacy.differential.calibration: must have the epsilon and workflow.rounds that the job began with, "
@@ -290,7 +295,7 @@ _PRIVACY_CHANGES: Final = (  # as `fedjob.jobfile.changes` refuses them
         "b.?examples.orValue(0)))",
         "spec.sites[].examples: cannot be changed once the job has started, because it sets the site's noise",
     ),
-    _fixed(
+    _only_if(
         f"{_new(_MASKED)} && {_old(_MASKED)} && !has(self.spec.privacy.colludingSites)",
         f"{_new(_WITHSTANDS_ONE)} || oldSelf.spec.privacy.?colludingSites.orValue({_old(_WITHSTANDS_ONE)} ? 1 : 0) == 0",
         "spec.workflow.quorum: must be more than half of the sites in a round and one colluding site together, or the "
