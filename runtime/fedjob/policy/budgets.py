@@ -168,7 +168,9 @@ def _of_account(
         note = f"all but {plural(due, 'round')} are paid for" if due else _charged_again(own[0], charges[: places[0]])
     else:
         note = _charged_again(charge, charges)
-    return Quote(budget, charge, cost, total, paid, Charged(account=_digest(charge.account), steps=steps), note)
+    first = own[0] if own else charge  # if the ledger has lost it, the charges that follow are counted anew
+    charged = Charged(account=_digest([*first.account, first.uid, first.earlier_rounds]), steps=steps)
+    return Quote(budget, charge, cost, total, paid, charged, note)
 
 
 def _unpaid_rounds(wanted: Charge, own: Sequence[Charge]) -> int:

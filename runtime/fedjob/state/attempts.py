@@ -13,14 +13,16 @@ import shutil
 from dataclasses import dataclass
 from pathlib import Path
 
-from ..api import FederatedJob
+from ..api import FederatedJob, JobSpec
 from ..config import ServerConfig
 from ..errors import JobFailed, StateError
 from ..jobfile.changes import Change, Repeats, changes, repeated
 from ..objects.files import atomic_write, remove_temporary
+from ..privacy.settings import masking_of
 from ..telemetry.records import HISTORY_FILE, STATISTICS_FILE, STATUS_FILE, read_history
 from ..text.formatting import round_text
 from ..workflows.secure_aggregation import OPEN
+from . import opened_round
 from .job_record import JobRecord
 from .journal import Journal
 from .warnings import WARNINGS_FILE
@@ -77,6 +79,8 @@ def begin(config: ServerConfig) -> None:
         what = repeated(_changes(config, last), config.job.spec, failed=failed)
     elif (failed or config.continued_after) and (config.state / _CHECKPOINT).exists():  # anything may have changed
         what = "OpenRound" if config.job.spec.workflow.has_model else "AllRounds"
+    if last is not None and config.job.spec.privacy.masks and what in ("", "LastTask"):
+        what = what if _roster_settings(last.job.spec) == _roster_settings(config.job.spec) else "OpenRound"
     if what:
         _repeat(config, what, last)
     began_again = what == "AllRounds" or (last is not None and last.began_again)
@@ -128,7 +132,7 @@ def _repeat(config: ServerConfig, what: Repeats, last: Attempt | None) -> None:
 def _is_being_opened(config: ServerConfig, folders: list[Path], last: Attempt | None) -> bool:
     """Return whether the open round has asked for its secure sum: sites open no other one of that round.
 
-    Raises JobFailed if the sites have changed, as they would refuse its roster. With noise, the server discards
+    Raises JobFailed if its roster would change, as the sites would refuse that. With noise, the server discards
     such a round instead.
     """
     records = []
@@ -139,14 +143,23 @@ def _is_being_opened(config: ServerConfig, folders: list[Path], last: Attempt | 
         return False
     now = {site.name for site in config.job.spec.sites}
     then = {site.name for site in last.job.spec.sites} if last else now | {r["site"] for r in records if "site" in r}
-    if then != now and config.job.spec.privacy.differential is None:
-        raise JobFailed(
-            "ChangeRefused",
-            f"spec.sites: {round_text(_number(folders[-1]))} has begun to open its secure sum, and sites open only one "
-            f"sum a round; complete it with the former sites ({', '.join(sorted(then))}), or start a new job from the "
-            "checkpoint",
-        )
-    return then == now
+    spec, number = config.job.spec, _number(folders[-1])
+    if then == now and (last is None or _roster_settings(last.job.spec) == _roster_settings(spec)):
+        return True
+    if spec.privacy.differential is None:
+        sites = f"spec.sites: {{}} with the former sites ({', '.join(sorted(then))})"
+        text = sites if then != now else "spec.workflow: {} with the former sample, quorum and weighting"
+        why = f"{round_text(number)} has begun to open its secure sum, and sites open only one sum a round; complete it"
+        raise JobFailed("ChangeRefused", f"{text.format(why)}, or start a new job from the checkpoint")
+    opened_round.note(config.state, number)
+    return False
+
+
+def _roster_settings(spec: JobSpec) -> tuple[object, ...]:
+    """Return what a roster depends on, beside the sites and their updates."""
+    workflow, weighting = spec.workflow, spec.workflow.model_dump()["options"].get("weighting")
+    sample = (workflow.clients_per_round, workflow.seed) if workflow.clients_per_round else None
+    return sample, masking_of(spec.privacy, workflow, len(spec.sites)), weighting
 
 
 def _number(folder: Path) -> int:

@@ -130,14 +130,14 @@ class _Sum:
         """Return the updates of the roster that was opened, each with the mean of all as its params."""
         self._updates = self._ask(self._sample, self._task, self._quorum, self._close)
         if self._task.round == self._settings.opened_round:
-            mean = self._discarded("the job's sites have changed")
+            mean = self._discarded("its roster has changed")
         else:
             roster, uploads = self._uploads()
             self._peers.sync()  # from here on, no power cut may lead to another roster
             try:
                 mean = self._mean(roster, self._opened(roster, uploads))
             except _NewKeys as e:
-                mean = self._discarded(f"the changed job has given {e} a new key")
+                mean = self._discarded(f"the keys of {e} have changed")
             self._mind_resolution(roster)
         summed = Summed(mean)
         return [replace(update, parts={"params": summed}) for update in self._updates.values()]

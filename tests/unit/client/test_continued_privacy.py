@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import secrets
 import shutil
+from contextlib import closing
 
 import numpy as np
 import pytest
@@ -11,12 +12,15 @@ import pytest
 from fedjob import FLModel, JobFailed, testing
 from fedjob.api import FedAvg
 from fedjob.client.peers.identity import OwnKey
-from fedjob.config import Charged
+from fedjob.config import Charged, ServerConfig
+from fedjob.jobfile import validate
 from fedjob.privacy.settings import noise_of
 from fedjob.security import cards
-from fedjob.state import opened_round
+from fedjob.state import attempts, opened_round
+from fedjob.state.journal import Journal
 from fedjob.testing import Crash
 from fedjob.workflows.secure_aggregation import _Sum
+from harness.kubernetes.cluster import private_job
 from harness.masking import MASKS, MODEL, Observer, clients
 from harness.noised import echo, privacy, spending, tapped
 
@@ -159,3 +163,23 @@ def test_a_sum_that_cannot_be_opened_again_is_discarded_with_noise_and_else_fail
         assert [each.reason for each in result.warnings] == ["RoundDiscarded"]
         assert (set(result.trained.values()), len(observer.opened[1])) == ({1}, 1)
     observer.assert_safe()
+
+
+def test_a_server_remembers_a_sum_that_it_began_to_open_if_the_roster_changes(tmp_path):
+    def begin(attempt, sites, **workflow):
+        document = private_job.job("j", dict.fromkeys(sites, 9), 3)
+        document["spec"]["workflow"] = {"rounds": 9, **workflow}
+        job = validate(document)
+        attempts.begin(ServerConfig.model_construct(job=job, attempt=attempt, state=tmp_path, run=tmp_path))
+        return opened_round.read(tmp_path), any(tmp_path.glob("round-*"))
+
+    def opening(number):
+        with closing(Journal(tmp_path / f"round-{number:06d}")) as journal:
+            journal.append("asked", ask=["Open", 0])
+
+    begin(1, "abc")
+    opening(4)
+    assert begin(2, "abc", roundTimeoutSeconds=9) == (None, True)
+    assert begin(3, "abcd") == (4, False)
+    opening(5)
+    assert begin(4, "abcd", clientsPerRound=3) == (5, False)

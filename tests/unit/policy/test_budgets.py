@@ -22,11 +22,12 @@ from fedjob.policy.budgets import Account, Charge
 from fedjob.policy.decision import Decision, decide
 from fedjob.security.spiffe import Identity, spiffe
 from fedjob_operator import names
+from fedjob_operator.controllers.federatedjob.manifests.site_job import earlier_rounds
 from fedjob_operator.controllers.sitejob import restrictions
 from fedjob_operator.controllers.sitejob.decide import desired_state
 from fedjob_operator.controllers.sitepolicy.status import policy_status
 from fedjob_operator.resources import ledger
-from fedjob_operator.resources.observed import BatchJob, Certificate, ObservedSite, Pod
+from fedjob_operator.resources.observed import BatchJob, Certificate, ObservedSite, Pod, SiteJob
 from fedjob_operator.resources.plan import Plan
 from fedjob_operator.resources.trust import Trust
 from fedjob_operator.settings import Settings
@@ -282,6 +283,13 @@ def test_a_pod_never_gets_the_configuration_of_another_assignment() -> None:
         plan = planned(job, POLICY, own, raw=raw, **seen)
         applied = [each["kind"] for each in plan.apply]
         assert ("ConfigMap" in applied, len(plan.delete)) == ((True, 0) if job == JOB else (False, 1))
+
+
+def test_the_hub_keeps_the_earlier_rounds_of_a_site_job_unless_the_job_goes_back() -> None:
+    present = [SiteJob("a", "n", "j", "u"), SiteJob("b", "n", "j", "u", earlier_rounds=10)]
+    assert [earlier_rounds(site, present, 12) for site in "abc"] == [0, 10, 12]
+    assert [earlier_rounds("b", present, completed) for completed in (9, 0)] == [9, 10]
+    assert len({tokens.nonce(SiteJobSpec.model_validate(with_rounds(10, each))) for each in (None, 4)}) == 1
 
 
 def test_a_lowered_budget_stops_the_last_jobs() -> None:

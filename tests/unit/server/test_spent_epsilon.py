@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from datetime import UTC, datetime
 
 import numpy as np
@@ -12,12 +13,14 @@ from fedjob import JobFailed, testing
 from fedjob.api import FedAvg, ModelSpec
 from fedjob.api.v1alpha1.status import Progress
 from fedjob.cli.cluster import views
-from fedjob.privacy.accounting import epsilon
+from fedjob.privacy.accounting import Mechanism, epsilon
 from fedjob.report.page import render
 from fedjob.report.privacy_plots import epsilon_charts
 from fedjob.report.summary import Outcome, SiteOutcome
 from fedjob.server import runner
+from fedjob.server.spent_epsilon import SpentEpsilon
 from fedjob.server.status import status
+from fedjob.state import attempt_rounds
 from fedjob.telemetry.events import JobEnded
 from fedjob.telemetry.records import JobWarning
 from fedjob.testing import Faults
@@ -130,3 +133,18 @@ def test_the_server_warns_of_noise_that_drowns_the_model_and_of_a_large_delta(se
         assert [reason for reason, _ in runner.spent_epsilon.warnings_of(spec, None)] == reasons
     spec = spec.model_copy(update={"model": ModelSpec.model_validate({"initial": {"fromJob": "first"}})})
     assert "the model of job first" in dict(runner.spent_epsilon.warnings_of(spec, None))["InitialModelOutsideEpsilon"]
+
+
+@pytest.mark.parametrize("kind", ["FedAvg", "FedBuff"])
+def test_a_site_is_shown_with_the_rounds_of_the_attempts_that_it_was_in(served, tmp_path, kind):
+    """Site b is added in round 2, and removed in round 3, which it may have trained. It returns for round 5."""
+    result, run, _ = served(workflow(kind, 5))
+    for attempt, (sites, completed) in enumerate((("ac", 0), ("abc", 1), ("ac", 2), ("abc", 4)), 1):
+        attempts = attempt_rounds.updated(tmp_path, attempt, sites, completed)
+    rounds = [
+        replace(each, contributors=tuple("abc" if each.round in (1, 4) else "ac"), missing=())
+        for each in result.history
+    ]
+    sites = SpentEpsilon(run.config.job.spec, attempts, rounds).status((), 0, complete=True).sites
+    trained = Mechanism(sites["b"].multiplier, 1, 3 if kind == "FedAvg" else 4)
+    assert (sites["a"].epsilon, sites["b"].epsilon) == pytest.approx((8, epsilon([trained], 1e-5)), abs=0.002)

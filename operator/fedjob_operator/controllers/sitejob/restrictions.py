@@ -35,10 +35,10 @@ def _in_force(spec: SiteJobSpec, policy: PolicySpec, charged: Charged | None) ->
         {(pin.site, pin.fingerprint) for pin in found.get("peer_keys", ()) if pin.site in spec.sites}
     )
     # Else a hub could make a job look protected by changing its assignment, while the earlier client runs on.
-    found["script_log"] = script_log.is_sent(policy, spec.privacy)
     protected = protections(spec.privacy, spec.workflow, len(spec.sites), spec.examples, charged)
     found |= {name: value and value.model_dump(exclude_none=True) for name, value in protected.items()}
     found["assignment"] = charged and assignment_digest(spec)  # other code must not run on this one's state
+    found["script_log"] = script_log.is_sent(policy, spec.privacy)
     if found["min_sites"] == 1:
         del found["min_sites"]
     return {name: value for name, value in found.items() if value}

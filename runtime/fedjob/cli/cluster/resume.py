@@ -55,6 +55,8 @@ async def resubmitted(cluster: Connection, document: dict[str, Any]) -> Raw:
         if latest["spec"].get("suspend"):
             latest = await patch(cluster, latest, {"suspend": False})
     except ApiFailure as e:
+        if e.status == 422 and "calibration: must have" in e.message:
+            _changes(job, document, document)  # names the epsilon, which the API server cannot compute
         raise _explained(e, job) from None
     latest = await _tell(cluster, job, latest)
     if text := expiry(latest):
