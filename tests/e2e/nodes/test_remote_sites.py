@@ -9,7 +9,7 @@ import re
 import subprocess
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
@@ -360,6 +360,48 @@ def test_a_job_with_masks_and_noise_is_charged_once_and_gives_the_mean_although_
         )
         assert warnings_of(job).keys() == {"NoiseDominates"}
         assert ledger() == charged
+
+
+@pytest.mark.nightly
+def test_a_failed_job_with_masks_and_noise_pays_only_for_added_rounds_and_an_added_site_only_for_its_own(
+    far: RemoteSite, images: Images, tmp_path: Path
+) -> None:
+    """Its SiteJobs are deleted with the failure, and it continues with a mended script."""
+    places, examples = ((far.hub, TEAM), (far.cluster, remote_site.NAMESPACE)), dict.fromkeys(HOSPITALS, 100)
+    values = _budgeted(images, []) | {"data": [private_job.DATA]}
+    values["policy"]["budgets"][0]["name"] = values["claims"][1]["name"] = private_job.DATA["name"]
+    document, claim = private_job.failing("continued", examples, broken=True), swarm.claim(far.hub)
+
+    def approving(found: Callable[[], bool]) -> bool:
+        for place in places:
+            private_job.approve(*place)
+        return found()
+
+    def resubmit() -> str:
+        (tmp_path / "job.yaml").write_text(yaml.safe_dump(longer))
+        return far.paste(far.hub, tmp_path, f"fedjob submit job.yaml --resume -n {TEAM} 2>&1 || true")
+
+    with far.having(values), private_job.budgeted(far.hub), swarm.submitted(far.hub, document, claim) as job:
+        job.wait("to be held", partial(approving, partial(private_job.others_have_answered, job, 2)))
+        release(job)
+        until("the failure", lambda: job.condition("Failed")[0] == "True" and not job.kube.list(SITE_JOB, TEAM))
+        assert private_job.charges(*places[0], job.name) == [(4, 3.0)] * 3
+        assert private_job.records(far.hub.volume(TEAM, claim)) == [(2, 1), (3, 1), (3, 1)]
+
+        longer = private_job.failing(job.name, examples | {FAR: 700}, broken=False)
+        longer["spec"]["workflow"]["rounds"] = 5
+        assert "set epsilon: 3.4 and calibration: {epsilon: 3, rounds: 4}" in resubmit()
+        longer["spec"]["privacy"]["differential"] |= {"epsilon": 3.4, "calibration": {"epsilon": 3, "rounds": 4}}
+        assert "resumed at round 3 of 5" in resubmit()
+        job.wait("to be complete", partial(approving, lambda: job.condition("Complete")[0] == "True"))
+
+        assert private_job.charges(*places[0], job.name) == [(4, 3.0)] * 3 + [(1, 3.39)] * 3
+        assert private_job.charges(*places[1], job.name) == [(3, 2.55)]
+        assert private_job.records(far.hub.volume(TEAM, claim)) == [(5, 4)] * 3
+        assert (3, 4) in private_job.records(far.cluster.volume(remote_site.NAMESPACE, "state"))
+        spent = {each["site"]: float(each["epsilon"]) for each in job.raw["status"]["progress"]["privacy"]["spent"]}
+        assert spent == pytest.approx(dict.fromkeys(HOSPITALS, 3.4) | {FAR: 2.55}, abs=0.01)
+        assert warnings_of(job).keys() == {"NoiseDominates"}
 
 
 @pytest.mark.nightly
