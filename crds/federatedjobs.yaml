@@ -219,7 +219,8 @@ spec:
                         maximum: 8
                       publish:
                         description: 'PeerCrossSiteEvaluation, PeerCyclic, Swarm, Gossip, Split: Whether the server gets the final model, and
-                          the model at a suspension. If not, scripts get the final model with the evaluation, and save it themselves.'
+                          the model at a suspension. If not, scripts get the final model with the evaluation, and sites with outputs.claim keep
+                          it.'
                         type: boolean
                       order:
                         description: 'Cyclic, PeerCyclic: Order in which the sites train. Fixed: by name. Random: another in each round.'

@@ -16,7 +16,7 @@ import os
 import re
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Annotated, Any, Literal, TypeVar
+from typing import Annotated, Any, Literal, NamedTuple, TypeVar
 
 from pydantic import (
     BaseModel,
@@ -36,6 +36,11 @@ from .errors import ConfigError
 T = TypeVar("T", bound=BaseModel)
 CONFIG_VARIABLE = "FEDJOB_CONFIG"
 DATA_VARIABLE = "FEDJOB_DATA"
+OUTPUT_VARIABLE = "FEDJOB_OUTPUT"  # a folder for the script's own files, which stay at the site
+# Not fields, as older images are to run without them.
+MODEL_FOLDER_VARIABLE = "FEDJOB_MODEL_FOLDER"  # for the final model and the site's record; unset: it keeps no model
+RECORD_VARIABLE = "FEDJOB_RECORD"  # the counts of earlier pods, as far as the operator has them
+RECORD_FILE_VARIABLE = "FEDJOB_RECORD_FILE"  # from which the operator takes the record, after the process
 PROXY_VARIABLE = "FEDJOB_PROXY_URL"  # URL of the HTTP proxy to the server, which may contain a password
 NAMESPACE_VARIABLE = "FEDJOB_JOB_NAMESPACE"  # not a field: older images would reject the configuration for a mere label
 PEER_HOST_VARIABLE = "FEDJOB_PEER_HOST"  # IP address at which other sites reach this one: that of the pod
@@ -306,6 +311,22 @@ def script_log() -> ScriptLogSettings | None:
 def values_of(variables: tuple[str, ...]) -> list[str]:
     """Return the values of environment variables, "" for one that is not set."""
     return [os.environ.get(name, "") for name in variables]
+
+
+class SiteOutputs(NamedTuple):
+    """Where a client leaves its model and its record: the values of the three variables."""
+
+    folder: Path | None
+    record: str
+    termination_file: Path | None
+
+
+def site_outputs() -> SiteOutputs | None:
+    """Return where the client leaves its model and its record, None if the site keeps neither."""
+    folder, file = (
+        Path(v) if (v := os.environ.get(n)) else None for n in (MODEL_FOLDER_VARIABLE, RECORD_FILE_VARIABLE)
+    )
+    return SiteOutputs(folder, os.environ.get(RECORD_VARIABLE, ""), file) if folder or file else None
 
 
 def tracking_file() -> str:

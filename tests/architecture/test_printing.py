@@ -12,6 +12,7 @@ WAYS_OUT = {"terminal.py", "screen.py", "logs.py"}
 # Bytes of files, documents for programs, and processes of their own whose streams end in a file that is filtered when it is shown.
 EXEMPT = {
     "runtime/fedjob/cli/cluster/read_file.py",  # a file's bytes to a program
+    "runtime/fedjob/cli/cluster/read_outputs.py",  # the same
     "runtime/fedjob/server/initial_file.py",  # counts and our own words to a program
     "runtime/fedjob/cli/image/install.py",  # inside a build, whose lines `image build` filters
     "runtime/fedjob/jobfile/reference.py",  # pages made from our own schema

@@ -267,7 +267,12 @@ class Puppet:
     """A site played by the test: the same connection and messages, call by call."""
 
     def __init__(
-        self, settings: config.SiteConfig, credentials: certificates.Credentials | None = None, attempt: int = 0
+        self,
+        settings: config.SiteConfig,
+        credentials: certificates.Credentials | None = None,
+        attempt: int = 0,
+        *,
+        wants_model: bool = False,
     ) -> None:
         self.config = settings
         self.connection = ServerConnection(
@@ -276,6 +281,7 @@ class Puppet:
             credentials or certificates.read(settings.tls),
             attempt or settings.attempt,
             settings.server_lost_seconds,
+            wants_model=wants_model,
         )
 
     def task(self, kind: str = "Train", number: int | None = None) -> wire.Task:

@@ -1069,3 +1069,39 @@ TRACKER_CREDENTIAL: Final = Limit(
 def table() -> tuple[Limit, ...]:
     """Return all limits of this module, in order of definition."""
     return tuple(value for value in globals().values() if isinstance(value, Limit))
+
+
+_OUTPUTS: Final = "Outputs at a site"
+
+PROGRESS_SECONDS: Final = Limit(
+    _OUTPUTS,
+    "Shortest time between two readings of a running client's rounds and bytes",
+    10,
+    "seconds",
+    "Each change is a write of the SiteJob's status",
+    "The status lags behind the client",
+)
+PROGRESS_PODS: Final = Limit(
+    _OUTPUTS,
+    "Clients whose rounds and bytes an operator reads, per second",
+    5,
+    "pods",
+    "A hub's cluster may have a thousand clients",
+    "Each is read less often",
+)
+OUTPUT_FILES: Final = Limit(
+    _OUTPUTS,
+    "Files and folders that `fedjob site download` takes of a job, beside the model",
+    10_000,
+    "entries",
+    "A script chooses their number",
+    "The rest stays on the claim, and the command fails after copying the others",
+)
+OUTPUT_BYTES: Final = Limit(
+    _OUTPUTS,
+    "Size of these files together",
+    64 * 2**30,
+    "bytes",
+    "A sparse file can be larger than its volume",
+    "As above; `--max-gib` sets another bound",
+)

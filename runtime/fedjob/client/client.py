@@ -38,6 +38,7 @@ if TYPE_CHECKING:
     from .outbound.masking import Masker
     from .outbound.noised_updates import NoisedUpdates
     from .outbound.private_training import PrivateTraining
+    from .outputs import Outputs
     from .peers.holder import Holder
     from .peers.identity import OwnKey
     from .peers.keyring import Keyring
@@ -87,6 +88,7 @@ class Client:
         self._keyring: Keyring | None = None  # if sites send each other messages
         self._mail: SealedConnection | None = None  # in a Custom workflow
         self._peer_link: Callable[[], Link | None] = lambda: None  # opens direct connections to other sites
+        self._outputs: Outputs | None = None  # on rank 0, if the site keeps a record of the job
         self._turn: Turn | None = None  # on rank 0, if sites take turns on the cores
         self._opened = contextlib.ExitStack()
         self.group: RankGroup | None = None  # None if the site has a single process, or the script broadcasts itself
@@ -124,7 +126,7 @@ class Client:
         return read_site(config_file), read_ranks(rank)
 
     def _join(self) -> None:
-        from ..config import turns_folder
+        from ..config import site_outputs, turns_folder
         from ..state import formats
 
         (formats.mark if self.ranks.rank == 0 else formats.check)(self.config.work, formats.SITE)
@@ -136,6 +138,11 @@ class Client:
             connection, renewal, key = _connect(self.config)
             self._opened.callback(renewal.close)
             self._attach(connection, partial(self._listen, connection), key, connection.credentials)
+            if where := site_outputs():
+                from .outputs import Outputs
+
+                assert self._connection is not None
+                self._outputs = Outputs(self.config, where, self._connection, lambda: connection.end)
             if self.config.work.exists() and not os.access(self.config.work, os.W_OK):
                 self.warn("StateUnwritable", _UNWRITABLE.format(self.config.work))
             if folder := turns_folder():
@@ -240,6 +247,8 @@ class Client:
                 began = time.monotonic()
                 self._model = self._download(task, target)
                 self._received_at = time.monotonic()
+                if self._outputs is not None:
+                    self._outputs.save()
                 self._took("download", self._received_at - began)
                 found, self._views = self._model, {target is None: self._model} if self._model else {}
                 self._note_received(found)
@@ -397,7 +406,7 @@ class Client:
         self._took("upload", time.monotonic() - began)
         if model.keep is not None and not verdict.accepted:
             kept_state.drop(self.config.work, task.key)
-        receipt = self._put_aside(Receipt(verdict.accepted, verdict.reason, verdict.message))
+        receipt = self._put_aside(Receipt(verdict.accepted, verdict.reason, verdict.message), sent=True)
         last = task.key.round == self.config.workflow["rounds"] - 1
         if last and not self.config.workflow.get("options", {}).get("evaluate"):
             self._mind_final_model()  # a script that counts rounds does not ask again
@@ -495,6 +504,8 @@ class Client:
         self._warnings.collect()
         if task is None:
             self._mind_final_model()
+            if self._outputs is not None:
+                self._outputs.conclude()
         if task is None or self._task is None or task.key != self._task.key:
             self._turn_to(task)
         if self._connection is not None and task is not None:
@@ -577,8 +588,10 @@ class Client:
             raise LocalProtocolError("no task was received since the last send: call fedjob.receive() first")
         return self._task
 
-    def _put_aside(self, receipt: Receipt) -> Receipt:
-        """Finish the current task. The received model now belongs to the script alone."""
+    def _put_aside(self, receipt: Receipt, *, sent: bool = False) -> Receipt:
+        """Finish the current task. The received model now belongs to the script alone. sent: it had a result."""
+        if self._outputs is not None and self._task is not None:
+            self._outputs.answered(self._task.key, accepted=sent and receipt.accepted)
         if self._connection is not None and self._task is not None:
             self._connection.done(self._task.key)
             self._connection.counters.judged(receipt.accepted, receipt.reason)
@@ -675,6 +688,8 @@ class Client:
             leave_session()
         if self.group is not None:
             self.group.close()
+        if self._outputs is not None and self.process == os.getpid():
+            self._outputs.close(failed=error is not None and not isinstance(error, SystemExit))
         self._opened.close()
         if self._connection is None:
             return
@@ -718,7 +733,7 @@ def _connect(config: SiteConfig) -> tuple[ServerConnection, Renewal, OwnKey | No
     """Connect to the server; return the connection, the renewal of its certificate, and the key for other sites."""
     from datetime import UTC, datetime
 
-    from ..config import proxy_url, tune_malloc
+    from ..config import proxy_url, site_outputs, tune_malloc
     from ..security import certificates, spiffe
     from ..security.cert_watcher import CertWatcher, Renewal
     from ..telemetry import logs
@@ -741,6 +756,7 @@ def _connect(config: SiteConfig) -> tuple[ServerConnection, Renewal, OwnKey | No
         _end_here,
         proxy_url(),
         key.introduction if key else lambda _: b"",
+        wants_model=bool((outputs := site_outputs()) and outputs.folder),
     )
     if config.log == "json":
         logs.as_json(

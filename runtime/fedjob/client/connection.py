@@ -84,12 +84,15 @@ class ServerConnection:
         unheard: Callable[[FedJobError], None] | None = None,
         proxy: str = "",
         introduce: Callable[[Credentials], bytes] = lambda _: b"",
+        *,
+        wants_model: bool = False,
     ) -> None:
         """unheard: called with the error that ended the connection for good, unless a call of the script raises it.
 
         proxy: URL of an HTTP proxy, "" for a direct connection. introduce: returns `Hello.introduction`.
         """
-        self._introduce = introduce
+        self._introduce, self._wants_model = introduce, wants_model
+        self.end: wire.End | None = None  # the server's last message
         self._channel = Channel(address, server_name, credentials, proxy)
         self._proxy = proxy
         self._where = (address, credentials, server_name)
@@ -305,7 +308,9 @@ class ServerConnection:
 
     def _upward(self, line: queue.SimpleQueue[wire.Upward | None]) -> Iterator[wire.Upward]:
         """Yield the events of one control stream, until None."""
-        yield hello(self._attempt, self._introduce(self.credentials()), script_log=is_relayed())
+        first = hello(self._attempt, self._introduce(self.credentials()), script_log=is_relayed())
+        first.hello.wants_model = self._wants_model and self.end is None
+        yield first
         sent = Sent()
         while (event := line.get()) is not None:
             yield from self._logged(sent) if event is _LOG else (event,)
@@ -473,6 +478,7 @@ class ServerConnection:
                 if event.receipt.upload in self._receipts:
                     self._receipts[event.receipt.upload] = event.receipt
             elif event.HasField("end"):
+                self.end = self.end or event.end
                 self._ended = self._ended or JobResult(
                     "Complete" if event.end.state == "Complete" else "Failed", event.end.reason, event.end.message
                 )

@@ -35,6 +35,7 @@ class Inbox:
         self.round = self.stream = 0
         self.revoked: frozenset[str] = frozenset()
         self._gets_cards = True
+        self._offer: wire.FinalModel | None = None
         self._introductions: dict[str, bytes] = {}
         self._expected: dict[str, float] = {}
         self._for_script: dict[tuple[str, str, int], wire.Task] = {}  # by sender
@@ -60,6 +61,8 @@ class Inbox:
             self._drop(event.cancel.key)
         elif event.HasField("packet"):
             self.deliver(event.packet, relayed=True)
+        elif event.HasField("final_model"):
+            self._offer = event.final_model
         elif event.HasField("revoked"):
             self.revoked = frozenset(event.revoked.sites)
             self._packets = {site: waiting for site, waiting in self._packets.items() if site not in self.revoked}
@@ -132,6 +135,11 @@ class Inbox:
         """Return the task for the script, or one that nothing here carries out, which the script's client declines."""
         left = (task for task in self._waiting.values() if not (task.note or task.key.kind in self.served))
         return next(iter(self._for_script.values()), None) or next(left, None)
+
+    def next_offer(self) -> wire.FinalModel | None:
+        """Take the offer of the final model."""
+        offer, self._offer = self._offer, None
+        return offer
 
     def next_served(self, kind: str) -> wire.Task | None:
         """Take the next task of a kind that is carried out beside the script."""

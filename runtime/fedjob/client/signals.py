@@ -9,9 +9,11 @@ from __future__ import annotations
 import os
 import signal
 import threading
+from collections.abc import Callable
 from types import FrameType
 
 _before_fork = threading.local()
+before_sigterm: list[Callable[[], None]] = []  # called by the handler; none may wait or raise
 
 
 def handle_sigterm_as_pid1() -> None:
@@ -29,6 +31,8 @@ def handle_sigterm_as_pid1() -> None:
 
 def _end(number: int, _: FrameType | None) -> None:
     """Exit at once, without a farewell to the server: the sender of the signal knows what comes next."""
+    for call in before_sigterm:
+        call()
     os._exit(128 + number)
 
 

@@ -45,6 +45,7 @@ from ..telemetry.records import (
     read_history,
     read_status,
 )
+from ..telemetry.site_record import SCRIPT_FOLDER
 from ..text.last_error import TERMINATION_VARIABLE
 from . import initial_file, policies, run_folder, site_folder, subreaper
 from .final_notice import FinalNotices
@@ -516,6 +517,7 @@ def _site_process(run: Run, site: Site, directory: Path) -> Process:
     environment[configuration.CONFIG_VARIABLE] = str(path)
     environment[configuration.NAMESPACE_VARIABLE] = run.job.metadata.namespace
     environment[configuration.AUDIT_VARIABLE] = str(run.folder / AUDIT_FOLDER / f"{site.name}.jsonl")
+    environment |= _outputs(run, site)
     if spec.trainer.processes_per_node > 1:
         environment[TERMINATION_VARIABLE] = str(run.keys / f"{site.name}.error")
     if run.pooled:
@@ -526,6 +528,20 @@ def _site_process(run: Run, site: Site, directory: Path) -> Process:
     _check_program(spec.trainer.command[0], directory, environment)
     command = _command(spec.trainer, site)
     return Process(site.name, command, directory, environment, budget, withholds_words=config.withhold_words)
+
+
+def _outputs(run: Run, site: Site) -> dict[str, str]:
+    """Create a site's folder for outputs and return its variables. The run has the model, so few sites need a copy."""
+    folder, workflow = run.folder / SITES / site.name / "fedjob-outputs", run.job.spec.workflow
+    if folder.is_symlink():  # to one of that name beside the job file, which all sites would share
+        folder.unlink()
+    (folder / SCRIPT_FOLDER).mkdir(parents=True, exist_ok=True)
+    policy = run.policies.get(site.name)
+    keeps = (policy and policy.spec.outputs.claim) or (
+        isinstance(workflow, PeerWorkflow) and not workflow.options.publish
+    )
+    model = {configuration.MODEL_FOLDER_VARIABLE: str(folder)} if keeps else {}
+    return {configuration.OUTPUT_VARIABLE: str(folder / SCRIPT_FOLDER), **model}
 
 
 def _value(variable: EnvVar, inherited: Mapping[str, str]) -> str:

@@ -122,7 +122,7 @@ def _bytes_of(tree: Tree, start: int, stop: int) -> bytes:
 
 def _side_by_side(work: Callable[[int], None], count: int) -> None:
     """Call `work(0)` to `work(count - 1)` on `_WORKERS` threads, in strides. Raises the first error."""
-    if count < 2 * _WORKERS:
+    if count < 2 * _WORKERS or not threading.main_thread().is_alive():  # no pool starts while Python exits
         for i in range(count):
             work(i)
         return

@@ -44,6 +44,7 @@ from ..workflows.secure_aggregation import OPEN
 from . import events, site_tasks
 from .answers import Answers
 from .clock import Clock, Stopwatch
+from .deliveries import Deliveries
 from .events import Begin, Cancel, Event, Log, Relay, Revoke, Tell
 from .in_flight import InFlight
 from .key_cards import KeyCards
@@ -107,6 +108,7 @@ class Coordinator:
         )
         self.machine.accepted = journal.accepted(folder)
         self.clients = tuple(self.machine.sites)
+        self.deliveries = Deliveries(folder, self.machine.sites, self.changed)
         self.files: dict[TaskKey, TaskFiles] = {}
         self.older: dict[str, Push] = {}  # sites whose fedjob rounds buffers -> their last control stream
         self.details = Details()  # of the open round

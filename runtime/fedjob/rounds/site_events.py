@@ -114,6 +114,8 @@ class SiteEvents:
         Raises TransportError while no round is open, since a restarted server may not have reached it yet.
         """
         with self._job.changed:
+            if final := self._job.deliveries.object(name, digest):
+                return final
             for key, task in self._job.machine.tasks.items():
                 for part in self._job.files[key].parts.values() if task.waits_for(name) else ():
                     if part.digest == digest:
@@ -131,7 +133,7 @@ class SiteEvents:
             self._job.bytes_out += size
             site = self._job.machine.sites[name]
             site.bytes_down += size
-            if site.state in ("Waiting", "Downloading", "Training"):
+            if site.state in ("Waiting", "Downloading", "Training") and self._job.machine.end is None:
                 site.fetch(self._job.now(), done, total)
 
     def begin(self, name: str, announce: wire.Announce) -> Upload | Receipt:

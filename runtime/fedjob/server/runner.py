@@ -66,6 +66,7 @@ from . import (
     EXIT_INTERRUPTED,
     EXIT_SOFTWARE,
     buffer_checks,
+    delivery,
     earlier_rounds,
     final_model,
     initial_model,
@@ -150,6 +151,8 @@ def conclude(run: JobRun) -> int:
     complete = end.state == "Complete"
     log.log(logging.INFO if complete else logging.ERROR, "job %s: %s", end.state.lower(), end)
     run.coordinator.end(JobResult(end.state, end.reason) if complete else end)  # a site does not see what others missed
+    if complete:
+        delivery.await_sites(run.config, run.coordinator)
     return EXIT_COMPLETE if complete else EXIT_FAILED
 
 
@@ -210,6 +213,7 @@ def _stand_by(run: JobRun, end: JobResult) -> None:
         if model is not None:
             run.emit(ModelPublished(model))
         _publish_best(run, _best_keeper(run))
+        delivery.prepare(run.config, run.coordinator, state.model)
 
 
 def _saved(run: JobRun) -> State | None:
@@ -276,6 +280,8 @@ def drive(run: JobRun, sync: type[checkpoint.BackgroundSync] = checkpoint.Backgr
         run.emit(ModelPublished(run.coordinator.until_space(publish)))
     unscored = _evaluate(_rounds(run, background, state, workflow, best), run.progress)
     _publish_best(run, best)
+    delivery.spread(run.config, run.coordinator, state)
+    delivery.prepare(run.config, run.coordinator, state.model)
     run.coordinator.finish_round()
     background.close(max(run.coordinator.limits.active_seconds - run.coordinator.running_seconds(), 1.0))
     run.coordinator.end_rounds()

@@ -73,10 +73,12 @@ class JobService(Transfers):
         outbox: asyncio.Queue[wire.Downward | None] = asyncio.Queue()
         loop = asyncio.get_running_loop()
 
-        def push(event: wire.Downward) -> None:
+        def send(event: wire.Downward) -> None:
             if protocol > 1 or not (event.task.key.HasField("sender") or event.task.note):
                 loop.call_soon_threadsafe(self._queue, site, outbox, event)
 
+        job = self._sites.job
+        push = job.deliveries.stream(site, send, wants=said.wants_model) if said.attempt == job.attempt else send
         push(wire.Downward(welcome=wire.Welcome(version=__version__, protocol=protocol)))
         introduction = (said.introduction or None) if protocol >= 4 else b""
         self._sites.connect(site, said.attempt, push, older=protocol < 3, introduction=introduction)
@@ -142,6 +144,8 @@ class JobService(Transfers):
                 self._sites.farewell(site, push, one_line(f.reason, 60), f.message, f.final)
             elif event.HasField("result"):
                 outbox.put_nowait(wire.Downward(receipt=self._deliver(site, event.result)))
+            elif event.HasField("delivered"):
+                self._sites.job.deliveries.settle(site, one_line(event.delivered.reason, 60))
             elif event.HasField("done"):
                 self._sites.forgo(site, task_key(event.done))
             elif event.HasField("packet"):

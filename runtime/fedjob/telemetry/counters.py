@@ -6,13 +6,14 @@ They have no lock: each number has a single writer, or a lost increment does not
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 
 from ..api.limits import METRIC_SERIES, NAME
 from ..text.sanitize import one_line
 from .events import ChunksReceived, ChunksSent, Event, ResultJudged, RoundCompleted, ValuesLogged
 from .records import RoundRecord
+from .site_record import SiteRecord
 
 MAX_NAMES = METRIC_SERIES.value
 ACCEPTED = "Accepted"
@@ -105,6 +106,7 @@ class ClientCounters:
     chunks_down_again: int = 0
     connections: int = 0
     round: int = 0
+    totals: Callable[[], SiteRecord] | None = None  # of the job, if the site keeps a record
     updates: Counter[str] = field(default_factory=Counter)  # Accepted or the reason
     phases: defaultdict[str, Duration] = field(default_factory=lambda: defaultdict(Duration))
     scores: Scalars = field(default_factory=Scalars)

@@ -20,6 +20,7 @@ _BESIDE = ("Exception in thread", "Exception ignored in", "--- Logging error ---
 _CHAINED = ("During handling of the above exception", "The above exception was the direct cause")
 _RETRY = re.compile(r"no connection to \S+: .*; retrying")  # of the client, which raises an error if it gives up
 _AUDIT = re.compile(r'^\{"audit":|"hash":"[0-9a-f]{64}"\}\}$')  # an entry of the client; the log may begin within one
+_RECORD = re.compile(r'\{"siteRecord":.*')  # of the client, which may follow an unfinished line
 _LOGGED = re.compile(r"[IWEF]\d{4} \d\d:")  # torchrun's log lines, after those of the script
 _RESET = re.compile(r"gloo.*(Connection reset by peer|Broken pipe)")
 _ENDED = re.compile(r"rank +: (\d+) \(local_rank: \d+\)\s+exitcode +: (-?\d{1,3})")  # in torchrun's summary
@@ -31,7 +32,7 @@ def last_error(text: str) -> str:
 
     One line of at most 300 characters, without control characters.
     """
-    lines = [line for line in text.splitlines() if not _AUDIT.search(line)]
+    lines = [line for line in _RECORD.sub("", text).splitlines() if not _AUDIT.search(line)]
     found = _exception(lines)
     if not found or is_secondary(found):
         found = _root_cause(text) or found

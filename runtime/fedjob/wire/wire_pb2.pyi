@@ -41,7 +41,7 @@ class Part(_message.Message):
     def __init__(self, name: _Optional[str] = ..., size: _Optional[int] = ..., digest: _Optional[str] = ..., data: _Optional[bytes] = ...) -> None: ...
 
 class Upward(_message.Message):
-    __slots__ = ("hello", "value", "farewell", "renewed", "result", "done", "batch", "packet", "log", "script_log")
+    __slots__ = ("hello", "value", "farewell", "renewed", "result", "done", "batch", "packet", "log", "script_log", "delivered")
     HELLO_FIELD_NUMBER: _ClassVar[int]
     VALUE_FIELD_NUMBER: _ClassVar[int]
     FAREWELL_FIELD_NUMBER: _ClassVar[int]
@@ -52,6 +52,7 @@ class Upward(_message.Message):
     PACKET_FIELD_NUMBER: _ClassVar[int]
     LOG_FIELD_NUMBER: _ClassVar[int]
     SCRIPT_LOG_FIELD_NUMBER: _ClassVar[int]
+    DELIVERED_FIELD_NUMBER: _ClassVar[int]
     hello: Hello
     value: Value
     farewell: Farewell
@@ -62,23 +63,26 @@ class Upward(_message.Message):
     packet: Packet
     log: Log
     script_log: ScriptLog
-    def __init__(self, hello: _Optional[_Union[Hello, _Mapping]] = ..., value: _Optional[_Union[Value, _Mapping]] = ..., farewell: _Optional[_Union[Farewell, _Mapping]] = ..., renewed: _Optional[_Union[Renewed, _Mapping]] = ..., result: _Optional[_Union[Announce, _Mapping]] = ..., done: _Optional[_Union[Key, _Mapping]] = ..., batch: _Optional[_Union[Batch, _Mapping]] = ..., packet: _Optional[_Union[Packet, _Mapping]] = ..., log: _Optional[_Union[Log, _Mapping]] = ..., script_log: _Optional[_Union[ScriptLog, _Mapping]] = ...) -> None: ...
+    delivered: Delivered
+    def __init__(self, hello: _Optional[_Union[Hello, _Mapping]] = ..., value: _Optional[_Union[Value, _Mapping]] = ..., farewell: _Optional[_Union[Farewell, _Mapping]] = ..., renewed: _Optional[_Union[Renewed, _Mapping]] = ..., result: _Optional[_Union[Announce, _Mapping]] = ..., done: _Optional[_Union[Key, _Mapping]] = ..., batch: _Optional[_Union[Batch, _Mapping]] = ..., packet: _Optional[_Union[Packet, _Mapping]] = ..., log: _Optional[_Union[Log, _Mapping]] = ..., script_log: _Optional[_Union[ScriptLog, _Mapping]] = ..., delivered: _Optional[_Union[Delivered, _Mapping]] = ...) -> None: ...
 
 class Hello(_message.Message):
-    __slots__ = ("attempt", "version", "newest_protocol", "oldest_protocol", "introduction", "script_log")
+    __slots__ = ("attempt", "version", "newest_protocol", "oldest_protocol", "introduction", "script_log", "wants_model")
     ATTEMPT_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
     NEWEST_PROTOCOL_FIELD_NUMBER: _ClassVar[int]
     OLDEST_PROTOCOL_FIELD_NUMBER: _ClassVar[int]
     INTRODUCTION_FIELD_NUMBER: _ClassVar[int]
     SCRIPT_LOG_FIELD_NUMBER: _ClassVar[int]
+    WANTS_MODEL_FIELD_NUMBER: _ClassVar[int]
     attempt: int
     version: str
     newest_protocol: int
     oldest_protocol: int
     introduction: bytes
     script_log: bool
-    def __init__(self, attempt: _Optional[int] = ..., version: _Optional[str] = ..., newest_protocol: _Optional[int] = ..., oldest_protocol: _Optional[int] = ..., introduction: _Optional[bytes] = ..., script_log: _Optional[bool] = ...) -> None: ...
+    wants_model: bool
+    def __init__(self, attempt: _Optional[int] = ..., version: _Optional[str] = ..., newest_protocol: _Optional[int] = ..., oldest_protocol: _Optional[int] = ..., introduction: _Optional[bytes] = ..., script_log: _Optional[bool] = ..., wants_model: _Optional[bool] = ...) -> None: ...
 
 class ScriptLog(_message.Message):
     __slots__ = ("process", "number", "node", "dropped", "lines", "last")
@@ -161,7 +165,7 @@ class Farewell(_message.Message):
     def __init__(self, reason: _Optional[str] = ..., message: _Optional[str] = ..., final: _Optional[bool] = ...) -> None: ...
 
 class Downward(_message.Message):
-    __slots__ = ("task", "cancel", "end", "welcome", "receipt", "relayed", "batch", "packet", "revoked", "logged", "key_card")
+    __slots__ = ("task", "cancel", "end", "welcome", "receipt", "relayed", "batch", "packet", "revoked", "logged", "final_model", "key_card")
     TASK_FIELD_NUMBER: _ClassVar[int]
     CANCEL_FIELD_NUMBER: _ClassVar[int]
     END_FIELD_NUMBER: _ClassVar[int]
@@ -172,6 +176,7 @@ class Downward(_message.Message):
     PACKET_FIELD_NUMBER: _ClassVar[int]
     REVOKED_FIELD_NUMBER: _ClassVar[int]
     LOGGED_FIELD_NUMBER: _ClassVar[int]
+    FINAL_MODEL_FIELD_NUMBER: _ClassVar[int]
     KEY_CARD_FIELD_NUMBER: _ClassVar[int]
     task: Task
     cancel: Cancel
@@ -183,8 +188,9 @@ class Downward(_message.Message):
     packet: Packet
     revoked: Revoked
     logged: Logged
+    final_model: FinalModel
     key_card: KeyCard
-    def __init__(self, task: _Optional[_Union[Task, _Mapping]] = ..., cancel: _Optional[_Union[Cancel, _Mapping]] = ..., end: _Optional[_Union[End, _Mapping]] = ..., welcome: _Optional[_Union[Welcome, _Mapping]] = ..., receipt: _Optional[_Union[Receipt, _Mapping]] = ..., relayed: _Optional[_Union[Relayed, _Mapping]] = ..., batch: _Optional[_Union[Batch, _Mapping]] = ..., packet: _Optional[_Union[Packet, _Mapping]] = ..., revoked: _Optional[_Union[Revoked, _Mapping]] = ..., logged: _Optional[_Union[Logged, _Mapping]] = ..., key_card: _Optional[_Union[KeyCard, _Mapping]] = ...) -> None: ...
+    def __init__(self, task: _Optional[_Union[Task, _Mapping]] = ..., cancel: _Optional[_Union[Cancel, _Mapping]] = ..., end: _Optional[_Union[End, _Mapping]] = ..., welcome: _Optional[_Union[Welcome, _Mapping]] = ..., receipt: _Optional[_Union[Receipt, _Mapping]] = ..., relayed: _Optional[_Union[Relayed, _Mapping]] = ..., batch: _Optional[_Union[Batch, _Mapping]] = ..., packet: _Optional[_Union[Packet, _Mapping]] = ..., revoked: _Optional[_Union[Revoked, _Mapping]] = ..., logged: _Optional[_Union[Logged, _Mapping]] = ..., final_model: _Optional[_Union[FinalModel, _Mapping]] = ..., key_card: _Optional[_Union[KeyCard, _Mapping]] = ...) -> None: ...
 
 class KeyCard(_message.Message):
     __slots__ = ("site", "introduction", "expected_seconds")
@@ -281,14 +287,36 @@ class Cancel(_message.Message):
     def __init__(self, key: _Optional[_Union[Key, _Mapping]] = ..., reason: _Optional[str] = ..., message: _Optional[str] = ...) -> None: ...
 
 class End(_message.Message):
-    __slots__ = ("state", "reason", "message")
+    __slots__ = ("state", "reason", "message", "rounds", "no_model")
     STATE_FIELD_NUMBER: _ClassVar[int]
     REASON_FIELD_NUMBER: _ClassVar[int]
     MESSAGE_FIELD_NUMBER: _ClassVar[int]
+    ROUNDS_FIELD_NUMBER: _ClassVar[int]
+    NO_MODEL_FIELD_NUMBER: _ClassVar[int]
     state: str
     reason: str
     message: str
-    def __init__(self, state: _Optional[str] = ..., reason: _Optional[str] = ..., message: _Optional[str] = ...) -> None: ...
+    rounds: int
+    no_model: str
+    def __init__(self, state: _Optional[str] = ..., reason: _Optional[str] = ..., message: _Optional[str] = ..., rounds: _Optional[int] = ..., no_model: _Optional[str] = ...) -> None: ...
+
+class FinalModel(_message.Message):
+    __slots__ = ("digest", "size", "held", "description")
+    DIGEST_FIELD_NUMBER: _ClassVar[int]
+    SIZE_FIELD_NUMBER: _ClassVar[int]
+    HELD_FIELD_NUMBER: _ClassVar[int]
+    DESCRIPTION_FIELD_NUMBER: _ClassVar[int]
+    digest: str
+    size: int
+    held: bool
+    description: str
+    def __init__(self, digest: _Optional[str] = ..., size: _Optional[int] = ..., held: _Optional[bool] = ..., description: _Optional[str] = ...) -> None: ...
+
+class Delivered(_message.Message):
+    __slots__ = ("reason",)
+    REASON_FIELD_NUMBER: _ClassVar[int]
+    reason: str
+    def __init__(self, reason: _Optional[str] = ...) -> None: ...
 
 class Wanted(_message.Message):
     __slots__ = ("digest", "start", "stop", "challenge")

@@ -701,6 +701,11 @@ class JobSpec(Part):
         return tuple(site.name for site in self.sites if site.required)
 
     @property
+    def delivery_seconds(self) -> int:
+        """Longest wait for sites that download the final model: unrounded, it may be twice the model of a round."""
+        return 2 * self.workflow.round_timeout_seconds
+
+    @property
     def effective_quorum(self) -> int:
         """Minimum number of results for a round to count."""
         return least_updates(self.privacy, self.workflow, len(self.sites), len(self.required_sites))

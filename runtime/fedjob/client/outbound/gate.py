@@ -108,7 +108,7 @@ class Gate:
         elif what == "log" and not event.log.values:
             for warning in event.log.warnings:
                 self._warn(warning)
-        elif what == "done" or (what == "packet" and Purpose.ACTIVATIONS in self._purposes):
+        elif what in ("done", "delivered") or (what == "packet" and Purpose.ACTIVATIONS in self._purposes):
             self._inner.tell(event)  # the sender of a batch has called `release`
         else:
             raise LocalProtocolError(f"{what} has no purpose in the workflow {self._workflow}")

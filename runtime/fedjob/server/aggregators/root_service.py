@@ -128,6 +128,7 @@ class RootService:
         self._admit(peer)
         with self._job.changed:
             sent = {part.digest: part for files in self._job.files.values() for part in files.parts.values()}
+            sent |= {final.digest: final} if (final := self._job.deliveries.offer.file) else {}
         file = sent.get(wanted.digest) or self._job.offered.get(wanted.digest)
         if file is None:
             raise NotThere(f"no open task has an object {wanted.digest[:12]}")

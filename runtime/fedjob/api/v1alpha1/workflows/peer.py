@@ -25,7 +25,7 @@ class PeerOptions(Options):
     publish: bool = Field(
         default=True,
         description="Whether the server gets the final model, and the model at a suspension. If not, scripts get the "
-        "final model with the evaluation, and save it themselves.",
+        "final model with the evaluation, and sites with outputs.claim keep it.",
     )
 
     def _broken_rules(self) -> Iterator[Broken]:

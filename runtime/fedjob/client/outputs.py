@@ -1,0 +1,178 @@
+"""What a client leaves at its site: the final model, and its record of the job. Neither can fail the script."""
+
+from __future__ import annotations
+
+import atexit
+import contextlib
+import json
+import logging
+import os
+import sys
+import threading
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from ..config import SiteConfig, SiteOutputs, job_namespace
+from ..errors import FedJobError
+from ..model.task_kinds import TRAIN
+from ..objects import disk_space
+from ..objects.files import atomic_write, remove_temporary
+from ..telemetry import site_record
+from ..telemetry.site_record import MODEL_FILE, REASONS, RECORD_BYTES, RECORD_FILE, SiteRecord
+from ..wire import wire_pb2 as wire
+from . import final_model, signals
+from .connection import JobOver
+from .inbox import Inbox
+from .messages import declined
+
+if TYPE_CHECKING:
+    from .outbound.gate import Gate
+
+log = logging.getLogger("fedjob")
+_EARLIER_FILE = "earlier.safetensors"  # the final model of a job that then got more rounds
+_STDERR = 2  # whatever the script has done to `sys.stderr`
+
+
+class Outputs:
+    """The record of a site in a job, and the thread that takes its final model.
+
+    end: returns the server's last message, once it has come.
+    """
+
+    def __init__(self, config: SiteConfig, where: SiteOutputs, line: Gate, end: Callable[[], wire.End | None]) -> None:
+        self._config, self._where, self._line, self._end = config, where, line, end
+        self._path, self._process = (where.folder or config.work) / RECORD_FILE, os.getpid()
+        self._lock = threading.RLock()
+        self._offered = self._stored = self._past_last_round = self._complained = self._concluded = False
+        known = self._saved().at_least(site_record.of_json(where.record))
+        has_model = where.folder is not None and known.model_digest and os.path.isfile(where.folder / MODEL_FILE)  # noqa: PTH113 - never raises
+        self._record = replace(known, reason="") if has_model else replace(known, model_digest="", reason="NotComplete")
+        self.save()
+        line.counters.totals = self.record
+        if where.folder is not None:
+            line.serve("FinalModel", self._take_offers)
+        if where.termination_file is not None:
+            atexit.register(self._leave_record, where.termination_file)  # runs after the client has left the job
+            signals.before_sigterm.append(lambda: self._leave_record(where.termination_file, stopped=True))
+
+    def record(self) -> SiteRecord:
+        """Return the totals of the job, with the bytes of this process."""
+        known, counters = self._record, self._line.counters
+        sent, received = known.bytes_sent + counters.bytes_up, known.bytes_received + counters.bytes_down
+        return replace(known, bytes_sent=sent, bytes_received=received)
+
+    def answered(self, key: wire.Key, *, accepted: bool) -> None:
+        """Count a result of the script."""
+        self._past_last_round |= key.round + 1 >= self._config.workflow["rounds"]
+        with self._lock:
+            if accepted and key.kind == TRAIN.name and key.round >= self._record.next_round:
+                self._record = replace(self._record, rounds=self._record.rounds + 1, next_round=key.round + 1)
+                self._lacks_model("NotComplete")
+            self.save()
+
+    def close(self, *, failed: bool) -> None:
+        """Write the record, as the script ends."""
+        if not failed:
+            self._await_end()
+        self.conclude()
+
+    def _await_end(self) -> None:
+        """Stay for the final model if the script ends after the last round, as one does that counts rounds."""
+        if self._where.folder is None or self._end() is not None:
+            return
+        with contextlib.suppress(FedJobError):
+            if not (self._past_last_round or self._line.counters.round >= self._config.workflow["rounds"]):
+                self._line.tell(wire.Upward(delivered=wire.Delivered(reason="ScriptEnded")))
+                self._lacks_model("ScriptEnded")
+                return
+            while (task := self._line.next_task()) is not None:
+                self._line.submit(declined(task, "the script has ended"), ())
+                self._line.done(task.key)
+
+    def conclude(self) -> None:
+        """Write the record when the loop or the script ends."""
+        with self._lock:
+            if (end := self._end()) is not None and not self._concluded:
+                self._concluded = True
+                # The server also knows the rounds of a pod that was killed with its record.
+                self._record = self._record.at_least(SiteRecord(min(end.rounds, self._config.workflow["rounds"])))
+                self._explain(end)
+            self.save(durable=self._where.folder is not None)
+
+    def _explain(self, end: wire.End) -> None:
+        if self._where.folder is None or self._stored or (self._record.model_digest and not self._offered):
+            return
+        if end.state != "Complete":
+            self._lacks_model("JobFailed")
+            return
+        why = end.no_model or ("Unavailable" if self._offered else "ServerTooOld")
+        self._lacks_model(why if why in REASONS else "Unavailable")
+        if why != "NoModel":
+            log.warning("this site has no final model: %s", REASONS[self._record.reason])
+
+    def _take_offers(self) -> None:
+        """Answer each offer; a restarted server repeats it."""
+        with contextlib.suppress(FedJobError, JobOver):  # the script's own calls tell of it
+            while (offer := self._line.wait_for(Inbox.next_offer)) is not None:
+                self._offered = True
+                self._line.tell(wire.Upward(delivered=wire.Delivered(reason=self._take(offer))))
+
+    def _take(self, offer: wire.FinalModel) -> str:
+        """Store the model; return why not. Raises JobOver."""
+        folder = self._where.folder
+        assert folder is not None
+        try:
+            digest = final_model.store(offer, folder, self._config.work / "held", self._line.fetch, self._check)
+        except (OSError, FedJobError, ValueError, RuntimeError) as e:  # RuntimeError: no threads while Python exits
+            log.warning("cannot store the final model: %s", e)
+            if not isinstance(e, OSError):
+                return "Unavailable"
+            return "DiskFull" if disk_space.is_full(e) else "Unwritable"
+        with self._lock:
+            self._record, self._stored = replace(self._record, model_digest=digest, reason=""), True
+            self.save(durable=True)
+        log.info("stored the final model as %s", folder / MODEL_FILE)
+        return ""
+
+    def _check(self) -> None:
+        if self._end() is not None:
+            raise JobOver
+
+    def _lacks_model(self, reason: str) -> None:
+        if self._record.model_digest and (folder := self._where.folder):
+            with contextlib.suppress(OSError):
+                (folder / MODEL_FILE).rename(folder / _EARLIER_FILE)
+        self._record = replace(self._record, model_digest="", reason=reason)
+
+    def _saved(self) -> SiteRecord:
+        with contextlib.suppress(OSError), self._path.open("rb") as file:
+            remove_temporary(self._path)
+            return site_record.of_json(file.read(RECORD_BYTES)) or SiteRecord()
+        return SiteRecord()
+
+    def save(self, *, durable: bool = False) -> None:
+        """Write the record."""
+        config = self._config
+        job = {"job": config.job, "namespace": job_namespace(), "uid": config.uid, "site": config.site}
+        with self._lock:
+            record = self.record()
+            text = json.dumps({**job, **record.to_dict(), "message": REASONS.get(record.reason)}, indent=2)
+            try:
+                atomic_write(self._path, f"{text}\n".encode(), durable=durable)
+            except OSError as e:
+                if self._where.folder is not None and not self._complained:
+                    log.warning("cannot write the site's record of the job: %s", e)
+                self._complained = True
+
+    def _leave_record(self, file: Path | None, *, stopped: bool = False) -> None:
+        """Give the record to the site's operator, in the pod's termination message.
+
+        After a failure an empty file stays so, and the kubelet takes the end of the log, which then has the record.
+        """
+        if file is None or self._process != os.getpid():
+            return
+        done = (self._past_last_round or self._end() is not None) and not hasattr(sys, "last_value")
+        with contextlib.suppress(OSError), file.open("ab") as out:
+            os.write(out.fileno() if done or stopped or out.tell() else _STDERR, self.record().line().encode())

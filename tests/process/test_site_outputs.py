@@ -1,0 +1,174 @@
+"""The final model and the record at a site, with real servers and clients."""
+
+from __future__ import annotations
+
+import json
+import shutil
+import threading
+
+import numpy as np
+import pytest
+from safetensors.numpy import load_file, save_file
+
+from fedjob import FLModel
+from fedjob.client import final_model
+from fedjob.client.client import Client
+from fedjob.objects.tensor_file import file_digest
+from fedjob.wire import wire_pb2 as wire
+from fedjob.wire.channel import Gone
+
+pytestmark = pytest.mark.integration
+MIB = 1 << 20
+MODEL = {"w": np.full(MIB, 1 / 3, np.float32)}  # four chunks and a header
+POLICY = {
+    "outputs": {"claim": "outputs"},
+    "pods": {"stateClaim": "state"},
+    "rules": [{"name": "all", "images": [{"repository": "localhost/*"}], "inlineCode": "Allow", "workflows": ["FedAvg", "Swarm", "Gossip", "PeerCyclic"]}],
+}  # fmt: skip
+SCRIPT = """
+import numpy as np, fedjob, pathlib
+out = pathlib.Path(os.environ["FEDJOB_OUTPUT"])
+fedjob.init({"w": np.full(300_000, 1 / 3, np.float32), "h": np.ones(3, np.float16)})
+def step():
+    params = fedjob.receive().params
+    fedjob.send(fedjob.FLModel(params={k: v + v.dtype.type(0.01) for k, v in params.items()}, meta={"num_examples": 1}))
+if fedjob.get_site_name() == "counts":
+    step(), step()
+else:
+    while fedjob.is_running():
+        step() if fedjob.is_train() else fedjob.send(fedjob.FLModel(metrics={"m": 1.0}))
+    (out / "seen").write_text(str((out.parent / "model.safetensors").exists()))
+(out / "model.safetensors").write_text("the script's own")
+"""
+
+
+def record(folder):
+    return json.loads((folder / "record.json").read_text())
+
+
+def run_with_policy(new_job, sites, **spec):
+    job = new_job(SCRIPT, sites, **spec)
+    (job / "policy.yaml").write_text(json.dumps(POLICY))
+    run = job.run(*(f"--policy={site}=policy.yaml" for site in sites if site != "plain"))
+    return run, {site: run.folder / "sites" / site / "fedjob-outputs" for site in sites}
+
+
+def test_sites_get_the_unrounded_model_through_an_aggregator_however_their_loop_ends(new_job):
+    run, at = run_with_policy(
+        new_job,
+        ["loops", "counts", "plain"],
+        workflow={"rounds": 2, "quorum": 3, "options": {"evaluate": True}},
+        model={"exchange": {"dtype": "BF16"}},
+        server={"aggregators": 1},
+    )
+    for site in ("loops", "counts"):
+        assert (at[site] / "model.safetensors").read_bytes() == run.model
+        found = record(at[site])
+        assert (found["rounds"], found["modelDigest"]) == (2, file_digest(run.folder / "model.safetensors"))
+        assert found["bytesReceived"] > len(run.model) + 2 * 600_000
+        assert sorted(path.name for path in at[site].iterdir()) == ["model.safetensors", "record.json", "script"]
+    assert (at["loops"] / "script/seen").read_text() == "True"
+    assert [path.name for path in at["plain"].iterdir()] == ["script"]
+    assert not run.status["warnings"]
+
+
+@pytest.mark.parametrize(
+    "kind", ["Swarm", *(pytest.param(k, marks=pytest.mark.nightly) for k in ("Gossip", "PeerCyclic"))]
+)
+def test_sites_copy_a_model_that_the_server_never_has(new_job, kind):
+    options = {"publish": False, "evaluate": True, "replicas": 1, "peers": "Relay"}
+    run, at = run_with_policy(new_job, ["a", "counts"], workflow={"type": kind, "rounds": 2, "options": options})
+    models = [load_file(folder / "model.safetensors") for folder in at.values()]
+    assert not (run.folder / "model.safetensors").exists()
+    assert len({record(folder)["modelDigest"] for folder in at.values()}) == 1
+    assert models[0]["h"].dtype == np.float16
+    assert models[1]["w"][0] == pytest.approx(1 / 3 + (0.04 if kind == "PeerCyclic" else 0.02))
+
+
+@pytest.fixture
+def keeping(tmp_path, monkeypatch):
+    """Return the folder of the clients in this process."""
+    (tmp_path / "kept").mkdir()
+    monkeypatch.setenv("FEDJOB_MODEL_FOLDER", str(tmp_path / "kept"))
+    return tmp_path / "kept"
+
+
+def joined(server, site="a"):
+    return Client(MODEL, config_file=str(server.run.keys / f"{site}.json"))
+
+
+def train(client):
+    while client.is_running():
+        client.send(FLModel(params={name: value + 1 for name, value in client.receive().params.items()}))
+
+
+def test_a_download_resumes_in_a_new_client_from_a_new_server_without_excluded_tensors(
+    host, keeping, tmp_path, monkeypatch
+):
+    save_file({**MODEL, "secret": np.ones(5, np.float32)}, tmp_path / "start.safetensors")
+    model = {"initial": {"path": str(tmp_path / "start.safetensors")}, "exchange": {"include": ["w"]}}
+    server, cut, keep = host(["a"], workflow={"rounds": 1}, model=model), threading.Event(), final_model._Download.keep
+
+    def keep_three(download, piece):
+        keep(download, piece)
+        if piece.offset == 2 * MIB:
+            cut.set()
+            raise SystemExit  # ends the thread, as a kill would
+
+    with monkeypatch.context() as patch:
+        patch.setattr(final_model._Download, "keep", keep_three)
+        patch.setattr(threading, "excepthook", lambda _: None)
+        first = joined(server)
+        first.send(FLModel(params=first.receive().params))
+        assert cut.wait(60)
+        first.shutdown(RuntimeError("killed"))
+    assert not (keeping / "model.safetensors").exists()
+    before = record(keeping)["bytesReceived"]
+    server.popen.kill()
+    server.serve_again()
+    with joined(server) as second:
+        assert not second.is_running()
+        assert load_file(keeping / "model.safetensors").keys() == {"w"}
+    assert server.wait() == 0
+    assert load_file(server.folder / "model.safetensors").keys() == {"w", "secret"}
+    assert MIB < record(keeping)["bytesReceived"] - before < 2 * MIB
+    assert (record(keeping)["rounds"], server.status["warnings"]) == (1, [])
+
+
+@pytest.mark.nightly
+def test_full_absent_and_silent_sites_are_named_and_the_job_completes(host, keeping, tmp_path, monkeypatch, until):
+    save_file(MODEL, tmp_path / "start.safetensors")
+    spec = {
+        "model": {"initial": {"path": str(tmp_path / "start.safetensors")}},
+        "failurePolicy": {"siteLostSeconds": 5},
+    }
+    workflow = {"rounds": 1, "quorum": 1, "close": "Quorum", "roundTimeoutSeconds": 10}
+    server = host(["a", "gone", "silent", "unasked"], workflow=workflow, **spec)
+    unasked = server.puppet("unasked")
+    gone, silent = (server.puppet(site, wants_model=True) for site in ("gone", "silent"))
+    until(lambda: all(each.connection.heard() for each in (gone, silent, unasked)))
+    gone.connection.close()
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: shutil._ntuple_diskusage(MIB, 0, MIB))
+    with joined(server) as client:
+        train(client)
+    offer = silent.connection.wait_for(lambda inbox: inbox.next_offer())
+    with pytest.raises(Gone):
+        unasked.connection.fetch(wire.Part(name="model", size=offer.size, digest=offer.digest), lambda *_: None)
+    assert server.wait() == 0
+    assert (record(keeping)["reason"], silent.connection.end.no_model) == ("DiskFull", "TimedOut")
+    assert [path.name for path in keeping.iterdir()] == ["record.json"]
+    said = {w["sites"][0]: w["message"] for w in server.status["warnings"] if w["reason"] == "ModelNotDelivered"}
+    assert said.keys() == {"a", "gone", "silent"}
+    assert ("no room" in said["a"], "not connected" in said["gone"], "stopped waiting" in said["silent"]) == (True,) * 3
+
+
+def test_an_author_can_forbid_the_final_model(host, keeping):
+    server = host(["a"], workflow={"rounds": 1}, model={"deliver": False})
+    with joined(server) as client:
+        train(client)
+        part = wire.Part(name="model", size=len(server.model), digest=file_digest(server.folder / "model.safetensors"))
+        with pytest.raises(Gone):
+            client._connection.fetch(part, lambda *_: None)
+    assert server.wait() == 0
+    assert [path.name for path in keeping.iterdir()] == ["record.json"]
+    assert (record(keeping)["reason"], record(keeping)["rounds"]) == ("Forbidden", 1)
