@@ -64,6 +64,7 @@ CLAIM_ANNOTATION: Final = f"{GROUP}/claim-uid"  # of its Job: the claim that it 
 GATEWAY: Final = "gateway"  # role of the pods through which sites in other clusters reach the hub
 # Of SiteJobs in another cluster: digest of what the hub has sent. Of a client's Secret: digest of its key's assignment.
 RESTRICTIONS_ANNOTATION: Final = f"{GROUP}/restrictions"  # of a client's Job: digest of what its policy demands of it
+OUTPUTS_ANNOTATION: Final = f"{GROUP}/outputs"  # of a client's Job: CLAIM/FOLDER of its outputs
 ASSIGNMENT_ANNOTATION: Final = f"{GROUP}/assignment"
 FORMAT_ANNOTATION: Final = f"{GROUP}/format"  # of the Secrets of the CA and of a site; without it, the format is 1
 NOT_AFTER_ANNOTATION: Final = f"{GROUP}/not-after"  # of the certificate in a Secret, for people
@@ -87,7 +88,7 @@ METRICS_PORT: Final = 8080  # of the operator, of servers and of clients
 PEER_PORT: Final = 8445  # a client, for other sites of its job
 RENDEZVOUS_PORT: Final = 29500  # torchrun between the nodes of one site
 
-# Folders in pods. Only those below STATE, AUDIT and SCRATCH are writable; the root file system is read-only.
+# Folders in pods. Only those below STATE, AUDIT, OUTPUTS and SCRATCH are writable; the root file system is read-only.
 OWN_INIT_CONTAINERS = INITIAL_MODEL, TAKE_MODEL, RUN_FOLDER_MAKER = "initial-model", "take-model", "run-folder"
 TRACKER: Final = "tracker"  # the native sidecar of a server with spec.tracking
 CONFIG_FOLDER: Final = "/etc/fedjob"
@@ -97,6 +98,7 @@ DATA_FOLDER: Final = "/data"
 AUDIT_MOUNT: Final = "/var/log/fedjob-audit"
 PRIVACY_MOUNT: Final = "/var/lib/fedjob-privacy"
 PRIVACY_FOLDER: Final = "_privacy"  # in a site's state claim; no SiteJob can have this name
+OUTPUTS_MOUNT: Final = "/var/lib/fedjob-outputs"
 SCRATCH_FOLDER: Final = "/tmp"
 FIRST_FOLDER: Final = "/var/lib/fedjob-first"  # where a job's code writes the initial model
 CA_FOLDER: Final = "/etc/fedjob-ca"

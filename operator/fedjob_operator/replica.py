@@ -23,7 +23,7 @@ from .engine.controller import Controllers, Signer
 from .engine.ledgers import Ledgers
 from .engine.reconcile import Reconciler
 from .engine.workqueue import WorkQueue
-from .kube import children_check, watch
+from .kube import children_check, client_counts, watch
 from .kube.access_check import AccessCheck
 from .kube.cache import Store
 from .kube.client import ApiError, Cluster
@@ -163,6 +163,7 @@ class Replica:
             children_check.poll_for_ever(self.relist),
             SiteStatusWriter(self.cluster, self.access, statuses).tell_for_ever(),
             *((*self._audit.tasks(), ledgers.follow()) if SITE in program.controllers else ()),
+            *((client_counts.read_for_ever(self.store, self.queue.add),) if SITE in program.controllers else ()),
             *(self.queue.work(one_pass) for _ in range(self.settings.workers)),
             self._resync_for_ever(program.resynced),
             self._look_for_refusals_for_ever(),

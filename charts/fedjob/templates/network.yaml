@@ -29,7 +29,8 @@ spec:
     - {name: metrics, port: 8080, targetPort: metrics, protocol: TCP}
 {{- if .Values.networkPolicy.enabled }}
 ---
-# Ingress: reports from the servers of jobs, the gateway, scrapes, and `helm test`. Egress: DNS and the API server.
+# Ingress: reports from the servers of jobs, the gateway, scrapes, and `helm test`. Egress: DNS, the API
+# server, and the metrics port of clients, for their rounds and bytes.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -57,6 +58,10 @@ spec:
     {{- end }}
   egress:
     {{- include "fedjob.dnsEgress" . | nindent 4 }}
+    - to:
+        - namespaceSelector: {}
+          podSelector: {matchLabels: {fedjob.dev/role: client}}
+      ports: [{protocol: TCP, port: 8080}]
     - ports:
         {{- range .Values.networkPolicy.apiServerPorts }}
         - {protocol: TCP, port: {{ . | int64 }}}

@@ -21,6 +21,8 @@ from dataclasses import dataclass, field, replace
 from datetime import datetime
 from typing import TypeVar
 
+from fedjob.telemetry.site_record import SiteRecord
+
 from .. import names
 from ..names import Kind
 from ..resources.claim import Claim, read_claim
@@ -115,6 +117,7 @@ class Store:
     certificates: dict[tuple[str, str], Certificate] = field(default_factory=dict)
     site_keys: dict[str, SiteKey] = field(default_factory=dict)  # by namespace
     ledgers: dict[str, Ledger] = field(default_factory=dict)  # by namespace, if its policy has budgets
+    scraped: dict[str, SiteRecord] = field(default_factory=dict)  # by UID of a client's pod
     # UID of a Job without pods, or of a pod without its volumes: the reason, which only events tell.
     _refused: dict[str, str] = field(default_factory=dict)
     _unbound: dict[str, str] = field(default_factory=dict)  # likewise for a pod whose claim has no volume
@@ -237,6 +240,17 @@ class Store:
         """Return the UIDs of the pods that wait for their volumes."""
         return frozenset(pod.uid for pod in self._records(Pod, self._of_kind[names.POD.name]) if pod.mounting)
 
+    def running_clients(self) -> list[tuple[str, str, tuple[Key, ...]]]:
+        """Return UID, address and keys of the running pods that the Jobs of clients own."""
+        jobs = (self._objects[place] for place in self._of_kind[names.JOB.name])
+        clients = {job.uid for job in jobs if job.file and job.file[1] == names.CLIENT}
+        pods = ((seen, seen.record) for place in self._of_kind[names.POD.name] if (seen := self._objects[place]))
+        return [
+            (pod.uid, pod.address, seen.keys)
+            for seen, pod in pods
+            if isinstance(pod, Pod) and seen.owner in clients and pod.phase == "Running" and pod.address
+        ]
+
     def unscheduled_pods(self) -> list[tuple[str, Pod]]:
         """Return the pods that may wait for a volume to be provisioned, each with its namespace."""
         found = ((place[1], self._objects[place].record) for place in self._of_kind[names.POD.name])
@@ -328,6 +342,7 @@ class Store:
             children=self._children(mine, raw["metadata"]["uid"]),
             certificate=self.certificates.get((key.namespace, key.name)),
             ledger=self.ledgers.get(key.namespace),
+            scraped=tuple(self.scraped[pod.uid] for pod in self._records(Pod, mine) if pod.uid in self.scraped),
             last_error=self.last_error.get(key, ""),
         )
 

@@ -14,12 +14,14 @@ from typing import TYPE_CHECKING, Any, Final, Literal
 
 from fedjob.api.quantity import number
 from fedjob.audit import chain
+from fedjob.telemetry import site_record
 from fedjob.text.last_error import last_error
 from fedjob.text.sanitize import one_line
 
 from ..names import (
     FEDERATED_JOB,
     HASH_ANNOTATION,
+    OUTPUTS_ANNOTATION,
     REMOTE_LABEL,
     RESTRICTIONS_ANNOTATION,
     ROLE_LABEL,
@@ -83,6 +85,7 @@ class Pod:
     disrupted: terminated by an eviction, a preemption or the loss of its node.
     deleted: deleted before its process ended. out_of_memory: one of fedjob's containers was OOM-killed.
     mounting: its volumes or its network are not ready. audit_head: the last audit entry in its termination message.
+    record: a client's, in that message. address: its own IP address, "" without one.
     """
 
     name: str
@@ -111,6 +114,8 @@ class Pod:
     previous: Pod | None = None
     audit_head: chain.Head | None = None
     tracker: Sidecar | None = None
+    record: site_record.SiteRecord | None = None
+    address: str = ""
 
     @property
     def live(self) -> bool:
@@ -152,7 +157,7 @@ class BatchJob:
     refused: the API server's message if it rejects the Job's pods, else "".
     completions: number of its pods. lingers: it has finished, and sidecars keep pods of it running.
     restrictions: digest of those under which a client was started; "" by an earlier release.
-    tracked: its pod has the sidecar for spec.tracking.
+    tracked: its pod has the sidecar for spec.tracking. outputs: CLAIM/FOLDER of a client's outputs, or "".
     """
 
     name: str
@@ -173,6 +178,7 @@ class BatchJob:
     lingers: bool = False
     restrictions: str = ""
     tracked: bool = False
+    outputs: str = ""
 
     def by_processes(self, pods: Sequence[Pod]) -> BatchJob:
         """Return the Job as finished by the processes in its pods; the Job controller counts sidecars too."""
@@ -349,6 +355,7 @@ class ObservedSite:
     signed_by: Raw | None = None  # see `sitejob.policy.signed_by`
     ledger: Ledger | None = None  # None without budgets, and until it has been read
     cost: Raw | None = None  # see `sitejob.policy.cost`
+    scraped: tuple[site_record.SiteRecord, ...] = ()  # from its running pods
 
     @property
     def raw(self) -> Raw:
@@ -414,6 +421,7 @@ def read_job(raw: Raw) -> BatchJob:
         digest=(raw["metadata"].get("annotations") or {}).get(HASH_ANNOTATION, ""),
         completions=int((raw.get("spec") or {}).get("completions") or 1),
         restrictions=(raw["metadata"].get("annotations") or {}).get(RESTRICTIONS_ANNOTATION, ""),
+        outputs=(raw["metadata"].get("annotations") or {}).get(OUTPUTS_ANNOTATION, ""),
         tracked=any(one["name"] == TRACKER for one in pod.get("initContainers") or ()),
     )
 
@@ -486,6 +494,8 @@ def read_pod(raw: Raw) -> Pod:
         claims=() if node else diagnosis.claims(raw),
         report=final_report.read(own["message"]) if verdict else None,
         audit_head=chain.last_head(str(own.get("message") or "")),
+        record=site_record.of_message(str(own.get("message") or "")),
+        address="" if (raw.get("spec") or {}).get("hostNetwork") else status.get("podIP") or "",
         tracker=_tracker(inside) if inside.tracker else None,
     )
     return _with_restarts(found, inside.own) if _restarts_in_place(raw) else found

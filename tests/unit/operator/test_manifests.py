@@ -572,12 +572,19 @@ def test_the_service_has_the_requested_exposure() -> None:
     assert made["metadata"]["annotations"]["example.com/pool"] == "public"
 
 
+OPERATOR = {
+    "namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": "fedjob-system"}},
+    "podSelector": {"matchLabels": {"app.kubernetes.io/name": "fedjob-operator"}},
+}
+FROM_THE_OPERATOR = {"from": [OPERATOR], "ports": [{"protocol": "TCP", "port": names.METRICS_PORT}]}
+
+
 def test_only_necessary_traffic_is_allowed() -> None:
     policy = server.network_policy(of())["spec"]
     assert policy["policyTypes"] == ["Ingress", "Egress"]
     assert [rule["ports"] for rule in policy["ingress"]] == [[{"protocol": "TCP", "port": names.JOB_PORT}]]
     mine = client.network_policy(at())["spec"]
-    assert mine["ingress"] == []
+    assert mine["ingress"] == [FROM_THE_OPERATOR]
     assert len(mine["egress"]) == 2
 
 
@@ -610,9 +617,9 @@ def test_metrics_are_reachable_from_listed_namespaces_only() -> None:
     who = {"namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": "monitoring"}}}
     rule = {"from": [who], "ports": [{"protocol": "TCP", "port": names.METRICS_PORT}]}
     assert rule in server.network_policy(one)["spec"]["ingress"]
-    assert client.network_policy(other)["spec"]["ingress"] == [rule]
+    assert client.network_policy(other)["spec"]["ingress"] == [rule, FROM_THE_OPERATOR]
     closed = replace(other, policy=PolicySpec())
-    assert client.network_policy(closed)["spec"]["ingress"] == []
+    assert client.network_policy(closed)["spec"]["ingress"] == [FROM_THE_OPERATOR]
     untold = client.job(closed, 1).manifest["spec"]["template"]["metadata"]
     assert untold["annotations"]["prometheus.io/scrape"] == "false"
     assert names.METRICS_LABEL not in untold["labels"]
@@ -669,7 +676,7 @@ def test_peers_are_the_clients_of_the_same_job_in_the_namespaces_that_the_site_l
     }
     before, after = (client.network_policy(one)["spec"] for one in (closed, opened))
     ports = [{"protocol": "TCP", "port": 8445}]
-    assert after["ingress"] == [{"from": [peer], "ports": ports}]
+    assert after["ingress"] == [FROM_THE_OPERATOR, {"from": [peer], "ports": ports}]
     assert after["egress"] == [*before["egress"], {"to": [peer], "ports": ports}]
     assert json.loads(client.config_map(opened)["data"][names.CONFIG_FILE])["peer_port"] == 8445
     [container] = client.job(opened, 1).manifest["spec"]["template"]["spec"]["containers"]

@@ -390,7 +390,7 @@ def _judging_seconds(case: Context, ready: State, views: Sequence[SiteView]) -> 
 
 def _hopeless(case: Context, memory: PersistedState, views: Sequence[SiteView]) -> JobResult | None:
     trained = case.completed_rounds >= case.job.spec.workflow.rounds  # only the final evaluation is left
-    if trained or case.job.spec.failure_policy.on_quorum_lost == "Wait":
+    if trained or case.progress.get("state") == "Complete" or case.job.spec.failure_policy.on_quorum_lost == "Wait":
         return None
     return sites.hopeless(memory.quorum, views)
 
@@ -406,10 +406,16 @@ def _late(case: Context, memory: PersistedState, ready: State) -> JobResult | No
         why = f"not running after {spec.start_deadline_seconds} s (spec.startDeadlineSeconds)"
         return JobResult("Failed", "StartDeadlineExceeded", why)
     limit = spec.start_deadline_seconds + spec.active_deadline_seconds
-    if elapsed >= limit:
+    if elapsed >= limit + _delivery_seconds(case):
         why = f"not finished after {limit} s (spec.startDeadlineSeconds + spec.activeDeadlineSeconds)"
         return JobResult("Failed", "DeadlineExceeded", why)
     return None
+
+
+def _delivery_seconds(case: Context) -> float:
+    """Return the time beyond the deadline that the server of a complete job has, to give sites the final model."""
+    complete = case.progress.get("state") == "Complete"
+    return case.job.spec.delivery_seconds + _STALLED_SLACK_SECONDS if complete else 0.0
 
 
 def _unheard(case: Context, memory: PersistedState, ready: State) -> bool:
@@ -438,7 +444,8 @@ def _deadlines(case: Context, memory: PersistedState) -> list[float | None]:
         return []
     spec, elapsed = case.job.spec, memory.active_seconds(case.now)
     start = spec.start_deadline_seconds - elapsed if memory.running_at is None else 0.0
-    return [start if start > 0 else None, spec.start_deadline_seconds + spec.active_deadline_seconds - elapsed]
+    limit = spec.start_deadline_seconds + spec.active_deadline_seconds + _delivery_seconds(case)
+    return [start if start > 0 else None, limit - elapsed]
 
 
 def _round_seconds(case: Context) -> float:

@@ -44,16 +44,17 @@ from ..common.conditions import FALSE, TRUE, State, present, settle, transitions
 from ..common.diff import differing
 from ..common.manifests.meta import Owner
 from ..common.run import Limits, between_runs, pause_seconds, previous_run_alive, run_condition, run_failure
-from . import last_words, peer_key, restrictions
+from . import last_words, peer_key, progress, restrictions
 from .approval import assignment_digest
 from .manifests import client as build
+from .manifests import outputs
 from .policy import cost, pruned, signed_by
 
 _BAD_WHEN_TRUE = frozenset({"Finished"})
 _QUIET = frozenset({"Accepted", "NotStarted", "NotFinished", "Pending", "Suspended", "Finished", "Succeeded"})
 _KEYS = (
     "observedGeneration", "attempt", "run", "restarts", "lastTermination", "certificateNotAfter", "certificateIssuer",
-    "trustBundle", "usage", "approvedDigest", "signedBy", "budget", "conditions",
+    "trustBundle", "usage", "approvedDigest", "signedBy", "budget", "conditions", *progress.FIELDS,
 )  # fmt: skip
 _UNFINISHED = State(FALSE, "NotFinished")
 
@@ -120,9 +121,8 @@ def _plan(seen: ObservedSite, now: datetime, settings: Settings, trust: Trust) -
     if spec.suspend:
         return _without_pods(seen, accepted, now, _final_step(seen, spec, now))
     owner = Owner(names.SITE_JOB, metadata["namespace"], metadata["name"], metadata["uid"])
-    at = build.ClientContext(
-        owner, spec, settings, policy, decision.data, decision.quote.charged if decision.quote else None
-    )
+    charged, folder = decision.quote.charged if decision.quote else None, outputs.folder(metadata, spec, decision.data)
+    at = build.ClientContext(owner, spec, settings, policy, decision.data, charged, folder, progress.counts(seen))
     return _with_pods(at, seen, accepted, now, trust, decision.quote)
 
 
@@ -131,10 +131,11 @@ def _with_pods(
 ) -> Plan:
     script, attempt = _remember(seen.site_job), at.spec.job.attempt
     if condition(seen.site_job, "Finished")[0] == TRUE and script.attempt == attempt:
+        ended = SiteStep(script, present(seen.site_job, "Running"), present(seen.site_job, "Finished"))
         if seen.kept_approval is None or "approvedDigest" in seen.site_job["status"]:
             lingering, later = sidecars.after_the_end(seen.jobs, at.owner.namespace, now)
-            return Plan(delete=tuple(lingering), again=later)
-        ended = SiteStep(script, present(seen.site_job, "Running"), present(seen.site_job, "Finished"))
+            last = _told(seen, ended, accepted, now) if progress.has_news(seen, script.run) else NOTHING
+            return replace(last, delete=tuple(lingering), again=later)
         return _told(seen, ended, accepted, now)
     issue, renewal = _certificate(at, seen, now, trust)
     if issue and not issue[0].renews and seen.unsigned is not None:
@@ -366,6 +367,8 @@ def _told(seen: ObservedSite, found: SiteStep, accepted: State, now: datetime, *
         "lastTermination": script.last,
         **_certified(seen, before),
         "usage": _usage(seen, now, stops=stops),
+        "progress": progress.counts(seen),
+        "outputs": progress.outputs(seen, script.run),
         "approvedDigest": before.get("approvedDigest") or seen.kept_approval,
         "signedBy": seen.signed_by,
         "budget": seen.cost,

@@ -44,7 +44,7 @@ def test_the_operator_gets_its_settings_a_token_and_the_ca_bundle(helm: Helm, ad
     ],
 )
 def test_the_operator_may_reach_the_kms(helm: Helm, kms: Any, rule: Any) -> None:
-    assert rendered(helm, "NetworkPolicy", **kms)["spec"]["egress"][2:] == [rule]
+    assert rendered(helm, "NetworkPolicy", **kms)["spec"]["egress"][3:] == [rule]
 
 
 def test_the_kms_is_off_by_default_and_needs_tls(helm: Helm) -> None:

@@ -475,7 +475,7 @@ def test_names_are_asked_of_the_clusters_name_servers_by_the_operator_and_by_job
     assert ports == [{"protocol": p, "port": n} for n in (53, 5353) for p in ("UDP", "TCP")]
     assert "--dns-ports=53,5353" in one(moved, "Deployment")["spec"]["template"]["spec"]["containers"][0]["args"]
     nobody = helm.template("fedjob", "--set-json", "networkPolicy.dns=[]")
-    assert [len(rule["ports"]) for rule in one(nobody, "NetworkPolicy")["spec"]["egress"]] == [2]
+    assert [len(rule["ports"]) for rule in one(nobody, "NetworkPolicy")["spec"]["egress"]] == [1, 2]
     assert "--dns=[]" in one(nobody, "Deployment")["spec"]["template"]["spec"]["containers"][0]["args"]
 
 

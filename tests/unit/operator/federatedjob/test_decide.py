@@ -100,6 +100,19 @@ def test_a_job_that_never_starts_fails_with_the_reason(world: Any) -> None:
     assert world.jobs(SERVER) == []  # cleanPodPolicy: Running
 
 
+def test_a_complete_server_that_delivers_the_model_outlasts_the_deadline_but_not_for_ever(world: Any) -> None:
+    workflow = {"rounds": 3, "roundTimeoutSeconds": 500}
+    key = world.submit(startDeadlineSeconds=60, activeDeadlineSeconds=600, workflow=workflow)
+    world.up(key)
+    world.report(key, "Complete", 2)
+    world.now += timedelta(seconds=660 + 1000)
+    world.settle()
+    assert world.condition(key, "Failed")[0] != "True"
+    world.now += timedelta(seconds=301)
+    world.settle()
+    assert world.condition(key, "Failed") == ("True", "DeadlineExceeded")
+
+
 def test_the_active_deadline_stops_a_job_whose_server_cannot(world: Any) -> None:
     key = world.submit(startDeadlineSeconds=60, activeDeadlineSeconds=600)
     world.up(key)

@@ -38,6 +38,7 @@ spec:
     - {name: state, mountPath: /var/lib/fedjob}
     - {name: scratch, mountPath: /tmp}
     - {name: shm, mountPath: /dev/shm}
+    - {name: scratch, mountPath: /var/lib/fedjob-outputs/script, subPath: outputs}
     - {name: data, mountPath: /data, readOnly: true}
     ports:
     - {name: metrics, containerPort: 8080, protocol: TCP}

@@ -36,6 +36,13 @@ def scraping(namespaces: Sequence[str]) -> list[dict[str, Any]]:
     return [{"from": peers, "ports": [tcp(names.METRICS_PORT)]}] if peers else []
 
 
+def from_the_operator(settings: Settings) -> dict[str, Any]:
+    """Return the ingress rule by which the operator reads a client's rounds and bytes."""
+    own = {"app.kubernetes.io/name": "fedjob-operator" if settings.in_hub_cluster else "fedjob-site-operator"}
+    peer = {**namespace(settings.namespace), "podSelector": {"matchLabels": own}}
+    return {"from": [peer], "ports": [tcp(names.METRICS_PORT)]}
+
+
 def tcp(port: int) -> dict[str, Any]:
     """Return a TCP port of a rule."""
     return {"protocol": "TCP", "port": port}

@@ -60,7 +60,7 @@ from ...common.manifests.pod import (
 )
 from ..mirrors import mirrored
 from ..restrictions import digest as restrictions_digest
-from . import ownership, script_log
+from . import outputs, ownership, script_log
 
 _MIG = re.compile(r"^nvidia\.com/mig-.*")  # a part of a GPU, such as nvidia.com/mig-1g.5gb
 _SHARED_MEMORY = "1Gi"  # /dev/shm without a memory limit: PyTorch's data loaders pass batches through it
@@ -72,6 +72,7 @@ class ClientContext:
 
     owner: the SiteJob; its ConfigMap, Secret, Service and NetworkPolicy have its name.
     data: the policy's entry for the job's data, None if the job names none. charged: to the budget of that data.
+    outputs: the job's folder on outputs.claim. progress: what earlier clients have counted.
     """
 
     owner: Owner
@@ -80,6 +81,8 @@ class ClientContext:
     policy: PolicySpec
     data: DataVolume | None = None
     charged: Charged | None = None
+    outputs: str = ""
+    progress: dict[str, int] | None = None
 
     @property
     def labels(self) -> dict[str, str]:
@@ -170,6 +173,7 @@ def network_policy(at: ClientContext) -> Manifest:
         ingress=[
             *([{"from": [fellows]}] if several else []),
             *network.scraping(at.policy.metrics.scrape_from),
+            network.from_the_operator(at.settings),
             *_with_peers(at, "from"),
         ],
         egress=[
@@ -221,6 +225,8 @@ def job(at: ClientContext, run: int) -> Create:
     if any(variable.value_from for variable in at.spec.trainer.env):
         tags = {**tags, names.REFERENCES_LABEL: "true"}  # an admission policy compares them with the SitePolicy
     demands = {names.RESTRICTIONS_ANNOTATION: restrictions_digest(at.spec, at.policy, at.charged)}
+    if claim := at.policy.outputs.claim:
+        demands[names.OUTPUTS_ANNOTATION] = f"{claim}/{at.outputs}"
     return Create(child(names.JOB, name, at.owner, tags, demands, spec=spec), require_no_live_pods=at.selector)
 
 
@@ -281,6 +287,7 @@ def _volumes(at: ClientContext, key_mode: int) -> list[dict[str, Any]]:
         found.append({"name": "data", "persistentVolumeClaim": claim})
     if at.audit_claim != kept:
         found.append({"name": "audit", "persistentVolumeClaim": {"claimName": at.audit_claim}})
+    found += outputs.volumes(at.policy)
     if bundle is not None:
         found.append(ca_bundle.volume(bundle.config_map, bundle.key))
     return found
@@ -341,12 +348,14 @@ def _container(at: ClientContext, job_name: str, image: str) -> dict[str, Any]:
         NAMESPACE_VARIABLE: at.spec.job.namespace,
         **_audit_variables(at),
         **({PRIVACY_VARIABLE: names.PRIVACY_MOUNT} if _privacy_mounts(at) else {}),
+        **outputs.variables(at.policy, at.progress),
         **({PROXY_VARIABLE: at.settings.proxy_url} if at.settings.proxy_url and not at.settings.proxy_secret else {}),
     }
     made = container(names.CLIENT, image, command, trainer.resources.model_dump(exclude_defaults=True))
     state = _state_folder(at) if at.policy.pods.state_claim else ""
     made["volumeMounts"] = [*mounts(state), mount("shm", "/dev/shm", read_only=False), *_audit_mounts(at)]
     made["volumeMounts"] += _privacy_mounts(at)
+    made["volumeMounts"] += outputs.mounts(at.policy, at.outputs)
     if trainer.files:
         made["volumeMounts"].append(mount(code.VOLUME, names.CODE_FOLDER))
         made["workingDir"] = names.CODE_FOLDER
