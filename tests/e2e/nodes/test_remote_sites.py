@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import json
 import os
 import random
@@ -555,3 +556,43 @@ def test_direct_peers_send_no_tensor_through_the_server_and_admit_no_other_names
         download = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
         assert (download.returncode, "leaves its model at the sites" in download.stderr) == (3, True), download.stderr
     measured(sum(moved), "bytes of tensors at the server", "0", True)
+
+
+@pytest.mark.nightly
+def test_a_far_site_keeps_the_final_model_and_its_outputs_beyond_the_job(far: RemoteSite, tmp_path: Path) -> None:
+    """Its SiteJob counts rounds and bytes while it trains, and across a new pod. So does that of a site without a claim."""
+    job = remote_site.steady("far-outputs", (LOCAL[0], FAR), 3)
+    job["spec"]["trainer"] = {
+        "files": {"train.py": (Path(remote_site.__file__).parent / "keeps_outputs.py").read_text()}
+    }
+    job["spec"]["model"], job["spec"]["sites"][1]["args"] = {"exchange": {"dtype": "BF16"}}, ["--stall"]
+    claims = [{"name": name, "size": "1Gi", "accessModes": ["ReadWriteOnce"]} for name in ("state", "outputs")]
+
+    def status(cluster: Cluster, namespace: str, site: str) -> Any:
+        found = json.loads(cluster.plane.kubectl("get", "sitejobs", "-n", namespace, "-o", "json"))["items"]
+        own = (raw for raw in found if (raw["spec"]["job"]["name"], raw["spec"]["site"]) == ("far-outputs", site))
+        return next((raw.get("status", {}) for raw in own), {})
+
+    there, here = partial(status, far.cluster, remote_site.NAMESPACE, FAR), partial(status, far.hub, TEAM, LOCAL[0])
+    with far.having({"policy": {"outputs": {"claim": "outputs"}}, "claims": claims}):
+        submitted = job_fixture.submit(far.hub, job)
+        submitted.wait("the first round", lambda: there().get("progress", {}).get("bytesReceived", 0) > 4 << 20)
+        submitted.wait("the near site's second", lambda: here().get("progress", {}).get("rounds") == 2)
+        assert there()["progress"]["rounds"] == 1
+        far.cluster.plane.kubectl("delete", "pods", "-n", remote_site.NAMESPACE, "-l", f"{ROLE_LABEL}={CLIENT}")
+        submitted.complete(300)
+        until("the site's model", lambda: there()["outputs"].get("modelDigest"))
+        until("the near site's last count", lambda: here()["progress"]["rounds"] == 3)
+        last, expected = there(), submitted.model()
+        assert last["outputs"]["modelDigest"] == submitted.raw["status"]["model"]["digest"]
+        assert (last["progress"]["rounds"], last["progress"]["bytesReceived"] >> 20) == (3, 4 * 2 + 4)
+        assert (here()["progress"]["bytesReceived"] >> 20, "outputs" in here()) == (3 * 2, False)
+        assert not {"progress", "outputs"} & status(far.hub, TEAM, FAR).keys()
+        submitted.delete()
+        until("the SiteJob to go", lambda: not there())
+        far.paste(far.cluster, tmp_path, f"fedjob site download far-outputs -n {remote_site.NAMESPACE} -o got")
+    got = tmp_path / "got"
+    assert hashlib.sha256((got / "model.safetensors").read_bytes()).hexdigest() == expected
+    assert json.loads((got / "record.json").read_text()).items() >= last["progress"].items()
+    assert sorted(path.name for path in (got / "script").rglob("*")) == ["loss.csv", "plots", "rename.txt", "stalled"]
+    assert "busy" in (got / "script/rename.txt").read_text()

@@ -27,6 +27,8 @@ from fedjob.audit import chain, verification
 from fedjob.audit.logs import Logs
 from fedjob.cli.audit import files as audit_files
 from fedjob.cli.audit import views as audit_views
+from fedjob.cli.cluster.errors import ClusterError
+from fedjob.cli.cluster.output_files import Unpacker
 from fedjob.cli.new.naming import renamed
 from fedjob.cli.sign import token_in
 from fedjob.client import validation
@@ -61,7 +63,7 @@ from fedjob.security import cards, certificates
 from fedjob.security.sealing import Route, Untrusted, seal, unseal
 from fedjob.sidecar.config import credential
 from fedjob.state.journal import Journal
-from fedjob.telemetry import script_log, tracker_condition
+from fedjob.telemetry import script_log, site_record, tracker_condition
 from fedjob.telemetry.records import LoggedValue, RoundRecord, Status, read_history, read_metrics, read_status, to_json
 from fedjob.tensors.safetensors import Decoder, Layout, flatten, header_length, parse
 from fedjob.tensors.tree import LazyTree
@@ -253,6 +255,26 @@ def _content() -> bytes:
     return len(contents).to_bytes(4) + contents + _tree()
 
 
+_RECORD = site_record.SiteRecord(2, 30, 40, 2, "0" * 64, "DiskFull")
+_SCRAPE = (
+    b'fedjob_client_job_rounds_total{site="a"} 2.0\nfedjob_client_job_bytes_total{direction="up",site="a"} 1e+09\n'
+)
+
+
+def _site_record(data: bytes) -> object:
+    text = data.decode("utf-8", "replace")
+    return site_record.of_json(data), site_record.of_message(text), site_record.of_scrape(text)
+
+
+def _output_files(data: bytes) -> object:
+    with tempfile.TemporaryDirectory() as folder:
+        (top := Path(folder) / "top").mkdir()
+        with contextlib.closing(Unpacker(top, 1 << 20)) as files:
+            files.take(data)
+        assert list(Path(folder).iterdir()) == [top]
+        return files.skipped
+
+
 def _origin(data: bytes) -> object:
     found = {"a": origin.origin_of(LazyTree(Layout((), origin=data.decode("utf-8", "replace")), None))}
     return origin.objection(found, "Train", 0, "") or origin.objection_to_mean(found, {"a": 1.0}, "Examples", 1)
@@ -379,6 +401,8 @@ PARSERS = {
         (ExportError,),
         (b"https://[::1]:5000/v2/m/blobs/uploads/1?state=2", b"../uploads/1"),
     ),
+    "site-record": Parser(_site_record, (), (_RECORD.line().encode(), json.dumps(_RECORD.to_dict()).encode(), _SCRAPE)),
+    "output-files": Parser(_output_files, (ClusterError,), (b'{"path":["a"]}\n{"path":["a","b"],"size":2}\nhi{}\n',)),
     "origin": Parser(_origin, (), (b'["a", "Train", 0, "", 1.0, 1, true]',)),
     "spending": Parser(_spending, (ValueError,), (b'{"mechanisms":[[1.5,0.1,3]],"trainings":1,"next_round":1}',)),
     "journal": Parser(_journal, (StateError,), (b'{"event":"opened","at":0.0,"version":1}',)),

@@ -2,29 +2,25 @@
 
 from __future__ import annotations
 
-import contextlib
 import re
 import tarfile
 import tempfile
-from collections.abc import AsyncIterator
 from typing import Any
 
 from ...api.limits import AUDIT_FILE
-from ...api.v1alpha1.names import POD, STATE_FOLDER, USER, VOLUME_CLAIM, Kind
+from ...api.v1alpha1.names import STATE_FOLDER, VOLUME_CLAIM, Kind
 from ...audit import AUDIT_FOLDER, ENTRIES_KEY, SEGMENT_LABEL
 from ...audit.logs import Finding, Logs
 from ...text.formatting import plural
 from ..cluster import reader_pod
-from ..cluster.client import FIELD_MANAGER, Connection, ExecFailed
+from ..cluster.client import Connection, ExecFailed
 from ..cluster.errors import ApiFailure, ClusterError
-from ..cluster.pod_files import await_reader
+from ..cluster.site_claim import like_the_operator, reader
 from .files import read_stream
 
 _CONFIG_MAP = Kind("ConfigMap", "", "v1", "configmaps")
 _NAME = re.compile("[a-z0-9][a-z0-9.-]*")
-_INHERITED = ("securityContext", "imagePullSecrets")
 _PAGE = "50"
-_HUB_NAMESPACE = "fedjob-system"
 # Needs only Python, so that any image with it serves. Scripts can make links and pipes in their folders.
 _ARCHIVE = """
 import pathlib, sys, tarfile
@@ -67,7 +63,7 @@ async def read_clients(logs: Logs, cluster: Connection, image: str | None) -> No
                 raise
             logs.notes.append(Finding(f"claim {claim}", "does not exist any more"))
             continue
-        await _read_claim(logs, cluster, claim, await _like_the_operator(cluster, image))
+        await _read_claim(logs, cluster, claim, await like_the_operator(cluster, image))
 
 
 def claims(logs: Logs) -> list[str]:
@@ -92,29 +88,11 @@ def _claims_of_runs(logs: Logs) -> list[object]:
     return [entry.facts.get("claim") for entry in starts]
 
 
-async def _like_the_operator(cluster: Connection, image: str | None) -> dict[str, Any]:
-    """Return the spec of a pod with the image of the site's operator, else of the hub's.
-
-    Never a job's image, as the pod sees the logs of all jobs. The site's own operator also has what its namespace needs.
-    """
-    query = [("labelSelector", "app.kubernetes.io/name in (fedjob-operator,fedjob-site-operator)")]
-    spec: dict[str, Any] = {"securityContext": dict(USER)}
-    for namespace in (cluster.namespace, _HUB_NAMESPACE):
-        with contextlib.suppress(ApiFailure):
-            for pod in (await cluster.get(POD.path(namespace), "list pods", query))["items"]:
-                image = image or pod["spec"]["containers"][0]["image"]
-                if namespace == cluster.namespace:
-                    spec |= {key: pod["spec"][key] for key in _INHERITED if key in pod["spec"]}
-    if not image:
-        raise ClusterError("cannot find the operator's image to read the claim; name an image with Python in --image")
-    return {**spec, "containers": [{"image": image}]}
-
-
 async def _read_claim(logs: Logs, cluster: Connection, claim: str, like: dict[str, Any]) -> None:
     command = ["python", "-c", _ARCHIVE, f"{STATE_FOLDER}/", str(AUDIT_FILE.value + 1)]
     what = f"run a command in a pod (create pods/exec in namespace {cluster.namespace})"
     with tempfile.TemporaryFile() as copy:
-        async with _reader(cluster, claim, like) as pod:
+        async with reader(cluster, claim, AUDIT_FOLDER, like) as pod:
             try:
                 async for data in cluster.execute(cluster.namespace, pod, reader_pod.READER, command, what):
                     copy.write(data)
@@ -128,18 +106,3 @@ async def _read_claim(logs: Logs, cluster: Connection, claim: str, like: dict[st
                         read_stream(logs, f"{claim}/{AUDIT_FOLDER}/{member.name}", stream, stored=True, writer="client")
         except tarfile.TarError as e:
             raise ClusterError(f"cannot read the claim {claim}: the pod's output is no archive: {e}") from None
-
-
-@contextlib.asynccontextmanager
-async def _reader(cluster: Connection, claim: str, like: dict[str, Any]) -> AsyncIterator[str]:
-    """Start a pod that mounts the logs on a claim, and yield its name."""
-    namespace, pod = cluster.namespace, reader_pod.of_folder(claim, AUDIT_FOLDER, like)
-    what = f"create a pod that reads the claim {claim} in namespace {namespace} (create pods)"
-    _, made = await cluster.call("POST", POD.path(namespace), what, query=[("fieldManager", FIELD_MANAGER)], body=pod)
-    name = made["metadata"]["name"]
-    try:
-        await await_reader(cluster, namespace, name)
-        yield name
-    finally:
-        with contextlib.suppress(ApiFailure, ClusterError):  # the pod ends by itself
-            await cluster.call("DELETE", POD.path(namespace, name), "delete the reader pod")

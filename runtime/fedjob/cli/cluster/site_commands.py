@@ -2,18 +2,21 @@
 
 from __future__ import annotations
 
+import re
 from datetime import timedelta
+from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from .options import EXIT_CODES, Context, Format, Kubeconfig
-from .runner import on_cluster
+from ...api.limits import OUTPUT_BYTES
+from .options import EXIT_CODES, Context, Format, JobName, Kubeconfig
+from .runner import on_cluster, refuse
 
 if TYPE_CHECKING:
     from .client import Connection
 
-app = typer.Typer(no_args_is_help=True, help="Connect sites in other clusters.")
+app = typer.Typer(no_args_is_help=True, help="Connect sites in other clusters, and download a site's outputs.")
 
 SiteName = Annotated[str, typer.Argument(metavar="SITE", help="Name of the site.", show_default=False)]
 HubNamespace = Annotated[str, typer.Option("--namespace", "-n", help="Namespace of the hub's operator.")]
@@ -112,5 +115,45 @@ def revoke(
         from . import site
 
         return await site.revoke(cluster, name)
+
+    on_cluster(kubeconfig, context, namespace, work)
+
+
+@app.command(epilog=EXIT_CODES)
+def download(
+    job: JobName,
+    to: Annotated[
+        Path | None, typer.Option("--output", "-o", metavar="DIR", help="Folder to write to. Default: ./JOB.")
+    ] = None,
+    folder: Annotated[
+        str, typer.Option(help="The job's folder, or its beginning, if the job's name has several.", show_default=False)
+    ] = "",
+    claim: Annotated[
+        str, typer.Option(help="Claim to read. Default: outputs.claim of the SitePolicy.", show_default=False)
+    ] = "",
+    max_gib: Annotated[int, typer.Option(min=1, help="Most GiB to copy beside the model.")] = OUTPUT_BYTES.value >> 30,
+    image: Annotated[
+        str, typer.Option(help="Image with Python that reads the claim. Default: the operator's.", show_default=False)
+    ] = "",
+    namespace: Annotated[
+        str | None, typer.Option("--namespace", "-n", help="Namespace of the site. Default: the context's.")
+    ] = None,
+    context: Context = None,
+    kubeconfig: Kubeconfig = None,
+) -> None:
+    """Copy what a job has left at a site: the final model, the site's record and the script's files.
+
+    Run it against the site's own cluster, also after the job was deleted. The model's download resumes, and is verified.
+
+    Example: `fedjob site download digits -n hospital-b -o digits`
+    """
+    if not re.fullmatch("[a-z0-9][a-z0-9.-]*", job):
+        refuse(f"JOB: {job!r} is not the name of a job; `kubectl get sitejobs` has it in the column JOB")
+
+    async def work(cluster: Connection) -> int:
+        from . import site_download
+
+        asked = site_download.Request(job, to or Path(job), folder, claim, image, max_gib << 30)
+        return await site_download.run(cluster, asked)
 
     on_cluster(kubeconfig, context, namespace, work)
