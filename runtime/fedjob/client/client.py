@@ -603,8 +603,6 @@ class Client:
         return receipt
 
     def _turn_to(self, task: Task | None) -> None:
-        if self._noised is not None:
-            self._noised.count()
         if self._model is not None:
             self._model.close_corrections()
         self._task, self._model, self._views, self._source = task, None, {}, ({}, b"")

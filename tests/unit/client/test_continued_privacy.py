@@ -183,3 +183,21 @@ def test_a_server_remembers_a_sum_that_it_began_to_open_if_the_roster_changes(tm
     assert begin(3, "abcd") == (4, False)
     opening(5)
     assert begin(4, "abcd", clientsPerRound=3) == (5, False)
+
+
+@pytest.mark.parametrize("restarts", [True, False])
+def test_a_training_without_an_update_counts_only_if_its_process_gets_another_task(monkeypatch, shared, restarts):
+    """Else a job that fails while a site trains could never train its last round there."""
+    calls = []
+
+    def declining_once(got):
+        calls.append(got.current_round)
+        if len(calls) == 1:
+            raise testing.Decline
+        return echo(got)
+
+    continuing(monkeypatch, mended)
+    dying_after(monkeypatch, testing.runner.finite, "watch", *[1] * restarts)
+    with tapped(**shared) as wire:
+        testing.run(FedAvg(rounds=2, quorum=1), MODEL, {"a": declining_once, "b": echo}, privacy=privacy())
+    assert [(each.round, each.counted) for each in wire.of("a")] == ([(0, 1), (1, 2)] if restarts else [(1, 2)])

@@ -247,10 +247,12 @@ def test_a_skipped_training_counts_and_a_killed_one_does_not():
         fedjob.receive()
         counts.append(spending(config()).trainings)
         fedjob.skip("no data")
+        fedjob.receive()
         counts.append(spending(config()).trainings)
+        fedjob.skip("no data")
 
     counts = []
-    run(Script(skipping), others="bc")
+    run(Script(skipping), 2, others="bc")
     assert counts == [0, 1]
     result, wire = run(echo, faults=Faults(slow={"a": 5}, crashes={1: Crash("a")}), others="b")
     assert (result.history[0].contributors, wire.of("a")[0].counted) == (("a", "b"), 1)

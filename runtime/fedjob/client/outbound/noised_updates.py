@@ -91,10 +91,14 @@ class NoisedUpdates:
 
     def begin(self, number: int | None) -> None:
         """Note that the script has got a task. number: of its round, if it is to train."""
+        self.count()
         self._received, self._training = True, number
 
     def count(self) -> None:
-        """Count a training that has ended without an update: the optimizer may carry it into the next one."""
+        """Count a training that has ended without an update, before the optimizer can carry it into another result.
+
+        If the process ends first, as when the job fails, nothing of it is left, and the round can be trained again.
+        """
         if self._training is not None:
             with locked(self._folder), contextlib.suppress(StateError):  # a damaged record lets nothing leave anyway
                 self._write(self._read().after(self._noise, self._training))
