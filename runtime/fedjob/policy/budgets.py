@@ -168,7 +168,7 @@ def _of_account(
         note = f"all but {plural(due, 'round')} are paid for" if due else _charged_again(own[0], charges[: places[0]])
     else:
         note = _charged_again(charge, charges)
-    first = own[0] if own else charge  # if the ledger has lost it, the charges that follow are counted anew
+    first = own[0] if own else charge  # if the ledger has lost it, the charges that follow get a new count
     charged = Charged(account=_digest([*first.account, first.uid, first.earlier_rounds]), steps=steps)
     return Quote(budget, charge, cost, total, paid, charged, note)
 

@@ -253,7 +253,10 @@ def test_a_skipped_training_counts_and_a_killed_one_does_not():
 
     counts = []
     run(Script(skipping), 2, others="bc")
-    assert counts == [0, 1]
+    with tapped():  # its next task is an evaluation
+        sites = {"a": Script(skipping)} | dict.fromkeys("bc", lambda got: FLModel(params=got.params, metrics={"m": 1}))
+        testing.run(FedAvg(rounds=1, options={"evaluate": True}), START, sites, privacy=privacy())
+    assert counts == [0, 1, 0, 1]
     result, wire = run(echo, faults=Faults(slow={"a": 5}, crashes={1: Crash("a")}), others="b")
     assert (result.history[0].contributors, wire.of("a")[0].counted) == (("a", "b"), 1)
 
