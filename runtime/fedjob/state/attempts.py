@@ -71,7 +71,8 @@ def begin(config: ServerConfig) -> None:
 
     Raises JobFailed, having changed nothing, if the job cannot go on as it is; and OSError.
     """
-    last, what = read(config.state), ""
+    last = read(config.state)
+    what: Repeats = ""
     if last is not None and last.number == config.attempt:
         return
     failed = _has_failed(config, last)
