@@ -257,3 +257,18 @@ def test_peers_serve_a_revoked_site_nothing_and_go_on_without_it(host, hub, stac
     assert hosted.wait() == 0, hosted.story()
     assert [record.contributors for record in hosted.history] == [names, ("a", "top"), ("a", "top")]
     assert not [each for each in hosted.history[2].transfers if "c" in (each.sender, each.receiver)]
+
+
+def test_a_site_that_is_revoked_after_the_offer_of_the_final_model_does_not_get_it(host, hub, stack, until):
+    hosted = host("a", hub.prepare, workflow={"rounds": 1}, failurePolicy=POLICY)
+    a = hosted.puppet("a", wants_model=True)
+    a.offer(filled(0).params)
+    assert a.answer(a.task(), filled(1)).accepted
+    offer = a.connection.wait_for(lambda inbox: inbox.next_offer())
+    channel, whole = channel_of(hosted, "a", stack), Range(0, 0, offer.size)
+    assert list(channel.fetch(offer.digest, whole))
+    hub.revoked = ["a"]
+    until(lambda: "site a is revoked" in hosted.log("server"))
+    with pytest.raises(TransportError):
+        list(channel.fetch(offer.digest, whole))
+    assert hosted.wait(30) == 0

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import shutil
+import subprocess
 import threading
 
 import numpy as np
@@ -16,6 +17,7 @@ from fedjob.client.client import Client
 from fedjob.objects.tensor_file import file_digest
 from fedjob.wire import wire_pb2 as wire
 from fedjob.wire.channel import Gone
+from harness import releases
 
 pytestmark = pytest.mark.integration
 MIB = 1 << 20
@@ -23,7 +25,7 @@ MODEL = {"w": np.full(MIB, 1 / 3, np.float32)}  # four chunks and a header
 POLICY = {
     "outputs": {"claim": "outputs"},
     "pods": {"stateClaim": "state"},
-    "rules": [{"name": "all", "images": [{"repository": "localhost/*"}], "inlineCode": "Allow", "workflows": ["FedAvg", "Swarm", "Gossip", "PeerCyclic"]}],
+    "rules": [{"name": "all", "images": [{"repository": "localhost/*"}], "inlineCode": "Allow", "workflows": ["FedAvg", "Swarm", "Gossip", "PeerCyclic", "Split"]}],
 }  # fmt: skip
 SCRIPT = """
 import numpy as np, fedjob, pathlib
@@ -31,7 +33,7 @@ out = pathlib.Path(os.environ["FEDJOB_OUTPUT"])
 fedjob.init({"w": np.full(300_000, 1 / 3, np.float32), "h": np.ones(3, np.float16)})
 def step():
     params = fedjob.receive().params
-    fedjob.send(fedjob.FLModel(params={k: v + v.dtype.type(0.01) for k, v in params.items()}, meta={"num_examples": 1}))
+    fedjob.send(fedjob.FLModel(params={k: v + v.dtype.type(0.01) for k, v in params.items()}, metrics={"m": 1.0}, meta={"num_examples": 1}))
 if fedjob.get_site_name() == "counts":
     step(), step()
 else:
@@ -46,8 +48,8 @@ def record(folder):
     return json.loads((folder / "record.json").read_text())
 
 
-def run_with_policy(new_job, sites, **spec):
-    job = new_job(SCRIPT, sites, **spec)
+def run_with_policy(new_job, sites, script=SCRIPT, **spec):
+    job = new_job(script, sites, **spec)
     (job / "policy.yaml").write_text(json.dumps(POLICY))
     run = job.run(*(f"--policy={site}=policy.yaml" for site in sites if site != "plain"))
     return run, {site: run.folder / "sites" / site / "fedjob-outputs" for site in sites}
@@ -83,6 +85,52 @@ def test_sites_copy_a_model_that_the_server_never_has(new_job, kind):
     assert len({record(folder)["modelDigest"] for folder in at.values()}) == 1
     assert models[0]["h"].dtype == np.float16
     assert models[1]["w"][0] == pytest.approx(1 / 3 + (0.04 if kind == "PeerCyclic" else 0.02))
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("kind", ["sampled", "masks", "noise", "ranks", "published"])
+def test_every_site_gets_the_bytes_of_the_hub(new_job, tmp_path, kind):
+    save_file({"w": np.zeros(300_000, np.float32), "h": np.ones(3, np.float16)}, tmp_path / "start.safetensors")
+    initial = {"initial": {"path": str(tmp_path / "start.safetensors")}}
+    spec = {
+        "sampled": {"workflow": {"rounds": 9, "clientsPerRound": 1, "stopWhen": {"metric": "m", "value": 0.5}}},
+        "masks": {"privacy": {"secureAggregation": "Masks"}},
+        "noise": {"privacy": {"differential": {"unit": "Site", "epsilon": 8.0}}, "model": initial},
+        "ranks": {"trainer": {"command": ["python", "train.py"], "processesPerNode": 2}},
+        "published": {"workflow": {"type": "Swarm", "rounds": 2}},
+    }[kind]  # fmt: skip
+    sites = ["counts"] if kind == "ranks" else ["a", "b", "c"]
+    run, at = run_with_policy(new_job, sites, **{"workflow": {"rounds": 2, "quorum": len(sites)}, **spec})
+    rounds = {site: sum(site in each.contributors for each in run.history) for site in sites}
+    assert {site: record(folder)["rounds"] for site, folder in at.items()} == rounds
+    for folder in at.values():
+        assert record(folder)["reason"] == "Late" or (folder / "model.safetensors").read_bytes() == run.model
+    assert kind == "sampled" or all(record(folder)["modelDigest"] for folder in at.values())
+
+
+SPLIT = """
+import numpy as np, fedjob
+fedjob.init({"w": np.ones(3), "top.w": np.ones(3)})
+while fedjob.is_running():
+    model = fedjob.receive()
+    with model.cut as cut:
+        for batch in cut.batches() if cut.is_top else ():
+            batch.reply(batch.value)
+        if not cut.is_top:
+            cut.call(np.ones(3))
+        fedjob.send(fedjob.FLModel(params={name: w + 1 for name, w in model.params.items()}))
+"""
+
+
+@pytest.mark.nightly
+def test_in_split_learning_a_site_gets_only_its_own_half(new_job):
+    workflow = {"type": "Split", "rounds": 2, "options": {"top": "top", "topTensors": ["top.*"]}}
+    _, at = run_with_policy(new_job, ["a", "top"], SPLIT, workflow=workflow)
+    halves = {site: load_file(folder / "model.safetensors") for site, folder in at.items()}
+    assert {site: {name: w[0] for name, w in half.items()} for site, half in halves.items()} == {
+        "a": {"w": 3},
+        "top": {"top.w": 3},
+    }
 
 
 @pytest.fixture
@@ -172,3 +220,18 @@ def test_an_author_can_forbid_the_final_model(host, keeping):
     assert server.wait() == 0
     assert [path.name for path in keeping.iterdir()] == ["record.json"]
     assert (record(keeping)["reason"], record(keeping)["rounds"]) == ("Forbidden", 1)
+
+
+@pytest.mark.nightly
+def test_an_earlier_server_or_client_completes_the_job_without_a_delivery(host, keeping, tmp_path):
+    earlier = {"PYTHONPATH": str(releases.unpack("20a10a60", tmp_path / "old") / "runtime")}
+    server = host(["a"], environment=earlier, workflow={"rounds": 1})
+    with joined(server) as client:
+        train(client)
+    assert (server.wait(), record(keeping)["reason"], record(keeping)["rounds"]) == (0, "ServerTooOld", 1)
+
+    server = host(["a"], folder="newer", script=SCRIPT, workflow={"rounds": 1})
+    site = server.run.processes["a"]
+    environment = {**site.environment, **earlier, "FEDJOB_MODEL_FOLDER": str(keeping)}
+    subprocess.run(site.command, cwd=site.directory, env=environment, check=True, timeout=120)
+    assert (server.wait(), server.status["warnings"]) == (0, [])

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from dataclasses import replace
 
 import peft
@@ -15,6 +16,8 @@ from fedjob.objects.adapter_files import write_adapter
 from fedjob.objects.tensor_file import write
 from fedjob.tensors.tree import in_memory, with_layout
 from fedjob.training import weights
+from harness import releases
+from harness.sources import ROOT
 
 TOKENS = torch.arange(10)[None]
 LM, CLASSES = transformers.AutoModelForCausalLM, transformers.AutoModelForSequenceClassification
@@ -135,3 +138,27 @@ def test_a_job_continues_from_the_folder_of_an_adapter(new_job, base, tmp_path, 
     for each in weights.trainable(first).values():
         each.mul_(2)
     assert found(TOKENS).logits.equal(first(TOKENS).logits)
+
+
+LORA = """
+import sys, fedjob, peft, torch, transformers
+from fedjob.training import weights
+model = peft.get_peft_model(transformers.AutoModelForCausalLM.from_pretrained(sys.argv[1]), peft.LoraConfig())
+fedjob.init(weights.offered(model))
+while fedjob.is_running() and fedjob.is_train():
+    fedjob.send(fedjob.FLModel(params={name: each + 0.1 for name, each in fedjob.receive(into=model).params.items()}))
+"""
+
+
+@pytest.mark.nightly
+def test_a_site_that_holds_the_final_model_gets_its_adapter(base, tmp_path):
+    workflow = {"type": "Swarm", "rounds": 1, "quorum": 2, "options": {"publish": False, "evaluate": True}}
+    spec = {"trainer": {"command": ["python", "train.py", base]}, "sites": [{"name": "a"}, {"name": "b"}]}
+    job = {"apiVersion": "fedjob.dev/v1alpha1", "kind": "FederatedJob", "metadata": {"name": "lora"}}
+    (tmp_path / "job.yaml").write_text(json.dumps({**job, "spec": {**spec, "workflow": workflow}}))
+    (tmp_path / "train.py").write_text(LORA)
+    releases.fedjob(ROOT, tmp_path, "run", "job.yaml")
+    loaded = peft.PeftModel.from_pretrained(LM.from_pretrained(base), tmp_path / "runs/lora-01/sites/b/fedjob-outputs")
+    trained = [each for name, each in loaded.state_dict().items() if "lora_B" in name]
+    assert trained
+    assert all(torch.allclose(each, torch.tensor(0.1)) for each in trained)

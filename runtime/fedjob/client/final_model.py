@@ -25,6 +25,7 @@ from .download_cache import DownloadCache
 
 Fetch = Callable[[wire.Part, Take, DownloadCache], None]
 _PART = "model"
+_SPARE_BYTES = 1 << 20  # for the record that names the model
 _CONVERTED = "incoming.safetensors"
 
 
@@ -56,7 +57,7 @@ def store(offer: wire.FinalModel, folder: Path, held: Path, fetch: Fetch, check:
     download = _Download(folder, part, after_seconds=0.0)
     try:
         missing = sum(stop - start for start, stop, kept in download.spans(0, part.size) if not kept)
-        if missing > (free := shutil.disk_usage(folder).free):  # before it fills the disk for other jobs
+        if missing + _SPARE_BYTES > (free := shutil.disk_usage(folder).free):  # before it fills the disk for other jobs
             raise OSError(errno.ENOSPC, f"{missing} bytes needed, {free} free", str(folder))
         fetch(part, lambda *_: check(), download)
         digest = _place(download.file(part.digest))

@@ -32,6 +32,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("fedjob")
 _EARLIER_FILE = "earlier.safetensors"  # the final model of a job that then got more rounds
+_OWN_FILE = "site-record.json"  # beside the state, if the site has no folder for outputs
 _STDERR = 2  # whatever the script has done to `sys.stderr`
 
 
@@ -43,7 +44,7 @@ class Outputs:
 
     def __init__(self, config: SiteConfig, where: SiteOutputs, line: Gate, end: Callable[[], wire.End | None]) -> None:
         self._config, self._where, self._line, self._end = config, where, line, end
-        self._path, self._process = (where.folder or config.work) / RECORD_FILE, os.getpid()
+        self._path, self._process = where.folder / RECORD_FILE if where.folder else config.work / _OWN_FILE, os.getpid()
         self._lock = threading.RLock()
         self._offered = self._stored = self._past_last_round = self._complained = self._concluded = False
         known = self._saved().at_least(site_record.of_json(where.record))
@@ -85,7 +86,8 @@ class Outputs:
         with contextlib.suppress(FedJobError):
             if not (self._past_last_round or self._line.counters.round >= self._config.workflow["rounds"]):
                 self._line.tell(wire.Upward(delivered=wire.Delivered(reason="ScriptEnded")))
-                self._lacks_model("ScriptEnded")
+                if not self._record.model_digest:
+                    self._lacks_model("ScriptEnded")
                 return
             while (task := self._line.next_task()) is not None:
                 self._line.submit(declined(task, "the script has ended"), ())

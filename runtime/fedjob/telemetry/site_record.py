@@ -26,7 +26,7 @@ REASONS: Final = {
     "TimedOut": "the server stopped waiting for the download (twice spec.workflow.roundTimeoutSeconds)",
     "Unavailable": "neither the server nor another site could provide the model",
     "ServerTooOld": "the job's server is of an earlier release, which delivers no model",
-    "ClientTooOld": "the script ended without a record; its image may have an earlier fedjob, which fetches no model",
+    "ClientTooOld": "the client has left no record; its image may have an earlier fedjob, which fetches no model",
     "ScriptEnded": "the script ended before the job",
     "DiskFull": "the site's outputs.claim has no room for the model",
     "Unwritable": "the client cannot write to the site's outputs.claim",

@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import os
 from pathlib import Path
+from typing import Any
 
 import pytest
 import yaml
 
 from e2e.conftest import install
-from e2e.control_plane.operator.conftest import ROOT, SYSTEM, TheJob, allow_all, grant_rights
+from e2e.control_plane.operator.conftest import ROOT, SYSTEM, Kubelet, TheJob, allow_all, grant_rights
 from fedjob.local.ports import reserve_port
+from fedjob.telemetry.site_record import SiteRecord
 from fedjob_operator import names
 from harness import releases
 from harness.kubernetes.control_plane import ADMIN, OPERATOR, control_plane
@@ -39,6 +41,18 @@ def test_a_job_with_masks_gets_no_assignment_without_them(tmp_path: Path) -> Non
         operator = begin(options, plane.kubeconfig(OPERATOR), tmp_path / "log", reserve_port(), reserve_port())
         try:
             until("the field's name", lambda: "spec.privacy" in str(TheJob(admin, "default", "masked").status), 30)
+            assert not admin.list(names.SITE_JOB)
+            _counts_are_left_out(admin, spec)
         finally:
             operator.kill()
-        assert not admin.list(names.SITE_JOB)
+
+
+def _counts_are_left_out(admin: Any, spec: dict[str, Any]) -> None:
+    """A script's end reaches a status that has no field for its record."""
+    admin.delete(names.FEDERATED_JOB, "default", "masked")
+    kubelet = Kubelet(admin, "default")
+    until("its server to go", lambda: not kubelet.live(names.SERVER))
+    admin.create(names.FEDERATED_JOB, "default", "plain", spec=spec)
+    kubelet.run(names.SERVER, 1)
+    kubelet.end(kubelet.run(names.CLIENT, 3)[0], 0, SiteRecord(1, 2, 3).line())
+    until("the script's end", lambda: "Succeeded" in str([raw["status"] for raw in admin.list(names.SITE_JOB)]))

@@ -58,6 +58,10 @@ def test_the_model_resumes_and_is_verified_and_no_link_is_followed(tmp_path: Pat
     (other / "secret").write_text("of another job")
     (claim.folder / "script/file").symlink_to(other / "secret")
     (claim.folder / "script/folder").symlink_to(other)
+    (claim.folder / "script/cycle").symlink_to(".")
+    (claim.folder / "script/empty 12:00 ü").mkdir()
+    (tmp_path / "real").mkdir()
+    to.symlink_to(tmp_path / "real")  # the user's own link is followed
     os.mkfifo(claim.folder / "script/pipe")
     with pytest.raises(ClusterError, match=r"2 folders; choose one with --folder: team-a\.1\.ab, team-b\.2\.cd"):
         claim.copy(to)
@@ -65,7 +69,7 @@ def test_the_model_resumes_and_is_verified_and_no_link_is_followed(tmp_path: Pat
         claim.copy(to, job="digit")
     assert claim.copy(to, folder="team-a") == 0
     assert ((to / "model.safetensors").read_bytes(), claim.offsets) == (MODEL, [0, 1000])
-    assert sorted(path.name for path in (to / "script").rglob("*")) == ["loss.csv", "plots"]
+    assert sorted(path.name for path in (to / "script").rglob("*")) == ["empty 12:00 ü", "loss.csv", "plots"]
     with (claim.folder / "script/a-sparse-file").open("wb") as file:
         file.truncate(1 << 40)
     with pytest.raises(ClusterError, match="some files were left out"):
