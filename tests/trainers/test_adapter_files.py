@@ -157,7 +157,10 @@ def test_a_site_that_holds_the_final_model_gets_its_adapter(base, tmp_path):
     job = {"apiVersion": "fedjob.dev/v1alpha1", "kind": "FederatedJob", "metadata": {"name": "lora"}}
     (tmp_path / "job.yaml").write_text(json.dumps({**job, "spec": {**spec, "workflow": workflow}}))
     (tmp_path / "train.py").write_text(LORA)
-    releases.fedjob(ROOT, tmp_path, "run", "job.yaml")
+    rule = {"name": "all", "images": [{"repository": "localhost/*"}], "inlineCode": "Allow", "workflows": ["Swarm"]}
+    policy = {"outputs": {"claim": "outputs"}, "pods": {"stateClaim": "state"}, "rules": [rule]}
+    (tmp_path / "policy.yaml").write_text(json.dumps(policy))
+    releases.fedjob(ROOT, tmp_path, "run", "job.yaml", "--policy=a=policy.yaml", "--policy=b=policy.yaml")
     loaded = peft.PeftModel.from_pretrained(LM.from_pretrained(base), tmp_path / "runs/lora-01/sites/b/fedjob-outputs")
     trained = [each for name, each in loaded.state_dict().items() if "lora_B" in name]
     assert trained

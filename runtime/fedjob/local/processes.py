@@ -531,16 +531,12 @@ def _site_process(run: Run, site: Site, directory: Path) -> Process:
 
 
 def _outputs(run: Run, site: Site) -> dict[str, str]:
-    """Create a site's folder for outputs and return its variables. The run has the model, so few sites need a copy."""
-    folder, workflow = run.folder / SITES / site.name / "fedjob-outputs", run.job.spec.workflow
+    """Create a site's folder for outputs and return its variables. As on a cluster, the model needs outputs.claim."""
+    folder, policy = run.folder / SITES / site.name / "fedjob-outputs", run.policies.get(site.name)
     if folder.is_symlink():  # to one of that name beside the job file, which all sites would share
         folder.unlink()
     (folder / SCRIPT_FOLDER).mkdir(parents=True, exist_ok=True)
-    policy = run.policies.get(site.name)
-    keeps = (policy and policy.spec.outputs.claim) or (
-        isinstance(workflow, PeerWorkflow) and not workflow.options.publish
-    )
-    model = {configuration.MODEL_FOLDER_VARIABLE: str(folder)} if keeps else {}
+    model = {configuration.MODEL_FOLDER_VARIABLE: str(folder)} if policy and policy.spec.outputs.claim else {}
     return {configuration.OUTPUT_VARIABLE: str(folder / SCRIPT_FOLDER), **model}
 
 

@@ -162,7 +162,7 @@ class ClientSeries(Collector):
         """Return the current series."""
         make, counters = Family((*_OF_JOB, "site"), (self.namespace, self.job, self.site)), self.counters
         totals = [counters.totals()] if counters.totals else []  # first: the site's operator reads only the beginning
-        trained = float(totals[0].rounds) if totals else {}
+        trained: Rows | float = float(totals[0].rounds) if totals else {}
         yield make.counter("fedjob_client_job_rounds", "Accepted updates, over all processes of the job.", trained)
         in_all = {(way,): float(n) for t in totals for way, n in (("up", t.bytes_sent), ("down", t.bytes_received))}
         yield make.counter("fedjob_client_job_bytes", "Bytes of tensors, over all processes.", in_all, "direction")

@@ -17,7 +17,7 @@ def counts(seen: ObservedSite) -> dict[str, int] | None:
     total = None
     for record in filter(None, told):
         total = record.at_least(total)
-    return total and total.counts()
+    return total.counts() if total else None
 
 
 def outputs(seen: ObservedSite, run: int) -> dict[str, Any] | None:
