@@ -383,7 +383,8 @@ def test_a_failed_job_with_masks_and_noise_pays_only_for_added_rounds_and_an_add
         return far.paste(far.hub, tmp_path, f"fedjob submit job.yaml --resume -n {TEAM} 2>&1 || true")
 
     with far.having(values), private_job.budgeted(far.hub), swarm.submitted(far.hub, document, claim) as job:
-        job.wait("to be held", partial(approving, partial(private_job.others_have_answered, job, 2)))
+        job.wait("to complete two rounds", partial(approving, lambda: job.completed_rounds == 2))
+        job.wait("to be held", partial(private_job.others_have_answered, job, 2))
         release(job)
         until("the failure", lambda: job.condition("Failed")[0] == "True" and not job.kube.list(SITE_JOB, TEAM))
         assert private_job.charges(*places[0], job.name) == [(4, 3.0)] * 3
