@@ -129,7 +129,7 @@ def test_a_log_arrives_within_its_bounds_and_only_if_the_policy_sends_it(host: C
 
 @pytest.mark.security
 def test_the_server_bounds_a_client_that_ignores_the_limits(host: Callable[..., Hosted]) -> None:
-    """Then the site withdraws: it stops its script, whose last words stay, and connects without a relay."""
+    """Both sites withdraw: a stops its script, whose last words stay; b connects without a relay."""
     hosted = host(["a", "b"], workflow={"rounds": 1})
     wait_until(lambda: "listening on port" in hosted.log("server"))
     script = "import signal, time\nsignal.signal(15, lambda *_: exit(print('TOO LATE')))\nprint('up')\ntime.sleep(600)"
@@ -143,8 +143,8 @@ def test_the_server_bounds_a_client_that_ignores_the_limits(host: Callable[..., 
     wait_until(lambda: texts(hosted, "a") == ["up"])
     stopped.terminate()
     assert ends(stopped) == 0
-    hosted.puppet("a")
-    wait_until(lambda: hosted.site("a")["scriptLog"] == "Stopped")
+    hosted.puppet("b")
+    wait_until(lambda: [hosted.site(name)["scriptLog"] for name in "ab"] == ["Stopped", "Stopped"])
     assert (texts(hosted, "a"), hosted.job.lines("a/out")) == (["up"], ["up", "TOO LATE"])
     assert all(text.isprintable() and len(text.encode()) <= limits.SCRIPT_LOG_LINE.value for text in texts(hosted, "b"))
     assert 0 < (hosted.folder / SCRIPT_LOGS_FILE).stat().st_size < 8 * limits.SCRIPT_LOG_BURST.value

@@ -65,7 +65,7 @@ class ScriptLogs:
         own = self._sites.setdefault(site, _Site(Allowance(_BURST_BYTES, now)))
         if own.batches.get(node) == identity:  # the site has missed the answer
             return
-        own.batches[node], self._states[site] = identity, SENT
+        own.batches[node], self._states[site] = identity, STOPPED if batch.stopped else SENT
         (own.running.discard if batch.last else own.running.add)(node)
         room = own.allowance.room(now) if len(self._unwritten) < _UNWRITTEN else 0
         lines = batch.lines[-SCRIPT_LOG_WAITING.value :]

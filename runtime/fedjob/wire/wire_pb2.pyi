@@ -85,20 +85,22 @@ class Hello(_message.Message):
     def __init__(self, attempt: _Optional[int] = ..., version: _Optional[str] = ..., newest_protocol: _Optional[int] = ..., oldest_protocol: _Optional[int] = ..., introduction: _Optional[bytes] = ..., script_log: _Optional[bool] = ..., wants_model: _Optional[bool] = ...) -> None: ...
 
 class ScriptLog(_message.Message):
-    __slots__ = ("process", "number", "node", "dropped", "lines", "last")
+    __slots__ = ("process", "number", "node", "dropped", "lines", "last", "stopped")
     PROCESS_FIELD_NUMBER: _ClassVar[int]
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     NODE_FIELD_NUMBER: _ClassVar[int]
     DROPPED_FIELD_NUMBER: _ClassVar[int]
     LINES_FIELD_NUMBER: _ClassVar[int]
     LAST_FIELD_NUMBER: _ClassVar[int]
+    STOPPED_FIELD_NUMBER: _ClassVar[int]
     process: str
     number: int
     node: int
     dropped: int
     lines: _containers.RepeatedCompositeFieldContainer[ScriptLine]
     last: bool
-    def __init__(self, process: _Optional[str] = ..., number: _Optional[int] = ..., node: _Optional[int] = ..., dropped: _Optional[int] = ..., lines: _Optional[_Iterable[_Union[ScriptLine, _Mapping]]] = ..., last: _Optional[bool] = ...) -> None: ...
+    stopped: bool
+    def __init__(self, process: _Optional[str] = ..., number: _Optional[int] = ..., node: _Optional[int] = ..., dropped: _Optional[int] = ..., lines: _Optional[_Iterable[_Union[ScriptLine, _Mapping]]] = ..., last: _Optional[bool] = ..., stopped: _Optional[bool] = ...) -> None: ...
 
 class ScriptLine(_message.Message):
     __slots__ = ("text", "age_seconds")

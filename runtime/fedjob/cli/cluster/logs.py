@@ -45,7 +45,9 @@ async def print_logs(cluster: Connection, name: str, wanted: Wanted, *, follow: 
         if not has_logs and not closed:
             say(nothing_yet(asked_for(found, wanted), job), err=True)
         await _follow(Follower(access, job, tell, last), sent)
-    return EXIT_CLUSTER if (any(access.closed.values()) or sent.failed) and not (last or sent.newest) else 0
+    return (
+        EXIT_CLUSTER if (any(access.closed.values()) or sent.failed) and not (last or any(sent.newest.values())) else 0
+    )
 
 
 async def _follow(follower: Follower, sent: SentLogs) -> None:

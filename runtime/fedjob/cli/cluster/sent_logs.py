@@ -79,7 +79,7 @@ class SentLogs:
         self.failed, seconds = False, self.access.wanted.since_seconds
         since = 0 if seconds is None or self.newest else time.time_ns() - seconds * 1_000_000_000
         found = [each for each in found if each.site in sites and each.at > self.newest.get(each.site, 0)]
-        self.newest |= {each.site: each.at for each in found}
+        self.newest = dict.fromkeys(sites, 0) | self.newest | {each.site: each.at for each in found}
         return sorted(_line(each) for each in found if each.at >= since)
 
     async def _read(self, volume: Volume, sites: Collection[str]) -> list[Record]:
@@ -125,6 +125,8 @@ def withheld(job: Raw, wanted: Wanted) -> str:
             "unless the SitePolicy has limits.exchange.scriptLog: Send, without lastWords: ExitCode or metrics: "
             "Withhold, and the script has started with an image whose fedjob can send them"
         )
-    names = ", ".join(site["name"] + " (since its last restart)" * (site.get("scriptLog") == STOPPED) for site in far)
+    names = ", ".join(
+        site["name"] + " (since it stopped its script)" * (site.get("scriptLog") == STOPPED) for site in far
+    )
     how = f"its administrator can read them: kubectl -n fedjob logs -l fedjob.dev/job={job['metadata']['name']}"
     return f"{names}: in another cluster, where the logs stay {why}; {how}"

@@ -253,9 +253,9 @@ class LogGate:
             self._number = batch.number
         self._send(batch)
 
-    def close(self) -> None:
-        """Record the batches since the last entry. Raises AuditUnwritable."""
-        if self._further:
+    def flush(self, *, last: bool = False) -> None:
+        """Record the batches since the last entry, if one is due or no more will come. Raises AuditUnwritable."""
+        if self._further and (last or time.monotonic() >= self._recorded_at + _LOG_ENTRY_SECONDS):
             self._record(self._further)
 
     def _record(self, sizes: Sequence[int]) -> None:

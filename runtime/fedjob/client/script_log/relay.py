@@ -22,7 +22,7 @@ from .lines import Lines
 
 _FORWARDED = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2)
 _PIPE_BYTES = 1 << 20
-_AUDIT_SECONDS = 1.0  # for the last entry, when nothing more is sent
+_STOP_SECONDS = 2.0  # for the last audit entry and the notice to the server
 _CANNOT_START = 127  # as a shell
 
 
@@ -52,7 +52,7 @@ def main(command: Sequence[str]) -> NoReturn:
             code = _reap(script)
         output.copy()  # after the script's end too: one read empties a pipe
     ended.set()
-    sender.join(_AUDIT_SECONDS if stopped.is_set() else SCRIPT_LOG_SECONDS.value)
+    sender.join(_STOP_SECONDS if stopped.is_set() else SCRIPT_LOG_SECONDS.value)
     output.copy_own()
     os._exit(code)
 

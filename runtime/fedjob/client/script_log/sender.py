@@ -33,7 +33,7 @@ def send(lines: Lines, ended: threading.Event, stopped: threading.Event) -> None
     """Send lines until the script has `ended`, or at once stop when it is `stopped`. Raises ConfigError, IdentityError."""
     config = read_site()
     if (settings := script_log()) is None:
-        return None
+        return
     key = certificates.read(config.tls).key_pem.decode()
     batches = _Batches(lines, Masks([*values_of(settings.secrets), proxy_url(), key]), config, settings)
     gate, unsent, pause = LogGate(_Link(config).send, config), list[_Batch](), 0.0
@@ -48,12 +48,17 @@ def send(lines: Lines, ended: threading.Event, stopped: threading.Event) -> None
                     line.age_seconds = time.monotonic() - at
                 gate.send(batch)
                 del unsent[0]
+            gate.flush()
         except PermissionDenied:
             pause = _REFUSED_SECONDS
         except (TransportError, IdentityError, AuditUnwritable):  # the script's client reports these
             pause = _RETRY_SECONDS
         if last or stopped.is_set():
-            return gate.close()
+            break
+    gate.flush(last=True)
+    if stopped.is_set():
+        with contextlib.suppress(TransportError, IdentityError):
+            gate.send(wire.ScriptLog(node=settings.node, last=True, stopped=True))
 
 
 class _Batches:
