@@ -12,11 +12,12 @@ import pytest
 from safetensors.numpy import load_file, save_file
 
 from fedjob.export.source import read_lineage
+from fedjob.objects.adapter_files import CONFIG_FILE, WEIGHTS_FILE, described
 from fedjob.objects.tensor_file import file_digest
 from fedjob.telemetry.records import STATUS_FILE, InitialModel, read_status
 from fedjob_operator import names
 from harness.kubernetes.cluster.cluster import Cluster
-from harness.kubernetes.cluster.job_fixture import HOSPITALS, JOB_SECONDS, TEAM, Submitted, local_model
+from harness.kubernetes.cluster.job_fixture import HOSPITALS, JOB_SECONDS, TEAM, Submitted, applied, local_model
 from harness.kubernetes.helm import Helm
 from harness.kubernetes.kube import until
 from harness.kubernetes.uplink import uplink
@@ -113,3 +114,32 @@ def test_a_file_is_uploaded_despite_cuts_and_damage_and_a_second_job_starts_from
     (second.run / "job.yaml").write_text((folder / "second.yaml").read_text())
     assert read_lineage(second.run, lambda *_: None).initial_model == origin
     second.delete()
+
+
+def test_an_applied_job_with_an_aggregator_waits_for_its_adapter_and_passes_it_on(
+    cluster: Cluster, hub: Helm, tmp_path: Path
+) -> None:
+    (folder := tmp_path / "project" / "lora").mkdir(parents=True)
+    save_file({"head": np.ones(10, np.float32)}, folder / WEIGHTS_FILE)
+    (folder / CONFIG_FILE).write_text(json.dumps({"peft_type": "LORA", "lora_alpha": 8}))
+    name = written(folder.parent, "tuned", {"path": "lora"}, server={"aggregators": 1}, startDeadlineSeconds=600)
+
+    def fedjob(*words: str) -> bytes:
+        place = ["--kubeconfig", str(cluster.kubeconfig), "-n", TEAM] if words[0] != "manifest" else []
+        line = [sys.executable, "-m", "fedjob.cli.main", *words, *place]
+        return subprocess.check_output(line, cwd=folder.parent, timeout=JOB_SECONDS)
+
+    (tmp_path / "cluster.yaml").write_bytes(fedjob("manifest", name))
+    job = applied(cluster, tmp_path / "cluster.yaml")
+    job.wait("to wait for its file", lambda: job.condition("Admitted")[1] == "WaitingForUpload")
+    assert b"fedjob upload JOB FILE" in fedjob("status", "tuned")
+    fedjob("upload", "tuned", "lora")
+    applied(cluster, tmp_path / "cluster.yaml")
+    job.complete()
+    assert job.raw["metadata"]["generation"] == 1
+    assert job.model() == local_model(folder.parent / name, tmp_path)
+    fedjob("submit", written(folder.parent, "next", {"fromJob": "tuned"}))
+    (following := Submitted(cluster, "next")).complete()
+    assert described(following.run / "model.safetensors")[1].adapter["lora_alpha"] == 8
+    job.delete()
+    following.delete()

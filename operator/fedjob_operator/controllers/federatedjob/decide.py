@@ -199,8 +199,9 @@ def _objection(case: Context) -> State | None:
 
 
 def _name_conflict(case: Context) -> State | None:
-    foreign = next((child for child in case.seen.children if not child.owned), None)
-    return foreign and State(FALSE, "NameConflict", f"{foreign.kind} {foreign.name} exists and has another owner")
+    if foreign := [child for child in case.seen.children if not child.owned]:
+        return State(FALSE, "NameConflict", f"{foreign[0].kind} {foreign[0].name} exists and has another owner")
+    return None
 
 
 def _refused(case: Context, memory: PersistedState) -> State | None:

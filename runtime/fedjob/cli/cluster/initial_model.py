@@ -111,7 +111,7 @@ async def upload(cluster: Connection, job: Raw, model: LocalModel) -> Raw:
     """Send a model to a job's volume, tell the operator, and return the job. Raises ClusterError."""
     claim = await _await_claim(cluster, job, model)
     say(f"uploading {model.path} ({bytes_text(model.size)})", err=True)
-    async with WritableVolume(cluster, job) as volume:
+    async with (volume := WritableVolume(cluster, job)):
         await send(volume.write, model)
     job = await _annotate(cluster, job, " ".join((claim, *_marks(model))))
     say(f"uploaded {model.path.name} with digest {model.digest}")
