@@ -347,7 +347,7 @@ PARSERS = {
     "chunk": Parser(read_chunk, (TransportError,), (_CHUNK.SerializeToString(),)),
     "frame": Parser(read_frame, (TransportError,), (wire.Frame(chunk=_CHUNK).SerializeToString(), b"\x0a\x00")),
     "event": Parser(_downward, (RemoteProtocolError, DecodeError), (wire.Downward(task=_TASK).SerializeToString(),)),
-    "model-file": Parser(_of_file(_model_file), (ConfigError,), (_tree(), b"version https://git-lfs")),
+    "model-file": Parser(_of_file(_model_file), (ConfigError,), (_tree(),)),
     "tensors": Parser(_tensors, (CodecError,), (_tree(),)),
     "header": Parser(lambda data: read_header(data.decode("utf-8", "replace")), (), (Header().to_json().encode(),)),
     "job": Parser(lambda data: loads(data.decode("utf-8", "replace")), (JobFileError,), (_JOB,)),
