@@ -31,13 +31,16 @@ while (model := fedjob.receive()) is not None:
         while not pathlib.Path("sent-a-2").exists():
             time.sleep(0.02)
         raise SystemExit(3)
-    params = {"w": model.params["w"] * np.float32(0.7) + np.float32(ord(site) - 96)}
-    fedjob.send(fedjob.FLModel(params=params, meta={"NUM_STEPS_CURRENT_ROUND": 1, "total_learning_rate": 0.5}))
+    w = model.params["w"]
+    for _ in range(2):
+        w = w - np.float32(0.25) * model.correction.apply({"w": w}, {"w": w - np.float32(ord(site) - 96)}, 0.25)["w"]
+    fedjob.send(fedjob.FLModel(params={"w": w}))
     pathlib.Path(f"sent-{site}-{model.current_round}").touch()
 """
 WORKFLOWS = [
     "FedOpt",
     "Cyclic",
+    "SCAFFOLD",
     "FedDyn",
     "FedBuff",
     "CrossSiteEvaluation",
@@ -103,7 +106,7 @@ def test_the_only_holder_of_a_model_cannot_be_removed_and_a_lost_model_is_named(
     job = failed(job_of(new_job, "Swarm"))
     shutil.rmtree(job / "runs/job-01/state/sites")
     job.run("--resume", code=1)
-    assert "XXX" in job.output[-900:]
+    assert "ModelLost" in job.output
 
 
 def serve(hosted: Any, attempt: int, sites: str, *, continued: bool = True, **workflow: Any) -> None:

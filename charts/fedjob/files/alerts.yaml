@@ -111,7 +111,7 @@ groups:
       - alert: FedjobJobRefused
         expr: |
           max by (job_namespace, federated_job, reason) (fedjob_job_condition{type="Admitted", status="False",
-            reason!~"NotAccepted|WaitingForTurn|Suspended|Suspending|Finished"}) == 1
+            reason!~"NotAccepted|WaitingForTurn|Suspended|Suspending|Resuming|Finished"}) == 1
         for: 10m
         labels: {severity: warning, namespace: "{{ $labels.job_namespace }}"}
         annotations:

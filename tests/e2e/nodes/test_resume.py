@@ -1,0 +1,89 @@
+"""Failed jobs that continue, with real pods: their models are those of local runs."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from fedjob_operator import names
+from harness.kubernetes.cluster.cluster import Cluster
+from harness.kubernetes.cluster.installation import tracker_secret
+from harness.kubernetes.cluster.job_fixture import HOSPITALS, JOB_SECONDS, TEAM, Submitted
+from harness.kubernetes.helm import Helm
+
+A, B, C = HOSPITALS
+# With the argument, site B fails in the third round of the first attempt.
+SCRIPT = f"""
+import json, os, sys
+import numpy as np
+import fedjob
+
+attempt = json.load(open(os.environ["FEDJOB_CONFIG"]))["attempt"]
+fedjob.init({{"w": np.zeros(4, np.float32)}})
+site = fedjob.get_site_name()
+while (model := fedjob.receive()) is not None:
+    if (sys.argv[1:], attempt, site, model.current_round) == (["fail"], 1, "{B}", 2):
+        raise SystemExit(3)
+    fedjob.send(fedjob.FLModel(params={{"w": model.params["w"] * np.float32(0.7) + np.float32(ord(site[-1]) - 96)}}))
+"""
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("change", ["none", "sites"])
+def test_a_failed_job_continues_to_the_bytes_of_a_local_run(
+    cluster: Cluster, hub: Helm, tmp_path: Path, change: str
+) -> None:
+    name, place = f"again-{change}", ("--kubeconfig", str(cluster.kubeconfig), "-n", TEAM)
+
+    def fedjob(*words: str, code: int = 0) -> str:
+        command = [sys.executable, "-m", "fedjob.cli.main", *words, *(place if words[0] != "run" else ())]
+        done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=JOB_SECONDS)
+        assert done.returncode == code, done.stdout + done.stderr
+        return done.stdout + done.stderr
+
+    def write(sites: list[str], *arguments: str) -> None:
+        spec = {
+            "workflow": {"type": "FedOpt" if change == "none" else "Cyclic", "rounds": 5},
+            "trainer": {"command": ["python", "train.py", *arguments]},
+            "sites": [{"name": site} for site in sites],
+            "failurePolicy": {"siteRestarts": 0},
+            **(
+                {"server": {"aggregators": 2, "summation": "InOrder"}, "cleanPodPolicy": "All"}
+                if change == "none"
+                else {}
+            ),
+        }
+        document = {"apiVersion": names.API_VERSION, "kind": "FederatedJob", "metadata": {"name": name}, "spec": spec}
+        (tmp_path / "job.yaml").write_text(json.dumps(document))
+
+    (tmp_path / "train.py").write_text(SCRIPT)
+    write([A, B], "fail")
+    cluster.apply(tracker_secret(TEAM))
+    tracked = ("--set", "tracking=[{type: MLflow}]")  # to a tracker that is down
+    fedjob("submit", "job.yaml", *tracked)
+    assert f"fedjob resume {name}" in fedjob("status", name, "--wait", code=1)
+    if change == "none":
+        assert "resumed at round 3 of 5" in fedjob("resume", name)
+        write([A, B])
+    else:
+        fedjob("run", "job.yaml", code=1)
+        write([C, A], "fail")
+        assert "resumed at round 3 of 5" in fedjob("submit", "job.yaml", "--resume", *tracked)
+    results = f"{A} 5 of 5, " + (f"{B} 5 of 5" if change == "none" else f"{C} 3 of 3")
+    assert results in fedjob("status", name, "--wait")
+    job = Submitted(cluster, name)
+    job.wait("to give up its tracker", lambda: job.condition("Tracking")[1] == "Incomplete")
+    assert job.condition("Degraded")[:2] == ("False", "AllSites")
+    fedjob("download", name, "-o", "cluster.safetensors")
+    fedjob("run", "job.yaml", *(["--resume"] if change == "sites" else []))
+    assert (tmp_path / "cluster.safetensors").read_bytes() == (
+        tmp_path / f"runs/{name}-01/model.safetensors"
+    ).read_bytes()
+    fedjob("report", name, "-o", "report.html")
+    assert B in (tmp_path / "report.html").read_text()
+    (tmp_path / "status.txt").write_text(fedjob("status", name) + fedjob("get", name, "-o", "yaml"))
+    fedjob("cancel", name, "--yes")
