@@ -174,7 +174,8 @@ class Cluster:
     async def delete(self, target: Delete) -> None:
         """Delete an object by its UID. A missing object is a success, another one of the same name a conflict."""
         kind = KINDS[target.kind]
-        options = {"propagationPolicy": "Background", "preconditions": {"uid": target.uid}}
+        same = {"uid": target.uid, **({"resourceVersion": target.version} if target.version else {})}
+        options = {"propagationPolicy": "Background", "preconditions": same}
         self._may_write()
         try:
             await self._call("DELETE", kind, kind.path(target.namespace, target.name), (), options)

@@ -51,12 +51,13 @@ class Create:
 
 @dataclass(frozen=True)
 class Delete:
-    """Delete an object if it still has this UID."""
+    """Delete an object if it still has this UID, and this resourceVersion if one is given."""
 
     kind: str
     namespace: str
     name: str
     uid: str
+    version: str = ""
 
 
 @dataclass(frozen=True)

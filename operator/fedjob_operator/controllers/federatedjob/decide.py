@@ -591,8 +591,8 @@ def _after_the_end(case: Context, memory: PersistedState, refusal: State | None 
     if case.seen.awaited and memory.verdict is not None and memory.verdict.complete:
         ttl = None  # until its model is copied
     if ttl is not None and passed >= ttl:
-        metadata = case.job.metadata
-        return Plan(delete=(Delete(FEDERATED_JOB.name, metadata.namespace, metadata.name, case.uid),))
+        metadata, version = case.job.metadata, case.seen.job["metadata"]["resourceVersion"]  # it may be resumed by now
+        return Plan(delete=(Delete(FEDERATED_JOB.name, metadata.namespace, metadata.name, case.uid, version),))
     # Aggregators never end by themselves, and hold updates.
     delete = [_gone(case, job.name, job.uid) for job in case.seen.aggregator_jobs if not job.leaving]
     lingering, later = sidecars.after_the_end(case.seen.server_jobs, case.job.metadata.namespace, case.now)

@@ -325,8 +325,9 @@ def test_an_ended_job_is_deleted_exactly_at_its_ttl(world: Any) -> None:
     wait(world, 39)
     assert world.status(key)
     world.now += timedelta(seconds=1)
-    uid = world.objects[(names.FEDERATED_JOB.name, "team-a", "digits")]["metadata"]["uid"]
-    assert world.plan(key).delete == (Delete(names.FEDERATED_JOB.name, "team-a", "digits", uid),)
+    seen = world.objects[(names.FEDERATED_JOB.name, "team-a", "digits")]["metadata"]
+    gone = Delete(names.FEDERATED_JOB.name, "team-a", "digits", seen["uid"], seen["resourceVersion"])
+    assert world.plan(key).delete == (gone,)
     assert world.plan(key).status is None
 
 
