@@ -65,7 +65,7 @@ def failed(job: Any) -> Any:
     return job
 
 
-def with_sites(job: Any, sites: str, **workflow: Any) -> Any:
+def with_sites(job: Any, sites: Any, **workflow: Any) -> Any:
     document = job.document()
     document["spec"]["sites"] = [{"name": name} for name in sites]
     document["spec"]["workflow"] |= workflow
@@ -107,6 +107,22 @@ def test_the_only_holder_of_a_model_cannot_be_removed_and_a_lost_model_is_named(
     shutil.rmtree(job / "runs/job-01/state/sites")
     job.run("--resume", code=1)
     assert "ModelLost" in job.output
+
+
+@pytest.mark.nightly
+def test_split_learning_goes_on_with_another_bottom(new_job) -> None:
+    from test_split_learning import SCRIPT as SPLIT
+
+    script = SPLIT.replace('Path(f"held-{model.current_round}").touch()', "raise SystemExit(3)")
+    workflow = {"type": "Split", "rounds": 4, "quorum": 3}
+    between, job = (
+        new_job(script, ["a", "b", "top"], workflow=workflow, failurePolicy={"siteRestarts": 0}) for _ in "12"
+    )
+    between.run("--set", "workflow.rounds=2")
+    (job / "hold-2").touch()
+    job.run(code=1)
+    first, second = (with_sites(each, ["a", "c", "top"]).run("--resume") for each in (between, job))
+    assert first.model == second.model
 
 
 def serve(hosted: Any, attempt: int, sites: str, *, continued: bool = True, **workflow: Any) -> None:

@@ -1,8 +1,10 @@
-"""A hub whose definition of SiteJobs is that of an earlier release."""
+"""A hub whose definitions are those of an earlier release."""
 
 from __future__ import annotations
 
 import os
+import subprocess
+import sys
 from pathlib import Path
 from typing import Any
 
@@ -56,3 +58,26 @@ def _counts_are_left_out(admin: Any, spec: dict[str, Any]) -> None:
     kubelet.run(names.SERVER, 1)
     kubelet.end(kubelet.run(names.CLIENT, 3)[0], 0, SiteRecord(1, 2, 3).line())
     until("the script's end", lambda: "Succeeded" in str([raw["status"] for raw in admin.list(names.SITE_JOB)]))
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("release", ["20a10a60", "b3ed821"])
+def test_resume_says_that_the_definitions_are_too_old(tmp_path: Path, release: str) -> None:
+    old = releases.unpack(release, tmp_path / "old")
+    spec = {"workflow": {"rounds": 2}, "trainer": {"command": ["train"], "image": "x"}, "sites": [{"name": "a"}]}
+    document = {"apiVersion": names.API_VERSION, "kind": "FederatedJob", "metadata": {"name": "digits"}, "spec": spec}
+    (tmp_path / "job.yaml").write_text(yaml.safe_dump(document))
+    now = "2030-01-01T00:00:00Z"
+    failed = {"type": "Failed", "status": "True", "reason": "QuorumNotMet", "message": "", "lastTransitionTime": now}
+    status = {"attempt": 1, "observedGeneration": 1, "startTime": now, "completionTime": now, "conditions": [failed]}
+    with control_plane(Path(os.environ["FEDJOB_CONTROL_PLANE"])) as plane:
+        admin = plane.user(ADMIN)
+        install(admin, yaml.safe_load((old / "crds" / "federatedjobs.yaml").read_text()))
+        admin.create(names.FEDERATED_JOB, "default", "digits", spec=spec)
+        admin.patch(names.FEDERATED_JOB, "default", "digits", {"status": status}, "/status")
+        for words in (["resume", "digits"], ["submit", "job.yaml", "--resume"]):
+            place = ["--kubeconfig", str(plane.kubeconfig(ADMIN)), "-n", "default"]
+            command = [sys.executable, "-m", "fedjob.cli.main", *words, *place]
+            done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=60)
+            assert (done.returncode, done.stdout) == (3, "")
+            assert "CustomResourceDefinitions are too old to continue a failed job" in done.stderr

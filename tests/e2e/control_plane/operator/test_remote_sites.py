@@ -257,6 +257,26 @@ def test_a_job_runs_at_a_site_in_another_cluster(training: TheJob, site: Site, k
     assert assigned["spec"]["server"]["name"].endswith(f".{training.namespace}.jobs.fedjob.local")
 
 
+@pytest.mark.nightly
+def test_a_site_whose_script_has_failed_runs_again_and_loses_the_job_when_it_is_removed(
+    training: TheJob, site: Site, kubelet: Kubelet, hub: Hub, namespace: str
+) -> None:
+    there = Kubelet(site.admin, site.namespace)
+    training.edit(failurePolicy={"siteRestarts": 0})
+    until("the new budget", lambda: site.site_jobs()[0]["spec"]["restarts"]["allowed"] == 0)
+    for attempt in (1, 2):
+        there.end(there.run(names.CLIENT, 1)[0], 3)
+        training.wait("Failed", "True", "QuorumUnreachable")
+        assert (training.status["attempt"], site.site_jobs()[0]["status"]["attempt"]) == (attempt, attempt)
+        if attempt == 2:
+            training.edit(sites=[{"name": sites_of(namespace)[0]}])
+        resumed = hub.run("resume", "digits", "-n", namespace)
+        assert resumed.returncode == 0, resumed.stderr
+        kubelet.run(names.SERVER, 1)
+    until("the SiteJob to go", lambda: not site.site_jobs())
+    kubelet.run(names.CLIENT, 1)
+
+
 @pytest.mark.security
 def test_no_script_outlives_the_release_of_the_site(training: TheJob, site: Site) -> None:
     """Uninstalling removes the operator and the policy. This SiteJob is older than the policy."""
