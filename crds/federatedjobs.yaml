@@ -702,7 +702,7 @@ spec:
                 - rule: self.processesPerNode * self.nodes == 1 || !has(self.command) || self.command[0] in ['python', 'python3']
                   message: 'command: must start with python or python3, because torchrun starts it'
               sites:
-                description: Participating sites, each name once.
+                description: Participating sites, each name once. Sites may be added and removed while the job is suspended or has failed.
                 type: array
                 minItems: 1
                 maxItems: 256
@@ -1383,7 +1383,7 @@ spec:
                 default: 86400
               suspend:
                 description: Whether the job is paused. The open round is completed first, then the pods are removed. The job keeps its state,
-                  and false resumes it.
+                  and false resumes it. With workflow.options.publish false, only a site's pods.stateClaim keeps the model meanwhile.
                 type: boolean
                 default: false
               resumeAfterAttempt:
@@ -1402,7 +1402,7 @@ spec:
                 maximum: 31536000
               cleanPodPolicy:
                 description: 'Pods to delete when the job ends. Running: those still running. All: also those that have ended, with their logs.
-                  None: no pods.'
+                  None: no pods. A model that only sites hold, as in Swarm, goes with their pods unless a site has a volume for it.'
                 type: string
                 enum:
                 - Running

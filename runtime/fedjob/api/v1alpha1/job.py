@@ -633,7 +633,11 @@ class JobSpec(Part):
     workflow: AnyWorkflow = Field(description="Algorithm of the job, and when a round counts.")
     trainer: Trainer = Field(description="The training script and its environment at every site.")
     sites: tuple[Site, ...] = Field(
-        strict=False, min_length=1, max_length=MAX_SITES, description="Participating sites, each name once."
+        strict=False,
+        min_length=1,
+        max_length=MAX_SITES,
+        description="Participating sites, each name once. Sites may be added and removed while the job is suspended or "
+        "has failed.",
     )
     model: ModelSpec = Field(default_factory=ModelSpec, description="The model that the sites train together.")
     server: Server = Field(default_factory=Server, description="The process that runs the job's workflow.")
@@ -652,7 +656,8 @@ class JobSpec(Part):
     suspend: bool = Field(
         default=False,
         description="Whether the job is paused. The open round is completed first, then the pods are removed. "
-        "The job keeps its state, and false resumes it.",
+        "The job keeps its state, and false resumes it. With workflow.options.publish false, only a site's "
+        "pods.stateClaim keeps the model meanwhile.",
     )
     resume_after_attempt: int | None = Field(
         default=None,
@@ -672,7 +677,8 @@ class JobSpec(Part):
     clean_pod_policy: Literal["Running", "All", "None"] = Field(
         default="Running",
         description="Pods to delete when the job ends. Running: those still running. All: also those that "
-        "have ended, with their logs. None: no pods.",
+        "have ended, with their logs. None: no pods. A model that only sites hold, as in Swarm, goes with their pods "
+        "unless a site has a volume for it.",
     )
     scheduling: Scheduling = Field(default_factory=Scheduling, description="Scheduling of the site pods.")
     privacy: Privacy = Field(default_factory=Privacy, description="What the job keeps from its server.")
