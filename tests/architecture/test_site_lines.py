@@ -32,6 +32,9 @@ WHOSE = frozenset({"site", "condition", "peer"})
 EXCEPTIONS = {
     ("warnings", "warning %s: %s"),  # of the server or its workflow
     ("warnings", "%s: cannot read the warnings of earlier processes: %s"),
+    ("attempts", "%s: damaged: %s; ignoring it"),
+    ("attempts", "changed since attempt %d: %s"),
+    ("attempts", "%s starts again, without the results that it had"),
     ("checkpoint", "cannot sync the checkpoint to disk: %s; retrying after the next round"),  # at the pace of the disk
     ("checkpoint", "the newest checkpoint is damaged: %s; falling back to the last one synced to disk"),
     ("earlier_record", "%s: damaged: %r; ignoring it"),

@@ -14,6 +14,7 @@ from fedjob.errors import FedJobError
 from fedjob.model import FLModel
 from fedjob.objects.tensor_file import read_values
 from fedjob.state import attempts
+from process.test_split_learning import SCRIPT as SPLIT
 
 # Site b fails in the third round while the file `broken` exists, once site a has answered.
 SCRIPT = """
@@ -91,6 +92,15 @@ def test_sites_that_change_in_an_open_round_give_the_bytes_of_a_change_between_r
 
 
 @pytest.mark.nightly
+def test_no_round_mixes_two_versions_of_a_script(new_job) -> None:
+    between, job = job_of(new_job, "FedAvg"), failed(job_of(new_job, "FedAvg"))
+    between.run("--set", "workflow.rounds=2")
+    for each in (between, job):
+        (each / "train.py").write_text((each / "train.py").read_text().replace("range(2)", "range(3)"))
+    assert job.run("--resume").model == between.run("--resume").model
+
+
+@pytest.mark.nightly
 def test_gossip_goes_on_without_the_model_of_a_removed_site(new_job) -> None:
     run = with_sites(failed(job_of(new_job, "Gossip")), "bcd").run("--resume")
     assert run.history[-1].details.weights.keys() == set("bcd")
@@ -111,8 +121,6 @@ def test_the_only_holder_of_a_model_cannot_be_removed_and_a_lost_model_is_named(
 
 @pytest.mark.nightly
 def test_split_learning_goes_on_with_another_bottom(new_job) -> None:
-    from test_split_learning import SCRIPT as SPLIT
-
     script = SPLIT.replace('Path(f"held-{model.current_round}").touch()', "raise SystemExit(3)")
     workflow = {"type": "Split", "rounds": 4, "quorum": 3}
     between, job = (

@@ -327,8 +327,9 @@ def _tell_changes(run: Run) -> bool:
 
 def _begin_attempt(run: Run) -> None:
     """Do now what the server would do at its start, as the live view and the trackers read the run before that."""
+    scripts = "" if run.job.spec.trainer.files else site_folder.scripts_digest(run.source, run.job.spec.trainer.command)
     try:
-        attempts.begin(configuration.read_server(run.keys / "server.json"))
+        attempts.begin(configuration.read_server(run.keys / "server.json"), scripts)
     except JobFailed as e:
         raise ConfigError(e.message) from None
 

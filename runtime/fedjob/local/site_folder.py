@@ -14,6 +14,8 @@ from collections.abc import Container, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
+from blake3 import blake3
+
 from ..api import Custom, JobSpec
 from ..api.limits import WORKING_BYTES, WORKING_FILES
 from ..errors import ConfigError
@@ -135,6 +137,18 @@ def _below(path: Path) -> Iterator[Path]:
         if each.name != _CACHE:
             yield each
             yield from _below(each)
+
+
+def scripts_digest(source: Path, command: Iterable[str]) -> str:
+    """Return a digest of the Python files in a job file's folder, in its packages, and in the job's command."""
+    named = (source / word for word in command if word.endswith(".py"))
+    in_packages = (path for mark in source.glob("*/__init__.py") for path in mark.parent.rglob("*.py"))
+    found = blake3()
+    for path in sorted({*source.glob("*.py"), *named, *in_packages}):
+        with contextlib.suppress(OSError, ValueError):  # no script can read it either
+            if path.is_file():
+                found.update(blake3(path.read_bytes()).digest())
+    return found.hexdigest()
 
 
 def workflow_code(spec: JobSpec, source: Path) -> str:

@@ -34,12 +34,16 @@ log = logging.getLogger(__name__)
 
 @dataclass(frozen=True)
 class Attempt:
-    """An attempt that has used the state. began_again: it or an earlier one has discarded completed rounds."""
+    """An attempt that has used the state.
+
+    began_again: it or an earlier one has discarded completed rounds. scripts: see `begin`.
+    """
 
     number: int
     job: FederatedJob
     workflow_code: str = ""
     began_again: bool = False
+    scripts: str = ""
 
 
 def read(state: Path) -> Attempt | None:
@@ -47,7 +51,8 @@ def read(state: Path) -> Attempt | None:
     try:
         saved = json.loads((state / FILE).read_bytes())
         job = FederatedJob.model_validate(saved["job"])
-        return Attempt(int(saved["attempt"]), job, str(saved["workflowCode"]), bool(saved["beganAgain"]))
+        code, scripts = str(saved["workflowCode"]), str(saved["scripts"])
+        return Attempt(int(saved["attempt"]), job, code, bool(saved["beganAgain"]), scripts)
     except FileNotFoundError:
         return None
     except (ValueError, KeyError, TypeError, OverflowError, RecursionError) as e:
@@ -58,7 +63,7 @@ def read(state: Path) -> Attempt | None:
 def write(state: Path, attempt: Attempt) -> None:
     """Record an attempt. On a full disk it stays unknown, which at worst repeats a round."""
     path, job = state / FILE, attempt.job.model_dump(mode="json", by_alias=True, exclude_defaults=True)
-    saved = {"attempt": attempt.number, "job": job, "workflowCode": attempt.workflow_code}
+    saved = {"attempt": attempt.number, "job": job, "workflowCode": attempt.workflow_code, "scripts": attempt.scripts}
     try:
         remove_temporary(path)
         atomic_write(path, json.dumps({**saved, "beganAgain": attempt.began_again}).encode())
@@ -66,9 +71,10 @@ def write(state: Path, attempt: Attempt) -> None:
         path.unlink(missing_ok=True)
 
 
-def begin(config: ServerConfig) -> None:
+def begin(config: ServerConfig, scripts: str = "") -> None:
     """Discard what the last attempt has left and this one must not use; nothing if this one has begun already.
 
+    scripts: digest of the code that a local run has beside its job file.
     Raises JobFailed, having changed nothing, if the job cannot go on as it is; and OSError.
     """
     last = read(config.state)
@@ -77,7 +83,7 @@ def begin(config: ServerConfig) -> None:
         return
     failed = _has_failed(config, last)
     if last is not None:
-        what = repeated(_changes(config, last), config.job.spec, failed=failed)
+        what = repeated(_changes(config, last, scripts), config.job.spec, failed=failed)
     elif (failed or config.continued_after) and (config.state / _CHECKPOINT).exists():  # anything may have changed
         what = "OpenRound" if config.job.spec.workflow.has_model else "AllRounds"
     if last is not None and config.job.spec.privacy.masks and what in ("", "LastTask"):
@@ -85,7 +91,7 @@ def begin(config: ServerConfig) -> None:
     if what:
         _repeat(config, what, last)
     began_again = what == "AllRounds" or (last is not None and last.began_again)
-    write(config.state, Attempt(config.attempt, config.job, config.workflow_code, began_again))
+    write(config.state, Attempt(config.attempt, config.job, config.workflow_code, began_again, scripts))
 
 
 def _has_failed(config: ServerConfig, last: Attempt | None) -> bool:
@@ -98,13 +104,15 @@ def _has_failed(config: ServerConfig, last: Attempt | None) -> bool:
     return 0 < since <= config.continued_after
 
 
-def _changes(config: ServerConfig, last: Attempt) -> list[Change]:
+def _changes(config: ServerConfig, last: Attempt, scripts: str) -> list[Change]:
     completed = 0
     with contextlib.suppress(ValueError):  # the server reports a damaged history
         completed = sum(record.kind == "Train" for record in read_history(config.run / HISTORY_FILE))
     found = changes(last.job, config.job, completed)
-    if last.workflow_code != config.workflow_code:
-        found.append(Change("spec.workflow.file", "its code", "other code", "applies from now on", repeats="OpenRound"))
+    if last.workflow_code != config.workflow_code or last.scripts not in ("", scripts):
+        found.append(
+            Change("Python files", "former", "edited", "an unfinished round starts again", repeats="OpenRound")
+        )
     if refused := [change.text for change in found if change.refused]:
         raise JobFailed("ChangeRefused", "; ".join(refused))
     for change in found:

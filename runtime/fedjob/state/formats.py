@@ -26,6 +26,7 @@ RUN = {
     **RESULTS,
     **_TENSORS,
     "runRecord": RUN_RECORD,
+    "attemptRecord": 1,
     "jobRecord": job_record.VERSION,
     "checkpoint": checkpoint.VERSION,
     "journal": journal.VERSION,

@@ -62,6 +62,7 @@ from fedjob.privacy.fixed_point import Scale
 from fedjob.security import cards, certificates
 from fedjob.security.sealing import Route, Untrusted, seal, unseal
 from fedjob.sidecar.config import credential
+from fedjob.state import attempts
 from fedjob.state.journal import Journal
 from fedjob.telemetry import script_log, site_record, tracker_condition
 from fedjob.telemetry.records import LoggedValue, RoundRecord, Status, read_history, read_metrics, read_status, to_json
@@ -290,6 +291,15 @@ def _server() -> bytes:
     return config.model_dump_json(by_alias=True).encode()
 
 
+def _attempt(path: Path) -> object:
+    return attempts.read(path.rename(path.with_name(attempts.FILE)).parent)
+
+
+def _attempt_record() -> bytes:
+    job = loads(_JOB.decode()).model_dump(mode="json", by_alias=True, exclude_defaults=True)
+    return json.dumps({"attempt": 1, "job": job, "workflowCode": "", "scripts": "", "beganAgain": False}).encode()
+
+
 def _site() -> bytes:
     here = Path("/a")
     config = SiteConfig(job="j", uid="a", attempt=1, trust_domain="d", site="a", sites=("a",), workflow={"type": "FedAvg"}, params_type="FULL",
@@ -405,6 +415,7 @@ PARSERS = {
     "output-files": Parser(_output_files, (ClusterError,), (b'{"path":["a"]}\n{"path":["a","b"],"size":2}\nhi{}\n',)),
     "origin": Parser(_origin, (), (b'["a", "Train", 0, "", 1.0, 1, true]',)),
     "spending": Parser(_spending, (ValueError,), (b'{"mechanisms":[[1.5,0.1,3]],"trainings":1,"next_round":1}',)),
+    "attempt": Parser(_of_file(_attempt), (), (_attempt_record(),)),
     "journal": Parser(_journal, (StateError,), (b'{"event":"opened","at":0.0,"version":1}',)),
     "certificate": Parser(_certificate, (FedJobError,), (GOOD.cert_pem,)),
     "site-key": Parser(lambda data: site_key.parse(site_key.KEY, data), (site_key.NoSiteKeyError,), (GOOD.key_pem,)),

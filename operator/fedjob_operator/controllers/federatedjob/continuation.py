@@ -53,8 +53,9 @@ def after_failure(memory: PersistedState, seen: Observed, now: datetime) -> Pers
 
 
 def noted(memory: PersistedState, spec: JobSpec, known: Mapping[str, Raw], server_image: str) -> PersistedState:
-    """Record a change of a stopped job's sites, and what any continuation takes anew. known: status.sites by name.
+    """Record a change of a stopped job's sites, and the quorum and image of any continuation.
 
+    known: status.sites by name.
     server_image: the hub's. Servers of earlier releases would replay the open round with results of other sites.
     """
     before = {name for name, entry in known.items() if entry.get("state", REMOVED) != REMOVED}

@@ -34,7 +34,7 @@ async def resume(cluster: Connection, name: str) -> int:
         patched = await patch(cluster, job, _request(job))
     except ApiFailure as e:
         raise _explained(e, job) from None
-    await _tell(cluster, job, patched)
+    await _tell(cluster, job, patched, _completed(job))
     return 0
 
 
@@ -58,14 +58,14 @@ async def resubmitted(cluster: Connection, document: dict[str, Any]) -> Raw:
         if e.status == 422 and "calibration: must have" in e.message:
             _changes(job, document, document)  # names the epsilon, which the API server cannot compute
         raise _explained(e, job) from None
-    latest = await _tell(cluster, job, latest)
+    latest = await _tell(cluster, job, latest, 0 if any(c.repeats == "AllRounds" for c in found) else _completed(job))
     if text := expiry(latest):
         say(text, err=True)
     return latest
 
 
-async def _tell(cluster: Connection, before: Raw, job: Raw) -> Raw:
-    """Print from where a job continues, and return it. Raises ClusterError if the operator leaves it failed."""
+async def _tell(cluster: Connection, before: Raw, job: Raw, done: int) -> Raw:
+    """Print that a job continues after `done` rounds, and return it. Raises ClusterError if the operator leaves it failed."""
     name = job["metadata"]["name"]
     if _has_failed(before):
         job = await observed(cluster, job)
@@ -78,7 +78,7 @@ async def _tell(cluster: Connection, before: Raw, job: Raw) -> Raw:
         raise ClusterError(f"{name} was resumed and has failed again: {one_line(end[1])}")
     if _has_failed(before) and unseen_since(job) is not None:
         raise ClusterError(f"no operator has picked up {name} yet; see: {call('status', job)}")
-    done, total = _completed(before), job["spec"]["workflow"]["rounds"]
+    total = job["spec"]["workflow"]["rounds"]
     place = f"at round {done + 1} of {total}" if done < total else "after its last round"
     say(f"{name} resumed {place}; watch it with: {call('status', job)} -w")
     if _has_failed(before) and done and isinstance(_parsed(job).spec.workflow, PeerWorkflow):
@@ -91,7 +91,8 @@ def _has_failed(job: Raw) -> bool:
 
 
 def _completed(job: Raw) -> int:
-    return int(((job.get("status") or {}).get("progress") or {}).get("completedRounds") or 0)
+    status = job.get("status") or {}
+    return max(int((status.get(part) or {}).get("completedRounds") or 0) for part in ("progress", "server"))
 
 
 def _request(job: Raw) -> dict[str, Any]:
