@@ -30,6 +30,8 @@ pytestmark = pytest.mark.measure("C3")
 
 # These need a site in another cluster; test_remote_sites.py has them.
 OF_A_SITE = {"fedjob_hub_connected", "fedjob_hub_connection_info"}
+# Clients of a local run keep no totals; tests/e2e/nodes/test_remote_sites.py reads them in a SiteJob.
+OF_A_POD = {"fedjob_client_job_rounds_total", "fedjob_client_job_bytes_total"}
 REMOTE_PANELS = ("Sites in other clusters", "Time since last contact")
 
 # In the second round, b sends NaN. In the third of four, b waits while a file exists.
@@ -106,7 +108,7 @@ def test_prometheus_receives_every_metric_family(
         of_the_operator(watching, job.namespace, until)
         of_the_run(watching, read_history(run_folder / "history.jsonl"), until)
         page = set(re.findall(r"^\| `(fedjob_[a-z_]+)`", (ROOT / "docs" / "reference/metrics.md").read_text(), re.M))
-        page -= OF_A_SITE
+        page -= OF_A_SITE | OF_A_POD
         told = watching.known()
         missing = {name for name in page if name not in told and name.removesuffix("_total") not in told}  # by format
         measured(

@@ -7,9 +7,12 @@ from datetime import timedelta
 from typing import Any
 
 import pytest
+from prometheus_client import CollectorRegistry, generate_latest
 
 from fedjob.api import SiteJobSpec
 from fedjob.api.v1alpha1.policy import DataVolume
+from fedjob.telemetry.counters import ClientCounters
+from fedjob.telemetry.prometheus import ClientSeries
 from fedjob.telemetry.site_record import REASONS, SiteRecord, of_message, of_scrape
 from fedjob_operator import names
 from fedjob_operator.controllers.sitejob.manifests.outputs import folder
@@ -86,3 +89,9 @@ def test_forged_records_give_no_count_digest_or_text(count: str) -> None:
     forged = f'{{"siteRecord":{{"rounds":{count},"modelDigest":"../x","reason":"patient 17"}}}}'
     assert of_message(forged) == SiteRecord()
     assert of_scrape(f'fedjob_client_job_rounds_total{{site="a"}} {count}\n') in (None, SiteRecord())
+
+
+def test_the_operator_reads_the_totals_that_a_client_serves() -> None:
+    totals, registry = SiteRecord(3, 2**40 + 1, 7), CollectorRegistry()
+    registry.register(ClientSeries("team-a", "digits", "a", ClientCounters(totals=lambda: totals), bool, float))
+    assert of_scrape(generate_latest(registry).decode()) == totals
