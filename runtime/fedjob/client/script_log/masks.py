@@ -27,7 +27,7 @@ class Masks:
     def text(self, line: bytes, *, whole: bool = True) -> str:
         """Return a line with *** for each secret. whole: False if it may end within one."""
         line = _CONTROL.sub(b"", line.partition(_AUDIT)[0])
-        parts, end = [], 0
+        parts, end = list[bytes](), 0
         for start, stop in sorted(span for secret in self._hidden for span in _spans(line, secret, whole=whole)):
             if start > end or not parts:
                 parts += [line[end:start], b"***"]

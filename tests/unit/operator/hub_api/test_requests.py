@@ -8,6 +8,7 @@ from datetime import UTC, datetime
 import pytest
 
 from fedjob.security import certificates
+from fedjob_operator.kube.client import ApiError
 from fedjob_operator.resources import link
 from harness.hub_link import CLUSTER, DIGEST, NAMESPACE, WEEK, Hub, lower, run
 
@@ -185,6 +186,23 @@ def test_a_malformed_progress_report_is_refused(fields):
             server, f"/v1alpha1/namespaces/{NAMESPACE}/federatedjobs/job/progress", body, "PUT"
         )
         assert (status, hub.objects.written) == (400, []), said
+
+    run(scenario())
+
+
+def test_a_report_about_a_script_log_is_answered_under_definitions_that_lack_the_field():
+    def judge(manifest):
+        if "scriptLog" in manifest["status"]["sites"][0]:
+            raise ApiError(500, "", '.status.sites[name="a"].scriptLog: field not declared in schema', "PATCH")
+
+    async def scenario():
+        hub = await Hub().start()
+        hub.objects.put("FederatedJob", "job", spec={})
+        hub.objects.judge = judge
+        server = hub.authority.issue("uid-job", None, ("server",), datetime.now(UTC), WEEK)
+        report = {"job": {"name": "job", "uid": "uid-job", "attempt": 1}, "sites": [{"name": "a", "scriptLog": "Sent"}]}
+        path = f"/v1alpha1/namespaces/{NAMESPACE}/federatedjobs/job/progress"
+        assert ((await hub.send(server, path, report, "PUT"))[0], hub.objects.written) == (200, ["FederatedJob"])
 
     run(scenario())
 
