@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -111,6 +112,8 @@ def omissions(source: Source, image: str | None = None) -> Iterator[str]:
     if not source.code:  # the folder of a self-contained job file may be any folder
         return
     unsent = (name for name in walk(folder) if name not in source.code and name not in trainer.files)
+    if source.model_path:  # it is uploaded
+        unsent = (name for name in unsent if not (folder / name).is_relative_to(os.path.normpath(source.model_path)))
     names = [name for name in unsent if is_worth_naming(name) and name not in REQUIREMENT_FILES]
     if names := [name for name in names if "/" in name or not is_job_file(folder / name)]:
         yield f"{path}: not sent: {files_text(names)}; add what the script needs, but no data, with --include PATTERN"

@@ -41,6 +41,8 @@ def test_an_adapter_is_uploaded_once_despite_a_cut_and_never_replaced_after_the_
         link.cut_at = 5_000_000
         done = fedjob("submit", "job.yaml", "--kubeconfig", str(link.kubeconfig), "-n", namespace, where=False)
     assert done.stdout.endswith(f"uploaded adapter_model.safetensors with digest {file_digest(weights)}\n")
+    assert "patients.csv" in done.stderr.splitlines()[0]
+    assert "lora/" not in done.stderr.splitlines()[0]
     assert (link.cut_at, len(node.commands), len(hands.pods)) == (None, 2, 1)
     assert {file.name: file.read_bytes() for file in there.iterdir()} == {
         "model.safetensors": weights.read_bytes(),
