@@ -101,14 +101,14 @@ class RemoteSite:
     seconds: float = 0.0
     environment: dict[str, str] = field(default_factory=dict)  # of pasted commands
 
-    def paste(self, cluster: Cluster, folder: Path, commands: str) -> str:
+    def paste(self, cluster: Cluster, folder: Path, commands: str, seconds: float = 180) -> str:
         """Run commands of a page in a shell, as the administrator of a cluster. Return their output."""
         path = os.pathsep.join((str(Path(sys.executable).parent), str(cluster.plane.binaries), os.environ["PATH"]))
         environment = {**os.environ, "PATH": path, "KUBECONFIG": str(cluster.kubeconfig), "HOME": str(folder)}
         environment |= self.environment
         command = ["bash", "-euo", "pipefail", "-c", commands]
         done = subprocess.run(
-            command, cwd=folder, env=environment, capture_output=True, text=True, check=False, timeout=180 * SCALE
+            command, cwd=folder, env=environment, capture_output=True, text=True, check=False, timeout=seconds * SCALE
         )
         assert done.returncode == 0, f"{commands}{done.stdout}{done.stderr}"
         return done.stdout
