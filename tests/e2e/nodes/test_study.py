@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import json
 import os
 import shutil
@@ -18,7 +17,7 @@ import yaml
 from safetensors.numpy import save_file
 
 from fedjob.objects.tensor_file import file_digest
-from fedjob_operator.names import SITE_JOB
+from fedjob_operator.names import SITE_JOB, VOLUME_CLAIM
 from harness.kubernetes import pages
 from harness.kubernetes.cluster import released
 from harness.kubernetes.cluster.images import Images
@@ -138,17 +137,15 @@ def cut_upload(made):
     hub = made.site.hub
 
     def arrived():
-        with contextlib.suppress(FileNotFoundError):
-            return sum(
-                path.stat().st_size for path in hub.layout.folder.parent.glob(f"{hub.name}.1/volumes/*/initial/.*")
-            )
-        return 0
+        claims = hub.admin.list(VOLUME_CLAIM, TEAM)
+        volume = hub.volume(TEAM, claims[0]["metadata"]["name"]) if claims else None
+        return sum(path.stat().st_size for path in volume.rglob("*") if path.is_file()) if volume else 0
 
     command = [sys.executable, "-m", "fedjob.cli.main", "submit", "job.yaml", "--kubeconfig", str(hub.kubeconfig)]
     with subprocess.Popen(command, cwd=made.home) as submit:
         while arrived() < (MIB << 20) // 3:
             assert submit.poll() is None
-            time.sleep(0.01)
+            time.sleep(0.05)
         submit.kill()
     return arrived()
 
@@ -158,7 +155,7 @@ def cut_upload(made):
 def test_a_study_outlives_its_first_job(binaries: Path, images: Images, tmp_path: Path) -> None:
     (local := tmp_path / "local").mkdir()
     start = local / "pretrained.safetensors"
-    save_file({"w": np.random.default_rng(36).random(MIB << 18, np.float32)}, start)
+    save_file({"w": np.random.default_rng(0).random(MIB << 18, np.float32)}, start)
     checkpoint, first, second = undisturbed(local)
     with released.installed(NAME, binaries, images, tmp_path) as made:
         study, home, far = Study(made), made.home, made.site.cluster
