@@ -184,9 +184,11 @@ def test_a_study_outlives_its_first_job(binaries: Path, images: Images, tmp_path
 
         study.follow("Find the model at the hospital", at_hospital=True)
         assert study.taken("results/model.safetensors") == first
-        assert (home / "results/last-round.txt").read_text() == str(ROUNDS)
+        assert (home / "results/script/last-round.txt").read_text() == str(ROUNDS)
         [assigned] = far.admin.list(SITE_JOB, NAMESPACE)
-        print(json.dumps(assigned["status"], indent=1))
+        told = assigned["status"]["progress"]
+        assert (told["rounds"], assigned["status"]["outputs"]["modelDigest"]) == (ROUNDS, first)
+        assert [told[each] // (MIB << 20) for each in ("bytesSent", "bytesReceived")] == [ROUNDS, ROUNDS + 2]
 
         write_job(home, joined=True, bug=True)
         study.follow("Start the next job from this one")
