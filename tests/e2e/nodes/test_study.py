@@ -126,7 +126,7 @@ def register(made):
         (made.home / "near.yaml").write_text(yaml.safe_dump({"site": {"name": name}, "policy": {"rules": [rule]}}))
         commands = f"helm install site ./fedjob-site -n {name} --create-namespace -f near.yaml"
         made.site.paste(made.site.hub, made.home, commands)
-        spec = {"approved": True, "namespace": name, "allowedNamespaces": [TEAM]}
+        spec = {"approved": True, "local": {"namespace": name}, "allowedNamespaces": [TEAM]}
         metadata = {"name": name, "namespace": "fedjob-system"}
         site = {"apiVersion": "fedjob.dev/v1alpha1", "kind": "FederatedSite", "metadata": metadata, "spec": spec}
         made.site.hub.apply(site)
