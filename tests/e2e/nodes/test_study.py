@@ -159,6 +159,7 @@ def test_a_study_outlives_its_first_job(binaries: Path, images: Images, tmp_path
     checkpoint, first, second = undisturbed(local)
     with released.installed(NAME, binaries, images, tmp_path) as made:
         study, home, far = Study(made), made.home, made.site.cluster
+        shutil.rmtree(home / "cli")  # the installed command; submit would take it for the job's code
         register(made)
         (home / "study.yaml").write_text(*pages.blocks_under(GUIDE, "Prepare the hospital", "yaml"))
         study.follow("Prepare the hospital", at_hospital=True)

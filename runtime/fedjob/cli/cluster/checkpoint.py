@@ -22,11 +22,11 @@ from ...state.job_record import JobRecord
 from ...text.formatting import plural
 from ..progress import bar
 from ..terminal import say
-from . import hold_checkpoint
+from . import hold_checkpoint, results
 from .client import Connection
 from .download import fetch, part_of
 from .errors import ClusterError
-from .jobs import Raw, find
+from .jobs import Raw, find, verdict
 from .pod_files import NoSuchFile, Volume
 from .results import InTheWay, check_published, with_adapter
 from .views import line
@@ -50,6 +50,9 @@ async def download(cluster: Connection, name: str, output: Path | None, image: s
     """Download the model of the last completed round, by default to JOB-round-N.safetensors."""
     job = await find(cluster, name)
     check_published(job)
+    if (end := verdict(job)) and end[0]:  # a decentralized job's last model is in no checkpoint
+        say(f"{name} is complete; this is its final model", err=True)
+        return await results.download(cluster, name, output or Path(f"{name}.safetensors"), image, force=force)
     if output and output.exists() and not force:
         raise InTheWay(f"{output} exists; choose another file with -o, or overwrite it with --force")
     async with Volume(cluster, job, image) as volume:
@@ -123,6 +126,7 @@ async def _hold(volume: Volume, *manifest: str) -> _Held | None:
     if not (model := json.loads(await volume.output(program))):
         return None
     rounds = int(Path(model["file"]).stem.rpartition("-")[2])  # the file is named for the round that made it
+    rounds = min(rounds, volume.job["spec"]["workflow"]["rounds"])  # or for the final evaluation
     return _Held(model["held"], model["digest"], rounds) if rounds else None
 
 
