@@ -165,7 +165,9 @@ def _of_account(
     cost = _epsilon((charge.mechanism._replace(steps=steps),), budget.delta)
     total = spent(policy, budget, (*(charges[: places[-1] + 1] if paid else charges), charge))
     if own:
-        note = f"all but {plural(due, 'round')} are paid for" if due else _charged_again(own[0], charges[: places[0]])
+        note = (
+            f"it has paid for all but {plural(due, 'round')}" if due else _charged_again(own[0], charges[: places[0]])
+        )
     else:
         note = _charged_again(charge, charges)
     first = own[0] if own else charge  # if the ledger has lost it, the charges that follow get a new count

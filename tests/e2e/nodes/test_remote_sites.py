@@ -382,7 +382,7 @@ def test_a_failed_job_with_masks_and_noise_pays_only_for_added_rounds_and_an_add
         (tmp_path / "job.yaml").write_text(yaml.safe_dump(longer))
         return far.paste(far.hub, tmp_path, f"fedjob submit job.yaml --resume -n {TEAM} 2>&1 || true")
 
-    with far.having(values), private_job.budgeted(far.hub), swarm.submitted(far.hub, document, claim) as job:
+    with far.having(values), private_job.budgeted(far.hub, document) as job:
         job.wait("to complete two rounds", partial(approving, lambda: job.completed_rounds == 2))
         job.wait("to be held", partial(private_job.others_have_answered, job, 2))
         release(job)

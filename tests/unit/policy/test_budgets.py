@@ -241,7 +241,7 @@ def test_only_added_rounds_are_charged_and_the_client_gets_their_sum() -> None:
     assert seen == [(4, 4), (2, 6), (2, 8), (6, 14), (6, 20)]
     assert judged(policy, with_rounds(30), *charges).verdict.message == (
         "privacy.differential.epsilon: the job costs ε 5.61 of the privacy budget of data ct, and would bring it to 5.61 "
-        "of 5 at δ 1e-05 (budgets[].epsilon); all but 10 rounds are paid for"
+        "of 5 at δ 1e-05 (budgets[].epsilon); it has paid for all but 10 rounds"
     )
     assert "epsilon: expected at least 4.45" in judged(policy, with_rounds(20, epsilon=4), *charges).verdict.message
 

@@ -17,10 +17,11 @@ from fedjob.audit import ENTRIES_KEY
 from fedjob.privacy.spending import decoded
 from fedjob.telemetry.records import STATUS_FILE
 from fedjob_operator import names
+from harness.kubernetes.kube import until
 
 from . import swarm
 from .cluster import Cluster
-from .job_fixture import HOSPITALS, TEAM, Submitted
+from .job_fixture import HOSPITALS, TEAM, Submitted, submit
 from .paused_job import GO, HOLD
 
 ROUNDS = 2
@@ -77,8 +78,8 @@ def failing(name: str, examples: Mapping[str, int], *, broken: bool) -> dict[str
 
 
 @contextlib.contextmanager
-def budgeted(cluster: Cluster) -> Iterator[None]:
-    """Give the hospitals DATA with a budget, and so manual approval, inside the block. They need a state claim."""
+def budgeted(cluster: Cluster, document: dict[str, Any]) -> Iterator[Submitted]:
+    """Run a job inside the block, while the hospitals have DATA with a budget, and so approve by hand."""
     place, size = (names.SITE_POLICY, TEAM, "default"), {"requests": {"storage": "1Gi"}}
     claim = {"accessModes": ["ReadWriteOnce"], "resources": size}
     cluster.admin.apply(names.VOLUME_CLAIM, TEAM, DATA["claim"], "test", spec=claim)
@@ -90,9 +91,12 @@ def budgeted(cluster: Cluster) -> Iterator[None]:
         "rules": [each | {"approval": "Manual"} for each in before["rules"]],
     }
     cluster.admin.patch(*place, {"spec": spec})
+    until("the budget", lambda: cluster.admin.get(*place).get("status", {}).get("budgets"))
+    made = submit(cluster, document)
     try:
-        yield
+        yield made
     finally:
+        made.delete()
         cluster.admin.patch(
             *place, {"spec": {name: before.get(name) for name in spec} | {"pods": {"stateClaim": None}}}
         )
