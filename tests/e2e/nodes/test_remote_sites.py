@@ -144,7 +144,8 @@ def test_the_log_of_a_far_script_is_shown_while_it_hangs_after_a_withdrawal_and_
         until("the job to fail", lambda: job.condition("Failed")[0] == "True", 180.0)
         assert followed.result().count("last words") <= 2
         assert "Extension modules" in followed.result() or "string_at" in followed.result()
-        assert scripts.printed(FAR, "Segmentation fault")
+        at_the_site = f"kubectl -n {remote_site.NAMESPACE} logs -l fedjob.dev/job=far-log --tail 100"
+        assert "Segmentation fault" in far.paste(far.cluster, tmp_path, at_the_site)
     whole = logs("")
     print(followed.result(), whole, job.raw["status"]["sites"])  # noqa: T201 - shown when the test fails
     assert whole.count(f"{FAR}  Fatal Python error: Segmentation fault") == 2
