@@ -17,7 +17,7 @@ import pytest
 from fedjob.cli.cluster import read_outputs, site_download
 from fedjob.cli.cluster.client import ExecFailed
 from fedjob.cli.cluster.errors import ClusterError
-from fedjob.cli.cluster.output_files import Unpacker
+from fedjob.cli.cluster.output_files import SOURCE_FILE, Unpacker
 from fedjob.objects.tensor_file import file_digest
 
 MODEL = bytes(range(256)) * 40
@@ -77,7 +77,9 @@ def test_the_model_resumes_and_is_verified_and_no_link_is_followed(tmp_path: Pat
     (claim.folder / "model.safetensors").write_bytes(MODEL[::-1])
     with pytest.raises(ClusterError, match="has changed on the claim"):
         claim.copy(tmp_path / "again", folder="team-a")
-    assert not list((tmp_path / "again").iterdir())
+    assert [path.name for path in (tmp_path / "again").iterdir()] == [SOURCE_FILE]
+    with pytest.raises(ClusterError, match="nor an earlier download"):
+        claim.copy(to, folder="team-b")
     (claim.folder / "record.json").unlink()
     (claim.folder / "record.json").symlink_to(other / "secret")
     with pytest.raises(ClusterError, match=r"record\.json: Too many levels of symbolic links"):
@@ -96,3 +98,23 @@ def test_no_name_leads_out_of_the_folder_or_onto_the_model(tmp_path: Path, path:
     assert (files.ended, files.incomplete) == (True, True)
     assert sorted(path.name for path in (*tmp_path.iterdir(), *top.iterdir())) == ["linked", "next", "top"]
     assert "".join(files.skipped).isprintable()
+
+
+@pytest.mark.integration
+def test_a_script_replaces_no_file_of_the_user(tmp_path: Path) -> None:
+    claim, own = Claim(tmp_path / "claim"), tmp_path / "values.yaml"
+    (claim.folder / own.name).write_text("the script's")
+    own.write_text("mine")
+    with pytest.raises(ClusterError, match=r"neither empty nor an earlier download .* --output"):
+        claim.copy(tmp_path)
+    assert (own.read_text(), sorted(path.name for path in tmp_path.iterdir())) == ("mine", ["claim", own.name])
+
+
+@pytest.mark.parametrize("path", [".git", "repo/.git/config", "repo/.GiT/config", "repo/.git. ", "GIT~1", SOURCE_FILE])
+def test_a_script_writes_no_file_of_git_or_of_the_command(tmp_path: Path, path: str) -> None:
+    names = path.split("/")
+    entries = [*({"path": names[:depth]} for depth in range(1, len(names))), {"path": names, "size": 0}, {}]
+    with closing(Unpacker(tmp_path, 100)) as files:
+        files.take("".join(f"{json.dumps(entry)}\n" for entry in entries).encode())
+    assert files.skipped[path] == "its name is not allowed"
+    assert {each.name for each in tmp_path.rglob("*")} <= {"repo"}

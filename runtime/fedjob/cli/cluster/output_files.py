@@ -17,6 +17,7 @@ from .read_outputs import MOST_DEPTH, NOT_REGULAR
 
 _LINE_BYTES = 65_536  # enough for the deepest path, in JSON
 _SHOWN_BYTES = 200
+SOURCE_FILE = ".fedjob-download"  # names the folder of which its own is a copy
 
 
 def entry_of(line: bytes) -> dict[str, Any]:
@@ -40,6 +41,29 @@ def entry_of(line: bytes) -> dict[str, Any]:
 def is_plain(name: str) -> bool:
     """Return whether a name means one entry of its folder on every system, and is safe to print."""
     return name.strip(". ") != "" and name.isprintable() and not {"/", "\\"} & set(name)
+
+
+def _stem(name: str) -> str:
+    """Return a name without what some file systems ignore."""
+    return name.partition(":")[0].rstrip(". ").casefold()
+
+
+def _is_reserved(names: list[str]) -> bool:
+    """Return whether a path is the command's own, or Git's, which runs what its configuration says."""
+    return _stem(names[0]) in (MODEL_FILE, SOURCE_FILE) or any(_stem(name) in (".git", "git~1") for name in names)
+
+
+def reserve(top: Path, source: str) -> None:
+    """Make `top` the copy of a job's folder. Raises ClusterError if it has anything else, and OSError."""
+    top.mkdir(parents=True, exist_ok=True)
+    note, text = top / SOURCE_FILE, json.dumps(source).encode()
+    if note.is_file() and note.read_bytes() == text:
+        return
+    if any(path != note for path in top.iterdir()):
+        why = "a script has named the files, and they could replace yours; name a new or empty folder with --output"
+        raise ClusterError(f"{top} is neither empty nor an earlier download of this job's folder: {why}")
+    note.unlink(missing_ok=True)
+    note.write_bytes(text)
 
 
 @dataclass
@@ -101,7 +125,7 @@ class Unpacker:
 
     def _create(self, names: list[str], is_file: bool) -> str:
         """Create a file or folder; return why not."""
-        if not all(map(is_plain, names)) or names[0].casefold() == MODEL_FILE:
+        if not all(map(is_plain, names)) or _is_reserved(names):
             return "its name is not allowed"
         path = self.top.joinpath(*names)
         try:

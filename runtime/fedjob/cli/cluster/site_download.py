@@ -22,7 +22,7 @@ from ..terminal import say
 from . import download, read_outputs, site_claim
 from .client import Connection, ExecFailed
 from .errors import ApiFailure, ClusterError, StreamCut
-from .output_files import Unpacker
+from .output_files import Unpacker, reserve
 from .read_file import SIZE_BYTES
 from .reader_pod import READER
 
@@ -99,7 +99,7 @@ async def copy(remote: Run, asked: Request, claim: str) -> int:
         text = b""
     record = site_record.of_json(text[SIZE_BYTES:]) or site_record.SiteRecord(reason="ClientTooOld")
     try:
-        asked.to.mkdir(parents=True, exist_ok=True)
+        reserve(asked.to, f"{claim}/{folder}")
         if record.model_digest:
             await _model(partial(remote, "file", f"{folder}/{MODEL_FILE}"), asked.to / MODEL_FILE, record.model_digest)
         elif (asked.to / MODEL_FILE).exists():
