@@ -21,7 +21,7 @@ from ..objects.files import atomic_write, remove_temporary
 from ..privacy.settings import masking_of
 from ..telemetry.records import HISTORY_FILE, STATISTICS_FILE, STATUS_FILE, read_history
 from ..text.formatting import round_text
-from ..workflows.secure_aggregation import OPEN
+from ..workflows.secure_aggregation import OPEN, SECOND_SUM
 from . import opened_round
 from .job_record import JobRecord
 from .journal import Journal
@@ -159,7 +159,7 @@ def _is_being_opened(config: ServerConfig, folders: list[Path], last: Attempt | 
         sites = f"spec.sites: {{}} with the former sites ({', '.join(sorted(then))})"
         text = sites if then != now else "spec.workflow: {} with the former sample, quorum and weighting"
         why = f"{round_text(number)} has begun to open its secure sum, and sites open only one sum a round; complete it"
-        raise JobFailed("ChangeRefused", f"{text.format(why)}, or start a new job from the checkpoint")
+        raise JobFailed("ChangeRefused", f"{text.format(why)} first. {SECOND_SUM}")
     opened_round.note(config.state, number)
     return False
 

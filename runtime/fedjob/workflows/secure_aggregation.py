@@ -45,6 +45,10 @@ DIGEST = "roster"  # in the meta of a result: the roster that it is for. A site 
 NEW_KEY = "NewKey"  # in its place: the site no longer has the key with which it has masked
 MASK = TaskKind("Mask", returns=(MASKED, SHARES))
 OPEN = TaskKind("Open", returns=(SHARES,), aside=True)
+SECOND_SUM = (
+    "A new job from the checkpoint repeats the round: if its sites differ, the difference of the two sums can reveal "
+    "their updates"
+)
 _SHARES_BYTES = 1 << 14
 _COARSE = (
     "updates have 16 bits or fewer and unequal weights, so the server may be able to take their secure sum apart; set "
@@ -149,8 +153,7 @@ class _Sum:
         """
         what = f"{round_text(self._task.round)}: the sites had begun to open its sum, and {cause} since"
         if not self._settings.noised:
-            remedy = "start a new job from the checkpoint (fedjob download --checkpoint)"
-            raise JobFailed("AlreadyOpened", f"{what}; a second sum could reveal an update, so {remedy}")
+            raise JobFailed("AlreadyOpened", f"{what}. {SECOND_SUM}; require exactly the sites of that sum in it")
         self._peers.warn("RoundDiscarded", f"{what}; its updates are discarded, and their epsilon is spent")
         return self._model
 

@@ -156,7 +156,7 @@ def test_a_sum_that_cannot_be_opened_again_is_discarded_with_noise_and_else_fail
     continuing(monkeypatch, other_sites if change == "sites" else lambda _: {}, journal=change == "keys")
     dying_after(monkeypatch, _Sum, "_opened" if change == "sites" else "_uploads", 1)
     if asked.differential is None:
-        with pytest.raises(JobFailed, match=r"^AlreadyOpened: round 1: .* start a new job from the checkpoint"):
+        with pytest.raises(JobFailed, match=r"^AlreadyOpened: round 1: .* can reveal .* exactly the sites of that sum"):
             testing.run(FedAvg(rounds=2), MODEL, clients("abc"), privacy=asked)
     else:
         result = testing.run(FedAvg(rounds=2), MODEL, clients("abc"), privacy=asked)

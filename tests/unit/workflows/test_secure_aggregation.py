@@ -532,7 +532,7 @@ def test_a_server_that_is_restored_from_a_backup_gets_no_second_sum(observer, mo
 
     monkeypatch.setattr(testing, "_serve", served)
     monkeypatch.setattr(_Sum, "_opened", open_and_die)
-    with pytest.raises(JobFailed, match=r"AlreadyOpened.*start a new job"):
+    with pytest.raises(JobFailed, match=r"AlreadyOpened.*only with the same sites"):
         run(sites="abc")
     observer.assert_safe()
 

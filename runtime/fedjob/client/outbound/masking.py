@@ -49,7 +49,7 @@ from .frozen_updates import FrozenUpdates, NotFinite
 _FOLDER = "masking"
 _OPENED = (
     "this site has opened another sum of this round or of a later one, and two sums could reveal an update. The server "
-    "has lost its state, or was restored from a backup; start a new job from its last model"
+    "has lost its state, or was restored from a backup; a new job from its last model is safe only with the same sites"
 )
 log = logging.getLogger("fedjob")
 
