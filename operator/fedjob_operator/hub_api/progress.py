@@ -25,6 +25,8 @@ from ..resources.plan import Manifest
 MAX_BYTES = HUB_REPORT.value
 _MAX_CONDITIONS = 8
 _MAX_COUNT = 2**63 - 1
+_MAX_SPENT = 256
+_SITE = re.compile("[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?")
 _MAX_NAMED = 8  # sites of a warning
 _MAX_TEXT = 512
 _MAX_WHY = 256  # keeps a response about all sites within the size that a server accepts
@@ -74,7 +76,7 @@ def manifest(job: Raw, report: Status, now: datetime) -> Manifest:
     if warnings := _warnings(report):
         told["warnings"] = warnings
     if report.privacy:
-        told["privacy"] = _privacy(report.privacy, {site.name for site in report.sites})
+        told["privacy"] = _privacy(report.privacy)
     if progress.eta_seconds is not None:
         told["etaSeconds"] = round(progress.eta_seconds)
     status: dict[str, Any] = {"progress": told, "metrics": _metrics(report), "sites": _sites(report)}
@@ -126,12 +128,14 @@ def _warnings(report: Status) -> list[dict[str, Any]]:
     return found
 
 
-def _privacy(privacy: PrivacyStatus, sites: set[str]) -> dict[str, Any]:
+def _privacy(privacy: PrivacyStatus) -> dict[str, Any]:
     """Return what protects the job, without values for which the API server would reject the whole report."""
     found: dict[str, Any] = _counts(colludingSites=privacy.colluding_sites)
     amounts = (privacy.epsilon, privacy.delta, *(each.epsilon for each in privacy.sites.values()))
     if _is_word(privacy.unit) and all(0 <= x < math.inf for x in amounts):
-        spent = [{"site": n, "epsilon": repr(abs(each.epsilon))} for n, each in privacy.sites.items() if n in sites]
+        sites = {name: abs(each.epsilon) for name, each in privacy.sites.items() if _SITE.fullmatch(name)}
+        highest = set(sorted(sites, key=lambda name: -sites[name])[:_MAX_SPENT])  # removed sites count too
+        spent = [{"site": name, "epsilon": repr(value)} for name, value in sites.items() if name in highest]
         found |= {"unit": privacy.unit, "epsilon": repr(abs(privacy.epsilon)), "delta": repr(abs(privacy.delta))}
         outside = [text[:_MAX_TEXT] for text in privacy.outside[:_MAX_CONDITIONS]]
         found |= {"spent": spent, **({"outside": outside} if outside else {})}

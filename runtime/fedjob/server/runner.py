@@ -251,6 +251,8 @@ def drive(run: JobRun, sync: type[checkpoint.BackgroundSync] = checkpoint.Backgr
     checkpoint.tidy(folder)
     state = _saved(run)
     earlier_rounds.check(state.round if state else None, run.config.state, run.coordinator.warn)
+    if spent := run.progress.spent:
+        run.coordinator.until_space(partial(spent.go_on_from, state.round if state else 0, run.config.state))
     if isinstance(state, holding.State):
         state = holding.among(state, run.coordinator.clients)
     background = sync(folder, [run.config.run / HISTORY_FILE], run.coordinator.recycled)

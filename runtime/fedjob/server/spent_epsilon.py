@@ -9,10 +9,11 @@ from __future__ import annotations
 import math
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
+from pathlib import Path
 
 from ..api import JobSpec
 from ..api.v1alpha1.privacy import collusion
-from ..config import ServerConfig
+from ..config import Noise, ServerConfig
 from ..privacy.accounting import epsilon
 from ..privacy.settings import mechanism, noise_of
 from ..state import attempt_rounds
@@ -45,6 +46,18 @@ class SpentEpsilon:
             for site in charged_sites(record):
                 self._rounds[site].add(record.round)
 
+    def go_on_from(self, first: int, state: Path) -> None:
+        """Record the checkpoint's round, which the history may be ahead of, before any site trains. Raises OSError."""
+        if self._spec.privacy.differential is None:
+            return
+        examples, again = {site.name: site.examples for site in self._spec.sites}, set(range(first, self._completed))
+        lost = {site: rounds & again for site, rounds in self._rounds.items()}
+        if self._attempts.attempt > 1:  # its samples may differ from those in the history
+            lost |= dict.fromkeys(examples, again)
+        if (found := self._attempts.training(first, examples, lost)) != self._attempts:
+            attempt_rounds.write(state, found)
+            self._attempts = found
+
     def status(self, warnings: Sequence[JobWarning], left_out: int, *, complete: bool) -> PrivacyStatus | None:
         """Return what protects the job; None if neither noise nor masks do. left_out: number of further warnings."""
         spec, privacy = self._spec, self._spec.privacy
@@ -53,21 +66,31 @@ class SpentEpsilon:
             return PrivacyStatus(colluding_sites=colluding) if privacy.masks else None
         uncounted = uncounted_sites(warnings)
         sites = {}
-        for site, noise in self._noise.items():
-            assert noise is not None
+        for site in (*self._noise, *sorted({*self._rounds, *self._attempts.examples} - self._noise.keys())):
+            if (noise := self._only_noise(site)) is None:
+                sites[site] = SiteEpsilon(asked.epsilon)
+                continue
             spent = epsilon([mechanism(noise, self._trainings(site, complete=complete))], asked.delta)
             bound = rounded_up(spent) if self._known and not left_out and site not in uncounted else math.inf
             sites[site] = SiteEpsilon(min(bound, asked.epsilon), *mechanism(noise, 1))
         return PrivacyStatus(asked.unit, asked.epsilon, asked.delta, sites, tuple(_outside(spec)), colluding)
 
+    def _only_noise(self, site: str) -> Noise | None:
+        """Return the noise of a present or removed site; None if it is unknown, or the site has returned with another."""
+        privacy, rounds = self._spec.privacy, self._spec.workflow.rounds
+        found = (self._noise.get(site), *(noise_of(privacy, rounds, n) for n in self._attempts.examples.get(site, ())))
+        different = {mechanism(noise, 1): noise for noise in found if noise}
+        return different.popitem()[1] if len(different) == 1 else None
+
     def _trainings(self, site: str, *, complete: bool) -> int:
-        workflow, attempts = self._spec.workflow, self._attempts
+        workflow, attempts, removed = self._spec.workflow, self._attempts, site not in self._noise
         # Each attempt may have left a round open, with another sample than the next one.
-        opened = attempts.left_open.get(site, frozenset()) | (set() if complete else {self._completed})
-        rounds = len(self._rounds.get(site, set()) | opened) + attempts.unknown
-        joined = min(attempts.joined.get(site, 0), self._completed)
-        asynchronous = workflow.type == "FedBuff"
-        return most_trainings(rounds, self._completed - joined, workflow.rounds - joined, asynchronous=asynchronous)
+        opened = attempts.left_open.get(site, frozenset()) | (set() if complete or removed else {self._completed})
+        rounds = self._rounds.get(site, set()) | opened
+        completed = max(rounds, default=self._completed) if removed and not attempts.unknown else self._completed
+        joined = min(attempts.joined.get(site, 0), completed, *rounds)
+        count, asynchronous = len(rounds) + attempts.unknown, workflow.type == "FedBuff"
+        return most_trainings(count, completed - joined, workflow.rounds - joined, asynchronous=asynchronous)
 
 
 def of_run(config: ServerConfig) -> SpentEpsilon:

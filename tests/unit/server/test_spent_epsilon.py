@@ -14,13 +14,14 @@ from fedjob.api import FedAvg, ModelSpec
 from fedjob.api.v1alpha1.status import Progress
 from fedjob.cli.cluster import views
 from fedjob.privacy.accounting import Mechanism, epsilon
+from fedjob.privacy.settings import mechanism, noise_of
 from fedjob.report.page import render
 from fedjob.report.privacy_plots import epsilon_charts
 from fedjob.report.summary import Outcome, SiteOutcome
 from fedjob.server import runner
 from fedjob.server.spent_epsilon import SpentEpsilon
 from fedjob.server.status import status
-from fedjob.state import attempt_rounds
+from fedjob.state import attempt_rounds, checkpoint
 from fedjob.telemetry.events import JobEnded
 from fedjob.telemetry.records import JobWarning
 from fedjob.testing import Faults
@@ -148,3 +149,58 @@ def test_a_site_is_shown_with_the_rounds_of_the_attempts_that_it_was_in(served, 
     sites = SpentEpsilon(run.config.job.spec, attempts, rounds).status((), 0, complete=True).sites
     trained = Mechanism(sites["b"].multiplier, 1, 3 if kind == "FedAvg" else 4)
     assert (sites["a"].epsilon, sites["b"].epsilon) == pytest.approx((8, epsilon([trained], 1e-5)), abs=0.002)
+
+
+def server(run, state, attempt, sites, history, first):
+    """Return the count of a server that finds these rounds in the history, and a checkpoint before round `first`."""
+    spec = run.config.job.spec
+    spec = spec.model_copy(update={"sites": [site for site in spec.sites if site.name in sites]})
+    spent = SpentEpsilon(spec, attempt_rounds.updated(state, attempt, sites, len(history)), history)
+    spent.go_on_from(first, state)
+    return spent
+
+
+@pytest.mark.parametrize(("kind", "first"), [("FedAvg", 2), ("FedBuff", 1)])
+def test_added_and_removed_sites_are_shown_in_full_if_the_history_is_ahead(served, tmp_path, kind, first):
+    """Site c replaces b after round 3 of 4 is in the history, but not in a checkpoint."""
+    result, run, _ = served(workflow(kind, 4))
+    old, new = ([replace(r, contributors=tuple(s), missing=()) for r in result.history] for s in ("ab", "ac"))
+    server(run, tmp_path, 1, "ab", [], 0)
+    second = server(run, tmp_path, 2, "ac", old[:3], first)
+    for record in new[first:]:
+        second.add(record)
+    noise = noise_of(run.config.job.spec.privacy, 4, None)
+    for spent in (second, server(run, tmp_path, 2, "ac", old[:first] + new[first:], 4)):
+        sites = spent.status((), 0, complete=True).sites
+        assert sites["c"].epsilon == pytest.approx(epsilon([mechanism(noise, 4 - first)], 1e-5), abs=0.002)
+        assert sites["b"].epsilon == pytest.approx(8, abs=0.002)  # it may have trained round 4 too
+
+
+def test_a_removed_site_keeps_its_epsilon_also_at_the_hub(served, tmp_path):
+    result, run, _ = served(workflow("FedAvg", 4))
+    server(run, tmp_path, 1, "abc", [], 0)
+    before = server(run, tmp_path, 1, "abc", result.history[:1], 1).status((), 0, complete=False).sites["b"]
+    history = [result.history[0], *(replace(each, contributors=("a", "c")) for each in result.history[1:])]
+    server(run, tmp_path, 2, "ac", history[:1], 1)
+    told = server(run, tmp_path, 2, "ac", history, 4).status((), 0, complete=True)
+    assert told.sites["b"] == before
+    now = replace(status(run.progress, run.coordinator), sites=(), privacy=told)
+    job = {"metadata": dict.fromkeys(("namespace", "name", "uid", "resourceVersion"), "j"), "spec": {}}
+    spent = progress.manifest(job, now, datetime.now(UTC))["status"]["progress"]["privacy"]["spent"]
+    assert {"site": "b", "epsilon": repr(before.epsilon)} in spent
+    # Without the record, its noise is unknown.
+    assert server(run, tmp_path / "lost", 2, "ac", history, 4).status((), 0, complete=True).sites["b"].epsilon == 8
+
+
+def test_a_server_records_the_rounds_whose_checkpoint_it_has_lost(served, monkeypatch):
+    save, killed = checkpoint.save, []
+
+    def dying(folder, state, *more):
+        if state.round == 2 and not killed:
+            killed.append(more[1]())  # writes the history's line
+            raise testing.Killed
+        return save(folder, state, *more)
+
+    monkeypatch.setattr(checkpoint, "save", dying)
+    _, run, _ = served(workflow("FedAvg", 2))
+    assert run.progress.spent._attempts.left_open == {site: {1} for site in "abc"}
