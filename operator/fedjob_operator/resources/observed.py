@@ -275,6 +275,7 @@ class SiteJob:
     named: bool = False
     earlier_rounds: int = 0
     attempt: int = 1
+    denied: bool = False
 
     @property
     def needs_approval(self) -> bool:
@@ -682,7 +683,14 @@ def read_site_job(raw: Raw) -> SiteJob:
         named="submitter" in spec,
         earlier_rounds=int(origin.get("earlierRounds") or 0),
         attempt=int(origin.get("attempt") or 1),
+        denied=is_denied(raw),
     )
+
+
+def is_denied(site_job: Raw) -> bool:
+    """Return whether a SiteJob has a denial that deleting it would lift. A job that needs approval needs it again."""
+    decision = ((site_job.get("spec") or {}).get("approval") or {}).get("decision")
+    return decision == "Denied" and condition(site_job, "Accepted")[1] != "NeedsApproval"
 
 
 def _amount(quantity: object) -> float:

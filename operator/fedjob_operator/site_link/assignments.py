@@ -140,6 +140,17 @@ def changed(raw: Raw, **fields: Any) -> Manifest:
     return {**parts, "spec": {**spec, **fields}}
 
 
+def withdrawn(raw: Raw) -> Manifest:
+    """Return a SiteJob that stays only for its denial: suspended, and not reported until it is assigned again."""
+    manifest = changed(raw, suspend=True)
+    return {**manifest, "metadata": {**manifest["metadata"], "annotations": {names.ASSIGNMENT_ANNOTATION: ""}}}
+
+
+def is_withdrawn(raw: Raw) -> bool:
+    """Return whether a SiteJob is the result of `withdrawn`."""
+    return (raw["metadata"].get("annotations") or {}).get(names.ASSIGNMENT_ANNOTATION) == ""
+
+
 def owned(manifest: Manifest, policy: Raw) -> Manifest:
     """Return a SiteJob that Kubernetes deletes with the policy, so that no script outlives the site's release."""
     kind, owner = names.SITE_POLICY, policy["metadata"]

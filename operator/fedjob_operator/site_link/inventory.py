@@ -50,6 +50,12 @@ class Inventory:
         """Return the whole SiteJob, None if it has been deleted since."""
         return self.store.raw(_KIND, item.namespace, item.name)
 
+    def withdrawn(self) -> list[Raw]:
+        """Return the SiteJobs that stay only for their denial, newest first. Call `refresh` first."""
+        others = (self.store.raw(_KIND, *place) for place, (_, item) in self._known.items() if item is None)
+        found = (raw for raw in others if raw is not None and assignments.is_withdrawn(raw))
+        return sorted(found, key=lambda raw: raw["metadata"].get("creationTimestamp") or "", reverse=True)
+
     def _changed(self) -> Iterator[tuple[str, str]]:
         for place in self._known.keys() | {(job.namespace, job.name) for job in self.store.site_jobs()}:
             if place not in self._known or self._known[place][0] != self.store.version(_KIND, *place):

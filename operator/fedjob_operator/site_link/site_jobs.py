@@ -18,7 +18,7 @@ from ..kube.client import ApiError, Cluster
 from ..rate import Rate
 from ..resources import link
 from ..resources.keys import Key
-from ..resources.observed import Raw, condition
+from ..resources.observed import Raw, condition, is_denied
 from ..resources.plan import Delete, Manifest
 from ..settings import Settings
 from . import assignments, reports
@@ -183,22 +183,30 @@ class SiteJobs:
             self.reconcile(key)
 
     async def _delete(self, which: Callable[[Item], bool]) -> None:
-        """Delete SiteJobs. Their pods go with them."""
+        """Delete SiteJobs. Their pods go with them. A denied one stays, as the hub may assign its job again."""
         await self.inventory.refresh()
         for item in filter(which, self.inventory.items()):
             await asyncio.sleep(0)
-            if (raw := self.inventory.raw(item)) is None:
-                continue
-            facts = {"object": item.name, "peer": "hub"}
-            try:
-                await self.cluster.delete(
-                    Delete(names.SITE_JOB.name, item.namespace, item.name, raw["metadata"]["uid"])
-                )
-            except ApiError as e:
-                log.warning("cannot delete a SiteJob; retrying", extra={**facts, "error": str(e)})
-                continue
-            self.store.gone(names.SITE_JOB.name, raw)
-            log.info("deleted a SiteJob that the hub no longer assigns", extra=facts)
+            if (raw := self.inventory.raw(item)) is not None:
+                await self._remove(raw, keep=is_denied(raw))
+        await self.inventory.refresh()
+        for number, raw in enumerate(self.inventory.withdrawn()):
+            if number >= limits.KEPT_DENIALS.value or not is_denied(raw):
+                await self._remove(raw, keep=False)
+
+    async def _remove(self, raw: Raw, *, keep: bool) -> None:
+        namespace, name, uid = (raw["metadata"][key] for key in ("namespace", "name", "uid"))
+        facts = {"object": name, "peer": "hub"}
+        try:
+            if keep:
+                await self._apply(assignments.withdrawn(raw))
+            else:
+                await self.cluster.delete(Delete(names.SITE_JOB.name, namespace, name, uid))
+                self.store.gone(names.SITE_JOB.name, raw)
+        except ApiError as e:
+            log.warning("cannot delete a SiteJob; retrying", extra={**facts, "error": str(e)})
+            return
+        log.info("%s SiteJob that the hub no longer assigns", "kept a denied" if keep else "deleted a", extra=facts)
 
 
 def _now() -> float:

@@ -212,6 +212,14 @@ ASSIGNMENTS: Final = Limit(
     "A hub sends at most 1,000 running and 100 ended jobs",
     "The site refuses further jobs until there is room",
 )
+KEPT_DENIALS: Final = Limit(
+    _HUB,
+    "Denied SiteJobs that a site keeps after its hub has withdrawn them",
+    100,
+    "jobs",
+    "The hub may assign such a job again, and a program may deny any number",
+    "The oldest is deleted, with its denial",
+)
 ASSIGNED_BYTES: Final = Limit(
     _HUB,
     "Size of all SiteJobs at a site",

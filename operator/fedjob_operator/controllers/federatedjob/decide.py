@@ -610,7 +610,8 @@ def _after_the_end(case: Context, memory: PersistedState, refusal: State | None 
             if not job.leaving and (everything or not job.finished)
         ]
     if over and spec.clean_pod_policy == "All":
-        delete += [_site_gone(s.namespace, s.name, s.uid) for s in _within_reach(case.seen)]
+        denied = {site_job.site for site_job in case.seen.site_jobs if site_job.denied}
+        wanted = _assignments(case, case.of(memory), (v for v in views if v.name in denied), suspend=lambda _: True)
     elif over and case.seen.site_jobs:
         stays = {"Running"} if spec.clean_pod_policy == "None" else set()  # running pods may stay; none restarts
         assigned = {site_job.site for site_job in case.seen.site_jobs}  # a site that is approved again gets none
@@ -622,7 +623,7 @@ def _after_the_end(case: Context, memory: PersistedState, refusal: State | None 
         case.seen, memory, refusal or State(TRUE, "Accepted"), case.now, job=case.job, views=told, tracking=tracked
     )
     again = soonest(None if over else grace - passed, None if ttl is None else ttl - passed, later)
-    return _plan(case, facts, wanted, (), (), delete, again, strays=bool(over and spec.clean_pod_policy != "All"))
+    return _plan(case, facts, wanted, (), (), delete, again, strays=over)
 
 
 # ------------------------------------------------------------------------------------------------------ the plan
@@ -648,7 +649,7 @@ def _plan(
             *(
                 _site_gone(s.namespace, s.name, s.uid)
                 for s in _within_reach(case.seen)
-                if (s.namespace, s.name) not in assigned
+                if (s.namespace, s.name) not in assigned and not s.denied  # the job could return to that site
             ),
         ]
     return replace(

@@ -214,3 +214,26 @@ def test_a_server_that_cannot_continue_a_job_is_named(world: Any) -> None:
     )
     wait(world, 0)
     assert "the server's image is too old to continue a job" in message(world, key, "Failed")
+
+
+@pytest.mark.parametrize("how", ["cleaned", "removed"])
+def test_a_denial_holds_when_the_job_returns_to_the_site(world: Any, how: str) -> None:
+    world.add_site("c")
+    everyone = [{"name": name} for name in "abc"]
+    key = training(world, sites=everyone, cleanPodPolicy="All" if how == "cleaned" else "Running")
+    raw = assignments(world)["b"]
+    denial = {"decision": "Denied", "digest": "0" * 8}
+    world.put(names.SITE_JOB, "team-a", raw["metadata"]["name"], spec={**raw["spec"], "approval": denial})
+    wait(world, 1)
+    end_server(world, 1, "QuorumNotMet")
+    wait(world, 60)
+    if how == "removed":
+        world.edit(key, sites=everyone[::2], resumeAfterAttempt=1)
+        start_again(world, key)
+        end_server(world, 1, "QuorumNotMet")
+    else:
+        assert list(assignments(world)) == ["b"]
+    world.edit(key, sites=everyone, resumeAfterAttempt=world.status(key)["attempt"])
+    start_again(world, key)
+    assert states(world, key) == {"a": "Running", "b": "Refused", "c": "Running"}
+    assert "b" not in {job["metadata"]["labels"][names.SITE_LABEL] for job in world.jobs(CLIENT)}
