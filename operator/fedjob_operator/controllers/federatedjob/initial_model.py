@@ -12,6 +12,7 @@ from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 
 from fedjob.api.v1alpha1.fields import byte_count
+from fedjob.api.v1alpha1.names import upload_place
 from fedjob.text.formatting import bytes_text
 
 from ... import names
@@ -81,7 +82,8 @@ def _uploaded(of: ServerContext, seen: Observed, claim: str) -> InitialStep:
     initial, notes = of.job.spec.model.initial, seen.job["metadata"].get("annotations") or {}
     assert initial is not None
     where, digest, *_ = f"{notes.get(names.UPLOADED_ANNOTATION, '')} ".split(" ")
-    if claim and where == claim and _DIGEST.fullmatch(digest) and initial.digest in (None, digest):
+    here = claim and where == upload_place(claim, initial.path or "")
+    if here and _DIGEST.fullmatch(digest) and initial.digest in (None, digest):
         return InitialStep(InitialModel(digest, claim_uid=claim), delete=_deletions(of, seen))
     waiting = State(FALSE, "WaitingForUpload", f"spec.model.initial.path: {initial.path} is not on the server's volume")
     return InitialStep(InitialModel(initial.digest or ""), waiting=waiting, delete=_deletions(of, seen))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from typing import Final
+from urllib.parse import quote
 
 GROUP: Final = "fedjob.dev"
 
@@ -78,3 +79,8 @@ LIMIT_RANGE = Kind("LimitRange", "", "v1", "limitranges")
 LEASE = Kind("Lease", "coordination.k8s.io", "v1", "leases")
 OPERATOR_LEASE: Final = "fedjob-operator"  # in the operator's namespace; its holder is the leader
 VOLUME_CLAIM = Kind("PersistentVolumeClaim", "", "v1", "persistentvolumeclaims")
+
+
+def upload_place(claim_uid: str, path: str) -> str:
+    """Return the first word of UPLOADED_ANNOTATION: an upload holds for one claim and one spec.model.initial.path."""
+    return f"{claim_uid}:{quote(path)}"

@@ -12,7 +12,15 @@ from typing import Any
 
 from ...api import JobSpec
 from ...api.v1alpha1.fields import byte_count
-from ...api.v1alpha1.names import FEDERATED_JOB, ROLE_LABEL, SERVER, UID_LABEL, UPLOADED_ANNOTATION, VOLUME_CLAIM
+from ...api.v1alpha1.names import (
+    FEDERATED_JOB,
+    ROLE_LABEL,
+    SERVER,
+    UID_LABEL,
+    UPLOADED_ANNOTATION,
+    VOLUME_CLAIM,
+    upload_place,
+)
 from ...errors import ConfigError, StateError
 from ...jobfile import JobFileError, validate
 from ...model.description import read_description
@@ -94,7 +102,7 @@ async def upload_file(cluster: Connection, name: str, path: Path) -> int:
     if _has_run(job) and (end is None or end[0]) and condition(job, "Suspended").get("status") != "True":
         say(f"{name} has started with this model already")
         return 0
-    if there and there != _marks(model):
+    if there != _marks(model) and not _has_run(job):  # also that of another path: its file is about to be replaced
         await _annotate(cluster, job, None)
     await upload(cluster, job, model)
     return 0
@@ -113,7 +121,7 @@ async def upload(cluster: Connection, job: Raw, model: LocalModel) -> Raw:
     say(f"uploading {model.path} ({bytes_text(model.size)})", err=True)
     async with (volume := WritableVolume(cluster, job)):
         await send(volume.write, model)
-    job = await _annotate(cluster, job, " ".join((claim, *_marks(model))))
+    job = await _annotate(cluster, job, " ".join((_place(job, claim), *_marks(model))))
     say(f"uploaded {model.path.name} with digest {model.digest}")
     return job
 
@@ -187,11 +195,15 @@ def _has_run(job: Raw) -> bool:
 
 async def _uploaded(cluster: Connection, job: Raw) -> list[str]:
     """Return the digests of the model that a job has, as `_marks` does; none if it has none."""
-    claim, *marks = (job["metadata"].get("annotations") or {}).get(UPLOADED_ANNOTATION, "").split(" ")
+    place, *marks = (job["metadata"].get("annotations") or {}).get(UPLOADED_ANNOTATION, "").split(" ")
     pinned = ((job.get("status") or {}).get("initialModel") or {}).get("digest")
     if _has_run(job) and pinned:  # `kubectl replace` removes annotations
         return marks if marks[:1] == [pinned] else [pinned]
-    return marks if marks and claim == await _claim_uid(cluster, job) else []
+    return marks if marks and place == _place(job, await _claim_uid(cluster, job)) else []
+
+
+def _place(job: Raw, claim: str) -> str:
+    return upload_place(claim, job["spec"]["model"]["initial"]["path"])
 
 
 async def _claim_uid(cluster: Connection, job: Raw) -> str:

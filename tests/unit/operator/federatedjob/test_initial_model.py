@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from fedjob.api.v1alpha1.names import upload_place
 from fedjob_operator import names
 from fedjob_operator.bounds import ServerBounds
 from fedjob_operator.names import COPY, FEDERATED_JOB, SERVER, VOLUME_CLAIM
@@ -67,7 +68,14 @@ def test_a_job_waits_for_its_file_with_a_volume_and_without_deadlines(world: Any
     world.settle()
     world.now += timedelta(days=30)
     claim = of(world, VOLUME_CLAIM, key)[0]["metadata"]["uid"]
-    for wrong in ("", claim, f"of-another-job {DIGEST}", f"{claim} {OTHER if model is FILE else 'x'}"):
+    former, claim = upload_place(claim, "former model.safetensors"), upload_place(claim, model["initial"]["path"])
+    for wrong in (
+        "",
+        claim,
+        f"of-another-job {DIGEST}",
+        f"{former} {DIGEST}",
+        f"{claim} {OTHER if model is FILE else 'x'}",
+    ):
         annotate(world, key, wrong)
         assert world.status(key)["state"] == "WaitingForUpload"
         assert of(world, names.JOB, key) + of(world, names.SITE_JOB, key) == []
