@@ -118,7 +118,8 @@ def test_an_artifact_has_the_model_and_its_lineage(run: Path, tmp_path: Path) ->
     lineage, status = json.loads(files["lineage.json"]), json.loads((run / "status.json").read_text())
     assert lineage == printed["lineage"]
     assert lineage["metrics"] == {"val/steps": 2, "recall@5": 0.5}
-    assert lineage["sites"][0] == {"name": "a", "rounds": 2, "data": "cohort", "dataVersion": "v3"}
+    trained = {"rounds": 2, "data": "cohort", "dataVersion": "v3"}
+    assert lineage["sites"][0] == {"name": "a", **trained, "trainedOn": [trained]}
     assert manifest["annotations"] == {
         "dev.fedjob.job.name": status["job"]["name"],
         "dev.fedjob.job.uid": status["job"]["uid"],

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Literal
 
 from ..api import FederatedJob
-from ..telemetry.records import InitialModel, Metrics, RoundRecord, to_json
+from ..telemetry.records import InitialModel, Metrics, RoundRecord, SiteData, to_json
 
 LINEAGE_FILE = "lineage.json"
 
@@ -38,13 +38,26 @@ class Model:
 
 
 @dataclass(frozen=True)
+class Training:
+    """The number of rounds in which a site trained on some data."""
+
+    rounds: int
+    data: str | None
+    data_version: str | None
+
+
+@dataclass(frozen=True)
 class Site:
-    """A site that trained the model. rounds: number of rounds with its update. data, data_version: as in the job."""
+    """A site that trained the model. rounds: number of rounds with its update.
+
+    data, data_version: as in the job during the last of these. trained_on: all of them, in order of first use.
+    """
 
     name: str
     rounds: int
     data: str | None
     data_version: str | None
+    trained_on: tuple[Training, ...] = ()
 
 
 @dataclass(frozen=True)
@@ -68,7 +81,8 @@ class Lineage:
 
     def labels(self, prefix: str) -> dict[str, str]:
         """Return the lineage as flat text, for annotations and tags."""
-        data = (f"{s.name}={s.data}" + (f"@{s.data_version}" if s.data_version else "") for s in self.sites if s.data)
+        used = ((site.name, each) for site in self.sites for each in site.trained_on if each.data)
+        data = (f"{name}={each.data}" + (f"@{each.data_version}" if each.data_version else "") for name, each in used)
         initial = self.initial_model or InitialModel()
         found = {
             "job.name": self.job.name,
@@ -95,9 +109,17 @@ def derive(
 ) -> Lineage:
     """Return the lineage of a model. A site counts by its updates, even if a later attempt no longer lists it."""
     trained = [record for record in history if record.kind == "Train"]
-    updates = Counter(site for record in trained for site in record.contributors)
-    data = {site.name: (site.data, site.data_version) for site in resource.spec.sites}
-    sites = tuple(Site(name, rounds, *data.get(name, (None, None))) for name, rounds in sorted(updates.items()))
+    present = {site.name: SiteData(site.data, site.data_version) for site in resource.spec.sites}
+    used: dict[str, list[SiteData]] = {}
+    for record in trained:
+        for name in record.contributors:
+            used.setdefault(name, []).append((present if record.data is None else record.data).get(name, SiteData()))
+    sites = tuple(_site(name, rounds) for name, rounds in sorted(used.items()))
     # The metrics of a training round score the model before it, not the final one.
     metrics = history[-1].metrics if history and history[-1].kind == "Evaluate" else {}
     return Lineage(job, model, resource.spec.workflow.type, len(trained), sites, metrics, initial)
+
+
+def _site(name: str, rounds: Sequence[SiteData]) -> Site:
+    trained_on = tuple(Training(count, each.data, each.data_version) for each, count in Counter(rounds).items())
+    return Site(name, len(rounds), rounds[-1].data, rounds[-1].data_version, trained_on)

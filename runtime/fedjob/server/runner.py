@@ -48,6 +48,7 @@ from ..telemetry.records import (
     Participation,
     RoundKind,
     RoundRecord,
+    SiteData,
     read_history,
 )
 from ..tensors import scratch
@@ -390,6 +391,10 @@ def _tell(
     moved = (run.coordinator.bytes_in - traffic[0], run.coordinator.bytes_out - traffic[1])
     phases = {"train": asked - began, "aggregate": time.monotonic() - asked}
     record = round_record(run.coordinator, state.round - 1, kind, phases, moved, _digest(state))
+    named = (
+        site for site in run.config.job.spec.sites if (site.data or site.data_version) and site.name in record.sites
+    )
+    record = replace(record, data={site.name: SiteData(site.data, site.data_version) for site in named})
     buffer_checks.check_round(run.coordinator, state.model, record)
     run.emit(RoundCompleted(record))
     if record.kind == "Train":

@@ -175,6 +175,14 @@ class Details:
 
 
 @dataclass(frozen=True)
+class SiteData:
+    """A site's `data` and `dataVersion` in the job."""
+
+    data: str | None = None
+    data_version: str | None = None
+
+
+@dataclass(frozen=True)
 class RoundRecord:
     """One completed round: a line of history.jsonl.
 
@@ -187,6 +195,7 @@ class RoundRecord:
     bytes_int8: size of the tensors of each update with `params: Int8Diff`, else 0.
     model_digest: hex digest of the server's model after this round.
     time: when the round was recorded, in seconds since the epoch; 0 in records of earlier versions.
+    data: of the contributors for which the job named any at that time; None in records of earlier versions.
     """
 
     round: int
@@ -206,6 +215,7 @@ class RoundRecord:
     details: Details = field(default_factory=Details)
     transfers: tuple[Transfer, ...] = ()
     time: float = field(default=0.0, compare=False)
+    data: Mapping[str, SiteData] | None = None
 
 
 @dataclass(frozen=True)
