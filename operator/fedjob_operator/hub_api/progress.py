@@ -14,10 +14,11 @@ from typing import Any
 
 from fedjob.api.endings import SCRIPT_ENDED
 from fedjob.api.limits import HUB_METRICS, HUB_REPORT, NAME, STATUS_WARNINGS, WARNING_TEXT
-from fedjob.telemetry.records import Contribution, PrivacyStatus, Progress, Status
+from fedjob.telemetry.records import Contribution, FinalModel, PrivacyStatus, Progress, Status
 from fedjob.text.sanitize import one_line
 
 from .. import names
+from ..controllers.federatedjob.delivery import has_begun
 from ..controllers.federatedjob.revocation import is_revoked
 from ..resources.observed import Raw, stamp
 from ..resources.plan import Manifest
@@ -40,6 +41,8 @@ def manifest(job: Raw, report: Status, now: datetime) -> Manifest:
     now: when the report arrived. The first report of a round sets the round's time.
     """
     before: Raw = (job.get("status") or {}).get("progress") or {}
+    if report.state in ("Starting", "Interrupted") and has_begun(before, report.job.attempt):
+        report = _still_complete(report, job["status"])
     progress = _progress(report, before)
     word = _is_word(report.reason)  # a stop condition that was met is a sentence
     said = report.message if word else "; ".join(filter(None, (report.reason, report.message)))
@@ -88,6 +91,14 @@ def manifest(job: Raw, report: Status, now: datetime) -> Manifest:
         "metadata": {part: job["metadata"][part] for part in ("namespace", "name", "uid", "resourceVersion")},
         "status": status,
     }
+
+
+def _still_complete(report: Status, status: Raw) -> Status:
+    """Return the report of a restarted server with the result that it has yet to read from its volume."""
+    before, model = status["progress"], status.get("model") or {}
+    final = FinalModel(model.get("digest", ""), model.get("size", 0))
+    reason, message = before.get("reason", ""), before.get("message", "")
+    return replace(report, state="Complete", reason=reason, message=message, model=final)
 
 
 def _progress(report: Status, before: Raw) -> Progress:

@@ -36,6 +36,7 @@ from ..common.diff import differing, soonest
 from . import (
     aggregators,
     continuation,
+    delivery,
     end,
     initial_model,
     participation,
@@ -259,8 +260,11 @@ def _run(case: Context, memory: PersistedState, accepted: State) -> Plan:
     )  # fmt: skip
     judging = _judging_seconds(case, server.ready, views)
     hopeless = _hopeless(case, memory, views) if judging is None else None
-    by_rule = sites.ended_by_rule(spec.failure_policy.rules, views)
+    delivers = delivery.has_begun(case.progress, memory.attempt)
+    by_rule = None if delivers else sites.ended_by_rule(spec.failure_policy.rules, views)
     verdict = server.verdict or volume.failure(case.seen) or by_rule or hopeless or _late(case, memory, server.ready)
+    if verdict is not None and delivers and not verdict.complete:
+        return delivery.cut_short(_finish(case, facts, delivery.reported(case.progress)), verdict, spec)
     if verdict is not None:
         return _finish(case, facts, verdict)
     wanted = [*(_supporting_objects(of) if memory.server.run else ()), *assigned]

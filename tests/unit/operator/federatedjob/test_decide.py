@@ -10,7 +10,9 @@ from typing import Any
 import pytest
 
 from fedjob.api.v1alpha1.reasons import JOB_CONDITIONS
+from fedjob.telemetry.records import Status
 from fedjob_operator import names
+from fedjob_operator.hub_api import progress
 from fedjob_operator.names import CLIENT, SERVER
 
 COMPLETE = json.dumps({"reason": "RoundsCompleted", "message": ""})
@@ -107,10 +109,28 @@ def test_a_complete_server_that_delivers_the_model_outlasts_the_deadline_but_not
     world.report(key, "Complete", 2)
     world.now += timedelta(seconds=660 + 1000)
     world.settle()
-    assert world.condition(key, "Failed")[0] != "True"
+    assert "completionTime" not in world.status(key)
     world.now += timedelta(seconds=301)
     world.settle()
-    assert world.condition(key, "Failed") == ("True", "DeadlineExceeded")
+    assert world.status(key)["state"] == "Complete"
+    assert "DeadlineExceeded" in world.status(key)["progress"]["warnings"][0]["message"]
+
+
+def test_neither_a_rule_nor_the_servers_death_fails_a_job_that_delivers_its_model(world: Any) -> None:
+    rule = {"name": "bug", "onExitCodes": {"operator": "In", "values": [42]}, "action": "FailJob"}
+    key = world.submit(failurePolicy={"serverRestarts": 0, "rules": [rule]})
+    world.up(key)
+    world.report(key, "Complete", 3)
+    world.end_pod(world.script("a"), 42)
+    world.settle()
+    assert "completionTime" not in world.status(key), "other sites still get the model"
+    job = world.store.job(key).raw
+    restarted = progress.manifest(job, Status(), world.now)["status"]["progress"]
+    assert (restarted["state"], restarted["completedRounds"]) == ("Complete", 3)
+    world.end_pod(world.pods(SERVER)[0], 137)
+    world.settle()
+    assert world.condition(key, "Complete") == ("True", "RoundsCompleted")
+    assert [each["reason"] for each in world.status(key)["progress"]["warnings"]] == ["ModelNotDelivered"]
 
 
 def test_the_active_deadline_stops_a_job_whose_server_cannot(world: Any) -> None:
