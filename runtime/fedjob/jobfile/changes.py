@@ -18,11 +18,15 @@ _SHOWN_CHARACTERS = 60
 _FIXED = ("spec.model", "spec.workflow.type", "spec.server.aggregators")
 NEW_DEFAULTS = ("spec.failurePolicy.serverLostSeconds", "spec.workflow.maxExamples")  # differ after an upgrade alone
 _FEATURES = "spec.workflow.options.features"
-# A round's results are saved by the number of their task. In these workflows, that is a place in an order of sites.
-_IN_ORDER = ("Cyclic", "PeerCyclic", "CrossSiteEvaluation", "PeerCrossSiteEvaluation")
-_ORDER = ("spec.workflow.seed", "spec.workflow.clientsPerRound", "spec.workflow.options.order")
+# A round's results are saved by the number of their task. Any other field of a workflow may change what a task says or
+# whom it asks; these only decide when a round or the job ends.
+_ENDS = re.compile(r"spec\.workflow\.(roundTimeoutSeconds|maxExamples|stopWhen)\b")
+_QUORUM = ("spec.workflow.quorum", "spec.workflow.close")  # likewise, but a Custom workflow may do anything with them
 # What a site's script computes. No round mixes the results of two versions.
-_CODE = re.compile(r"spec\.(trainer\.(image|command|files|env)|sites\[[^]]+\]\.(args|env|data|dataVersion))\b")
+_CODE = re.compile(
+    r"spec\.(trainer\.(image|command|files|env|nodes|processesPerNode)|sites\[[^]]+\]\.(args|env|data|dataVersion)"
+    r"|privacy\.secureAggregation)\b"
+)
 _NOISE = ("spec.privacy.differential", "spec.privacy.metrics")
 _EPSILON, _CALIBRATION = "spec.privacy.differential.epsilon", "spec.privacy.differential.calibration"
 _CONTENTS = "spec.trainer.files."  # too long to show
@@ -67,7 +71,7 @@ def changes(before: FederatedJob, after: FederatedJob, completed_rounds: int) ->
     if any(job.spec.privacy.differential for job in (before, after)):
         found = [_under_noise(change, before.spec, after.spec) for change in found]
     found += _fewer_colluders(before.spec, after.spec)
-    return [_with_state(change, after.spec.workflow.type) for change in found]
+    return [_with_state(change, after.spec) for change in found]
 
 
 def repeated(found: Sequence[Change], spec: JobSpec, *, failed: bool) -> Repeats:
@@ -124,11 +128,14 @@ def _of_statistics(found: list[Change], old: Mapping[str, Any], new: Mapping[str
     return [replace(change, effect=effect, refused=False, repeats="AllRounds") for change in found]
 
 
-def _with_state(change: Change, workflow: str) -> Change:
+def _with_state(change: Change, spec: JobSpec) -> Change:
     """Add what a change does to the state that a workflow has saved."""
-    other_sites = _is_member(change.field, "spec.sites")
-    reorders = workflow in _IN_ORDER and change.field in _ORDER
-    if not change.refused and (other_sites or reorders or _CODE.match(change.field)):
+    workflow, other_sites = spec.workflow.type, _is_member(change.field, "spec.sites")
+    if change.field == _ROUNDS:  # a script's schedule may depend on it; with noise, a site would send the same update
+        return change if change.refused or spec.privacy.differential else replace(change, repeats="OpenRound")
+    ends = _ENDS.match(change.field) or (change.field in _QUORUM and workflow != "Custom")
+    other_tasks = change.field.startswith("spec.workflow.") and not ends
+    if not change.refused and (other_sites or other_tasks or _CODE.match(change.field)):
         change = replace(change, effect=f"{change.effect}; an unfinished round starts again", repeats="OpenRound")
     if workflow in ("SCAFFOLD", "FedDyn") and other_sites:
         return replace(change, effect=f"{change.effect}; the corrections of all sites start again from zero")

@@ -86,6 +86,17 @@ def test_a_first_variable_is_one_change_and_so_is_the_last_one_removed() -> None
         ("FedAvg", '"pass"', '"import os"', "OpenRound"),
         ("FedAvg", "{name: b}", "{name: b, args: [--fast]}", "OpenRound"),
         ("FedAvg", "{name: b}", "{name: b, required: true}", ""),
+        ("FedAvg", "rounds: 1", "rounds: 2", "OpenRound"),
+        ("FedAvg", "rounds: 1", "rounds: 1, seed: 7, clientsPerRound: 1", "OpenRound"),
+        ("FedAvg", "rounds: 1", "rounds: 1, quorum: 1, roundTimeoutSeconds: 77", ""),
+        ("FedProx", "rounds: 1", "rounds: 1, options: {mu: 0.5}", "OpenRound"),
+        ("FedDyn", "rounds: 1", "rounds: 1, options: {alpha: 0.5}", "OpenRound"),
+        (
+            "Custom, file: train.py",
+            "rounds: 1",
+            "rounds: 1, customOptions: {steps: [{name: x}]}, quorum: 1",
+            "OpenRound",
+        ),
     ],
 )
 def test_results_that_answer_another_question_are_not_kept(workflow, before, after, repeats) -> None:
