@@ -166,9 +166,11 @@ def test_a_sum_that_cannot_be_opened_again_is_discarded_with_noise_and_else_fail
 
 
 def test_a_server_remembers_a_sum_that_it_began_to_open_if_the_roster_changes(tmp_path):
-    def begin(attempt, sites, **workflow):
+    def begin(attempt, sites, noised=True, **workflow):
         document = private_job.job("j", dict.fromkeys(sites, 9), 3)
         document["spec"]["workflow"] = {"rounds": 9, **workflow}
+        if not noised:
+            document["spec"] |= {"privacy": {"secureAggregation": "Masks"}, "sites": [{"name": n} for n in sites]}
         job = validate(document)
         attempts.begin(ServerConfig.model_construct(job=job, attempt=attempt, state=tmp_path, run=tmp_path))
         return opened_round.read(tmp_path), any(tmp_path.glob("round-*"))
@@ -183,6 +185,11 @@ def test_a_server_remembers_a_sum_that_it_began_to_open_if_the_roster_changes(tm
     assert begin(3, "abcd") == (4, False)
     opening(5)
     assert begin(4, "abcd", clientsPerRound=3) == (5, False)
+    (tmp_path / attempts.FILE).unlink()
+    begin(1, "abcd", noised=False)
+    opening(6)
+    with pytest.raises(JobFailed, match=r"former sites \(a, b, c, d\) first\. A new job .* can reveal their updates"):
+        begin(2, "abc", noised=False)
 
 
 @pytest.mark.parametrize("restarts", [True, False])

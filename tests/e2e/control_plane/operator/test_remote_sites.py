@@ -277,6 +277,29 @@ def test_a_site_whose_script_has_failed_runs_again_and_loses_the_job_when_it_is_
     kubelet.run(names.CLIENT, 1)
 
 
+@pytest.mark.nightly
+def test_a_denial_outlasts_the_clean_up_of_a_failed_job(training: TheJob, site: Site, hub: Hub, namespace: str) -> None:
+    def assigned() -> str:
+        return str(site.site_jobs()[0]["metadata"]["annotations"][names.ASSIGNMENT_ANNOTATION])
+
+    def answer(approval: Any) -> None:
+        name = site.site_jobs()[0]["metadata"]["name"]
+        site.admin.patch(names.SITE_JOB, site.namespace, name, {"spec": {"approval": approval}})
+
+    training.edit(cleanPodPolicy="All")
+    answer({"decision": "Denied", "digest": "0" * 8})
+    for attempt in (1, 2):
+        until("the failure", lambda n=attempt: (training.status["state"], training.status["attempt"]) == ("Failed", n))
+        assert "Denied" in str(training.status)
+        until("the hub to withdraw the job", lambda: not assigned())
+        assert site.site_jobs()[0]["spec"]["job"]["attempt"] == attempt
+        if attempt == 1:
+            hub.run("resume", "digits", "-n", namespace)
+    assert not site.admin.list(names.JOB, site.namespace)
+    answer(None)
+    until("the SiteJob to go", lambda: not site.site_jobs())
+
+
 @pytest.mark.security
 def test_no_script_outlives_the_release_of_the_site(training: TheJob, site: Site) -> None:
     """Uninstalling removes the operator and the policy. This SiteJob is older than the policy."""
