@@ -160,6 +160,7 @@ def server(run, state, attempt, sites, history, first):
     return spent
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(("kind", "first"), [("FedAvg", 2), ("FedBuff", 1)])
 def test_added_and_removed_sites_are_shown_in_full_if_the_history_is_ahead(served, tmp_path, kind, first):
     """Site c replaces b after round 3 of 4 is in the history, but not in a checkpoint."""
@@ -176,6 +177,7 @@ def test_added_and_removed_sites_are_shown_in_full_if_the_history_is_ahead(serve
         assert sites["b"].epsilon == pytest.approx(8, abs=0.002)  # it may have trained round 4 too
 
 
+@pytest.mark.integration
 def test_a_removed_site_keeps_its_epsilon_also_at_the_hub(served, tmp_path):
     result, run, _ = served(workflow("FedAvg", 4))
     server(run, tmp_path, 1, "abc", [], 0)

@@ -216,6 +216,7 @@ def test_a_server_that_cannot_continue_a_job_is_named(world: Any) -> None:
     assert "the server's image is too old to continue a job" in message(world, key, "Failed")
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("how", ["cleaned", "removed"])
 def test_a_denial_holds_when_the_job_returns_to_the_site(world: Any, how: str) -> None:
     world.add_site("c")
