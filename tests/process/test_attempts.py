@@ -197,3 +197,21 @@ def test_a_job_that_the_operator_has_failed_asks_again_whom_it_has_left_out(host
         add(puppet, 0, 6)
     assert hosted.wait() == 0
     assert read_values(hosted.folder / "model.safetensors")["w"].tolist() == [5 if release == "this" else 6]
+
+
+@pytest.mark.nightly
+def test_a_script_that_has_lost_its_state_or_finds_an_older_one_warns(new_job) -> None:
+    script = SCRIPT.replace('params={"w": w}))', 'params={"w": w}, keep={"w": w}))')
+    job = new_job(script, [{"name": name, "data": "ct"} for name in "acd"], workflow={"rounds": 2})
+    (job / "ct").mkdir()
+    job.run("--data", "ct=ct")
+    for path in (job / "runs/job-01/state/sites").rglob("keep-*"):
+        if "a" in path.parts[-3:-1] or ("c" in path.parts[-3:-1] and path.name.startswith("keep-000001")):
+            path.unlink()
+    run = job.run("--resume", "--data", "ct=ct", "--set", "workflow.rounds=3")
+    told = {
+        each["sites"][0]: each["message"] for each in run.status["warnings"] if each["reason"] == "StateNotRestored"
+    }
+    assert told.keys() == {"a", "c"}
+    assert ("has lost" in told["a"], "kept in round 1" in told["c"]) == (True, True)
+    assert run.history[0].data["a"].data == "ct"

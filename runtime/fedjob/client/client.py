@@ -105,6 +105,7 @@ class Client:
         self._unknown: Unknown | None = None
         self._received_at = 0.0  # monotonic
         self._warnings = SiteWarnings(self.config.work, self._tell_warning if self.ranks.rank == 0 else None)
+        self._state_doubt: str | None = None  # about the kept state at its first task
         self._unchecked_gpu = gpu_vendor()
         self._unsent = 0  # values logged after the end
         self._workflow_runs = False  # its part at this site
@@ -319,6 +320,11 @@ class Client:
         final = self._task is not None and self._task.key.kind == EVALUATE.name
         self._not_final = None if final and not self.config.workflow["type"].endswith("CrossSiteEvaluation") else model
 
+    def _mind_state(self, keep: Any) -> None:
+        """Warn if this process began without the site's last state, once the script turns out to keep any."""
+        if keep is not None and self._state_doubt:
+            self.warn("StateNotRestored", self._state_doubt)
+
     def _mind_final_model(self) -> None:
         """Warn if the script is about to use a module that does not hold the final global model."""
         from .after_loop import uses
@@ -335,12 +341,17 @@ class Client:
         """Return a task's model on every rank, or None if its round closed during the download."""
         from .memory import fresh
         from .messages import download, task_meta
+        from .outbound import kept_state
         from .outbound.local_rule import corrections
 
         parts: dict[str, Any] | None = {}
         memory = into.memory if into else fresh
         if self._connection is not None:
             parts = download(self._holder or self._connection, task, self._forms, self.config, memory)
+            if parts is not None and self._state_doubt is None:
+                late = self.config.workflow["type"] == "FedBuff"
+                self._state_doubt = kept_state.doubt(self.config.work, task.counted, late=late)
+                self._mind_state(parts.get("keep"))
         parts = self.group.share_parts(parts, memory) if self.group else parts
         if parts is None:
             return None
@@ -390,6 +401,7 @@ class Client:
 
         model = self.module_watch.outgoing(model)
         announce, parts = self._result(task, model, whole, added)
+        self._mind_state(model.keep)
         self._look_for_buffers(model)
         self._mind_integers(parts)
         began = time.monotonic()

@@ -16,6 +16,7 @@ from pathlib import Path
 from ..api import FederatedJob, JobSpec
 from ..config import ServerConfig
 from ..errors import JobFailed, StateError
+from ..jobfile import site_state
 from ..jobfile.changes import Change, Repeats, changes, repeated
 from ..objects.files import atomic_write, remove_temporary
 from ..privacy.settings import masking_of
@@ -25,7 +26,7 @@ from ..workflows.secure_aggregation import OPEN, SECOND_SUM
 from . import opened_round
 from .job_record import JobRecord
 from .journal import Journal
-from .warnings import WARNINGS_FILE
+from .warnings import WARNINGS_FILE, Warnings
 
 FILE = "attempt.json"
 _CHECKPOINT = "checkpoint"
@@ -90,8 +91,17 @@ def begin(config: ServerConfig, scripts: str = "") -> None:
         what = what if _roster_settings(last.job.spec) == _roster_settings(config.job.spec) else "OpenRound"
     if what:
         _repeat(config, what, last)
+    if last is not None and config.report and (lost := site_state.losses(last.job.spec, config.job.spec)):
+        _warn_of_lost_state(config, lost)  # only on a cluster: the sites of a local run have one folder each
     began_again = what == "AllRounds" or (last is not None and last.began_again)
     write(config.state, Attempt(config.attempt, config.job, config.workflow_code, began_again, scripts))
+
+
+def _warn_of_lost_state(config: ServerConfig, lost: dict[str, str]) -> None:
+    if any(config.state.glob(f"{_CHECKPOINT}/*")):
+        warnings = Warnings(config.state / WARNINGS_FILE)
+        warnings.add("StateNotRestored", f"since attempt {config.attempt}, {site_state.warning(lost)}")
+        warnings.save()
 
 
 def _has_failed(config: ServerConfig, last: Attempt | None) -> bool:
@@ -109,7 +119,7 @@ def _changes(config: ServerConfig, last: Attempt, scripts: str) -> list[Change]:
     with contextlib.suppress(ValueError):  # the server reports a damaged history
         completed = sum(record.kind == "Train" for record in read_history(config.run / HISTORY_FILE))
     found = changes(last.job, config.job, completed)
-    if last.workflow_code != config.workflow_code or last.scripts not in ("", scripts):
+    if last.workflow_code != config.workflow_code or (scripts and last.scripts not in ("", scripts)):
         found.append(
             Change("Python files", "former", "edited", "an unfinished round starts again", repeats="OpenRound")
         )

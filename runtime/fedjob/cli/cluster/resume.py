@@ -6,7 +6,7 @@ from typing import Any
 
 from ...api import FederatedJob
 from ...api.v1alpha1.workflows.peer import PeerWorkflow
-from ...jobfile import JobFileError, validate
+from ...jobfile import JobFileError, site_state, validate
 from ...jobfile.changes import Change
 from ...jobfile.changes import changes as differences
 from ...text.formatting import names_text
@@ -14,7 +14,7 @@ from ...text.sanitize import one_line
 from ..terminal import say
 from .client import Connection
 from .errors import ApiFailure, ClusterError
-from .jobs import Raw, changes, condition, find, verdict
+from .jobs import Raw, changes, condition, find, publishes, verdict
 from .lifecycle import apply, patch
 from .next_steps import call, expiry
 from .operator_health import neglect, observed, unseen_since
@@ -47,7 +47,9 @@ async def resubmitted(cluster: Connection, document: dict[str, Any]) -> Raw:
     request = _request(job) if _has_failed(job) else {"suspend": bool(job["spec"].get("suspend"))}
     document = {**document, "spec": {**document["spec"], **request}}
     try:
-        found = _changes(job, await preview(cluster, document, job), document)
+        changed = await preview(cluster, document, job)
+        found = _changes(job, changed, document)
+        mind_site_state(job, changed)
         latest, _ = await apply(cluster, document, resumes=True)
         for change in found:
             say(f"changed: {one_line(change.text)}")
@@ -152,6 +154,27 @@ def _changes(before: Raw, after: Raw, document: Raw) -> list[Change]:
     if refused := [change.text for change in found if change.refused]:
         raise ClusterError(one_line("; ".join(refused)))
     return [change for change in found if change.field != "spec.suspend"]
+
+
+def mind_site_state(before: Raw, after: Raw) -> None:
+    """Print which sites will lose their state. Raises ClusterError if the only copy of the model may go with it."""
+    try:
+        was, now = _parsed(before).spec, _parsed(after).spec
+    except JobFileError:  # the file mends it
+        return
+    if not _completed(before) or not was.workflow.has_model:
+        return
+    failed = _has_failed(before)
+    lost = site_state.losses(was, now, recreated=failed and was.clean_pod_policy == "All")
+    # Before a suspension, the server collects a model that it may publish. A change that has lost it may be undone.
+    at_sites = (failed or not publishes(before)) and "ModelLost" not in condition(before, "Failed").get("message", "")
+    if at_sites and site_state.may_lose_model(was, now, lost):
+        todo = "resume the job as it is, suspend it, and change it then"
+        todo = todo if publishes(before) else "change fewer sites at a time than workflow.options.replicas"
+        raise ClusterError(f"{site_state.warning(lost)}. The only copies of the model may be there; {todo}")
+    if lost:
+        say(site_state.warning(lost), err=True)
+    say("a site keeps its script's state only if its SitePolicy has pods.stateClaim", err=True)
 
 
 def _parsed(job: Raw) -> FederatedJob:

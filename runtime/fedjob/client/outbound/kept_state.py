@@ -67,6 +67,21 @@ def load(folder: Path, counted: int) -> Any | None:
     return values(file.path) if file else None
 
 
+def doubt(folder: Path, counted: int, *, late: bool) -> str:
+    """Return what is wrong with the state that `load` has just returned; "" if it is that of the last result.
+
+    late: a result may count in a later round than that of its task.
+    """
+    rounds = max((int(path.name.split("-")[1]) + 1 for path in folder.glob("keep-*")), default=0)
+    if rounds >= counted or (rounds and late):
+        return ""
+    found = f"continues from the state that it kept in round {rounds}" if rounds else "has lost the state that it kept"
+    return (
+        f"the script {found}, although the site has trained up to round {counted}; state outlives a pod only on "
+        "pods.stateClaim, and with the same data and secrets"
+    )
+
+
 def loaded_path(folder: Path) -> Path:
     """Return the file whose values `load` has just returned."""
     return max(folder.glob("keep-*"))
