@@ -65,6 +65,7 @@ GATEWAY: Final = "gateway"  # role of the pods through which sites in other clus
 # Of SiteJobs in another cluster: digest of what the hub has sent. Of a client's Secret: digest of its key's assignment.
 RESTRICTIONS_ANNOTATION: Final = f"{GROUP}/restrictions"  # of a client's Job: digest of what its policy demands of it
 OUTPUTS_ANNOTATION: Final = f"{GROUP}/outputs"  # of a client's Job: CLAIM/FOLDER of its outputs
+STATE_ANNOTATION: Final = f"{GROUP}/state"  # of a client's ConfigMap: see `sitejob.manifests.state`
 ASSIGNMENT_ANNOTATION: Final = f"{GROUP}/assignment"
 FORMAT_ANNOTATION: Final = f"{GROUP}/format"  # of the Secrets of the CA and of a site; without it, the format is 1
 NOT_AFTER_ANNOTATION: Final = f"{GROUP}/not-after"  # of the certificate in a Secret, for people

@@ -96,6 +96,7 @@ class _Seen:
     keys: tuple[Key, ...]
     text: bytes
     record: Record | None
+    state: str = ""
 
 
 @dataclass
@@ -548,7 +549,7 @@ class Store:
 
     def _children(self, places: Iterable[Place], uid: str) -> tuple[Child, ...]:
         return tuple(
-            Child(*place, seen.uid, seen.digest, owned=seen.owner in (uid, ""), drifted=place in self._drifted)
+            Child(*place, seen.uid, seen.digest, seen.owner in (uid, ""), place in self._drifted, seen.state)
             for place in places
             if place[0] not in _STATUS and (seen := self._objects[place])
         )
@@ -578,6 +579,7 @@ class Store:
             keys=keys(kind, raw) if kind not in (names.FEDERATED_SITE.name, names.SITE_POLICY.name) else (),
             text=_text(kind, raw) if kind in _WHOLE else b"",
             record=reader(raw) if reader is not None else None,
+            state=(metadata.get("annotations") or {}).get(names.STATE_ANNOTATION, ""),
         )
         old = self._objects.get(place)
         if old is not None and isinstance(seen.record, Pod):

@@ -200,7 +200,10 @@ class BatchJob:
 
 @dataclass(frozen=True, slots=True)
 class Child:
-    """An applied object. digest: of its manifest. owned: by the reconciled resource. drifted: changed by others."""
+    """An applied object. digest: of its manifest. owned: by the reconciled resource. drifted: changed by others.
+
+    state: its STATE_ANNOTATION.
+    """
 
     kind: str
     namespace: str
@@ -209,6 +212,7 @@ class Child:
     digest: str
     owned: bool
     drifted: bool = False
+    state: str = ""
 
 
 @dataclass(frozen=True, slots=True)

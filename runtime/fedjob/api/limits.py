@@ -1019,7 +1019,7 @@ SCRIPT_LOG_BURST: Final = Limit(
 )
 SCRIPT_LOG_TOTAL: Final = Limit(
     _SCRIPT_LOG,
-    "Text of a site per job. The server counts across restarts, the site only with `pods.stateClaim` and the same code",
+    "Text of a site per job. The server counts across restarts, the site only with the same folder on `pods.stateClaim`",
     64 << 20,
     "bytes",
     "It bounds what a careless script reveals",

@@ -47,7 +47,7 @@ from ..common.run import Limits, between_runs, pause_seconds, previous_run_alive
 from . import last_words, peer_key, progress, restrictions
 from .approval import assignment_digest
 from .manifests import client as build
-from .manifests import outputs
+from .manifests import outputs, state
 from .policy import cost, pruned, signed_by
 
 _BAD_WHEN_TRUE = frozenset({"Finished"})
@@ -118,12 +118,20 @@ def _plan(seen: ObservedSite, now: datetime, settings: Settings, trust: Trust) -
     if policy is None or accepted.status != TRUE:
         return _without_pods(seen, accepted, now)
     seen = last_words.as_told(seen, spec, policy)
-    if spec.suspend:
-        return _without_pods(seen, accepted, now, _final_step(seen, spec, now))
     owner = Owner(names.SITE_JOB, metadata["namespace"], metadata["name"], metadata["uid"])
     charged, folder = decision.quote.charged if decision.quote else None, outputs.folder(metadata, spec, decision.data)
-    at = build.ClientContext(owner, spec, settings, policy, decision.data, charged, folder, progress.counts(seen))
-    return _with_pods(at, seen, accepted, now, trust, decision.quote)
+    record = state.recorded(seen.children)
+    first = state.first_record(owner, spec, decision.data) if policy.pods.state_claim and not record else ""
+    at = build.ClientContext(
+        owner, spec, settings, policy, decision.data, charged, folder, progress.counts(seen), record or first
+    )
+    if not spec.suspend:
+        return _with_pods(at, seen, accepted, now, trust, decision.quote)
+    stopped = _without_pods(seen, accepted, now, _final_step(seen, spec, now))
+    # A job that has stopped under an earlier release gets its record before its code can be mended.
+    has_run = any(child.kind == names.CONFIG_MAP.name and child.owned for child in seen.children)
+    late = first and has_run and not previous_run_alive(seen.pods)
+    return replace(stopped, apply=(build.config_map(at),)) if late else stopped
 
 
 def _with_pods(

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import re
 from dataclasses import dataclass
 from pathlib import Path
@@ -60,7 +59,7 @@ from ...common.manifests.pod import (
 )
 from ..mirrors import mirrored
 from ..restrictions import digest as restrictions_digest
-from . import outputs, ownership, script_log
+from . import outputs, ownership, script_log, state
 
 _MIG = re.compile(r"^nvidia\.com/mig-.*")  # a part of a GPU, such as nvidia.com/mig-1g.5gb
 _SHARED_MEMORY = "1Gi"  # /dev/shm without a memory limit: PyTorch's data loaders pass batches through it
@@ -73,6 +72,7 @@ class ClientContext:
     owner: the SiteJob; its ConfigMap, Secret, Service and NetworkPolicy have its name.
     data: the policy's entry for the job's data, None if the job names none. charged: to the budget of that data.
     outputs: the job's folder on outputs.claim. progress: what earlier clients have counted.
+    state: the record of its folder on pods.stateClaim.
     """
 
     owner: Owner
@@ -83,6 +83,7 @@ class ClientContext:
     charged: Charged | None = None
     outputs: str = ""
     progress: dict[str, int] | None = None
+    state: str = ""
 
     @property
     def labels(self) -> dict[str, str]:
@@ -145,7 +146,8 @@ def config_map(at: ClientContext) -> Manifest:
     data = {names.CONFIG_FILE: text(config), **code.data(spec.trainer.files)}
     if is_sent(at.policy, spec.privacy):
         data |= script_log.PERMIT
-    return child(names.CONFIG_MAP, at.owner.name, at.owner, at.labels, data=data)
+    notes = {names.STATE_ANNOTATION: at.state} if at.state else None
+    return child(names.CONFIG_MAP, at.owner.name, at.owner, at.labels, notes, data=data)
 
 
 def certificate(at: ClientContext) -> Issue:
@@ -277,8 +279,8 @@ def _volumes(at: ClientContext, key_mode: int) -> list[dict[str, Any]]:
     resources = trainer.resources.model_dump()
     memory = trainer.shared_memory or trainer.resources.limits.get("memory") or _SHARED_MEMORY
     kept = at.policy.pods.state_claim
-    state = {"persistentVolumeClaim": {"claimName": kept}} if kept else empty_folder(resources)
-    found = volumes(at.owner.name, state, resources, key_mode)
+    source = {"persistentVolumeClaim": {"claimName": kept}} if kept else empty_folder(resources)
+    found = volumes(at.owner.name, source, resources, key_mode)
     found.append({"name": "shm", "emptyDir": {"medium": "Memory", "sizeLimit": memory}})
     if trainer.files:
         found.append(code.volume(trainer.files, at.owner.name))
@@ -291,17 +293,6 @@ def _volumes(at: ClientContext, key_mode: int) -> list[dict[str, Any]]:
     if bundle is not None:
         found.append(ca_bundle.volume(bundle.config_map, bundle.key))
     return found
-
-
-def _state_folder(at: ClientContext) -> str:
-    """Return the job's folder in the site's claim. The hub can reuse a name, so other code or data get another one."""
-    return f"{at.owner.name}/{names.digest(_code_and_data(at), 64)}"
-
-
-def _code_and_data(at: ClientContext) -> str:
-    trainer = {"image", "command", "files", "env"}
-    asked = at.spec.model_dump(mode="json", include={"trainer": trainer, "data": True}, exclude_defaults=True)
-    return json.dumps(asked, sort_keys=True)
 
 
 def _privacy_mounts(at: ClientContext) -> list[dict[str, Any]]:
@@ -317,7 +308,7 @@ def _audit_mounts(at: ClientContext) -> list[dict[str, Any]]:
     if at.audit_claim is None:
         return []
     volume = "state" if at.audit_claim == at.policy.pods.state_claim else "audit"  # a kubelet mounts a claim once
-    folder = f"{AUDIT_FOLDER}/{at.owner.name}/{names.digest(at.owner.uid + _code_and_data(at), 32)}"
+    folder = f"{AUDIT_FOLDER}/{at.owner.name}/{names.digest(at.owner.uid + state.code_and_data(at.spec), 32)}"
     return [mount(volume, names.AUDIT_MOUNT, read_only=False, sub_path=folder)]
 
 
@@ -352,8 +343,8 @@ def _container(at: ClientContext, job_name: str, image: str) -> dict[str, Any]:
         **({PROXY_VARIABLE: at.settings.proxy_url} if at.settings.proxy_url and not at.settings.proxy_secret else {}),
     }
     made = container(names.CLIENT, image, command, trainer.resources.model_dump(exclude_defaults=True))
-    state = _state_folder(at) if at.policy.pods.state_claim else ""
-    made["volumeMounts"] = [*mounts(state), mount("shm", "/dev/shm", read_only=False), *_audit_mounts(at)]
+    kept = state.folder(at.owner, at.spec, at.data, at.state) if at.policy.pods.state_claim else ""
+    made["volumeMounts"] = [*mounts(kept), mount("shm", "/dev/shm", read_only=False), *_audit_mounts(at)]
     made["volumeMounts"] += _privacy_mounts(at)
     made["volumeMounts"] += outputs.mounts(at.policy, at.outputs)
     if trainer.files:

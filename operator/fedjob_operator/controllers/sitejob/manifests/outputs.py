@@ -25,15 +25,19 @@ def folder(metadata: Raw, spec: SiteJobSpec, data: DataVolume | None) -> str:
     A script reads what earlier ones wrote there. So the folder changes with what a script can read: its data and
     secrets. Under differential privacy it also changes with the code, as earlier outputs have no noise.
     """
+    created = re.sub("[-:]", "", metadata.get("creationTimestamp") or "")
+    return f"{OUTPUTS_FOLDER}/{spec.job.name}/{spec.job.namespace}.{created}.{readers(metadata['uid'], spec, data)}"
+
+
+def readers(uid: str, spec: SiteJobSpec, data: DataVolume | None) -> str:
+    """Return a digest that is the same for scripts that may read each other's files. uid: of the SiteJob."""
     trainer, noised = spec.trainer, spec.privacy.differential is not None
     readable = {
         "data": data and [data.name, data.claim, data.sub_path, data.version],
         "secrets": sorted({each.value_from.model_dump_json() for each in trainer.env if each.value_from}),
         "code": noised and trainer.model_dump(include={"image", "command", "files", "env"}, exclude_defaults=True),
     }
-    created = re.sub("[-:]", "", metadata.get("creationTimestamp") or "")
-    digest = names.digest(json.dumps([metadata["uid"], readable], sort_keys=True), 32)
-    return f"{OUTPUTS_FOLDER}/{spec.job.name}/{spec.job.namespace}.{created}.{digest}"
+    return names.digest(json.dumps([uid, readable], sort_keys=True), 32)
 
 
 def volumes(policy: PolicySpec) -> list[dict[str, Any]]:
