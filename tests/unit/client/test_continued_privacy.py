@@ -93,7 +93,10 @@ def test_a_mended_script_keeps_the_count_and_the_update_but_gets_nothing_without
     assert [(each.round, each.counted) for each in wire.releases] == [(0, 1), (1, 2), (1, 2), (1, 2), (2, 3)]
     assert len({each.data for each in wire.releases}) == 3
     assert [SECRET in each.header for each in wire.releases] == [True, True, True, False, True]
-    assert (kept, [each.reason for each in result.warnings]) == ([False, True, False], ["NoiseDominates"])
+    assert (kept, [each.reason for each in result.warnings]) == (
+        [False, True, False],
+        ["NoiseDominates", "StateNotRestored"],
+    )
     assert stored
     assert not any(SECRET.encode() in each for each in stored)
 

@@ -62,6 +62,7 @@ STATUS = Status(
 
 def test_a_round_is_written_with_the_documented_names() -> None:
     assert to_json(ROUND) == {
+        "data": None,
         "round": 0,
         "kind": "Train",
         "seconds": 1.2,
