@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import re
 from dataclasses import replace
-from pathlib import PurePath
 
 from .result import JobResult
 from .v1alpha1.job import JobSpec
@@ -25,7 +24,7 @@ def with_initial_model(end: JobResult, spec: JobSpec, completed_rounds: int) -> 
         return end
     if not _ABOUT_TENSORS.search(end.message):
         return end
-    source = PurePath(initial.path).name if initial.path else f"the model of job {initial.from_job}"
+    source = initial.path.rstrip("/").rpartition("/")[2] if initial.path else f"the model of job {initial.from_job}"
     fix = f"the tensors of {source} (spec.model.initial) must have the names and shapes of the script's model"
     if wrapped := _WRAPPED.search(end.message):
         fix += f"; the prefix '{wrapped[1]}.' comes from saving a wrapped model"

@@ -1,4 +1,4 @@
-"""A line of a script as it may leave: without secrets, colours and entries of the site's audit log.  PURE"""
+"""A line of a script as it may leave: without secrets, colours, and the client's records for its site.  PURE"""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from ...audit.chain import LOG_FIELD
 
 _CONTROL = re.compile(rb"\x1b\[[0-9;?]{0,32}[A-Za-z]")  # colours and moves of the cursor
 _AUDIT = f'{{"{LOG_FIELD}":{{"format":'.encode()
+_RECORD = b'{"siteRecord":'  # for the site's operator
 _LOGIN = re.compile(r"://[^/:@\s]*:([^/@\s]+)@")
 _STRING = re.compile(r'"((?:[^"\\]|\\.)*)"(\s*:)?')  # of JSON, with the colon of a key
 _SHORTEST = 4  # bytes of a part of a secret; a shorter one, such as a brace, is everywhere
@@ -26,7 +27,7 @@ class Masks:
 
     def text(self, line: bytes, *, whole: bool = True) -> str:
         """Return a line with *** for each secret. whole: False if it may end within one."""
-        line = _CONTROL.sub(b"", line.partition(_AUDIT)[0])
+        line = _CONTROL.sub(b"", line.partition(_AUDIT)[0].partition(_RECORD)[0])
         parts, end = list[bytes](), 0
         for start, stop in sorted(span for secret in self._hidden for span in _spans(line, secret, whole=whole)):
             if start > end or not parts:
