@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import subprocess
 import sys
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -32,10 +33,20 @@ while (model := fedjob.receive()) is not None:
 """
 
 
+@pytest.fixture
+def allowed(cluster: Cluster, hub: Helm) -> Iterator[None]:
+    """Let the sites' policy allow the workflows of this file."""
+    place = names.SITE_POLICY, TEAM, "default"
+    rules = cluster.admin.get(*place)["spec"]["rules"]
+    cluster.admin.patch(*place, {"spec": {"rules": [{**rule, "workflows": ["FedOpt", "Cyclic"]} for rule in rules]}})
+    yield
+    cluster.admin.patch(*place, {"spec": {"rules": rules}})
+
+
 @pytest.mark.nightly
 @pytest.mark.parametrize("change", ["none", "sites"])
 def test_a_failed_job_continues_to_the_bytes_of_a_local_run(
-    cluster: Cluster, hub: Helm, tmp_path: Path, change: str
+    cluster: Cluster, allowed: None, tmp_path: Path, change: str
 ) -> None:
     name, place = f"again-{change}", ("--kubeconfig", str(cluster.kubeconfig), "-n", TEAM)
 
@@ -85,5 +96,4 @@ def test_a_failed_job_continues_to_the_bytes_of_a_local_run(
     ).read_bytes()
     fedjob("report", name, "-o", "report.html")
     assert B in (tmp_path / "report.html").read_text()
-    (tmp_path / "status.txt").write_text(fedjob("status", name) + fedjob("get", name, "-o", "yaml"))
     fedjob("cancel", name, "--yes")

@@ -34,7 +34,7 @@ async def resume(cluster: Connection, name: str) -> int:
         patched = await patch(cluster, job, _request(job))
     except ApiFailure as e:
         raise _explained(e, job) from None
-    await _tell(cluster, job, patched, _completed(job))
+    await _tell(cluster, job, patched)
     return 0
 
 
@@ -60,14 +60,14 @@ async def resubmitted(cluster: Connection, document: dict[str, Any]) -> Raw:
         if e.status == 422 and "calibration: must have" in e.message:
             _changes(job, document, document)  # names the epsilon, which the API server cannot compute
         raise _explained(e, job) from None
-    latest = await _tell(cluster, job, latest, 0 if any(c.repeats == "AllRounds" for c in found) else _completed(job))
+    latest = await _tell(cluster, job, latest, from_start=any(change.repeats == "AllRounds" for change in found))
     if text := expiry(latest):
         say(text, err=True)
     return latest
 
 
-async def _tell(cluster: Connection, before: Raw, job: Raw, done: int) -> Raw:
-    """Print that a job continues after `done` rounds, and return it. Raises ClusterError if the operator leaves it failed."""
+async def _tell(cluster: Connection, before: Raw, job: Raw, *, from_start: bool = False) -> Raw:
+    """Print from where a job continues, and return it. Raises ClusterError if the operator leaves it failed."""
     name = job["metadata"]["name"]
     if _has_failed(before):
         job = await observed(cluster, job)
@@ -80,6 +80,7 @@ async def _tell(cluster: Connection, before: Raw, job: Raw, done: int) -> Raw:
         raise ClusterError(f"{name} was resumed and has failed again: {one_line(end[1])}")
     if _has_failed(before) and unseen_since(job) is not None:
         raise ClusterError(f"no operator has picked up {name} yet; see: {call('status', job)}")
+    done = 0 if from_start else _completed(job)  # the last report may have come after the failure
     total = job["spec"]["workflow"]["rounds"]
     place = f"at round {done + 1} of {total}" if done < total else "after its last round"
     say(f"{name} resumed {place}; watch it with: {call('status', job)} -w")
