@@ -25,7 +25,9 @@ def lines(job: Raw) -> list[str]:
     """Return the commands for a failed job, and what its TTL will delete."""
     end, found = verdict(job), []
     if end is not None and not end[0] and condition(job, "VolumeReady").get("status") != "False":
-        found.append(f"to continue it: {call('resume', job)}; with a changed file: {program()} submit FILE --resume")
+        namespace = job["metadata"]["namespace"]
+        found.append(f"to continue it: {call('resume', job)}")
+        found.append(f"to continue it with a changed file: {program()} submit FILE --resume -n {namespace}")
         if has_checkpoint(job):
             found.append(f"to save the model of its last round: {call('download', job)} --checkpoint")
     return [*found, *filter(None, [expiry(job)])]

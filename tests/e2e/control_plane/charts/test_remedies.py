@@ -79,6 +79,7 @@ class Installation:
             r"\{key(s\[0\])?\}|\bKEY\b": KEY,
             r"\bNODE\b": NODE,
             r"\bDIR\b": "events",
+            r"submit FILE\b": "submit job.yaml",
             r"\bPOD\b": pods[0] if pods else "",
             r"fj-digits-0a1b2c3d": names.base("digits", (self.job.raw or {"metadata": {"uid": ""}})["metadata"]["uid"]),
         }
@@ -235,6 +236,15 @@ def _change_the_job(there: Installation) -> None:
         run()
         assert job.raw["spec"]["server"]["resources"]
         job.edit(suspend=False)
+    for run in there.each(r"fedjob submit .*--resume"):
+        there.run("fedjob submit job.yaml")
+        run()
+        assert not TheJob(admin, TEAM, "other").raw["spec"]["suspend"]
+        admin.delete(names.FEDERATED_JOB, TEAM, "other")
+        until("its SiteJob to go", lambda: len(admin.list(names.SITE_JOB, SITE)) == 1)
+        until(
+            "its pods to go", lambda: Kubelet(admin, TEAM).bury() or len(Kubelet(admin, TEAM).live(names.SERVER)) == 1
+        )
     for run in there.each(r"fedjob submit"):
         run()
         admin.delete(names.FEDERATED_JOB, TEAM, "other")
