@@ -133,21 +133,20 @@ def test_split_learning_goes_on_with_another_bottom(new_job) -> None:
     assert first.model == second.model
 
 
-def serve(hosted: Any, attempt: int, sites: str, *, continued: bool = True, **workflow: Any) -> None:
-    """Start a server for a new attempt, as the operator does: only its configuration changes."""
-    path = hosted.run.keys / "server.json"
-    before = config.read_server(path)
-    known = {site.name: site for site in hosted.run.job.spec.sites}
-    changed = {
-        "sites": tuple(known[name] for name in sites),
-        "workflow": before.job.spec.workflow.model_copy(update=workflow),
-    }
-    job = before.job.model_copy(update={"spec": before.job.spec.model_copy(update=changed)})
+def configure(run: Any, attempt: int, sites: str, **workflow: Any) -> None:
+    """Write the server's configuration for an attempt with some of the job's sites, as the operator does."""
+    path, spec = run.keys / "server.json", run.job.spec
+    chosen = tuple(site for site in spec.sites if site.name in sites)
+    spec = spec.model_copy(update={"sites": chosen, "workflow": spec.workflow.model_copy(update=workflow)})
+    changed = {"job": run.job.model_copy(update={"spec": spec}), "attempt": attempt, "continued_after": attempt - 1}
+    config.write(path, config.read_server(path).model_copy(update=changed))
+
+
+def serve(hosted: Any, attempt: int, sites: str, **workflow: Any) -> None:
+    """Stop the server, and start one for a new attempt."""
     hosted.end()
     hosted.puppets.clear()
-    config.write(
-        path, before.model_copy(update={"job": job, "attempt": attempt, "continued_after": (attempt - 1) * continued})
-    )
+    configure(hosted.run, attempt, sites, **workflow)
     hosted.serve_again()
 
 
@@ -157,28 +156,34 @@ def add(puppet: Any, number: int, amount: float) -> None:
 
 
 def test_a_server_by_itself_repeats_the_open_round_for_other_sites_and_refuses_the_removed_one(host, until) -> None:
-    hosted = host("abc", workflow={"type": "Cyclic", "rounds": 3, "quorum": 2})
-    a, b, c = (hosted.puppet(name) for name in "abc")
+    def without_b(run: Any) -> None:
+        (run.folder / "state" / attempts.FILE).unlink()
+        configure(run, 1, "acd")
+
+    hosted = host("abcd", without_b, workflow={"type": "Cyclic", "rounds": 3, "quorum": 2})
+    a, c, d = (hosted.puppet(name) for name in "acd")
     a.offer({"w": np.zeros(1, np.float32)})
     for number in (0, 1):
-        for puppet in (a, b, c):
+        for puppet in (a, c, d):
             add(puppet, number, 1)
     add(a, 2, 100)
-    add(b, 2, 1000)  # to the model of site a
+    add(c, 2, 1000)  # to the model of site a; with b in place of a, it has the same turn
 
-    serve(hosted, 2, "bc", rounds=1)
+    serve(hosted, 2, "bcd", rounds=1)
     until(lambda: hosted.status["reason"] == "ChangeRefused")
     assert "set it to 2 or more" in hosted.status["message"]
 
-    serve(hosted, 3, "bc", rounds=3)
-    b, c = (hosted.puppet(name, attempt=3) for name in "bc")
+    serve(hosted, 3, "bcd")
+    b, c, d = (hosted.puppet(name, attempt=3) for name in "bcd")
     add(b, 2, 10)
     with pytest.raises(FedJobError, match="the job has no such site"):
         hosted.puppet("a", attempt=3).task()
+    assert until(lambda: [site for site in "cd" if hosted.site(site)["state"] == "Training"]) == ["c"]
     add(c, 2, 20)
+    add(d, 2, 30)
     assert hosted.wait() == 0
-    assert read_values(hosted.folder / "model.safetensors")["w"].tolist() == [36]
-    assert [record.contributors for record in hosted.history] == [tuple("abc"), tuple("abc"), tuple("bc")]
+    assert read_values(hosted.folder / "model.safetensors")["w"].tolist() == [66]
+    assert [record.contributors for record in hosted.history] == [tuple("acd"), tuple("acd"), tuple("bcd")]
 
 
 @pytest.mark.parametrize("release", ["this", pytest.param("earlier", marks=pytest.mark.nightly)])
