@@ -100,3 +100,32 @@ def test_suspend_resume_and_submit_do_what_they_say_in_any_order(
     operator.kill()
     job.edit(resumeAfterAttempt=job.status["attempt"])
     assert "has not ended" in fedjob("status", "digits", "--wait", "--timeout", "1s", code=4).stderr
+
+
+@pytest.mark.nightly
+def test_a_mended_script_gets_its_state_folder_from_another_operator(
+    start_operator: Any, admin: Any, kubelet: Any, scientist: Any, fedjob: Fedjob, job_file: Path, namespace: str, until: Any
+) -> None:  # fmt: skip
+    def folders(run: int) -> set[str]:
+        pods = [
+            each["spec"]["template"]["spec"]
+            for each in admin.list(names.JOB, namespace, f"{names.ROLE_LABEL}={names.CLIENT},{names.RUN_LABEL}={run}")
+        ]
+        mounts = [mount for pod in pods for mount in pod["containers"][0]["volumeMounts"]]
+        return {mount["subPath"] for mount in mounts if mount["mountPath"] == names.STATE_FOLDER}
+
+    admin.patch(names.SITE_POLICY, namespace, "default", {"spec": {"pods": {"stateClaim": "kept"}}})
+    operator, job = start_operator(), TheJob(admin, namespace, "digits")
+    fedjob("submit", "job.yaml")
+    server = training(job, kubelet)
+    until("the clients", lambda: len(folders(1)) == 2)
+    first = folders(1)
+    kubelet.end(server, 1, '{"reason": "QuorumNotMet", "message": ""}')
+    job.wait("Failed", "True", "QuorumNotMet")
+    operator.kill()
+    start_operator()
+    edit(job_file, sites=[{"name": name, "args": ["--mended"]} for name in sites_of(namespace)])
+    assert "does not carry over" not in fedjob("submit", "job.yaml", "--resume").stderr
+    training(job, kubelet)
+    until("the next clients", lambda: kubelet.bury() or len(folders(2)) == 2)
+    assert folders(2) == first
