@@ -1,0 +1,48 @@
+"""What a new attempt discards, where more than the open round is at stake."""
+
+from __future__ import annotations
+
+import contextlib
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from fedjob import api
+from fedjob.config import COMPLETED_ROUNDS_VARIABLE, ServerConfig
+from fedjob.errors import JobFailed
+from fedjob.jobfile import validate
+from fedjob.server import earlier_rounds
+from fedjob.state import attempts
+from fedjob.state.journal import Journal
+
+
+def begin(folder: Path, attempt: int, sites: str, **spec: Any) -> None:
+    spec = {"trainer": {"command": ["train"]}, "sites": [{"name": name} for name in sites], **spec}
+    job = validate({"apiVersion": api.API_VERSION, "kind": api.KIND, "metadata": {"name": "job"}, "spec": spec})
+    places = {"tls": folder, "run": folder, "state": folder}
+    attempts.begin(ServerConfig(job=job, uid="a", attempt=attempt, trust_domain="d", listen=":1", **places))
+
+
+def test_statistics_of_other_sites_start_again_and_are_no_lost_state(tmp_path: Path, monkeypatch: Any) -> None:
+    monkeypatch.setenv(COMPLETED_ROUNDS_VARIABLE, "1")
+    workflow = {"type": "Statistics", "rounds": 2, "options": {"features": [{"name": "x"}]}}
+    begin(tmp_path, 1, "ab", workflow=workflow)
+    (saved := tmp_path / "checkpoint" / "checkpoint.json").parent.mkdir()
+    saved.touch()
+    with pytest.raises(JobFailed, match="the volume was emptied"):
+        earlier_rounds.check(None, tmp_path, pytest.fail)
+    begin(tmp_path, 2, "ac", workflow=workflow)
+    assert not saved.exists()
+    earlier_rounds.check(None, tmp_path, pytest.fail)
+
+
+def test_a_round_whose_secure_sum_is_being_opened_keeps_its_sites_and_results(tmp_path: Path) -> None:
+    masked = {"workflow": {"rounds": 2}, "privacy": {"secureAggregation": "Masks"}}
+    begin(tmp_path, 1, "abc", **masked)
+    with contextlib.closing(Journal(folder := tmp_path / "round-000000")) as journal:
+        journal.append("asked", ask=["Open", 0])
+    with pytest.raises(JobFailed, match=r"complete it with the former sites \(a, b, c\)"):
+        begin(tmp_path, 2, "abd", **masked)
+    begin(tmp_path, 3, "abc", **masked, trainer={"command": ["mended"]})
+    assert folder.exists()
