@@ -194,10 +194,12 @@ def _why_gone(site: Raw) -> str:
     return f"{reason}: {one_line(site.get('message') or '', _MAX_WHY)}"
 
 
-def without_script_logs(wanted: Manifest) -> Manifest:
-    """Return a report without the field that earlier CustomResourceDefinitions lack."""
-    sites = [{key: value for key, value in site.items() if key != "scriptLog"} for site in wanted["status"]["sites"]]
-    return {**wanted, "status": {**wanted["status"], "sites": sites}}
+def for_earlier_definitions(wanted: Manifest) -> Manifest:
+    """Return a report without the fields that earlier CustomResourceDefinitions lack."""
+    status = wanted["status"]
+    sites = [{key: value for key, value in site.items() if key != "scriptLog"} for site in status["sites"]]
+    told = {key: value for key, value in status["progress"].items() if key not in ("warnings", "privacy")}
+    return {**wanted, "status": {**status, "sites": sites, "progress": told}}
 
 
 def without_metrics(wanted: Manifest) -> Manifest:

@@ -220,7 +220,7 @@ class Endpoint:
         A report that the API server rejects for good is only logged, as the server still needs the
         response: it says whether to pause.
         """
-        earlier = progress.without_script_logs(manifest)
+        earlier = progress.for_earlier_definitions(manifest)
         for wanted in (manifest, *([earlier] if earlier != manifest else []), progress.without_metrics(earlier)):
             try:
                 await self.cluster.apply(wanted, status=True, manager=names.PROGRESS_MANAGER)

@@ -25,7 +25,7 @@ def with_initial_model(end: JobResult, spec: JobSpec, completed_rounds: int) -> 
     if not _ABOUT_TENSORS.search(end.message):
         return end
     source = initial.path.rstrip("/").rpartition("/")[2] if initial.path else f"the model of job {initial.from_job}"
-    fix = f"the tensors of {source} (spec.model.initial) must have the names and shapes of the script's model"
+    fix = f"the tensors of {source} (spec.model.initial) must have the names, shapes and dtypes of the script's model"
     if wrapped := _WRAPPED.search(end.message):
         fix += f"; the prefix '{wrapped[1]}.' comes from saving a wrapped model"
-    return replace(end, message=f"{end.message}; {fix}")
+    return replace(end, message=f"{end.message}; {fix}; another initial model needs a new job")

@@ -42,11 +42,11 @@ def is_made_by_tools(folder: Path) -> bool:
 
 
 def is_worth_naming(name: str) -> bool:
-    """Whether a script may miss this file: it is not hidden, and no documentation or description of a build."""
+    """Whether a script may miss this file: it is not hidden, and no model, documentation or description of a build."""
     last = name.rpartition("/")[2]
     return not (
         last.startswith((".", "README", "LICENSE", "CHANGELOG", "Dockerfile", "Containerfile", "Makefile"))
-        or last.endswith((".ipynb", ".pyc", ".lock", "~"))
+        or last.endswith((".ipynb", ".pyc", ".lock", "~", ".safetensors"))
     )
 
 

@@ -114,7 +114,7 @@ def check_digest(path: Path, found: str, stated: str | None) -> None:
     if stated not in (None, found):
         raise ConfigError(
             f"{path}: has digest {found}, expected {stated} (spec.model.initial.digest); use the right file, or "
-            "change the digest"
+            "change the digest before the job starts"
         )
 
 

@@ -90,8 +90,9 @@ class Study:
 
 def write_job(folder, *, joined=False, bug=False, rounds=ROUNDS):
     [text] = pages.blocks_under(GUIDE, "Start from a pretrained model", "yaml")
-    [site] = pages.blocks_under(GUIDE, "Add a site and resume", "yaml")
-    job = yaml.safe_load(text.replace("  model:\n", f"{site if joined else ''}  model:\n"))
+    [more] = pages.blocks_under(GUIDE, "Add a site and resume", "yaml")
+    job = yaml.safe_load(text)
+    job["spec"] |= yaml.safe_load(more)["spec"] if joined else {}
     job["spec"]["workflow"]["rounds"] = rounds
     job["spec"]["failurePolicy"] = {"siteRestarts": 0}
     (folder / "job.yaml").write_text(yaml.safe_dump(job))

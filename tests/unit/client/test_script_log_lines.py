@@ -83,6 +83,7 @@ def test_a_secret_is_masked_however_it_is_written():
     assert shown(document.encode(), secrets=secrets) == ["{", "***", "***", "}"]
     assert shown(b"is " + data[:9], data[9:] + b".\n", secrets=secrets, step_seconds=2) == ["is ***", "is ***."]
     assert shown(b"\x1b[m" * 1330 + data + b"\n", secrets=secrets) == ["***"], "cut within the secret"
+    assert shown(b'done{"siteRecord":{"rounds":1}}\n') == ["done"]
 
 
 def test_a_site_that_never_stops_printing_keeps_the_rate_and_the_total():

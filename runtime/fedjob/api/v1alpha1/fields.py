@@ -255,7 +255,8 @@ ModelPath = Annotated[
         min_length=1,
         max_length=1024,
         pattern=r"^([^\x00]+\.safetensors|[^\x00]*/|([^\x00]*/)?[^\x00/.]+)$",
-        title="the path of a .safetensors file, or of an adapter's folder (ending in '/' if its name has a dot)",
+        title="the path of a .safetensors file (convert others with safetensors.torch.save_file), or of an adapter's "
+        "folder (ending in '/' if its name has a dot)",
     ),
 ]
 ObjectName = Annotated[

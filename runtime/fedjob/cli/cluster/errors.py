@@ -13,6 +13,7 @@ from .rights import missing
 
 EXIT_CLUSTER = 3
 _READS = frozenset({"get", "list", "watch"})
+_WHOLE_OBJECT = 'is invalid: <nil>: Invalid value: "object": '
 
 
 class ClusterError(Exception):
@@ -76,6 +77,8 @@ def explained(failure: ApiFailure, server: str) -> str:
         return f"{server} does not know FederatedJobs; install fedjob there, or choose another --context"
     if failure.unknown_field:
         return f"{one_line(failure.unknown_field)}: the hub does not know this field; remove it, or upgrade the hub"
+    if failure.status == 422 and _WHOLE_OBJECT in said:  # a rule of the definitions, and no matter of rights
+        return f"the cluster refused to {failure.what.partition(' (')[0]}: {said.partition(_WHOLE_OBJECT)[2]}"
     if failure.status in (400, 403, 422):
         return f"the cluster refused to {failure.what}: {said}"
     if failure.status == 409:

@@ -119,8 +119,12 @@ async def upload(cluster: Connection, job: Raw, model: LocalModel) -> Raw:
     """Send a model to a job's volume, tell the operator, and return the job. Raises ClusterError."""
     claim = await _await_claim(cluster, job, model)
     say(f"uploading {model.path} ({bytes_text(model.size)})", err=True)
-    async with (volume := WritableVolume(cluster, job)):
-        await send(volume.write, model)
+    try:
+        async with (volume := WritableVolume(cluster, job)):
+            await send(volume.write, model)
+    except asyncio.CancelledError:
+        say(f"{job['metadata']['name']} waits for its model; run the command again to resume the upload", err=True)
+        raise
     job = await _annotate(cluster, job, " ".join((_place(job, claim), *_marks(model))))
     say(f"uploaded {model.path.name} with digest {model.digest}")
     return job

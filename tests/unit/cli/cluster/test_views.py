@@ -175,6 +175,12 @@ def test_an_api_error_is_one_line_with_its_cause(status: int, what: str, details
     assert "\n" not in text
 
 
+def test_a_broken_rule_does_not_read_like_a_missing_right():
+    said = 'FederatedJob.fedjob.dev "a" is invalid: <nil>: Invalid value: "object": spec: suspend it first'
+    text = explained(ApiFailure(422, "Invalid", said, "submit the job a (create federatedjobs)"), SERVER)
+    assert text == "the cluster refused to submit the job a: spec: suspend it first"
+
+
 @pytest.mark.parametrize(
     ("there", "elsewhere", "words"),
     [

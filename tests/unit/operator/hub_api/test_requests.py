@@ -190,9 +190,9 @@ def test_a_malformed_progress_report_is_refused(fields):
     run(scenario())
 
 
-def test_a_report_about_a_script_log_is_answered_under_definitions_that_lack_the_field():
+def test_a_report_is_written_under_definitions_that_lack_warnings_and_script_logs():
     def judge(manifest):
-        if "scriptLog" in manifest["status"]["sites"][0]:
+        if "scriptLog" in manifest["status"]["sites"][0] or "warnings" in manifest["status"]["progress"]:
             raise ApiError(500, "", '.status.sites[name="a"].scriptLog: field not declared in schema', "PATCH")
 
     async def scenario():
@@ -201,6 +201,7 @@ def test_a_report_about_a_script_log_is_answered_under_definitions_that_lack_the
         hub.objects.judge = judge
         server = hub.authority.issue("uid-job", None, ("server",), datetime.now(UTC), WEEK)
         report = {"job": {"name": "job", "uid": "uid-job", "attempt": 1}, "sites": [{"name": "a", "scriptLog": "Sent"}]}
+        report["warnings"] = [{"reason": "ModelNotDelivered", "message": "a is absent"}]
         path = f"/v1alpha1/namespaces/{NAMESPACE}/federatedjobs/job/progress"
         assert ((await hub.send(server, path, report, "PUT"))[0], hub.objects.written) == (200, ["FederatedJob"])
 
