@@ -919,7 +919,8 @@ spec:
                       path:
                         description: 'Path of a safetensors file, or of a folder in which PEFT has saved an adapter. A relative path starts at
                           the folder of the job file. `fedjob submit` uploads the file to the server''s volume. Allowed: the path of a .safetensors
-                          file, or of an adapter''s folder (ending in ''/'' if its name has a dot).'
+                          file (convert others with safetensors.torch.save_file), or of an adapter''s folder (ending in ''/'' if its name has
+                          a dot).'
                         type: string
                         minLength: 1
                         maxLength: 1024

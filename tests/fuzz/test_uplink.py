@@ -66,12 +66,22 @@ class Liar:
         self._line, self._pieces, self._replies = line, pieces, replies
         self._patience, self._over = CALLS, asyncio.Event()
 
-    async def attend(self, _peer: str | None, _events: AsyncIterator[wire.Upward]) -> AsyncIterator[wire.Downward]:
-        """Send the given events."""
+    async def attend(self, _peer: str | None, events: AsyncIterator[wire.Upward]) -> AsyncIterator[wire.Downward]:
+        """Send the given events. A result on this stream ends the job, as its site would wait for a receipt."""
         over = self._over
-        for event in self._line:
-            yield event
-        await over.wait()
+
+        async def listen() -> None:
+            async for event in events:
+                if event.HasField("result"):
+                    over.set()
+
+        listening_for_results = asyncio.create_task(listen())
+        try:
+            for event in self._line:
+                yield event
+            await over.wait()
+        finally:
+            listening_for_results.cancel()
         yield END
 
     async def fetch(self, _peer: str | None, _wanted: wire.Wanted) -> AsyncIterator[bytes]:

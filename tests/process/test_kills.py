@@ -23,7 +23,7 @@ SITES = ("a", "b", "c")
 ROUNDS = 8
 SEED = 20231
 KILLS = 7
-STATE = ["checkpoint", "job.json", "lock", "run.json", "sites"]  # what remains of a completed job
+STATE = ["attempt.json", "checkpoint", "job.json", "lock", "run.json", "sites"]  # what remains of a completed job
 
 # The state depends on round and site alone. A site trains for as long as the file hold-SITE-ROUND exists.
 SCRIPT = """

@@ -220,6 +220,7 @@ def unknown_field(path: FieldPath, model: type[BaseModel] = FederatedJob) -> str
     if close:
         return f"unknown field, did you mean {folded[close[0]]}?"
     elsewhere = [known for known, _, _ in fields(find((), model)) if known[-1] == name]
+    elsewhere = [known for known in elsewhere if len(known) == min(map(len, elsewhere))]  # the least nested
     if len(elsewhere) == 1:
         return f"unknown field, did you mean {'.'.join(map(str, elsewhere[0])).replace('.[]', '[]')}?"
     return f"unknown field, expected one of {', '.join(names)}"

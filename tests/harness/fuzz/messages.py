@@ -35,6 +35,7 @@ _OF_TYPE: dict[int, st.SearchStrategy[Any]] = {
     _F.TYPE_BYTES: st.binary(max_size=20),
     _F.TYPE_BOOL: st.booleans(),
     _F.TYPE_DOUBLE: st.floats(),
+    _F.TYPE_FLOAT: st.floats(width=32),
     _F.TYPE_UINT32: st.sampled_from([0, 1, 2, 2**31, 2**32 - 1]),
     _F.TYPE_UINT64: st.sampled_from([0, 1, 2, CHUNK_BYTES, 2**32, 2**62, 2**63, 2**64 - 1]),
     _F.TYPE_INT64: st.sampled_from([0, 1, -1, 2**63 - 1, -(2**63)]),

@@ -201,7 +201,7 @@ JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
             ),
             "NotResumable": Reason(
                 "spec.resumeAfterAttempt asks to continue the failed job, but it would fail again at once.",
-                "Follow the message. The job continues as soon as the cause is gone.",
+                "Follow the message. The job then resumes automatically.",
             ),
             "NameConflict": Reason(
                 "An object that the job needs already exists and has another owner.",

@@ -153,7 +153,7 @@ def render(job: Raw) -> RenderableType:
 
 def _initial_model(job: Raw) -> InitialModel | None:
     """Return the model of spec.model.initial.path or fromJob."""
-    asked = (job["spec"].get("model") or {}).get("initial") or {}
+    asked = (job.get("spec", {}).get("model") or {}).get("initial") or {}
     digest = ((job.get("status") or {}).get("initialModel") or {}).get("digest", "")
     found = InitialModel(digest, asked.get("path", ""), asked.get("fromJob", ""))
     return found if found.source else None

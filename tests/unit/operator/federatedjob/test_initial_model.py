@@ -197,7 +197,8 @@ def test_each_of_the_two_jobs_is_reconciled_when_the_other_changes(world: Any) -
 def test_a_script_that_cannot_load_the_model_fails_the_job_with_the_files_name(world: Any) -> None:
     key = world.submit(model=FILE, failurePolicy={"siteRestarts": 0}, sites=[{"name": "a"}])
     world.settle()
-    annotate(world, key, f"{of(world, VOLUME_CLAIM, key)[0]['metadata']['uid']} {DIGEST}")
+    claim = of(world, VOLUME_CLAIM, key)[0]["metadata"]["uid"]
+    annotate(world, key, f"{upload_place(claim, FILE['initial']['path'])} {DIGEST}")
     world.up(key)
     world.end_pod(world.script("a"), 1, "ValueError: receive(into=…): the received model has 'module.w', yours has not")
     world.next_run(timedelta(minutes=1))
