@@ -148,7 +148,7 @@ def download(
     Example: `fedjob site download digits -n hospital-b -o digits`
     """
     if not re.fullmatch("[a-z0-9][a-z0-9.-]*", job):
-        refuse(f"JOB: {job!r} is not the name of a job; `kubectl get sitejobs` has it in the column JOB")
+        refuse(f"JOB: {job!r} is not the name of a job; a SiteJob has it in its column JOB")
 
     async def work(cluster: Connection) -> int:
         from . import site_download
