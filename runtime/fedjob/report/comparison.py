@@ -244,7 +244,8 @@ def _last_score(run: ComparedRun, name: str) -> tuple[str, str]:
 
 
 def _coverage(run: ComparedRun, point: Point) -> str:
-    everyone = len(run.outcome.sites)
+    record = next((each for each in run.outcome.records if each.round == point.rounds), None)
+    everyone = run.outcome.job_sites(record) if record else len(run.outcome.sites)
     return f"{point.sites} of {everyone} sites" if 0 < point.sites < everyone else ""
 
 

@@ -66,7 +66,7 @@ class SiteOutcome:
 
     examples: number of training examples in its last update, 0 without one. contributed: number of rounds with its
     update. missed: reason -> number of rounds. metrics: of the newest global model that it scored. logged: last value
-    of each key.
+    of each key. removed: the job no longer has the site.
     """
 
     status: SiteStatus
@@ -80,11 +80,22 @@ class SiteOutcome:
     seconds: float = 0.0
     travel: Travel = Travel()
     contribution: Contribution = field(default_factory=Contribution)
+    removed: bool = False
 
     @property
     def name(self) -> str:
         """Name of the site."""
         return self.status.name
+
+    @property
+    def state(self) -> str:
+        """State of the site, which may be "Removed"."""
+        return "Removed" if self.removed else self.status.state
+
+    @property
+    def asked(self) -> int:
+        """Number of rounds in which the site had a task."""
+        return self.contributed + sum(self.missed.values())
 
     @property
     def in_trouble(self) -> bool:
@@ -150,7 +161,21 @@ class Outcome:
     @property
     def partial_means(self) -> list[str]:
         """Sentences on those of `metrics` that lack sites."""
-        return coverage.metric_notes(self.scoring, [site.name for site in self.sites]) if self.scoring else []
+        if (record := self.scoring) is None:
+            return []
+        everyone = [*record.sites, *(missing.site for missing in record.missing)]
+        if len(everyone) < self.job_sites(record):  # some had no task
+            everyone = _distinct([*everyone, *(site.name for site in self.sites if not site.removed)])
+        return coverage.metric_notes(record, everyone)
+
+    def job_sites(self, record: RoundRecord) -> int:
+        """Return the number of sites that the job had in a round."""
+        return record.job_sites or len(self.sites)
+
+    @property
+    def has_weights(self) -> bool:
+        """Whether the workflow records each site's share in the model."""
+        return any(site.contribution.share is not None for site in self.sites)
 
     @property
     def scored_model(self) -> str:
@@ -184,7 +209,7 @@ class Outcome:
         causes = Counter(reason for site in self.sites for reason in site.missed)
         why = names_text([f"{count} {reason}" for reason, count in causes.most_common()])
         counts = [f"{sum(bool(site.missed) for site in self.sites)} missed rounds ({why})"] if causes else []
-        states = Counter(site.status.state for site in self.sites if site.status.state in ("Lost", "Absent"))
+        states = Counter(site.state for site in self.sites if site.state in ("Lost", "Absent", "Removed"))
         counts += [f"{count} {state.lower()}" for state, count in states.items()]
         if restarted := sum(bool(site.status.restarts) for site in self.sites):
             counts.append(f"{restarted} restarted")
@@ -262,6 +287,7 @@ def read_outcome(run_folder: Path) -> Outcome:
             replace(
                 _site_outcome(known.get(name, SiteStatus(name)), history, last_logged[name]),
                 contribution=totals.of(name),
+                removed=bool(known) and name not in known,
             )
             for name in names
         ),

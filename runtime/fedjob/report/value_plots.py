@@ -79,7 +79,9 @@ def _score_chart(outcome: Outcome, metric: str) -> Chart:
     layout = {"xaxis": round_axis(last, outcome), "yaxis": value_axis(data)}
     sent = [pair for _, own in by_site for pair in own.items()]
     partial = sum(
-        len(own) < len(outcome.sites) for (_, own), (_, mean) in zip(by_site, overall, strict=True) if mean is not None
+        len(own) < outcome.job_sites(each)
+        for (_, own), (_, each) in zip(by_site, points, strict=True)
+        if metric in each.metrics
     )
     lacking = f"{partial} of {plural(len(scored), 'global value')} from only some of the sites" if partial else ""
     return Chart(metric, "; ".join(filter(None, (gaps(sent), lacking))), tuple(keys), {"data": data, "layout": layout})

@@ -50,6 +50,7 @@ def round_record(
         model_digest=digest,
         details=job.details,
         transfers=_transfers(job),
+        job_sites=len(job.clients),
     )
 
 

@@ -196,6 +196,7 @@ class RoundRecord:
     model_digest: hex digest of the server's model after this round.
     time: when the round was recorded, in seconds since the epoch; 0 in records of earlier versions.
     data: of the contributors for which the job named any at that time; None in records of earlier versions.
+    job_sites: number of the job's sites at that time, with or without a task; 0 in records of earlier versions.
     """
 
     round: int
@@ -216,6 +217,7 @@ class RoundRecord:
     transfers: tuple[Transfer, ...] = ()
     time: float = field(default=0.0, compare=False)
     data: Mapping[str, SiteData] | None = None
+    job_sites: int = 0
 
 
 @dataclass(frozen=True)

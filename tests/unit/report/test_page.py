@@ -12,6 +12,7 @@ from typing import Any
 import plotly.graph_objects as go
 import pytest
 
+from fedjob.cli.final_table import tables
 from fedjob.cli.live import saving_text
 from fedjob.report import plots
 from fedjob.report.page import build, render
@@ -23,11 +24,14 @@ from fedjob.telemetry.records import (
     METRICS_FILE,
     STATUS_FILE,
     Condition,
+    Details,
     LoggedValue,
     Missing,
     RoundKind,
     RoundRecord,
     SiteRound,
+    SiteStatus,
+    Status,
     append,
     read_status,
     write_status,
@@ -335,3 +339,22 @@ def test_a_run_with_default_settings_has_no_section_on_saved_traffic(tmp_path: P
     run = write_run(tmp_path / "run")
     assert "Saved traffic" not in render(read_outcome(run))
     assert saving_text(run) == ""
+
+
+def test_sites_that_came_and_went_are_measured_by_the_rounds_that_they_were_in(tmp_path: Path) -> None:
+    examples = {"a": 200.0, "b": 300.0, "c": 400.0}
+    for number, names in enumerate(["ab"] * 2 + ["abc"] * 3 + ["ac"] * 5):
+        weights = {name: examples[name] / sum(map(examples.__getitem__, names)) for name in names}
+        sites = {name: SiteRound(examples[name], {"loss": 1.0}) for name in names}
+        record = RoundRecord(number, contributors=tuple(names), sites=sites, metrics={"loss": 1.0})
+        append(tmp_path / HISTORY_FILE, replace(record, details=Details(weights=weights), job_sites=len(names)))
+    write_status(tmp_path / STATUS_FILE, Status(sites=(SiteStatus("a", "Left"), SiteStatus("c", "Left"))))
+    outcome = read_outcome(tmp_path)
+    text = Page(render(outcome)).text
+    for row in ("a left 200 31.3% 10 of 10", "c left 400 46.7% 8 of 8", "b removed 300 22% 5 of 5"):
+        assert row in text.replace(" %", "%")
+    assert ("only some" in text, outcome.partial_means) == (False, [])
+    column = next(column for column in tables(outcome, 200)[0].columns if str(column.header) == "rounds")
+    assert list(map(str, column.cells))[:3] == ["10/10", "8/8", "5/5"]
+    sampled = replace(outcome, rounds=tuple(replace(record, job_sites=3) for record in outcome.rounds))
+    assert "7 of 10 global values from only some" in Page(render(sampled)).text

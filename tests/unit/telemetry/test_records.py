@@ -100,6 +100,7 @@ def test_a_round_is_written_with_the_documented_names() -> None:
             "statistics": [],
         },
         "transfers": [],
+        "jobSites": 0,
         "time": 0.0,
     }
 
