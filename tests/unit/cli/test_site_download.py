@@ -118,3 +118,16 @@ def test_a_script_writes_no_file_of_git_or_of_the_command(tmp_path: Path, path: 
         files.take("".join(f"{json.dumps(entry)}\n" for entry in entries).encode())
     assert files.skipped[path] == "its name is not allowed"
     assert {each.name for each in tmp_path.rglob("*")} <= {"repo"}
+
+
+@pytest.mark.integration
+def test_several_folders_are_told_apart_by_time_and_model(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    claim = Claim(tmp_path / "claim")
+    os.utime(claim.folder / "record.json", (0, 1_772_445_600))
+    claim.folder.rename(claim.folder.with_name("team-a.20260301T093000Z.ab"))
+    claim.folder.with_name("team-a.20260401T120000Z.cd").mkdir()
+    with pytest.raises(ClusterError, match="2 folders"):
+        claim.copy(tmp_path / "to")
+    first, second = capsys.readouterr().err.splitlines()
+    assert first.endswith("ab: began 2026-03-01 09:30 UTC, last written 2026-03-02 10:00 UTC, has the final model")
+    assert ("cd: began 2026-04-01 12:00 UTC" in second, second.endswith("no final model")) == (True, True)

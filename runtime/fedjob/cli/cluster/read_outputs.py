@@ -4,12 +4,14 @@ It needs only the standard library, so that any image serves. Scripts write belo
 no link and opens only regular files.
 
     folders FOLDER       the names in it, as a line of JSON
+    written FOLDER       when its record last changed, else the folder, and whether it has a model, as a line of JSON
     file PATH OFFSET     a file's size in 8 bytes, then its content from the offset on
     tree FOLDER N BYTES  for each entry a line of JSON, and after that of a file its content; last, an empty object
 """
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 import stat
@@ -22,6 +24,7 @@ EXIT_NO_FILE = 3
 MOST_DEPTH = 32
 NOT_REGULAR = "a link or a special file"
 _MODEL, _INCOMING = "model.safetensors", ("incoming.", ".")
+_RECORD = "record.json"
 _BLOCK = 1 << 20
 _FLAGS = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK
 
@@ -89,6 +92,14 @@ def _tree(out: BinaryIO, folder: int, most: int, room: int) -> None:
     _line(out, {})
 
 
+def _written(folder: int) -> tuple[int, bool]:
+    found = {}
+    for name in (".", _RECORD, _MODEL):
+        with contextlib.suppress(OSError):
+            found[name] = os.lstat(name, dir_fd=folder)
+    return int(found.get(_RECORD, found["."]).st_mtime), _MODEL in found and stat.S_ISREG(found[_MODEL].st_mode)
+
+
 def main(top: str, action: str, path: str, *numbers: str) -> int:
     """Carry out an action; return the exit code."""
     out = sys.stdout.buffer
@@ -99,6 +110,8 @@ def main(top: str, action: str, path: str, *numbers: str) -> int:
         return EXIT_NO_FILE if isinstance(e, FileNotFoundError) else 1
     if action == "folders":
         _line(out, sorted(os.listdir(fd)))  # noqa: PTH208 - by descriptor
+    elif action == "written":
+        _line(out, _written(fd))
     elif action == "tree":
         _tree(out, fd, *map(int, numbers))
     elif stat.S_ISREG((found := os.fstat(fd)).st_mode):

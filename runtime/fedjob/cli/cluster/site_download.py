@@ -6,8 +6,9 @@ import asyncio
 import inspect
 import json
 from collections.abc import AsyncGenerator, Callable
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from dataclasses import dataclass
+from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
 
@@ -31,6 +32,7 @@ _POLICY = Kind("SitePolicy", GROUP, "v1alpha1", "sitepolicies")
 _KILLED = 137
 _NAMES_BYTES = 1 << 20
 _SHOWN = 20
+_TIME = "%Y-%m-%d %H:%M UTC"
 
 
 class _MissingError(ClusterError):
@@ -129,8 +131,23 @@ async def _folder(remote: Run, asked: Request, claim: str) -> str:
     chosen = [name for name in found if name.startswith(asked.folder.removeprefix(f"{of_job}/"))]
     if len(chosen) == 1:
         return f"{of_job}/{chosen[0]}"
-    listed = one_line(", ".join((chosen or found)[-_SHOWN:]), 4096)
+    names = (chosen or found)[-_SHOWN:]
+    for name in names:
+        say(f"{one_line(name)}: {await _described(remote, f'{of_job}/{name}')}", err=True)
+    listed = one_line(", ".join(names), 4096)
     raise ClusterError(f"{asked.job} has {plural(len(chosen or found), 'folder')}; choose one with --folder: {listed}")
+
+
+async def _described(remote: Run, folder: str) -> str:
+    """Return when a folder's job began at the site, as its name has it, when it was last written, and its model."""
+    said = []
+    with suppress(ValueError, IndexError):
+        said.append(f"began {datetime.strptime(folder.split('.')[-2], '%Y%m%dT%H%M%S%z'):{_TIME}}")
+    with suppress(ClusterError, ValueError, TypeError, OverflowError, OSError):
+        seconds, has_model = json.loads(await _beginning(remote("written", folder), RECORD_BYTES))
+        said.append(f"last written {datetime.fromtimestamp(seconds, UTC):{_TIME}}")
+        said.append("has the final model" if has_model else "no final model")
+    return ", ".join(said) or "unreadable"
 
 
 async def _names(remote: Run, folder: str) -> list[str]:
