@@ -21,6 +21,8 @@ _CHAINED = ("During handling of the above exception", "The above exception was t
 _RETRY = re.compile(r"no connection to \S+: .*; retrying")  # of the client, which raises an error if it gives up
 _AUDIT = re.compile(r'^\{"audit":|"hash":"[0-9a-f]{64}"\}\}$')  # an entry of the client; the log may begin within one
 _RECORD = re.compile(r'\{"siteRecord":.*')  # of the client, which may follow an unfinished line
+_OWN = re.compile(r'\{"line": \d+, "time": "[^"]+", "level": "(DEBUG|INFO|WARNING)".*')  # see `telemetry.logs`
+_CUT = re.compile(r"\A(?!\{)[^\n]*\}$", re.MULTILINE)  # the rest of such a line, at the start of a log's end
 _LOGGED = re.compile(r"[IWEF]\d{4} \d\d:")  # torchrun's log lines, after those of the script
 _RESET = re.compile(r"gloo.*(Connection reset by peer|Broken pipe)")
 _ENDED = re.compile(r"rank +: (\d+) \(local_rank: \d+\)\s+exitcode +: (-?\d{1,3})")  # in torchrun's summary
@@ -32,11 +34,17 @@ def last_error(text: str) -> str:
 
     One line of at most 300 characters, without control characters.
     """
-    lines = [line for line in _RECORD.sub("", text).splitlines() if not _AUDIT.search(line)]
+    rest, own = _OWN.subn("", _RECORD.sub("", text))
+    lines = [line for line in (_CUT.sub("", rest) if own else rest).splitlines() if not _AUDIT.search(line)]
     found = _exception(lines)
     if not found or is_secondary(found):
         found = _root_cause(text) or found
     return _one_line(found or _last(lines))
+
+
+def of_exit(text: str) -> str:
+    """Return the text of `sys.exit`, in the form of `last_error`."""
+    return _one_line(text)
 
 
 def of_rank(rank: str, error: str) -> str:

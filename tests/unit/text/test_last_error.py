@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import subprocess
 import sys
 from pathlib import Path
@@ -11,6 +12,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from fedjob.local.log_tail import last_error_of
+from fedjob.telemetry.logs import JsonLines
+from fedjob.text.last_error import last_error
 
 CHAINED = """
 try:
@@ -147,3 +150,13 @@ def test_a_long_error_keeps_its_type(tmp_path: Path, length: int, end: str) -> N
     log.write_bytes((earlier + end.join([*raised, ""])).encode())
     assert last_error_of(log, len(earlier)).startswith("ValueError: yyy")
     assert len(last_error_of(log, len(earlier))) <= 300
+
+
+def test_no_log_line_of_fedjob_is_taken_for_the_error_unless_it_is_one() -> None:
+    def line(level: int) -> str:
+        return JsonLines(lambda: {"round": 1}).format(logging.LogRecord("fedjob", level, "", 0, "said", (), None))
+
+    log = f"{line(logging.INFO)}\n{line(logging.WARNING)}\n"
+    assert {last_error(log[cut:]) for cut in range(log.index("\n"))} == {""}
+    assert last_error(f"no data\n{log}") == last_error(f"no data{log}") == "no data"
+    assert "ERROR" in last_error(f"{line(logging.ERROR)}\n{log}")
