@@ -63,6 +63,23 @@ def test_only_a_script_that_uses_a_local_model_after_its_loop_is_told(host, scri
     assert [warning["reason"] for warning in server.status["warnings"]] == warned
 
 
+def loads_by_hand(client, model, *, copies):
+    while client.is_running():
+        model.load_state_dict(client.receive().params)
+        state = {name: each.clone() if copies else each for name, each in model.state_dict().items()}
+        client.send(FLModel(params=state if client.get_task_name() == "train" else None, metrics={"score": 1}))
+    return model.state_dict()
+
+
+@pytest.mark.parametrize(("known_by", "evaluate"), [("init", False), ("send", False), ("send", True)])
+def test_a_module_that_the_script_loads_itself_is_known_by_its_state_dict(host, known_by, evaluate):
+    server, model = host(["a"], workflow={"rounds": 2, "options": {"evaluate": evaluate}}), torch.nn.Linear(1, 1)
+    with joined(server, (model if known_by == "init" else torch.nn.Linear(1, 1)).state_dict()) as client:
+        loads_by_hand(client, model, copies=known_by == "init")
+    assert server.wait() == 0
+    assert [warning["reason"] for warning in server.status["warnings"]] == ([] if evaluate else ["NotFinalModel"])
+
+
 @pytest.mark.parametrize(("imported", "warned"), [(True, ["GpuUnusable"]), (False, [])])
 def test_a_gpu_that_pytorch_cannot_use_is_reported(host, monkeypatch, imported, warned):
     monkeypatch.setenv("FEDJOB_GPU", "nvidia")

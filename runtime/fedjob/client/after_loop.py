@@ -6,17 +6,48 @@ Hooks on the module would tell for certain, but they would end up in pickled and
 from __future__ import annotations
 
 import ast
+import contextlib
 import inspect
 import linecache
 import sysconfig
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from types import FrameType, FunctionType
 from typing import Any
+from weakref import WeakValueDictionary
+
+from ..tensors import torch_module
+from .frozen import is_dense, is_module
 
 _LIBRARIES = (str(Path(__file__).parents[1]), *(sysconfig.get_path(name) for name in ("stdlib", "purelib", "platlib")))
 _DEPTH = 3  # as from a function to a trainer, its wrapper and the module
 _SCOPES = ast.FunctionDef | ast.AsyncFunctionDef | ast.Module
+
+
+class SentModule:
+    """Stands for the module whose state dict a script has offered or sent. It keeps no tensor alive."""
+
+    def __init__(self) -> None:
+        self._storages = WeakValueDictionary[int, Any]()
+
+    def __bool__(self) -> bool:
+        """Return whether any of that memory is still in use."""
+        return bool(self._storages)
+
+    def add(self, params: Any) -> None:
+        """Note the memory of a state dict."""
+        if isinstance(params, Mapping) and torch_module.loaded() is not None:
+            self._storages.update({id(storage): storage for storage in _storages(params.values())})
+
+    def matches(self, value: Any) -> bool:
+        """Return whether a value is a module with parameters in that memory."""
+        parameters = value.parameters() if is_module(value) else ()
+        return any(id(storage) in self._storages for storage in _storages(parameters))
+
+
+def _storages(tensors: Iterable[Any]) -> Iterator[Any]:
+    with contextlib.suppress(RuntimeError):  # a device whose tensors have no storage
+        yield from (each.untyped_storage() for each in tensors if is_dense(each))
 
 
 def uses(model: Any) -> bool:
@@ -52,7 +83,7 @@ def _spans(node: ast.AST, line: int) -> bool:
 
 
 def _has(value: Any, model: Any, depth: int) -> bool:
-    if value is model:
+    if value is model or (isinstance(model, SentModule) and model.matches(value)):
         return True
     if not depth or inspect.ismodule(value) or inspect.isclass(value) or type(value).__module__.startswith("fedjob"):
         return False

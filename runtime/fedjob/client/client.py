@@ -75,6 +75,7 @@ class Client:
     ) -> None:
         check_offer(model)
         from ..config import enter_session, gpu_vendor, leave_session
+        from .after_loop import SentModule
         from .warnings import SiteWarnings
 
         self.config, self.ranks = self._settings(config_file, rank)
@@ -101,6 +102,8 @@ class Client:
         self._source: tuple[Mapping[str, Any], bytes] = {}, b""  # tensors of the task, and their digest on arrival
         self.repeats = False  # the script receives a task more than once
         self._not_final: Any = None  # what the script last received into, unless it got the final model
+        self._sent = SentModule()  # in its place, if the script loads the model itself
+        self._sent.add(model)
         self._forms: dict[str, Mapping[str, str]] = {}  # part -> tensor name -> torch or numpy
         self._unknown: Unknown | None = None
         self._received_at = 0.0  # monotonic
@@ -253,6 +256,8 @@ class Client:
                 self._took("download", self._received_at - began)
                 found, self._views = self._model, {target is None: self._model} if self._model else {}
                 self._note_received(found)
+                if found is not None and self._not_final is self._sent:
+                    self.filled(self._sent)
                 if found is not None and target is None and self._connection is not None:
                     self.module_watch.received(found)
                 if found is not None and self._noised is not None:
@@ -320,6 +325,12 @@ class Client:
         final = self._task is not None and self._task.key.kind == EVALUATE.name
         self._not_final = None if final and not self.config.workflow["type"].endswith("CrossSiteEvaluation") else model
 
+    def _note_sent(self, task: Task, model: FLModel) -> None:
+        """Note the module that a script has trained, unless it receives into one."""
+        if task.key.kind == TRAIN.name and (self._not_final is None or self._not_final is self._sent):
+            self._sent.add(model.params)
+            self._not_final = self._sent if self._sent else None
+
     def _mind_state(self, keep: Any) -> None:
         """Warn if this process began without the site's last state, once the script turns out to keep any."""
         if keep is not None and self._state_doubt:
@@ -334,7 +345,7 @@ class Client:
             return
         if uses(model):
             self.warn("NotFinalModel", _NOT_FINAL)
-        else:  # the script may reach it in a way that its source does not show
+        elif model is not self._sent:  # the script may reach it in a way that its source does not show
             log.warning("the script's model is this site's local one, not the final global model of the job")
 
     def _download(self, task: Task, into: Into | None) -> FLModel | None:
@@ -402,6 +413,7 @@ class Client:
         model = self.module_watch.outgoing(model)
         announce, parts = self._result(task, model, whole, added)
         self._mind_state(model.keep)
+        self._note_sent(task, model)
         self._look_for_buffers(model)
         self._mind_integers(parts)
         began = time.monotonic()
