@@ -1295,7 +1295,7 @@ spec:
                 type: object
                 properties:
                   rounds:
-                    description: Number of rounds in which the site's update was accepted.
+                    description: Number of rounds in which the site's update was accepted, including one that the job has not completed.
                     type: integer
                     format: int64
                     minimum: 0

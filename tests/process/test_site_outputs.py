@@ -14,7 +14,10 @@ from safetensors.numpy import load_file, save_file
 from fedjob import FLModel
 from fedjob.client import final_model
 from fedjob.client.client import Client
+from fedjob.config import RECORD_FILE_VARIABLE, RECORD_VARIABLE
 from fedjob.objects.tensor_file import file_digest
+from fedjob.telemetry.site_record import of_message
+from fedjob.text.last_error import last_error
 from fedjob.wire import wire_pb2 as wire
 from fedjob.wire.channel import Gone
 from harness import releases
@@ -235,3 +238,31 @@ def test_an_earlier_server_or_client_completes_the_job_without_a_delivery(host, 
     environment = {**site.environment, **earlier, "FEDJOB_MODEL_FOLDER": str(keeping)}
     subprocess.run(site.command, cwd=site.directory, env=environment, check=True, timeout=120)
     assert (server.wait(), server.status["warnings"]) == (0, [])
+
+
+@pytest.mark.parametrize("known", [1, 3], ids=["behind", "ahead"])
+def test_a_new_client_counts_on_from_the_rounds_that_the_server_knows(host, keeping, monkeypatch, known):
+    server = host(["a"], workflow={"rounds": 4})
+    first = joined(server)
+    for _ in range(2):
+        first.send(FLModel(params=first.receive().params))
+    first.shutdown(RuntimeError("killed"))
+    (keeping / "record.json").unlink()
+    server.popen.kill()
+    server.serve_again()
+    monkeypatch.setenv(RECORD_VARIABLE, json.dumps({"rounds": known}))
+    with joined(server) as second:
+        model = second.receive()
+        assert record(keeping)["rounds"] == max(known, 2)
+        second.send(FLModel(params=model.params))
+        assert record(keeping)["rounds"] == 3
+        train(second)
+    assert record(keeping)["rounds"] == 4
+
+
+def test_the_termination_message_has_the_text_of_an_exit_beside_the_record(host, keeping, tmp_path):
+    server = host(["a"], script=f"{SCRIPT}import sys\nsys.exit('no test data')\n", workflow={"rounds": 1})
+    site, file = server.run.processes["a"], tmp_path / "termination"
+    environment = {**site.environment, RECORD_FILE_VARIABLE: str(file)}
+    assert subprocess.run(site.command, cwd=site.directory, env=environment, check=False, timeout=120).returncode == 1
+    assert (last_error(file.read_text()), of_message(file.read_text()).rounds) == ("no test data", 1)

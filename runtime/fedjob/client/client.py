@@ -534,6 +534,8 @@ class Client:
             self._turn_to(task)
         if self._connection is not None and task is not None:
             self._connection.counters.round = task.key.round
+            if self._outputs is not None:
+                self._outputs.asked(task)
         return task
 
     def _check_gpu(self) -> None:

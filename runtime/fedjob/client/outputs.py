@@ -12,7 +12,7 @@ import threading
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any, NoReturn
 
 from ..config import SiteConfig, SiteOutputs, job_namespace
 from ..errors import FedJobError
@@ -21,6 +21,7 @@ from ..objects import disk_space
 from ..objects.files import atomic_write, remove_temporary
 from ..telemetry import site_record
 from ..telemetry.site_record import MODEL_FILE, REASONS, RECORD_BYTES, RECORD_FILE, SiteRecord
+from ..text.last_error import of_exit
 from ..wire import wire_pb2 as wire
 from . import final_model, signals
 from .connection import JobOver
@@ -47,6 +48,7 @@ class Outputs:
         self._path, self._process = where.folder / RECORD_FILE if where.folder else config.work / _OWN_FILE, os.getpid()
         self._lock = threading.RLock()
         self._offered = self._stored = self._past_last_round = self._complained = self._concluded = False
+        self._exit_text = ""
         known = self._saved().at_least(site_record.of_json(where.record))
         has_model = where.folder is not None and known.model_digest and os.path.isfile(where.folder / MODEL_FILE)  # noqa: PTH113 - never raises
         self._record = replace(known, reason="") if has_model else replace(known, model_digest="", reason="NotComplete")
@@ -57,12 +59,33 @@ class Outputs:
         if where.termination_file is not None:
             atexit.register(self._leave_record, where.termination_file)  # runs after the client has left the job
             signals.before_sigterm.append(lambda: self._leave_record(where.termination_file, stopped=True))
+            self._watch_exit()
+
+    def _watch_exit(self) -> None:
+        """Keep the text of `sys.exit`, which no hook gets: with the record in the termination message, the log is not."""
+        before = sys.exit
+
+        def noting(status: Any = None, /) -> NoReturn:
+            if threading.current_thread() is threading.main_thread():
+                self._exit_text = "" if status is None or isinstance(status, int) else f"{of_exit(str(status))}\n"
+            before(status)
+
+        sys.exit = noting
 
     def record(self) -> SiteRecord:
         """Return the totals of the job, with the bytes of this process."""
         known, counters = self._record, self._line.counters
         sent, received = known.bytes_sent + counters.bytes_up, known.bytes_received + counters.bytes_down
         return replace(known, bytes_sent=sent, bytes_received=received)
+
+    def asked(self, task: wire.Task) -> None:
+        """Follow the server's count: a pod may have ended with its record, or a counted round may run again."""
+        if not task.rounds:
+            return
+        with self._lock:
+            if task.key.kind == TRAIN.name and self._record.rounds > task.rounds:
+                self._record = replace(self._record, next_round=max(self._record.next_round, task.key.round + 1))
+            self._record = self._record.at_least(SiteRecord(min(task.rounds, self._config.workflow["rounds"])))
 
     def answered(self, key: wire.Key, *, accepted: bool) -> None:
         """Count a result of the script."""
@@ -177,4 +200,7 @@ class Outputs:
             return
         done = (self._past_last_round or self._end() is not None) and not hasattr(sys, "last_value")
         with contextlib.suppress(OSError), file.open("ab") as out:
-            os.write(out.fileno() if done or stopped or out.tell() else _STDERR, self.record().line().encode())
+            if done or stopped or out.tell():
+                os.write(out.fileno(), f"{self._exit_text}{self.record().line()}".encode())
+            else:
+                os.write(_STDERR, self.record().line().encode())

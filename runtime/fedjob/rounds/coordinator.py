@@ -186,13 +186,13 @@ class Coordinator:
                 self.record.depart(facts["site"], Absence(facts["reason"], facts["message"]))
             case events.Journal(int() as number, name, facts):
                 self.journals[number].append(name, **facts)
-            case Tell(stream, TaskState() as task, None, counted):
+            case Tell(stream, TaskState() as task, None, counted, rounds):
                 if self.older and self._is_too_old(stream, task.key):
                     return
                 message = self.files[task.key].message
                 if counted:
                     message = wire.Downward(task=message.task)  # a copy
-                    message.task.counted = counted
+                    message.task.counted, message.task.rounds = counted, rounds
                 cast(Push, stream)(message)
             case Relay(stream, task, "", why):
                 over = wire.Relayed(

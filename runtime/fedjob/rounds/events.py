@@ -128,12 +128,14 @@ class Tell:
     """Send a site a task, the cancellation of one, the revoked sites, or the job's end.
 
     why: of the cancellation. counted: number of rounds up to the last one in which a result of this site counted.
+    rounds: number of those in which one did.
     """
 
     stream: Stream
     what: TaskState | Revoke | JobResult
     why: Absence | None = None
     counted: int = 0
+    rounds: int = 0
 
 
 @dataclass(frozen=True)

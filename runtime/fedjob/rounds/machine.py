@@ -295,7 +295,7 @@ class Machine:
         if site.stream is not None:
             if not task.parts:
                 site.state = "Training"
-            self._effects.append(Tell(site.stream, task, counted=site.counted))
+            self._effects.append(Tell(site.stream, task, counted=site.counted, rounds=len(site.rounds)))
 
     def _ask(self, event: Ask) -> None:
         key, outer = event.key, self.tasks.get(event.key.parent)

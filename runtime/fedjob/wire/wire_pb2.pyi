@@ -227,7 +227,7 @@ class Welcome(_message.Message):
     def __init__(self, version: _Optional[str] = ..., protocol: _Optional[int] = ...) -> None: ...
 
 class Task(_message.Message):
-    __slots__ = ("key", "attempt", "parts", "header", "note", "counted", "exact_buffers")
+    __slots__ = ("key", "attempt", "parts", "header", "note", "counted", "exact_buffers", "rounds")
     KEY_FIELD_NUMBER: _ClassVar[int]
     ATTEMPT_FIELD_NUMBER: _ClassVar[int]
     PARTS_FIELD_NUMBER: _ClassVar[int]
@@ -235,6 +235,7 @@ class Task(_message.Message):
     NOTE_FIELD_NUMBER: _ClassVar[int]
     COUNTED_FIELD_NUMBER: _ClassVar[int]
     EXACT_BUFFERS_FIELD_NUMBER: _ClassVar[int]
+    ROUNDS_FIELD_NUMBER: _ClassVar[int]
     key: Key
     attempt: int
     parts: _containers.RepeatedCompositeFieldContainer[Part]
@@ -242,7 +243,8 @@ class Task(_message.Message):
     note: bool
     counted: int
     exact_buffers: bool
-    def __init__(self, key: _Optional[_Union[Key, _Mapping]] = ..., attempt: _Optional[int] = ..., parts: _Optional[_Iterable[_Union[Part, _Mapping]]] = ..., header: _Optional[str] = ..., note: _Optional[bool] = ..., counted: _Optional[int] = ..., exact_buffers: _Optional[bool] = ...) -> None: ...
+    rounds: int
+    def __init__(self, key: _Optional[_Union[Key, _Mapping]] = ..., attempt: _Optional[int] = ..., parts: _Optional[_Iterable[_Union[Part, _Mapping]]] = ..., header: _Optional[str] = ..., note: _Optional[bool] = ..., counted: _Optional[int] = ..., exact_buffers: _Optional[bool] = ..., rounds: _Optional[int] = ...) -> None: ...
 
 class Relayed(_message.Message):
     __slots__ = ("key", "site", "parts", "header", "reason", "message")

@@ -176,7 +176,10 @@ class Usage(Part):
 class SiteProgress(Part):
     """The site's part in the job over all runs, as its client counts it."""
 
-    rounds: Count | None = Field(default=None, description="Number of rounds in which the site's update was accepted.")
+    rounds: Count | None = Field(
+        default=None,
+        description="Number of rounds in which the site's update was accepted, including one that the job has not completed.",
+    )
     bytes_sent: Count | None = Field(default=None, description="Bytes of tensors that have left the site.")
     bytes_received: Count | None = Field(default=None, description="Bytes of tensors that the site has received.")
 

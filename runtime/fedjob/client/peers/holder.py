@@ -151,6 +151,7 @@ class Holder:
             parts=[part],
             header=task.header,
             counted=task.counted,
+            rounds=task.rounds,
             exact_buffers=task.exact_buffers,
         )
 

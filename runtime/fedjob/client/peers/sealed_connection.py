@@ -157,7 +157,9 @@ class SealedConnection:
             envelope = received_tree(self._inner, part, self._folder) if part else None
             if (content := self._open_task(task, envelope)) is None:
                 return task
-            plain = wire.Task(key=task.key, attempt=task.attempt, header=content.header, counted=task.counted)
+            plain = wire.Task(
+                key=task.key, attempt=task.attempt, header=content.header, counted=task.counted, rounds=task.rounds
+            )
             plain.parts.extend(
                 wire.Part(name=n, size=size, digest=_label(task, n)) for n, (_, size) in content.parts.items()
             )
