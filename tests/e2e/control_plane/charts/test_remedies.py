@@ -302,15 +302,15 @@ def _test_the_chart(there: Installation, node: KubeletPort) -> None:
 
 def _end_the_job(there: Installation, model: Path) -> None:
     admin, kubelet = there.admin, Kubelet(there.admin, TEAM)
-    kubelet.end(kubelet.live(names.SERVER)[0], 0, COMPLETE)
-    there.job.wait("Complete", "True", "RoundsCompleted")
-    there.all(r"fedjob status .*--wait")
     made, folder = write_values(there.folder / "3", {"w": np.ones(3)}), model.parents[1] / "state" / "checkpoint"
     checkpoint.save(folder, State(3, open_tensor_file(made.path, made.digest)), 0.0)
     checkpoint.make_durable(folder)
     with Hands(admin, TEAM):
         for run in there.each(r"fedjob download .*--checkpoint"):
             assert list(read_values(there.folder / run().strip())["w"]) == [1, 1, 1]
+        kubelet.end(kubelet.live(names.SERVER)[0], 0, COMPLETE)
+        there.job.wait("Complete", "True", "RoundsCompleted")
+        there.all(r"fedjob status .*--wait")
         for run in there.each(r"fedjob download"):
             assert file_digest(there.folder / run().strip()) == file_digest(model)
         for run in there.each(r"fedjob track .*--tensorboard"):
