@@ -14,7 +14,8 @@ _RUN_FOLDER = {
     "formats.json", "history.jsonl", "job.yaml", "logs", "metrics.jsonl", "model.safetensors", "report.html", "sites",
     "state", "status.json", "audit",
 }  # fmt: skip
-_STATE = {"checkpoint", "job.json", "lock", "run.json", "sites"}  # the files in sites are checked one by one
+# The files in sites are checked one by one.
+_STATE = {"attempt.json", "checkpoint", "job.json", "lock", "run.json", "sites"}
 _CHECKPOINT = {"checkpoint.json", "durable.json"}
 _SETTLED_SECONDS = 30.0  # by then, the server has closed a broken connection
 _SPARE_FILES = 12  # updates of a round, and history and status while being written
