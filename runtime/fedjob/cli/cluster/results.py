@@ -107,7 +107,7 @@ def check_published(job: Raw) -> None:
     """Raise ClusterError if a job's server never gets its model."""
     if not publishes(job):
         name = job["metadata"]["name"]
-        how = f"ask a site with outputs.claim to run `{program()} site download {name}`"
+        how = f"ask a site with outputs.claim to run `{program()} site download`"
         raise ClusterError(f"{name} leaves its model at the sites (spec.workflow.options.publish is false); {how}")
 
 
