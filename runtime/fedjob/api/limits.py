@@ -1074,11 +1074,6 @@ TRACKER_CREDENTIAL: Final = Limit(
 )
 
 
-def table() -> tuple[Limit, ...]:
-    """Return all limits of this module, in order of definition."""
-    return tuple(value for value in globals().values() if isinstance(value, Limit))
-
-
 _OUTPUTS: Final = "Outputs at a site"
 
 PROGRESS_SECONDS: Final = Limit(
@@ -1113,3 +1108,8 @@ OUTPUT_BYTES: Final = Limit(
     "A sparse file can be larger than its volume",
     "As above; `--max-gib` sets another bound",
 )
+
+
+def table() -> tuple[Limit, ...]:
+    """Return all limits of this module, in order of definition."""
+    return tuple(value for value in globals().values() if isinstance(value, Limit))

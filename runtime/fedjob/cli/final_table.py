@@ -191,8 +191,8 @@ def _columns(outcome: Outcome, longest: int) -> tuple[list[Column], int]:
         named = f"{key} (logged)" if key in metrics else key
         values.append(Column(name_text(named, longest), cells({s.name: s.logged.get(key) for s in outcome.sites})))
     examples = cells({site.name: site.examples or None for site in outcome.sites}, count_text)
-    contributed = cells({site.name: site.contributed for site in outcome.sites}, lambda count: f"{count:g}/{rounds}")
-    contributed = (*(f"{site.contributed}/{site.asked}" for site in sites), *contributed[len(sites) :])
+    of_all = cells({site.name: site.contributed for site in outcome.sites}, lambda count: f"{count:g}/{rounds}")
+    contributed = (*(f"{site.contributed}/{site.asked}" for site in sites), *of_all[len(sites) :])
     own = {} if spread else contribution.columns([(site.examples, site.contribution) for site in sites])
     return [
         Column("examples", examples, count_text(outcome.examples)),

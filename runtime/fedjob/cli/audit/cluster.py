@@ -90,11 +90,10 @@ def _claims_of_runs(logs: Logs) -> list[object]:
 
 async def _read_claim(logs: Logs, cluster: Connection, claim: str, like: dict[str, Any]) -> None:
     command = ["python", "-c", _ARCHIVE, f"{STATE_FOLDER}/", str(AUDIT_FILE.value + 1)]
-    what = f"run a command in a pod (create pods/exec in namespace {cluster.namespace})"
     with tempfile.TemporaryFile() as copy:
         async with reader(cluster, claim, AUDIT_FOLDER, like) as pod:
             try:
-                async for data in cluster.execute(cluster.namespace, pod, reader_pod.READER, command, what):
+                async for data in cluster.execute(cluster.namespace, pod, reader_pod.READER, command):
                     copy.write(data)
             except ExecFailed as e:
                 raise ClusterError(f"cannot read the claim {claim}: {e.words or f'exit code {e.exit_code}'}") from None

@@ -54,7 +54,7 @@ async def download(cluster: Connection, name: str, output: Path | None, image: s
         say(f"{name} is complete; this is its final model", err=True)
         return await results.download(cluster, name, output or Path(f"{name}.safetensors"), image, force=force)
     if output and output.exists() and not force:
-        raise InTheWay(f"{output} exists; choose another file with -o, or overwrite it with --force")
+        raise InTheWay(output)
     async with Volume(cluster, job, image) as volume:
         rounds, target = await save(volume, output, force=force)
     say(f"this is the model after {plural(rounds, 'round')} of {job['spec']['workflow']['rounds']}", err=True)
@@ -80,7 +80,7 @@ async def save(volume: Volume, output: Path | None, *, force: bool = False) -> t
     if existing_file(model := assembled(master, initial, known)) is None:
         whole = await asyncio.to_thread(write, part_of(target, "whole"), model)
     if target.exists() and not force and await asyncio.to_thread(file_digest, target) != whole.digest:
-        raise InTheWay(f"{target} exists and differs; choose another file with -o, or overwrite it with --force")
+        raise InTheWay(target, differs=True)
     whole.path.replace(target)
     for used in filter(None, (master, initial)):
         used.path.unlink(missing_ok=True)

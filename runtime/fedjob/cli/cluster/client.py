@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import os
+import signal
 import time
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import aclosing, asynccontextmanager
@@ -64,6 +65,11 @@ class ExecFailed(Exception):  # noqa: N818 - an event
 
     exit_code: int
     words: str
+
+    @property
+    def killed(self) -> bool:
+        """Whether the command was killed, as it is when its pod is deleted."""
+        return self.exit_code == 128 + signal.SIGKILL
 
 
 class Connection:
@@ -136,7 +142,6 @@ class Connection:
         pod: str,
         container: str,
         command: Sequence[str],
-        what: str,
         stdin: AsyncGenerator[bytes] | None = None,
     ) -> AsyncGenerator[bytes]:
         """Run a command in a container and yield its stdout. stdin: its input, whose end the protocol cannot signal.
@@ -161,6 +166,7 @@ class Connection:
                 proxy=rest.proxy,
             )
         except aiohttp.WSServerHandshakeError as e:
+            what = f"run a command in pod {pod} (create pods/exec in namespace {namespace})"
             raise ApiFailure(e.status, "", e.message, what) from e
         except (aiohttp.ClientError, TimeoutError, OSError) as e:
             raise StreamCut(_why(e)) from e

@@ -22,7 +22,7 @@ from ...api.v1alpha1.names import (
     upload_place,
 )
 from ...errors import ConfigError, StateError
-from ...jobfile import JobFileError, validate
+from ...jobfile import JobFileError
 from ...model.description import read_description
 from ...objects import model_file
 from ...objects.tensor_file import TensorFile, file_digest
@@ -33,7 +33,7 @@ from .client import MERGE, Connection
 from .errors import ClusterError
 from .jobs import Raw, condition, find, verdict
 from .lifecycle import existing
-from .manifest import Refused, Source
+from .manifest import Refused, Source, stored
 from .operator_health import neglect, observed
 from .upload import LocalModel, WritableVolume, send
 from .views import obstacles
@@ -88,7 +88,7 @@ async def upload_file(cluster: Connection, name: str, path: Path) -> int:
     """Upload the model of a job that exists, or repair it."""
     job = await find(cluster, name)
     try:
-        spec = validate({**{key: job[key] for key in ("apiVersion", "kind", "spec")}, "metadata": {"name": name}}).spec
+        spec = stored(job).spec
     except JobFileError as e:
         raise Refused(str(e)) from e
     if spec.model.initial is None or spec.model.initial.path is None:

@@ -101,6 +101,13 @@ def left_behind(source: Source) -> str:
     return next((word for word in trainer.command if _is_code(folder, word)), "")
 
 
+def stored(job: Mapping[str, Any]) -> FederatedJob:
+    """Parse a job of a cluster, without its status and submitter. Raises JobFileError."""
+    name = job["metadata"]["name"]
+    document = {**{key: job[key] for key in ("apiVersion", "kind", "spec")}, "metadata": {"name": name}}
+    return validate(document, name).anonymous()
+
+
 def omissions(source: Source, image: str | None = None) -> Iterator[str]:
     """Yield a line for what the folder has and the job's pods will lack. image: replaces the job's."""
     path, trainer, folder = source.path, source.job.spec.trainer, source.path.resolve().parent

@@ -39,7 +39,6 @@ from .rights import missing
 _START_SECONDS = 300.0
 _QUOTA_SECONDS = 90.0  # a sidecar may keep the server's pod, and its share of a quota, for a minute after its end
 _COMMAND_TRIES = 5
-_KILLED = 137  # exit code of a command whose pod is deleted
 # The settings of a job that has ended are fixed, so that only the namespace's rules can change.
 _FIELDS = refusal.Fields("", {"image": "--image"})
 _READ = ("python", "-m", "fedjob.cli.cluster.read_file")
@@ -70,14 +69,13 @@ class Volume:
         """Yield a file's size in 8 bytes, then its content from `offset` on. Raises NoSuchFile and StreamCut."""
         pod, container = await self._place()
         command = [*self._program, f"{RUN_FOLDER}/{name}", str(offset)]
-        what = f"run a command in pod {pod} (create pods/exec in namespace {self._namespace})"
         try:
-            async for data in self.cluster.execute(self._namespace, pod, container, command, what):
+            async for data in self.cluster.execute(self._namespace, pod, container, command):
                 yield data
         except ExecFailed as e:
             if e.exit_code == EXIT_NO_FILE:
                 raise NoSuchFile(f"the server of {self.job['metadata']['name']} has not written {name}") from None
-            if e.exit_code == _KILLED:
+            if e.killed:
                 raise StreamCut(f"the command in pod {pod} was killed") from e
             if self._program != _READ or "No module named" not in e.words:
                 raise ClusterError(f"cannot read {name} in pod {pod}: exit code {e.exit_code}: {e.words}") from None
@@ -94,9 +92,8 @@ class Volume:
         """Run a command where the volume is mounted, again if that pod has just ended; return what it prints."""
         for _ in range(_COMMAND_TRIES):
             pod, container = await self._place()
-            what = f"run a command in pod {pod} (create pods/exec in namespace {self._namespace})"
             try:
-                stream = self.cluster.execute(self._namespace, pod, container, command, what)
+                stream = self.cluster.execute(self._namespace, pod, container, command)
                 return b"".join([data async for data in stream])
             except (ExecFailed, ApiFailure, StreamCut) as e:
                 if isinstance(e, ApiFailure) and e.status not in (404, 500):

@@ -29,6 +29,7 @@ from .client import Connection
 from .download import fetch, part_of, settle
 from .errors import ClusterError
 from .jobs import Raw, find, publishes, verdict
+from .next_steps import call, has_checkpoint
 from .pod_files import NoSuchFile, Volume
 from .runner import EXIT_USAGE, program
 from .views import line
@@ -41,6 +42,10 @@ class InTheWay(ClusterError):  # noqa: N818 - a state
 
     exit_code = EXIT_USAGE
 
+    def __init__(self, target: Path, *, differs: bool = False) -> None:
+        found = "exists and differs" if differs else "exists"
+        super().__init__(f"{target} {found}; choose another file with -o, or overwrite it with --force")
+
 
 async def download(cluster: Connection, name: str, target: Path, image: str, *, force: bool, best: bool = False) -> int:
     """Download a job's final or best model to `target` and verify it against the digest in the job's status."""
@@ -51,7 +56,7 @@ async def download(cluster: Connection, name: str, target: Path, image: str, *, 
             if await asyncio.to_thread(_is, target, model):
                 say(f"{target} already has this model", err=True)
                 return with_adapter(target)
-            raise InTheWay(f"{target} exists and differs; choose another file with -o, or overwrite it with --force")
+            raise InTheWay(target, differs=True)
         part = await _fetched(volume, file, model, target)
     await asyncio.to_thread(settle, part, target, model.digest)
     say(target)
@@ -115,12 +120,11 @@ async def _complete(cluster: Connection, name: str) -> Raw:
     """Return a job. Raises ClusterError unless it is complete and publishes its model."""
     job = await find(cluster, name)
     check_published(job)
-    end, call = verdict(job), f"{program()} {{}} {name} -n {cluster.namespace}"
-    trained = (job.get("status") or {}).get("progress", {}).get("completedRounds")
-    so_far = f"; for the model of its last round: {call.format('download')} --checkpoint" if trained else ""
+    end = verdict(job)
+    so_far = f"; for the model of its last round: {call('download', job)} --checkpoint" if has_checkpoint(job) else ""
     if end is None:
         raise ClusterError(
-            f"{name} has no final model yet: {line(job)}; wait for it with: {call.format('status')} --wait{so_far}"
+            f"{name} has no final model yet: {line(job)}; wait for it with: {call('status', job)} --wait{so_far}"
         )
     if not end[0]:
         raise ClusterError(f"{name} has no final model: {end[1]}{so_far}")

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from ...api import FederatedJob
 from ...api.v1alpha1.workflows.peer import PeerWorkflow
-from ...jobfile import JobFileError, site_state, validate
+from ...jobfile import JobFileError, site_state
 from ...jobfile.changes import Change
 from ...jobfile.changes import changes as differences
 from ...text.formatting import names_text
@@ -16,6 +15,7 @@ from .client import Connection
 from .errors import ApiFailure, ClusterError
 from .jobs import Raw, changes, condition, find, publishes, verdict
 from .lifecycle import apply, patch
+from .manifest import stored
 from .next_steps import call, expiry
 from .operator_health import neglect, observed, unseen_since
 from .submitter import preview
@@ -84,7 +84,7 @@ async def _tell(cluster: Connection, before: Raw, job: Raw, *, from_start: bool 
     total = job["spec"]["workflow"]["rounds"]
     place = f"at round {done + 1} of {total}" if done < total else "after its last round"
     say(f"{name} resumed {place}; watch it with: {call('status', job)} -w")
-    if _has_failed(before) and done and isinstance(_parsed(job).spec.workflow, PeerWorkflow):
+    if _has_failed(before) and done and isinstance(stored(job).spec.workflow, PeerWorkflow):
         say("its model is at the sites: it continues only if one has kept it on its pods.stateClaim", err=True)
     return job
 
@@ -145,11 +145,11 @@ def _changes(before: Raw, after: Raw, document: Raw) -> list[Change]:
             "with that tool, or with kubectl edit, then try again"
         )
     try:
-        new = _parsed(after)
+        new = stored(after)
     except JobFileError as e:
         raise ClusterError(f"with the fields that the job has from other tools: {e}") from None
     try:
-        found = differences(_parsed(before), new, _completed(before))
+        found = differences(stored(before), new, _completed(before))
     except JobFileError as e:  # the file mends it
         return [Change("spec", "invalid", "valid", f"mends {e}")]
     if refused := [change.text for change in found if change.refused]:
@@ -160,7 +160,7 @@ def _changes(before: Raw, after: Raw, document: Raw) -> list[Change]:
 def mind_site_state(before: Raw, after: Raw) -> None:
     """Print which sites will lose their state. Raises ClusterError if the only copy of the model may go with it."""
     try:
-        was, now = _parsed(before).spec, _parsed(after).spec
+        was, now = stored(before).spec, stored(after).spec
     except JobFileError:  # the file mends it
         return
     if not _completed(before) or not was.workflow.has_model:
@@ -176,12 +176,6 @@ def mind_site_state(before: Raw, after: Raw) -> None:
     if lost:
         say(site_state.warning(lost), err=True)
     say("a site keeps its script's state only if its SitePolicy has pods.stateClaim", err=True)
-
-
-def _parsed(job: Raw) -> FederatedJob:
-    name = job["metadata"]["name"]
-    document = {**{key: job[key] for key in ("apiVersion", "kind", "spec")}, "metadata": {"name": name}}
-    return validate(document, name).anonymous()
 
 
 def _explained(failure: ApiFailure, job: Raw) -> Exception:

@@ -29,7 +29,6 @@ from .reader_pod import READER
 
 Run = Callable[..., AsyncGenerator[bytes]]  # takes the arguments of `read_outputs` after TOP
 _POLICY = Kind("SitePolicy", GROUP, "v1alpha1", "sitepolicies")
-_KILLED = 137
 _NAMES_BYTES = 1 << 20
 _SHOWN = 20
 _TIME = "%Y-%m-%d %H:%M UTC"
@@ -75,8 +74,7 @@ async def _claim_of_policy(cluster: Connection) -> str:
 
 async def _in_pod(cluster: Connection, pod: str, *arguments: object) -> AsyncGenerator[bytes]:
     command = ["python", "-c", inspect.getsource(read_outputs), STATE_FOLDER, *map(str, arguments)]
-    what = f"run a command in a pod (create pods/exec in namespace {cluster.namespace})"
-    async with aclosing(cluster.execute(cluster.namespace, pod, READER, command, what)) as stream:
+    async with aclosing(cluster.execute(cluster.namespace, pod, READER, command)) as stream:
         async for data in stream:
             yield data
 
@@ -87,7 +85,7 @@ async def _explained(remote: Run, *arguments: object) -> AsyncGenerator[bytes]:
             async for data in stream:
                 yield data
     except ExecFailed as e:
-        kind = {read_outputs.EXIT_NO_FILE: _MissingError, _KILLED: StreamCut}.get(e.exit_code or 0, ClusterError)
+        kind = _MissingError if e.exit_code == read_outputs.EXIT_NO_FILE else StreamCut if e.killed else ClusterError
         raise kind(f"cannot read the claim: {one_line(e.words) or f'exit code {e.exit_code}'}") from None
 
 

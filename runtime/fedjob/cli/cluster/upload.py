@@ -24,7 +24,6 @@ from .reader_pod import READER
 WRITER = "writer"  # the pod's role
 _TRIES = 8  # consecutive attempts without progress, in about a minute
 _PAUSE_SECONDS = 0.5  # before the second attempt; doubles with each
-_KILLED = 137  # exit code of a command whose pod is deleted
 
 
 @dataclass(frozen=True)
@@ -49,9 +48,8 @@ class WritableVolume(Volume):
         pod = await self._writer()
         command = ["python", "-m", initial_file.__name__, "receive", INITIAL_FOLDER, model.digest]
         command += [str(model.size), str(len(model.config))]
-        what = f"run a command in pod {pod} (create pods/exec in namespace {self._namespace})"
         held: asyncio.Future[int] = asyncio.get_running_loop().create_future()
-        stream, told = self.cluster.execute(self._namespace, pod, READER, command, what, _rest(model, held)), b""
+        stream, told = self.cluster.execute(self._namespace, pod, READER, command, _rest(model, held)), b""
         try:
             async with contextlib.aclosing(stream):
                 async for data in stream:
@@ -129,7 +127,7 @@ def _changed(model: LocalModel) -> ClusterError:
 
 def _failure(model: LocalModel, pod: str, end: ExecFailed) -> ClusterError:
     what = f"cannot upload {model.path}"
-    if end.exit_code in (EXIT_CUT, _KILLED):
+    if end.killed or end.exit_code == EXIT_CUT:
         return StreamCut(end.words or f"the command in pod {pod} was killed")
     if end.exit_code == EXIT_DAMAGED:
         return Damaged(f"{what}: {end.words}; check the storage of the server's volume")

@@ -50,7 +50,7 @@ class _Cluster:
             raise forbidden("pods/log", "closed")
         yield b"1970-01-01T00:00:02Z from the pod"
 
-    async def execute(self, _namespace, _pod, _container, command, _what):
+    async def execute(self, _namespace, _pod, _container, command):
         if not self.may_exec:
             raise forbidden("pods/exec", "n")
         yield bytes(8) + b"".join(record.line for record in self.stored)[int(command[-1]) :]
