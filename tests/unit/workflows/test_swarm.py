@@ -34,6 +34,7 @@ def swarm(rounds: int = 1, quorum: int = 2, **options: Any) -> Swarm:
     return Swarm(rounds=rounds, quorum=quorum, options=SwarmOptions(**options))
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("peers", ["Direct", "Relay"])
 @pytest.mark.parametrize(
     "exchange", [Exchange(), Exchange(params="Diff", dtype="BF16")], ids=["weights", "differences"]

@@ -68,7 +68,7 @@ def declines(_: FLModel) -> FLModel:
 THREE = {"a": adds(1), "b": adds(2), "c": adds(6)}
 
 
-@pytest.mark.parametrize("start", [START, LARGE], ids=["small", "large"])
+@pytest.mark.parametrize("start", [START, pytest.param(LARGE, marks=pytest.mark.integration)], ids=["small", "large"])
 @pytest.mark.parametrize("exchange", [Exchange(), Exchange(params="Diff")], ids=["weights", "differences"])
 def test_a_workflow_with_all_verbs_gives_what_its_formula_says(
     network: Network, start: Any, exchange: Exchange
