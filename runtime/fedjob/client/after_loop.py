@@ -10,6 +10,7 @@ import contextlib
 import inspect
 import linecache
 import sysconfig
+import threading
 from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from types import FrameType, FunctionType
@@ -22,6 +23,7 @@ from .frozen import is_dense, is_module
 _LIBRARIES = (str(Path(__file__).parents[1]), *(sysconfig.get_path(name) for name in ("stdlib", "purelib", "platlib")))
 _DEPTH = 3  # as from a function to a trainer, its wrapper and the module
 _SCOPES = ast.FunctionDef | ast.AsyncFunctionDef | ast.Module
+_PARSING = threading.Lock()  # in Python 3.11.5 to 3.11.7, parses that overlap raise SystemError (gh-106905)
 
 
 class SentModule:
@@ -55,8 +57,9 @@ def uses(model: Any) -> bool:
     in_loop = False
     for frame in _script_frames():
         try:
-            tree = ast.parse("".join(linecache.getlines(frame.f_code.co_filename)))
-        except (SyntaxError, ValueError):  # the file has changed
+            with _PARSING:
+                tree = ast.parse("".join(linecache.getlines(frame.f_code.co_filename)))
+        except (SyntaxError, ValueError, RecursionError, SystemError):  # the file has changed, or other code parses too
             continue
         around = [node for node in ast.walk(tree) if _spans(node, frame.f_lineno)]  # from the outside in
         scope = [tree, *(node for node in around if isinstance(node, _SCOPES))][-1]
@@ -83,13 +86,17 @@ def _spans(node: ast.AST, line: int) -> bool:
 
 
 def _has(value: Any, model: Any, depth: int) -> bool:
-    if value is model or (isinstance(model, SentModule) and model.matches(value)):
-        return True
-    if not depth or inspect.ismodule(value) or inspect.isclass(value) or type(value).__module__.startswith("fedjob"):
-        return False
+    with contextlib.suppress(Exception):  # a script's objects may raise at any look, which must not fail its site
+        if value is model or (isinstance(model, SentModule) and model.matches(value)):
+            return True
+        return bool(depth) and any(_has(each, model, depth - 1) for each in _referents(value))
+    return False
+
+
+def _referents(value: Any) -> list[Any]:
+    if inspect.ismodule(value) or inspect.isclass(value) or type(value).__module__.startswith("fedjob"):
+        return []
     if isinstance(value, FunctionType):
-        inner = [value.__globals__.get(name) for name in value.__code__.co_names]
-    else:
-        attributes = getattr(value, "__dict__", {})
-        inner = [*attributes.values(), *attributes.get("_modules", {}).values()]  # torch keeps submodules apart
-    return any(_has(each, model, depth - 1) for each in inner)
+        return [value.__globals__.get(name) for name in value.__code__.co_names]
+    submodules = value.children() if is_module(value) else ()  # torch keeps them apart
+    return [*getattr(value, "__dict__", {}).values(), *submodules]
