@@ -63,6 +63,7 @@ def test_a_job_runs_with_sites_of_the_lowest_and_the_locked_versions(lowest: Pat
         assert (folder / "report.html").is_file()
 
 
+@pytest.mark.nightly
 def test_arithmetic_gives_the_same_bytes(lowest: Path) -> None:
     script = Path(__file__).with_name("arithmetic.py")
     old, new = (json.loads(subprocess.check_output([python, script])) for python in (lowest, sys.executable))

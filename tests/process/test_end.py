@@ -142,6 +142,7 @@ def test_a_job_that_stopped_early_ends_once_wherever_its_server_is_killed(
     assert run.wait() == 0, "and it ends in the same way once more, with nobody there"
 
 
+@pytest.mark.nightly
 def test_a_job_that_failed_fails_once_wherever_its_server_is_killed(
     host: Callable[..., Hosted], tmp_path: Path
 ) -> None:
@@ -185,7 +186,9 @@ if site == "a":
 WHY = "a ended with exit code 1 after the job completed: RuntimeError: no room for my plots; see "
 
 
-@pytest.mark.parametrize("end", ["behind its last send", "behind the loop", "exit"])
+@pytest.mark.parametrize(
+    "end", ["behind its last send", "behind the loop", pytest.param("exit", marks=pytest.mark.nightly)]
+)
 def test_a_script_that_ends_behind_the_job_is_not_waited_for_and_an_error_is_told(
     end: str, new_job: Callable[..., Job]
 ) -> None:

@@ -37,6 +37,7 @@ def test_a_file_with_other_names_fails_the_job_with_file_and_tensor(
     assert "the tensors of ddp.safetensors (spec.model.initial)" in job.output.splitlines()[-1]
 
 
+@pytest.mark.nightly
 def test_the_lineage_keeps_the_file_that_a_run_began_with(new_job: Callable[..., Any], tmp_path: Path) -> None:
     file = write_values(tmp_path / "start.safetensors", {"w": np.ones(4, np.float32)})
     job = new_job(SCRIPT, "a", workflow={"rounds": 1}, model={"initial": {"path": str(file.path)}})

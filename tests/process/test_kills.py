@@ -112,7 +112,7 @@ def round_is_on(run: Started, number: int, held: str) -> bool:
     return all(trainings(run.job)[number, site] for site in held) and run.is_held(number, held, "a")
 
 
-@pytest.mark.parametrize("victim", ["server", "both"])
+@pytest.mark.parametrize("victim", [pytest.param("server", marks=pytest.mark.nightly), "both"])
 def test_killed_while_an_update_is_on_its_way(
     victim: str, new_job: Callable[..., Job], undisturbed: Started, until: Callable[..., Any]
 ) -> None:

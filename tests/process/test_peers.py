@@ -47,7 +47,13 @@ def fedavg(shared_job: Callable[..., Job]) -> Started:
 
 
 @pytest.mark.parametrize(
-    ("kind", "peers"), [("Swarm", "Auto"), ("Gossip", "Auto"), ("PeerCyclic", "Auto"), ("Swarm", "Relay")]
+    ("kind", "peers"),
+    [
+        ("Swarm", "Auto"),
+        pytest.param("Gossip", "Auto", marks=pytest.mark.nightly),
+        pytest.param("PeerCyclic", "Auto", marks=pytest.mark.nightly),
+        ("Swarm", "Relay"),
+    ],
 )
 def test_no_byte_of_a_model_passes_the_server_unless_it_relays(
     kind: str, peers: str, new_job: Callable[..., Job], until: Callable[..., Any]

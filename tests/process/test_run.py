@@ -146,7 +146,9 @@ def test_ctrl_c_stops_every_process_and_the_run_can_be_resumed(
     assert not (job / "trains-a-2").exists(), "results received before the interrupt count"
 
 
-@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP], ids=["SIGTERM", "SIGHUP"])
+@pytest.mark.parametrize(
+    "number", [signal.SIGTERM, pytest.param(signal.SIGHUP, marks=pytest.mark.nightly)], ids=["SIGTERM", "SIGHUP"]
+)
 def test_sigterm_and_sighup_end_a_run_like_ctrl_c(
     number: signal.Signals,
     new_job: Callable[..., Job],
@@ -280,7 +282,7 @@ def test_a_server_without_restarts_left_fails_the_job(new_job: Callable[..., Job
     assert "failed: RestartBudgetExhausted: the server ended with signal SIGKILL" in job.output
 
 
-@pytest.mark.parametrize("wrong", ["a forgotten --data", "a mistyped command"])
+@pytest.mark.parametrize("wrong", ["a forgotten --data", pytest.param("a mistyped command", marks=pytest.mark.nightly)])
 def test_a_refused_run_leaves_nothing_and_resume_picks_the_previous_one(
     wrong: str, new_job: Callable[..., Job], until: Callable[..., Any]
 ) -> None:
@@ -303,6 +305,7 @@ def test_a_refused_run_leaves_nothing_and_resume_picks_the_previous_one(
     assert [record.round for record in run.history] == [0, 1, 2, 3]
 
 
+@pytest.mark.nightly
 def test_a_refused_resume_does_not_change_the_recorded_job(
     new_job: Callable[..., Job], until: Callable[..., Any]
 ) -> None:

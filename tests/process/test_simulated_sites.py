@@ -169,6 +169,7 @@ def work(site, number):
 """
 
 
+@pytest.mark.nightly
 def test_a_crashed_site_and_a_killed_fork_server_change_no_byte(new_job):
     job = new_job(NOTE + KILLS + LOOP, "a", workflow={"rounds": 3})
     run = job.run("--sites", "4")

@@ -240,6 +240,7 @@ def test_an_earlier_server_or_client_completes_the_job_without_a_delivery(host, 
     assert (server.wait(), server.status["warnings"]) == (0, [])
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("known", [1, 3], ids=["behind", "ahead"])
 def test_a_new_client_counts_on_from_the_rounds_that_the_server_knows(host, keeping, monkeypatch, known):
     server = host(["a"], workflow={"rounds": 4})

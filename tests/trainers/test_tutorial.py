@@ -36,6 +36,7 @@ def result(path: Path, folder: Path, expression: str, edits: dict[str, str] | No
     return ast.literal_eval("".join(output.text for output in value.outputs))
 
 
+@pytest.mark.nightly
 def test_central_training_reaches_the_baseline(tmp_path: Path) -> None:
     images, history = result(CENTRAL, tmp_path, "len(y), history")
     assert images == 1797
@@ -58,6 +59,7 @@ def test_scaffold_wins_back_about_half_of_what_fedavg_loses(tmp_path: Path) -> N
     assert 0.35 < (scaffold - fedavg) / (IID_ACCURACY - fedavg) < 0.75
 
 
+@pytest.mark.nightly
 def test_tensorboard_has_every_site_and_a_loss_that_jumps_between_rounds(tmp_path: Path) -> None:
     losses = result(TRACKING, tmp_path, "[line.get_ydata().tolist() for line in axes.lines]")
     assert len({file.parent for file in tmp_path.rglob("events.out.tfevents.*")}) == 1 + 5

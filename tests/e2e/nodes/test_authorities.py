@@ -144,6 +144,7 @@ def test_a_script_reaches_what_a_private_authority_vouches_for_once_its_site_has
     assert np.all(load_file(job.run / "model.safetensors")["w"] == ARTIFACT + ROUNDS)
 
 
+@pytest.mark.nightly
 def test_without_it_the_scripts_last_words_say_what_is_not_trusted(
     send: Callable[[str, str], Submitted], store: str
 ) -> None:

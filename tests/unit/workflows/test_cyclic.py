@@ -75,6 +75,7 @@ def test_a_killed_server_changes_nothing(kind: Any, crash_points) -> None:
         assert (result.file, result.trained) == (undisturbed.file, undisturbed.trained), k
 
 
+@pytest.mark.nightly
 def test_a_site_that_loses_its_files_changes_nothing(crash_points) -> None:
     undisturbed = testing.run(PeerCyclic(rounds=1), START, THREE)
     for k in crash_points(range(0, undisturbed.calls, 3)):

@@ -225,7 +225,9 @@ ONE_ROUND = {"rounds": 1}
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize(("bottoms", "peers"), [("Sequential", "Relay"), ("Parallel", "Direct")])
+@pytest.mark.parametrize(
+    ("bottoms", "peers"), [("Sequential", "Relay"), pytest.param("Parallel", "Direct", marks=pytest.mark.nightly)]
+)
 def test_law_a_killed_server_repeats_no_batch(bottoms: str, peers: str) -> None:
     calm = run(common=ONE_ROUND, bottoms=bottoms, peers=peers)
     for k in range(7):
@@ -235,7 +237,7 @@ def test_law_a_killed_server_repeats_no_batch(bottoms: str, peers: str) -> None:
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize("bottoms", ["Sequential", "Parallel"])
+@pytest.mark.parametrize("bottoms", [pytest.param("Sequential", marks=pytest.mark.nightly), "Parallel"])
 def test_law_killed_sites_end_with_the_same_bytes(bottoms: str, relayed: list[bytes]) -> None:
     calm, repeated = run(bottoms=bottoms), 0
     for k in range(0, calm.calls, 29):

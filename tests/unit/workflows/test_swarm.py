@@ -100,7 +100,7 @@ def test_law_the_next_in_rank_replaces_a_dead_leader_and_has_its_update() -> Non
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize("site", [LEADER, THIRD])
+@pytest.mark.parametrize("site", [LEADER, pytest.param(THIRD, marks=pytest.mark.nightly)])
 def test_a_site_that_loses_its_only_copy_of_an_update_trains_again(site: str) -> None:
     results = crashed(Crash(site, keeps_files=False))
     assert {result.file for result in results} == {FEDAVG.file}

@@ -89,6 +89,7 @@ def run_folder(tmp_path: Path, until: Any) -> Iterator[Path]:
     assert process.wait(60) == 0, (tmp_path / "output").read_text()
 
 
+@pytest.mark.nightly
 def test_prometheus_receives_every_metric_family(
     start_operator: Callable[..., Any], submit: Any, kubelet: Any, admin: Kube, run_folder: Path, tmp_path: Path,
     until: Any, measured: Callable[..., None],
