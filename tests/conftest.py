@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import os
 
 import pytest
@@ -55,6 +56,13 @@ def pytest_collection_finish(session: pytest.Session) -> None:
         seconds = own.args[0] if own else session.config.getoption("timeout")
         seconds = float(session.config.getini("timeout") if seconds is None else seconds)
         item.add_marker(pytest.mark.timeout(seconds * SCALE), append=False)
+
+
+@pytest.fixture(autouse=True, scope="module")
+def _frozen_heap() -> None:
+    """Spare each collection, and the product's own searches of the heap, all that was imported or cached so far."""
+    gc.collect()
+    gc.freeze()
 
 
 def _subjects(item: pytest.Item) -> set[str]:
