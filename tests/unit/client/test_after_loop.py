@@ -1,4 +1,4 @@
-"""The look at a script's source is advice: whatever the script holds or its threads do, it must not fail the site."""
+"""The check for a local model in use only warns: neither a script's objects nor its threads make it raise."""
 
 import ast
 import gc
@@ -13,10 +13,10 @@ import pytest
 from fedjob.client.after_loop import uses
 
 
-def script(model, other=None):
+def script(model, used_later):
     for _ in range(1):
         found = uses(model)
-    return found, other, model
+    return found, used_later
 
 
 @pytest.fixture
@@ -34,7 +34,7 @@ def test_sites_that_are_threads_of_one_process_are_each_judged(while_parsing):
 
     def site(model):
         together.wait()
-        return script(model)[0]
+        return script(model, model)[0]
 
     while_parsing(lambda: time.sleep(0.001))
     with ThreadPoolExecutor(2) as sites:
@@ -42,8 +42,11 @@ def test_sites_that_are_threads_of_one_process_are_each_judged(while_parsing):
 
 
 def test_other_code_that_parses_meanwhile_does_not_fail_the_script(while_parsing):
-    while_parsing(lambda: ast.parse("0"))
-    assert script(model := object())[2] is model
+    def parse(frames=20):  # far down the stack, so that the two depths cannot be equal by chance
+        return parse(frames - 1) if frames else ast.parse("0")
+
+    while_parsing(parse)
+    assert script(model := object(), model)[1] is model
 
 
 class Unbound:
@@ -55,11 +58,6 @@ class Unbound:
 
 @pytest.mark.parametrize("make", [Unbound, lambda: SimpleNamespace(_modules=["a list"])], ids=["proxy", "list"])
 def test_an_object_that_cannot_be_inspected_neither_fails_the_script_nor_hides_the_model(make):
-    def holding(other, holder):
-        for _ in range(1):
-            found = uses(holder[0].model)
-        return found, other, holder
-
     model = object()
     assert script(model, SimpleNamespace(first=make(), second=model))[0]
-    assert not holding(make(), [SimpleNamespace(model=object())])[0]
+    assert not script(model, make())[0]
