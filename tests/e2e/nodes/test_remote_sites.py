@@ -387,8 +387,7 @@ def test_a_failed_job_with_masks_and_noise_pays_only_for_added_rounds_and_an_add
         job.wait("to complete two rounds", partial(approving, lambda: job.completed_rounds == 2))
         job.wait("to be held", partial(private_job.others_have_answered, job, 2))
         release(job)
-        own = f"{UID_LABEL}={job.raw['metadata']['uid']}"
-        until("the failure", lambda: job.condition("Failed")[0] == "True" and not job.kube.list(SITE_JOB, TEAM, own))
+        until("the failure", lambda: job.condition("Failed")[0] == "True" and not job.site_jobs())
         assert private_job.charges(*places[0], job.name) == [(4, 3.0)] * 3
         assert private_job.records(far.hub.volume(TEAM, claim)) == [(2, 1), (3, 1), (3, 1)]
 

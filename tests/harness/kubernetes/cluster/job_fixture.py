@@ -169,6 +169,10 @@ class Submitted:
             if p["status"].get("phase") in ("Pending", "Running")
         ]
 
+    def site_jobs(self) -> list[Any]:
+        """Return its SiteJobs in its own namespace."""
+        return self.kube.list(names.SITE_JOB, self.namespace, f"{names.UID_LABEL}={self.raw['metadata']['uid']}")
+
     def condition(self, kind: str) -> tuple[str, str, str]:
         """Return status, reason and message of a condition, all "" before it is set."""
         conditions = self.raw.get("status", {}).get("conditions") or ()
@@ -235,10 +239,7 @@ class Submitted:
 
     def runs(self) -> int:
         """Return the runs of all its scripts together, from its SiteJobs, including those that count as no restart."""
-        labels = f"{names.UID_LABEL}={self.raw['metadata']['uid']}"
-        return sum(
-            int(one.get("status", {}).get("run") or 0) for one in self.kube.list(names.SITE_JOB, self.namespace, labels)
-        )
+        return sum(int(one.get("status", {}).get("run") or 0) for one in self.site_jobs())
 
     def delete(self) -> None:
         """Delete the job. Returns when all its objects are gone."""
