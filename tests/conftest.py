@@ -60,7 +60,7 @@ def pytest_collection_finish(session: pytest.Session) -> None:
 
 @pytest.fixture(autouse=True, scope="module")
 def _frozen_heap() -> None:
-    """Spare each collection, and the product's own searches of the heap, all that was imported or cached so far."""
+    """Hide what is already loaded from `gc.collect` and `gc.get_objects`, which the product calls, for speed."""
     gc.collect()
     gc.freeze()
 

@@ -86,7 +86,7 @@ def _spans(node: ast.AST, line: int) -> bool:
 
 
 def _has(value: Any, model: Any, depth: int) -> bool:
-    with contextlib.suppress(Exception):  # a script's objects may raise at any look, which must not fail its site
+    with contextlib.suppress(Exception):  # inspecting a script's objects can raise, and this check only warns
         if value is model or (isinstance(model, SentModule) and model.matches(value)):
             return True
         return bool(depth) and any(_has(each, model, depth - 1) for each in _referents(value))
