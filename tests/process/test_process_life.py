@@ -63,6 +63,7 @@ import fedjob
 fedjob.init({"w": np.zeros(4, np.float32)})
 if not Path("displaced").exists():
     Path("displaced").touch()
+    fedjob.is_running()  # init() does not wait for the server, and the process that connects last stays
     hidden = {k: v for k, v in os.environ.items() if k != "FEDJOB_SESSION"}
     subprocess.Popen([sys.executable, "-c", "import fedjob, time; fedjob.init(); time.sleep(600)"], env=hidden)
     while fedjob.is_running():  # until it is here
