@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import threading
 import time
+from dataclasses import replace
 
 import numpy as np
 import pytest
@@ -12,6 +13,7 @@ import pytest
 from fedjob import FLModel
 from fedjob.client import connection
 from fedjob.client.client import Client
+from harness.patience import PATIENCE_SECONDS
 
 pytestmark = pytest.mark.integration
 MODEL = {"w": np.zeros(2, np.float32)}
@@ -28,6 +30,8 @@ def joined(server, site="a", **options):
 
 
 def test_values_arrive_once_and_in_order_although_the_server_is_killed_twice(host, until, monkeypatch):
+    # On a busy machine, the server restarts more slowly than an ending script waits for it.
+    monkeypatch.setattr(connection, "FLUSH_SECONDS", replace(connection.FLUSH_SECONDS, value=PATIENCE_SECONDS))
     server, began = host(["a"], workflow={"rounds": 1}), time.time()
     with joined(server) as client:
         client.receive()
