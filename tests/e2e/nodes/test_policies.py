@@ -28,13 +28,13 @@ pytestmark = pytest.mark.security
 
 OUTSIDE = "elsewhere"
 
-# What each pod reaches. It also reaches itself, which shows that a port is open where others are blocked.
-# `monitoring` is the namespace that may scrape metrics.
+# What each pod reaches, including itself. `monitoring` is the namespace that may scrape metrics.
+# The operator reads a client's rounds and bytes from its metrics.
 _NAMES = {"names", "names over TCP"}
 _FREE = {*_NAMES, "API server", "web", "web at port 53"}
 REACHES = {
-    "operator": {*_NAMES, "API server", "hub", "operator's metrics"},
-    "other operator": {*_NAMES, "API server"},
+    "operator": {*_NAMES, "API server", "hub", "operator's metrics", "client's metrics"},
+    "other operator": {*_NAMES, "API server", "client's metrics"},
     "server": {*_NAMES, "hub", "server", "server's metrics"},
     "client": {*_NAMES, "server"},
     "client of another job": _FREE,
@@ -102,6 +102,8 @@ def reached(cluster: Cluster, hub: Helm, images: Images) -> Iterator[Callable[[s
         command = ("exec", "--namespace", place["namespace"], place["name"], "--", "python", "-c", _PROBE)
         return set(json.loads(cluster.plane.kubectl(*command, json.dumps(targets))))
 
+    # A port that is not open yet looks like a blocked one, and a client's pod is ready before it listens.
+    until("every port to be open", lambda: told("server") | told("monitoring") == set(targets))
     yield told
     release(job)
     for pod in strangers:
