@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import gc
 import io
 import os
 import signal
@@ -25,9 +26,12 @@ def main() -> None:
             stream.reconfigure(errors="backslashreplace")
     if code := exit_code_of(_check_installation):
         sys.exit(code)
+    gc.disable()  # collections of what is imported, now and at exit, would take a fifth of a short command's time
     from .cluster.runner import program
     from .commands import app
 
+    gc.freeze()
+    gc.enable()
     try:
         try:
             app(prog_name=program())
