@@ -31,6 +31,7 @@ ENDINGS = {
     "exits": ("import sys; print('no licence'); sys.exit(3)", "exit code 3: no licence (1 restart used up)"),
     "crashes": ("import ctypes; ctypes.string_at(0)", "signal SIGSEGV (1 restart used up)"),
 }
+IN_CI = ("never-joins", "ends-early", "raises")
 SECONDS = 120.0  # for all of them concurrently; a single one takes about ten
 
 
@@ -46,10 +47,11 @@ def job(name: str) -> dict[str, Any]:
 
 
 @pytest.fixture(scope="module")
-def submitted(cluster: Cluster, hub: Helm) -> dict[str, Submitted]:
-    """Run all of them on the cluster at the same time."""
+def submitted(cluster: Cluster, hub: Helm, request: pytest.FixtureRequest) -> dict[str, Submitted]:
+    """Run the jobs of the selected tests on the cluster at the same time."""
     assert hub
-    return {name: job_fixture.submit(cluster, job(name)) for name in ENDINGS}
+    selected = [item.callspec.params["name"] for item in request.session.items if item.path == request.path]
+    return {name: job_fixture.submit(cluster, job(name)) for name in selected}
 
 
 def run_here(name: str, folder: Path) -> tuple[str, str]:
@@ -62,7 +64,7 @@ def run_here(name: str, folder: Path) -> tuple[str, str]:
     return status["reason"], status["message"]
 
 
-@pytest.mark.parametrize("name", ENDINGS)
+@pytest.mark.parametrize("name", [pytest.param(n, marks=() if n in IN_CI else pytest.mark.nightly) for n in ENDINGS])
 def test_an_end_is_told_in_the_same_words_here_and_there(
     name: str, submitted: dict[str, Submitted], tmp_path: Path
 ) -> None:

@@ -78,12 +78,13 @@ def far(
 
 @pytest.mark.measure("X1")
 @pytest.mark.measure("X3")
+@pytest.mark.parametrize("job_of", [remote_site.steady, pytest.param(remote_site.job, marks=pytest.mark.nightly)])
 def test_a_job_with_a_site_in_another_cluster_gives_the_bytes_of_a_local_run(
-    far: RemoteSite, tmp_path: Path, measured: Any
+    far: RemoteSite, job_of: Callable[..., Any], tmp_path: Path, measured: Any
 ) -> None:
     """Nothing tries to connect to the site, and the gateway's port carries TLS alone. No job changes the gateway."""
     path = tmp_path / "job.yaml"
-    path.write_text(yaml.safe_dump(remote_site.job("far-digits", (*LOCAL, FAR), 3)))
+    path.write_text(yaml.safe_dump(job_of(f"far-{job_of.__name__}", (*LOCAL, FAR), 3)))
     expected = job_fixture.local_model(path, tmp_path)
     before = _gateway(far)
     with far.having(SENDS_LOG), remote_site.captured(far.hub) as seen:

@@ -28,6 +28,7 @@ while fedjob.is_running():
         break
     number = model.current_round
     assert number is not None
+    print(f"training round {number}", flush=True)  # noqa: T201
     chance = np.random.default_rng([number, *site.encode()])
     time.sleep(float(os.environ["ROUND_SECONDS"]))  # stands for training
     while held(number):
