@@ -13,6 +13,7 @@ from fedjob.local.ports import reserve_port
 
 from .control_plane import ADMIN, ControlPlane
 from .kube import Kube
+from .replica import LONG_LEASE
 
 
 class Replica:
@@ -26,7 +27,7 @@ class Replica:
         kubeconfig.write_text(yaml.safe_dump(content))
         given = operator_arguments(admin, namespace)
         ports = ["--metrics-port", str(self.metrics), "--reports-port", str(reports)]
-        command = [sys.executable, "-m", "fedjob_operator", *given, *ports]
+        command = [sys.executable, "-m", "fedjob_operator", *given, *ports, LONG_LEASE]
         environment = {**os.environ, "KUBECONFIG": str(kubeconfig), "POD_NAMESPACE": namespace, "POD_NAME": "replica-1"}
         if source is not None:
             environment["PYTHONPATH"] = f"{source / 'operator'}:{source / 'runtime'}"

@@ -21,6 +21,9 @@ from pathlib import Path
 
 from harness.patience import SCALE
 
+# A replica exits if it cannot renew its lease, as on a busy machine, and here no kubelet restarts it.
+LONG_LEASE = "--lease-seconds=60"
+
 _FORKS = multiprocessing.get_context("forkserver")
 _FORKS.set_forkserver_preload(["__main__", "fedjob_operator.__main__"])
 _DIE_WITH_PARENT = 1  # PR_SET_PDEATHSIG
@@ -55,6 +58,13 @@ class Operator:
         self.process.terminate()
         self.process.join(30 * SCALE)
         return -1 if self.process.exitcode is None else self.process.exitcode
+
+    def end(self) -> None:
+        """Kill it if it still runs. If it has failed, print the end of its log for the test's report."""
+        if self.alive:
+            self.kill()
+        elif (self.process.exitcode or 0) > 0:
+            print(f"{self.log.name}, exit code {self.process.exitcode}:\n{self.log.read_text()[-2000:]}")  # noqa: T201
 
     def scrape(self) -> str:
         """Return its metrics, "" while it does not respond."""

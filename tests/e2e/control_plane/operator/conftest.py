@@ -21,8 +21,8 @@ from fedjob_operator.hub_api import progress as reports
 from fedjob_operator.names import PROGRESS_MANAGER
 from fedjob_operator.resources.observed import stamp
 from harness.kubernetes.control_plane import ADMIN, OPERATOR, ControlPlane
-from harness.kubernetes.kube import APPLY, PATIENCE_SECONDS, Kube, until
-from harness.kubernetes.replica import Kept, Operator, begin
+from harness.kubernetes.kube import APPLY, PATIENCE_SECONDS, Kube, RefusedError, until
+from harness.kubernetes.replica import LONG_LEASE, Kept, Operator, begin
 
 ROOT = Path(__file__).parents[4]
 SYSTEM = "fedjob-system"
@@ -68,7 +68,19 @@ def policies(source: Path = ROOT) -> list[Any]:
 
 
 @pytest.fixture
-def start_operator(plane: ControlPlane, tmp_path: Path) -> Iterator[Callable[..., Operator]]:
+def lease(request: pytest.FixtureRequest) -> tuple[str, ...]:
+    """The options of an operator for its lease. Nightly tests have the machine to themselves, and keep the default."""
+    return () if request.node.get_closest_marker("nightly") else (LONG_LEASE,)
+
+
+def free_lease(admin: Kube) -> None:
+    """Delete the hub's Lease, so that the next replica need not wait for a killed one."""
+    with contextlib.suppress(RefusedError):  # no replica has led
+        admin.delete(names.LEASE, SYSTEM, names.OPERATOR_LEASE)
+
+
+@pytest.fixture
+def start_operator(plane: ControlPlane, lease: tuple[str, ...], tmp_path: Path) -> Iterator[Callable[..., Operator]]:
     """Start replicas. Those that still run at the end of the test are killed."""
     started: list[Operator] = []
 
@@ -78,7 +90,7 @@ def start_operator(plane: ControlPlane, tmp_path: Path) -> Iterator[Callable[...
         metrics, reports = reserve_port(), reserve_port()
         arguments = [
             "--namespace", SYSTEM, "--identity", identity, "--runtime-image", "example/runtime:1", "--server-image", "example/server:1",
-            "--hub-url", f"https://127.0.0.1:{reports}", "--hub-name", "hub.test", *more,
+            "--hub-url", f"https://127.0.0.1:{reports}", "--hub-name", "hub.test", *lease, *more,
         ]  # fmt: skip
         log = tmp_path / f"operator-{len(started)}.log"
         started.append(begin(arguments, plane.kubeconfig(token, url), log, metrics, reports, source))
@@ -86,8 +98,8 @@ def start_operator(plane: ControlPlane, tmp_path: Path) -> Iterator[Callable[...
 
     yield start
     for operator in started:
-        if operator.alive:
-            operator.kill()
+        operator.end()
+    free_lease(plane.user(ADMIN))
 
 
 @pytest.fixture

@@ -25,6 +25,8 @@ from fedjob_operator.ca import pki
 from fedjob_operator.names import CLIENT, SERVER
 from harness.kubernetes.kube import until
 
+from .conftest import free_lease
+
 pytestmark = pytest.mark.security
 
 SYSTEM = "fedjob-system"
@@ -187,6 +189,7 @@ def test_a_requested_ca_rotation_survives_a_killed_operator(world: World, start_
     world.until("the next CA", lambda: world.phase == "Introduced" and events(world))
     assert world.signer == before.current.pem, "the old CA signs until all trust the new one"
     world.operator.kill()
+    free_lease(world.kube)
     world.operator = start_operator(*SHORT, identity="replica-2")
     until("the other replica", lambda: "fedjob_operator_leader 1.0" in world.operator.scrape())
     world.until("the new one to sign", lambda: world.phase == "Signing")

@@ -230,12 +230,12 @@ def _dies_at(stage: Stage, point: int, reference: Any) -> bool:
     return dead
 
 
+@pytest.mark.nightly
 @pytest.mark.measure("O5")
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize("kills", [2, pytest.param(8, marks=pytest.mark.nightly)])
-def test_another_replica_takes_over_when_the_leader_is_killed(stage: Stage, measured: Any, kills: int) -> None:
+def test_another_replica_takes_over_when_the_leader_is_killed(stage: Stage, measured: Any) -> None:
     """With the default lease duration. Measured from the SIGKILL to the first write that the job needs."""
-    replicas = [_replica(stage, number) for number in range(2)]
+    kills, replicas = 8, [_replica(stage, number) for number in range(2)]
     job = stage.submit(failurePolicy={"serverRestarts": 20})
     seconds = [_take_over(stage, job, replicas, number) for number in range(kills)]
     worst = max(seconds)

@@ -274,7 +274,7 @@ def test_an_operator_recovers_from_an_api_server_outage(
 ) -> None:
     """Longer than the lease: the operator exits, restarts, waits, and continues from the cluster's state."""
     calls = timed(lambda _: None)
-    operator = keep_operator(url=proxy.url)
+    operator = keep_operator("--lease-seconds=10", url=proxy.url)
     until("the operator to lead", lambda: operator.leads)
     job = submit()
     (pod,) = kubelet.run(SERVER, 1)

@@ -109,7 +109,7 @@ def test_a_deleted_pod_is_replaced_only_once_it_is_gone(
 
 
 def test_a_new_operator_continues_from_the_clusters_state(
-    start_operator: Any, submit: Any, kubelet: Any, until: Any
+    admin: Any, start_operator: Any, submit: Any, kubelet: Any, until: Any
 ) -> None:
     first = start_operator()
     job = submit()
@@ -117,7 +117,8 @@ def test_a_new_operator_continues_from_the_clusters_state(
     job.wait("ServerReady", "True", "Ready")
     first.kill()
     kubelet.end(server, 70, "a bug")
-    start_operator(identity="replica-2")  # another pod, which must wait for the lease
+    admin.patch(names.LEASE, "fedjob-system", names.OPERATOR_LEASE, {"spec": {"leaseDurationSeconds": 1}})
+    start_operator(identity="replica-2")  # another pod, which must wait for the lease to expire
     until("the second run", lambda: job.status.get("server", {}).get("run") == 2)
     kubelet.run(SERVER, 1)
     job.wait("ServerReady", "True", "Ready")

@@ -162,13 +162,14 @@ def test_a_hub_restored_from_its_backup_gets_its_remote_site_back(
     start: Any,
     plane: ControlPlane,
     admin: Kube,
+    cli: Path,
     new_site: Any,
     submit: Any,
     kubelet: Kubelet,
     tmp_path: Path,
 ) -> None:
     hub, site, name = (
-        remote.Hub(plane, start, Ports(reserve_port(), reserve_port(), reserve_port())),
+        remote.Hub(plane, cli, start, Ports(reserve_port(), reserve_port(), reserve_port())),
         new_site(),
         "with-kms",
     )

@@ -25,7 +25,7 @@ from harness.gateway import before_operator
 from harness.kubernetes import many_sites
 from harness.kubernetes.control_plane import ADMIN, ControlPlane
 from harness.kubernetes.kube import Kube, until
-from harness.kubernetes.replica import Operator
+from harness.kubernetes.replica import LONG_LEASE, Operator
 
 from .conftest import ROOT, SYSTEM
 from .test_remote_sites import site_plane
@@ -37,7 +37,6 @@ __all__ = ["site_plane"]
 
 SITES, JOBS_OF_A_SITE, SITES_OF_A_JOB = 500, 2, 250
 IDLE_SECONDS = 30.0
-LEASE = "--lease-seconds=60"  # nothing here restarts an operator whose renewal the busy API server has delayed
 DOMAIN = "fedjob.local"
 
 
@@ -106,7 +105,7 @@ def test_five_hundred_sites_return_within_seconds_after_a_restart_of_the_hub(
     ports = Ports(reserve_port(), reserve_port(), reserve_port())
     address, options = f"{before_operator.ADDRESS}:{before_operator.PORT}", before_operator.options(ports)
     with before_operator.running(tmp_path, DOMAIN, ports):
-        hub = start_operator(*options, LEASE)
+        hub = start_operator(*options, LONG_LEASE)
         until("the operator to lead", lambda: "initial list complete" in hub.log.read_text())
         authority = pki.from_secret(admin.get(names.SECRET, SYSTEM, names.AUTHORITY_SECRET), DOMAIN)
         (tmp_path / "sites").mkdir()
@@ -131,7 +130,7 @@ def test_five_hundred_sites_return_within_seconds_after_a_restart_of_the_hub(
         until("all sites to have their jobs", lambda: found.said.get("jobs") == SITES * JOBS_OF_A_SITE, 400.0)
         hub.kill()
         until("all sites to lose the hub", lambda: found.said.get("connected") == 0, 120.0)
-        hub = start_operator(*options, LEASE)
+        hub = start_operator(*options, LONG_LEASE)
         until("the hub to lead", lambda: "initial list complete" in hub.log.read_text())
         began = time.monotonic()
         until("all sites to return", lambda: found.said.get("connected") == SITES, 120.0)

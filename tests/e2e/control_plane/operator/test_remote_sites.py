@@ -59,12 +59,13 @@ def site_plane() -> Iterator[ControlPlane]:
 
 @dataclass
 class Site:
-    """The site's side. code: file with its join code."""
+    """The site's side. code: file with its join code. options: of each of its operators."""
 
     plane: ControlPlane
     namespace: str
     code: Path
     folder: Path
+    options: tuple[str, ...]
     operators: list[Operator]
 
     @property
@@ -77,7 +78,7 @@ class Site:
         log = self.folder / f"site-{len(self.operators)}.log"
         arguments = [
             "--controllers", "site", "--namespace", self.namespace, "--identity", identity,
-            "--join-code-file", str(self.code), *more,
+            "--join-code-file", str(self.code), *self.options, *more,
         ]  # fmt: skip
         self.operators.append(
             begin(arguments, self.plane.kubeconfig(OPERATOR), log, reserve_port(), reserve_port(), source)
@@ -96,18 +97,17 @@ class Site:
 
 
 @pytest.fixture
-def new_site(site_plane: ControlPlane, tmp_path: Path) -> Iterator[Callable[[], Site]]:
+def new_site(site_plane: ControlPlane, lease: tuple[str, ...], tmp_path: Path) -> Iterator[Callable[[], Site]]:
     """Create namespaces of the site's cluster, each with a policy that allows everything, and no operator yet."""
     made: list[Site] = []
 
     def make() -> Site:
-        made.append(_site(site_plane, tmp_path / f"site-{len(made)}"))
+        made.append(_site(site_plane, tmp_path / f"site-{len(made)}", lease))
         return made[-1]
 
     yield make
     for operator in (one for site in made for one in site.operators):
-        if operator.alive:
-            operator.kill()
+        operator.end()
 
 
 @pytest.fixture
@@ -116,7 +116,7 @@ def site(new_site: Callable[[], Site]) -> Site:
     return new_site()
 
 
-def _site(site_plane: ControlPlane, folder: Path) -> Site:
+def _site(site_plane: ControlPlane, folder: Path, options: tuple[str, ...]) -> Site:
     folder.mkdir()
     admin = site_plane.user(ADMIN)
     body = {"metadata": {"generateName": f"{HOSPITAL}-"}}
@@ -130,7 +130,7 @@ def _site(site_plane: ControlPlane, folder: Path) -> Site:
         "POST", f"{place}/rolebindings", {"metadata": {"name": "site"}, "roleRef": reference, "subjects": [subject]}
     )
     allow_all(admin, namespace)
-    return Site(site_plane, namespace, folder / "code", folder, [])
+    return Site(site_plane, namespace, folder / "code", folder, options, [])
 
 
 @dataclass
@@ -138,6 +138,7 @@ class Hub:
     """The hub's side, with the CLI. ports: of its operator, behind the gateway."""
 
     plane: ControlPlane
+    cli: Path
     begin: Callable[..., Operator]
     ports: Ports
     operators: list[Operator] = field(default_factory=list)
@@ -148,12 +149,7 @@ class Hub:
 
     def run(self, *arguments: str) -> subprocess.CompletedProcess[str]:
         """Run a command of the CLI as the hub's administrator."""
-        command = [
-            str(ROOT / ".venv" / "bin" / "fedjob"),
-            *arguments,
-            "--kubeconfig",
-            str(self.plane.kubeconfig(ADMIN)),
-        ]
+        command = [str(self.cli), *arguments, "--kubeconfig", str(self.plane.kubeconfig(ADMIN))]
         return subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
 
     def status(self, site: str) -> Any:
@@ -166,9 +162,9 @@ class Hub:
 
 
 @pytest.fixture
-def hub(plane: ControlPlane, start_operator: Callable[..., Operator], tmp_path: Path) -> Iterator[Hub]:
+def hub(plane: ControlPlane, cli: Path, start_operator: Callable[..., Operator], tmp_path: Path) -> Iterator[Hub]:
     """The hub, with its operator and its gateway."""
-    made = Hub(plane, start_operator, Ports(reserve_port(), reserve_port(), reserve_port()))
+    made = Hub(plane, cli, start_operator, Ports(reserve_port(), reserve_port(), reserve_port()))
     with before_operator.running(tmp_path, "fedjob.local", made.ports):
         made.start(submitter_policy.OPTION)
         yield made
