@@ -26,7 +26,8 @@ def main() -> None:
             stream.reconfigure(errors="backslashreplace")
     if code := exit_code_of(_check_installation):
         sys.exit(code)
-    gc.disable()  # collections of what is imported, now and at exit, would take a fifth of a short command's time
+    # The garbage collector would spend a fifth of a short command's time on imported modules, so hide them from it.
+    gc.disable()
     from .cluster.runner import program
     from .commands import app
 

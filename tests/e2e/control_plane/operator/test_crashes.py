@@ -235,7 +235,8 @@ def _dies_at(stage: Stage, point: int, reference: Any) -> bool:
 @pytest.mark.timeout(900)
 def test_another_replica_takes_over_when_the_leader_is_killed(stage: Stage, measured: Any) -> None:
     """With the default lease duration. Measured from the SIGKILL to the first write that the job needs."""
-    kills, replicas = 8, [_replica(stage, number) for number in range(2)]
+    kills = 8
+    replicas = [_replica(stage, number) for number in range(2)]
     job = stage.submit(failurePolicy={"serverRestarts": 20})
     seconds = [_take_over(stage, job, replicas, number) for number in range(kills)]
     worst = max(seconds)

@@ -117,7 +117,7 @@ def test_a_new_operator_continues_from_the_clusters_state(
     job.wait("ServerReady", "True", "Ready")
     first.kill()
     kubelet.end(server, 70, "a bug")
-    admin.patch(names.LEASE, "fedjob-system", names.OPERATOR_LEASE, {"spec": {"leaseDurationSeconds": 1}})
+    admin.patch(names.LEASE, SYSTEM, names.OPERATOR_LEASE, {"spec": {"leaseDurationSeconds": 1}})
     start_operator(identity="replica-2")  # another pod, which must wait for the lease to expire
     until("the second run", lambda: job.status.get("server", {}).get("run") == 2)
     kubelet.run(SERVER, 1)

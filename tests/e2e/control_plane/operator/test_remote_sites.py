@@ -59,13 +59,13 @@ def site_plane() -> Iterator[ControlPlane]:
 
 @dataclass
 class Site:
-    """The site's side. code: file with its join code. options: of each of its operators."""
+    """The site's side. code: file with its join code. lease: the lease options of its operators."""
 
     plane: ControlPlane
     namespace: str
     code: Path
     folder: Path
-    options: tuple[str, ...]
+    lease: tuple[str, ...]
     operators: list[Operator]
 
     @property
@@ -78,7 +78,7 @@ class Site:
         log = self.folder / f"site-{len(self.operators)}.log"
         arguments = [
             "--controllers", "site", "--namespace", self.namespace, "--identity", identity,
-            "--join-code-file", str(self.code), *self.options, *more,
+            "--join-code-file", str(self.code), *self.lease, *more,
         ]  # fmt: skip
         self.operators.append(
             begin(arguments, self.plane.kubeconfig(OPERATOR), log, reserve_port(), reserve_port(), source)
@@ -116,7 +116,7 @@ def site(new_site: Callable[[], Site]) -> Site:
     return new_site()
 
 
-def _site(site_plane: ControlPlane, folder: Path, options: tuple[str, ...]) -> Site:
+def _site(site_plane: ControlPlane, folder: Path, lease: tuple[str, ...]) -> Site:
     folder.mkdir()
     admin = site_plane.user(ADMIN)
     body = {"metadata": {"generateName": f"{HOSPITAL}-"}}
@@ -130,7 +130,7 @@ def _site(site_plane: ControlPlane, folder: Path, options: tuple[str, ...]) -> S
         "POST", f"{place}/rolebindings", {"metadata": {"name": "site"}, "roleRef": reference, "subjects": [subject]}
     )
     allow_all(admin, namespace)
-    return Site(site_plane, namespace, folder / "code", folder, options, [])
+    return Site(site_plane, namespace, folder / "code", folder, lease, [])
 
 
 @dataclass
