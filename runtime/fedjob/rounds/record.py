@@ -33,6 +33,7 @@ def round_record(
         records |= theirs
         missing |= {each.site: each for each in absent}
     included, wire = last.sizes() if last else (0, 0)
+    means = mean_metrics([(a.num_examples, a.metrics) for a in _weighted(job, list(answers.values()))])
     return RoundRecord(
         round=number,
         kind=kind,
@@ -41,7 +42,7 @@ def round_record(
         contributors=tuple(sorted(answers)),
         missing=tuple(missing[name] for name in sorted(missing.keys() - answers.keys())),
         sites={name: _with_uploads(job, name, records[name]) for name in sorted(answers)},
-        metrics=mean_metrics([(a.num_examples, a.metrics) for a in _weighted(job, list(answers.values()))]),
+        metrics={**means, **job.details.metrics},
         bytes_in=traffic[0],
         bytes_out=traffic[1],
         bytes_included=included,

@@ -161,7 +161,8 @@ class Details:
     leader: the site that aggregated. term: number of leaders that failed before it. order: in which the sites
     trained, if one after the other. weights: share of each update in the new model. staleness: number of models that
     were made while the site trained. drift: Euclidean distance of each update from the model that it was trained from.
-    matrix: of a cross-site evaluation, row by row. statistics: of the sites' data.
+    matrix: of a cross-site evaluation, row by row. statistics: of the sites' data. metrics: by name, of the rows of all
+    sites together; they replace means of the same name. importance: by feature, its share of a model's total gain.
     """
 
     leader: str = ""
@@ -172,6 +173,8 @@ class Details:
     drift: Mapping[str, float] = field(default_factory=dict)
     matrix: tuple[Cell, ...] = ()
     statistics: tuple[FeatureStatistics, ...] = ()
+    metrics: Metrics = field(default_factory=dict)
+    importance: Mapping[str, float] = field(default_factory=dict)
 
 
 @dataclass(frozen=True)
