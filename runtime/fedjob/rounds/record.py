@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections import Counter
 from dataclasses import replace
 
@@ -60,6 +61,18 @@ def _with_uploads(job: Coordinator, site: str, record: SiteRound) -> SiteRound:
     uploads = [files.records[site] for files in job.files.values() if files.kind is MASK and site in files.records]
     size, seconds = sum(each.bytes_up for each in uploads), sum(each.seconds_up for each in uploads)
     return replace(record, bytes_up=record.bytes_up + size, seconds_up=round(record.seconds_up + seconds, 4))
+
+
+def score_of(job: Coordinator, number: int, model: Tree | None, metric: str) -> tuple[float, int]:
+    """Return a metric of the model with which the open round began, or NaN, and the number of sites behind it."""
+    details = job.details
+    if metric in details.metrics:
+        named = details.curves.sites if details.curves else ()
+        return details.metrics[metric], len(
+            named or {s for key in _main_tasks(job, number) for s in job.outcome(key)[0]}
+        )
+    scored = [(each.num_examples, each.metrics) for each in scores_of(job, number, model) if metric in each.metrics]
+    return mean_metrics(scored).get(metric, math.nan), len(scored)
 
 
 def scores_of(job: Coordinator, number: int, model: Tree | None) -> list[Message]:

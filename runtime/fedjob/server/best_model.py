@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import json
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 
@@ -18,11 +18,10 @@ from ..errors import JobFailed, StateError
 from ..objects.files import atomic_write, make_folder, sync_file
 from ..objects.tensor_file import linked, open_tensor_file
 from ..rounds.coordinator import Coordinator
+from ..rounds.record import score_of
 from ..telemetry.records import BEST_FILE, BestModel, from_json, to_json
 from ..tensors.tree import Tree
 from ..text.formatting import plural
-from ..workflows.aggregation import mean_metrics
-from ..workflows.peers import Message
 from . import final_model
 
 _RECORD = "best.json"
@@ -50,11 +49,13 @@ class BestKeeper:
             return None
         return best if (best.metric, best.goal) == (self._rule.metric, self._rule.goal) else None
 
-    def consider(self, rounds: int, scores: Sequence[Message], model: Callable[[], Tree | None]) -> None:
-        """Keep the model after so many rounds if these results give it the best score. Raises OSError."""
+    def consider(self, rounds: int, scored: Tree | None, model: Callable[[], Tree | None]) -> None:
+        """Keep the model after so many rounds if the open round gives it the best score. Raises OSError.
+
+        scored: that model, if the server has it. model: returns it, from the sites if they hold it.
+        """
         rule = self._rule
-        scored = [result for result in scores if rule.metric in result.metrics]
-        value = mean_metrics([(result.num_examples, result.metrics) for result in scored]).get(rule.metric, math.nan)
+        value, sites = score_of(self._job, rounds, scored, rule.metric)
         if not is_better(rule, value, self._best):
             return
         try:
@@ -65,7 +66,7 @@ class BestKeeper:
             self._warn(f"no site delivered the model after {plural(rounds, 'round')}, which has the best score so far")
             return
         if tree is not None:
-            self._keep(tree, BestModel(rule.metric, rule.goal, value, rounds, len(scored)))
+            self._keep(tree, BestModel(rule.metric, rule.goal, value, rounds, sites))
 
     def _keep(self, model: Tree, best: BestModel) -> None:
         make_folder(self._folder)

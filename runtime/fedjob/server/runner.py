@@ -22,7 +22,7 @@ from ..objects.tensor_file import existing_file
 from ..privacy.settings import masking_of
 from ..rounds.coordinator import Coordinator, Interrupted
 from ..rounds.limits import Limits
-from ..rounds.record import round_record, scores_of
+from ..rounds.record import round_record
 from ..state import checkpoint, opened_round
 from ..telemetry import participation
 from ..telemetry.conditions import STOP_METRIC
@@ -360,8 +360,8 @@ def _rounds(
         if not isinstance(workflow, Custom):  # which has the same check, with the place in its file
             finite.watch(state.model, before.model)
         if best:  # while the checkpoint still has the model that this round has scored
-            scores = scores_of(run.coordinator, before.round, before.model)
-            run.coordinator.until_space(partial(best.consider, before.round, scores, partial(_model_of, run, before)))
+            fetch = partial(_model_of, run, before)
+            run.coordinator.until_space(partial(best.consider, before.round, before.model, fetch))
         tell = cache(partial(_tell, run, state, kind, (began, time.monotonic()), traffic))  # once
         folder, seconds = run.config.state / CHECKPOINT, run.coordinator.running_seconds()
         history = [run.config.run / HISTORY_FILE]

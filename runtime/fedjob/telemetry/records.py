@@ -155,6 +155,32 @@ class FeatureStatistics:
 
 
 @dataclass(frozen=True)
+class Curve:
+    """Some points of a curve."""
+
+    x: tuple[float, ...] = ()
+    y: tuple[float, ...] = ()
+
+
+@dataclass(frozen=True)
+class Curves:
+    """A binary classifier on the rows of several sites together.
+
+    roc: true by false positive rate. precision_recall: precision by recall. calibration: share of positives by mean
+    score. error: the most by which binning the scores can have changed the AUC or the average precision.
+    sites: whose rows they are; none stands for the round's contributors.
+    """
+
+    roc: Curve = field(default_factory=Curve)
+    precision_recall: Curve = field(default_factory=Curve)
+    calibration: Curve = field(default_factory=Curve)
+    positives: int = 0
+    negatives: int = 0
+    error: float = 0.0
+    sites: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True)
 class Details:
     """A round in the terms of its workflow. Mappings are by site; what does not apply is empty.
 
@@ -162,7 +188,8 @@ class Details:
     trained, if one after the other. weights: share of each update in the new model. staleness: number of models that
     were made while the site trained. drift: Euclidean distance of each update from the model that it was trained from.
     matrix: of a cross-site evaluation, row by row. statistics: of the sites' data. metrics: by name, of the rows of all
-    sites together; they replace means of the same name. importance: by feature, its share of a model's total gain.
+    sites together, for the model with which the round began; they replace means of the same name. curves: of the same
+    rows. importance: by feature, its share of a model's total gain.
     """
 
     leader: str = ""
@@ -175,6 +202,7 @@ class Details:
     statistics: tuple[FeatureStatistics, ...] = ()
     metrics: Metrics = field(default_factory=dict)
     importance: Mapping[str, float] = field(default_factory=dict)
+    curves: Curves | None = None
 
 
 @dataclass(frozen=True)
