@@ -44,6 +44,7 @@ from .client import (
     shutdown,
     skip,
     system_info,
+    train_trees,
 )
 from .errors import (
     FedJobError,
@@ -63,6 +64,7 @@ if TYPE_CHECKING:
     import numpy as np
     from numpy.typing import NDArray
 
+    from .client.trees import Trees
     from .notebook import ComparedRuns, CompleteRun, RunOrFolder
 
 __all__ = [
@@ -94,6 +96,7 @@ __all__ = [
     "is_submit_model",
     "is_train",
     "load",
+    "load_trees",
     "log",
     "partition",
     "patch",
@@ -105,6 +108,7 @@ __all__ = [
     "shutdown",
     "skip",
     "system_info",
+    "train_trees",
 ]
 
 if not TYPE_CHECKING:  # else type checkers would accept any name
@@ -223,6 +227,19 @@ def load(model: Any, path: str | os.PathLike[str], include: Sequence[str] = ()) 
     from .training import final_model
 
     final_model.load(model, path, include)
+
+
+def load_trees(path: str | os.PathLike[str]) -> "Trees":
+    """Return the model of a `BoostedTrees` job, with `predict`, `save`, `features` and `importance`.
+
+    path: its model.safetensors or best.safetensors, or the folder of its run.
+    Raises OSError, and ValueError if the file has no trees.
+    """
+    from pathlib import Path
+
+    from .client import trees
+
+    return trees.load(Path(path))
 
 
 def run(

@@ -158,7 +158,7 @@ def _server_config(
     return ServerConfig.model_construct(
         job=FederatedJob.model_construct(metadata=Metadata(name="test"), spec=spec),
         uid="test", attempt=1, trust_domain="test", listen="", tls=top, run=top, state=top,
-        initial=write_values(top / "initial", model).path if model is not None and workflow.has_model else None,
+        initial=write_values(top / "initial", model).path if model is not None and workflow.starts_from_model else None,
         workflow_code=Path(workflow.file).read_text(encoding="utf-8") if isinstance(workflow, Custom) else "",
     )  # fmt: skip
 

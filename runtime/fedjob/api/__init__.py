@@ -40,6 +40,7 @@ from fedjob.api.v1alpha1.status import JobStatus
 from fedjob.api.v1alpha1.tracking import Tracker
 from fedjob.api.v1alpha1.workflow import StopWhen, Workflow
 from fedjob.api.v1alpha1.workflows import AnyWorkflow
+from fedjob.api.v1alpha1.workflows.boosted_trees import BoostedTrees
 from fedjob.api.v1alpha1.workflows.centered_clipping import CenteredClipping
 from fedjob.api.v1alpha1.workflows.cross_site import CrossSiteEvaluation, PeerCrossSiteEvaluation
 from fedjob.api.v1alpha1.workflows.custom import Custom
@@ -70,6 +71,7 @@ __all__ = [
     "RFA",
     "AnyWorkflow",
     "Best",
+    "BoostedTrees",
     "Calibration",
     "CenteredClipping",
     "Condition",

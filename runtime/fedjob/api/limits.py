@@ -1054,6 +1054,25 @@ SCRIPT_LOG_SECONDS: Final = Limit(
 )
 
 
+_TREES: Final = "Boosted trees"
+
+TREE_FEATURES: Final = Limit(
+    _TREES,
+    "Columns of a table",
+    4096,
+    "columns",
+    "Each has a histogram in every node",
+    "`train_trees` raises ValueError",
+)
+HISTOGRAM_BYTES: Final = Limit(
+    _TREES,
+    "Histograms of one level: 16 bytes × classes × 2^(maxDepth - 1) × columns × (bins + 1)",
+    256 << 20,
+    "bytes",
+    "The server holds those of two levels in memory",
+    "The job fails before its first tree (`TooLarge`)",
+)
+
 _SIDECAR: Final = "Trackers on a cluster"
 
 TRACKER_DRAIN: Final = Limit(

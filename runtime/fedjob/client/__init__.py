@@ -31,6 +31,7 @@ from .client import Client, check_offer, checked, error_text
 
 if TYPE_CHECKING:
     from ..config import SiteConfig
+    from .trees import Trees
 
 __all__ = [
     "AnalyticsDataType",
@@ -55,6 +56,7 @@ __all__ = [
     "shutdown",
     "skip",
     "system_info",
+    "train_trees",
 ]
 
 if not TYPE_CHECKING:  # else type checkers would accept any name
@@ -175,6 +177,27 @@ def send_statistics(columns: Any, *, min_count: int = 0) -> None:
     from .statistics import take_part
 
     take_part(joined(), columns, min_count)
+
+
+def train_trees(
+    features: Any, labels: Any, *, weights: Any = None, validation: tuple[Any, Any] | None = None
+) -> Trees | None:
+    """Take part in a job whose workflow is `BoostedTrees`, until it is complete. It joins the job if necessary.
+
+    features: numbers, with NaN where one is missing: a table of pandas, polars or pyarrow, whose columns are matched
+    with those of other sites by name, or a matrix [rows, columns].
+    labels: [rows]; classes count from 0. weights: [rows], of the rows in training.
+    validation: (features, labels) of other rows, on which each round is scored.
+    Returns the final model, with `predict` and `save`; None if the site was not connected when the job ended.
+
+    If an argument is unusable, the site declines its tasks with this reason, and raises ValueError once the job is
+    complete. Raises LocalProtocolError in a job of another workflow, and whatever `is_running` raises.
+
+        model = fedjob.train_trees(train[columns], train["default"], validation=(test[columns], test["default"]))
+    """
+    from .boosting import take_part
+
+    return take_part(joined(), features, labels, weights, validation)
 
 
 def skip(reason: str) -> Receipt:

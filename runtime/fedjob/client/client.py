@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     from ..security.certificates import Credentials
     from ..tensors.safetensors import Encoder
     from ..wire.wire_pb2 import Announce, Task, Upward, Verdict
+    from ..workflows.peers import Handler
     from .connection import ServerConnection
     from .distributed import RankGroup
     from .line import Connection
@@ -178,7 +179,7 @@ class Client:
         self._connection, self._peer_link = Gate(connection, self.config), peer_link
         if self._mail is not None:
             self._mail.through_gate = self._connection.submit
-        if self.config.masking is not None:
+        if self.config.masking is not None and self.config.workflow["type"] != "BoostedTrees":  # masks its own sums
             from .outbound.masking import Masker
 
             assert self._keyring is not None
@@ -607,6 +608,18 @@ class Client:
             assert self._mail is not None
             self._mail.kinds = algorithm.task_kinds
             algorithm.client(SitePeers(connection, self.config, mail=self._mail))
+
+    @property
+    def keyring(self) -> Keyring | None:
+        """The keys that this site shares with the others, if the job has any."""
+        return self._keyring
+
+    def serve(self, kind: str, handler: Handler, *, if_gone: Mapping[str, str]) -> None:
+        """Carry out the server's tasks of a kind beside the script, on rank 0; see `SitePeers.serve`."""
+        from .peers.site_peers import SitePeers
+
+        if self._connection is not None:
+            SitePeers(self._connection, self.config).serve(kind, handler, if_gone=if_gone)
 
     def _task_at_hand(self) -> Task:
         self._check_open()

@@ -6,7 +6,7 @@ pandas, polars, pyarrow and torch are known by their methods, and never imported
 from __future__ import annotations
 
 import sys
-from collections.abc import Mapping, Set
+from collections.abc import Callable, Mapping, Set
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 from numbers import Integral, Real
@@ -31,8 +31,34 @@ class _Unusable(Exception):  # noqa: N818
 def read(table: Any, name: str) -> Column:
     """Return the column of a feature. Raises ValueError, with its name, if it is missing or has no right meaning."""
     what = f"send_statistics(): the column {name!r} of spec.workflow.options.features"
+    values, unit = _checked(lambda: _find(table, name), what)
+    present = values[~np.isnan(values)]
+    return Column(present, unit, len(values) - len(present))
+
+
+def by_name(table: Any, what: str) -> dict[str, Any]:
+    """Return all columns of a table, unread. Raises ValueError."""
+    if hasattr(type(table), "collect"):
+        raise ValueError(f"{what} is a lazy frame; pass the result of its collect()")
+    found = {}
+    for label in _labels(table):
+        if (name := _text(label)) in found:
+            raise ValueError(f"{what}: the column {name!r} occurs more than once; drop or rename all but one")
+        found[name] = table[label]
+    return found
+
+
+def plain_numbers(column: Any, what: str) -> Block:
+    """Return a column as float64 [n], NaN where missing. Raises ValueError, also for dates and durations."""
+    values, unit = _checked(lambda: column, what)
+    if unit != NUMBER:
+        raise ValueError(f"{what} has dates or durations; convert them to numbers, in the same way at every site")
+    return np.where(np.isnan(values), np.nan, values)  # with one pattern of bits
+
+
+def _checked(column: Callable[[], Any], what: str) -> tuple[Block, str]:
     try:
-        values, unit = _numbers(_array(_find(table, name)))
+        values, unit = _numbers(_array(column()))
     except _Unusable as e:
         raise ValueError(f"{what} {e}") from None
     except (TypeError, ValueError, ArithmeticError, RuntimeError):
@@ -41,8 +67,7 @@ def read(table: Any, name: str) -> Column:
         raise ValueError(
             f"{what} has values that are infinite or beyond ±{LARGEST:g}; scale them, or replace them with NaN"
         )
-    present = values[~np.isnan(values)]
-    return Column(present, unit, len(values) - len(present))
+    return values, unit
 
 
 def _find(table: Any, name: str) -> Any:
@@ -99,8 +124,9 @@ def _array(column: Any) -> Block:
 def _numbers(array: Block) -> tuple[Block, str]:
     """Return float64 [n] with NaN for missing values, and its unit."""
     if np.ma.isMaskedArray(array):
-        values, unit = _numbers(np.ma.compressed(array))
-        return np.append(values, np.full(len(array) - len(values), np.nan)), unit
+        values = np.full(len(array), np.nan)
+        values[~np.ma.getmaskarray(array)], unit = _numbers(np.ma.compressed(array))
+        return values, unit
     kind = array.dtype.kind
     if kind in "mM":
         return _days(array), DATE if kind == "M" else DURATION

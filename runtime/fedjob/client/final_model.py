@@ -16,6 +16,7 @@ from ..objects import disk_space
 from ..objects.adapter_files import write_adapter
 from ..objects.files import remove_temporary, sync_file, sync_folder
 from ..objects.tensor_file import TensorFile, file_digest, open_tensor_file, write
+from ..objects.xgboost_file import write_xgboost
 from ..telemetry.site_record import MODEL_FILE
 from ..tensors import precision
 from ..tensors.tree import with_layout
@@ -85,6 +86,7 @@ def _place(file: TensorFile) -> str:
     folder = file.path.parent
     sync_file(file.path)
     write_adapter(file.path, folder)
+    write_xgboost(file.path, (folder / MODEL_FILE).with_suffix(".json"))
     file.path.rename(folder / MODEL_FILE)
     sync_folder(folder)
     return file.digest

@@ -5,7 +5,7 @@ The list is of what is allowed: a workflow that is not named here counts as hand
 
 from __future__ import annotations
 
-from fedjob.api import Krum, Privacy, Statistics, TrimmedMean, Workflow
+from fedjob.api import BoostedTrees, Krum, Privacy, Statistics, TrimmedMean, Workflow
 from fedjob.api.v1alpha1.privacy import least_updates
 
 # The next model is made of a mean of all updates of a round. In a Swarm, the leader takes the server's place.
@@ -22,7 +22,7 @@ _SINGLE = {
 def fewest_sites(workflow: Workflow, sites: int, privacy: Privacy) -> tuple[int, str]:
     """Return the fewest sites in an aggregate if the server is honest, and the cause, starting with its field."""
     results, cause = _fewest_results(workflow, sites, privacy)
-    if workflow.type in _MEANS:
+    if workflow.type in _MEANS or isinstance(workflow, BoostedTrees):
         return results, cause
     if isinstance(workflow, Statistics):
         if workflow.rounds > 1 and any(feature.low is None for feature in workflow.options.features):

@@ -39,6 +39,7 @@ from ..telemetry.conditions import Conditions
 from ..telemetry.records import Details, Missing, RoundRecord, SiteRound
 from ..wire import wire_pb2 as wire
 from ..workflows import fedavg
+from ..workflows.boosting_tasks import COLUMNS
 from ..workflows.peers import Buffer, Buffering, Close, Message
 from ..workflows.secure_aggregation import OPEN
 from . import events, site_tasks
@@ -243,9 +244,11 @@ class Coordinator:
     def refuse(self, site: str, why: Absence) -> None:
         """See `ServerPeers.refuse`. It needs no journal: a restarted workflow finds the same reason."""
         with self.changed:
-            *_, files = (files for files in self.files.values() if files.kind.update and site in files.results)
-            self.discard(files.key, site, why)
-        log.warning("%s: refused %s: %s", files.key.text, site, why, extra={"site": site})
+            roll_calls = [key for key, files in self.files.items() if files.kind is COLUMNS]  # stand for their round
+            updates = [key for key, files in self.files.items() if files.kind.update and site in files.results]
+            for key in (keys := roll_calls or [updates[-1]]):
+                self.discard(key, site, why)
+        log.warning("%s: refused %s: %s", keys[-1].text, site, why, extra={"site": site})
 
     def discard(self, key: TaskKey, site: str, why: Absence) -> None:
         """Leave a site's result out of a closed task, if it has one."""

@@ -11,6 +11,7 @@ from ..objects.tensor_file import existing_file
 from ..telemetry.records import Missing, RoundKind, RoundRecord, SiteRound, Transfer
 from ..tensors.tree import Tree
 from ..workflows.aggregation import mean_metrics
+from ..workflows.boosting_tasks import COLUMNS, COUNT, HISTOGRAM, LOSS
 from ..workflows.peers import Message
 from ..workflows.secure_aggregation import MASK
 from .coordinator import Coordinator
@@ -57,8 +58,9 @@ def round_record(
 
 
 def _with_uploads(job: Coordinator, site: str, record: SiteRound) -> SiteRound:
-    """Return a site's record with its masked uploads."""
-    uploads = [files.records[site] for files in job.files.values() if files.kind is MASK and site in files.records]
+    """Return a site's record with its masked uploads, or its sums for a tree."""
+    further = (files for files in job.files.values() if files.kind in (MASK, COUNT, LOSS, HISTOGRAM))
+    uploads = [files.records[site] for files in further if site in files.records]
     size, seconds = sum(each.bytes_up for each in uploads), sum(each.seconds_up for each in uploads)
     return replace(record, bytes_up=record.bytes_up + size, seconds_up=round(record.seconds_up + seconds, 4))
 
@@ -110,7 +112,8 @@ def _main_tasks(job: Coordinator, number: int) -> list[TaskKey]:
         own = [key for key in job.machine.tasks if key.round == number and not key.sender]
     if job.details.matrix:  # its other tasks are about the models of sites
         return own[-1:]
-    return [key for key in own if job.kinds[key.kind].update] or [key for key in own if key.kind == own[-1].kind]
+    main = [key for key in own if job.kinds[key.kind].update or job.kinds[key.kind] is COLUMNS]
+    return main or [key for key in own if key.kind == own[-1].kind]
 
 
 def _transfers(job: Coordinator) -> tuple[Transfer, ...]:

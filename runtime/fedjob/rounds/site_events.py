@@ -28,6 +28,7 @@ from ..objects.tensor_file import TensorFile, existing_file, write
 from ..tensors.tree import Tree, from_bytes
 from ..wire import wire_pb2 as wire
 from ..workflows.decentralized.lockstep import ROLL_CALL
+from ..workflows.boosting_tasks import COLUMNS
 from ..workflows.secure_aggregation import MASK
 from ..workflows.validation import notice
 from . import site_tasks
@@ -335,7 +336,8 @@ class SiteEvents:
                 return self._decide(Result(name, task.key, refusal=refusal))
             if not task.kind.aside and task.kind is not MASK:
                 site.metrics = header.metrics
-            if task.kind.trains or task.kind.name == SUMMARIZE.name:  # other results do not count its data
+            # Other results do not count its data.
+            if task.kind.trains or task.kind.name == SUMMARIZE.name or task.kind is COLUMNS:
                 site.examples = header.num_examples
             task.take(name, header, parts, entries, site.round_record(self._job.now()))
             site.bytes_down = site.bytes_up = 0

@@ -12,6 +12,7 @@ from ..model.description import Description
 from ..objects.adapter_files import write_adapter
 from ..objects.files import sync_file, sync_folder
 from ..objects.tensor_file import existing_file, file_digest, open_tensor_file, write
+from ..objects.xgboost_file import write_xgboost
 from ..state.description_record import DescriptionRecord
 from ..telemetry.records import FinalModel
 from ..tensors import precision
@@ -53,6 +54,7 @@ def publish(config: ServerConfig, master: Tree, initial: str, name: str = MODEL_
             shutil.copyfile(kept.path, temporary)
     sync_file(temporary)
     write_adapter(temporary, path.parent if path.name == MODEL_FILE else path.with_suffix(""))
+    write_xgboost(temporary, path.with_suffix(".json"))
     temporary.rename(path)
     sync_folder(path.parent)
     return FinalModel(kept.digest, path.stat().st_size)

@@ -127,6 +127,8 @@ def algorithm_of(config: ServerConfig) -> AnyAlgorithm:
     algorithm = algorithm_for(spec.workflow.model_dump(), config.workflow_code)
     if (bounds := masking_of(spec.privacy, spec.workflow, len(spec.sites))) is None:
         return algorithm
+    if algorithm.masked:
+        return replace(algorithm, server=algorithm.masked)
     noised, opened = spec.privacy.differential is not None, opened_round.read(config.state)
     return secured(algorithm, Settings(config.uid, bounds, spec.model.exchange.dtype, noised, opened))
 
@@ -261,7 +263,8 @@ def drive(run: JobRun, sync: type[checkpoint.BackgroundSync] = checkpoint.Backgr
     if state is None:
         file = initial_model.verified(run.config, run.coordinator)
         run.coordinator.await_sites(spec.effective_quorum)
-        state = algorithm.start(initial_model.choose(run.config, run.coordinator, file) if workflow.has_model else None)
+        initial = initial_model.choose(run.config, run.coordinator, file) if workflow.starts_from_model else None
+        state = algorithm.start(initial)
         run.coordinator.until_space(partial(checkpoint.save, folder, state, run.coordinator.running_seconds()))
         _sync(run, background.saved)
         page_cache.prepare(run.coordinator.recycled, first_files(spec, state.model), page_cache.free_bytes() // 2)
@@ -357,7 +360,9 @@ def _rounds(
     began, traffic = time.monotonic(), (run.coordinator.bytes_in, run.coordinator.bytes_out)
     for state in algorithm_of(run.config).server(run.coordinator, before, workflow):
         kind: RoundKind = "Train" if state.round <= workflow.rounds else "Evaluate"
-        if not isinstance(workflow, Custom):  # which has the same check, with the place in its file
+        if workflow.starts_from_model and not isinstance(
+            workflow, Custom
+        ):  # which has the same check, with the place in its file
             finite.watch(state.model, before.model)
         if best:  # while the checkpoint still has the model that this round has scored
             fetch = partial(_model_of, run, before)

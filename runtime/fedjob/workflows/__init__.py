@@ -1,10 +1,13 @@
 """The table of workflows: `spec.workflow.type` → algorithm. One paper each."""
 
 from collections.abc import Mapping
+from functools import partial
 from typing import Any
 
 from ..api import Custom
 from . import (
+    boosted_trees,
+    boosting_tasks,
     centered_clipping,
     cross_site,
     custom,
@@ -82,6 +85,13 @@ WORKFLOWS: dict[str, AnyAlgorithm] = {
     ),
     "NormClipping": Algorithm(norm_clipping.State, norm_clipping.start, norm_clipping.server, norm_clipping.TASK_KINDS),
     "Statistics": Algorithm(statistics.State, statistics.start, statistics.server, statistics.TASK_KINDS),
+    "BoostedTrees": Algorithm(
+        boosted_trees.State,
+        boosted_trees.start,
+        boosted_trees.server,
+        boosting_tasks.TASK_KINDS,
+        masked=partial(boosted_trees.server, masked=True),
+    ),
 }
 
 

@@ -51,6 +51,7 @@ class Algorithm(Generic[S, W]):
     server: yields the state after each remaining round, and after the final evaluation if there is one.
     task_kinds: that it sends, by name. summed: it needs only the weighted sum of the updates, as of aggregators or masks.
     local_rule: takes the workflow's options; returns how local training changes.
+    masked: replaces `server` under secure aggregation, if it asks for masked sums itself.
     client: starts what it does at a site beside the script.
     """
 
@@ -62,6 +63,7 @@ class Algorithm(Generic[S, W]):
     local_rule: Callable[[Mapping[str, Any]], LocalRule] | None = None
     client: Callable[[SitePeers], None] | None = None
     at_sites: AtSites[S, W] | None = None
+    masked: Callable[[ServerPeers, S, W], Iterator[S]] | None = None
 
 
 AnyAlgorithm = Algorithm[Any, Any]

@@ -753,6 +753,10 @@ class JobSpec(Part):
         yield from broken_tracking_rules(self.trackers)
         if not self.workflow.has_model and self.model != type(self.model)():
             yield Broken(("model",), "a model", f"no value: the workflow {self.workflow.type} has none")
+        elif not self.workflow.starts_from_model and self.model.initial is not None:
+            yield Broken(("model", "initial"), "a model", f"no value: {self.workflow.type} starts without a model")
+        elif not self.workflow.starts_from_model and self.model.exchange != type(self.model.exchange)():
+            yield Broken(("model", "exchange"), "settings", f"no value: {self.workflow.type} exchanges no weights")
         elif self.model.best and not self._scores_global_model:
             why = "Gossip and Split score no global model in their rounds, and publish: false keeps it at the sites"
             yield Broken(("model", "best"), self.model.best.metric, f"no value in this workflow: {why}")

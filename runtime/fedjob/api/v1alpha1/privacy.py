@@ -19,6 +19,8 @@ SCORING = ("CrossSiteEvaluation", "PeerCrossSiteEvaluation", "Statistics")
 """Workflows whose purpose is what the sites measure."""
 AVERAGING: Final = ("FedAvg", "FedProx", "FedAvgM", "FedOpt")
 """Workflows that read only the mean of the updates."""
+MASKED: Final = (*AVERAGING, "BoostedTrees")
+"""Workflows that read only sums over the sites."""
 NOISED = (
     *AVERAGING, "FedBuff", "FedDyn", "Ditto", "Cyclic", "Median", "TrimmedMean", "Krum", "RFA", "CenteredClipping",
     "NormClipping", "Swarm", "Gossip", "PeerCyclic",
@@ -29,6 +31,7 @@ _BESIDE_THE_UPDATE = {
     "FedNova": "the sum of their learning rates",
     "Split": "activations and gradients",
     "Statistics": "statistics",
+    "BoostedTrees": "histograms",
     "Custom": "whatever its code asks for",
 }
 FEWEST_MASKED, MOST_MASKED = 3, 32  # sites in a secure sum
@@ -106,7 +109,7 @@ class Privacy(Part):
     secure_aggregation: Literal["None", "Masks"] = Field(
         default="None",
         description="Masks: sites mask their updates, so that the server learns only their weighted mean. For "
-        f"{', '.join(AVERAGING)}, with {FEWEST_MASKED} to {MOST_MASKED} sites a round. Updates are differences.",
+        f"{', '.join(MASKED)}, with {FEWEST_MASKED} to {MOST_MASKED} sites a round. Updates are differences.",
     )
     colluding_sites: int | None = Field(
         default=None,
@@ -158,6 +161,8 @@ def collusion(privacy: Privacy, workflow: Workflow, sites: int) -> Collusion:
 def least_updates(privacy: Privacy, workflow: Workflow, sites: int, required: int) -> int:
     """Return `least_results`, but by default no fewer than a secure sum needs."""
     least = least_results(workflow, sites, required)
+    if privacy.masks and workflow.type == "BoostedTrees":
+        return sites
     if privacy.masks and workflow.quorum is None:
         return max(least, collusion(privacy, workflow, sites).least_sites)
     return least
@@ -202,8 +207,8 @@ def broken_mask_rules(privacy: Privacy, workflow: Workflow, sites: int, params: 
         return
     sampled, needs = workflow.clients_per_round or sites, collusion(privacy, workflow, sites)
     where = ("workflow", "clientsPerRound") if workflow.clients_per_round else ("sites",)
-    if workflow.type not in AVERAGING:
-        why = f"it reads single updates; the mean alone suffices for {', '.join(AVERAGING)}"
+    if workflow.type not in MASKED:
+        why = f"it reads single updates; a sum alone suffices for {', '.join(MASKED)}"
         yield Broken(field, "Masks", f"None for the workflow {workflow.type}: {why}")
     elif workflow.model_dump()["options"].get("drift"):
         yield Broken(field, "Masks", "None with workflow.options.drift, which reads single updates")
@@ -211,11 +216,15 @@ def broken_mask_rules(privacy: Privacy, workflow: Workflow, sites: int, params: 
         why = "from the mean of two, each site can compute the other's update"
         yield Broken(where, sampled, f"at least {FEWEST_MASKED} sites a round with secure aggregation: {why}")
     elif sampled > MOST_MASKED:
-        why = "each site makes a mask for every other; sample with workflow.clientsPerRound"
+        why = "each site makes a mask for every other"
+        why += "; sample with workflow.clientsPerRound" if workflow.type in AVERAGING else ""
         yield Broken(where, sampled, f"at most {MOST_MASKED} sites a round with secure aggregation: {why}")
     elif sampled < needs.least_sites:
         allowed = f"at most {sampled - 2}: two of the {sampled} sites of a round must be honest"
         yield Broken(("privacy", "colludingSites"), needs.colluding_sites, allowed)
+    elif workflow.type == "BoostedTrees" and workflow.quorum not in (None, sites):
+        why = "a sum without one site would reveal its histograms by subtraction"
+        yield Broken(("workflow", "quorum"), workflow.quorum, f"{sites}, all sites, with secure aggregation: {why}")
     elif workflow.quorum is not None and workflow.quorum < needs.least_sites:
         why = f"the fewest of {sampled} sites whose secure sum withstands {needs.colluding_sites} colluding sites"
         yield Broken(("workflow", "quorum"), workflow.quorum, f"at least {needs.least_sites}, {why}")

@@ -37,6 +37,7 @@ class Workflow(Part):
     """Fields common to all workflows: the number of rounds, and when a round counts. Subclasses fix `type`."""
 
     has_model: ClassVar[bool] = True
+    starts_from_model: ClassVar[bool] = True  # whether it has an initial model, and exchanges its tensors
     waits_for_required: ClassVar[bool] = True  # whether a job may have required sites
 
     type: str = Field(description="Algorithm of the workflow.")

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from enum import StrEnum
 
 from ...model.task_kinds import EVALUATE, FOR_SCRIPTS, OFFER, SUBMIT, SUMMARIZE, TRAIN, TaskKind
-from ...workflows import WORKFLOWS, secure_aggregation
+from ...workflows import WORKFLOWS, boosting_tasks, secure_aggregation
 from ...workflows.decentralized.holding import COLLECT, RELAY
 from ...workflows.secure_aggregation import MASK, OPEN
 
@@ -26,6 +26,7 @@ class Purpose(StrEnum):
     EVALUATION = "Evaluation"
     LOCAL_MODEL = "LocalModel"
     STATISTICS = "Statistics"
+    HISTOGRAMS = "Histograms"  # and the other sums of boosted trees, with the names of the columns
     PEER_MODEL = "PeerModel"  # a held file for another site, directly or relayed
     PUBLISHED_MODEL = "PublishedModel"  # a held file for the server
     ACTIVATIONS = "Activations"
@@ -44,6 +45,7 @@ _OF_KIND = {
     EVALUATE.name: Purpose.EVALUATION,
     SUBMIT.name: Purpose.LOCAL_MODEL,
     SUMMARIZE.name: Purpose.STATISTICS,
+    **dict.fromkeys(boosting_tasks.TASK_KINDS, Purpose.HISTOGRAMS),
     MASK.name: Purpose.MASKED_UPDATE,
     OPEN.name: Purpose.SHARES,
     RELAY.name: Purpose.PEER_MODEL,
@@ -59,6 +61,8 @@ def task_kinds(workflow: str, *, masks: bool = False) -> Mapping[str, TaskKind]:
     if workflow == CUSTOM:
         return FOR_SCRIPTS | dict(WORKFLOWS["FedAvg"].task_kinds)
     kinds = WORKFLOWS[workflow].task_kinds
+    if kinds is boosting_tasks.TASK_KINDS:
+        return kinds
     kinds = secure_aggregation.task_kinds(kinds) if masks else kinds
     return kinds if SUMMARIZE.name in kinds else {OFFER.name: OFFER, **kinds}
 

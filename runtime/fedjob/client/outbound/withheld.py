@@ -42,7 +42,7 @@ WARNINGS_UNDER_NOISE = dict.fromkeys([*_UNTRUSTED, "GpuUnusable", "NotEncrypted"
 """Those of them that no data can cause, each with the text that leaves."""
 _REASONS = _UNTRUSTED | frozenset({
     BAD_BATCH, INTERRUPTED, LOST, NOT_ALLOWED, "DeadlineExceeded", "Declined", "Malformed", "NoParams", "NotFinite",
-    "PastRound", "PeerLost", "TooLarge", "WrongShape", "AlreadyOpened", "BadRoster",
+    "PastRound", "PeerLost", "TooLarge", "WrongShape", "AlreadyOpened", "BadRoster", "DataChanged",
 })  # fmt: skip
 
 

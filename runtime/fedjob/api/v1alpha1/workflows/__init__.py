@@ -6,6 +6,7 @@ Errors of job files, the JSON schema, the reference and the CustomResourceDefini
 from typing import Annotated
 
 from ..workflow import BY_TYPE
+from .boosted_trees import BoostedTrees
 from .centered_clipping import CenteredClipping
 from .cross_site import CrossSiteEvaluation, PeerCrossSiteEvaluation
 from .custom import Custom
@@ -53,6 +54,7 @@ AnyWorkflow = Annotated[
     | CenteredClipping
     | NormClipping
     | Statistics
+    | BoostedTrees
     | Custom,
     BY_TYPE,
 ]  # fmt: skip

@@ -59,6 +59,7 @@ class Statistics(Workflow):
     """Counts, means, variances, histograms and quantiles of the sites' data, without a model."""
 
     has_model: ClassVar[bool] = False
+    starts_from_model: ClassVar[bool] = False
 
     type: Literal["Statistics"] = Field(default="Statistics", description="Algorithm of the workflow.")
     rounds: int = Field(ge=1, le=2, description="1: counts, means and variances. 2: also histograms and quantiles.")

@@ -1,0 +1,71 @@
+"""Options of gradient-boosted trees. Their names and meanings are XGBoost's."""
+
+from collections.abc import Iterator
+from typing import Annotated, ClassVar, Literal
+
+from pydantic import Field
+
+from fedjob.api.v1alpha1.fields import Broken, Part
+from fedjob.api.v1alpha1.workflow import Workflow
+
+Objective = Literal["Binary", "MultiClass", "Regression"]
+MOST_CLASSES = 64
+
+
+class BoostedTreesOptions(Part):
+    """What the trees predict, and how they grow."""
+
+    objective: Objective = Field(
+        default="Binary",
+        description="Binary: logistic loss, labels 0 and 1. MultiClass: softmax, labels from 0 to classes - 1. "
+        "Regression: squared error.",
+    )
+    classes: int | None = Field(
+        default=None, ge=2, le=MOST_CLASSES, description="Number of classes, for MultiClass. Each gets a tree a round."
+    )
+    max_depth: int = Field(default=6, ge=1, le=12, description="Most splits from the root of a tree to a leaf.")
+    bins: int = Field(default=64, ge=2, le=256, description="Most bins of a feature's histogram.")
+    learning_rate: float = Field(default=0.1, gt=0, le=1, description="Factor on the values of each tree.")
+    reg_lambda: float = Field(default=1.0, ge=0, le=1e18, description="L2 penalty on the values of leaves.")
+    min_child_weight: float = Field(
+        default=1.0, ge=0, le=1e18, description="Smallest sum of Hessians in a leaf; in Regression, of row weights."
+    )
+    min_split_loss: float = Field(default=0.0, ge=0, description="Gain that a split must exceed; XGBoost's gamma.")
+    class_weights: tuple[Annotated[float, Field(gt=0, le=1e9)], ...] = Field(
+        default=(),
+        strict=False,
+        max_length=MOST_CLASSES,
+        description="Factor on the training rows of each class, such as [1, 20]. Default: 1 for all.",
+    )
+
+    @property
+    def outputs(self) -> int:
+        """Number of trees of a round."""
+        return self.classes or 1
+
+    def _broken_rules(self) -> Iterator[Broken]:
+        if self.objective == "MultiClass" and self.classes is None:
+            yield Broken(("classes",), None, "the number of classes, with the objective MultiClass")
+        elif self.objective != "MultiClass" and self.classes is not None:
+            yield Broken(("classes",), self.classes, "a value only with the objective MultiClass")
+        elif self.class_weights and self.objective == "Regression":
+            yield Broken(("classWeights",), self.class_weights, "no value with the objective Regression")
+        elif self.class_weights and len(self.class_weights) != (self.classes or 2):
+            yield Broken(("classWeights",), self.class_weights, f"{self.classes or 2} weights, one for each class")
+
+
+class BoostedTrees(Workflow):
+    """Gradient-boosted trees from the sums of the sites' histograms: Chen and Guestrin, 2016."""
+
+    starts_from_model: ClassVar[bool] = False
+
+    type: Literal["BoostedTrees"] = Field(default="BoostedTrees", description="Algorithm of the workflow.")
+    options: BoostedTreesOptions = Field(default_factory=BoostedTreesOptions, description="Options of the workflow.")
+
+    def _broken_rules(self) -> Iterator[Broken]:
+        if self.clients_per_round:
+            yield Broken(("clientsPerRound",), self.clients_per_round, "0: each tree is grown on all sites")
+        if self.close != "Deadline":
+            yield Broken(("close",), self.close, "Deadline: all levels of a tree need the same sites")
+        if self.max_examples is not None:
+            yield Broken(("maxExamples",), self.max_examples, "no value: histograms are summed without weights")

@@ -1,0 +1,8 @@
+"""Gradient-boosted trees from integer histograms, without a network.  PURE
+
+Theory of operation
+-------------------
+Whatever a site computes is a sum over its rows of integers, each of which depends on one row alone. Such sums are
+exact, so the model depends neither on the order of the rows nor on how they are divided among sites, and masks modulo
+2⁶⁴ cancel. `rows` computes them; `cuts` and `growth` decide from their totals.
+"""

@@ -1,0 +1,179 @@
+"""The tasks of boosted trees, and the sum of the sites' answers to each.  PURE
+
+A task names its model by a digest. A site that lacks that model, as after a restart, says so and is asked again with it.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import math
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import Annotated
+
+from pydantic import Field
+
+from ..api.limits import CARD_BYTES, TREE_FEATURES
+from ..api.result import Absence
+from ..boosting.ensemble import Ensemble
+from ..boosting.growth import Path
+from ..errors import JobFailed
+from ..model.header import Header
+from ..model.task_kinds import TaskKind, table
+from ..privacy.roster import read, to_json
+from ..tensors.tree import Block, Tree
+from ..text.formatting import round_text
+from . import secure_sum
+from .encodings import OpaqueBytes, bytes_in, opaque
+from .peers import Message, ServerPeers
+
+REQUEST, LAST_TREES, MODEL = "request", "last_trees", "model"  # parts of tasks
+ANSWER = "answer"  # the part of a result
+ANSWERED = "request"  # in its meta: the digest of the request that it answers, "" if it needs the model, or NEW_KEY
+NEW_KEY = "NewKey"
+COLUMNS, COUNT, LOSS, HISTOGRAM = (TaskKind(name, (ANSWER,)) for name in ("Columns", "Count", "Loss", "Histogram"))
+TASK_KINDS = table(COLUMNS, COUNT, LOSS, HISTOGRAM)
+NAME_LENGTH = 128
+_TRIES = 4  # of a request at a site, each of which may meet a new process
+Name = Annotated[str, Field(min_length=1, max_length=NAME_LENGTH, pattern=r"^[^\x00-\x1f\x7f-\x9f]+$")]
+Exponent = Annotated[int, Field(ge=-400, le=400)]
+
+
+@dataclass(frozen=True)
+class Request:
+    """What a task asks for. model: its digest; "" before there is one. final: no trees follow.
+
+    level: of the intervals, or of the nodes. prefixes: see `cuts.Count`. metrics: see `Rows.totals`.
+    paths, exponents: see `Rows.histograms`.
+    """
+
+    model: str = ""
+    final: bool = False
+    level: int = 0
+    prefixes: tuple[tuple[Annotated[int, Field(ge=0, lt=1 << 30)], ...], ...] = ()
+    metrics: bool = False
+    paths: tuple[Path, ...] = ()
+    exponents: tuple[Exponent, Exponent] = (0, 0)
+
+
+@dataclass(frozen=True)
+class Columns:
+    """What a site tells at the start of a round. metrics: whether it sends any. introduction: of its key, for masks."""
+
+    names: Annotated[tuple[Name, ...], Field(min_length=1, max_length=TREE_FEATURES.value)]
+    metrics: bool
+    introduction: str
+
+
+class BeginAgain(Exception):  # noqa: N818 - the remedy
+    """The sums so far do not fit those to come: a site is lost, or has other rows or another key."""
+
+
+def digest_of(request: bytes) -> str:
+    """Return the name of a request."""
+    return hashlib.sha256(request).hexdigest()
+
+
+class Sites:
+    """The sites of one round. quorum: the fewest with which it counts.
+
+    checksums: of each site's rows, as last seen; under masks only their sum, by "". Each sum begins with one.
+    """
+
+    def __init__(
+        self, peers: ServerPeers, number: int, quorum: int, checksums: Mapping[str, int], *, masked: bool
+    ) -> None:
+        self._peers, self._round, self._quorum, self._masked = peers, number, quorum, masked
+        self.checksums = dict(checksums)
+        self.present: dict[str, Columns] = {}
+        self._left_out: set[str] = set()
+        self._summed = False  # since the roll call
+
+    def call_roll(self, model: Ensemble | None, *, final: bool) -> None:
+        """Find out which sites take part, and send them the trees of the last round."""
+        request, parts = Request(model.digest if model else "", final), {}
+        if model is not None:
+            parts[LAST_TREES] = model.last_round().tensors()
+        columns = OpaqueBytes(TREE_FEATURES.value * 16 * NAME_LENGTH + 2 * CARD_BYTES.value, _check_columns)
+        task = Message(COLUMNS.name, self._round, parts, encodings={ANSWER: columns})
+        answers = self._ask([site for site in self._peers.clients if site not in self._left_out], task, request, model)
+        self.present = {site: read(Columns, bytes_in(answer)) for site, answer in answers.items()}
+        self._summed = False
+
+    def total(
+        self, kind: TaskKind, request: Request, model: Ensemble, shape: Sequence[int], is_valid: Callable[[Block], bool]
+    ) -> Block:
+        """Return the sum of the answers of all present sites. Raises BeginAgain and JobFailed."""
+        introductions = {site: told.introduction for site, told in self.present.items()}
+        parts = {secure_sum.ROSTER: secure_sum.roster_part(introductions)} if self._masked else {}
+        task = Message(kind.name, self._round, parts, encodings={ANSWER: secure_sum.encoding(1 + math.prod(shape))})
+        answers = self._ask(list(self.present), task, replace(request, model=model.digest), model)
+        if len(answers) < len(self.present):
+            raise BeginAgain
+        groups = {"": list(answers.values())} if self._masked else {site: [each] for site, each in answers.items()}
+        total: Block | int = 0
+        for site, group in groups.items():
+            found = secure_sum.total(group)
+            if found is None or not is_valid(found[1:].reshape(shape)):
+                self._refuse(site, f"its answer to {kind.name} is no sum over rows")
+            else:
+                self._compare(site, int(found[0]))
+                total += found[1:].reshape(shape)
+        self._summed = True
+        assert not isinstance(total, int)
+        return total
+
+    def _ask(self, sites: Sequence[str], task: Message, request: Request, model: Ensemble | None) -> dict[str, Tree]:
+        """Return the answers by site, in name order, and leave the other sites out. Raises BeginAgain, JobFailed."""
+        data, answers = to_json(request), dict[str, Tree]()
+        task = replace(task, parts={**task.parts, REQUEST: opaque(data)})
+        for _ in range(_TRIES):
+            needed = max(self._quorum - len(answers), len(self._peers.required.intersection(sites)))
+            results = self._peers.ask_all(sites, task, quorum=needed if self._quorum else 0).all()
+            for each in self._peers.missing():
+                self._leave_out(each.site, Absence(each.reason, each.message))
+            if any(result.meta.get(ANSWERED) == NEW_KEY for result in results) and self._masked:
+                raise BeginAgain
+            done = (each for each in results if each.meta.get(ANSWERED) == digest_of(data) and each.parts)
+            answers |= {result.sender: result.parts[ANSWER] for result in done}
+            if not (sites := sorted({result.sender for result in results} - answers.keys())):
+                break
+            task = replace(task, parts={**task.parts, MODEL: model.tensors()}) if model else task
+        if sites:
+            self._refuse(sites[0], f"it has not answered {task.kind} in {_TRIES} tries")
+        return dict(sorted(answers.items()))
+
+    def _leave_out(self, site: str, why: Absence) -> None:
+        self._left_out.add(site)
+        self._peers.refuse(site, why)
+
+    def _refuse(self, site: str, why: str) -> None:
+        """Raise BeginAgain, or JobFailed if the round cannot do without the site. site: "" for an unknown one."""
+        where = round_text(self._round)
+        if not site:
+            why = f"one of {', '.join(self.present)} has sent wrong masks or sums"
+            raise JobFailed("SumNotOpened", f"{where}: the masks do not cancel: {why}")
+        self._leave_out(site, Absence("Malformed", why))
+        needs_it = site in self._peers.required or len(self._peers.clients) - len(self._left_out) < self._quorum
+        if needs_it and self._quorum:
+            raise JobFailed("QuorumNotMet", f"{where} cannot do without {site}: {why}")
+        raise BeginAgain
+
+    def _compare(self, site: str, checksum: int) -> None:
+        """Raise BeginAgain if a site's rows have changed within this tree, and JobFailed if ever under masks."""
+        if self.checksums.setdefault(site, checksum) == checksum:
+            return
+        remedy = "give the script the same rows in every process, for example by seeding its split"
+        if not site:
+            raise JobFailed("DataChanged", f"{round_text(self._round)}: the rows of a site have changed; {remedy}")
+        self.checksums[site] = checksum
+        what = f"the rows of {site} changed in {round_text(self._round)}, so earlier trees may have seen its validation rows"
+        self._peers.warn("DataChanged", f"{what}; {remedy}")
+        if self._summed:
+            raise BeginAgain
+
+
+def _check_columns(data: bytes, _: Header) -> None:
+    names = read(Columns, data).names
+    if len(set(names)) < len(names):
+        raise ValueError("a column occurs twice")
