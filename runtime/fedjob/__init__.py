@@ -62,6 +62,7 @@ from .model import AnalyticsDataType, FLModel, MetaKey, ParamsType
 
 if TYPE_CHECKING:
     import numpy as np
+    import pandas as pd
     from numpy.typing import NDArray
 
     from .client.trees import Trees
@@ -101,6 +102,7 @@ __all__ = [
     "partition",
     "patch",
     "private",
+    "read_table",
     "receive",
     "run",
     "send",
@@ -160,6 +162,54 @@ def partition(
     index, count = partitioning.position(site, sites)
     options = {"alpha": alpha, "classes": classes, "bins": bins}
     return partitioning.split(labels, method, count, 0 if seed is None else seed, min_rows, **options)[index]
+
+
+def read_table(
+    path: str | os.PathLike[str],
+    columns: Sequence[str] | None = None,
+    *,
+    text: Sequence[str] = (),
+    decimal: Literal[".", ","] | None = None,
+    separator: str | None = None,
+    encoding: str | None = None,
+) -> "pd.DataFrame":
+    """Return a CSV file as a pandas DataFrame, however a spreadsheet has saved it. Needs the extra `tables`.
+
+    Numbers are float64, with NaN where one is missing. It works before `init`, and outside a job.
+    columns: the numeric columns to return, by name and in this order. By default, all columns of the file.
+    text: columns to return as text, such as labels or codes. They follow `columns`.
+    decimal: the decimal mark, for a file in which 1,234 or 1.234 is ambiguous.
+    separator: the character between cells, if it is not a comma, semicolon, tab or "|".
+    encoding: of a file that is not in UTF-8, UTF-16 or Windows-1252, such as "cp1251".
+    Raises OSError if the file cannot be read, and ValueError if a column is missing or a number is in doubt. The
+    message names the site, the line and the column, and quotes no cell.
+
+        table = fedjob.read_table("patients.csv", ["age", "bmi"], text=["diagnosis"])
+    """
+    from pathlib import Path
+
+    from .client import site_config
+
+    if isinstance(columns, str) or isinstance(text, str):
+        raise TypeError('read_table(): columns and text are lists of names, such as ["age"]')
+    if decimal not in (None, ".", ","):
+        raise ValueError(f'read_table(): decimal is {decimal!r}, expected "." or ","')
+    if separator is not None and (len(separator) != 1 or separator in '"\r\n'):
+        raise ValueError(f'read_table(): separator is {separator!r}, expected one character, such as ";"')
+    try:
+        from .tables.reading import read
+    except ModuleNotFoundError as e:
+        if e.name != "pandas":
+            raise
+        raise errors.ConfigError(
+            "read_table() needs the package pandas; install fedjob[tables], or add pandas to the requirements of the "
+            "job's image"
+        ) from None
+    try:
+        return read(Path(path).expanduser().read_bytes(), columns, text, decimal, separator, encoding)
+    except ValueError as e:
+        site = f"site {job.site}: " if (job := site_config()) else ""
+        raise ValueError(f"{site}{Path(path).name}: {e}") from None
 
 
 def patch(trainer: Any) -> None:
