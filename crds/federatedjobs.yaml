@@ -75,6 +75,7 @@ spec:
                     - CenteredClipping
                     - NormClipping
                     - Statistics
+                    - BoostedTrees
                     - Custom
                     default: FedAvg
                   rounds:
@@ -185,7 +186,7 @@ spec:
                           pattern: ^[^\x00]+$
                         x-kubernetes-list-type: atomic
                       learningRate:
-                        description: 'FedBuff: Learning rate of the server.'
+                        description: 'FedBuff: Learning rate of the server. BoostedTrees: Factor on the values of each tree.'
                         type: number
                         minimum: 0
                         exclusiveMinimum: true
@@ -370,11 +371,11 @@ spec:
                               type: number
                         x-kubernetes-list-type: atomic
                       bins:
-                        description: 'Statistics: Number of bins of each histogram, of equal width.'
+                        description: 'Statistics: Number of bins of each histogram, of equal width. BoostedTrees: Most bins of a feature''s histogram.'
                         type: integer
                         format: int64
                         minimum: 2
-                        maximum: 64
+                        maximum: 256
                       minCount:
                         description: 'Statistics: Fewest values behind any number that a site sends. It suppresses smaller features and bins.'
                         type: integer
@@ -391,6 +392,50 @@ spec:
                           exclusiveMinimum: true
                           maximum: 1
                           exclusiveMaximum: true
+                        x-kubernetes-list-type: atomic
+                      objective:
+                        description: 'BoostedTrees: Binary: logistic loss, labels 0 and 1. MultiClass: softmax, labels from 0 to classes - 1.
+                          Regression: squared error.'
+                        type: string
+                        enum:
+                        - Binary
+                        - MultiClass
+                        - Regression
+                      classes:
+                        description: 'BoostedTrees: Number of classes, for MultiClass. Each gets a tree a round.'
+                        type: integer
+                        format: int64
+                        minimum: 2
+                        maximum: 64
+                      maxDepth:
+                        description: 'BoostedTrees: Most splits from the root of a tree to a leaf.'
+                        type: integer
+                        format: int64
+                        minimum: 1
+                        maximum: 12
+                      regLambda:
+                        description: 'BoostedTrees: L2 penalty on the values of leaves.'
+                        type: number
+                        minimum: 0
+                        maximum: 1.0e+18
+                      minChildWeight:
+                        description: 'BoostedTrees: Smallest sum of Hessians in a leaf; in Regression, of row weights.'
+                        type: number
+                        minimum: 0
+                        maximum: 1.0e+18
+                      minSplitLoss:
+                        description: 'BoostedTrees: Gain that a split must exceed; XGBoost''s gamma.'
+                        type: number
+                        minimum: 0
+                      classWeights:
+                        description: 'BoostedTrees: Factor on the training rows of each class, such as [1, 20]. Default: 1 for all.'
+                        type: array
+                        maxItems: 64
+                        items:
+                          type: number
+                          maximum: 1000000000.0
+                          minimum: 0
+                          exclusiveMinimum: true
                         x-kubernetes-list-type: atomic
                   file:
                     description: 'Custom: Python file of the workflow, among the files of the trainer. Allowed: a relative path of letters, digits,
@@ -429,8 +474,8 @@ spec:
                 - rule: '!(has(self.options) && has(self.options.buffers)) || self.type in [''FedBuff'', ''FedOpt'', ''FedAvgM'', ''SCAFFOLD'',
                     ''FedNova'', ''FedDyn'', ''CenteredClipping'']'
                   message: 'options.buffers: must not be set unless type is FedBuff, FedOpt, FedAvgM, SCAFFOLD, FedNova, FedDyn or CenteredClipping'
-                - rule: '!(has(self.options) && has(self.options.learningRate)) || self.type in [''FedBuff'']'
-                  message: 'options.learningRate: must not be set unless type is FedBuff'
+                - rule: '!(has(self.options) && has(self.options.learningRate)) || self.type in [''FedBuff'', ''BoostedTrees'']'
+                  message: 'options.learningRate: must not be set unless type is FedBuff or BoostedTrees'
                 - rule: '!(has(self.options) && has(self.options.maxStaleness)) || self.type in [''FedBuff'']'
                   message: 'options.maxStaleness: must not be set unless type is FedBuff'
                 - rule: '!(has(self.options) && has(self.options.stalenessExponent)) || self.type in [''FedBuff'']'
@@ -492,12 +537,26 @@ spec:
                   message: 'options.features: must not be set unless type is Statistics'
                 - rule: (has(self.options) && has(self.options.features)) || !(self.type in ['Statistics'])
                   message: 'options.features: must be set if type is Statistics'
-                - rule: '!(has(self.options) && has(self.options.bins)) || self.type in [''Statistics'']'
-                  message: 'options.bins: must not be set unless type is Statistics'
+                - rule: '!(has(self.options) && has(self.options.bins)) || self.type in [''Statistics'', ''BoostedTrees'']'
+                  message: 'options.bins: must not be set unless type is Statistics or BoostedTrees'
                 - rule: '!(has(self.options) && has(self.options.minCount)) || self.type in [''Statistics'']'
                   message: 'options.minCount: must not be set unless type is Statistics'
                 - rule: '!(has(self.options) && has(self.options.quantiles)) || self.type in [''Statistics'']'
                   message: 'options.quantiles: must not be set unless type is Statistics'
+                - rule: '!(has(self.options) && has(self.options.objective)) || self.type in [''BoostedTrees'']'
+                  message: 'options.objective: must not be set unless type is BoostedTrees'
+                - rule: '!(has(self.options) && has(self.options.classes)) || self.type in [''BoostedTrees'']'
+                  message: 'options.classes: must not be set unless type is BoostedTrees'
+                - rule: '!(has(self.options) && has(self.options.maxDepth)) || self.type in [''BoostedTrees'']'
+                  message: 'options.maxDepth: must not be set unless type is BoostedTrees'
+                - rule: '!(has(self.options) && has(self.options.regLambda)) || self.type in [''BoostedTrees'']'
+                  message: 'options.regLambda: must not be set unless type is BoostedTrees'
+                - rule: '!(has(self.options) && has(self.options.minChildWeight)) || self.type in [''BoostedTrees'']'
+                  message: 'options.minChildWeight: must not be set unless type is BoostedTrees'
+                - rule: '!(has(self.options) && has(self.options.minSplitLoss)) || self.type in [''BoostedTrees'']'
+                  message: 'options.minSplitLoss: must not be set unless type is BoostedTrees'
+                - rule: '!(has(self.options) && has(self.options.classWeights)) || self.type in [''BoostedTrees'']'
+                  message: 'options.classWeights: must not be set unless type is BoostedTrees'
               trainer:
                 description: The training script and its environment at every site.
                 type: object
@@ -1496,7 +1555,7 @@ spec:
                     - Withhold
                   secureAggregation:
                     description: 'Masks: sites mask their updates, so that the server learns only their weighted mean. For FedAvg, FedProx, FedAvgM,
-                      FedOpt, with 3 to 32 sites a round. Updates are differences.'
+                      FedOpt, BoostedTrees, with 3 to 32 sites a round. Updates are differences.'
                     type: string
                     enum:
                     - None
@@ -1661,8 +1720,8 @@ spec:
             - rule: self.?privacy.?secureAggregation.orValue('') == 'Masks' || !self.?privacy.?colludingSites.hasValue()
               message: 'privacy.colludingSites: must not be set unless secureAggregation is Masks'
             - rule: '!(self.?privacy.?secureAggregation.orValue('''') == ''Masks'') || self.workflow.type in [''FedAvg'', ''FedProx'', ''FedAvgM'',
-                ''FedOpt'']'
-              message: 'privacy.secureAggregation: must be None unless the workflow needs only a mean: FedAvg, FedProx, FedAvgM, FedOpt'
+                ''FedOpt'', ''BoostedTrees'']'
+              message: 'privacy.secureAggregation: must be None unless the workflow needs only a sum: FedAvg, FedProx, FedAvgM, FedOpt, BoostedTrees'
             - rule: '!(self.?privacy.?secureAggregation.orValue('''') == ''Masks'') || !self.workflow.?options.?drift.orValue(false)'
               message: 'privacy.secureAggregation: must be None with workflow.options.drift, which reads single updates'
             - rule: '!(self.?privacy.?secureAggregation.orValue('''') == ''Masks'') || (self.workflow.clientsPerRound == 0 ? size(self.sites)
@@ -1697,6 +1756,21 @@ spec:
             - rule: '!self.?privacy.?differential.hasValue() || self.sites.all(site, has(site.examples)) || self.privacy.differential.unit ==
                 ''Site'' && self.sites.all(site, !has(site.examples))'
               message: 'sites[].examples: must be set for every site; only with the unit Site may all omit it'
+            - rule: '!(self.workflow.type == ''BoostedTrees'') || self.workflow.clientsPerRound == 0 && self.workflow.close == ''Deadline'' &&
+                !has(self.workflow.maxExamples)'
+              message: 'workflow: clientsPerRound, close and maxExamples must not be set for BoostedTrees, which sums all sites'
+            - rule: '!(self.workflow.type == ''BoostedTrees'') || (self.workflow.?options.?objective.orValue('''') == ''MultiClass'') == self.workflow.?options.?classes.hasValue()'
+              message: 'workflow.options.classes: must be set if, and only if, the objective is MultiClass'
+            - rule: '!(self.workflow.type == ''BoostedTrees'') || size(self.workflow.?options.?classWeights.orValue([])) in [0, self.workflow.?options.?objective.orValue('''')
+                == ''Regression'' ? 0 : self.workflow.?options.?classes.orValue(2)]'
+              message: 'workflow.options.classWeights: must have one weight for each class, and none with the objective Regression'
+            - rule: '!(self.workflow.type == ''BoostedTrees'') || !self.?model.?initial.hasValue() && (!self.?model.?exchange.hasValue() || self.model.exchange.params
+                == ''Full'' && self.model.exchange.dtype == ''Keep'' && string(self.model.exchange.maxBytes) == ''256Gi'' && !has(self.model.exchange.buffers)
+                && size(self.model.exchange.?include.orValue([])) == 0)'
+              message: 'model: initial and exchange must not be set for BoostedTrees, which exchanges no weights'
+            - rule: '!(self.workflow.type == ''BoostedTrees'') || !(self.?privacy.?secureAggregation.orValue('''') == ''Masks'') || self.workflow.?quorum.orValue(size(self.sites))
+                == size(self.sites)'
+              message: 'workflow.quorum: must be the number of sites for BoostedTrees with secure aggregation'
           status:
             description: Observed state. Written by fedjob.
             type: object
@@ -2535,6 +2609,33 @@ spec:
             name this one. Its workflow, trainer, sites, model, privacy, scheduling and server (except server.storage.size) are fixed'' : ''spec.workflow.quorum:
             must be more than half of the sites in a round and one colluding site together, or the masks would no longer withstand that site (privacy.colludingSites);
             raise it'''
+        - rule: self.spec == oldSelf.spec || !(has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
+            && oldSelf.status.conditions.exists(c, c.type == 'Failed' && c.status == 'True' || c.type == 'Admitted' && c.reason in ['Suspended',
+            'Resuming'])) || has(oldSelf.status) && has(oldSelf.status.startTime) && true) || !(oldSelf.spec.workflow.type == 'BoostedTrees')
+            || [self.spec.?workflow.?options.?objective] == [oldSelf.spec.?workflow.?options.?objective] && [self.spec.?workflow.?options.?classes]
+            == [oldSelf.spec.?workflow.?options.?classes] && [self.spec.?workflow.?options.?bins] == [oldSelf.spec.?workflow.?options.?bins]
+          message: 'spec.workflow.options: objective, classes and bins cannot be changed once the job has started; create a new job'
+          messageExpression: 'has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
+            && oldSelf.status.conditions.exists(c, c.type == ''Failed'' && c.status == ''True'' || c.type == ''Admitted'' && c.reason in [''Suspended'',
+            ''Resuming''])) ? ''spec: the job has ended and cannot run again; create a job with another name, whose model.initial.fromJob may
+            name this one. Its workflow, trainer, sites, model, privacy, scheduling and server (except server.storage.size) are fixed'' : ''spec.workflow.options:
+            objective, classes and bins cannot be changed once the job has started; create a new job'''
+        - rule: self.spec == oldSelf.spec || !(has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
+            && oldSelf.status.conditions.exists(c, c.type == 'Failed' && c.status == 'True' || c.type == 'Admitted' && c.reason in ['Suspended',
+            'Resuming'])) || has(oldSelf.status) && has(oldSelf.status.startTime) && true) || !(oldSelf.spec.workflow.type == 'BoostedTrees' &&
+            self.spec.?privacy.?secureAggregation.orValue('') == 'Masks' && oldSelf.spec.?privacy.?secureAggregation.orValue('') == 'Masks') ||
+            size(self.spec.sites) == size(oldSelf.spec.sites) && self.spec.sites.all(a, oldSelf.spec.sites.exists(b, a.name == b.name)) && [self.spec.privacy.?metrics.orValue('Send')]
+            == [oldSelf.spec.privacy.?metrics.orValue('Send')] && [self.spec.?workflow.?options.?regLambda] == [oldSelf.spec.?workflow.?options.?regLambda]
+            && [self.spec.?workflow.?options.?minChildWeight] == [oldSelf.spec.?workflow.?options.?minChildWeight] && [self.spec.?workflow.?options.?minSplitLoss]
+            == [oldSelf.spec.?workflow.?options.?minSplitLoss] && [self.spec.?workflow.?options.?classWeights] == [oldSelf.spec.?workflow.?options.?classWeights]
+          message: 'spec: BoostedTrees with secure aggregation keeps its sites, privacy.metrics and its options except learningRate and maxDepth,
+            because a site answers each sum once; create a new job'
+          messageExpression: 'has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
+            && oldSelf.status.conditions.exists(c, c.type == ''Failed'' && c.status == ''True'' || c.type == ''Admitted'' && c.reason in [''Suspended'',
+            ''Resuming''])) ? ''spec: the job has ended and cannot run again; create a job with another name, whose model.initial.fromJob may
+            name this one. Its workflow, trainer, sites, model, privacy, scheduling and server (except server.storage.size) are fixed'' : ''spec:
+            BoostedTrees with secure aggregation keeps its sites, privacy.metrics and its options except learningRate and maxDepth, because a
+            site answers each sum once; create a new job'''
         - rule: 'self.spec == oldSelf.spec || !(has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
             && oldSelf.status.conditions.exists(c, c.type == ''Failed'' && c.status == ''True'' || c.type == ''Admitted'' && c.reason in [''Suspended'',
             ''Resuming''])) || has(oldSelf.status) && has(oldSelf.status.startTime) && !(self.spec.suspend && oldSelf.spec.suspend || (has(oldSelf.status)
@@ -2551,8 +2652,9 @@ spec:
             [''CrossSiteEvaluation'', ''PeerCrossSiteEvaluation''] ? true : false)] == [oldSelf.spec.?workflow.?options.?evaluate.orValue(oldSelf.spec.workflow.type
             in [''CrossSiteEvaluation'', ''PeerCrossSiteEvaluation''] ? true : false)] && [self.spec.?workflow.?options.?weighting.orValue(''Examples'')]
             == [oldSelf.spec.?workflow.?options.?weighting.orValue(''Examples'')] && [self.spec.?workflow.?options.?buffers.orValue([''*running_mean'',
-            ''*running_var''])] == [oldSelf.spec.?workflow.?options.?buffers.orValue([''*running_mean'', ''*running_var''])] && [self.spec.?workflow.?options.?learningRate.orValue(1.0)]
-            == [oldSelf.spec.?workflow.?options.?learningRate.orValue(1.0)] && [self.spec.?workflow.?options.?maxStaleness.orValue(16)] == [oldSelf.spec.?workflow.?options.?maxStaleness.orValue(16)]
+            ''*running_var''])] == [oldSelf.spec.?workflow.?options.?buffers.orValue([''*running_mean'', ''*running_var''])] && [self.spec.?workflow.?options.?learningRate.orValue(self.spec.workflow.type
+            in [''FedBuff''] ? 1.0 : 0.1)] == [oldSelf.spec.?workflow.?options.?learningRate.orValue(oldSelf.spec.workflow.type in [''FedBuff'']
+            ? 1.0 : 0.1)] && [self.spec.?workflow.?options.?maxStaleness.orValue(16)] == [oldSelf.spec.?workflow.?options.?maxStaleness.orValue(16)]
             && [self.spec.?workflow.?options.?stalenessExponent.orValue(0.5)] == [oldSelf.spec.?workflow.?options.?stalenessExponent.orValue(0.5)]
             && [self.spec.?workflow.?options.?peers.orValue(''Auto'')] == [oldSelf.spec.?workflow.?options.?peers.orValue(''Auto'')] && [self.spec.?workflow.?options.?replicas.orValue(2)]
             == [oldSelf.spec.?workflow.?options.?replicas.orValue(2)] && [self.spec.?workflow.?options.?publish.orValue(true)] == [oldSelf.spec.?workflow.?options.?publish.orValue(true)]
@@ -2575,10 +2677,16 @@ spec:
             in [''RFA''] ? 1000 : 1)] == [oldSelf.spec.?workflow.?options.?iterations.orValue(oldSelf.spec.workflow.type in [''RFA''] ? 1000 :
             1)] && [self.spec.?workflow.?options.?smoothing.orValue(1e-06)] == [oldSelf.spec.?workflow.?options.?smoothing.orValue(1e-06)] &&
             [self.spec.?workflow.?options.?radius.orValue(1.0)] == [oldSelf.spec.?workflow.?options.?radius.orValue(1.0)] && [self.spec.?workflow.?options.?features]
-            == [oldSelf.spec.?workflow.?options.?features] && [self.spec.?workflow.?options.?bins.orValue(16)] == [oldSelf.spec.?workflow.?options.?bins.orValue(16)]
-            && [self.spec.?workflow.?options.?minCount.orValue(10)] == [oldSelf.spec.?workflow.?options.?minCount.orValue(10)] && [self.spec.?workflow.?options.?quantiles.orValue([0.25,
-            0.5, 0.75])] == [oldSelf.spec.?workflow.?options.?quantiles.orValue([0.25, 0.5, 0.75])] && [self.spec.?workflow.?file] == [oldSelf.spec.?workflow.?file]
-            && [self.spec.?workflow.?customOptions.optMap(v, dyn(v)).orValue({})] == [oldSelf.spec.?workflow.?customOptions.optMap(v, dyn(v)).orValue({})]
+            == [oldSelf.spec.?workflow.?options.?features] && [self.spec.?workflow.?options.?bins.orValue(self.spec.workflow.type in [''Statistics'']
+            ? 16 : 64)] == [oldSelf.spec.?workflow.?options.?bins.orValue(oldSelf.spec.workflow.type in [''Statistics''] ? 16 : 64)] && [self.spec.?workflow.?options.?minCount.orValue(10)]
+            == [oldSelf.spec.?workflow.?options.?minCount.orValue(10)] && [self.spec.?workflow.?options.?quantiles.orValue([0.25, 0.5, 0.75])]
+            == [oldSelf.spec.?workflow.?options.?quantiles.orValue([0.25, 0.5, 0.75])] && [self.spec.?workflow.?options.?objective.orValue(''Binary'')]
+            == [oldSelf.spec.?workflow.?options.?objective.orValue(''Binary'')] && [self.spec.?workflow.?options.?classes] == [oldSelf.spec.?workflow.?options.?classes]
+            && [self.spec.?workflow.?options.?maxDepth.orValue(6)] == [oldSelf.spec.?workflow.?options.?maxDepth.orValue(6)] && [self.spec.?workflow.?options.?regLambda.orValue(1.0)]
+            == [oldSelf.spec.?workflow.?options.?regLambda.orValue(1.0)] && [self.spec.?workflow.?options.?minChildWeight.orValue(1.0)] == [oldSelf.spec.?workflow.?options.?minChildWeight.orValue(1.0)]
+            && [self.spec.?workflow.?options.?minSplitLoss.orValue(0.0)] == [oldSelf.spec.?workflow.?options.?minSplitLoss.orValue(0.0)] && [self.spec.?workflow.?options.?classWeights.orValue([])]
+            == [oldSelf.spec.?workflow.?options.?classWeights.orValue([])] && [self.spec.?workflow.?file] == [oldSelf.spec.?workflow.?file] &&
+            [self.spec.?workflow.?customOptions.optMap(v, dyn(v)).orValue({})] == [oldSelf.spec.?workflow.?customOptions.optMap(v, dyn(v)).orValue({})]
             && [self.spec.?privacy.?peerEncryption.orValue(''Preferred'')] == [oldSelf.spec.?privacy.?peerEncryption.orValue(''Preferred'')] &&
             [self.spec.?privacy.?metrics] == [oldSelf.spec.?privacy.?metrics] && [self.spec.?privacy.?secureAggregation.orValue(''None'')] ==
             [oldSelf.spec.?privacy.?secureAggregation.orValue(''None'')] && [self.spec.?privacy.?colludingSites] == [oldSelf.spec.?privacy.?colludingSites]

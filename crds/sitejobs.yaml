@@ -172,6 +172,7 @@ spec:
                     - CenteredClipping
                     - NormClipping
                     - Statistics
+                    - BoostedTrees
                     - Custom
                     default: FedAvg
                   rounds:
@@ -282,7 +283,7 @@ spec:
                           pattern: ^[^\x00]+$
                         x-kubernetes-list-type: atomic
                       learningRate:
-                        description: 'FedBuff: Learning rate of the server.'
+                        description: 'FedBuff: Learning rate of the server. BoostedTrees: Factor on the values of each tree.'
                         type: number
                         minimum: 0
                         exclusiveMinimum: true
@@ -467,11 +468,11 @@ spec:
                               type: number
                         x-kubernetes-list-type: atomic
                       bins:
-                        description: 'Statistics: Number of bins of each histogram, of equal width.'
+                        description: 'Statistics: Number of bins of each histogram, of equal width. BoostedTrees: Most bins of a feature''s histogram.'
                         type: integer
                         format: int64
                         minimum: 2
-                        maximum: 64
+                        maximum: 256
                       minCount:
                         description: 'Statistics: Fewest values behind any number that a site sends. It suppresses smaller features and bins.'
                         type: integer
@@ -488,6 +489,50 @@ spec:
                           exclusiveMinimum: true
                           maximum: 1
                           exclusiveMaximum: true
+                        x-kubernetes-list-type: atomic
+                      objective:
+                        description: 'BoostedTrees: Binary: logistic loss, labels 0 and 1. MultiClass: softmax, labels from 0 to classes - 1.
+                          Regression: squared error.'
+                        type: string
+                        enum:
+                        - Binary
+                        - MultiClass
+                        - Regression
+                      classes:
+                        description: 'BoostedTrees: Number of classes, for MultiClass. Each gets a tree a round.'
+                        type: integer
+                        format: int64
+                        minimum: 2
+                        maximum: 64
+                      maxDepth:
+                        description: 'BoostedTrees: Most splits from the root of a tree to a leaf.'
+                        type: integer
+                        format: int64
+                        minimum: 1
+                        maximum: 12
+                      regLambda:
+                        description: 'BoostedTrees: L2 penalty on the values of leaves.'
+                        type: number
+                        minimum: 0
+                        maximum: 1.0e+18
+                      minChildWeight:
+                        description: 'BoostedTrees: Smallest sum of Hessians in a leaf; in Regression, of row weights.'
+                        type: number
+                        minimum: 0
+                        maximum: 1.0e+18
+                      minSplitLoss:
+                        description: 'BoostedTrees: Gain that a split must exceed; XGBoost''s gamma.'
+                        type: number
+                        minimum: 0
+                      classWeights:
+                        description: 'BoostedTrees: Factor on the training rows of each class, such as [1, 20]. Default: 1 for all.'
+                        type: array
+                        maxItems: 64
+                        items:
+                          type: number
+                          maximum: 1000000000.0
+                          minimum: 0
+                          exclusiveMinimum: true
                         x-kubernetes-list-type: atomic
                   file:
                     description: 'Custom: Python file of the workflow, among the files of the trainer. Allowed: a relative path of letters, digits,
@@ -526,8 +571,8 @@ spec:
                 - rule: '!(has(self.options) && has(self.options.buffers)) || self.type in [''FedBuff'', ''FedOpt'', ''FedAvgM'', ''SCAFFOLD'',
                     ''FedNova'', ''FedDyn'', ''CenteredClipping'']'
                   message: 'options.buffers: must not be set unless type is FedBuff, FedOpt, FedAvgM, SCAFFOLD, FedNova, FedDyn or CenteredClipping'
-                - rule: '!(has(self.options) && has(self.options.learningRate)) || self.type in [''FedBuff'']'
-                  message: 'options.learningRate: must not be set unless type is FedBuff'
+                - rule: '!(has(self.options) && has(self.options.learningRate)) || self.type in [''FedBuff'', ''BoostedTrees'']'
+                  message: 'options.learningRate: must not be set unless type is FedBuff or BoostedTrees'
                 - rule: '!(has(self.options) && has(self.options.maxStaleness)) || self.type in [''FedBuff'']'
                   message: 'options.maxStaleness: must not be set unless type is FedBuff'
                 - rule: '!(has(self.options) && has(self.options.stalenessExponent)) || self.type in [''FedBuff'']'
@@ -589,12 +634,26 @@ spec:
                   message: 'options.features: must not be set unless type is Statistics'
                 - rule: (has(self.options) && has(self.options.features)) || !(self.type in ['Statistics'])
                   message: 'options.features: must be set if type is Statistics'
-                - rule: '!(has(self.options) && has(self.options.bins)) || self.type in [''Statistics'']'
-                  message: 'options.bins: must not be set unless type is Statistics'
+                - rule: '!(has(self.options) && has(self.options.bins)) || self.type in [''Statistics'', ''BoostedTrees'']'
+                  message: 'options.bins: must not be set unless type is Statistics or BoostedTrees'
                 - rule: '!(has(self.options) && has(self.options.minCount)) || self.type in [''Statistics'']'
                   message: 'options.minCount: must not be set unless type is Statistics'
                 - rule: '!(has(self.options) && has(self.options.quantiles)) || self.type in [''Statistics'']'
                   message: 'options.quantiles: must not be set unless type is Statistics'
+                - rule: '!(has(self.options) && has(self.options.objective)) || self.type in [''BoostedTrees'']'
+                  message: 'options.objective: must not be set unless type is BoostedTrees'
+                - rule: '!(has(self.options) && has(self.options.classes)) || self.type in [''BoostedTrees'']'
+                  message: 'options.classes: must not be set unless type is BoostedTrees'
+                - rule: '!(has(self.options) && has(self.options.maxDepth)) || self.type in [''BoostedTrees'']'
+                  message: 'options.maxDepth: must not be set unless type is BoostedTrees'
+                - rule: '!(has(self.options) && has(self.options.regLambda)) || self.type in [''BoostedTrees'']'
+                  message: 'options.regLambda: must not be set unless type is BoostedTrees'
+                - rule: '!(has(self.options) && has(self.options.minChildWeight)) || self.type in [''BoostedTrees'']'
+                  message: 'options.minChildWeight: must not be set unless type is BoostedTrees'
+                - rule: '!(has(self.options) && has(self.options.minSplitLoss)) || self.type in [''BoostedTrees'']'
+                  message: 'options.minSplitLoss: must not be set unless type is BoostedTrees'
+                - rule: '!(has(self.options) && has(self.options.classWeights)) || self.type in [''BoostedTrees'']'
+                  message: 'options.classWeights: must not be set unless type is BoostedTrees'
               exchange:
                 description: Tensors that the site and the server exchange, and their format.
                 type: object
@@ -699,7 +758,7 @@ spec:
                     - Withhold
                   secureAggregation:
                     description: 'Masks: sites mask their updates, so that the server learns only their weighted mean. For FedAvg, FedProx, FedAvgM,
-                      FedOpt, with 3 to 32 sites a round. Updates are differences.'
+                      FedOpt, BoostedTrees, with 3 to 32 sites a round. Updates are differences.'
                     type: string
                     enum:
                     - None

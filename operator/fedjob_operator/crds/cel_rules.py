@@ -14,7 +14,8 @@ from typing import Final
 from fedjob.api import Differential, FederatedJob, FederatedSite, Privacy
 from fedjob.api.v1alpha1.job import AVERAGING, Trainer
 from fedjob.api.v1alpha1.names import CHILD_PREFIX, OWN_SECRETS
-from fedjob.api.v1alpha1.privacy import ENCRYPTED, FEWEST_MASKED, MOST_MASKED, NOISED, SCORING
+from fedjob.api.v1alpha1.privacy import ENCRYPTED, FEWEST_MASKED, MASKED, MOST_MASKED, NOISED, SCORING
+from fedjob.jobfile.changes import OF_SUMS, OF_TREES
 
 from .unchanged import unchanged
 
@@ -187,8 +188,8 @@ _PRIVACY: Final = (
         "privacy.colludingSites: must not be set unless secureAggregation is Masks",
     ),
     Rule(
-        f"!({_MASKS}) || self.workflow.type in {list(AVERAGING)}",
-        f"privacy.secureAggregation: must be None unless the workflow needs only a mean: {', '.join(AVERAGING)}",
+        f"!({_MASKS}) || self.workflow.type in {list(MASKED)}",
+        f"privacy.secureAggregation: must be None unless the workflow needs only a sum: {', '.join(MASKED)}",
     ),
     Rule(
         f"!({_MASKS}) || !self.workflow.?options.?drift.orValue(false)",
@@ -304,6 +305,56 @@ _PRIVACY_CHANGES: Final = (  # as `fedjob.jobfile.changes` refuses them
 )
 
 
+_TREES: Final = "self.workflow.type == 'BoostedTrees'"
+_OBJECTIVE: Final = "self.workflow.?options.?objective.orValue('')"
+_BOOSTED_TREES: Final = tuple(
+    Rule(f"!({_TREES}) || {expression}", message)
+    for expression, message in (
+        (
+            "self.workflow.clientsPerRound == 0 && self.workflow.close == 'Deadline' && !has(self.workflow.maxExamples)",
+            "workflow: clientsPerRound, close and maxExamples must not be set for BoostedTrees, which sums all sites",
+        ),
+        (
+            f"({_OBJECTIVE} == 'MultiClass') == self.workflow.?options.?classes.hasValue()",
+            "workflow.options.classes: must be set if, and only if, the objective is MultiClass",
+        ),
+        (
+            "size(self.workflow.?options.?classWeights.orValue([])) in "
+            f"[0, {_OBJECTIVE} == 'Regression' ? 0 : self.workflow.?options.?classes.orValue(2)]",
+            "workflow.options.classWeights: must have one weight for each class, and none with the objective Regression",
+        ),
+        (
+            "!self.?model.?initial.hasValue() && (!self.?model.?exchange.hasValue()"
+            " || self.model.exchange.params == 'Full' && self.model.exchange.dtype == 'Keep'"
+            " && string(self.model.exchange.maxBytes) == '256Gi' && !has(self.model.exchange.buffers)"
+            " && size(self.model.exchange.?include.orValue([])) == 0)",
+            "model: initial and exchange must not be set for BoostedTrees, which exchanges no weights",
+        ),
+        (
+            f"!({_MASKS}) || self.workflow.?quorum.orValue(size(self.sites)) == size(self.sites)",
+            "workflow.quorum: must be the number of sites for BoostedTrees with secure aggregation",
+        ),
+    )
+)
+_WAS_TREES: Final = _TREES.replace("self.", "oldSelf.spec.")
+_TREE_CHANGES: Final = (  # as `fedjob.jobfile.changes` refuses them
+    _only_if(
+        _WAS_TREES,
+        _same(*OF_TREES),
+        "spec.workflow.options: objective, classes and bins cannot be changed once the job has started; create a new job",
+    ),
+    _only_if(
+        f"{_WAS_TREES} && {_new(_MASKED)} && {_old(_MASKED)}",
+        "size(self.spec.sites) == size(oldSelf.spec.sites)"
+        " && self.spec.sites.all(a, oldSelf.spec.sites.exists(b, a.name == b.name))"
+        " && [self.spec.privacy.?metrics.orValue('Send')] == [oldSelf.spec.privacy.?metrics.orValue('Send')]"
+        f" && {_same(*OF_SUMS)}",
+        "spec: BoostedTrees with secure aggregation keeps its sites, privacy.metrics and its options except "
+        "learningRate and maxDepth, because a site answers each sum once; create a new job",
+    ),
+)
+
+
 def _below(path: str, rules: Mapping[str, tuple[Rule, ...]]) -> dict[str, tuple[Rule, ...]]:
     return {f"{path}.{name}": found for name, found in rules.items()}
 
@@ -333,6 +384,7 @@ JOB: Final[Mapping[str, tuple[Rule, ...]]] = {
             "its state is Suspended, change the sites, then resume it (fedjob suspend; fedjob submit --resume)",
         ),
         *_PRIVACY_CHANGES,
+        *_TREE_CHANGES,
         _fixed(
             f"!({_PAUSED})",
             f"{_same('workflow', 'privacy', *_SCRIPT, 'server.summation', 'server.exposure')}"
@@ -391,6 +443,7 @@ JOB: Final[Mapping[str, tuple[Rule, ...]]] = {
             "which need the metrics of the sites",
         ),
         *_PRIVACY,
+        *_BOOSTED_TREES,
     ),
     "spec.privacy.differential": _DIFFERENTIAL,
     **_below("spec", _WORKFLOW),

@@ -29,6 +29,10 @@ _CODE = re.compile(
 )
 _NOISE = ("spec.privacy.differential", "spec.privacy.metrics")
 _EPSILON, _CALIBRATION = "spec.privacy.differential.epsilon", "spec.privacy.differential.calibration"
+OF_TREES = tuple(f"workflow.options.{name}" for name in ("objective", "classes", "bins"))
+"""Fields of BoostedTrees that its model depends on."""
+OF_SUMS = tuple(f"workflow.options.{name}" for name in ("regLambda", "minChildWeight", "minSplitLoss", "classWeights"))
+"""Its options that decide which sums a round asks for, or their values. maxDepth only decides how many."""
 _CONTENTS = "spec.trainer.files."  # too long to show
 
 Repeats = Literal["", "LastTask", "OpenRound", "AllRounds"]
@@ -70,6 +74,8 @@ def changes(before: FederatedJob, after: FederatedJob, completed_rounds: int) ->
         return _of_statistics(found, old, new)
     if any(job.spec.privacy.differential for job in (before, after)):
         found = [_under_noise(change, before.spec, after.spec) for change in found]
+    if before.spec.workflow.type == after.spec.workflow.type == "BoostedTrees":
+        found = [_of_trees(change, before.spec, after.spec) for change in found]
     found += _fewer_colluders(before.spec, after.spec)
     return [_with_state(change, after.spec) for change in found]
 
@@ -126,6 +132,21 @@ def _of_statistics(found: list[Change], old: Mapping[str, Any], new: Mapping[str
         return found
     effect = "all statistics are computed again"
     return [replace(change, effect=effect, refused=False, repeats="AllRounds") for change in found]
+
+
+def _of_trees(change: Change, before: JobSpec, after: JobSpec) -> Change:
+    """Refuse a change that does not fit the trees so far, or that the sites would refuse under masks."""
+    name, masked = change.field.removeprefix("spec."), before.privacy.masks and after.privacy.masks
+    withholds = before.privacy.withholds_metrics != after.privacy.withholds_metrics
+    if name in OF_TREES:
+        effect = "all trees of a model need the same"
+    elif masked and _is_member(change.field, "spec.sites"):
+        effect = "with secure aggregation, a sum over other sites would reveal a site's histograms by subtraction"
+    elif masked and (name in OF_SUMS or (name == "privacy.metrics" and withholds)):
+        effect = "with secure aggregation, a site answers each sum of a round once, and this would change the sums"
+    else:
+        return change
+    return replace(change, effect=effect, refused=True)
 
 
 def _with_state(change: Change, spec: JobSpec) -> Change:

@@ -14,6 +14,8 @@ def refusal(workflow: Mapping[str, Any]) -> str:
     name = workflow["type"]
     if (algorithm := WORKFLOWS.get(name)) is None:  # the user's own
         return ""
+    if name == "BoostedTrees":
+        return f"the workflow {name} trains no neural network; call fedjob.train_trees"
     if TRAIN.name not in algorithm.task_kinds:
         return f"the workflow {name} trains no model; call fedjob.send_statistics"
     if algorithm.at_sites and algorithm.at_sites.split:

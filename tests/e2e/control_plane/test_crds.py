@@ -161,10 +161,11 @@ JOB_RULES += [("spec/failurePolicy/rules", rules, why) for rules, why in WRONG_R
 SITE_NOISE = {"unit": "Site", "epsilon": 3}
 MASKED = {**WITHHOLDING, "sites": [{"name": name} for name in "abcde"], "privacy": {"secureAggregation": "Masks"}}
 NOISED = {**WITHHOLDING, "model": {"initial": {"object": "a:b"}}, "privacy": {"differential": SITE_NOISE}}
+TREES = {**MASKED, "workflow": {"type": "BoostedTrees", "rounds": 1}}
 JOB_RULES += [
     ("spec", changed(spec, path, value), why) for spec, path, value, why in (
         (WITHHOLDING, "privacy/colludingSites", 1, "colludingSites: must not be set unless"),
-        (MASKED, "workflow/type", "Median", "must be None unless the workflow needs only a mean"),
+        (MASKED, "workflow/type", "Median", "must be None unless the workflow needs only a sum"),
         (MASKED, "workflow", {"type": "FedProx", "rounds": 1, "options": {"drift": True}}, "must be None with workflow.options.drift"),
         (MASKED, "workflow/clientsPerRound", 2, "a round must have 3 to 32 sites"),
         (MASKED, "sites", [{"name": f"s{at}"} for at in range(33)], "a round must have 3 to 32 sites"),
@@ -180,6 +181,11 @@ JOB_RULES += [
         (NOISED, "privacy/differential/unit", "Record", "must be set for every site"),
         (NOISED, "sites/1/examples", 8, "must be set for every site"),
         (MASKED, "sites/1/examples", 8, "examples: must not be set without"),
+        (TREES, "workflow/maxExamples", 5, "maxExamples must not be set for BoostedTrees"),
+        (TREES, "workflow/options", {"objective": "MultiClass"}, "classes: must be set if"),
+        (TREES, "workflow/options", {"classWeights": [1, 2, 3]}, "one weight for each class"),
+        (TREES, "model", {"exchange": {"dtype": "BF16"}}, "initial and exchange must not be set"),
+        (TREES, "workflow/quorum", 4, "must be the number of sites for BoostedTrees"),
     )
 ]  # fmt: skip
 JOB_BOUNDS = [
@@ -453,8 +459,9 @@ def test_the_volume_of_a_job_may_grow_at_any_time(admin: Kube, namespace: str, s
     assert grown["spec"]["server"]["storage"] == {"size": "2Ti", "storageClassName": "fast"}
 
 
-KEEPS_PRIVACY = (  # refusals of the next two tests
+KEEPS_PRIVACY = (  # refusals of the next three tests
     "calibration: must have", "only its epsilon", "sets the site's noise", "can only be raised", "no longer withstand",
+    "objective, classes and bins", "answers each sum once",
 )  # fmt: skip
 
 
@@ -486,6 +493,20 @@ def test_an_edit_does_not_lower_the_colluders_that_masks_withstand(admin: Kube, 
     document = changed(in_state(admin, namespace, "masked", spec), "spec/workflow/clientsPerRound", 5)
     assert "no longer withstand" in refusal(admin, namespace, document, remake)
     remake(admin, namespace, changed(document, "spec/workflow/quorum", 4))
+
+
+def test_boosted_trees_keep_their_bins_and_under_masks_their_sums(admin: Kube, namespace: str) -> None:
+    workflow = {**TREES["workflow"], "options": {"classWeights": [1, 2.5]}}
+    spec = {**TREES, "suspend": True, "workflow": workflow, "model": {"exchange": {}}}
+    document = in_state(admin, namespace, "trees", spec)
+    for path, value, why in (
+        ("workflow/options/bins", 8, "objective, classes and bins"),
+        ("workflow/options/regLambda", 2, "answers each sum once"),
+        ("privacy/metrics", "Withhold", "answers each sum once"),
+        ("sites/0/name", "z", "answers each sum once"),
+    ):
+        assert why in refusal(admin, namespace, changed(document, f"spec/{path}", value), remake)
+    remake(admin, namespace, changed(document, "spec/workflow/options/learningRate", 0.5))
 
 
 def test_privacy_changes_only_while_a_job_is_paused(admin: Kube, namespace: str) -> None:

@@ -67,7 +67,19 @@ def test_a_refusal_reveals_nothing_of_other_origins_and_no_names_of_the_site() -
 
 @pytest.mark.parametrize("section", ["limits", "floor"])
 def test_only_means_of_all_updates_pass_min_sites(section: str) -> None:
-    means = {"FedAvg", "FedProx", "FedOpt", "FedAvgM", "SCAFFOLD", "FedNova", "FedDyn", "Ditto", "FedBuff", "Swarm"}
+    means = {
+        "BoostedTrees",
+        "FedAvg",
+        "FedProx",
+        "FedOpt",
+        "FedAvgM",
+        "SCAFFOLD",
+        "FedNova",
+        "FedDyn",
+        "Ditto",
+        "FedBuff",
+        "Swarm",
+    }
     assert refused({section: {"exchange": {"minSites": 2}}}) == set(TYPES) - means
     assert refused({}) == set()
 

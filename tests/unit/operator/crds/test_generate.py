@@ -14,7 +14,7 @@ from fedjob_operator.crds.cel_rules import Rule
 from fedjob_operator.crds.generate import RESOURCES, Resource, definition, definitions, schema, text
 
 ROOT = Path(__file__).parents[4]
-MAX_BYTES = 180_000  # `kubectl apply` keeps a copy in an annotation of at most 262,144 bytes
+MAX_BYTES = 200_000  # `kubectl apply` keeps a copy in an annotation of at most 262,144 bytes
 
 every_kind = pytest.mark.parametrize("resource", RESOURCES, ids=lambda resource: resource.kind.name)
 
