@@ -24,7 +24,8 @@ def sorted_keys(column: Block) -> Block:
     """Return the keys of the float32 values that are not missing."""
     values = np.sort(column[~np.isnan(column)])
     magnitudes = np.abs(values).view(np.uint32)
-    return np.where(values < 0, _ZERO - magnitudes, _ZERO + magnitudes)
+    keys: Block = np.where(values < 0, _ZERO - magnitudes, _ZERO + magnitudes)
+    return keys
 
 
 def counts(keys: Block, level: int, prefixes: Sequence[int]) -> Block:

@@ -1,0 +1,74 @@
+"""Exact sums, cuts and the stored form of boosted trees."""
+
+import math
+from dataclasses import replace
+
+import numpy as np
+import pytest
+
+from fedjob.boosting import cuts
+from fedjob.boosting.ensemble import LEAF, NODE, Ensemble, read_ensemble
+from fedjob.boosting.exact_sums import exact_sum, value_of
+
+LARGEST = np.finfo(np.float32).max
+
+
+@pytest.mark.parametrize("scale", [1e-40, 1.0, -1e60])
+def test_a_sum_is_the_same_however_its_terms_are_divided(scale):
+    random = np.random.default_rng(0)
+    values = (random.standard_normal(1000) + 0.5) * 10.0 ** random.integers(-6, 6, 1000) * scale
+    whole = value_of(exact_sum(values))
+    assert value_of(sum(map(exact_sum, np.array_split(np.sort(values), 7)))) == whole
+    assert whole == pytest.approx(math.fsum(values), rel=1e-6, abs=0)
+
+
+def cuts_of(values, bins):
+    keys = cuts.sorted_keys(np.asarray(values, np.float32))
+    (found,) = cuts.find_cuts(lambda level, prefixes: cuts.counts(keys, level, prefixes[0]), 1, bins)
+    assert found[-1] == LARGEST
+    return found[found < LARGEST]
+
+
+@pytest.mark.parametrize(("middle", "spread"), [(0, 1), (0, 1e-20), (-52.52, 0.01), (1.7e9, 1e6)])
+def test_bins_have_similar_sizes_at_any_scale(middle, spread):
+    values = (np.random.default_rng(0).standard_normal(5000) * spread + middle).astype(np.float32)
+    sizes = np.bincount(np.searchsorted(cuts_of(values, 16), values, "right"))
+    assert len(sizes) == 16
+    assert 5000 / 16 / 3 < sizes.min() <= sizes.max() < 5000 / 16 * 2
+
+
+def test_a_cut_is_a_round_number_and_no_value_of_one_row():
+    values = np.random.default_rng(0).lognormal(10, 1, 300).astype(np.float32)
+    found = cuts_of(values, 256)
+    assert not np.isin(found, values).any()
+    assert not (found.view(np.uint32) % 2**14).any()
+
+
+def test_frequent_and_rare_values_keep_bins_of_their_own():
+    values = np.concatenate([np.random.default_rng(0).standard_normal(1000), np.zeros(500), -np.zeros(500)])
+    bins = np.searchsorted(cuts_of(values, 8), values.astype(np.float32), "right")
+    assert (values[bins == bins[-1]] == 0).all()
+    assert 0 < cuts_of([0] * 5000 + [1] * 3, 8).item() <= 1
+
+
+@pytest.mark.parametrize("values", [[np.nan] * 50, [7] * 50])
+def test_a_column_without_two_values_has_no_cut(values):
+    assert not len(cuts_of(values, 8))
+
+
+STUMP = np.array([(0, 0.5, 1, 1, 0, 2, 9), (LEAF, 0, 0, 0, -1, 0, 4), (LEAF, 0, 0, 0, 1, 0, 5)], NODE)
+MODEL = Ensemble("Regression", 1, ("Größe",), 10.0, np.array([[0.5, LARGEST]], np.float32)).with_trees([STUMP, STUMP])
+
+
+def test_a_model_comes_back_from_its_tensors():
+    model = read_ensemble(MODEL.tensors())
+    assert model.digest == MODEL.digest
+    assert model.margins([np.array([0.4, 0.5, np.nan], np.float32)]).tolist() == [[8, 12, 8]]
+
+
+@pytest.mark.parametrize(("field", "value"), [("left", 0), ("left", 2), ("left", 4), ("feature", 1), ("value", np.nan)])
+def test_a_model_whose_nodes_are_no_tree_is_refused(field, value):
+    nodes = MODEL.nodes.copy()
+    nodes[field][0] = value
+    with pytest.raises(ValueError, match="not a model of boosted trees"):
+        read_ensemble(replace(MODEL, nodes=nodes).tensors())

@@ -1,0 +1,85 @@
+"""What the server of boosted trees can learn: under masks, and when it asks for more than the job allows."""
+
+from dataclasses import replace
+
+import numpy as np
+import pytest
+
+import fedjob
+from fedjob.api import Privacy
+from fedjob.boosting.growth import Branch, Path
+from fedjob.workflows import boosted_trees, secure_sum
+from fedjob.workflows.boosting_tasks import COUNT, HISTOGRAM, LOSS, Request, Sites
+from harness.boosting import divided, run, table
+from harness.masking import MASKS
+
+pytestmark = pytest.mark.security
+
+SITES = divided("abcd", *table())
+ROOT = Request(paths=(Path(0),), exponents=(-30, -30))
+BRANCH = Branch(0, 0.0, default_left=True, left=True)
+
+
+def test_an_upload_looks_random_and_only_the_sum_of_all_opens(monkeypatch):
+    seen = []
+
+    def total(parts, real=secure_sum.total):
+        assert real(parts[:-1]) is None
+        seen.extend(part.read(part.layout.specs[0], 0, part.layout.specs[0].count) for part in parts)
+        return real(parts)
+
+    monkeypatch.setattr(secure_sum, "total", total)
+    result, _ = run(SITES, privacy=MASKS)
+    numbers = np.concatenate(seen)
+    assert len(np.unique(numbers)) == len(numbers)  # most are zero under their masks, so no mask is used twice
+    assert {site.examples for record in result.history for site in record.sites.values()} == {1}
+
+
+def asking(monkeypatch, ask):
+    """Let the server ask for something else once it has grown the second tree."""
+
+    def boost(peers, sites, model, options, real=boosted_trees._boost):
+        grown = real(peers, sites, model, options)
+        if model is not None:
+            ask(sites, model)
+        return grown
+
+    monkeypatch.setattr(boosted_trees, "_boost", boost)
+
+
+def total(sites: Sites, kind, request, model):
+    sites.total(kind, request, model, (len(request.paths), 4, 9, 2), lambda _: True)
+
+
+def without_d(sites, model):
+    del sites.present["d"]
+    sites._quorum = 3
+    total(sites, HISTOGRAM, ROOT, model)
+
+
+def again_and_again(sites, model):
+    for exponent in range(200):
+        total(sites, HISTOGRAM, replace(ROOT, exponents=(exponent, 0)), model)
+
+
+@pytest.mark.parametrize(
+    ("privacy", "ask", "refusal"),
+    [
+        (MASKS, without_d, "BadRoster"),
+        (MASKS, lambda sites, model: total(sites, HISTOGRAM, ROOT, model), "AlreadyOpened"),
+        (Privacy(metrics="Withhold"), lambda s, model: total(s, LOSS, Request(metrics=True), model), "withholds"),
+        (Privacy(), lambda s, model: total(s, COUNT, Request(prefixes=((0,),) * 4), model), "counts beyond"),
+        (
+            Privacy(),
+            lambda s, model: total(s, HISTOGRAM, ROOT, replace(model, cuts=model.cuts / 2)),
+            "changed the cuts",
+        ),
+        (Privacy(), lambda s, m: total(s, HISTOGRAM, Request(level=2, paths=(Path(0, (BRANCH,) * 2),)), m), "deeper"),
+        (Privacy(), lambda s, m: total(s, HISTOGRAM, Request(paths=(Path(0, (BRANCH,) * 9),)), m), "other nodes"),
+        (Privacy(), again_and_again, "more than 3 times"),
+    ],
+)
+def test_sites_refuse_what_the_job_does_not_need(monkeypatch, privacy, ask, refusal):
+    asking(monkeypatch, ask)
+    with pytest.raises(fedjob.JobFailed, match=f"got 0 .*{refusal}"):
+        run(SITES, privacy=privacy)
