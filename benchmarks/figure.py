@@ -35,6 +35,7 @@ class Settings:
     exchanges, example_seeds: params/dtype of each job of P11, and the seeds with which it runs each example.
     masked_values: numbers in the model whose secure sum is timed. Its memory is measured with `model`.
     simulated_sites, simulated_rounds: the size of the simulated job.
+    tree_rows, tree_rounds: the two numbers of rows on which boosted trees are trained, and the number of trees.
     """
 
     peers: tuple[str, ...] = ()
@@ -67,6 +68,8 @@ class Settings:
     masked_values: int = 10_000_000
     simulated_sites: int = 100
     simulated_rounds: int = 10
+    tree_rows: tuple[int, int] = (100_000, 1_000_000)
+    tree_rounds: int = 100
 
 
 @dataclass(frozen=True)

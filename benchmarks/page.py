@@ -54,7 +54,8 @@ def filled(text: str, result: dict[str, Any]) -> str:
 
 def _machine(result: dict[str, Any]) -> str:
     machine = result["machine"]
-    dates = " and ".join(sorted({result[name]["taken"][:10] for name in (*SUBJECTS, "simulation") if name in result}))
+    shown = (*SUBJECTS, "simulation", "boosted-trees")
+    dates = " and ".join(sorted({result[name]["taken"][:10] for name in shown if name in result}))
     return (
         f"{machine['processor']}, {machine['cores']} cores, {machine['memory_gib']} GiB, {machine['system']}; "
         f"Python {machine['python']}, grpcio {machine['grpcio']}, NumPy {machine['numpy']}; measured on {dates}."
@@ -117,6 +118,18 @@ def _simulation(result: dict[str, Any]) -> str:
     ]  # fmt: skip
     job = f"{detail['sites']} sites, {detail['rounds']} rounds"
     return _table([job, "Total", "Start and round 1", "Later round", "CPU", "Peak PSS", "Accuracy"], rows)
+
+
+def _boosted_trees(result: dict[str, Any]) -> str:
+    if not (detail := result.get("boosted-trees", {}).get("detail")):
+        return "No result is recorded."
+    rows = [
+        [f"{size['rows']:,} rows", *(f"{size[name]['median']:.1f} s" for name in ("fedjob", "masked", "xgboost")),
+         _ranged(size["ratio"], 1), " and ".join(f"{loss:.4f}" for loss in size["loss"].values())]
+        for size in detail["sizes"]
+    ]  # fmt: skip
+    head = [plot.OURS, "With masks", "XGBoost", f"{plot.OURS} / XGBoost (range)", "Their training losses"]
+    return _table([f"{detail['rounds']} trees, 30 features", *head], rows)
 
 
 def _transfer(result: dict[str, Any]) -> str:
@@ -202,7 +215,7 @@ def _table(head: Sequence[str], rows: Iterable[Sequence[Any]]) -> str:
 _BLOCKS: dict[str, Callable[[dict[str, Any]], str]] = {
     "machine": _machine, "comparison": _comparison, "round": _round, "many-sites": _many_sites, "transfer": _transfer,
     "large-object": _large_object, "memory": _memory, "secure-sums": _secure_sums, "masked-jobs": _masked_jobs,
-    "simulation": _simulation, "profile": _profile,
+    "simulation": _simulation, "boosted-trees": _boosted_trees, "profile": _profile,
 }  # fmt: skip
 
 

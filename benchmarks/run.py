@@ -18,6 +18,7 @@ from dataclasses import asdict, fields, replace
 from pathlib import Path
 from typing import Any
 
+import boosted_trees
 import encryption
 import machine
 import p1_transfer
@@ -57,6 +58,7 @@ MEASURES: dict[str, Callable[[Settings], Figure]] = {
     "encryption": encryption.measure,
     "secure-aggregation": secure_aggregation.measure,
     "simulation": simulation.measure,
+    "boosted-trees": boosted_trees.measure,
     "profile": profile_round.measure,
 }
 FORMER_NAMES = {
@@ -69,6 +71,7 @@ SMOKE = Settings(
     object=64 * MIB, cuts=2, sites=4, site_rounds=8, idle_seconds=1.0, crowds=((MIB, 2),), aggregators=1,
     links=("resets",), round_trip_seconds=0.004,
     exchanges=(p11_traffic.INT8,), example_seeds=0, masked_values=1_000_000, simulated_sites=4, simulated_rounds=2,
+    tree_rows=(1000, 4000), tree_rounds=2,
 )  # fmt: skip
 
 

@@ -27,7 +27,9 @@ for line in importlib.metadata.requires(name) or []:
 """
 
 
-def environment(peer: str, version: str, *others: str, unbound: tuple[str, ...] = (), extra: str = "") -> Path:
+def environment(
+    peer: str, version: str, *others: str, unbound: tuple[str, ...] = (), extra: str = "", torch: bool = True
+) -> Path:
     """Return the folder of a virtual environment with `peer==version`, torch and `others`.
 
     unbound: requirements of the peer whose version bounds are ignored. extra: one of the peer's extras.
@@ -40,7 +42,7 @@ def environment(peer: str, version: str, *others: str, unbound: tuple[str, ...] 
     shutil.rmtree(folder, ignore_errors=True)
     print(f"installing {peer} {version} into {folder} (once)", file=sys.stderr, flush=True)
     subprocess.run([sys.executable, "-m", "venv", folder], check=True, timeout=INSTALL_SECONDS)
-    wanted = [f"{peer}[{extra}]=={version}" if extra else f"{peer}=={version}", "torch", *others]
+    wanted = [f"{peer}[{extra}]=={version}" if extra else f"{peer}=={version}", *["torch"] * torch, *others]
     if unbound:
         _pip(folder, "--no-deps", wanted[0])
         wanted[:1] = _requirements(folder, peer, extra, unbound)
