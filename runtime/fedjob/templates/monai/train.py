@@ -1,0 +1,83 @@
+"""The script of every site: a 3D U-Net that trains on patches, and is scored on whole volumes."""
+
+import os
+import zlib
+
+import data
+import torch
+from monai.data import DataLoader, Dataset
+from monai.inferers import sliding_window_inference
+from monai.losses import DiceCELoss
+from monai.metrics import compute_dice
+from monai.networks import one_hot
+from monai.networks.nets import UNet
+from monai.transforms import Compose, RandCropByPosNegLabeld, SpatialPadd
+from monai.utils import set_determinism
+
+import fedjob
+
+LR = float(os.environ.get("LR", "0.01"))  # fedjob run job.yaml --set trainer.env.LR=0.001
+EPOCHS = int(os.environ.get("EPOCHS", "1"))  # in each round
+PATCH = (24, 24, 24)  # multiples of 4. Real anatomy needs larger patches, a wider network and many more rounds.
+CLASSES = len(data.LABELS)
+
+
+def new_model():
+    return UNet(3, data.CHANNELS, CLASSES, channels=(8, 16, 32), strides=(2, 2), num_res_units=1)
+
+
+def train(model, optimizer, cases):
+    """Train for one round, and return the mean loss."""
+    model.train()
+    keys = ("image", "label")
+    patches = Compose([SpatialPadd(keys, PATCH), RandCropByPosNegLabeld(keys, "label", PATCH, num_samples=2)])
+    criterion, losses = DiceCELoss(to_onehot_y=True, softmax=True), []
+    for _ in range(EPOCHS):
+        for batch in DataLoader(Dataset(cases, patches), shuffle=True):
+            optimizer.zero_grad()
+            loss = criterion(model(batch["image"].as_tensor()), batch["label"].as_tensor())
+            loss.backward()
+            optimizer.step()
+            losses.append(loss.item())
+    return sum(losses) / len(losses)
+
+
+@torch.no_grad()
+def evaluate(model, cases):
+    """Return the mean Dice score without the background. A class counts in the volumes whose label has it."""
+    model.eval()
+    scores = []
+    for case in cases:
+        found = sliding_window_inference(case["image"][None], PATCH, 8, model).argmax(dim=1, keepdim=True)
+        truth = one_hot(case["label"][None], CLASSES)
+        scores.append(compute_dice(one_hot(found, CLASSES), truth, include_background=False))
+    by_class = torch.cat(scores).nanmean(dim=0)
+    metrics = {"dice": by_class.nanmean()}
+    if CLASSES > 2:
+        metrics |= {f"dice_{value}": score for value, score in zip(data.LABELS[1:], by_class, strict=True)}
+    return {name: score.item() for name, score in metrics.items() if not score.isnan()}
+
+
+def main():
+    train_cases, test_cases = data.load()
+    torch.manual_seed(0)
+    model = new_model()
+    fedjob.init(model.state_dict())  # join the job, and offer the initial model
+
+    while fedjob.is_running():
+        received = fedjob.receive(into=model)
+        metrics = evaluate(model, test_cases)  # of the global model, before local training
+        if fedjob.is_evaluate():  # the final model
+            fedjob.send(fedjob.FLModel(metrics=metrics, meta={"num_examples": len(test_cases)}))
+            continue
+
+        # Seeded by site and round, so that a restarted script sends the same update.
+        set_determinism(zlib.crc32(f"{fedjob.get_site_name()} {received.current_round}".encode()))
+        optimizer = torch.optim.Adam(model.parameters(), lr=LR)
+        received.correction.attach(model, optimizer)  # for FedProx and the like; else it does nothing
+        fedjob.log("train_loss", train(model, optimizer, train_cases), step=received.current_round)
+        fedjob.send(fedjob.FLModel(params=model.state_dict(), metrics=metrics, meta={"num_examples": len(train_cases)}))
+
+
+if __name__ == "__main__":
+    main()
