@@ -69,6 +69,14 @@ class CompleteRun:
         return {each.name: to_json(each) for each in read_outcome(self.folder).statistics}
 
     @property
+    def tables(self) -> dict[str, Any]:
+        """The tables that a Custom workflow has published, by title, each as a pandas.DataFrame. Needs pandas."""
+        import pandas as pd
+
+        tables = read_outcome(self.folder).tables
+        return {each.title: pd.DataFrame(dict(each.columns), index=list(each.rows) or None) for each in tables}
+
+    @property
     def history(self) -> Any:
         """The global metrics of each round, from 1: a pandas.DataFrame, or a list of dicts without pandas."""
         records = [{"round": record.round + 1, **record.metrics} for record in read_outcome(self.folder).rounds]

@@ -848,6 +848,22 @@ REPORT_NAMES: Final = Limit(
     "Each chart covers every site and round; the page stays fast and within a few MiB",
     "Further names are counted; history.jsonl and metrics.jsonl have all",
 )
+SUMMARY_ROWS: Final = Limit(
+    _PEOPLE,
+    "Rows of a workflow's table in the terminal",
+    12,
+    "rows",
+    "Several tables fit a screen",
+    "Further rows are counted; see the report",
+)
+REPORT_ROWS: Final = Limit(
+    _PEOPLE,
+    "Rows of a workflow's table in the report",
+    2000,
+    "rows",
+    "The page stays fast",
+    "Further rows are counted; history.jsonl has all",
+)
 COMPARED_BYTES: Final = Limit(
     _PEOPLE,
     "Size of a script whose lines a comparison of runs compares",

@@ -15,12 +15,13 @@ from rich.console import Console, ConsoleOptions, RenderResult
 from rich.table import Table
 from rich.text import Text
 
-from fedjob.api.limits import STATUS_CELLS, SUMMARY_SITES, SUMMARY_VALUES
+from fedjob.api.limits import STATUS_CELLS, SUMMARY_ROWS, SUMMARY_SITES, SUMMARY_VALUES
 from fedjob.cli.screen import Harmless
 from fedjob.report import matrix
 from fedjob.report.statistics import quantile_text, title
 from fedjob.report.summary import Outcome, SiteOutcome
-from fedjob.telemetry import contribution, coverage
+from fedjob.report.tables import cells as table_cells
+from fedjob.telemetry import contribution, coverage, records
 from fedjob.telemetry.records import Cell, FeatureStatistics, last_rows
 from fedjob.text.formatting import count_text, metric_text, name_text, names_text, plural
 
@@ -59,6 +60,8 @@ class Summary:
             yield Harmless(Text(line, style="dim"))
         yield from map(Harmless, _matrix(self.outcome.matrix, options.max_width))
         yield from map(Harmless, _statistics(self.outcome.statistics, options.max_width))
+        for published in self.outcome.tables:
+            yield from map(Harmless, _published(published, options.max_width))
 
 
 def tables(outcome: Outcome, width: int) -> list[Table]:
@@ -116,6 +119,20 @@ def _statistics(features: Sequence[FeatureStatistics], width: int) -> Iterator[T
         yield _table(None, part)
     for line in coverage.notes(features):
         yield Text(line, style="yellow")
+
+
+def _published(table: records.Table, width: int) -> Iterator[Table | Text]:
+    """Yield the first rows of a workflow's table."""
+    most, longest = SUMMARY_ROWS.value, max(width // 3, 8)
+    names = [Column("", tuple(name_text(name, longest) for name in table.rows[:most]))] if table.rows else []
+    first, *others = *names, *(Column(name_text(name, longest), own) for name, own in table_cells(table, most).items())
+    yield Text(table.title)
+    if table.note:
+        yield Text(table.note, style="dim")
+    for part in _beside(first, others, width):
+        yield _table(None, part)
+    if table.length > most:
+        yield Text(f"Not shown: {plural(table.length - most, 'row')}; see the report.", style="dim")
 
 
 def _laid_out(outcome: Outcome, width: int) -> tuple[list[Table], int]:

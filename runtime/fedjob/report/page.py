@@ -6,13 +6,14 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
-from fedjob.api.limits import REPORT_NAMES
+from fedjob.api.limits import REPORT_NAMES, REPORT_ROWS
 from fedjob.report.layout import Section, fill, in_rows, write
 from fedjob.report.matrix import matrix_charts
 from fedjob.report.plots import LINED_SITES, Chart
 from fedjob.report.privacy_plots import epsilon_charts
 from fedjob.report.statistics import histogram, statistics_charts
 from fedjob.report.summary import Outcome, SiteOutcome, read_outcome, short_message
+from fedjob.report.tables import cells
 from fedjob.report.time_plots import saving_charts, time_charts, traffic_charts
 from fedjob.report.value_plots import logged_charts, score_charts
 from fedjob.report.workflow_plots import workflow_charts
@@ -55,6 +56,8 @@ def render(outcome: Outcome, job_file: str = "") -> str:
         outcome=outcome,
         status=outcome.status,
         tiles=_tiles(outcome),
+        tables=[(table, cells(table, REPORT_ROWS.value)) for table in outcome.tables],
+        most_rows=REPORT_ROWS.value,
         sections=_sections(outcome),
         rounds=[_round_row(record) for record in outcome.records],
         sites=outcome.by_attention if many else outcome.sites,

@@ -20,6 +20,7 @@ from fedjob.telemetry.records import (
     RoundRecord,
     SiteStatus,
     Status,
+    Table,
     read_history,
     read_metrics,
     read_status,
@@ -132,6 +133,11 @@ class Outcome:
     def statistics(self) -> tuple[FeatureStatistics, ...]:
         """The newest federated statistics, if any."""
         return self.rounds[-1].details.statistics if self.rounds else ()
+
+    @property
+    def tables(self) -> tuple[Table, ...]:
+        """The newest tables that the workflow has published, if any."""
+        return next((record.details.tables for record in reversed(self.rounds) if record.details.tables), ())
 
     @property
     def total_rounds(self) -> int:

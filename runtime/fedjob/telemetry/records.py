@@ -181,6 +181,34 @@ class Curves:
 
 
 @dataclass(frozen=True)
+class Table:
+    """A result of a workflow, as a table of numbers. Raises ValueError if its columns and rows differ in length.
+
+    columns: by name, a sequence or array with a number for each row. rows: their names, if they have any.
+    note: a sentence below the title.
+    """
+
+    title: str
+    columns: Mapping[str, tuple[float, ...]]
+    rows: tuple[str, ...] = ()
+    note: str = ""
+
+    def __post_init__(self) -> None:
+        """Copy the values, which may be arrays, and check their lengths."""
+        columns = {str(name): tuple(map(float, values)) for name, values in self.columns.items()}
+        object.__setattr__(self, "columns", columns)
+        object.__setattr__(self, "rows", tuple(map(str, self.rows)))
+        lengths = [*map(len, columns.values()), *([len(self.rows)] if self.rows else [])]
+        if not columns or len(set(lengths)) > 1:
+            raise ValueError(f"table {self.title!r}: expected columns and rows of one length, found {lengths}")
+
+    @property
+    def length(self) -> int:
+        """Number of rows."""
+        return len(next(iter(self.columns.values())))
+
+
+@dataclass(frozen=True)
 class Details:
     """A round in the terms of its workflow. Mappings are by site; what does not apply is empty.
 
@@ -190,6 +218,7 @@ class Details:
     matrix: of a cross-site evaluation, row by row. statistics: of the sites' data. metrics: by name, of the rows of all
     sites together, for the model with which the round began; they replace means of the same name. curves: of the same
     rows. importance: by feature, its share of a model's total gain.
+    tables: results to show at the end of the job; those of the last round that has any count.
     """
 
     leader: str = ""
@@ -203,6 +232,7 @@ class Details:
     metrics: Metrics = field(default_factory=dict)
     importance: Mapping[str, float] = field(default_factory=dict)
     curves: Curves | None = None
+    tables: tuple[Table, ...] = ()
 
 
 @dataclass(frozen=True)

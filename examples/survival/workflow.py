@@ -1,0 +1,174 @@
+"""The server's part: Kaplan-Meier curves from summed counts, and a Cox model from summed derivatives.
+
+With a stratum for each site, the log partial likelihood is the sum of the sites' own. So Newton's method on the sums
+gives the fit of the pooled rows.
+"""
+
+from dataclasses import dataclass
+from math import erfc, sqrt
+from statistics import NormalDist
+
+import numpy as np
+from pydantic import BaseModel, Field, model_validator
+
+from fedjob import JobFailed
+from fedjob.model.task_kinds import SUMMARIZE, table
+from fedjob.telemetry.records import Details, Table
+from fedjob.tensors.tree import Tree, in_memory
+from fedjob.workflows.peers import Message
+
+TASK_KINDS = table(SUMMARIZE)  # a task for the script, whose result is its meta
+Z = NormalDist().inv_cdf(0.975)
+
+
+class Options(BaseModel):
+    """The job's `customOptions`. Each site applies its own copy, whatever the server asks."""
+
+    time: str
+    event: str
+    event_value: float | str = 1
+    censored_value: float | str = 0
+    covariates: list[str] = Field(min_length=1, max_length=40)  # their information matrix must fit a result's meta
+    group: str | None = None
+    levels: list[float | str] = []
+    interval: float = Field(ge=0, allow_inf_nan=False)  # no default, as it has a unit; 0 sends exact times
+    min_patients: int = Field(default=10, ge=1)  # a site with fewer sends nothing
+    max_steps: int = Field(default=50, ge=1)
+
+    @model_validator(mode="after")
+    def consistent(self):
+        if len({self.time, self.event, *self.covariates}) < 2 + len(self.covariates):
+            raise ValueError("time, event and covariates name a column twice")
+        if self.event_value == self.censored_value:
+            raise ValueError("event_value and censored_value are the same")
+        if (self.group is None) != (not self.levels) or len(set(self.levels)) < len(self.levels):
+            raise ValueError("expected group together with its distinct levels, or neither")
+        return self
+
+
+@dataclass(frozen=True)
+class State:
+    round: int
+    model: Tree | None
+
+
+def start(_):
+    return State(0, None)
+
+
+def server(peers, state, workflow, options):
+    for t in range(state.round, workflow.rounds):
+        peers.describe(Details(tables=(tables := analyze(peers, t, options))))
+        yield State(t + 1, in_memory({"coefficients": np.array(tables[0].columns["coef"])}))
+
+
+def analyze(peers, t, options):
+    """Return the tables of the results, the Cox model first."""
+    settings, digests = options.model_dump(), {}
+
+    def ask(**question):
+        """Return the answers of all sites: a sum without one of them would belong to another model."""
+        task = Message(SUMMARIZE.name, t, meta=question)
+        results = peers.ask_all(peers.clients, task, quorum=len(peers.clients)).all()
+        answers = dict(sorted((result.sender, result.meta) for result in results))
+        for site, answer in answers.items():
+            if answer["options"] != settings or digests.setdefault(site, answer["digest"]) != answer["digest"]:
+                raise JobFailed("DataChanged", f"the rows or options of {site} have changed; start a new run")
+        return answers
+
+    def derivatives(beta):
+        answers = ask(beta=beta.tolist()).values()
+        return [sum(np.array(answer[name]) for answer in answers) for name in ("likelihood", "score", "information")]
+
+    sites = ask()
+    check(peers, sites, options)
+    beta, covariance = fit(derivatives, options)
+    patients = {name: [site[name] for site in sites.values()] for name in ("patients", "events", "incomplete")}
+    return cox(beta, covariance, options), *curves(sites, options), Table("Patients", patients, rows=tuple(sites))
+
+
+def check(peers, sites, options):
+    """Refuse data without a result, and warn of what may be a mistake."""
+
+    def warn(reason, applies, message):
+        if names := [name for name, site in sites.items() if applies(site)]:
+            peers.warn(reason, f"{message}: {', '.join(names)}")
+
+    if 0 < len(sample := [name for name, site in sites.items() if site["sample"]]) < len(sites):
+        raise JobFailed("MixedData", f"{sample[0]} has no data set, unlike other sites; set sites[].data for each")
+    if not any(site["events"] for site in sites.values()):
+        raise JobFailed("NoEvents", f"no site has an event in {options.event}; check event_value")
+    warn("IncompleteRows", lambda site: site["incomplete"], "rows with a missing value are left out")
+    warn("NoEvents", lambda site: not site["events"], "sites without events count only for the curves")
+    warn("NoCensoring", lambda site: site["events"] == site["patients"], f"check {options.event}; all are events at")
+    if len({row[0] for site in sites.values() for counts in site["counts"] for row in counts}) < 3:
+        peers.warn("CoarseCurves", f"the curves have fewer than 3 times; is interval in the unit of {options.time}?")
+
+
+def fit(derivatives, options):
+    """Return the coefficients and their covariance, by Newton's method with step halving."""
+    beta = np.zeros(len(options.covariates))
+    likelihood, score, information = derivatives(beta)
+    scale = np.sqrt(information.diagonal())
+    if constant := [name for name, spread in zip(options.covariates, scale, strict=True) if not spread]:
+        raise JobFailed("ConstantCovariate", f"{', '.join(constant)}: does not vary within any site; remove it")
+    scales = np.outer(scale, scale)  # with these divided out, no tolerance depends on a covariate's unit
+    if names := undetermined(information / scales, 1e-9, options):
+        raise JobFailed("Collinear", f"{names} are collinear within the sites; remove one of them")
+
+    length = 1.0
+    for _ in range(options.max_steps):
+        covariance = np.linalg.inv(information / scales) / scales
+        step = covariance @ score
+        if score @ step < 1e-18:  # the step is below 1e-9 standard errors
+            return beta, covariance
+        tried = derivatives(beta + length * step)
+        if tried[0] >= likelihood - 1e-12 * abs(likelihood):
+            beta, (likelihood, score, information), length = beta + length * step, tried, 1.0
+        else:
+            length /= 2
+        if names := undetermined(information / scales, 1e-10, options):
+            why = "the likelihood has no maximum, as when a group has no events, or there is an extreme outlier"
+            raise JobFailed("Separation", f"{names}: {why}; remove the covariate, merge its levels or correct it")
+    raise JobFailed("NotConverged", f"the Cox model has not converged in {options.max_steps} steps; raise max_steps")
+
+
+def undetermined(information, least, options):
+    """Return the covariates of a direction with too little information, or ""."""
+    values, vectors = np.linalg.eigh(information)
+    involved = zip(options.covariates, abs(vectors[:, 0]) > 0.01, strict=True)
+    return ", ".join(name for name, counts in involved if counts) if values[0] < least else ""
+
+
+def cox(beta, covariance, options):
+    error = np.sqrt(covariance.diagonal())
+    columns = {
+        "coef": beta,
+        "se": error,
+        "hazard ratio": np.exp(beta),
+        "lower": np.exp(beta - Z * error),
+        "upper": np.exp(beta + Z * error),
+        "p": [erfc(abs(z) / sqrt(2)) for z in beta / error],
+    }
+    note = "Stratified by site, with Efron's method for ties. 95 % intervals and p-values are Wald's."
+    return Table("Cox model", columns, rows=options.covariates, note=note)
+
+
+def curves(sites, options):
+    """Yield the Kaplan-Meier estimate of each group that has patients, with Greenwood's variance."""
+    names = [f"{options.group} = {str(level).removesuffix('.0')}" for level in options.levels] or ["all patients"]
+    for at, name in enumerate(names):
+        if not (rows := [row for site in sites.values() for row in site["counts"][at]]):
+            continue
+        when, died, left = np.array(rows, dtype=float).T
+        times, position = np.unique(when, return_inverse=True)
+        events, censored = np.bincount(position, died), np.bincount(position, left)
+        at_risk = np.cumsum((events + censored)[::-1])[::-1]
+        survival = np.cumprod(1 - events / at_risk)
+        with np.errstate(divide="ignore", invalid="ignore"):  # at 0 and 1, the interval is that point
+            width = Z * np.sqrt(np.cumsum(events / at_risk / (at_risk - events))) / -np.log(survival)
+        width = np.where(np.isfinite(width), width, 0)
+        columns = {"time": times, "at risk": at_risk, "events": events, "censored": censored, "survival": survival}
+        columns |= {"lower": survival ** np.exp(width), "upper": survival ** np.exp(-width)}
+        rounded = f" Times are rounded up to multiples of {options.interval:g}." if options.interval else ""
+        yield Table(f"Kaplan-Meier, {name}", columns, note=f"95 % log-log intervals.{rounded}")
