@@ -26,7 +26,8 @@ from fedjob.cli.commands import app
 from fedjob.export import oci_client
 from fedjob.model.description import Description
 from fedjob.objects.tensor_file import write
-from fedjob.tensors.tree import in_memory, with_layout
+from fedjob.tensors.tree import from_bytes, in_memory, with_layout
+from harness import boosting
 from harness.kubernetes.kube import until
 from harness.kubernetes.processes import Processes
 from harness.registry import (
@@ -145,6 +146,17 @@ def test_an_adapter_comes_with_the_files_of_peft(run: Path, tmp_path: Path) -> N
         files = pull(export(other, f"oci://{host}/m:v1", "--plain-http"), tmp_path / "pulled")[1]
     assert json.loads(files["adapter_config.json"]) == {"lora_alpha": 32}
     assert load(files["adapter_model.safetensors"])["lora"].tolist() == [1, 1]
+
+
+def test_trees_come_with_the_file_of_xgboost(run: Path, tmp_path: Path) -> None:
+    other, (result, returned) = copied(run, tmp_path), boosting.run(boosting.divided("a", *boosting.table()))
+    status = json.loads((other / "status.json").read_text())
+    status["model"]["digest"] = write(other / "model.safetensors", from_bytes(result.file)).digest
+    (other / "status.json").write_text(json.dumps(status))
+    with registry(tmp_path / "registry") as host:
+        files = pull(export(other, f"oci://{host}/m:v1", "--plain-http"), tmp_path / "pulled")[1]
+    returned["a"].save(tmp_path / "own.json")
+    assert files["model.json"] == (tmp_path / "own.json").read_bytes()
 
 
 def test_a_model_is_never_whole_in_memory(run: Path, tmp_path: Path) -> None:

@@ -13,7 +13,7 @@ from typing import Any
 from ..errors import ConfigError, ExportError
 from ..text.sanitize import cut, one_line
 from .lineage import LINEAGE_FILE, Lineage
-from .source import adapter_of
+from .source import other_formats
 
 _DEFAULTS = {
     "MLFLOW_DISABLE_TELEMETRY": "true",  # an export contacts no third party
@@ -88,8 +88,8 @@ def _log(client: Any, run_id: str, model: Path, lineage: Lineage) -> None:
     names = filter(_METRIC_NAME.fullmatch, lineage.metrics)
     client.log_batch(run_id, [Metric(name, lineage.metrics[name], now_ms, lineage.rounds) for name in names])
     client.log_text(run_id, lineage.document(), f"{_FOLDER}/{LINEAGE_FILE}")
-    with adapter_of(model) as adapter:
-        for file in (model, *adapter):
+    with other_formats(model) as others:
+        for file in (model, *others):
             client.log_artifact(run_id, str(file), _FOLDER)
 
 

@@ -11,7 +11,7 @@ from ..errors import ExportError
 from .lineage import LINEAGE_FILE, Lineage
 from .oci_client import Repository
 from .replies import resolved
-from .source import MODEL_FILE, Blocks, adapter_of
+from .source import MODEL_FILE, XGBOOST_FILE, Blocks, other_formats
 
 _MANIFEST = "application/vnd.oci.image.manifest.v1+json"
 _TITLE = "org.opencontainers.image.title"  # the name that `oras pull` gives a layer's file
@@ -27,8 +27,8 @@ def push(repository: Repository, model: Blocks, lineage: Lineage) -> str:
     config = _blob(repository, _EMPTY, _digest(_EMPTY))
     weights = _blob(repository, model, f"sha256:{lineage.model.sha256}")
     record = _blob(repository, document, _digest(document))
-    with adapter_of(model.path) as files:
-        adapter = [_adapter_layer(repository, file) for file in files]
+    with other_formats(model.path) as files:
+        others = [_other_layer(repository, file) for file in files]
     manifest = {
         "schemaVersion": 2,
         "mediaType": _MANIFEST,
@@ -41,7 +41,7 @@ def push(repository: Repository, model: Blocks, lineage: Lineage) -> str:
                 "annotations": {_TITLE: MODEL_FILE},
             },
             {"mediaType": "application/vnd.fedjob.lineage.v1+json", **record, "annotations": {_TITLE: LINEAGE_FILE}},
-            *adapter,
+            *others,
         ],
         "annotations": lineage.labels("dev.fedjob."),
     }
@@ -50,12 +50,13 @@ def push(repository: Repository, model: Blocks, lineage: Lineage) -> str:
     return f"{target.host}/{target.repository}@{_digest(body)}"
 
 
-def _adapter_layer(repository: Repository, path: Path) -> dict[str, Any]:
+def _other_layer(repository: Repository, path: Path) -> dict[str, Any]:
     with path.open("rb") as file:
         digest = "sha256:" + hashlib.file_digest(file, "sha256").hexdigest()
     blob = _blob(repository, Blocks(path, lambda *_: None), digest)
     kind = "+json" if path.suffix == ".json" else ".safetensors"
-    return {"mediaType": f"application/vnd.fedjob.adapter.v1{kind}", **blob, "annotations": {_TITLE: path.name}}
+    what = "xgboost" if path.name == XGBOOST_FILE else "adapter"
+    return {"mediaType": f"application/vnd.fedjob.{what}.v1{kind}", **blob, "annotations": {_TITLE: path.name}}
 
 
 def _blob(repository: Repository, content: bytes | Blocks, digest: str) -> dict[str, Any]:

@@ -15,6 +15,7 @@ from ..errors import StateError
 from ..jobfile import JobFileError, load
 from ..objects.adapter_files import write_adapter
 from ..objects.tensor_file import file_digest
+from ..objects.xgboost_file import write_xgboost
 from ..state import formats
 from ..telemetry.records import (
     BEST_FILE,
@@ -30,6 +31,7 @@ from ..telemetry.records import (
 from .lineage import Job, Lineage, Model, derive
 
 MODEL_FILE = "model.safetensors"
+XGBOOST_FILE = "model.json"
 _JOB_FILE = "job.yaml"
 _BLOCK_BYTES = 1 << 20
 
@@ -93,13 +95,13 @@ def read_lineage(folder: Path, progress: Callable[[int, int], None], *, best: bo
 
 
 @contextmanager
-def adapter_of(model: Path) -> Iterator[list[Path]]:
-    """Yield temporary files of PEFT, made from a verified model; none if it holds no adapter. Raises StateError."""
+def other_formats(model: Path) -> Iterator[list[Path]]:
+    """Yield temporary files of PEFT or XGBoost, made from a verified model, if it is theirs. Raises StateError."""
     with tempfile.TemporaryDirectory() as folder:
         try:
-            files = write_adapter(model, Path(folder))
+            files = write_adapter(model, Path(folder)) or write_xgboost(model, Path(folder, XGBOOST_FILE))
         except OSError as e:
-            raise StateError(f"cannot write the adapter to {folder}: {e.strerror}; set TMPDIR") from e
+            raise StateError(f"cannot convert the model in {folder}: {e.strerror}; set TMPDIR") from e
         yield files
 
 

@@ -28,7 +28,7 @@ from .download import fetch, part_of
 from .errors import ClusterError
 from .jobs import Raw, find, verdict
 from .pod_files import NoSuchFile, Volume
-from .results import InTheWay, check_published, with_adapter
+from .results import InTheWay, check_published, with_other_formats
 from .views import line
 
 _FOLDER = "state/checkpoint"
@@ -59,7 +59,7 @@ async def download(cluster: Connection, name: str, output: Path | None, image: s
         rounds, target = await save(volume, output, force=force)
     say(f"this is the model after {plural(rounds, 'round')} of {job['spec']['workflow']['rounds']}", err=True)
     say(target)
-    return with_adapter(target)
+    return with_other_formats(target)
 
 
 async def save(volume: Volume, output: Path | None, *, force: bool = False) -> tuple[int, Path]:

@@ -55,23 +55,27 @@ async def download(cluster: Connection, name: str, target: Path, image: str, *, 
         if target.exists() and not force:
             if await asyncio.to_thread(_is, target, model):
                 say(f"{target} already has this model", err=True)
-                return with_adapter(target)
+                return with_other_formats(target)
             raise InTheWay(target, differs=True)
         part = await _fetched(volume, file, model, target)
     await asyncio.to_thread(settle, part, target, model.digest)
     say(target)
-    return with_adapter(target)
+    return with_other_formats(target)
 
 
-def with_adapter(model: Path) -> int:
-    """Write the files of PEFT to a folder beside a downloaded model, if it holds an adapter; return the exit code."""
+def with_other_formats(model: Path) -> int:
+    """Write the files of PEFT or XGBoost beside a downloaded model, if it is one of theirs; return the exit code."""
     from ...objects.adapter_files import write_adapter  # loads numpy, which other commands do not need
+    from ...objects.xgboost_file import write_xgboost
 
     try:
         if write_adapter(model, folder := model.with_name(f"{model.stem}-adapter")):
             say(f"{folder} has the adapter, for PeftModel.from_pretrained", err=True)
+        # The stem alone could name a file of the user's.
+        if write_xgboost(model, file := model.with_name(f"{model.stem}-xgboost.json")):
+            say(f"{file} has the trees, for xgboost.Booster", err=True)
     except StateError as e:
-        say(f"cannot look for an adapter in {model}: {e}", err=True)
+        say(f"cannot look for an adapter or trees in {model}: {e}", err=True)
     return 0
 
 
