@@ -28,6 +28,7 @@ from . import deprecated, errors
 from .client import (
     Client,
     Receipt,
+    add_scores,
     get_config,
     get_job_id,
     get_site_name,
@@ -86,6 +87,7 @@ __all__ = [
     "StaleAttempt",
     "Superseded",
     "__version__",
+    "add_scores",
     "compare",
     "get_config",
     "get_job_id",

@@ -539,6 +539,14 @@ CODE_BYTES: Final = Limit(
 
 _ANSWER: Final = "Metadata of a result"
 
+SCORE_BINS: Final = Limit(
+    _ANSWER,
+    "Resolution of the scores of a pooled evaluation",
+    16_384,
+    "bins",
+    "Their compressed counts travel with the metrics",
+    "Scores in one bin count as tied; the report says if that may change a metric by more than 0.002",
+)
 ANSWER_TEXT: Final = Limit(
     _ANSWER,
     "Metrics and meta of a result, as JSON",

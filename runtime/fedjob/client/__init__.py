@@ -40,6 +40,7 @@ __all__ = [
     "MetaKey",
     "ParamsType",
     "Receipt",
+    "add_scores",
     "get_config",
     "get_job_id",
     "get_site_name",
@@ -162,6 +163,20 @@ def send(model: FLModel, clear_cache: bool | None = None) -> Receipt:  # noqa: A
             print(receipt.reason, receipt.message)
     """
     return _current().send(model)
+
+
+def add_scores(labels: Any, probabilities: Any) -> None:
+    """Add the received model's predictions to the next `send`, for a pooled evaluation. Call it once for a task.
+
+    The round gets the metrics auc, average_precision, precision, recall and f1 of all sites' rows together, and the
+    report their curves. Only counts by label and bin leave the site, and none if it withholds its metrics.
+    labels: [rows], 0 or 1. A site need not have both, or any row. probabilities: [rows], of label 1.
+    Raises ValueError for other values, and LocalProtocolError without a task or if that has other scores.
+
+        received = fedjob.receive(into=model)
+        fedjob.add_scores(y_test, model(x_test).sigmoid())
+    """
+    _current().add_scores(labels, probabilities)
 
 
 def send_statistics(columns: Any, *, min_count: int = 0) -> None:

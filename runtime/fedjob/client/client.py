@@ -45,6 +45,7 @@ if TYPE_CHECKING:
     from .peers.keyring import Keyring
     from .peers.peer_link import Link
     from .peers.sealed_connection import SealedConnection
+    from .scores import TaskScores
     from .turn import Turn
 
 log = logging.getLogger("fedjob")
@@ -396,6 +397,18 @@ class Client:
             **corrections(task, parts, self.config),
         )
 
+    @cached_property
+    def scores(self) -> TaskScores:
+        """What `add_scores` has got for the current task."""
+        from .scores import TaskScores
+
+        return TaskScores(self.ranks.rank, self.warn)
+
+    def add_scores(self, labels: Any, probabilities: Any) -> None:
+        """See `fedjob.add_scores`."""
+        if not self.scores.ignored and self._task_at_hand().key.kind in (TRAIN.name, EVALUATE.name):
+            self.scores.add(labels, probabilities)
+
     def send(self, model: FLModel, whole: int = 0, added: Mapping[str, Any] | None = None) -> Receipt:
         """See `fedjob.send`, and `messages.announcement` for the other arguments."""
         return self._on_all_ranks(partial(self._send, self._task_at_hand(), model, whole, added))
@@ -412,7 +425,13 @@ class Client:
         from .outbound import kept_state
 
         model = self.module_watch.outgoing(model)
+        scores, evaluates = self.scores.packed, task.key.kind == EVALUATE.name
+        if scores and evaluates and isinstance(model, FLModel) and model.metrics is None:
+            model = replace(model, metrics={})
         announce, parts = self._result(task, model, whole, added)
+        if scores:
+            text = self._masker.scores.keep(task.key.round, scores) if self._masker else scores
+            announce.header = self.scores.within(announce.header, text)
         self._mind_state(model.keep)
         self._note_sent(task, model)
         self._look_for_buffers(model)
@@ -435,7 +454,7 @@ class Client:
         last = task.key.round == self.config.workflow["rounds"] - 1
         if last and not self.config.workflow.get("options", {}).get("evaluate"):
             self._mind_final_model()  # a script that counts rounds does not ask again
-        if (self._holder or self._masker) and last:
+        if ((self._holder or self._masker) and last) or (self._masker and scores and evaluates):
             with contextlib.suppress(FedJobError):  # the next call raises it
                 self._in_turn(
                     self._connection, None
@@ -645,6 +664,7 @@ class Client:
         if self._model is not None:
             self._model.close_corrections()
         self._task, self._model, self._views, self._source = task, None, {}, ({}, b"")
+        self.scores.packed = ""
 
     def _took(self, phase: str, seconds: float) -> None:
         """Record the duration of a phase of the task, in the process that talks to the server."""

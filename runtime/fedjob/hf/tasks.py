@@ -30,7 +30,7 @@ class Tasks:
 
     def evaluate(self, *args: Any, **options: Any) -> Any:
         """Evaluate the global model before `train`, for the metrics of the round; the trainer's own model after it."""
-        with self._scoring() as of_task:
+        with self._scoring() as of_task, overridden(self._client.scores, ignored=not of_task):
             found = self._evaluate(*args, **options)
         if of_task:
             known, new = self._exchange.metrics or {}, scores.numbers(self._client, found)
@@ -45,7 +45,7 @@ class Tasks:
 
     def predict(self, *args: Any, **options: Any) -> Any:
         """Predict with the model that `evaluate` would score. The result stays at the site."""
-        with self._scoring():
+        with self._scoring(), overridden(self._client.scores, ignored=True):
             return self._predict(*args, **options)
 
     def train(self, resume_from_checkpoint: Any = None, *args: Any, **options: Any) -> Any:

@@ -12,6 +12,7 @@ from ..api.result import Absence
 from ..text.sanitize import one_line
 from . import ParamsType
 from .held import Held, read_held
+from .score_counts import unpacked
 
 Cutback = tuple[str, float, tuple[str, ...]]
 """What a clip has done to the Weights, Buffers or Integers of an update: its factor, and the largest tensors."""
@@ -28,7 +29,7 @@ class Header:
     only. left_out: number of metrics dropped. held: files that stay at sites. received: sender, bytes and whether
     the server relayed them, for the files that the site has got from others since its last result.
     description: of a site's module, or in a task of the job's model; see `description.Description.packed`.
-    clipped: by the site's own account.
+    clipped: by the site's own account. scores: of a pooled evaluation; see `score_counts`.
     """
 
     num_examples: float = 1.0
@@ -42,6 +43,7 @@ class Header:
     received: Sequence[tuple[str, int, bool]] = ()
     clipped: Sequence[Cutback] = ()
     description: str = ""
+    scores: str = ""
 
     def described(self, description: str) -> Header:
         """Return the header with a description, unless its meta leaves no room for it."""
@@ -50,7 +52,7 @@ class Header:
 
     def to_dict(self) -> dict[str, Any]:
         """Return its fields for JSON. Those that an older version lacks are left out unless they are used."""
-        newer = ("held", "received", "description", "clipped")
+        newer = ("held", "received", "description", "clipped", "scores")
         return {name: value for name, value in vars(self).items() if value or name not in newer}
 
     def to_json(self) -> str:
@@ -83,7 +85,9 @@ def read_header(text: str) -> Header | Absence:
             ),
             description=str(data.get("description", "")),
             clipped=tuple(_cutback(*each) for each in data.get("clipped", [])[: len(_CLIPPED_PARTS)]),
+            scores=str(data.get("scores", "")),
         )
+        unpacked(header.scores)
         if len(header.to_json().encode()) > limits.ANSWER_TEXT.value:  # raises for lone surrogates: they cannot be sent
             return Absence("Malformed", f"metrics and meta exceed {limits.ANSWER_TEXT.value} bytes")
     except (ValueError, KeyError, TypeError, AttributeError, OverflowError, RecursionError) as e:

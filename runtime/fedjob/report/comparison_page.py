@@ -8,7 +8,7 @@ from fedjob.text.formatting import plural
 
 COMPARISON_FILE = "comparison.html"
 
-_SCORES = "Means over the sites, weighted by number of examples, of the model that they received."
+_SCORES = "Of the model that the sites received: pooled metrics, or means weighted by number of examples."
 _LOGGED = "Means over the sites of each site's mean in a round."
 
 

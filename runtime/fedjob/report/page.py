@@ -1,12 +1,13 @@
 """report.html: the report of a run on one self-contained page."""
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
 from fedjob.api.limits import REPORT_NAMES, REPORT_ROWS
+from fedjob.report.classifier_plots import curve_charts, importance_charts
 from fedjob.report.layout import Section, fill, in_rows, write
 from fedjob.report.matrix import matrix_charts
 from fedjob.report.plots import LINED_SITES, Chart
@@ -18,6 +19,7 @@ from fedjob.report.time_plots import saving_charts, time_charts, traffic_charts
 from fedjob.report.value_plots import logged_charts, score_charts
 from fedjob.report.workflow_plots import workflow_charts
 from fedjob.telemetry import privacy
+from fedjob.telemetry.coverage import pooled_sites
 from fedjob.telemetry.records import HISTORY_FILE, METRICS_FILE, RoundRecord
 from fedjob.text.formatting import bytes_text, metric_text, plural, round_text, seconds_text
 
@@ -56,6 +58,7 @@ def render(outcome: Outcome, job_file: str = "") -> str:
         outcome=outcome,
         status=outcome.status,
         tiles=_tiles(outcome),
+        means=_means_text(outcome),
         tables=[(table, cells(table, REPORT_ROWS.value)) for table in outcome.tables],
         most_rows=REPORT_ROWS.value,
         sections=_sections(outcome),
@@ -106,6 +109,12 @@ def _tiles(outcome: Outcome) -> list[Tile]:
     return tiles
 
 
+def _means_text(outcome: Outcome) -> str:
+    pooled = outcome.scoring.details.metrics if outcome.scoring else {}
+    means = ": mean over the sites, weighted by number of examples" + (", unless pooled" if pooled else "")
+    return means if len(pooled) < len(outcome.metrics) else ""
+
+
 def _first_score(outcome: Outcome, metric: str) -> str:
     first = next((record for record in outcome.rounds if metric in record.metrics), None)
     return f"{metric_text(first.metrics[metric])} in {round_text(first.round)}" if first else ""
@@ -124,6 +133,7 @@ def _sections(outcome: Outcome) -> list[Section]:
     sections = [
         Section("Cross-site evaluation", "", in_rows(matrix_charts(outcome.matrix))),
         Section("Statistics", "", in_rows(list(statistics_charts(outcome.statistics)))),
+        *_model_sections(outcome),
         Section("Scores", scored + _left_out(outcome.metric_names, HISTORY_FILE), in_rows(score_charts(outcome))),
         Section("Logged values", _left_out(outcome.logged_keys, METRICS_FILE), in_rows(logged_charts(outcome))),
         Section("Privacy", "", in_rows(epsilon_charts(outcome))),
@@ -132,6 +142,19 @@ def _sections(outcome: Outcome) -> list[Section]:
         Section("Saved traffic", _TRAVEL_NOTE, tuple(saving_charts(outcome)), travel=True),
     ]
     return [section for section in sections if section.charts]
+
+
+def _model_sections(outcome: Outcome) -> Iterator[Section]:
+    """Yield the newest pooled curves, and the importance of the features."""
+    for record in reversed(outcome.records):
+        if curves := record.details.curves:
+            model = f"model at the start of {round_text(record.round)}" if record.kind == "Train" else "final model"
+            rows = f"{curves.positives:,} positive and {curves.negatives:,} negative rows"
+            note = f"The {model} on {rows} of {plural(len(pooled_sites(record)), 'site')}."
+            yield Section("Pooled evaluation", note, in_rows(curve_charts(record.details)))
+            break
+    if outcome.records:
+        yield Section("Feature importance", "", in_rows(importance_charts(outcome.records[-1].details.importance)))
 
 
 def _left_out(names: Sequence[str], file: str) -> str:

@@ -42,8 +42,13 @@ def _is_alike(name: str, other: str, values: Mapping[str, BySite]) -> bool:
     return (same_end or {*first} <= {*second} or {*second} <= {*first}) and large <= _SCALE * small
 
 
-def bars_by_site(values: Mapping[str, BySite], means: BySite, sites: Sequence[str], when: str) -> Chart:
-    """Return a group of bars for each site, and one for the global values, `means`. when: the round, in words."""
+def bars_by_site(
+    values: Mapping[str, BySite], means: BySite, sites: Sequence[str], when: str, of_all: str = "mean"
+) -> Chart:
+    """Return a group of bars for each site, and one for the global values, `means`.
+
+    when: the round, in words. of_all: the label of the global values.
+    """
     present = [site for site in sites if any(site in own for own in values.values())]
     keys = tuple(Key("■", f"--value-{at}", name) for at, name in enumerate(values))
     if len(present) > _NAMED_SITES:
@@ -54,9 +59,9 @@ def bars_by_site(values: Mapping[str, BySite], means: BySite, sites: Sequence[st
         layout = {"xaxis": {"title": title, "showgrid": False, "tickformat": "d"}, "bargap": 0.1}
     else:
         overall = any(name in means for name in values) and len(present) != 1
-        labels = [*(escaped(name_text(site, 20)) for site in present), *["mean"] * overall]
+        labels = [*(escaped(name_text(site, 20)) for site in present), *[of_all] * overall]
         rows = [[*(values[k.label].get(site) for site in present), *[means.get(k.label)] * overall] for k in keys]
-        data = [_bars(key, row, [*present, "mean"], len(keys)) for key, row in zip(keys, rows, strict=True)]
+        data = [_bars(key, row, [*present, of_all], len(keys)) for key, row in zip(keys, rows, strict=True)]
         xaxis = {"tickvals": list(range(len(labels))), "ticktext": labels, "automargin": True, "showgrid": False}
         layout = {"xaxis": xaxis, "barmode": "group", "bargroupgap": 0.06, "bargap": bar_gap(len(labels) * len(keys))}
     sent = [pair for own in values.values() for pair in own.items()]

@@ -166,13 +166,13 @@ class Outcome:
 
     @property
     def partial_means(self) -> list[str]:
-        """Sentences on those of `metrics` that lack sites."""
+        """Sentences on those of `metrics` that are pooled, or lack sites."""
         if (record := self.scoring) is None:
             return []
         everyone = [*record.sites, *(missing.site for missing in record.missing)]
         if len(everyone) < self.job_sites(record):  # some had no task
             everyone = _distinct([*everyone, *(site.name for site in self.sites if not site.removed)])
-        return coverage.metric_notes(record, everyone)
+        return coverage.pooled_notes(record, everyone) + coverage.metric_notes(record, everyone)
 
     def job_sites(self, record: RoundRecord) -> int:
         """Return the number of sites that the job had in a round."""

@@ -23,6 +23,7 @@ from fedjob.report.plots import (
 from fedjob.report.series import finite_mean
 from fedjob.report.site_bars import bars_by_site, related
 from fedjob.report.summary import Outcome
+from fedjob.telemetry.coverage import pooled_sites
 from fedjob.telemetry.records import LoggedValue
 from fedjob.text.formatting import plural, round_text
 
@@ -46,7 +47,8 @@ def score_charts(outcome: Outcome) -> list[Chart]:
             }
             when = round_text(record.round, record.kind)
             for group in related(values, once):
-                bars.append(bars_by_site({name: values[name] for name in group}, record.metrics, sites, when))
+                of_all = "global" if record.details.metrics.keys() & group else "mean"
+                bars.append(bars_by_site({name: values[name] for name in group}, record.metrics, sites, when, of_all))
     return [*curves[:1], *bars[:1], *curves[1:], *bars[1:]]
 
 
@@ -70,7 +72,7 @@ def _score_chart(outcome: Outcome, metric: str) -> Chart:
     overall = [(x, each.metrics.get(metric)) for x, each in points]
     scored = [point for point in overall if point[1] is not None]
     data = [*sites, _global_line(scored) | {"customdata": [outcome.round_text(x - 1) for x, _ in scored]}]
-    keys = [Key("━", "--ink", "global"), *site_legend]
+    keys = [Key("━", "--ink", "global"), *(site_legend if any(own for _, own in by_site) else ())]
     if outcome.evaluation and metric in outcome.evaluation.metrics:
         final = plotted(outcome.evaluation.metrics[metric])
         data.append(_final_point(end, final))
@@ -79,7 +81,7 @@ def _score_chart(outcome: Outcome, metric: str) -> Chart:
     layout = {"xaxis": round_axis(last, outcome), "yaxis": value_axis(data)}
     sent = [pair for _, own in by_site for pair in own.items()]
     partial = sum(
-        len(own) < outcome.job_sites(each)
+        len(pooled_sites(each) if metric in each.details.metrics else own) < outcome.job_sites(each)
         for (_, own), (_, each) in zip(by_site, points, strict=True)
         if metric in each.metrics
     )

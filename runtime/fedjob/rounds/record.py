@@ -8,11 +8,14 @@ from dataclasses import replace
 
 from ..model.task_kinds import EVALUATE
 from ..objects.tensor_file import existing_file
+from ..telemetry import scores
 from ..telemetry.records import Missing, RoundKind, RoundRecord, SiteRound, Transfer
 from ..tensors.tree import Tree
+from ..workflows import pooled_evaluation
 from ..workflows.aggregation import mean_metrics
 from ..workflows.boosting_tasks import COLUMNS, COUNT, HISTOGRAM, LOSS
 from ..workflows.peers import Message
+from ..workflows.pooled_evaluation import SCORES
 from ..workflows.secure_aggregation import MASK
 from .coordinator import Coordinator
 from .task import TaskKey
@@ -35,7 +38,7 @@ def round_record(
         records |= theirs
         missing |= {each.site: each for each in absent}
     included, wire = last.sizes() if last else (0, 0)
-    means = mean_metrics([(a.num_examples, a.metrics) for a in _weighted(job, list(answers.values()))])
+    means = _means(_weighted(job, list(answers.values())))
     return RoundRecord(
         round=number,
         kind=kind,
@@ -57,9 +60,32 @@ def round_record(
     )
 
 
+def pool_scores(job: Coordinator, number: int, model: Tree | None) -> None:
+    """Describe the open round with the pooled evaluation of the model with which it began, if sites have added scores."""
+    if job.details.curves:
+        return
+    results = scores_of(job, number, model)
+    if any(result.scores for result in results):
+        found = pooled_evaluation.of_round(job, results, masked=job.kinds.get(SCORES.name) is SCORES)
+        job.describe(replace(job.details, metrics={**found.metrics, **job.details.metrics}, curves=found.curves))
+    elif not job.in_flight.outcome:
+        with job.changed:
+            unused = any(result.scores for files in job.files.values() for result in files.results.values())
+        if unused:
+            why = "its scores are of other models than the one with which it began"
+            job.warn(pooled_evaluation.NOT_POOLED, f"a round has no pooled metrics: {why}")
+
+
+def _means(results: list[Message]) -> dict[str, float]:
+    """Return the mean metrics. None stands in for a pooled one: rounds could not be compared."""
+    pooled = scores.METRICS if any(result.scores for result in results) else ()
+    means = mean_metrics([(result.num_examples, result.metrics) for result in results])
+    return {name: value for name, value in means.items() if name not in pooled}
+
+
 def _with_uploads(job: Coordinator, site: str, record: SiteRound) -> SiteRound:
     """Return a site's record with its masked uploads, or its sums for a tree."""
-    further = (files for files in job.files.values() if files.kind in (MASK, COUNT, LOSS, HISTOGRAM))
+    further = (files for files in job.files.values() if files.kind in (MASK, SCORES, COUNT, LOSS, HISTOGRAM))
     uploads = [files.records[site] for files in further if site in files.records]
     size, seconds = sum(each.bytes_up for each in uploads), sum(each.seconds_up for each in uploads)
     return replace(record, bytes_up=record.bytes_up + size, seconds_up=round(record.seconds_up + seconds, 4))
@@ -67,14 +93,11 @@ def _with_uploads(job: Coordinator, site: str, record: SiteRound) -> SiteRound:
 
 def score_of(job: Coordinator, number: int, model: Tree | None, metric: str) -> tuple[float, int]:
     """Return a metric of the model with which the open round began, or NaN, and the number of sites behind it."""
-    details = job.details
-    if metric in details.metrics:
-        named = details.curves.sites if details.curves else ()
-        return details.metrics[metric], len(
-            named or {s for key in _main_tasks(job, number) for s in job.outcome(key)[0]}
-        )
-    scored = [(each.num_examples, each.metrics) for each in scores_of(job, number, model) if metric in each.metrics]
-    return mean_metrics(scored).get(metric, math.nan), len(scored)
+    if metric in (details := job.details).metrics:
+        answered = {site for key in _main_tasks(job, number) for site in job.outcome(key)[0]}
+        return details.metrics[metric], len((details.curves and details.curves.sites) or answered)
+    results = scores_of(job, number, model)
+    return _means(results).get(metric, math.nan), sum(metric in each.metrics for each in results)
 
 
 def scores_of(job: Coordinator, number: int, model: Tree | None) -> list[Message]:
@@ -110,6 +133,7 @@ def _main_tasks(job: Coordinator, number: int) -> list[TaskKey]:
     """Return the server's tasks that the round is about: those for updates, or else those like the last one."""
     with job.changed:
         own = [key for key in job.machine.tasks if key.round == number and not key.sender]
+    own = [key for key in own if job.kinds[key.kind] is not SCORES]
     if job.details.matrix:  # its other tasks are about the models of sites
         return own[-1:]
     main = [key for key in own if job.kinds[key.kind].update or job.kinds[key.kind] is COLUMNS]

@@ -29,6 +29,7 @@ from ..wire import wire_pb2 as wire
 from ..workflows.aggregation import stepped
 from ..workflows.encodings import Encoding
 from ..workflows.peers import Message
+from ..workflows.pooled_evaluation import pooled
 from ..workflows.validation import (
     SLACK_BYTES,
     check_announced,
@@ -168,9 +169,14 @@ class TaskFiles:
         held = {name: each.at(site) for name, each in read_held(header.held).items()}  # a site speaks for itself
         self.transfers += [Transfer(sender, site, size, relayed) for sender, size, relayed in header.received]
         base = (self.masters if header.params_type == ParamsType.DIFF else self.parts).get("params")
-        self.results[site] = Message(
+        result = Message(
             self.key.kind, self.key.round, trees, site, header.num_examples, header.metrics, header.meta, held, base
         )
+        if header.scores:
+            result = replace(result, scores=header.scores)
+            result = replace(result, metrics={**header.metrics, **pooled([result]).metrics})
+            record = replace(record, metrics=result.metrics)
+        self.results[site] = result
         if self.key.sender:
             self.returned[site] = header, parts, entries
         clipped = tuple(Clipped(part, factor, tuple(names)) for part, factor, names in header.clipped)

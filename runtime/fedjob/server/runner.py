@@ -22,7 +22,7 @@ from ..objects.tensor_file import existing_file
 from ..privacy.settings import masking_of
 from ..rounds.coordinator import Coordinator, Interrupted
 from ..rounds.limits import Limits
-from ..rounds.record import round_record
+from ..rounds.record import pool_scores, round_record
 from ..state import checkpoint, opened_round
 from ..telemetry import participation
 from ..telemetry.conditions import STOP_METRIC
@@ -364,6 +364,7 @@ def _rounds(
             workflow, Custom
         ):  # which has the same check, with the place in its file
             finite.watch(state.model, before.model)
+        pool_scores(run.coordinator, before.round, before.model)
         if best:  # while the checkpoint still has the model that this round has scored
             fetch = partial(_model_of, run, before)
             run.coordinator.until_space(partial(best.consider, before.round, before.model, fetch))

@@ -9,22 +9,46 @@ from ..text.absences import grouped
 from ..text.formatting import names_text, plural
 from .records import FeatureStatistics, Missing, RoundRecord
 
+_TOLERANCE = 0.002
+
 
 def metric_sites(record: RoundRecord) -> dict[str, tuple[str, ...]]:
-    """Return the sites behind each mean of a round: those that sent a finite value."""
+    """Return the sites behind each metric of a round: those that sent a finite value, or whose rows are pooled."""
     found: dict[str, list[str]] = {name: [] for name in record.metrics}
     for site, part in record.sites.items():
         for name, value in part.metrics.items():
             if name in found and math.isfinite(value):
                 found[name].append(site)
+    found |= {name: list(pooled_sites(record)) for name in record.details.metrics}
     return {name: tuple(sites) for name, sites in found.items() if sites}
+
+
+def pooled_sites(record: RoundRecord) -> tuple[str, ...]:
+    """Return the sites whose rows are behind the pooled metrics of a round."""
+    return (record.details.curves.sites if record.details.curves else ()) or record.contributors
+
+
+def pooled_notes(record: RoundRecord, everyone: Sequence[str]) -> list[str]:
+    """Return sentences on the pooled metrics of a round: whose rows they describe, and if they may be inexact."""
+    if not (names := list(record.details.metrics)):
+        return []
+    sites, curves = pooled_sites(record), record.details.curves
+    lacking = sorted({*everyone} - {*sites})
+    whose = f"{len(sites)} of {len(everyone)} sites, without {names_text(lacking)}" if lacking else "all sites"
+    what = "All metrics" if len(names) == len(record.metrics) else names_text(names, 5)
+    told = [f"{what}: pooled over the rows of {whose}."]
+    if curves and curves.error > _TOLERANCE:
+        told.append(
+            f"Nearly equal scores count as tied, which may move auc or average_precision by {curves.error:.2g}."
+        )
+    return told
 
 
 def metric_notes(record: RoundRecord, everyone: Sequence[str], most: int = 3) -> list[str]:
     """Return a sentence for the means that lack the same sites; at most so many, and one that counts the rest."""
     names: dict[tuple[str, ...], list[str]] = {}
     for name, sites in metric_sites(record).items():
-        if len(sites) < len(everyone):
+        if len(sites) < len(everyone) and name not in record.details.metrics:
             names.setdefault(sites, []).append(name)
     told = [
         f"{names_text(each)}: mean of {len(sites)} of {len(everyone)} sites, "

@@ -12,14 +12,14 @@ from collections.abc import Sequence
 import numpy as np
 from numpy.typing import ArrayLike, NDArray
 
+from ..api.limits import SCORE_BINS
 from .records import Curve, Curves
 
 Counts = NDArray[np.int64]
 _Floats = NDArray[np.float64]
 
-BINS = 16384
+BINS = int(SCORE_BINS.value)
 SHAPE = (2, BINS)  # by label, and by rising score
-TOLERANCE = 0.002  # a larger `Curves.error` deserves a warning
 METRICS = ("auc", "average_precision", "precision", "recall", "f1")
 
 _KNEE = 0.5  # log-odds up to which the bins have about the same width

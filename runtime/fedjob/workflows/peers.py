@@ -35,6 +35,7 @@ class Message:
     base: of an update at the server: what to subtract from its params to get the change that the site made. It is
     rounded to the wire dtype if the weights came back whole.
     encodings: of a task of the server: the parts of its results that are no weights.
+    scores: of a result at the server: what `pooled_evaluation.pooled` adds up.
     """
 
     kind: str
@@ -47,6 +48,7 @@ class Message:
     held: Mapping[str, Held] = field(default_factory=dict)
     base: Tree | None = None
     encodings: Mapping[str, Encoding] = field(default_factory=dict)
+    scores: str = ""
 
 
 def Offer() -> Message:  # noqa: N802 - a constructor of tasks

@@ -38,6 +38,7 @@ from .aggregation import WEIGHTINGS, Summed, stepped
 from .algorithm import AnyAlgorithm
 from .encodings import MaskedIntegers, OpaqueBytes, bytes_in, opaque
 from .peers import Answers, Close, Message, ServerPeers
+from .pooled_evaluation import SCORES
 
 ROSTER, INTRODUCTIONS, SEALED = "roster", "introductions", "sealed"  # parts of tasks
 FROZEN, MASKED, SHARES = "frozen", "masked", "shares"  # parts of results
@@ -58,7 +59,7 @@ _COARSE = (
 
 def task_kinds(kinds: Mapping[str, TaskKind]) -> dict[str, TaskKind]:
     """Return the kinds of a workflow under secure aggregation: no result may have weights."""
-    return {**kinds, **table(replace(kinds[TRAIN.name], returns=(FROZEN,), needs=(FROZEN,)), MASK, OPEN)}
+    return {**kinds, **table(replace(kinds[TRAIN.name], returns=(FROZEN,), needs=(FROZEN,)), MASK, OPEN, SCORES)}
 
 
 @dataclass(frozen=True)

@@ -46,7 +46,8 @@ _ORDER = {
     PYTHON: {
         "fedjob": "init is_running receive send FLModel Receipt skip log is_train is_evaluate is_submit_model "
         "get_task_name get_site_name get_job_id get_config system_info shutdown patch partition private "
-        "send_statistics run CompleteRun compare ComparedRuns load Client Correction Cut Batch",
+        "add_scores read_table send_statistics train_trees load_trees Trees run CompleteRun compare ComparedRuns load "
+        "Client Correction Cut Batch",
         **dict.fromkeys(("fedjob.client", "fedjob.errors", "fedjob.lightning", "fedjob.hf", "fedjob.split"), "patch"),
         "fedjob.tracking": "SummaryWriter",
         "fedjob.jobfile": "load loads validate to_yaml json_schema JobFileError Problem",
@@ -58,6 +59,7 @@ _ORDER = {
         "fedjob.workflows.trees": "minus zeros norm dot buffers with_buffers array",
         "fedjob.tensors.tree": "Tree in_memory",
         "fedjob.workflows.sampling": "sample",
+        "fedjob.workflows.pooled_evaluation": "pooled",
         "fedjob.model.task_kinds": "TaskKind table",
         "fedjob.testing": "run Result Script Decline Faults Crash",
         "fedjob.telemetry.records": "Details Missing read_history RoundRecord read_metrics LoggedValue read_status Status",
@@ -68,12 +70,13 @@ _RETURNED = {
     "CompleteRun": "fedjob.notebook",
     "ComparedRuns": "fedjob.notebook",
     "Correction": "fedjob.model.correction",
+    "Trees": "fedjob.client.trees",
     "Cut": "fedjob.model.cut",
     "Batch": "fedjob.model.cut",
 }
 # Public by the rule of versioning.md, but made for fedjob's own parts. They get one line each.
 _LOW_LEVEL = {
-    "Client": "module_watch compare_module offer_later at_hand train_privately filled",
+    "Client": "module_watch compare_module offer_later at_hand train_privately filled keyring serve scores",
     "Correction": "close",
     "FLModel": "close_corrections",
     "TaskKind": "sealed",

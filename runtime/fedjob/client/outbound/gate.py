@@ -138,7 +138,7 @@ class Gate:
         """Return the header of a message without what the site withholds."""
         config, kind, header = self._config, announce.key.kind, announce.header
         if config.withhold_metrics and purpose in _WITH_METRICS:
-            if withheld.field(header, "metrics") and not config.job_withholds_metrics:
+            if any(withheld.field(header, name) for name in ("metrics", "scores")) and not config.job_withholds_metrics:
                 self._tell_warning(_METRICS_WITHHELD)
             return withheld.without_metrics(header, task_kinds(self._workflow)[kind], parts)
         if config.withhold_words and purpose == Purpose.COORDINATION and kind == LEAD.name:

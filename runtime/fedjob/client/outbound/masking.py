@@ -25,6 +25,7 @@ from ...tensors.tree import Tree, from_encoder, to_encoder
 from ...wire import wire_pb2 as wire
 from ...workflows.encodings import bytes_in, opaque
 from ...workflows.peers import Message
+from ...workflows.pooled_evaluation import SCORES
 from ...workflows.sampling import sample
 from ...workflows.secure_aggregation import (
     DIGEST,
@@ -45,6 +46,7 @@ from ..peers.keyring import Keyring
 from ..peers.site_peers import Line, SitePeers
 from . import withheld
 from .frozen_updates import FrozenUpdates, NotFinite
+from .masked_scores import MaskedScores
 
 _FOLDER = "masking"
 _OPENED = (
@@ -55,11 +57,12 @@ log = logging.getLogger("fedjob")
 
 
 class Masker:
-    """Takes a script's results in place of the connection, and carries out Mask and Open beside the script."""
+    """Takes a script's results in place of the connection, and carries out Mask, Open and Scores beside the script."""
 
     def __init__(self, line: Line, config: SiteConfig, keyring: Keyring, key: OwnKey) -> None:
         self._line, self._config, self._keyring, self._key = line, config, keyring, key
         self._updates = FrozenUpdates(config.work / _FOLDER, (config.privacy_folder or config.work) / _FOLDER)
+        self.scores = MaskedScores(config, keyring)
         with contextlib.suppress(OSError, ValueError):  # each roster is checked against both records
             self._updates.adopt(config.uid)
 
@@ -69,6 +72,7 @@ class Masker:
         # After a power cut, the server may have another roster under the same key. It then asks again.
         peers.serve(MASK.name, lambda task, _: self._mask(task), if_gone={DIGEST: ""})
         peers.serve(OPEN.name, lambda task, _: self._open(task), if_gone={DIGEST: ""})
+        peers.serve(SCORES.name, lambda task, _: self.scores.answer(task))
 
     @property
     def has_trained(self) -> bool:

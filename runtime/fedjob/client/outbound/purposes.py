@@ -11,6 +11,7 @@ from enum import StrEnum
 from ...model.task_kinds import EVALUATE, FOR_SCRIPTS, OFFER, SUBMIT, SUMMARIZE, TRAIN, TaskKind
 from ...workflows import WORKFLOWS, boosting_tasks, secure_aggregation
 from ...workflows.decentralized.holding import COLLECT, RELAY
+from ...workflows.pooled_evaluation import SCORES
 from ...workflows.secure_aggregation import MASK, OPEN
 
 CUSTOM = "Custom"
@@ -24,6 +25,7 @@ class Purpose(StrEnum):
     MASKED_UPDATE = "MaskedUpdate"
     SHARES = "Shares"  # that open a secure sum
     EVALUATION = "Evaluation"
+    MASKED_SCORES = "MaskedScores"  # of a pooled evaluation
     LOCAL_MODEL = "LocalModel"
     STATISTICS = "Statistics"
     HISTOGRAMS = "Histograms"  # and the other sums of boosted trees, with the names of the columns
@@ -48,6 +50,7 @@ _OF_KIND = {
     **dict.fromkeys(boosting_tasks.TASK_KINDS, Purpose.HISTOGRAMS),
     MASK.name: Purpose.MASKED_UPDATE,
     OPEN.name: Purpose.SHARES,
+    SCORES.name: Purpose.MASKED_SCORES,
     RELAY.name: Purpose.PEER_MODEL,
     COLLECT.name: Purpose.PUBLISHED_MODEL,
 }

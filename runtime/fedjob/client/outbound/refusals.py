@@ -42,6 +42,8 @@ def of_content(config: SiteConfig, purpose: Purpose, announce: wire.Announce, pa
         return _of_custom_message(config, parts, announce.header)
     if purpose == Purpose.STATISTICS and config.withhold_metrics:
         return f"{_WITHHOLDS}, and so its statistics"
+    if purpose == Purpose.MASKED_SCORES and config.withhold_metrics:
+        return f"{_WITHHOLDS}, and so its scores"
     if purpose == Purpose.HISTOGRAMS and config.filters:
         return "histograms would bypass spec.model.exchange.filters"
     known = task_kinds(config.workflow["type"], masks=config.masking is not None)[announce.key.kind]

@@ -31,7 +31,7 @@ WARNINGS = _UNTRUSTED | frozenset({
     "CallbackIgnored", "CallbackStateLost", "GpuUnusable", "IntegersUnchanged", "LimitIgnored", "MetricLeftOut",
     "MetricReplaced", "MetricsWithheld", "NoTrainingStep", "NotEncrypted", "NotFinalModel", "NotPrivate",
     "OptimizerReset", "StateNotRestored", "StateUnwritable", "TensorsNotExchanged", "TensorsNotIncluded",
-    "TooManyWarnings", "TrainedAgain", "UnknownBuffers", "WeightsReplaced",
+    "TooManyWarnings", "TrainedAgain", "UnknownBuffers", "WeightsReplaced", "ScoresLeftOut",
 })  # fmt: skip
 """Reasons of the warnings that fedjob itself gives at a site."""
 WARNINGS_UNDER_NOISE = dict.fromkeys([*_UNTRUSTED, "GpuUnusable", "NotEncrypted", "StateUnwritable"], UNDER_NOISE) | {
@@ -81,9 +81,10 @@ def field(header: str, name: str) -> Any:
 
 
 def without_metrics(header: str, kind: TaskKind, parts: Collection[str]) -> str:
-    """Return the header of a script's result without metrics, the clip's report, and meta that no algorithm needs."""
+    """Return the header of a script's result without metrics, scores, the clip's report, and unneeded meta."""
     fields = json.loads(header)
     fields.pop("clipped", None)
+    fields.pop("scores", None)
     fields |= {"metrics": {}, "left_out": 0, "meta": _needed(fields["meta"], kind, parts)}
     return json.dumps(fields, ensure_ascii=False)
 

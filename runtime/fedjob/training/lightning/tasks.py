@@ -16,7 +16,7 @@ from ... import client as api
 from ...model import FLModel
 from .. import random_state, weights
 from ..exchange import ModelExchange
-from ..patches import Patches, nothing
+from ..patches import Patches, nothing, overridden
 from ..shards import ShardedExchange
 from . import callbacks, switches
 from .classes import is_a, package_of
@@ -132,7 +132,7 @@ class Tasks:
             rounds.append(Round(trainer, self._exchange, received, length, left, unchanged, undo))
             rounds[0].steer(patches)
 
-        with self._steered(model, start, of_task=True, trains=True):
+        with self._steered(model, start, of_task=True, trains=True), overridden(client.scores, ignored=True):
             self._own["fit"](model, train_dataloaders, val_dataloaders, datamodule, **options)
         if rounds:
             self._send(rounds[0])
@@ -192,8 +192,9 @@ class Tasks:
             start_epoch(*args)
 
         before = Snapshot(model, weights.all_of(model)) if at_hand and of_checkpoint else None
+        scores = overridden(self._site.client.scores, ignored=not is_global or method != "validate")
         try:
-            with random_state.preserved(), self._steered(model, start, of_task=is_global, trains=False):
+            with random_state.preserved(), scores, self._steered(model, start, of_task=is_global, trains=False):
                 found = own(*call.args, **call.kwargs)
         finally:
             if before is not None:  # a checkpoint also replaces the tensors that do not travel

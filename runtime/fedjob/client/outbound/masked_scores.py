@@ -1,0 +1,36 @@
+"""The counts of a pooled evaluation under secure aggregation: they wait on disk until the server asks for their sum."""
+
+from __future__ import annotations
+
+import contextlib
+
+from ...config import SiteConfig
+from ...errors import PeerFailed
+from ...model.score_counts import MASKED, unpacked
+from ...objects.files import atomic_write, make_folder
+from ...workflows.peers import Message
+from ...workflows.pooled_evaluation import COUNTS, SCORES
+from ..peers.keyring import Keyring
+from .secure_sum import NewKey, SumMasker
+
+
+class MaskedScores:
+    """Keeps the counts of the newest round, and masks them for the roster of all sites."""
+
+    def __init__(self, config: SiteConfig, keyring: Keyring) -> None:
+        self._site, self._keyring, self._path = config.site, keyring, config.work / "scores"
+        self._masker = SumMasker(config, keyring, len(config.sites))
+
+    def keep(self, number: int, packed: str) -> str:
+        """Store the counts of a round; return what its result says in their place. Raises OSError."""
+        make_folder(self._path.parent)
+        atomic_write(self._path, f"{number} {packed}".encode(), durable=False)
+        return MASKED + self._keyring.introduction().decode()
+
+    def answer(self, task: Message) -> Message:
+        """Return the masked counts of the task's round. Raises as `SumMasker.masked` does, except for NewKey."""
+        with contextlib.suppress(FileNotFoundError, NewKey):
+            number, _, packed = self._path.read_text().partition(" ")
+            if number == str(task.round) and (counts := unpacked(packed)) is not None:
+                return Message(SCORES.name, task.round, {COUNTS: self._masker.masked(task, "scores", "", counts)})
+        raise PeerFailed(self._site, "Declined", "the site has lost its scores or its key in a restart")

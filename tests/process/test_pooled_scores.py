@@ -1,0 +1,41 @@
+"""Pooled evaluation with real processes, up to the report."""
+
+import numpy as np
+import pytest
+from sklearn.metrics import roc_auc_score
+
+from fedjob.report.page import render
+from fedjob.report.summary import read_outcome
+
+# It ends with its last send, although the server has yet to ask for masked counts.
+SCRIPT = """
+import numpy as np
+import fedjob
+
+fedjob.init({"w": np.zeros(1)})
+y, p = np.load("rows.npy")[:, "abc".index(fedjob.get_site_name())::3]
+for _ in range(2):
+    received = fedjob.receive()
+    fedjob.add_scores(y, p)
+    fedjob.send(fedjob.FLModel(params=received.params))
+"""
+
+
+@pytest.mark.parametrize(
+    "spec",
+    [
+        {"privacy": {"secureAggregation": "Masks"}},
+        pytest.param({"server": {"aggregators": 2}}, marks=pytest.mark.nightly),
+    ],
+)
+def test_the_report_has_the_curves_of_all_rows(new_job, spec):
+    job = new_job(SCRIPT, "abc", workflow={"rounds": 1, "options": {"evaluate": True}}, **spec)
+    chance, p = np.random.default_rng(0).random((2, 900))
+    np.save(job / "rows.npy", [y := chance < p, p])
+    started = job.start()
+    assert started.wait() == 0, started.story()
+    assert [each.metrics["auc"] for each in started.history] == pytest.approx([roc_auc_score(y, p)] * 2, abs=1e-4)
+    page = render(read_outcome(started.folder))
+    assert f"The final model on {y.sum()} positive and {900 - y.sum()} negative rows of 3 sites." in page
+    assert "Scores of the final model. All metrics: pooled over the rows of all sites." in page
+    assert "from only some of the sites" not in page

@@ -1,0 +1,31 @@
+"""The report says whose rows a pooled figure describes, and draws its curves and the features' importance."""
+
+from dataclasses import replace
+
+from fedjob.report.classifier_plots import curve_charts, importance_charts
+from fedjob.telemetry import coverage, scores
+from fedjob.telemetry.records import Details, RoundRecord, SiteRound
+
+METRICS, CURVES = scores.pooled(scores.counts([0, 1, 0, 0], [0.1, 0.6, 0.7, 0.2]), "ab")
+
+
+def test_each_curve_stands_beside_chance():
+    roc, precision, _ = (chart.figure["data"] for chart in curve_charts(Details(metrics=METRICS, curves=CURVES)))
+    assert (roc[1]["x"], roc[1]["y"]) == ([0, 0.333, 0.333, 0.667, 1], [0, 0, 1, 1, 1])
+    assert precision[0]["y"] == [0.25, 0.25]
+
+
+def test_the_name_of_a_feature_stays_text():
+    (chart,) = importance_charts({"<b>age": 0.75, "2024": 0.25})
+    assert chart.figure["layout"]["yaxis"]["ticktext"] == ["&lt;b&gt;age", "2024"]
+
+
+def test_notes_name_missing_sites_and_doubtful_ties():
+    details = Details(metrics={"auc": 0.5}, curves=replace(CURVES, error=0.03))
+    sites = {"a": SiteRound(metrics={"auc": 0.5}), "b": SiteRound(), "c": SiteRound()}
+    record = RoundRecord(0, sites=sites, metrics={"auc": 0.5, "loss": 1}, details=details)
+    assert coverage.metric_sites(record) == {"auc": ("a", "b")}
+    assert coverage.metric_notes(record, "abc") == []
+    whose, ties = coverage.pooled_notes(record, "abc")
+    assert whose == "auc: pooled over the rows of 2 of 3 sites, without c."
+    assert ties.endswith("by 0.03.")

@@ -1,0 +1,252 @@
+"""`fedjob.add_scores` gives the metrics of all sites' rows together, and releases no more than a site allows."""
+
+import json
+from functools import partial
+
+import numpy as np
+import pandas as pd
+import pytest
+import torch
+from sklearn.metrics import average_precision_score, roc_auc_score
+
+import fedjob
+from fedjob import FLModel, testing
+from fedjob.api import Custom, FedAvg, Privacy
+from fedjob.client.scores import TaskScores
+from fedjob.errors import LocalProtocolError
+from fedjob.model.score_counts import unpacked
+from fedjob.simulation.site import Site
+from fedjob.workflows import WORKFLOWS, secure_sum
+from harness.masking import MASKS
+from harness.quadratics import workflow
+
+START = {"w": np.array([0.2, 1.0])}
+PLAIN = Privacy()
+
+
+def rows(seed, positives, shift):
+    y = np.arange(2500) < positives
+    return np.random.default_rng(seed).standard_normal((len(y), 2)) + np.outer(2.5 * y + shift, [1, 0]), y
+
+
+ROWS = {"a": rows(0, 13, 1), "b": rows(1, 4, -1), "c": rows(2, 0, 0), "d": rows(3, 3, -2)}  # 0.2 % are positive
+
+
+def predicted(params, x):
+    return 1 / (1 + np.exp(3 - x @ params["w"]))
+
+
+def script(site, adds=lambda *_: True, **result):
+    fedjob.init(START)
+    x, y = ROWS[site]
+    while (received := fedjob.receive()) is not None:
+        params = received.params or START
+        if adds(site, received.current_round):
+            fedjob.add_scores(y, predicted(params, x))
+        step = received.correction.apply(params, {"w": np.array([-0.4, 0.4])}, 1.0)
+        fedjob.send(FLModel(params={"w": params["w"] - step["w"]}, **result))
+
+
+def run(w=None, main=script, **more):
+    scripts = {site: testing.Script(partial(main, site)) for site in ROWS}
+    return testing.run(w or workflow("FedAvg", 1, evaluate=True), START, scripts, **more)
+
+
+def assert_pooled(metrics, params, sites="abcd"):
+    x, y = (np.concatenate(each) for each in zip(*(ROWS[site] for site in sites), strict=True))
+    assert metrics["auc"] == pytest.approx(roc_auc_score(y, predicted(params, x)), abs=0.002)
+    assert metrics["average_precision"] == pytest.approx(average_precision_score(y, predicted(params, x)), abs=0.002)
+
+
+def warned(result):
+    return " ".join(f"{each.reason}: {each.message}" for each in result.warnings)
+
+
+QUICK = ("FedAvg", "FedBuff", "Cyclic", "Swarm")
+OTHERS = sorted(WORKFLOWS.keys() - {*QUICK, "Statistics", "BoostedTrees", "Split", "Ditto", "Krum"})  # need other jobs
+
+
+@pytest.mark.parametrize("name", [*QUICK, *(pytest.param(name, marks=pytest.mark.nightly) for name in OTHERS)])
+def test_a_workflow_pools_the_scores_of_one_model(name):
+    result = run(workflow(name, 1, evaluate=True))
+    first, final = result.history
+    assert_pooled(first.metrics, START, first.details.order[:1] or first.contributors)
+    assert_pooled(final.metrics, result.params)
+    assert_pooled(final.sites["a"].metrics, result.params, "a")
+    assert (final.details.curves.positives, final.sites["c"].metrics) == (20, {})
+    assert all("auc" in cell.metrics for cell in final.details.matrix if cell.site != "c")
+
+
+def test_early_stopping_and_the_best_model_follow_the_pooled_metric_and_not_the_mean():
+    w = FedAvg(rounds=9, stopWhen={"metric": "auc", "goal": "Maximize", "patienceRounds": 1})
+    result = run(w, partial(script, metrics={"auc": 1.0}))
+    assert 2 < result.rounds < 9
+    assert_pooled(result.history[-2].metrics, result.best)
+
+
+def test_a_site_without_scores_is_left_out():
+    result = run(main=partial(script, adds=lambda site, _: site != "b", metrics={}))
+    assert_pooled(result.history[-1].metrics, result.params, "acd")
+    assert result.history[-1].details.curves.sites == tuple("acd")
+
+
+def test_rows_of_one_label_give_a_warning_and_no_metrics():
+    result = run(main=partial(script, adds=lambda site, _: site == "c", metrics={}))
+    assert not result.history[-1].metrics
+    assert "do not have both labels" in warned(result)
+
+
+CUSTOM = """
+from dataclasses import dataclass
+from fedjob.tensors.tree import Tree
+from fedjob.workflows.aggregation import mean
+from fedjob.workflows.peers import Evaluate, Train
+from fedjob.workflows.pooled_evaluation import pooled
+
+@dataclass(frozen=True)
+class State:
+    round: int
+    model: Tree
+
+def start(model):
+    return State(0, model)
+
+def server(peers, s, w, options):
+    for t in range(s.round, w.rounds):
+        model = mean(peers.ask_all(peers.clients, Train(round=t, params=s.model)).all(), "params")
+        found = pooled(peers.ask_all(peers.clients, Evaluate(round=t, params=model)).all())
+        peers.warn("Found", str(dict(found.metrics)).replace("'", '"'))
+        yield (s := State(t + 1, model))
+"""
+
+
+def test_a_custom_workflow_pools_further_evaluations_itself(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "own.py").write_text(CUSTOM)
+    result = run(Custom(file="own.py", rounds=1))
+    assert_pooled(result.history[0].metrics, START)
+    assert_pooled(json.loads(result.warnings[0].message), result.params)
+    result = run(Custom(file="own.py", rounds=1), partial(script, adds=lambda *_: fedjob.is_evaluate()))
+    assert "its scores are of other models" in warned(result)
+
+
+@pytest.fixture
+def sent(monkeypatch):
+    """The counts in all headers, and all uploads of masked counts."""
+    plain, masked = [], []
+
+    def submit(site, announce, parts, real=Site.submit):
+        if (counts := unpacked(json.loads(announce.header or "{}").get("scores"))) is not None:
+            plain.append(counts)
+        if announce.key.kind == "Scores":
+            masked.extend(np.frombuffer(p.read(p.layout.data_start, p.layout.size), np.int64) for p in parts)
+        return real(site, announce, parts)
+
+    monkeypatch.setattr(Site, "submit", submit)
+    return plain, masked
+
+
+@pytest.mark.security
+def test_under_masks_only_the_sum_can_be_read(sent):
+    result, (plain, masked) = run(privacy=MASKS), sent
+    assert_pooled(result.history[0].metrics, START)
+    assert_pooled(result.history[1].metrics, result.params)
+    assert (len(plain), len(masked)) == (0, 8)
+    assert np.diff(np.sort(np.concatenate(masked))).all()  # most counts are 0, so no mask is used twice
+
+
+@pytest.mark.security
+@pytest.mark.parametrize("masks", ["None", "Masks"])
+def test_withheld_metrics_include_the_counts(sent, masks, monkeypatch):
+    if masks == "Masks":  # the server has the sites' keys anyway, and asks
+        monkeypatch.setattr("fedjob.client.outbound.withheld.without_metrics", lambda header, *_: header)
+    result = run(privacy=Privacy(metrics="Withhold", secure_aggregation=masks))
+    assert sent == ([], [])
+    assert not any(record.metrics for record in result.history)
+    assert ("withholds its metrics" in warned(result)) == (masks == "Masks")
+
+
+@pytest.mark.security
+def test_sites_refuse_a_sum_without_one_of_them(sent, monkeypatch):
+    real = secure_sum.roster_part
+    monkeypatch.setattr(secure_sum, "roster_part", lambda keys: real({site: keys[site] for site in "abc"}))
+    assert "BadRoster" in warned(run(privacy=MASKS))
+    assert sent == ([], [])
+
+
+def test_under_masks_a_round_without_a_site_has_no_auc_at_all():
+    result = run(main=partial(script, adds=lambda *at: at != ("b", 0), metrics={"auc": 1.0}), privacy=MASKS)
+    assert result.history[0].metrics == {}
+    assert "every site, and b sent none" in warned(result)
+    assert_pooled(result.history[1].metrics, result.params)
+
+
+def test_masks_that_do_not_cancel_cost_only_the_metrics(monkeypatch):
+    monkeypatch.setattr(secure_sum, "total", lambda parts, real=secure_sum.total: real(parts[1:]))
+    result = run(privacy=MASKS)
+    assert [record.metrics for record in result.history] == [{}, {}]
+    assert "do not cancel" in warned(result)
+
+
+@pytest.mark.parametrize("privacy", [PLAIN, MASKS], ids=["plain", "masks"])
+@pytest.mark.parametrize("steps", [slice(-3, -2), pytest.param(slice(None), marks=pytest.mark.nightly)])
+@pytest.mark.timeout(600)
+def test_a_kill_of_the_server_or_a_site_changes_no_figure(privacy, steps):
+    calm = run(privacy=privacy)
+    for step in range(calm.calls)[steps]:
+        for faults in ({"kill_before": frozenset([step])}, {"crashes": {step: testing.Crash("b")}}):
+            result = run(privacy=privacy, faults=testing.Faults(**faults))
+            assert [each.details for each in result.history] == [each.details for each in calm.history], faults
+
+
+def test_scores_that_do_not_fit_leave_the_update_alone():
+    result = run(main=partial(script, meta={"text": "x" * 62_000}))
+    assert result.history[0].contributors == tuple("abcd")
+    assert "ScoresLeftOut: metrics, meta and scores exceed" in warned(result)
+
+
+def added(*calls, rank=0):
+    warnings = []
+    scores = TaskScores(rank, lambda reason, _: warnings.append(reason))
+    for call in calls:
+        scores.add(*call)
+    return scores.packed, warnings
+
+
+CLEAN = [0, 1], [0.25, 0.75]
+
+
+@pytest.mark.parametrize(
+    "given",
+    [
+        (torch.tensor([[False], [True]]), torch.tensor([[0.25], [0.75]], dtype=torch.bfloat16, requires_grad=True)),
+        (pd.Series([0, 1], [7, 3], "Int64"), pd.DataFrame({"p": [0.25, 0.75]})),
+        (np.array([1.0, 0.0]), np.array([0.75, 0.25], np.float16)),
+    ],
+)
+def test_any_library_may_hold_the_rows(given):
+    assert added(given) == added(CLEAN)
+
+
+@pytest.mark.parametrize(
+    ("labels", "probabilities", "message"),
+    [
+        ([0, 1], [0.5], "differ in length"),
+        ([1, 2], [0.1, 0.2], "other values than 0 and 1"),
+        ([0, None], [0.1, 0.2], "without a label"),
+        (["no", "yes"], [0.1, 0.2], "labels "),
+        ([0, 1], [-0.3, 0.9], "sigmoid"),
+        ([0, 1], [0.1, np.nan], "NaN"),
+        ([0, 1], np.eye(2), r"\[:, 1\]"),
+    ],
+)
+def test_unusable_rows_are_an_error(labels, probabilities, message):
+    with pytest.raises(ValueError, match=message):
+        added((labels, probabilities))
+
+
+def test_scores_of_batches_epochs_or_other_ranks_do_not_pass_unnoticed():
+    assert added(CLEAN, CLEAN) == added(CLEAN)
+    assert added(CLEAN, rank=1)[1] == ["ScoresLeftOut"]
+    with pytest.raises(LocalProtocolError, match="call it once"):
+        added(CLEAN, ([1], [0.9]))
