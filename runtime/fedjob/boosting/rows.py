@@ -33,9 +33,10 @@ class Table:
 
     def fingerprint(self) -> bytes:
         """Return bytes that change with the values, but not with the order of rows or columns."""
-        columns = [self.columns[name].view(np.uint32) for name in sorted(self.columns)]
+        columns: list[Block] = [self.columns[name].view(np.uint32) for name in sorted(self.columns)]
         hashes = np.full(len(self.labels), _MIX)
-        for bits in [*columns, self.labels.view(np.uint64), self.weights.view(np.uint64)]:
+        columns += [self.labels.view(np.uint64), self.weights.view(np.uint64)]
+        for bits in columns:
             hashes ^= bits
             hashes *= _MIX
             hashes ^= hashes >> np.uint64(29)

@@ -87,7 +87,9 @@ class BestKeeper:
         if self._best is None:
             why = f"no site scored a global model by the metric {self._rule.metric}"
             remedy = (
-                "send it with each result, in FLModel(metrics=…), from a site whose policy does not withhold metrics"
+                "pass validation= to train_trees, and name one of the metrics of its objective"
+                if self._config.job.spec.workflow.type == "BoostedTrees"
+                else "send it with each result, in FLModel(metrics=…), from a site whose policy does not withhold metrics"
             )
             self._job.warn("NoBestModel", f"{why}; {remedy}")
             return None

@@ -34,7 +34,8 @@ def grouped(whys: Iterable[tuple[str, str]]) -> str:
     """Return a clause per cause with its sites, the most frequent cause first. whys: (site, why), as for `cause`."""
     sites: dict[str, list[str]] = {}
     for site, why in whys:
-        sites.setdefault(cause(why), []).append(site)
+        once = why.replace(f"Declined: {site}: Declined: ", "Declined: ")  # a site's handler names both again
+        sites.setdefault(cause(once), []).append(site)
     ranked = sorted(sites.items(), key=lambda each: -len(each[1]))
     told = [f"{names_text(names)}: {why}" for why, names in ranked[:_MOST_CAUSES]]
     more = sum(len(names) for _, names in ranked[_MOST_CAUSES:])
