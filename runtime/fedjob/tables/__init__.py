@@ -1,4 +1,4 @@
 """CSV files as people and spreadsheets save them: `fedjob.read_table`.
 
-Errors can reach the server as a script's last words. So they name lines and columns, and never quote a cell.
+Errors can reach the server in a script's termination message. So they name lines and columns, and never quote a cell.
 """

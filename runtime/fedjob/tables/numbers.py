@@ -12,27 +12,21 @@ LARGEST_WHOLE = 2**53  # float64 rounds larger whole numbers, such as those of a
 
 _TRUTH = {"true": 1.0, "false": 0.0}
 _SPACERS = " \u00a0\u2009\u202f'’"
-
-
-def _pattern(decimal: str, thousands: str) -> re.Pattern[str]:
-    grouped = rf"[1-9]\d{{0,2}}(?P<by>[{thousands}{_SPACERS}])(?:\d{{3}}(?P=by))*\d{{3}}"
-    lakhs = rf"[1-9]\d?(?:[{thousands}]\d\d)+[{thousands}]\d{{3}}" if thousands == "," else "(?!)"
-    plain = rf"(?:\d+(?:[{decimal}]\d*)?|[{decimal}]\d+)(?:[eE][-+]?\d+)?"
-    return re.compile(rf"[-+−]?(?:{plain}|(?:{grouped}|{lakhs})(?:[{decimal}]\d+)?)", re.ASCII)
-
-
-_PATTERNS = {".": _pattern(".", ","), ",": _pattern(",", ".")}
-_TO_PYTHON = {
-    ".": str.maketrans("−", "-", "," + _SPACERS),
-    ",": str.maketrans("−,", "-.", "." + _SPACERS),
-}
+_PLAIN = r"(?:\d+(?:\.\d*)?|\.\d+)(?:[eE][-+]?\d+)?"
+_GROUPED = rf"[1-9]\d{{0,2}}(?P<by>[,{_SPACERS}])(?:\d{{3}}(?P=by))*\d{{3}}"
+_LAKHS = r"[1-9]\d?(?:,\d\d)+,\d{3}"
+_NUMBER = re.compile(rf"[-+−]?(?:{_PLAIN}|(?:{_GROUPED}|{_LAKHS})(?:\.\d+)?)", re.ASCII)
+_SWAP_MARKS = str.maketrans(".,", ",.")
+_TO_PYTHON = str.maketrans("−", "-", "," + _SPACERS)
 
 
 def number(cell: str, decimal: str) -> float:
     """Return the value of a cell if `decimal` is the decimal mark, and NaN if it then is no number."""
-    if not _PATTERNS[decimal].fullmatch(cell):
+    if decimal == ",":
+        cell = cell.translate(_SWAP_MARKS)
+    if not _NUMBER.fullmatch(cell):
         return _TRUTH.get(cell.lower(), math.nan)
-    plain = cell.translate(_TO_PYTHON[decimal])
+    plain = cell.translate(_TO_PYTHON)
     value = float(plain)
     rounded = abs(value) >= LARGEST_WHOLE and plain.lstrip("+-").isdigit()
     return math.nan if rounded or math.isinf(value) else value
@@ -40,7 +34,7 @@ def number(cell: str, decimal: str) -> float:
 
 def is_number(cell: str) -> bool:
     """Return whether a cell is written as a number, with either decimal mark."""
-    return any(pattern.fullmatch(cell) for pattern in _PATTERNS.values())
+    return bool(_NUMBER.fullmatch(cell) or _NUMBER.fullmatch(cell.translate(_SWAP_MARKS)))
 
 
 def settled(shown: set[str], separator: str, written: str) -> str | None:

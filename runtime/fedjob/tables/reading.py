@@ -13,7 +13,10 @@ from numpy.typing import NDArray
 
 from . import numbers
 from .decoding import text_of
-from .layout import Layout, layout_of, name_of, quoted
+from .layout import Layout, key_of, layout_of, name_of, quoted
+
+# Before 3.1, which deprecates the option, pandas' default is off by one bit for some numbers.
+_EXACT = {"float_precision": "round_trip"} if [*map(int, pd.__version__.split(".")[:2])] < [3, 1] else {}
 
 
 def read(
@@ -25,16 +28,22 @@ def read(
     encoding: str | None = None,
 ) -> pd.DataFrame:
     """Return the table in a file's content; see `fedjob.read_table`. Raises ValueError."""
-    layout = layout_of(text_of(content, encoding), separator)
+    layout = layout_of(text_of(content, encoding), separator, [*(() if columns is None else columns), *text], text)
     wanted = layout.names if columns is None else [*columns, *(name for name in text if name not in columns)]
-    positions = {name: _position(name, layout.names) for name in wanted}
-    as_text = {_position(name, layout.names) for name in text}
+    positions = {name: _position(name, layout.names, wanted) for name in wanted}
+    as_text = {_position(name, layout.names, text) for name in text}
 
     plain = _plain_numbers(layout, as_text) if decimal != "," else {}
     rest = [i for i in range(len(layout.names)) if i not in plain]
     cells = _parse(layout, usecols=rest, dtype=object, na_filter=False) if rest else {}
     written = {i: _Column(layout, i, cells[i]) for i in rest}
     shown = {mark for i, column in written.items() if i not in as_text and column.numeric for mark in column.shown}
+    if (
+        layout.separator != ","
+        and shown == {"."}
+        and not any(written[i].shown for i in {*positions.values()} - as_text)
+    ):
+        shown = set()  # the points of an unused column may be those of codes, such as 250.1 in ICD-9
 
     table: dict[str, Any] = {}
     for name, i in positions.items():
@@ -46,20 +55,23 @@ def read(
             table[name] = written[i].values(decimal or written[i].decimal(shown))
     frame = pd.DataFrame(table)
     if _ends_with_sums(frame.select_dtypes("number").to_numpy()):
-        raise ValueError(f"line {layout.lines[-1]} holds the sums of the rows above it; delete it")
+        raise ValueError(
+            f"line {layout.lines[-1]} holds the sums of the rows above it; delete it, or move it up if it is data"
+        )
     return frame
 
 
-def _position(name: str, names: list[str]) -> int:
+def _position(name: str, names: list[str], wanted: Sequence[str]) -> int:
     found = [i for i, each in enumerate(names) if each == name_of(name)]
+    found = found or [i for i, each in enumerate(names) if key_of(each) == key_of(name) and each not in wanted]
     if len(found) > 1:
         raise ValueError(f"columns {found[0] + 1} and {found[1] + 1} are both named {quoted(name)}; rename one")
     if found:
         return found[0]
-    folded = {each.casefold(): each for each in names}
+    folded = {each.casefold(): each for each in names if each not in wanted}
     if close := difflib.get_close_matches(name.casefold(), folded, n=1):
         raise ValueError(f"no column {quoted(name)}; the closest is {quoted(folded[close[0]])}")
-    hint = "; if the header is divided wrongly, pass separator=" if len(names) == 1 else ""
+    hint = "; pass separator=, or remove quotation marks around whole lines" if len(names) == 1 else ""
     raise ValueError(f"no column {quoted(name)} among the {len(names)} that the header names{hint}")
 
 
@@ -71,8 +83,7 @@ def _plain_numbers(layout: Layout, as_text: set[int]) -> dict[int, NDArray[np.fl
     """Return the numeric columns of a file in the standard form, which pandas converts several times faster."""
     if layout.separator != "," or b'"' in layout.body:  # only quoted cells can have decimal commas
         return {}
-    # The default precision is off by one bit for some numbers.
-    frame = _parse(layout, float_precision="round_trip", keep_default_na=False, na_values=numbers.MISSING)
+    frame = _parse(layout, keep_default_na=False, na_values=numbers.MISSING, **_EXACT)
     found = {i: frame[i].to_numpy(np.float64) for i in frame if frame[i].dtype.kind in "if" and i not in as_text}
     return {i: values + 0.0 for i, values in found.items() if not (abs(values) >= numbers.LARGEST_WHOLE).any()}
 
@@ -124,8 +135,8 @@ class _Column:
             raise ValueError(f'{self._place(wrong)}: the number does not fit decimal="{decimal}"')
         found = "a number too large for float64" if numbers.is_number(self._cells[first]) else "text"
         raise ValueError(
-            f"{self._place(wrong)}: found {found}, expected a number or an empty cell; remove units and signs such "
-            "as % or <, or name the column in text=[...]"
+            f"{self._place(wrong)}: found {found}, expected a number such as -1.5 or an empty cell; remove units and "
+            "signs such as % or <, write yes and no as 1 and 0, or name the column in text=[...]"
         )
 
     def _line(self, among: NDArray[np.bool_]) -> int:
