@@ -1,0 +1,31 @@
+"""The second job's script: train on rows that every hospital standardizes alike."""
+
+import os
+
+import data
+import model
+
+import fedjob
+
+
+def main():
+    fedjob.init(model.initial())
+    site = fedjob.get_site_name()
+    train, test = data.load(os.environ["FEDJOB_DATA"], site)
+    scale = model.pooled_scale(site, train)
+    x, x_test = model.inputs(train, scale), model.inputs(test, scale)
+
+    while fedjob.is_running():
+        params = fedjob.receive().params
+        probabilities = model.predict(params, x_test)  # of the global model, before local training
+        fedjob.add_scores(test[data.LABEL], probabilities)  # for the AUC and curves of all hospitals' patients
+        metrics = {"accuracy": ((probabilities > 0.5) == test[data.LABEL]).mean()}
+        if fedjob.is_evaluate():  # the final model
+            fedjob.send(fedjob.FLModel(metrics=metrics, meta={"num_examples": len(test)}))
+        else:
+            params = model.train(params, x, train[data.LABEL])
+            fedjob.send(fedjob.FLModel(params=params, metrics=metrics, meta={"num_examples": len(train)}))
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,204 @@
+"""The examples heart, credit and fraud: their downloads, users' own files, and the figures of their READMEs."""
+
+from __future__ import annotations
+
+import hashlib
+import importlib
+import re
+import shutil
+import subprocess
+import sys
+import threading
+from functools import partial
+from http.server import HTTPServer, SimpleHTTPRequestHandler
+from pathlib import Path
+
+import numpy as np
+import pandas as pd
+import pytest
+
+import fedjob
+from fedjob import jobfile, testing
+from harness.sources import ROOT
+
+REAL = ROOT.parent / "shared" / "data"  # without it, the tests generate tables and leave out the READMEs' figures
+LABELS = {"heart": "disease", "credit": "default", "fraud": "fraud"}
+MODULES = ("compare", "data", "describe", "model", "prepare", "train")
+
+
+def publish_credit(prepare, folder, real):
+    if real:  # written as below, it has the publisher's bytes
+        table = pd.read_csv(REAL / "credit.csv.gz")
+    else:
+        table = pd.DataFrame(np.random.default_rng(0).integers(9, size=(600, 25)))
+        table[24] = table[6] + table[24] / 3 > 6
+    header = ["ID", *(f"X{i}" for i in range(1, 24)), "Y"]
+    table.astype(int).to_csv(path := folder / "data.csv", index=False, header=header, lineterminator="\r\n")
+    if not real:
+        prepare.SHA256 = hashlib.sha256(path.read_bytes()).hexdigest()
+    return path
+
+
+def publish_heart(prepare, folder, real):
+    if real:
+        return shutil.copytree(REAL / "heart", folder, dirs_exist_ok=True, copy_function=shutil.copyfile)
+    random = np.random.default_rng(0)
+    for site, (name, _) in prepare.FILES.items():
+        table = pd.DataFrame(random.integers(2, size=(90, 14)))
+        table[[0, 3, 4, 7, 9]] = random.normal(100, 20, (90, 5)).round(1)
+        table[2], table[11], table[13] = table[2] + 1, "?", 2 * (table[0] > 100)
+        table.to_csv(folder / name, index=False, header=False)
+        prepare.FILES[site] = name, hashlib.sha256((folder / name).read_bytes()).hexdigest()
+    return folder
+
+
+class Example:
+    """A copy of an example in the working directory. tables: the folder of its sites' files."""
+
+    def __init__(self, name, top):
+        self.name, self.tables, self.published = name, top / "tables", top / "published"
+        self.spec = jobfile.load("job.yaml").spec
+        self.prepare = importlib.import_module("prepare")
+        self.published.mkdir()
+
+    def publish(self, real):
+        return {"credit": publish_credit, "heart": publish_heart}[self.name](self.prepare, self.published, real)
+
+    def write_small(self):
+        if self.name == "fraud":
+            self.prepare.PAYMENTS, self.prepare.FRAUD_RATE = dict.fromkeys(self.prepare.PAYMENTS, 500), 0.1
+            self.prepare.write(self.tables)
+        else:
+            self.prepare.write(self.tables, self.publish(real=False))
+
+    def run(self, job="job.yaml"):
+        return fedjob.run(job, data={self.spec.sites[0].data: self.tables})
+
+    def describe(self):
+        if self.name == "heart":
+            shutil.copy(self.run("job-statistics.yaml").folder / "statistics.json", ".")
+
+    def run_in_memory(self, script="train"):
+        main = testing.Script(importlib.import_module(script).main)
+        workflow = jobfile.load("job.yaml" if script == "train" else "job-statistics.yaml").spec.workflow
+        workflow = workflow.model_copy(update={"rounds": 2})
+        return testing.run(workflow, None, {site.name: main for site in self.spec.sites}, privacy=self.spec.privacy)
+
+
+@pytest.fixture
+def example(name, tmp_path, monkeypatch):
+    folder = shutil.copytree(ROOT / "examples" / name, tmp_path / name, ignore=shutil.ignore_patterns("runs", "*.json"))
+    monkeypatch.chdir(folder)
+    monkeypatch.syspath_prepend(folder)
+    monkeypatch.setenv("FEDJOB_DATA", str(tmp_path / "tables"))
+    for module in MODULES:  # other examples have modules of these names
+        monkeypatch.delitem(sys.modules, module, raising=False)
+    yield Example(name, tmp_path)
+    for module in MODULES:
+        sys.modules.pop(module, None)
+
+
+@pytest.fixture
+def publisher(example, monkeypatch):
+    monkeypatch.setenv("no_proxy", "127.0.0.1")
+    with HTTPServer(("127.0.0.1", 0), partial(SimpleHTTPRequestHandler, directory=example.published)) as server:
+        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
+        example.prepare.URL = f"http://127.0.0.1:{server.server_port}/{example.prepare.URL.rpartition('/')[2]}"
+        yield
+        server.shutdown()
+
+
+@pytest.mark.usefixtures("publisher")
+@pytest.mark.parametrize(("name", "file"), [("credit", "data.csv"), ("heart", "processed.va.data")])
+def test_a_download_is_checked_or_says_which_file_to_get(example, file):
+    with pytest.raises(SystemExit, match=f"cannot get the data: .*; download .*{file}.* --data"):
+        example.prepare.write(example.tables)
+    assert not example.tables.exists()
+    copy = example.publish(REAL.exists())
+    example.prepare.write(example.tables)
+    expected = {f"{site.name}{suffix}.csv" for site in example.spec.sites for suffix in ("", "-test")}
+    assert {path.name for path in example.tables.iterdir()} == expected
+
+    (example.published / file).write_bytes((example.published / file).read_bytes()[:-40])
+    for source in (None, copy):
+        with pytest.raises(SystemExit, match="does not have the SHA-256"):
+            example.prepare.write(example.tables, source)
+
+
+@pytest.mark.parametrize("name", LABELS)
+def test_a_file_from_a_spreadsheet_gives_the_same_model(example):
+    example.write_small()
+    example.describe()
+    clean = example.run_in_memory()
+    assert clean.history[-1].metrics["auc"] > 0.75
+
+    path = example.tables / f"{example.spec.sites[1].name}.csv"
+    rows = fedjob.read_table(path)
+    saved = rows.assign(name="Müller").iloc[:, ::-1].rename(columns=str.upper).to_csv(sep=";", decimal=",")
+    path.write_text(f"Export März\n\n{saved};;\n", encoding="cp1252", newline="\r\n")
+    assert example.run_in_memory().file == clean.file
+
+    if example.name == "heart":
+        rows[1:].to_csv(path)
+        with pytest.raises(ValueError, match='describes other values of "age" than hungary has'):
+            example.run_in_memory()
+
+
+@pytest.mark.parametrize(("name", "column"), [("heart", "chol"), ("credit", "limit"), ("fraud", "amount")])
+def test_a_wrong_file_names_site_and_column(example, name, column):
+    assert all(site.required for site in example.spec.sites)
+    example.write_small()
+    site, label = example.spec.sites[2].name, LABELS[name]
+    rows = pd.read_csv(path := example.tables / f"{site}.csv")
+    first_job = partial(example.run_in_memory, "describe" if name == "heart" else "train")
+    for wrong, message in (
+        (rows.drop(columns=column), f'site {site}: {site}.csv: no column "{column}"'),
+        (rows.assign(**{column: None}), f'{site}.csv: the column "{column}" has'),
+        (rows.assign(**{label: rows[label] + 1}), f'{site}.csv: .*"{label}"'),
+        (rows.assign(**{label: rows[label][1:]}), f'{site}.csv: .*"{label}"'),
+        (rows.assign(**{label: rows[label].map({0: "no", 1: "yes"})}), f'{site}.csv: .*"{label}".*yes and no'),
+    ):
+        wrong.to_csv(path)
+        with pytest.raises(ValueError, match=message):
+            first_job()
+    path.unlink()
+    with pytest.raises(FileNotFoundError, match=f"not a folder with {site}.csv"):
+        first_job()
+
+
+@pytest.mark.parametrize("name", ["fraud"])
+def test_a_bank_without_fraud_takes_part_under_masks(example):
+    assert example.spec.privacy.secure_aggregation == "Masks"
+    example.write_small()
+    pd.read_csv(path := example.tables / "bank-d.csv").query("fraud == 0").to_csv(path)
+    assert example.run_in_memory().history[-1].metrics["auc"] > 0.75
+
+
+@pytest.mark.nightly
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("name", LABELS)
+def test_the_figures_of_the_readme(example, name):
+    if full := name == "fraud" or REAL.exists():
+        source = [] if name == "fraud" else ["--data", example.publish(real=True)]
+        subprocess.run([sys.executable, "prepare.py", example.tables, *source], check=True)
+    else:
+        example.write_small()
+    example.describe()
+    done = example.run()
+    table = importlib.import_module("compare").main(done.folder, example.tables)
+    assert (done.folder / f"{name}.png").stat().st_size > 10_000
+    metric, column = {
+        "heart": ("accuracy", "all"),
+        "credit": ("auc", "all banks"),
+        "fraud": ("average_precision", "AP"),
+    }[name]
+    pooled, federated, *alone = table[column]
+    assert done.metrics[metric] == pytest.approx(federated, abs=0.002)
+    if not full:
+        return
+    assert federated > max(alone)
+    assert federated >= {"heart": 0.78, "credit": pooled - 0.003, "fraud": pooled - 0.02}[name]
+    readme = Path("README.md").read_text(encoding="utf-8").replace("*", "")
+    for model, row in table.iterrows():
+        printed = re.search(rf"^\| {model} \|(.*)", readme, re.MULTILINE)[1].split("|")[: len(row)]
+        assert [*map(float, printed)] == pytest.approx(row.tolist(), abs=0.0051 if name == "fraud" else 0.00051), model
