@@ -9,6 +9,7 @@ import pytest
 from harness.sources import nodes, offenders
 
 STARTERS = {
+    "runtime/fedjob/bridge/trainer.py": "the trainer, behind the subreaper",
     "runtime/fedjob/client/script_log/relay.py": "the script, which it waits for, and which ends with its container",
     "runtime/fedjob/cli/image/engine.py": "the container engine, which is waited for and ended with the command",
     "runtime/fedjob/cli/image/install.py": "pip, inside a build, which the engine ends",

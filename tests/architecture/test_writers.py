@@ -41,6 +41,7 @@ WRITERS = {
     "runtime/fedjob/report/layout.py": "a page that the next report makes again",
     "runtime/fedjob/trackers/__main__.py": "a pipe",
     "runtime/fedjob/trackers/companion.py": "a log",
+    "runtime/fedjob/bridge/folder.py": "a lock",
     "runtime/fedjob/trackers/sink.py": "a lock",
     "runtime/fedjob/trackers/tensorboard_sink.py": "a copy of a run, which goes on after its last whole record",
     "runtime/fedjob/trackers/wandb_sink.py": "the record of offline runs; without it they are written again",

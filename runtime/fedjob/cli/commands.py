@@ -14,7 +14,7 @@ from typer.core import TyperGroup
 from .. import FedJobError, __version__
 from ..api import FederatedJob
 from ..jobfile import JobFileError, cluster_only, json_schema, load, parse_override, reason
-from . import EXIT_INTERRUPTED, export, sign, track
+from . import EXIT_INTERRUPTED, bridge, export, sign, track
 from . import policy as policy_commands
 from .audit import commands as audit_commands
 from .cluster import commands as cluster_commands
@@ -247,6 +247,7 @@ def report(
 
 
 app.command(epilog=track.EXIT_CODES)(track.track)
+app.command(epilog=bridge.EXIT_CODES)(bridge.bridge)
 app.command(epilog=export.EXIT_CODES)(export.export)
 cluster_commands.register(app)
 app.command(epilog=sign.EXIT_CODES)(sign.sign)

@@ -24,6 +24,8 @@ def main() -> None:
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, io.TextIOWrapper):  # the locale's encoding may lack "…"
             stream.reconfigure(errors="backslashreplace")
+    if sys.argv[1:2] == ["bridge"] and not (sys.argv[2:] == ["--help"] and find_spec("typer")):
+        sys.exit(exit_code_of(require_posix) or _bridge())
     if code := exit_code_of(_check_installation):
         sys.exit(code)
     # The garbage collector would spend a fifth of a short command's time on imported modules, so hide them from it.
@@ -40,6 +42,13 @@ def main() -> None:
             _flush()
     except OSError as e:
         _say_unwritten(e)
+
+
+def _bridge() -> int:
+    """Run the one command that training images need, without the packages that they leave out."""
+    from ..bridge.main import main as bridge
+
+    return bridge(sys.argv[2:])
 
 
 def _check_installation() -> None:

@@ -1,0 +1,36 @@
+"""Which jobs a trainer behind the bridge can take part in.  PURE"""
+
+from __future__ import annotations
+
+from ..config import SiteConfig
+from ..workflows import WORKFLOWS
+
+_CALLS = {"Split": "received.cut", "Statistics": "fedjob.send_statistics", "BoostedTrees": "fedjob.train_trees"}
+
+
+def refusal(config: SiteConfig, processes: int) -> str:
+    """Return why the bridge cannot serve a job with so many processes at a site; "" if it can."""
+    if need := workflow_need(name := config.workflow["type"]):
+        return (
+            f"spec.workflow.type: fedjob bridge does not support {name}, which needs {need}; use a Python script at "
+            "this site, or a workflow such as FedAvg or FedOpt"
+        )
+    if config.noise is not None and config.noise.unit == "Record":
+        return (
+            "spec.privacy.differential.unit: fedjob bridge does not support Record, which needs fedjob.private in "
+            "each training step; use the unit Site"
+        )
+    if processes > 1:
+        return "spec.trainer: fedjob bridge is one process; omit processesPerNode and nodes, and let its command start more"
+    return ""
+
+
+def workflow_need(name: str) -> str:
+    """Return what a workflow needs of a script besides training and evaluation; "" if nothing."""
+    if name in _CALLS:
+        return f"calls of {_CALLS[name]}"
+    if (algorithm := WORKFLOWS.get(name)) is None:  # Custom: each task is checked when it comes
+        return ""
+    if algorithm.local_rule:
+        return "the client's correction in each training step"
+    return "each site's own model" if name.endswith("CrossSiteEvaluation") else ""
