@@ -62,9 +62,11 @@ class Example:
         self.published.mkdir()
 
     def publish(self, real):
+        """Write the publisher's files, or generated ones with their checksums; return the path for --data."""
         return {"credit": publish_credit, "heart": publish_heart}[self.name](self.prepare, self.published, real)
 
     def write_small(self):
+        """Write a small generated table for each site."""
         if self.name == "fraud":
             self.prepare.PAYMENTS, self.prepare.FRAUD_RATE = dict.fromkeys(self.prepare.PAYMENTS, 500), 0.1
             self.prepare.write(self.tables)
@@ -72,13 +74,16 @@ class Example:
             self.prepare.write(self.tables, self.publish(real=False))
 
     def run(self, job="job.yaml"):
+        """Run a job as processes."""
         return fedjob.run(job, data={self.spec.sites[0].data: self.tables})
 
     def describe(self):
+        """Provide the statistics that the model needs, if any."""
         if self.name == "heart":
             shutil.copy(self.run("job-statistics.yaml").folder / "statistics.json", ".")
 
     def run_in_memory(self, script="train"):
+        """Run two rounds of a script's job."""
         main = testing.Script(importlib.import_module(script).main)
         workflow = jobfile.load("job.yaml" if script == "train" else "job-statistics.yaml").spec.workflow
         workflow = workflow.model_copy(update={"rounds": 2})

@@ -105,7 +105,7 @@ class _Column:
 
     def texts(self) -> NDArray[Any]:
         """Return the cells, with None for empty ones."""
-        return np.array([cell or None for cell in self._cells], dtype=object)[self._codes]
+        return np.asarray(np.array([cell or None for cell in self._cells], dtype=object)[self._codes])
 
     def decimal(self, shown_in_file: set[str]) -> str:
         """Return the decimal mark that the column's numbers show, or else the file's. Raises ValueError."""
