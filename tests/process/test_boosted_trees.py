@@ -1,5 +1,7 @@
 """Boosted trees with real processes: kills within a tree, with and without masks."""
 
+from textwrap import dedent
+
 import numpy as np
 import pytest
 
@@ -49,3 +51,27 @@ def test_four_sites_with_kills_give_the_bytes_of_one(new_job, until, masks):
     assert [record.contributors for record in started.history] == [tuple("abcd")] * 4
     assert (job / "b.json").read_bytes() == (started.folder / "model.json").read_bytes()
     assert fedjob.load_trees(started.folder).features == ("f0", "f1", "f2", "f3")
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("masks", ["None", "Masks"])
+def test_a_job_resumes_after_a_file_is_corrected_and_with_more_rounds(new_job, masks):
+    script = """
+        import numpy as np
+        import fedjob
+        fedjob.init()
+        fedjob.train_trees(**np.load(f"{fedjob.get_site_name()}.npz"))
+    """
+    x, y, _ = table()
+    workflow = {"type": "BoostedTrees", "rounds": 2, "options": {"maxDepth": 2, "bins": 8}}
+    job = new_job(dedent(script), "abc", workflow=workflow, privacy={"secureAggregation": masks})
+    for at, (site, columns) in enumerate({"a": 4, "b": 3, "c": 4}.items()):
+        np.savez(job / site, features=x[at::3, :columns], labels=y[at::3])
+    started = job.start()
+    assert started.wait() == 1
+    assert started.status["message"] == "b has no column 'f3', unlike a"
+    np.savez(job / "b", features=x[1::3], labels=y[1::3])
+    for rounds in (2, 4):
+        started = job.start("--resume", "--set", f"workflow.rounds={rounds}")
+        assert started.wait() == 0, started.story()
+        assert started.model == run(divided("a", x, y), rounds=rounds)[0].file

@@ -86,7 +86,9 @@ def repeated(found: Sequence[Change], spec: JobSpec, *, failed: bool) -> Repeats
         return "AllRounds"
     # FedBuff's tasks outlive their rounds, and the journal of a peer workflow names files that sites may have lost.
     whole = failed and (spec.workflow.type == "FedBuff" or isinstance(spec.workflow, PeerWorkflow))
-    if whole or any(change.repeats for change in found) or not spec.workflow.has_model:  # its data may be mended
+    if (
+        whole or any(change.repeats for change in found) or not spec.workflow.starts_from_model
+    ):  # its data may be mended
         return "OpenRound"
     return "LastTask" if failed else ""
 

@@ -8,7 +8,7 @@ import pytest
 
 from fedjob.api import FederatedJob
 from fedjob.jobfile import JobFileError, loads
-from fedjob.jobfile.changes import Change, changes
+from fedjob.jobfile.changes import Change, changes, repeated
 
 JOB = """
 apiVersion: fedjob.dev/v1alpha1
@@ -31,6 +31,27 @@ def found(before: str, after: str, completed: int = 2) -> list[Change]:
 
 def test_the_same_job_has_no_changes() -> None:
     assert changes(job(), job(), 2) == []
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "refused"),
+    [
+        ("bins: 8", "bins: 16", [True, True]),
+        ("bins: 8", "bins: 8, regLambda: 2", [False, True]),
+        (", {name: d}", "", [False, True]),
+        ("rounds: 4", "rounds: 6", [False, False]),
+    ],
+)
+def test_trees_refuse_changes_without_and_with_masks(old, new, refused):
+    plain = JOB.replace("rounds: 4", "type: BoostedTrees, rounds: 4, options: {bins: 8}")
+    plain = plain.replace("{name: b}", "{name: b}, {name: c}, {name: d}")
+    for text, expected in zip((plain, plain + "  privacy: {secureAggregation: Masks}"), refused, strict=True):
+        assert any(change.refused for change in changes(loads(text), loads(text.replace(old, new)), 2)) == expected
+
+
+def test_resumed_trees_ask_for_the_columns_again():
+    trees = loads(JOB.replace("rounds: 4", "type: BoostedTrees, rounds: 4"))
+    assert repeated([], trees.spec, failed=True) == "OpenRound"
 
 
 def test_more_rounds_say_how_many_are_left() -> None:
