@@ -84,6 +84,12 @@ def test_only_means_of_all_updates_pass_min_sites(section: str) -> None:
     assert refused({}) == set()
 
 
+def test_boosted_trees_need_a_rule_that_names_them():
+    trees = {"type": "BoostedTrees", "rounds": 2}
+    assert against({}, trees) == ""
+    assert "BoostedTrees" in against({"rules": [RULE]}, trees)
+
+
 RANGED = {"features": [{"name": "age", "low": 0, "high": 120}]}
 
 

@@ -438,6 +438,18 @@ JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
                 "The job's own workflow (spec.workflow.file) or its options are invalid, or it raised an exception.",
                 "Correct the line or the option that the message names, and submit the job again with --resume.",
             ),
+            "ColumnsDiffer": Reason(
+                "The sites of a BoostedTrees job have different columns; the message names the site and the column.",
+                "Rename, add or drop that column, then resume the job.",
+            ),
+            "OneClass": Reason(
+                "All training rows of a BoostedTrees job have the same label.",
+                "Check how the script maps the labels to 0 and 1, then submit the job again.",
+            ),
+            "DataChanged": Reason(
+                "The rows of a site changed during a BoostedTrees job, repeatedly or under secure aggregation.",
+                "Give the script the same rows in every process (seed its split), then submit the job again.",
+            ),
             "ChangeRefused": Reason(
                 "The job was changed in a way that its state does not allow; the message names the field.",
                 "Undo that change, then resume the job.",
