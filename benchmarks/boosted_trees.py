@@ -16,7 +16,7 @@ from peers.environment import environment
 from processes import contained, start, succeed
 
 SITES, FEATURES, PAIRS = 4, 30, 3
-OPTIONS = {"maxDepth": 6, "bins": 64, "learningRate": 0.1}
+OPTIONS = {"maxDepth": 6, "bins": 256, "learningRate": 0.1}
 GOAL_RATIO, GOAL_GROWTH = 5.0, 1.1  # the latter of the CPU per row, from the smaller table to the larger
 _SCRIPTS = Path(__file__).parent / "trees"
 _SECONDS = 1800.0

@@ -2678,7 +2678,7 @@ spec:
             1)] && [self.spec.?workflow.?options.?smoothing.orValue(1e-06)] == [oldSelf.spec.?workflow.?options.?smoothing.orValue(1e-06)] &&
             [self.spec.?workflow.?options.?radius.orValue(1.0)] == [oldSelf.spec.?workflow.?options.?radius.orValue(1.0)] && [self.spec.?workflow.?options.?features]
             == [oldSelf.spec.?workflow.?options.?features] && [self.spec.?workflow.?options.?bins.orValue(self.spec.workflow.type in [''Statistics'']
-            ? 16 : 64)] == [oldSelf.spec.?workflow.?options.?bins.orValue(oldSelf.spec.workflow.type in [''Statistics''] ? 16 : 64)] && [self.spec.?workflow.?options.?minCount.orValue(10)]
+            ? 16 : 256)] == [oldSelf.spec.?workflow.?options.?bins.orValue(oldSelf.spec.workflow.type in [''Statistics''] ? 16 : 256)] && [self.spec.?workflow.?options.?minCount.orValue(10)]
             == [oldSelf.spec.?workflow.?options.?minCount.orValue(10)] && [self.spec.?workflow.?options.?quantiles.orValue([0.25, 0.5, 0.75])]
             == [oldSelf.spec.?workflow.?options.?quantiles.orValue([0.25, 0.5, 0.75])] && [self.spec.?workflow.?options.?objective.orValue(''Binary'')]
             == [oldSelf.spec.?workflow.?options.?objective.orValue(''Binary'')] && [self.spec.?workflow.?options.?classes] == [oldSelf.spec.?workflow.?options.?classes]

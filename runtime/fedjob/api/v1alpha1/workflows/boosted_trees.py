@@ -24,7 +24,7 @@ class BoostedTreesOptions(Part):
         default=None, ge=2, le=MOST_CLASSES, description="Number of classes, for MultiClass. Each gets a tree a round."
     )
     max_depth: int = Field(default=6, ge=1, le=12, description="Most splits from the root of a tree to a leaf.")
-    bins: int = Field(default=64, ge=2, le=256, description="Most bins of a feature's histogram.")
+    bins: int = Field(default=256, ge=2, le=256, description="Most bins of a feature's histogram.")
     learning_rate: float = Field(default=0.1, gt=0, le=1, description="Factor on the values of each tree.")
     reg_lambda: float = Field(default=1.0, ge=0, le=1e18, description="L2 penalty on the values of leaves.")
     min_child_weight: float = Field(
