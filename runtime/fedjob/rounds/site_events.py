@@ -36,7 +36,7 @@ from .coordinator import Coordinator, Push
 from .events import Announce, Ask, Cancel, Connect, Disconnect, Farewell, Result
 from .quorum import Wait
 from .task import TaskKey
-from .task_files import TaskFiles, Upload, stem, task_key
+from .task_files import TaskFiles, Upload, examples_of, stem, task_key
 
 log = logging.getLogger(__name__)
 
@@ -338,7 +338,7 @@ class SiteEvents:
                 site.metrics = header.metrics
             # Other results do not count its data.
             if task.kind.trains or task.kind.name == SUMMARIZE.name or task.kind is COLUMNS:
-                site.examples = header.num_examples
+                site.examples = examples_of(task.kind, header)
             task.take(name, header, parts, entries, site.round_record(self._job.now()))
             site.bytes_down = site.bytes_up = 0
             if told:

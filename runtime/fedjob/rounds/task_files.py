@@ -27,6 +27,7 @@ from ..tensors.tree import LazyTree, Tree, from_bytes, with_layout
 from ..text.sanitize import one_line
 from ..wire import wire_pb2 as wire
 from ..workflows.aggregation import stepped
+from ..workflows.boosting_tasks import COLUMNS
 from ..workflows.encodings import Encoding
 from ..workflows.peers import Message
 from ..workflows.pooled_evaluation import pooled
@@ -203,7 +204,8 @@ class TaskFiles:
         except StateError as e:
             log.warning("lost the result of site %s: %s; requesting it again", site, e, extra={"site": site})
             return
-        self.take(site, header, parts, entry["parts"], SiteRound(examples=header.num_examples, metrics=header.metrics))
+        record = SiteRound(examples=examples_of(self.kind, header), metrics=header.metrics)
+        self.take(site, header, parts, entry["parts"], record)
 
     def sizes(self) -> tuple[int, int]:
         """Return the size of the sent model's tensors in bytes: in their own dtypes, and as sent."""
@@ -284,6 +286,11 @@ def sent_parts(
         expected = f"expected at most {limits.max_bytes} (spec.model.exchange.maxBytes)"
         raise JobFailed("TooLarge", f"the global model has {size} bytes, {expected}")
     return parts
+
+
+def examples_of(kind: TaskKind, header: Header) -> float:
+    """Return the examples of a result for the records; 0 if unknown, as when boosted trees under masks state 1."""
+    return 0.0 if kind is COLUMNS and header.num_examples == 1 else header.num_examples
 
 
 def wire_key(key: TaskKey) -> wire.Key:

@@ -32,7 +32,7 @@ def test_an_upload_looks_random_and_only_the_sum_of_all_opens(monkeypatch):
     result, _ = run(SITES, privacy=MASKS)
     numbers = np.concatenate(seen)
     assert len(np.unique(numbers)) == len(numbers)  # most are zero under their masks, so no mask is used twice
-    assert {site.examples for record in result.history for site in record.sites.values()} == {1}
+    assert {site.examples for record in result.history for site in record.sites.values()} == {0}
 
 
 def asking(monkeypatch, ask):

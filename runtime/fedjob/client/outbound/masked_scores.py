@@ -30,7 +30,7 @@ class MaskedScores:
     def answer(self, task: Message) -> Message:
         """Return the masked counts of the task's round. Raises as `SumMasker.masked` does, except for NewKey."""
         with contextlib.suppress(FileNotFoundError, NewKey):
-            number, _, packed = self._path.read_text().partition(" ")
+            number, _, packed = self._path.read_text(encoding="ascii").partition(" ")
             if number == str(task.round) and (counts := unpacked(packed)) is not None:
                 return Message(SCORES.name, task.round, {COUNTS: self._masker.masked(task, "scores", "", counts)})
         raise PeerFailed(self._site, "Declined", "the site has lost its scores or its key in a restart")
