@@ -14,9 +14,7 @@ EXIT_CODES = "Exit codes: those of a training script; 1 also for a failed traine
 def bridge(
     command: Annotated[
         list[str] | None,
-        typer.Argument(
-            metavar="[-- COMMAND...]", help="The trainer. Each task's folder is added as the last argument."
-        ),
+        typer.Argument(metavar="-- COMMAND", help="The trainer. Each task's folder is added as the last argument."),
     ] = None,
     folder: Annotated[
         str | None,
