@@ -116,6 +116,7 @@ def test_the_example_has_the_same_bytes_if_r_is_killed_once(new_job):
     assert disturbed.model == undisturbed.model
 
 
+@nightly
 def test_another_systems_trainer_keeps_its_task_over_a_restart_and_no_stale_result_counts(bridged, tmp_path):
     as_in_images = "import sys; sys.modules.update(typer=None, rich=None); from fedjob.cli.main import main; main()"
     job = bridged(["python", "-c", as_in_images, "bridge", "--folder", str(tmp_path)], workflow={"rounds": 2})
