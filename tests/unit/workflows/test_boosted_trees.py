@@ -65,7 +65,8 @@ def faults_at(step):
 @pytest.mark.parametrize("few", [True, pytest.param(False, marks=[pytest.mark.nightly, pytest.mark.timeout(900)])])
 def test_a_kill_of_the_server_or_a_site_changes_nothing(privacy, few):
     expected, steps = undisturbed(masked=privacy.masks)
-    for step in [steps[1]] if few else range(expected.calls):
+    # Most steps before the first tree are requests for counts, which are all alike.
+    for step in [steps[1]] if few else [*range(0, steps[0], 7), *range(steps[0], expected.calls)]:
         for faults in faults_at(step):
             result, _ = run(SITES, privacy=privacy, faults=faults)
             assert (result.file, result.warnings) == (expected.file, ()), faults
