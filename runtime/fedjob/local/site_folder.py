@@ -140,11 +140,11 @@ def _below(path: Path) -> Iterator[Path]:
 
 
 def scripts_digest(source: Path, command: Iterable[str]) -> str:
-    """Return a digest of the Python files in a job file's folder, in its packages, and in the job's command."""
-    named = (source / word for word in command if word.endswith(".py"))
+    """Return a digest of the Python and R files in a job file's folder, in its packages, and in the job's command."""
+    named = (source / word for word in command if word.endswith((".py", ".R")))
     in_packages = (path for mark in source.glob("*/__init__.py") for path in mark.parent.rglob("*.py"))
     found = blake3()
-    for path in sorted({*source.glob("*.py"), *named, *in_packages}):
+    for path in sorted({*source.glob("*.py"), *source.glob("*.R"), *named, *in_packages}):
         with contextlib.suppress(OSError, ValueError):  # no script can read it either
             if path.is_file():
                 found.update(blake3(path.read_bytes()).digest())

@@ -120,9 +120,7 @@ def _changes(config: ServerConfig, last: Attempt, scripts: str) -> list[Change]:
         completed = sum(record.kind == "Train" for record in read_history(config.run / HISTORY_FILE))
     found = changes(last.job, config.job, completed)
     if last.workflow_code != config.workflow_code or (scripts and last.scripts not in ("", scripts)):
-        found.append(
-            Change("Python files", "former", "edited", "an unfinished round starts again", repeats="OpenRound")
-        )
+        found.append(Change("scripts", "former", "edited", "an unfinished round starts again", repeats="OpenRound"))
     if refused := [change.text for change in found if change.refused]:
         raise JobFailed("ChangeRefused", "; ".join(refused))
     for change in found:

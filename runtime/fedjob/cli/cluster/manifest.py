@@ -21,9 +21,7 @@ from .errors import ClusterError
 
 _MAX_FILES = 64
 _ANNOTATION_BYTES = 262_144  # the API server's limit for all annotations of an object
-_CODE = frozenset(
-    {".py", ".R", ".sh", ".json", ".yaml", ".yml", ".toml", ".ini", ".cfg"}
-)  # no data formats such as CSV
+_CODE = frozenset({".py", ".R", ".sh", ".json", ".yaml", ".yml", ".toml", ".ini", ".cfg"})  # no data, such as CSV
 
 
 class Refused(ClusterError):  # noqa: N818 - a state
