@@ -19,6 +19,9 @@ settings.load_profile("untimed")
 # Idle threads of numpy's BLAS spin: a tenth of a second in each of the processes that tests start.
 os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")
 
+# Imports, collected tests and syntax trees live to the end, so frequent collections free nothing.
+gc.set_threshold(50_000)
+
 # Results must not depend on the user's terminal, proxy or cluster.
 for name in ("COLUMNS", "LINES", "FORCE_COLOR", "NO_COLOR", "PY_COLORS", "TTY_COMPATIBLE", "GITHUB_ACTIONS"):
     os.environ.pop(name, None)
