@@ -212,7 +212,7 @@ def _columns(outcome: Outcome, longest: int) -> tuple[list[Column], int]:
     contributed = (*(f"{site.contributed}/{site.asked}" for site in sites), *of_all[len(sites) :])
     own = {} if spread else contribution.columns([(site.examples, site.contribution) for site in sites])
     return [
-        Column("examples", examples, count_text(outcome.examples) if outcome.examples else ""),
+        Column("examples", examples, count_text(outcome.examples) if outcome.examples or not rounds else ""),
         Column("rounds", contributed, f"{rounds}/{outcome.total_rounds}"),
         *(Column(header, texts) for header, texts in own.items()),
         *values,

@@ -47,7 +47,7 @@ def _chart(title: str, note: str, axes: tuple[str, str], curve: Curve, reference
             "mode": "lines",
             "x": list(line.x),
             "y": list(line.y),
-            "line": {"color": "--faint", "width": 1.4, "dash": "dash"},
+            "line": {"color": "--soft", "width": 1.4, "dash": "dash"},
             "hoverinfo": "skip",
         },
         {
@@ -62,7 +62,7 @@ def _chart(title: str, note: str, axes: tuple[str, str], curve: Curve, reference
     ]
     span = [-0.02 * line.x[-1], 1.02 * line.x[-1]]
     xaxis, yaxis = ({"title": {"text": text}, "range": span, "automargin": True} for text in axes)
-    keys = (Key("━", "--blue", "pooled"), Key("╌", "--faint", label))
+    keys = (Key("━", "--blue", "pooled"), Key("╌", "--soft", label))
     return Chart(title, note, keys, {"data": data, "layout": {"xaxis": xaxis, "yaxis": yaxis}})
 
 

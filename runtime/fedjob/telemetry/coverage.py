@@ -38,9 +38,8 @@ def pooled_notes(record: RoundRecord, everyone: Sequence[str]) -> list[str]:
     what = "All metrics" if len(names) == len(record.metrics) else names_text(names, 5)
     told = [f"{what}: pooled over the rows of {whose}."]
     if curves and curves.error > _TOLERANCE:
-        told.append(
-            f"Nearly equal scores count as tied, which may move auc or average_precision by {curves.error:.2g}."
-        )
+        doubt = f"auc and average_precision may be off by up to {curves.error:.2g}"
+        told.append(f"Some scores share a bin. Unless they are equal, as is common with trees, {doubt}.")
     return told
 
 

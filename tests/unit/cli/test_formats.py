@@ -13,7 +13,7 @@ from fedjob.cli.commands import app
 # A new command takes the option, or is added here.
 WITHOUT_TABLE = {
     "cancel", "digest", "download", "logs", "manifest", "report", "resume", "schema", "sign", "suspend", "validate",
-    "new", "track", "upload", "site invite", "site approve", "site revoke", "site download",
+    "bridge", "new", "track", "upload", "site invite", "site approve", "site revoke", "site download",
 }  # fmt: skip
 
 

@@ -22,6 +22,7 @@ def at_work(connection: Any) -> Client:
     joined.closed, joined.group, joined._connection = False, None, connection
     joined._workflow_runs, joined._offers_later, joined._unchecked_gpu = True, False, ""
     joined._not_final = joined._offered = joined._task = joined._model = joined._noised = joined._outputs = None
+    joined.ranks = SimpleNamespace(rank=0)
     return joined
 
 

@@ -28,4 +28,4 @@ def test_notes_name_missing_sites_and_doubtful_ties():
     assert coverage.metric_notes(record, "abc") == []
     whose, ties = coverage.pooled_notes(record, "abc")
     assert whose == "auc: pooled over the rows of 2 of 3 sites, without c."
-    assert ties.endswith("by 0.03.")
+    assert ties.endswith("up to 0.03.")
