@@ -15,6 +15,12 @@ read_task <- function(folder = tail(commandArgs(), 1)) {
 # `params`, `scores` and `keep` are named lists of arrays. `...` are fields of result.json.
 write_result <- function(task, ..., params = NULL, scores = NULL, keep = NULL) {
   path <- function(name) file.path(task$folder, name)
+  for (x in params) {
+    if (length(x) > 1 && length(c(names(x), unlist(dimnames(x))))) {
+      stop("params has named elements, but sites are averaged by position; pass params = as.list(coef(fit)) to ",
+           "match them by name, or put them in a fixed order and call unname()")
+    }
+  }
   if (!is.null(params)) write_tensors(params, path("result.safetensors"))
   if (!is.null(scores)) write_tensors(scores, path("scores.safetensors"))
   if (!is.null(keep)) write_tensors(keep, path("keep.safetensors"))

@@ -284,6 +284,16 @@ def test_r_sees_each_element_in_its_place(tmp_path):
 
 
 @nightly
+def test_r_sends_coefficients_only_under_their_names(tmp_path):
+    need_r()
+    code = f"""source("{EXAMPLE}/fedjob.R"); task <- list(folder = "."); beta <- c(age = 1, dose = 2)
+    write_result(task, params = as.list(beta)); write_result(task, params = list(beta = beta))"""
+    done = subprocess.run(["Rscript", "-e", code], cwd=tmp_path, capture_output=True, text=True)
+    assert "averaged by position" in done.stderr
+    assert load_file(tmp_path / "result.safetensors") == {"age": 1, "dose": 2}
+
+
+@nightly
 def test_the_guides_script_for_reticulate(bridged):
     need_r("reticulate")
     job = bridged(["Rscript", "train.R"], workflow={"rounds": 2})
