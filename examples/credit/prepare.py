@@ -1,6 +1,7 @@
 """Download UCI's Default of Credit Card Clients, check it, and write the files of four banks."""
 
 import argparse
+import contextlib
 import hashlib
 import io
 import sys
@@ -19,13 +20,17 @@ BANKS = ["bank-a", "bank-b", "bank-c", "bank-d"]
 
 
 def fetch(copy):
-    """Return the publisher's file, from a local copy if there is one."""
+    """Return the publisher's file, from a local copy if there is one. A copy may have another header."""
     remedy = f"download {URL} and pass it with --data FILE"
     try:
         with copy.open("rb") if copy else urlopen(URL, timeout=30) as source:
             content = source.read()
     except (OSError, HTTPException) as e:
         sys.exit(f"cannot get the data: {e}; {remedy}")
+    with contextlib.suppress(ValueError, OSError, EOFError):  # no table of numbers, which the checksum then shows
+        table = pd.read_csv(io.BytesIO(content), compression="gzip" if content[:2] == b"\x1f\x8b" else None)
+        header = ["ID", *(f"X{i}" for i in range(1, 24)), "Y"]
+        content = table.to_csv(index=False, header=header, float_format="%.12g", lineterminator="\r\n").encode()
     if hashlib.sha256(content).hexdigest() != SHA256:
         sys.exit(f"{copy or 'the download'} does not have the SHA-256 of the published file; {remedy}")
     return content

@@ -7,10 +7,14 @@ import re
 
 MARKS = frozenset(".,")
 # Not "-", which accountants write for zero.
-MISSING = frozenset({"", "NA", "N/A", "n/a", "#N/A", "<NA>", "NaN", "nan", "NULL", "null", "None", "\\N", "?", "."})
+MISSING = frozenset(
+    {"", "NA", "N/A", "n/a", "#N/A", "#NV", "#N/D", "<NA>", "NaN", "nan", "NULL", "null", "None", "\\N", "?", "."}
+)
 LARGEST_WHOLE = 2**53  # float64 rounds larger whole numbers, such as those of accounts
 
-_TRUTH = {"true": 1.0, "false": 0.0}
+# Excel saves them in its user's language.
+_TRUTH = dict.fromkeys(("true", "wahr", "vrai", "verdadero", "vero"), 1.0)
+_TRUTH |= dict.fromkeys(("false", "falsch", "faux", "falso"), 0.0)
 _SPACERS = " \u00a0\u2009\u202f'’"
 _PLAIN = r"(?:\d+(?:\.\d*)?|\.\d+)(?:[eE][-+]?\d+)?"
 _GROUPED = rf"[1-9]\d{{0,2}}(?P<by>[,{_SPACERS}])(?:\d{{3}}(?P=by))*\d{{3}}"

@@ -44,6 +44,7 @@ SAME = {
     "Swiss and French thousands": GERMAN.replace("1200", "1'200").replace("34000", "34\u202f000"),
     "exponent": GERMAN.replace("34000", "3,40E+04"),
     "booleans": CLEAN.replace(",0\n", ",FALSE\n").replace(",1\n", ",True\n"),
+    "German words": CLEAN.replace(",0\n", ",FALSCH\n").replace(",1\n", ",WAHR\n").replace(",,", ",#NV,"),
     "NA": CLEAN.replace(",,", ",#N/A,"),
     "line break in a cell": CLEAN.replace("\n2,", '\n"a, b\nc, d, e",'),
 }
