@@ -55,7 +55,7 @@ def filled(text: str, result: dict[str, Any]) -> str:
 def _machine(result: dict[str, Any]) -> str:
     machine = result["machine"]
     shown = (*SUBJECTS, "simulation", "boosted-trees")
-    dates = " and ".join(sorted({result[name]["taken"][:10] for name in shown if name in result}))
+    dates = ", ".join(sorted({result[name]["taken"][:10] for name in shown if name in result}))
     return (
         f"{machine['processor']}, {machine['cores']} cores, {machine['memory_gib']} GiB, {machine['system']}; "
         f"Python {machine['python']}, grpcio {machine['grpcio']}, NumPy {machine['numpy']}; measured on {dates}."

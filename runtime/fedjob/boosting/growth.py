@@ -65,8 +65,9 @@ def exponent_for(magnitudes: float) -> int:
 
 def is_histogram(histograms: Block) -> bool:
     """Return whether these can be the histograms of some rows: every feature has the same total."""
-    totals, sizes = histograms.sum(axis=-2), np.abs(histograms.astype(np.float64)).sum(axis=-2)
-    return bool((histograms[..., 1] >= 0).all() and (sizes < EXACT).all() and (totals == totals[..., :1, :]).all())
+    planes = histograms.swapaxes(-1, -2).copy()  # numpy sums adjacent numbers ten times as fast
+    totals, sizes = planes.sum(axis=-1), np.abs(planes.astype(np.float64)).sum(axis=-1)
+    return bool((planes[..., 1, :] >= 0).all() and (sizes < EXACT).all() and (totals == totals[..., :1, :]).all())
 
 
 def grow(histograms: Histograms, cuts: Block, exponents: tuple[int, int], o: BoostedTreesOptions) -> list[Block]:
@@ -116,7 +117,7 @@ def _best_split(histogram: Block, units: Block, o: BoostedTreesOptions) -> _Spli
         return np.divide(gradient**2, hessian + o.reg_lambda, out=np.full(hessian.shape, -np.inf), where=allowed)  # type: ignore[no-any-return]
 
     whole, present, missing = histogram[0].sum(axis=0), histogram[:, :-1].cumsum(axis=1), histogram[:, -1:]
-    left = np.stack([present, present + missing], axis=2)
+    left = np.stack([present, present + missing], axis=2) if missing.any() else present[:, :, None]
     scores = score(left) + score(whole - left)
     feature, last_bin, default_left = best = np.unravel_index(scores.argmax(), scores.shape)
     if scores[best] == -np.inf:

@@ -53,7 +53,7 @@ class Rows:
 
     def __init__(self, training: Table, validation: Table | None) -> None:
         self._tables = [training] if validation is None else [training, validation]
-        self.training = training
+        self.training, self.validates = training, validation is not None and len(validation.labels) > 0
         self.model: Ensemble | None = None
         self._columns: list[list[Block]] = []  # of each table, in the model's order
         self._margins: list[Block] = []
@@ -108,7 +108,8 @@ class Rows:
         features, bins = self.model.cuts.shape
         if not self._bins:  # NaN sorts last, into the bin for missing values
             pairs = zip(self.model.cuts, self._columns[0], strict=True)
-            self._bins = [np.searchsorted(*pair, "right").astype(np.min_scalar_type(bins)) for pair in pairs]
+            wide = (np.searchsorted(*pair, "right") for pair in pairs)
+            self._bins = [each.astype(np.min_scalar_type(each.max())) for each in wide]
         if exponents not in self._derivatives:
             self._derivatives = {exponents: self._rounded(exponents)}
         found = np.zeros((len(paths), features, bins + 1), np.complex128)
