@@ -1759,6 +1759,9 @@ spec:
             - rule: '!(self.workflow.type == ''BoostedTrees'') || self.workflow.clientsPerRound == 0 && self.workflow.close == ''Deadline'' &&
                 !has(self.workflow.maxExamples)'
               message: 'workflow: clientsPerRound, close and maxExamples must not be set for BoostedTrees, which sums all sites'
+            - rule: '!(self.workflow.type == ''BoostedTrees'') || !(self.workflow.?stopWhen.?metric.orValue('''') in [''loss'', ''train_loss'',
+                ''rmse'', ''mae'']) || self.workflow.stopWhen.goal == ''Minimize'''
+              message: 'workflow.stopWhen.goal: must be Minimize for a loss of BoostedTrees'
             - rule: '!(self.workflow.type == ''BoostedTrees'') || (self.workflow.?options.?objective.orValue('''') == ''MultiClass'') == self.workflow.?options.?classes.hasValue()'
               message: 'workflow.options.classes: must be set if, and only if, the objective is MultiClass'
             - rule: '!(self.workflow.type == ''BoostedTrees'') || size(self.workflow.?options.?classWeights.orValue([])) in [0, self.workflow.?options.?objective.orValue('''')

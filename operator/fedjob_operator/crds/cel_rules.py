@@ -15,6 +15,7 @@ from fedjob.api import Differential, FederatedJob, FederatedSite, Privacy
 from fedjob.api.v1alpha1.job import AVERAGING, Trainer
 from fedjob.api.v1alpha1.names import CHILD_PREFIX, OWN_SECRETS
 from fedjob.api.v1alpha1.privacy import ENCRYPTED, FEWEST_MASKED, MASKED, MOST_MASKED, NOISED, SCORING
+from fedjob.api.v1alpha1.workflows.boosted_trees import LOSSES
 from fedjob.jobfile.changes import OF_SUMS, OF_TREES
 
 from .unchanged import unchanged
@@ -313,6 +314,11 @@ _BOOSTED_TREES: Final = tuple(
         (
             "self.workflow.clientsPerRound == 0 && self.workflow.close == 'Deadline' && !has(self.workflow.maxExamples)",
             "workflow: clientsPerRound, close and maxExamples must not be set for BoostedTrees, which sums all sites",
+        ),
+        (
+            f"!(self.workflow.?stopWhen.?metric.orValue('') in {list(LOSSES)})"
+            " || self.workflow.stopWhen.goal == 'Minimize'",
+            "workflow.stopWhen.goal: must be Minimize for a loss of BoostedTrees",
         ),
         (
             f"({_OBJECTIVE} == 'MultiClass') == self.workflow.?options.?classes.hasValue()",

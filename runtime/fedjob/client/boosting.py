@@ -63,7 +63,8 @@ def _rows(features: Any, labels: Any, weights: Any, validation: Any, o: BoostedT
             raise ValueError(f"{_CALL}validation must be a pair, (features, labels)")
         held_out = read_rows(validation[0], validation[1], None, o, f"{_CALL}validation ")
         for name in sorted(training.columns.keys() ^ held_out.columns.keys())[:1]:
-            raise ValueError(f"{_CALL}the column {name!r} is in only one of features and validation")
+            fix = "pass two tables with the same columns, or two matrices"
+            raise ValueError(f"{_CALL}the column {name!r} is in only one of features and validation; {fix}")
     return Rows(training, held_out)
 
 
@@ -157,7 +158,8 @@ class BoostingSite:
         elif not request.final:
             log.info("%s of %d: growing trees", round_text(task.round), self._config.workflow["rounds"])
         introduction = self._keyring.introduction().decode() if self._keyring else ""
-        told = Columns(tuple(self._rows.training.columns), not self._config.withhold_metrics, introduction)
+        metrics = not self._config.withhold_metrics
+        told = Columns(tuple(self._rows.training.columns), metrics, metrics and self._rows.validates, introduction)
         return opaque(to_json(told))
 
     def _sums(self, task: Message, request: Request, digest: str) -> Tree:

@@ -408,6 +408,8 @@ class Client:
         """See `fedjob.add_scores`."""
         if not self.scores.ignored and self._task_at_hand().key.kind in (TRAIN.name, EVALUATE.name):
             self.scores.add(labels, probabilities)
+            if self.config.withhold_metrics:
+                log.warning("scores stay at the site, as its metrics do (metrics: Withhold): %s", self.scores.metrics())
 
     def send(self, model: FLModel, whole: int = 0, added: Mapping[str, Any] | None = None) -> Receipt:
         """See `fedjob.send`, and `messages.announcement` for the other arguments."""

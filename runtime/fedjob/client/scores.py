@@ -10,7 +10,7 @@ import numpy as np
 
 from ..api.limits import ANSWER_TEXT
 from ..errors import LocalProtocolError
-from ..model.score_counts import packed
+from ..model.score_counts import packed, unpacked
 from ..telemetry import scores
 from ..tensors.tree import Block
 from .columns import plain_numbers
@@ -37,6 +37,10 @@ class TaskScores:
         self.packed = text
         if self._rank:
             self._warn(_LEFT_OUT, f"{_CALL}only the rows of rank 0 count; gather all rows, and call it on rank 0 alone")
+
+    def metrics(self) -> dict[str, float]:
+        """Return the metrics of this site's rows alone."""
+        return {} if (counts := unpacked(self.packed)) is None else scores.pooled(counts)[0]
 
     def within(self, header: str, text: str) -> str:
         """Return the header of a result with this text as its scores, unless that would cost the site its update."""

@@ -27,7 +27,7 @@ from ..errors import JobFailed
 from ..telemetry import scores
 from ..telemetry.records import Details
 from ..tensors.tree import Block, Tree
-from ..text.formatting import round_text
+from ..text.formatting import names_text, round_text
 from .boosting_tasks import COUNT, HISTOGRAM, LOSS, BeginAgain, Request, Sites
 from .peers import ServerPeers
 
@@ -175,8 +175,13 @@ def _score(peers: ServerPeers, sites: Sites, model: Ensemble) -> tuple[dict[str,
     metrics, rows = {"train_loss": totals["train_loss"] / totals["weight"]}, totals["rows"]
     if not rows:
         return totals, Details(metrics=metrics)
+    scored = [site for site, told in sites.present.items() if told.validates]
+    if lacking := sorted(sites.present.keys() - scored):
+        peers.warn(
+            "NoValidationRows", f"only train_loss includes {names_text(lacking)}; pass validation= at every site"
+        )
     metrics["loss"], error = totals["loss"] / rows, totals["error"] / rows
     if model.objective == "Regression":
         return totals, Details(metrics=metrics | {"rmse": math.sqrt(metrics["loss"]), "mae": error})
-    pooled, curves = scores.pooled(counts.reshape(scores.SHAPE), list(sites.present)) if counts.size else ({}, None)
+    pooled, curves = scores.pooled(counts.reshape(scores.SHAPE), scored) if counts.size else ({}, None)
     return totals, Details(metrics=pooled | metrics | {"accuracy": 1 - error}, curves=curves)

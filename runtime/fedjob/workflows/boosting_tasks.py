@@ -58,10 +58,14 @@ class Request:
 
 @dataclass(frozen=True)
 class Columns:
-    """What a site tells at the start of a round. metrics: whether it sends any. introduction: of its key, for masks."""
+    """What a site tells at the start of a round.
+
+    metrics: whether it sends any. validates: whether it has validation rows for them. introduction: of its key.
+    """
 
     names: Annotated[tuple[Name, ...], Field(min_length=1, max_length=TREE_FEATURES.value)]
     metrics: bool
+    validates: bool
     introduction: str
 
 

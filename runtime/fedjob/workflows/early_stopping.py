@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import difflib
+import re
 from collections.abc import Sequence
 
 from ..api import StopWhen
 from ..text.sanitize import one_line
+
+_LOSSES = frozenset({"loss", "logloss", "error", "mse", "rmse", "mae", "perplexity"})
 
 
 def reached(rule: StopWhen | None, values: Sequence[float]) -> str:
@@ -24,6 +27,14 @@ def reached(rule: StopWhen | None, values: Sequence[float]) -> str:
         best = max(range(len(values)), key=lambda i: (sign * values[i], -i))
         if len(values) - 1 - best >= rule.patience_rounds:
             return f"{rule.metric} has not improved on {values[best]:g} for {rule.patience_rounds} rounds"
+    return ""
+
+
+def doubt(rule: StopWhen | None) -> str:
+    """Return a warning if the rule seems to maximize a loss, as it does by default; else ""."""
+    words = {*re.findall("[a-z]+", rule.metric.lower())} if rule and rule.goal == "Maximize" else set()
+    if words & _LOSSES and not words & {"neg", "negative"}:
+        return "spec.workflow.stopWhen maximizes a metric that is named like a loss; if lower is better, set goal: Minimize"
     return ""
 
 

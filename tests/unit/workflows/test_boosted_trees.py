@@ -94,7 +94,7 @@ def test_a_tree_begins_again_if_the_rows_of_a_site_change():
     result, _ = run(changing(), rounds=1, faults=within_tree(0, Crash("b")))
     fewer = {name: SITES["b"][name][1:] for name in ("features", "labels")}
     assert result.file == run(SITES | {"b": fewer}, rounds=1)[0].file
-    assert [(each.reason, "the rows of b" in each.message) for each in result.warnings] == [("DataChanged", True)]
+    assert ["the rows of b" in each.message for each in result.warnings if each.reason == "DataChanged"] == [True]
 
 
 @pytest.mark.parametrize("keeps_files", [True, False])
@@ -141,6 +141,17 @@ def test_early_stopping_keeps_the_best_model():
 def test_withheld_metrics_leave_the_model_as_it_is():
     result, _ = run(SITES, privacy=Privacy(metrics="Withhold"))
     assert (result.file, [record.metrics for record in result.history]) == (undisturbed()[0].file, [{}] * 3)
+
+
+def test_a_loss_cannot_be_maximized():
+    with pytest.raises(ValueError, match="a lower rmse is better"):
+        run(SITES, workflow={"stopWhen": {"metric": "rmse", "patienceRounds": 2}})
+
+
+def test_a_site_without_validation_rows_is_named():
+    result, _ = run(SITES | {"b": SITES["b"] | {"validation": None}}, rounds=1)
+    assert result.history[-1].details.curves.sites == ("a", "c")
+    assert result.warnings[0].message.startswith("only train_loss includes b;")
 
 
 def test_columns_are_matched_by_name():
