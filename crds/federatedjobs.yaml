@@ -2612,11 +2612,13 @@ spec:
             name this one. Its workflow, trainer, sites, model, privacy, scheduling and server (except server.storage.size) are fixed'' : ''spec.workflow.quorum:
             must be more than half of the sites in a round and one colluding site together, or the masks would no longer withstand that site (privacy.colludingSites);
             raise it'''
-        - rule: self.spec == oldSelf.spec || !(has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
-            && oldSelf.status.conditions.exists(c, c.type == 'Failed' && c.status == 'True' || c.type == 'Admitted' && c.reason in ['Suspended',
-            'Resuming'])) || has(oldSelf.status) && has(oldSelf.status.startTime) && true) || !(oldSelf.spec.workflow.type == 'BoostedTrees')
-            || [self.spec.?workflow.?options.?objective] == [oldSelf.spec.?workflow.?options.?objective] && [self.spec.?workflow.?options.?classes]
-            == [oldSelf.spec.?workflow.?options.?classes] && [self.spec.?workflow.?options.?bins] == [oldSelf.spec.?workflow.?options.?bins]
+        - rule: 'self.spec == oldSelf.spec || !(has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
+            && oldSelf.status.conditions.exists(c, c.type == ''Failed'' && c.status == ''True'' || c.type == ''Admitted'' && c.reason in [''Suspended'',
+            ''Resuming''])) || has(oldSelf.status) && has(oldSelf.status.startTime) && true) || !(oldSelf.spec.workflow.type == ''BoostedTrees'')
+            || [self.spec.?workflow.?options.?objective.orValue(''Binary'')] == [oldSelf.spec.?workflow.?options.?objective.orValue(''Binary'')]
+            && [self.spec.?workflow.?options.?classes] == [oldSelf.spec.?workflow.?options.?classes] && [self.spec.?workflow.?options.?bins.orValue(self.spec.workflow.type
+            in [''Statistics''] ? 16 : 256)] == [oldSelf.spec.?workflow.?options.?bins.orValue(oldSelf.spec.workflow.type in [''Statistics'']
+            ? 16 : 256)]'
           message: 'spec.workflow.options: objective, classes and bins cannot be changed once the job has started; create a new job'
           messageExpression: 'has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
             && oldSelf.status.conditions.exists(c, c.type == ''Failed'' && c.status == ''True'' || c.type == ''Admitted'' && c.reason in [''Suspended'',
@@ -2628,9 +2630,10 @@ spec:
             'Resuming'])) || has(oldSelf.status) && has(oldSelf.status.startTime) && true) || !(oldSelf.spec.workflow.type == 'BoostedTrees' &&
             self.spec.?privacy.?secureAggregation.orValue('') == 'Masks' && oldSelf.spec.?privacy.?secureAggregation.orValue('') == 'Masks') ||
             size(self.spec.sites) == size(oldSelf.spec.sites) && self.spec.sites.all(a, oldSelf.spec.sites.exists(b, a.name == b.name)) && [self.spec.privacy.?metrics.orValue('Send')]
-            == [oldSelf.spec.privacy.?metrics.orValue('Send')] && [self.spec.?workflow.?options.?regLambda] == [oldSelf.spec.?workflow.?options.?regLambda]
-            && [self.spec.?workflow.?options.?minChildWeight] == [oldSelf.spec.?workflow.?options.?minChildWeight] && [self.spec.?workflow.?options.?minSplitLoss]
-            == [oldSelf.spec.?workflow.?options.?minSplitLoss] && [self.spec.?workflow.?options.?classWeights] == [oldSelf.spec.?workflow.?options.?classWeights]
+            == [oldSelf.spec.privacy.?metrics.orValue('Send')] && [self.spec.?workflow.?options.?regLambda.orValue(1.0)] == [oldSelf.spec.?workflow.?options.?regLambda.orValue(1.0)]
+            && [self.spec.?workflow.?options.?minChildWeight.orValue(1.0)] == [oldSelf.spec.?workflow.?options.?minChildWeight.orValue(1.0)] &&
+            [self.spec.?workflow.?options.?minSplitLoss.orValue(0.0)] == [oldSelf.spec.?workflow.?options.?minSplitLoss.orValue(0.0)] && [self.spec.?workflow.?options.?classWeights.orValue([])]
+            == [oldSelf.spec.?workflow.?options.?classWeights.orValue([])]
           message: 'spec: BoostedTrees with secure aggregation keeps its sites, privacy.metrics and its options except learningRate and maxDepth,
             because a site answers each sum once; create a new job'
           messageExpression: 'has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)

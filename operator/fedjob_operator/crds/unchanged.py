@@ -29,13 +29,18 @@ def unchanged(model: type[BaseModel], *paths: str) -> str:
     """
     spec, found = inlined(model)["properties"]["spec"], list[str]()
     for path in paths:
-        node = spec
+        node, by_type = spec, dict[str, Schema]()
         for name in path.split("."):
-            node = node["properties"][name]
-        found += _values(node, "@", path, {})
+            node, by_type = node["properties"][name], _having(node.get(VARIANTS, by_type), name)
+        found += _values(node, "@", path, by_type)
     return " && ".join(
         f"[{value.replace('@', 'self.spec')}] == [{value.replace('@', 'oldSelf.spec')}]" for value in found
     )
+
+
+def _having(by_type: Mapping[str, Schema], name: str) -> dict[str, Schema]:
+    """Return a field's schema in each type of workflow that has it."""
+    return {kind: own["properties"][name] for kind, own in by_type.items() if name in own["properties"]}
 
 
 def _values(node: Schema, root: str, path: str, by_type: Mapping[str, Schema]) -> Iterator[str]:
@@ -43,8 +48,7 @@ def _values(node: Schema, root: str, path: str, by_type: Mapping[str, Schema]) -
     by_type = node.get(VARIANTS, by_type)
     if "properties" in node:
         for name, inner in node["properties"].items():
-            having = {kind: own["properties"][name] for kind, own in by_type.items() if name in own["properties"]}
-            yield from _values(inner, root, f"{path}.{name}", having)
+            yield from _values(inner, root, f"{path}.{name}", _having(by_type, name))
         return
     value = root + "".join(f".?__{name}__" if name in _RESERVED else f".?{name}" for name in path.split("."))
     if path == "sites":
