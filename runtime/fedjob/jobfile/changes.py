@@ -86,9 +86,8 @@ def repeated(found: Sequence[Change], spec: JobSpec, *, failed: bool) -> Repeats
         return "AllRounds"
     # FedBuff's tasks outlive their rounds, and the journal of a peer workflow names files that sites may have lost.
     whole = failed and (spec.workflow.type == "FedBuff" or isinstance(spec.workflow, PeerWorkflow))
-    if (
-        whole or any(change.repeats for change in found) or not spec.workflow.starts_from_model
-    ):  # its data may be mended
+    describes_data = not spec.workflow.starts_from_model  # which may have been corrected since
+    if whole or describes_data or any(change.repeats for change in found):
         return "OpenRound"
     return "LastTask" if failed else ""
 

@@ -77,7 +77,7 @@ def pool_scores(job: Coordinator, number: int, model: Tree | None) -> None:
 
 
 def _means(results: list[Message]) -> dict[str, float]:
-    """Return the mean metrics. None stands in for a pooled one: rounds could not be compared."""
+    """Return the mean metrics, except those that are pooled: a mean is not comparable with a pooled value."""
     pooled = scores.METRICS if any(result.scores for result in results) else ()
     means = mean_metrics([(result.num_examples, result.metrics) for result in results])
     return {name: value for name, value in means.items() if name not in pooled}

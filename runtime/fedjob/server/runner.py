@@ -59,7 +59,7 @@ from ..text.formatting import plural, round_text
 from ..workflows import algorithm_for, custom, finite
 from ..workflows.algorithm import AnyAlgorithm, State
 from ..workflows.decentralized import holding
-from ..workflows.early_stopping import doubt, reached, unsent
+from ..workflows.early_stopping import maximized_loss, reached, unsent
 from ..workflows.secure_aggregation import Settings, secured
 from . import (
     EXIT_COMPLETE,
@@ -425,7 +425,7 @@ def _pauses(run: JobRun, state: State) -> bool:
 def _look_for_stop_metric(run: JobRun, record: RoundRecord) -> None:
     """Set a condition while no site sends the metric of `stopWhen`: a typo there would cost every further round."""
     workflow = run.config.job.spec.workflow
-    if not record.round and (why := doubt(workflow.stop_when)):
+    if not record.round and (why := maximized_loss(workflow.stop_when)):
         run.coordinator.warn("LossMaximized", why)
     if why := unsent(workflow.stop_when, list(record.metrics), workflow.rounds):
         run.coordinator.conditions.set(Condition(STOP_METRIC, "NotSent", why))

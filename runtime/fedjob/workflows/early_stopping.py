@@ -30,7 +30,7 @@ def reached(rule: StopWhen | None, values: Sequence[float]) -> str:
     return ""
 
 
-def doubt(rule: StopWhen | None) -> str:
+def maximized_loss(rule: StopWhen | None) -> str:
     """Return a warning if the rule seems to maximize a loss, as it does by default; else ""."""
     words = {*re.findall("[a-z]+", rule.metric.lower())} if rule and rule.goal == "Maximize" else set()
     if words & _LOSSES and not words & {"neg", "negative"}:
