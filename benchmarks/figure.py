@@ -20,22 +20,11 @@ class Settings:
 
     peers: other frameworks to compare with.
     folder: working folder of the measures; the result is written next to it.
-    rounds, peer_rounds: rounds of the job without training, of fedjob and of each peer (P3).
-    starts: starts of a job (P4).
-    transfers: transfers in each direction (P1), and rounds (P2), in turns with those of bare gRPC.
-    model: size of the model of P1, P2 and the profile.
-    large: size of an additional model of P2, for fedjob alone; 0 to skip it.
-    model_rounds, peer_model_rounds: rounds of a job with a large model, of fedjob (P2, profile) and of each
-    peer (P2). grid: combinations of model size and number of clients (P5). grid_rounds: rounds of each job
-    of P5 and P7. sizes: the two model sizes that P7 compares. clients, client_model: the two numbers of
-    clients that P7 compares, with a model of this size. object, cuts, seed: size of the object of P6, the
-    number of connection resets, and their seed. sites, site_rounds, idle_seconds: number of sites, rounds
-    and idle time of P9. crowds, aggregators: model sizes with numbers of sites, and the aggregators of W4.
-    links, round_trip_seconds: the links of P10, empty for all, and their round trip. It uses `model` and `seed` too.
-    exchanges, example_seeds: params/dtype of each job of P11, and the seeds with which it runs each example.
-    masked_values: numbers in the model whose secure sum is timed. Its memory is measured with `model`.
-    simulated_sites, simulated_rounds: the size of the simulated job.
+    round_trip_seconds: of every emulated link.
+    exchanges: params/dtype of each job of `traffic`.
     tree_rows, tree_rounds: the two numbers of rows on which boosted trees are trained, and the number of trees.
+
+    `run.py --help` describes the other fields.
     """
 
     peers: tuple[str, ...] = ()

@@ -1,4 +1,4 @@
-"""P5 with a real network: a round of full fine-tuning of a Llama 2 7B in bf16, at one site. Needs the extra `trainers`."""
+"""Memory with a real network: a round of full fine-tuning of a Llama 2 7B in bf16, at one site. Needs the extra `trainers`."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Any
 import ours
 from figure import mib
 from folders import BUILD
-from p5_memory import GOAL_CLIENT_BYTES, GOAL_CLIENT_FACTORS, GOAL_SERVER_BYTES
+from memory import GOAL_CLIENT_BYTES, GOAL_CLIENT_FACTORS, GOAL_SERVER_BYTES
 from peers import Work
 
 

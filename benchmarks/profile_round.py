@@ -21,7 +21,7 @@ from typing import Any
 
 import ours
 from figure import Figure, Settings, size_text
-from p2_round import CLIENTS, cpu_per_round, described
+from large_round import CLIENTS, cpu_per_round, described
 from processes import MeasureError, start, tail
 
 PERF = shutil.which("perf")

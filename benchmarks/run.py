@@ -18,24 +18,24 @@ from dataclasses import asdict, fields, replace
 from pathlib import Path
 from typing import Any
 
+import aggregators
 import boosted_trees
+import empty_round
 import encryption
+import high_latency
+import large_object
+import large_round
 import machine
-import p1_transfer
-import p2_round
-import p3_empty_round
-import p4_first_model
-import p5_memory
-import p6_endless
-import p7_linear
-import p9_many_sites
-import p10_far_link
-import p11_traffic
+import many_sites
+import memory
 import plot
 import profile_round
+import scaling
 import secure_aggregation
 import simulation
-import w4_aggregators
+import startup
+import traffic
+import transfer
 from comparison import PEERS
 from figure import GIB, MIB, Figure, Settings, load_text
 from folders import BUILD, ROOT
@@ -44,17 +44,17 @@ from rich.console import Console
 from rich.table import Table
 
 MEASURES: dict[str, Callable[[Settings], Figure]] = {
-    "transfer": p1_transfer.measure,
-    "round": p2_round.measure,
-    "empty-round": p3_empty_round.measure,
-    "startup": p4_first_model.measure,
-    "memory": p5_memory.measure,
-    "large-object": p6_endless.measure,
-    "scaling": p7_linear.measure,
-    "many-sites": p9_many_sites.measure,
-    "high-latency": p10_far_link.measure,
-    "traffic": p11_traffic.measure,
-    "aggregators": w4_aggregators.measure,
+    "transfer": transfer.measure,
+    "round": large_round.measure,
+    "empty-round": empty_round.measure,
+    "startup": startup.measure,
+    "memory": memory.measure,
+    "large-object": large_object.measure,
+    "scaling": scaling.measure,
+    "many-sites": many_sites.measure,
+    "high-latency": high_latency.measure,
+    "traffic": traffic.measure,
+    "aggregators": aggregators.measure,
     "encryption": encryption.measure,
     "secure-aggregation": secure_aggregation.measure,
     "simulation": simulation.measure,
@@ -70,7 +70,7 @@ SMOKE = Settings(
     peer_model_rounds=2, grid=((16 * MIB, 2),), sizes=(16 * MIB, 32 * MIB), clients=(2, 3), client_model=16 * MIB,
     object=64 * MIB, cuts=2, sites=4, site_rounds=8, idle_seconds=1.0, crowds=((MIB, 2),), aggregators=1,
     links=("resets",), round_trip_seconds=0.004,
-    exchanges=(p11_traffic.INT8,), example_seeds=0, masked_values=1_000_000, simulated_sites=4, simulated_rounds=2,
+    exchanges=(traffic.INT8,), example_seeds=0, masked_values=1_000_000, simulated_sites=4, simulated_rounds=2,
     tree_rows=(1000, 4000), tree_rounds=2,
 )  # fmt: skip
 
@@ -170,7 +170,7 @@ def _parser() -> argparse.ArgumentParser:
         "--folder", type=lambda text: Path(text).resolve(), help="working folder; the result is FOLDER.json"
     )
     parser.add_argument(
-        "--links", type=_some_of(p10_far_link.CASES), metavar="cubic,bbr", help="links (high-latency); default all"
+        "--links", type=_some_of(high_latency.CASES), metavar="cubic,bbr", help="links (high-latency); default all"
     )
     kinds = {field.name: field for field in fields(Settings)}
     for name, (kind, example, text) in _OPTIONS.items():

@@ -16,7 +16,7 @@ from typing import Any
 import ours
 from figure import Figure, Settings, mib, size_text, spread
 from folders import emptied
-from p5_memory import GOAL_SERVER_BYTES
+from memory import GOAL_SERVER_BYTES
 from peers import flower
 from processes import MeasureError, contained, next_line
 

@@ -1,4 +1,4 @@
-"""The model of a far link, on which the figures of P10 rest."""
+"""The model of a far link, on which the figures of `high-latency` rest."""
 
 from __future__ import annotations
 

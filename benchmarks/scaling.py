@@ -1,4 +1,4 @@
-"""P7: scaling of the time per GiB with the model's size, and of the time per client with the number of clients."""
+"""Scaling of the time per GiB with the model's size, and of the time per client with the number of clients."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ CLIENTS = 2
 
 
 def measure(settings: Settings) -> Figure:
-    """Compare two model sizes with two clients, and two numbers of clients with one size. Reuses the runs of P5."""
+    """Compare two model sizes with two clients, and two numbers of clients with one size. Reuses the runs of `memory`."""
     per_gib = {size_text(s): _seconds(settings, s, CLIENTS) / (s / GIB) for s in settings.sizes}
     per_client = {n: _seconds(settings, settings.client_model, n) / n for n in settings.clients}
     small, large = per_gib.values()

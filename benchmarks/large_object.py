@@ -1,4 +1,4 @@
-"""P6: memory for an object larger than the disk, in both directions, with and without connection resets."""
+"""Memory for an object larger than the disk, in both directions, with and without connection resets."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _START_SECONDS, _SECONDS_PER_GIB = 60.0, 20.0
 def measure(settings: Settings) -> Figure:
     """Return the largest resident memory of either end, including the synthetic source."""
     size = settings.object
-    folder = emptied(settings.folder / "p6")
+    folder = emptied(settings.folder / "large-object")
     expected = synthetic.prepare(folder, size)
     rows = [
         _transfer(settings, folder, way, cuts, expected) for way in ("send", "receive") for cuts in (0, settings.cuts)

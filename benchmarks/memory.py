@@ -1,4 +1,4 @@
-"""P5: anonymous memory of the server and of clients, by model size and number of clients."""
+"""Anonymous memory of the server and of clients, by model size and number of clients."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""P9: cost of many sites with a small model, in rounds and while idle."""
+"""Cost of many sites with a small model, in rounds and while idle."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ def measure(settings: Settings) -> Figure:
     """Run rounds of a 10 KiB model at full speed, then let all sites wait for one that trains."""
     sites, rounds = settings.sites, settings.site_rounds
     job = ours.empty(rounds, sites, hold=rounds - 1)
-    with ours.running(settings.folder / "p9", job) as run:
+    with ours.running(settings.folder / "many-sites", job) as run:
         run.until("sent", rounds - 1, absent=1)
         idle_from = time.monotonic()
         run.let_pass(settings.idle_seconds)
@@ -59,7 +59,7 @@ def measure(settings: Settings) -> Figure:
 def _run(settings: Settings, workflow: str) -> ours.OurRun:
     """Run the same rounds with another workflow, once all sites are there: FedBuff would not wait for them."""
     job = replace(ours.empty(settings.site_rounds, settings.sites), script="one_step.py", workflow=workflow)
-    with ours.running(settings.folder / f"p9-{workflow.lower()}", job) as run:
+    with ours.running(settings.folder / f"many-sites-{workflow.lower()}", job) as run:
         run.until("received", 0)
         run.marks.let_go(settings.sites)
         run.until("received", settings.site_rounds - 2, absent=settings.sites - 1)

@@ -1,4 +1,4 @@
-"""P4: time from `fedjob run` to the first model at a client, for a script that imports only numpy."""
+"""Time from `fedjob run` to the first model at a client, for a script that imports only numpy."""
 
 from __future__ import annotations
 
@@ -7,8 +7,8 @@ from typing import Any
 
 import ours
 from comparison import peer_runs
+from empty_round import empty_work
 from figure import Figure, Settings
-from p3_empty_round import empty_work
 from peers import PeerRun
 
 GOAL_SECONDS = 1.0
@@ -17,7 +17,7 @@ STEPS = ("started", "imported", "initialised", "received")
 
 def measure(settings: Settings) -> Figure:
     """Return the median of several starts, and the steps that each peer's start includes."""
-    starts = [ours.run(settings.folder / "p4", ours.empty(1)) for _ in range(settings.starts)]
+    starts = [ours.run(settings.folder / "startup", ours.empty(1)) for _ in range(settings.starts)]
     seconds = [run.since_began("received") for run in starts]
     runs, failed = peer_runs(settings, empty_work(settings))
     return Figure(

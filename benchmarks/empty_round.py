@@ -1,4 +1,4 @@
-"""P3: overhead of a FedAvg round: a 10 KB model, no training, two clients, mTLS."""
+"""Overhead of a FedAvg round: a 10 KB model, no training, two clients, mTLS."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ GOAL_MS, GOAL_RATIO = 10.0, 200.0
 
 def measure(settings: Settings) -> Figure:
     """Take round times at the clients of every framework; the detail also has those of fedjob's history.jsonl."""
-    run = ours.run(settings.folder / "p3", ours.empty(settings.rounds))
+    run = ours.run(settings.folder / "empty-round", ours.empty(settings.rounds))
     told = [float(line["seconds"]) for line in run.train]
     seen = run.marks.intervals()
     runs, failed = peer_runs(settings, empty_work(settings))

@@ -1,4 +1,4 @@
-"""W4: a crowd of sites at a single server, and at aggregators."""
+"""A crowd of sites at a single server, and at aggregators."""
 
 from __future__ import annotations
 
@@ -29,7 +29,9 @@ def measure(settings: Settings) -> Figure:
     """Run each crowd without and with aggregators. The figure is of the first."""
     uncapped.lift()
     runs = [
-        _run(settings.folder / "w4", *crowd, count) for crowd in settings.crowds for count in (0, settings.aggregators)
+        _run(settings.folder / "aggregators", *crowd, count)
+        for crowd in settings.crowds
+        for count in (0, settings.aggregators)
     ]
     size, sites = settings.crowds[0]
     title = f"round of {sites} sites at {settings.aggregators} aggregators, {size_text(size)} model"

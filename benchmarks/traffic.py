@@ -1,4 +1,4 @@
-"""P11: bytes on the wire in a round, by `spec.model.exchange`, and the accuracy that int8 updates cost."""
+"""Bytes on the wire in a round, by `spec.model.exchange`, and the accuracy that int8 updates cost."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def _round(settings: Settings, exchange: str) -> dict[str, Any]:
     job = ours.large(settings.model, 1, _ROUNDS)
     arguments = str(job.work.tensors), str(job.work.values), str(Path(__file__).parent)
     job = replace(job, script="relayed.py", arguments=arguments, exchange=_fields(exchange))
-    run = ours.run(settings.folder / "p11" / exchange, job)
+    run = ours.run(settings.folder / "traffic" / exchange, job)
     up, down = (run.marks.of(way)[-1].value for way in ("up", "down"))
     sizes = {"up": up, "down": down, "both": (up + down) / 2}
     [base] = run.marks.of("interpreter")
@@ -66,7 +66,7 @@ def _accuracies(settings: Settings, example: str) -> dict[str, Any]:
 
 def _accuracy(settings: Settings, example: str, exchange: str, seed: int) -> float:
     """Run an example, and return the accuracy of its final model in percent."""
-    folder = emptied(settings.folder / "p11" / exchange / f"{Path(example).parent}-{seed}")
+    folder = emptied(settings.folder / "traffic" / exchange / f"{Path(example).parent}-{seed}")
     changes = "--set", f"workflow.seed={seed}", "--set", f"model.exchange={json.dumps(_fields(exchange))}"
     command, log = (ours.COMMAND, "run", ROOT / "examples" / example, "--runs", folder, *changes), folder / "run.log"
     with contained():

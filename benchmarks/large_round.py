@@ -1,4 +1,4 @@
-"""P2: a FedAvg round with a large model and two clients: its CPU against bare gRPC, its duration against the peers."""
+"""A FedAvg round with a large model and two clients: its CPU against bare gRPC, its duration against the peers."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ def beside_bare(settings: Settings) -> tuple[ours.OurRun, list[dict[str, float]]
     first = settings.model_rounds - 1
     job = ours.large(settings.model, CLIENTS, settings.model_rounds + settings.transfers, library="torch")
     waiting = {"BENCH_WAIT": "receive", "BENCH_WAIT_FROM": str(first)}
-    with ours.running(settings.folder / "p2", replace(job, variables=waiting)) as run:
+    with ours.running(settings.folder / "round", replace(job, variables=waiting)) as run:
         run.until("ready", first)
         with bare_grpc.connected(run.log.parent / "bare", job.work.size, CLIENTS) as bare:
             turns = [_turn(run, bare, first + number) for number in range(settings.transfers)]
@@ -78,7 +78,7 @@ def _turn(run: ours.Running, bare: bare_grpc.BareGrpc, number: int) -> dict[str,
 
 def _bf16_seconds(settings: Settings) -> float:
     job = ours.large(settings.model, CLIENTS, settings.model_rounds, library="torch")
-    run = ours.run(settings.folder / "p2-bf16", replace(job, exchange={"dtype": "BF16"}))
+    run = ours.run(settings.folder / "round-bf16", replace(job, exchange={"dtype": "BF16"}))
     return statistics.median(run.marks.round_seconds()[WARM_UP_ROUNDS:])
 
 
@@ -115,7 +115,7 @@ def _large(settings: Settings) -> dict[str, Any]:
     try:
         if why := ours.lacking(settings.folder, settings.large, CLIENTS):
             raise MeasureError(why)
-        return described(ours.run(settings.folder / "p2-large", ours.large(settings.large, CLIENTS, 3)))
+        return described(ours.run(settings.folder / "round-large", ours.large(settings.large, CLIENTS, 3)))
     except MeasureError as e:
         return {"size": size_text(settings.large), "error": str(e)}
 

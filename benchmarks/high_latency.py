@@ -1,4 +1,4 @@
-"""P10: the share of a far link that one transfer uses, through the public API and over a raw TLS socket."""
+"""The share of a far link that one transfer uses, through the public API and over a raw TLS socket."""
 
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ def measure(settings: Settings) -> Figure:
 
 def _case(settings: Settings, name: str) -> dict[str, Any]:
     """Run a job of one client up to its second model, then raw TLS. Raises NoLinkError or MeasureError."""
-    case, folder = CASES[name], settings.folder / f"p10-{name}"
+    case, folder = CASES[name], settings.folder / f"high-latency-{name}"
     size = int(settings.model * case.fraction)
     if why := ours.lacking(settings.folder, size, 1):
         raise MeasureError(why)

@@ -1,4 +1,4 @@
-"""P1: throughput of one object between processes: through the public API, a bare gRPC stream, and a raw TLS socket."""
+"""Throughput of one object between processes: through the public API, a bare gRPC stream, and a raw TLS socket."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def measure(settings: Settings) -> Figure:
         raise MeasureError(why)
     job = ours.large(settings.model, 1, WARM_UP_ROUNDS + settings.transfers, tensors=1)
     waiting = {"BENCH_WAIT": "receive,send"}
-    with ours.running(settings.folder / "p1", replace(job, variables=waiting)) as run:
+    with ours.running(settings.folder / "transfer", replace(job, variables=waiting)) as run:
         folder = run.log.parent
         with raw_tls.connected(folder / "raw") as raw, bare_grpc.connected(folder / "bare", job.work.size, 1) as bare:
             turns = [_turn(run, raw, bare, number) for number in range(job.work.rounds)][WARM_UP_ROUNDS:]
