@@ -50,7 +50,10 @@ class Settings:
     idle_seconds: float = 30.0
     crowds: tuple[tuple[int, int], ...] = ((MIB // 64, 1000), (16 * MIB, 32))
     aggregators: int = 4
-    links: tuple[str, ...] = ()
+    links: tuple[str, ...] = ("default-buffers", "lossy-default-buffers")
+    gateway_job: tuple[int, int] = (512 * MIB, 8)
+    remote_job: tuple[int, int] = (64 * MIB, 64)
+    buffers: int = 0
     round_trip_seconds: float = 0.2
     exchanges: tuple[str, ...] = ("Full/Keep", "Diff/BF16", "Int8Diff/BF16")
     example_seeds: int = 3
@@ -66,6 +69,7 @@ class Figure:
     """The result of one measure. `value` and `peers` are in `unit`. goal: "" if the measure has none.
 
     foreign_cores: that others used on average while it ran.
+    remarks: what a reader needs to judge the figure. further: more rows of the same measure.
     """
 
     title: str
@@ -76,6 +80,8 @@ class Figure:
     peers: dict[str, float] = field(default_factory=dict)
     detail: dict[str, Any] = field(default_factory=dict)
     foreign_cores: float = 0.0
+    remarks: list[str] = field(default_factory=list)
+    further: list[Figure] = field(default_factory=list)
 
 
 def load_text(foreign_cores: float) -> str:

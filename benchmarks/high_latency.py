@@ -9,108 +9,139 @@ from typing import Any
 
 import ours
 import raw_tls
-from far_loopback import NoLinkError, far_loopback
+from far_loopback import far_loopback
 from figure import MIB, Figure, Settings, mib, size_text
 from folders import lightened
 from link import Conditions, Direction, Link
-from processes import MeasureError
+from processes import MeasureError, contained
 
 from fedjob.objects.chunks import CHUNK_BYTES
 from fedjob.objects.windows import MOST_CHUNKS
 
-GOAL_SHARE, GOAL_AGAIN_MIB = 0.9, mib(MOST_CHUNKS * CHUNK_BYTES)
-_START_ROUND_TRIPS = 10  # not counted: most of TCP's slow start, 2 s
+DEFAULT = Conditions("cubic", send_bytes=4 * MIB, receive_bytes=6 * MIB)  # TCP as Linux sets it up
+GOAL_SHARE, GOAL_LOSSY_SHARE, GOAL_AGAIN_MIB = 0.8, 0.6, mib(MOST_CHUNKS * CHUNK_BYTES)
+_START_ROUND_TRIPS = 10  # not in the steady share: most of TCP's slow start, 2 s
 _TIMEOUT_SECONDS = 600.0
+_EVENTS = {"receive": ("receiving", "received"), "send": ("sending", "sent")}
 
 
 @dataclass(frozen=True)
 class Case:
-    """A link to measure. fraction: of the model that crosses it. resets: per chunk of fedjob's transfers."""
+    """A link to measure. fraction: of the model that crosses it. resets: per chunk of fedjob's transfers.
+
+    raw_fraction: of that object that crosses the raw socket. goal: share of the link; 0 for none.
+    """
 
     conditions: Conditions
     fraction: float = 1.0
     resets: float = 0.0
+    raw_fraction: float = 1.0
+    goal: float = 0.0
 
 
 CASES = {
-    "cubic": Case(Conditions("cubic")),
-    "bbr": Case(Conditions("bbr")),
+    "default-buffers": Case(DEFAULT, raw_fraction=1 / 8, goal=GOAL_SHARE),
+    "lossy-default-buffers": Case(replace(DEFAULT, loss=1e-5), raw_fraction=1 / 8, goal=GOAL_LOSSY_SHARE),
+    "cubic": Case(Conditions("cubic"), goal=GOAL_SHARE),
+    "bbr": Case(Conditions("bbr"), goal=GOAL_SHARE),
     "resets": Case(Conditions("cubic"), resets=1 / 1000),
     "short-queue-cubic": Case(Conditions("cubic", queue_bytes=3 * MIB), 1 / 4),
     "short-queue-bbr": Case(Conditions("bbr", queue_bytes=3 * MIB), 1 / 2),
     "lossy-cubic": Case(Conditions("cubic", loss=1e-5), 1 / 4),
     "lossy-bbr": Case(Conditions("bbr", loss=1e-5), 1 / 2),
-    "default-buffers": Case(Conditions("cubic", send_bytes=4 * MIB, receive_bytes=6 * MIB), 1 / 8),
 }
 
 
 def measure(settings: Settings) -> Figure:
-    """Return the share of the slower direction on the first link; 0 if this machine can emulate none."""
-    links, skipped = dict[str, Any](), dict[str, str]()
-    for name in settings.links or CASES:
-        try:
-            links[name] = _case(settings, name)
-        except NoLinkError as e:
-            skipped[name] = str(e)
-    title = f"share of 1 Gbit/s with a round trip of {settings.round_trip_seconds * 1000:g} ms"
-    detail = {"seed": settings.seed, "links": links, "skipped": skipped}
-    if not links:
-        return Figure(f"{title}; skipped: {next(iter(skipped.values()))}", 0.0, "×", "", False, detail=detail)
-    first = next(iter(links))
-    slower = min(links[first]["transfers"][way]["share"] for way in ("upload", "download"))
-    again = max(each.get("again_mib", 0.0) for link in links.values() for each in link["transfers"].values())
-    return Figure(
-        title=f"{title} ({first}), slower direction",
-        value=slower,
-        unit="×",
-        goal=f"≥ {GOAL_SHARE:g} ×; ≤ {GOAL_AGAIN_MIB:g} MiB resent after a reset",
-        met=slower >= GOAL_SHARE and again <= GOAL_AGAIN_MIB,
-        detail=detail,
-    )
+    """Return a row for each link, with the share of its slowest transfer. Raises NoLinkError."""
+    links = {name: _case(settings, name) for name in settings.links or CASES}
+    first, *further = (_row(settings, name, link) for name, link in links.items())
+    return replace(first, detail={"seed": settings.seed, "links": links}, further=further)
+
+
+def link_text(settings: Settings) -> str:
+    """Describe the link."""
+    return f"1 Gbit/s, {settings.round_trip_seconds * 1000:g} ms"
+
+
+def waiting_job(settings: Settings, size: int, sites: int) -> ours.Job:
+    """Return a job that transfers nothing until `timed` lets it. Raises MeasureError if it does not fit."""
+    if why := ours.lacking(settings.folder, size, sites):
+        raise MeasureError(why)
+    job = ours.large(size, sites, 2, tensors=1)
+    work = replace(job.work, seconds=_TIMEOUT_SECONDS)
+    return replace(job, work=work, variables={"BENCH_WAIT": "receive,send"}, offered=False)
+
+
+def timed(run: ours.Running, link: Link, call: str, number: int) -> dict[str, float]:
+    """Let all sites `receive` or `send` in a round; measure from the first call to the last return."""
+    (begin, end), work = _EVENTS[call], run.job.work
+    run.until(f"before-{call}", number)
+    connections = len(link.connections)
+    run.marks.let_go(work.clients)
+    run.until(end, number)
+    began, ended = run.marks.of(begin)[-work.clients].seconds, run.marks.of(end)[-1].seconds
+    rate = _rate(link.conditions, link.up if call == "send" else link.down, work.clients * work.size, began, ended)
+    return {**rate, "new_connections": len(link.connections) - connections}
+
+
+def _row(settings: Settings, name: str, link: dict[str, Any]) -> Figure:
+    case, transfers = CASES[name], link["transfers"]
+    slowest = min(each["share"] for each in transfers.values())
+    goal, met = f"≥ {case.goal:g}" if case.goal else "", slowest >= case.goal
+    shown = dict(transfers)
+    if case.resets:
+        goal = f"≤ {GOAL_AGAIN_MIB:g} MiB resent after a reset"
+        met = max(each["again_mib"] for each in transfers.values()) <= GOAL_AGAIN_MIB
+    else:
+        shown[f"raw TLS, {link['raw']['size']}"] = link["raw"]
+    title = f"slowest transfer of {link['size']}, {link_text(settings)}, {name}"
+    remarks = [f"{what}: {each['share']:g}, steady {each['steady_share']:g}" for what, each in shown.items()]
+    return Figure(title, slowest, "of the link", goal, met, remarks=remarks)
 
 
 def _case(settings: Settings, name: str) -> dict[str, Any]:
-    """Run a job of one client up to its second model, then raw TLS. Raises NoLinkError or MeasureError."""
+    """Run two rounds of one client, then raw TLS. Raises NoLinkError or MeasureError."""
     case, folder = CASES[name], settings.folder / f"high-latency-{name}"
     size = int(settings.model * case.fraction)
-    if why := ours.lacking(settings.folder, size, 1):
-        raise MeasureError(why)
-    job = ours.large(size, 1, 2, tensors=1)
-    job = replace(job, work=replace(job.work, seconds=_TIMEOUT_SECONDS), variables={"BENCH_WAIT": "receive,send"})
     conditions = replace(case.conditions, round_trip_seconds=settings.round_trip_seconds)
     resets = max(round(case.resets * size / CHUNK_BYTES), 1) if case.resets else 0
-    with far_loopback(conditions, settings.seed) as link, ours.running(folder, job) as run:
-        transfers = _transfers(run, link, resets, random.Random(settings.seed))
+    found: dict[str, Any] = {"size": size_text(size)}
+    with far_loopback(conditions, settings.seed) as link:
+        with ours.running(folder, waiting_job(settings, size, 1)) as run:
+            found["transfers"] = _transfers(run, link, resets, random.Random(settings.seed))
+        lightened(folder)
         if not resets:
-            with raw_tls.connected(folder / "raw") as line:
-                began = time.monotonic()
-                transfers["raw TLS"] = _rate(conditions, link.up, size, began, began + line.seconds(size))
-    lightened(folder)
-    return {"size": size_text(size), "transfers": transfers, "server_peak_mib": mib(run.usage.peak("server"))}
+            with contained(), raw_tls.connected(folder / "raw") as line:
+                small, began = int(size * case.raw_fraction), time.monotonic()
+                rate = _rate(conditions, link.up, small, began, began + line.seconds(small))
+            found["raw"] = {"size": size_text(small), **rate}
+    return {**found, "server_peak_mib": mib(run.usage.peak("server"))}
 
 
 def _transfers(run: ours.Running, link: Link, resets: int, chosen: random.Random) -> dict[str, dict[str, float]]:
-    """Time three transfers. resets: in each; `again_mib` is then what the link carried twice, per reset."""
+    """Time four transfers. resets: in each; `again_mib` is then what the link carried twice, per reset."""
     size, found = run.job.work.size, {}
-    for name, number, way, begin, end in (
-        ("first download", 0, link.down, "receiving", "received"),
-        ("upload", 0, link.up, "sending", "sent"),
-        ("download", 1, link.down, "receiving", "received"),
+    for name, number, way, call in (
+        ("first download", 0, link.down, "receive"),
+        ("first upload", 0, link.up, "send"),
+        ("second download", 1, link.down, "receive"),
+        ("second upload", 1, link.up, "send"),
     ):
-        run.until("ready", number)
-        before, connections = way.sent_bytes, len(link.connections)
+        before = way.sent_bytes
         way.resets.extend(sorted(before + chosen.randrange(size // 10, size - size // 10) for _ in range(resets)))
-        run.marks.let_go()
-        run.until(end, number)
-        found[name] = _rate(link.conditions, way, size, run.marks.of(begin)[-1].seconds, run.marks.of(end)[-1].seconds)
-        found[name]["new_connections"] = len(link.connections) - connections
+        found[name] = timed(run, link, call, number)
         if resets:
             found[name]["again_mib"] = mib((way.sent_bytes - before - size) / resets)
     return found
 
 
 def _rate(conditions: Conditions, way: Direction, size: int, began: float, ended: float) -> dict[str, float]:
-    """Return the seconds of a transfer, and its share of the link after the start; 0 if it ended before."""
+    """Return the seconds of a transfer, its share of the link, and that after its start (0 if it ended before)."""
     started = began + _START_ROUND_TRIPS * conditions.round_trip_seconds
-    rate = max(size - way.delivered_bytes(began, started), 0) / (ended - started)
-    return {"seconds": round(ended - began, 2), "share": round(rate / conditions.bytes_per_second, 3)}
+    steady = max(size - way.delivered_bytes(began, started), 0) / (ended - started) if ended > started else 0.0
+    return {
+        "seconds": round(ended - began, 2),
+        "share": round(size / (ended - began) / conditions.bytes_per_second, 3),
+        "steady_share": round(steady / conditions.bytes_per_second, 3),
+    }

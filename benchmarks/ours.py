@@ -14,16 +14,19 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+import numpy as np
 from figure import GIB, WARM_UP_ROUNDS, Settings
 from folders import emptied, lightened
 from marks import GO_VARIABLE, VARIABLE, Marks, marks
 from peers import ROUND_SECONDS, START_SECONDS, Work
 from processes import MeasureError, contained, start, succeed, tail
+from safetensors.numpy import save_file
 from usage import Usage, available_memory, watched
 
 COMMAND = Path(sys.executable).with_name("fedjob")
 SCRIPTS = Path(__file__).parent / "job"
 NAME = "benchmark"
+_INITIAL = "initial.safetensors"
 _SECONDS_PER_GIB = 60.0  # timeout of a round
 _OVERHEAD_BYTES = 150 << 20  # memory of a client besides its model
 
@@ -41,6 +44,7 @@ class Job:
     exchange: dict[str, Any] = field(default_factory=dict)
     options: dict[str, Any] = field(default_factory=dict)  # of the workflow
     privacy: dict[str, Any] = field(default_factory=dict)
+    offered: bool = True  # whether the first site uploads the initial model; if not, the server reads a file
 
 
 @dataclass(frozen=True)
@@ -118,14 +122,24 @@ def readme_loop(size: int, how: str) -> Job:
 @contextlib.contextmanager
 def running(folder: Path, job: Job) -> Iterator[Running]:
     """Start a job in `folder`, and end all its processes on exit. Raises MeasureError."""
-    work = shutil.copytree(SCRIPTS, emptied(folder), dirs_exist_ok=True)
-    log, file = work / "run.log", work / "job.json"
-    with contained(), marks(work) as seen, watched(_role, job.sample_seconds) as usage:
-        variables = {VARIABLE: str(seen.path), GO_VARIABLE: str(seen.go), **job.variables}
-        file.write_text(json.dumps(_manifest(job, variables), indent=1), encoding="utf-8")
+    log = emptied(folder) / "run.log"
+    with contained(), marks(folder) as seen, watched(role, job.sample_seconds) as usage:
+        file = write(folder, job, seen)
         began = time.monotonic()
-        process = start([COMMAND, "run", file, "--runs", work / "runs"], log, cwd=work, env={})
+        process = start([COMMAND, "run", file, "--runs", folder / "runs"], log, cwd=folder, env={})
         yield Running(job, process, log, began, seen, usage)
+
+
+def write(folder: Path, job: Job, seen: Marks) -> Path:
+    """Write the files of a job that reports to `seen`; return its job file."""
+    shutil.copytree(SCRIPTS, folder, dirs_exist_ok=True)
+    if not job.offered:
+        source = np.random.default_rng(1)
+        model = {f"layer{i}": source.random(job.work.values, np.float32) for i in range(job.work.tensors)}
+        save_file(model, folder / _INITIAL)
+    file, variables = folder / "job.json", {VARIABLE: str(seen.path), GO_VARIABLE: str(seen.go), **job.variables}
+    file.write_text(json.dumps(_manifest(job, variables), indent=1), encoding="utf-8")
+    return file
 
 
 def finished(job: Running) -> OurRun:
@@ -167,7 +181,8 @@ def lacking(folder: Path, size: int, clients: int) -> str:
     )
 
 
-def _role(command: str, variables: dict[str, str]) -> str:
+def role(command: str, variables: dict[str, str]) -> str:
+    """Return the role of a process of a job; "" for any other."""
     if "subreaper" in command:
         return ""  # a wrapper with the script's environment
     if site := Path(variables.get("FEDJOB_CONFIG", "")).stem:
@@ -180,14 +195,18 @@ def _role(command: str, variables: dict[str, str]) -> str:
 def _manifest(job: Job, variables: dict[str, str]) -> dict[str, Any]:
     env = [{"name": name, "value": value} for name, value in variables.items()]
     sites: list[dict[str, Any]] = [{"name": f"site-{i + 1:02d}"} for i in range(job.work.clients)]
-    sites[0]["env"] = [{"name": "BENCH_OFFER", "value": "1"}]
+    model: dict[str, Any] = {"exchange": job.exchange}
+    if job.offered:
+        sites[0]["env"] = [{"name": "BENCH_OFFER", "value": "1"}]
+    else:
+        model["initial"] = {"path": _INITIAL}
     return {
         "apiVersion": "fedjob.dev/v1alpha1",
         "kind": "FederatedJob",
         "metadata": {"name": NAME},
         "spec": {
             "workflow": {"type": job.workflow, "options": job.options, "rounds": job.work.rounds},
-            "model": {"exchange": job.exchange},
+            "model": model,
             "privacy": job.privacy,
             "trainer": {"command": ["python", job.script, *job.arguments], "env": env},
             "sites": sites,

@@ -22,6 +22,7 @@ import aggregators
 import boosted_trees
 import empty_round
 import encryption
+import gateway
 import high_latency
 import large_object
 import large_round
@@ -37,11 +38,14 @@ import startup
 import traffic
 import transfer
 from comparison import PEERS
+from far_loopback import NoLinkError
 from figure import GIB, MIB, Figure, Settings, load_text
 from folders import BUILD, ROOT
 from processes import MeasureError
+from rich import box
 from rich.console import Console
 from rich.table import Table
+from rich.text import Text
 
 MEASURES: dict[str, Callable[[Settings], Figure]] = {
     "transfer": transfer.measure,
@@ -53,6 +57,8 @@ MEASURES: dict[str, Callable[[Settings], Figure]] = {
     "scaling": scaling.measure,
     "many-sites": many_sites.measure,
     "high-latency": high_latency.measure,
+    "gateway": gateway.measure,
+    "remote-sites": gateway.measure_memory,
     "traffic": traffic.measure,
     "aggregators": aggregators.measure,
     "encryption": encryption.measure,
@@ -69,7 +75,7 @@ SMOKE = Settings(
     folder=BUILD / "smoke", rounds=10, peer_rounds=3, starts=1, transfers=1, model=16 * MIB, large=0, model_rounds=4,
     peer_model_rounds=2, grid=((16 * MIB, 2),), sizes=(16 * MIB, 32 * MIB), clients=(2, 3), client_model=16 * MIB,
     object=64 * MIB, cuts=2, sites=4, site_rounds=8, idle_seconds=1.0, crowds=((MIB, 2),), aggregators=1,
-    links=("resets",), round_trip_seconds=0.004,
+    links=("resets",), round_trip_seconds=0.004, gateway_job=(16 * MIB, 2), remote_job=(4 * MIB, 3),
     exchanges=(traffic.INT8,), example_seeds=0, masked_values=1_000_000, simulated_sites=4, simulated_rounds=2,
     tree_rows=(1000, 4000), tree_rounds=2,
 )  # fmt: skip
@@ -90,12 +96,15 @@ def main() -> int:
         print(f"{name} …", file=sys.stderr, flush=True)
         try:
             figures[name] = _with_load(MEASURES[name], settings)
+        except NoLinkError as e:
+            figures[name] = Figure(f"skipped: {e}", 0.0, "", "", False)
         except (MeasureError, OSError, subprocess.SubprocessError) as e:
             failures[name] = str(e)
         written = _write(result, described, figures, failures, keep=keep)  # now, in case the next measure crashes
     for form in (".svg", ".html"):
         plot.draw(written, result.with_suffix(form))
-    _show(described, figures)
+    Console().print(table(figures))
+    print(f"{described['processor']}, {described['cores']} cores, {described['memory_gib']} GiB")
     print(result.relative_to(ROOT) if result.is_relative_to(ROOT) else result)
     for name, why in failures.items():
         print(f"{name} failed: {why}", file=sys.stderr)
@@ -122,17 +131,17 @@ def _write(
     return result
 
 
-def _show(described: dict[str, Any], figures: dict[str, Figure]) -> None:
-    others = list(dict.fromkeys(name for figure in figures.values() for name in figure.peers))
-    table = Table("", "measure", "fedjob", "goal", "met", "foreign cores", *others)
+def table(figures: dict[str, Figure]) -> Table:
+    """Return the figures as a table that fits 80 columns, however many peers they have."""
+    found = Table("benchmark", "result", "met", box=box.HORIZONTALS, show_lines=True, show_edge=False, pad_edge=False)
     for name, figure in figures.items():
-        beside = [f"{figure.peers[p]:g} {figure.unit}" if p in figure.peers else "–" for p in others]
-        met = ("yes" if figure.met else "no") if figure.goal else "–"
-        value, load = f"{figure.value:g} {figure.unit}", load_text(figure.foreign_cores)
-        table.add_row(name, figure.title, value, figure.goal or "–", met, load, *beside)
-    console = Console()
-    console.print(table)
-    console.print(f"{described['processor']}, {described['cores']} cores, {described['memory_gib']} GiB")
+        for row in (figure, *figure.further):
+            values = {plot.OURS: row.value, **row.peers} if row.unit else {}
+            lines = [row.title, *(f"  {plot.NAMES.get(who, who)}: {v:g} {row.unit}" for who, v in values.items())]
+            lines += [f"  goal: {row.goal}"] if row.goal else []
+            lines += [*row.remarks, f"cores used by other programs: {load_text(figure.foreign_cores)}"]
+            found.add_row(name, Text("\n".join(lines)), ("yes" if row.met else "no") if row.goal else "–")
+    return found
 
 
 # ------------------------------------------------------------------------------------------------------ arguments
@@ -170,11 +179,14 @@ def _parser() -> argparse.ArgumentParser:
         "--folder", type=lambda text: Path(text).resolve(), help="working folder; the result is FOLDER.json"
     )
     parser.add_argument(
-        "--links", type=_some_of(high_latency.CASES), metavar="cubic,bbr", help="links (high-latency); default all"
+        "--links",
+        type=_some_of(high_latency.CASES),
+        metavar="cubic,bbr",
+        help=f"links (high-latency), of {', '.join(high_latency.CASES)}; '' for all; default the first two",
     )
     kinds = {field.name: field for field in fields(Settings)}
     for name, (kind, example, text) in _OPTIONS.items():
-        default = _text(kinds[name].default)
+        default = _text((kinds[name].default,) if kind is _job else kinds[name].default)
         parser.add_argument(
             f"--{name.replace('_', '-')}", type=kind, metavar=example, help=f"{text}; default {default}"
         )
@@ -194,9 +206,13 @@ def _size(text: str) -> int:
     return int(float(found[1]) * {"GiB": GIB, "MiB": MIB, None: 1}[found[2]])
 
 
+def _job(text: str) -> tuple[int, int]:
+    size, clients = text.split("x")
+    return _size(size), int(clients)
+
+
 def _grid(text: str) -> tuple[tuple[int, int], ...]:
-    cells = [cell.split("x") for cell in text.split(",")]
-    return tuple((_size(size), int(clients)) for size, clients in cells)
+    return tuple(map(_job, text.split(",")))
 
 
 def _pair(kind: Callable[[str], int]) -> Callable[[str], tuple[int, int]]:
@@ -244,6 +260,9 @@ _OPTIONS: dict[str, tuple[Callable[[str], Any], str, str]] = {
     "object": (_size, "SIZE", "object size (large-object)"),
     "cuts": (int, "N", "connection resets (large-object)"),
     "seed": (int, "N", "seed of the connection resets (large-object, high-latency)"),
+    "gateway_job": (_job, "SIZExN", "model size and number of sites (gateway)"),
+    "remote_job": (_job, "SIZExN", "model size and number of sites (remote-sites)"),
+    "buffers": (_size, "SIZE", "largest TCP buffers at all ends (gateway, remote-sites); 0 for Linux's own"),
     "sites": (int, "N", "number of sites (many-sites)"),
     "site_rounds": (int, "N", "rounds (many-sites)"),
     "idle_seconds": (float, "SECONDS", "duration of the idle phase (many-sites)"),
