@@ -21,7 +21,8 @@ from fedjob.objects.chunks import Range
 from fedjob.security import certificates
 from fedjob.telemetry.records import read_metrics
 from fedjob.wire import wire_pb2 as wire
-from fedjob.wire.channel import Channel, Gone, PermissionDenied, hello
+from fedjob.wire.channel import Channel, hello
+from fedjob.wire.status import Gone, PermissionDenied
 
 SITES = "abcdefg"
 

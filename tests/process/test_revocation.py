@@ -30,7 +30,8 @@ from fedjob.security import certificates
 from fedjob.security.tls import server_context
 from fedjob.wire import frames
 from fedjob.wire import wire_pb2 as wire
-from fedjob.wire.channel import Channel, PermissionDenied, hello
+from fedjob.wire.channel import Channel, hello
+from fedjob.wire.status import PermissionDenied
 from harness.peer_files import downloaded
 
 pytestmark = [pytest.mark.security, pytest.mark.integration]

@@ -19,7 +19,7 @@ from fedjob.objects.tensor_file import file_digest
 from fedjob.telemetry.site_record import of_message
 from fedjob.text.last_error import last_error
 from fedjob.wire import wire_pb2 as wire
-from fedjob.wire.channel import Gone
+from fedjob.wire.status import Gone
 from harness import releases
 
 pytestmark = pytest.mark.integration

@@ -700,6 +700,22 @@ CONNECTIONS: Final = Limit(
     "Each takes about 30 KiB and a file descriptor before it presents a certificate",
     "Further connections are closed; sites retry",
 )
+SITE_CONNECTIONS: Final = Limit(
+    _CALLS,
+    "Connections that a site is granted for its transfers",
+    32,
+    "connections",
+    "They fill 1 Gbit/s at a round trip of 200 ms. All sites together get at most half of a server's connections",
+    "The site opens no more",
+)
+CHUNK_CALLS: Final = Limit(
+    _CALLS,
+    "Concurrent calls for single chunks, per certificate",
+    128,
+    "calls",
+    "The largest window in both directions; each call holds a chunk in memory",
+    "Further calls fail with Unavailable; the site retries",
+)
 HANDSHAKE_SECONDS: Final = Limit(
     _CALLS,
     "Duration of a TLS handshake, from the TCP connection on",

@@ -34,19 +34,20 @@ from ..errors import (
     ended,
 )
 from ..objects import chunks
-from ..objects.chunks import CHUNK_BYTES, Chunk, ChunkTable, Pause, Range
+from ..objects.chunks import Chunk, ChunkTable, Range
 from ..security import tls
 from ..security.certificates import Credentials
 from ..telemetry.counters import ClientCounters
 from ..tensors.dtypes import Bytes
 from ..tensors.safetensors import Encoder
 from ..text.formatting import cause, plural, round_text
-from ..wire import frames
 from ..wire import wire_pb2 as wire
-from ..wire.channel import Channel, Gone, PermissionDenied, hello
+from ..wire.channel import Channel, hello
+from ..wire.status import Gone, PermissionDenied
 from .backlog import Backlog, Sent
 from .download_cache import DownloadCache
 from .inbox import Inbox
+from .upload import Outgoing, ParallelUpload, StreamedUpload
 from .validation import protocol_of, validate_task
 
 log = logging.getLogger("fedjob")
@@ -69,6 +70,10 @@ class Outage:
 
     since: float = field(default_factory=time.monotonic)
     backoff: float = 0.05
+
+    def end(self) -> None:
+        """Start over, as the transfer has made progress."""
+        self.since, self.backoff = time.monotonic(), Outage.backoff
 
 
 class ServerConnection:
@@ -201,7 +206,7 @@ class ServerConnection:
                         raise TransportError(f"chunk at {piece.offset} arrived damaged")
                     take(piece.offset, piece.data)
                     table.put(index, piece.digest)
-                    outage = Outage()
+                    outage.end()
                 if not table.complete:
                     raise TransportError(f"the server ended {part.name} after {table.held} of {part.size} bytes")
             except TransportError as e:
@@ -236,21 +241,13 @@ class ServerConnection:
             whole := self._send_whole(announce, parts)
         ):
             return whole
-        tables = [ChunkTable(part.layout.size) for part in parts]
+        result = Outgoing(announce, parts, self.counters)
         while True:
-            turn = _UploadStream([t.size for t in tables])
             try:
-                for reply in self._channel.submit(_frames(announce, parts, tables, turn, self.counters)):
-                    if reply.HasField("verdict"):
-                        with self._changed:
-                            self._inbox.answered(announce, self._lines)
-                        return reply.verdict
-                    if turn.take(reply):
-                        outage = Outage()
-                raise TransportError("the server ended the upload without a receipt")
+                return self._upload(result, outage)
             except TransportError as e:
-                if turn.failure is not None:
-                    raise turn.failure from None
+                if result.failure is not None:
+                    raise result.failure from None
                 if self.is_over(announce.key):
                     return wire.Verdict(
                         reason="PastRound", message=f"{round_text(announce.key.round)} closed during the upload"
@@ -259,8 +256,18 @@ class ServerConnection:
                     self._back_off(outage, e)
                 except JobOver:
                     return wire.Verdict(reason="JobEnded", message="the job ended during the upload")
-            finally:
-                turn.end()
+
+    def _upload(self, result: Outgoing, outage: Outage) -> wire.Verdict:
+        with self._channel.parallel_upload(sum(result.sizes)) as transfer:
+            upload = ParallelUpload(result, outage.end, transfer) if transfer else StreamedUpload(result, outage.end)
+            with contextlib.closing(upload):
+                for reply in self._channel.submit(upload.frames()):
+                    if reply.HasField("verdict"):
+                        with self._changed:
+                            self._inbox.answered(result.announce, self._lines)
+                        return reply.verdict
+                    upload.take(reply)
+        raise TransportError("the server ended the upload without a receipt")
 
     def _send_whole(self, announce: wire.Announce, parts: Sequence[Encoder]) -> wire.Verdict | None:
         """Send a small result on the control stream; return its receipt, or None if it must be uploaded.
@@ -557,65 +564,3 @@ def _rest(line: queue.SimpleQueue[wire.Upward | None]) -> list[wire.Upward]:
                 found.append(event)
     line.put(None)  # gRPC's thread may still wait for it
     return found
-
-
-class _UploadStream:
-    """The server's replies on one upload stream, for the thread that sends on it."""
-
-    def __init__(self, sizes: Sequence[int]) -> None:
-        self._sending = chunks.SendQueue(sizes)
-        self._changed = threading.Condition()
-        self._over = False
-        self.failure: Exception | None = None  # raised while reading the data to send
-
-    def take(self, reply: wire.Reply) -> bool:
-        """Process a Want or an Ack; return whether the upload has progressed."""
-        with self._changed:
-            self._sending.resize(reply.want.window or reply.ack.window)
-            if reply.HasField("want"):
-                self._sending.want(Range(r.part, r.start, r.stop) for r in reply.want.ranges)
-            else:
-                self._sending.acknowledge(reply.ack.chunks)
-            self._changed.notify()
-            return reply.HasField("ack")
-
-    def next(self) -> Range | Pause | None:
-        """Wait for the next chunk to send, or SEAL, and return it; None when the stream is over."""
-        with self._changed:
-            while not self._over:
-                step = self._sending.next()
-                if step is not Pause.WAIT:
-                    return step
-                self._changed.wait()  # until a reply or a broken stream, which keepalive detects within seconds
-            return None
-
-    def end(self) -> None:
-        """Mark the stream as over."""
-        with self._changed:
-            self._over = True
-            self._changed.notify()
-
-
-def _frames(
-    announce: wire.Announce,
-    parts: Sequence[Encoder],
-    tables: Sequence[ChunkTable],
-    turn: _UploadStream,
-    counters: ClientCounters,
-) -> Iterator[bytes]:
-    """Yield the announcement, the chunks that the server wants, read from the tensors' own memory, and the seal."""
-    yield wire.Frame(announce=announce).SerializeToString()
-    while (step := turn.next()) is not None:
-        if isinstance(step, Range):
-            try:
-                data = parts[step.part].read(step.start, step.stop)
-            except Exception as e:  # noqa: BLE001 - any tensor's own error; `submit` raises it, not gRPC's thread
-                turn.failure = e
-                return
-            digest, table, index = chunks.digest(data), tables[step.part], step.start // CHUNK_BYTES
-            counters.chunks_up_again += table.at(index) != b""
-            counters.bytes_up += step.stop - step.start
-            table.put(index, digest)
-            yield frames.chunk_frame(Chunk(step.part, step.start, digest, data))
-        else:
-            yield wire.Frame(seal=wire.Seal(digests=[t.object_digest() for t in tables])).SerializeToString()

@@ -28,7 +28,7 @@ from ..tensors.safetensors import Decoder, Encoder, Layout, flatten, forms, head
 from ..tensors.tree import from_encoder
 from ..text.sanitize import cut, legible
 from ..wire import wire_pb2 as wire
-from ..wire.channel import Gone
+from ..wire.status import Gone
 from ..workflows.steps import minus
 from ..workflows.validation import mismatch
 from . import module_buffers

@@ -152,6 +152,17 @@ def missing_ranges(tables: Sequence[ChunkTable]) -> list[Range]:
     return found
 
 
+def check_ranges(ranges: Iterable[Range], sizes: Sequence[int], chunk_bytes: int = CHUNK_BYTES) -> None:
+    """Raise TransportError unless each range consists of whole chunks of a part. sizes: of the parts, in bytes."""
+    for r in ranges:
+        size = sizes[r.part] if r.part < len(sizes) else 0
+        whole = r.start % chunk_bytes == 0 and (r.stop % chunk_bytes == 0 or r.stop == size)
+        if not (whole and r.start < r.stop <= size):
+            raise TransportError(
+                f"the receiver requested bytes {r.start} to {r.stop} of part {r.part}, which has {size} bytes"
+            )
+
+
 class Pause(Enum):
     """What a sender does if there is no chunk to send."""
 
@@ -172,13 +183,7 @@ class SendQueue:
     def want(self, ranges: Iterable[Range]) -> None:
         """Replace the queue by the ranges of a Want. Raises TransportError for a range outside the parts."""
         wanted = deque(ranges)
-        for r in wanted:
-            size = self._sizes[r.part] if r.part < len(self._sizes) else 0
-            whole = r.start % self._chunk_bytes == 0 and (r.stop % self._chunk_bytes == 0 or r.stop == size)
-            if not (whole and r.start < r.stop <= size):
-                raise TransportError(
-                    f"the receiver requested bytes {r.start} to {r.stop} of part {r.part}, which has {size} bytes"
-                )
+        check_ranges(wanted, self._sizes, self._chunk_bytes)
         self._ranges = wanted
 
     def acknowledge(self, chunks: int) -> None:

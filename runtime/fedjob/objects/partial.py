@@ -108,7 +108,7 @@ class PartialUpload:
                 data = read_at(self._fds[part], CHUNK_BYTES, i * CHUNK_BYTES)
                 if chunks.digest(data) == known:
                     table.put(i, known)
-                    self._checks[part].take(i * CHUNK_BYTES, data)
+                    self._scan(part, i * CHUNK_BYTES, data)
 
     def write(self, piece: Chunk) -> None:
         """Store a chunk; ignore it if it is damaged or already held.
@@ -128,7 +128,13 @@ class PartialUpload:
             write_at(fd, piece.data, piece.offset)
             os.pwrite(self._table_fds[piece.part], piece.digest, index * DIGEST_BYTES)
             table.put(index, piece.digest)
-            self._checks[piece.part].take(piece.offset, piece.data)
+            self._scan(piece.part, piece.offset, piece.data)
+
+    def _scan(self, part: int, offset: int, data: bytes | bytearray | memoryview) -> None:
+        check = self._checks[part]
+        check.take(offset, data)
+        while (early := check.next_early()) is not None:
+            check.take(early, read_at(self._fds[part], CHUNK_BYTES, early))
 
     def read(self, part: int, index: int) -> Chunk | None:
         """Read a held chunk back. If the file no longer has its data, drop the chunk and return None."""
@@ -157,7 +163,7 @@ class PartialUpload:
 
     def non_finite(self) -> dict[str, list[str]]:
         """Return part -> names of its tensors with NaN or infinity, for the parts that were scanned completely."""
-        return {check.name: list(check.found) for check in self._checks if check.whole}
+        return {check.name: list(check.found) for check in self._checks if check.whole and not check.early}
 
     def _stored(self, i: int) -> TensorFile:
         size = self.sizes[i]
@@ -192,8 +198,8 @@ class PartialUpload:
 class _FiniteScan:
     """Scans a part's chunks for NaN and infinity on arrival, while they are in the processor's cache.
 
-    Requires that the header arrives first and that no number straddles a chunk border, which holds for
-    files written by fedjob. Otherwise the scan stops. `whole`: whether it has covered everything so far.
+    Requires that no number straddles a chunk border, which holds for files written by fedjob. Otherwise the scan
+    stops, and `whole` is False. early: offsets of chunks that have overtaken the header, and must be taken again.
     """
 
     def __init__(self, name: str, header_bytes: int) -> None:
@@ -203,13 +209,20 @@ class _FiniteScan:
         self.whole = True
         self._head = bytearray()
         self._layout: Layout | None = None
+        self.early: set[int] = set()
+
+    def next_early(self) -> int | None:
+        """Return the offset of an early chunk that can be scanned now."""
+        offset = len(self._head) if self._layout is None else next(iter(self.early), None)
+        return offset if self.whole and offset in self.early else None
 
     def take(self, offset: int, data: bytes | bytearray | memoryview) -> None:
         if not self.whole:
             return
+        self.early.discard(offset)
         if self._layout is None:
             if offset != len(self._head):
-                self.whole = False
+                self.early.add(offset)
                 return
             self._head += data
             try:

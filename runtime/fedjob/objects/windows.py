@@ -13,7 +13,9 @@ from .chunks import WINDOW_CHUNKS
 
 MOST_CHUNKS = 64  # for one upload: 1 Gbit/s with a round trip of 200 ms needs 25
 BUDGET_CHUNKS = 128  # for all of them
+AHEAD_CHUNKS = 128  # of a parallel download, which wait in the memory of the site for an earlier one
 _FAR_SECONDS = 0.2  # until the first chunk
+_LEASE_SECONDS = 5.0
 
 
 @dataclass
@@ -36,9 +38,22 @@ class Windows:
     def __init__(self, budget: int = BUDGET_CHUNKS) -> None:
         self._budget = budget
         self._uploads: dict[object, _Upload] = {}
+        self._leases: dict[object, float] = {}  # when each lapses
+
+    def lease(self, transfer: object, wanted: int, now: float) -> int:
+        """Return the window of a transfer over several connections, in either direction. It lapses unless renewed."""
+        self._lapse(now)
+        self._leases[transfer] = now + _LEASE_SECONDS
+        self._uploads.setdefault(transfer, _Upload(0, 0, now)).wanted = min(wanted, MOST_CHUNKS)
+        return self.grant(transfer)
+
+    def _lapse(self, now: float) -> None:
+        for transfer in [transfer for transfer, until in self._leases.items() if until < now]:
+            self.close(transfer)
 
     def open(self, upload: object, now: float) -> int:
         """Return the first window of an upload, whose first chunk is requested now."""
+        self._lapse(now)
         self._uploads[upload] = _Upload(0, WINDOW_CHUNKS, now)
         return self.grant(upload)
 
@@ -48,6 +63,7 @@ class Windows:
         While the window is what limits the rate, this doubles it each time. That is slower than TCP's slow start, so
         a far link gets the largest window at once, and TCP alone decides how much of it is on the way.
         """
+        self._lapse(now)
         link = self._uploads[upload]
         link.arrived += 1
         link.round_trip = link.round_trip or now - link.measured_at
@@ -72,3 +88,4 @@ class Windows:
     def close(self, upload: object) -> None:
         """Return an upload's window to the budget."""
         self._uploads.pop(upload, None)
+        self._leases.pop(upload, None)

@@ -6,16 +6,16 @@ import asyncio
 import logging
 import time
 from collections import Counter, deque
-from collections.abc import AsyncGenerator, AsyncIterator, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import aclosing
 from typing import Protocol
 
-from ..api.limits import ANSWER_PARTS, OPEN_FETCHES
+from ..api.limits import ANSWER_PARTS, CONNECTIONS, OPEN_FETCHES, SITE_CONNECTIONS
 from ..errors import IdentityError, TransportError
 from ..model.receipt import Receipt
 from ..objects.chunks import ACK_EVERY, CHUNK_BYTES, Chunk, digest
 from ..objects.tensor_file import TensorFile
-from ..objects.windows import Windows
+from ..objects.windows import AHEAD_CHUNKS, BUDGET_CHUNKS, Windows
 from ..rounds.task_files import Upload
 from ..security.certificates import admit
 from ..telemetry.events import ChunksReceived, ChunksSent, Emit, ResultJudged
@@ -65,7 +65,7 @@ class Files(Protocol):
 
 
 class Transfers:
-    """Implements `fetch` and `submit` of `wire.server.Service` for one job. emit: takes what happens."""
+    """Implements the transfers of `wire.server.Service` and `ParallelService` for one job. emit: takes what happens."""
 
     def __init__(self, sites: Files, uid: str, trust_domain: str, emit: Emit, windows: Windows | None = None) -> None:
         self._sites = sites
@@ -76,16 +76,52 @@ class Transfers:
         self._windows = windows or Windows()
         self._sending = asyncio.Semaphore(_SENDING_CHUNKS)
         self._scratch = memoryview(bytearray(CHUNK_BYTES))  # of the event loop
+        self._getting = asyncio.Semaphore(BUDGET_CHUNKS)
+        self._furthest: dict[str, tuple[str, int]] = {}  # object and offset of a parallel download, by site
+        self._parallel: dict[tuple[str, str], Upload] = {}  # by site and ID
+
+    def reserve(self, peer: str | None, demand: wire.Demand) -> wire.Grant:
+        """See wire.proto."""
+        site = self._admit(peer)
+        if not demand.window:
+            self._windows.close((site, demand.upload))
+            return wire.Grant()
+        # A fixed share, as connections stay open for a while after their transfer.
+        share = min(max(CONNECTIONS.value // 2 // len(self._sites.clients), 1), SITE_CONNECTIONS.value)
+        window = self._windows.lease((site, demand.upload), demand.window, time.monotonic())
+        return wire.Grant(window=window, connections=share)
+
+    async def get_chunk(self, peer: str | None, wanted: wire.Wanted) -> AsyncIterator[bytes]:
+        """See wire.proto."""
+        site, size = self._admit(peer), wanted.stop - wanted.start
+        stored = await self._object(site, wanted)
+        if not 0 < size <= CHUNK_BYTES:
+            raise Refused(f"invalid range: bytes {wanted.start} to {wanted.stop} are not one chunk")
+        async with self._getting:
+            yield (await self._next_chunks(stored, wanted.start, wanted.stop))[0]
+        # Chunks overtake each other, but progress goes back only when a download starts over.
+        known, done = self._furthest.get(site, ("", 0))
+        goes_on = known == wanted.digest and done - wanted.stop <= AHEAD_CHUNKS * CHUNK_BYTES
+        self._furthest[site] = (wanted.digest, done := max(done, wanted.stop) if goes_on else wanted.stop)
+        self._sites.sent(site, done, stored.size, size)
+        self._emit(ChunksSent(site, size))
+
+    async def put_chunk(self, peer: str | None, upload: str, read: Callable[[], Awaitable[Chunk]]) -> None:
+        """See wire.proto."""
+        site = self._admit(peer)
+        if (opened := self._parallel.get((site, upload))) is None:
+            raise TransportError("no such upload is open; announce it again")
+        piece = await read()
+        try:
+            await asyncio.to_thread(self._keep, opened, [piece])
+        except OSError as e:
+            self._sites.not_written(site, e)
+            raise
 
     async def fetch(self, peer: str | None, wanted: wire.Wanted) -> AsyncIterator[bytes]:
         """See wire.proto."""
         site = self._admit(peer)
-        stored = self._sites.object(site, wanted.digest)
-        if stored is None:
-            raise NotThere(f"no open task of {site} has an object {wanted.digest[:12]}")
-        whole = wanted.start % CHUNK_BYTES == 0 and (wanted.stop % CHUNK_BYTES == 0 or wanted.stop == stored.size)
-        if not whole or wanted.start > wanted.stop or wanted.stop > stored.size:
-            raise Refused(f"invalid range: bytes {wanted.start} to {wanted.stop} of an object of {stored.size} bytes")
+        stored = await self._object(site, wanted)
         if self._fetching[site] == OPEN_FETCHES.value:
             raise TransportError(f"{site} already has {OPEN_FETCHES.value} open downloads")
         self._fetching[site] += 1
@@ -103,12 +139,22 @@ class Transfers:
         finally:
             self._fetching[site] -= 1
 
+    async def _object(self, site: str, wanted: wire.Wanted) -> TensorFile:
+        """Return the object of a download, if the site may have it and the range is valid."""
+        stored = self._sites.object(site, wanted.digest)
+        if stored is None:
+            raise NotThere(f"no open task of {site} has an object {wanted.digest[:12]}")
+        whole = wanted.start % CHUNK_BYTES == 0 and (wanted.stop % CHUNK_BYTES == 0 or wanted.stop == stored.size)
+        if not whole or wanted.start > wanted.stop or wanted.stop > stored.size:
+            raise Refused(f"invalid range: bytes {wanted.start} to {wanted.stop} of an object of {stored.size} bytes")
+        return stored
+
     async def _next_chunks(self, stored: TensorFile, start: int, stop: int) -> deque[bytes]:
         """Return the first chunks of a range as messages. Raises as `read_chunks`."""
         data = self._scratch[: stop - start]
         if stored.read_cached(data, start):  # a worker thread would cost more than the copy
             return deque([_verified(stored, start, data)])
-        ahead = max(min(_READ_AHEAD, _SENDING_CHUNKS // self._fetching.total()), 1)
+        ahead = max(min(_READ_AHEAD, _SENDING_CHUNKS // (self._fetching.total() or 1)), 1)
         # On a worker thread: a slow disk delays this site alone.
         return await asyncio.to_thread(read_chunks, stored, start, min(start + ahead * CHUNK_BYTES, stop))
 
@@ -125,24 +171,33 @@ class Transfers:
             yield wire.Reply(verdict=self._verdict(site, begun))
             return
         try:
-            async for reply in self._take(begun, stream):
+            async for reply in self._take(begun, stream, parallel=first.parallel):
                 yield reply
         except OSError as e:  # the site retries, and resumes from the chunks on disk
             self._sites.not_written(site, e)
             raise
         finally:
+            if self._parallel.get((site, first.announce.upload)) is begun:  # else a newer call has taken it over
+                del self._parallel[site, first.announce.upload]
             self._windows.close(begun.partial)
             self._sites.release(begun)
 
-    async def _take(self, upload: Upload, stream: AsyncIterator[wire.Frame | Chunk]) -> AsyncIterator[wire.Reply]:
+    async def _take(
+        self, upload: Upload, stream: AsyncIterator[wire.Frame | Chunk], *, parallel: bool
+    ) -> AsyncIterator[wire.Reply]:
         """Receive a result and validate it."""
         await asyncio.to_thread(upload.partial.resume)
         self._sites.admit(upload)
         self._sites.received(upload, 0)
         first = self._want(upload)  # before the round trip is timed: for a huge object, this would pass for distance
-        first.want.window = window = self._windows.open(upload.partial, time.monotonic())
+        if parallel:
+            self._parallel[upload.site, upload.announce.upload] = upload
+        else:
+            first.want.window = self._windows.open(upload.partial, time.monotonic())
         yield first
-        async with aclosing(self._receive(upload, stream, window)) as received:
+        async with aclosing(
+            _seals(stream) if parallel else self._receive(upload, stream, first.want.window)
+        ) as received:
             async for seen in received:
                 if isinstance(seen, wire.Ack):
                     yield wire.Reply(ack=seen)
@@ -222,6 +277,16 @@ class Transfers:
             raise Refused(str(e)) from None
         assert site is not None
         return site
+
+
+async def _seals(stream: AsyncIterator[wire.Frame | Chunk]) -> AsyncGenerator[wire.Ack | list[str]]:
+    """Yield the digests of each seal of a parallel upload."""
+    async for frame in stream:
+        if isinstance(frame, Chunk) or not (frame.parallel or frame.HasField("seal")):
+            raise TransportError("the chunks of a parallel upload have calls of their own")
+        if frame.HasField("seal"):
+            yield list(frame.seal.digests)
+    raise TransportError("the upload ended without a seal")
 
 
 def read_chunks(stored: TensorFile, start: int, stop: int) -> deque[bytes]:

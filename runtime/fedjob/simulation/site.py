@@ -29,8 +29,8 @@ from ..security import cards
 from ..telemetry.counters import ClientCounters
 from ..tensors.safetensors import Encoder
 from ..wire import wire_pb2 as wire
-from ..wire.channel import Gone
 from ..wire.peer import Find
+from ..wire.status import Gone
 from .faults import Crash, Killed
 from .network import Network
 

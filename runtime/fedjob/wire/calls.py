@@ -19,21 +19,25 @@ class OpenCalls:
     def __init__(self) -> None:
         self.revoked: frozenset[str] = frozenset()
         self._calls: dict[str | None, dict[Any, asyncio.Task[Any]]] = {}  # each with its handler, by context
+        self._for_chunks: set[Any] = set()
         self._aborting: set[asyncio.Task[None]] = set()
 
-    def count(self, peer: str | None) -> int:
-        """Return the number of a peer's open calls."""
-        return len(self._calls.get(peer, ()))
+    def count(self, peer: str | None, *, chunk: bool = False) -> int:
+        """Return the number of a peer's open calls for single chunks, or of its other ones."""
+        return sum((context in self._for_chunks) == chunk for context in self._calls.get(peer, ()))
 
     @contextlib.contextmanager
-    def opened(self, peer: str | None, context: Any) -> Iterator[None]:
+    def opened(self, peer: str | None, context: Any, *, chunk: bool = False) -> Iterator[None]:
         """Register the call that the current task handles."""
         handler = asyncio.current_task()
         assert handler is not None
         self._calls.setdefault(peer, {})[context] = handler
+        if chunk:
+            self._for_chunks.add(context)
         try:
             yield
         finally:
+            self._for_chunks.discard(context)
             del self._calls[peer][context]
             if not self._calls[peer]:
                 del self._calls[peer]

@@ -6,7 +6,7 @@ import contextlib
 import os
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from functools import partial
 from typing import Any
 
@@ -21,6 +21,8 @@ from . import frames
 from . import wire_pb2 as wire
 from .decode import read_message
 from .options import CONNECTION_OPTIONS, SERVICE
+from .parallel import Link, Transfer
+from .status import error_of
 from .versions import NEWEST, OLDEST
 
 _CLIENT_OPTIONS = [
@@ -57,6 +59,7 @@ class Channel:
         self._connections = [_Connection(*self._where, credentials)]  # the newest is the last
         self._closed = False
         self._far: bool | None = None  # whether the link has a long round trip; None before the first answer
+        self._link = Link()
 
     def attend(self, events: Iterator[wire.Upward]) -> Iterator[wire.Downward]:
         """Open the control stream and yield the server's messages."""
@@ -72,9 +75,23 @@ class Channel:
 
     def fetch(self, digest: str, wanted: Range) -> Iterator[Chunk]:
         """Download the chunks of an object in a range."""
-        with self._connection() as connection:
-            fetch = connection.downloads(far=bool(self._far))
+        with (
+            self._connection() as connection,
+            self._link.transfer(connection, wanted.stop - wanted.start, upload=False) as transfer,
+        ):
+            if transfer:
+                yield from transfer.get(digest, wanted)
+                return
+            fetch = connection.numbered(0, far=bool(self._far)).unary_stream(
+                f"/{SERVICE}/Fetch", wire.Wanted.SerializeToString, frames.read_chunk
+            )
             yield from mapped(fetch(wire.Wanted(digest=digest, start=wanted.start, stop=wanted.stop)))
+
+    @contextlib.contextmanager
+    def parallel_upload(self, size: int) -> Iterator[Transfer | None]:
+        """Yield the transfer for the chunks of a result of `size` bytes; None if they belong in `submit`."""
+        with self._connection() as connection, self._link.transfer(connection, size, upload=True) as transfer:
+            yield transfer
 
     def submit(self, messages: Iterator[bytes]) -> Iterator[wire.Reply]:
         """Upload a result, as encoded Frames. Yields Wants and Acks, and finally a Verdict."""
@@ -154,7 +171,8 @@ class _Connection:
         self.tried = False  # whether a control stream has been opened, or has failed to
         self.channel = self._open([*_CLIENT_OPTIONS, *self._options])
         self._lock = threading.Lock()
-        self._downloads: grpc.Channel | None = None  # made for the first download
+        self._numbered: dict[int, grpc.Channel] = {}
+        self._closed = False
         self.attend = self.channel.stream_stream(
             f"/{SERVICE}/Attend", wire.Upward.SerializeToString, partial(read_message, wire.Downward)
         )
@@ -164,22 +182,27 @@ class _Connection:
         with _no_host_exempt() if self._proxy else contextlib.nullcontext():
             return grpc.secure_channel(self._address, self._tls, options)
 
-    def downloads(self, *, far: bool) -> Callable[[wire.Wanted], Any]:
-        """Return the call for downloads. far: whether the link has a long round trip."""
+    def numbered(self, number: int, *, far: bool = True) -> grpc.Channel:
+        """Return a connection for chunks, which opens with its first call. far: whether the round trip is long."""
         with self._lock:
-            if self._downloads is None:
+            if self._closed:
+                return self.channel  # on which every call fails
+            if number not in self._numbered:
                 options = dict([*_DOWNLOAD_OPTIONS, *(_FAR_OPTIONS if far else _NEAR_OPTIONS), *self._options])
-                self._downloads = self._open(list(options.items()))
-            return self._downloads.unary_stream(  # type: ignore[no-any-return]
-                f"/{SERVICE}/Fetch", wire.Wanted.SerializeToString, frames.read_chunk
-            )
+                self._numbered[number] = self._open(list(options.items()))
+            return self._numbered[number]
+
+    def keep(self, count: int) -> None:
+        """Close the connections for chunks from this number on, and cancel their calls."""
+        with self._lock:
+            for number in [number for number in self._numbered if number >= count]:
+                self._numbered.pop(number).close()
 
     def close(self) -> None:
         """Close the channels and cancel their calls."""
         self.channel.close()
-        with self._lock:
-            if self._downloads is not None:
-                self._downloads.close()
+        self._closed = True
+        self.keep(0)
 
 
 @contextlib.contextmanager
@@ -196,25 +219,12 @@ def _no_host_exempt() -> Iterator[None]:
                 os.environ[_EXEMPT] = before
 
 
-class PermissionDenied(TransportError):  # noqa: N818
-    """The server rejects this site or its message; a retry does not help."""
-
-
-class Gone(TransportError):  # noqa: N818
-    """The server no longer has the requested object; a retry does not help."""
-
-
 def mapped(call: Any) -> Iterator[Any]:
     """Yield the replies of a call. Raises its failure as a TransportError."""
     try:
         yield from call
     except grpc.RpcError as e:
-        error = e if isinstance(e, grpc.Call) else call
-        if error.code() in (grpc.StatusCode.PERMISSION_DENIED, grpc.StatusCode.INVALID_ARGUMENT):
-            raise PermissionDenied(error.details()) from None
-        if error.code() == grpc.StatusCode.NOT_FOUND:
-            raise Gone(error.details()) from None
-        raise TransportError(f"{error.code().name}: {error.details()}") from None
+        raise error_of(e if isinstance(e, grpc.Call) else call) from None
     finally:
         call.cancel()
 

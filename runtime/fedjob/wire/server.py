@@ -7,22 +7,30 @@ import contextlib
 import logging
 import threading
 import time
-from collections.abc import AsyncGenerator, AsyncIterator, Callable
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from datetime import UTC, datetime, timedelta
 from functools import partial
-from typing import Any, Protocol, cast
+from typing import Any, Protocol, cast, runtime_checkable
 
 import grpc
 import grpc.aio
 
-from ..api.limits import CONNECTIONS, FIRST_MESSAGE_SECONDS, HANDSHAKE_SECONDS, IDLE_SECONDS, OPEN_CALLS, STALL_SECONDS
+from ..api.limits import (
+    CHUNK_CALLS,
+    CONNECTIONS,
+    FIRST_MESSAGE_SECONDS,
+    HANDSHAKE_SECONDS,
+    IDLE_SECONDS,
+    OPEN_CALLS,
+    STALL_SECONDS,
+)
 from ..errors import TransportError
 from ..objects.chunks import Chunk
 from ..security.certificates import Credentials, not_after
 from . import frames
 from . import wire_pb2 as wire
 from .calls import REVOKED, OpenCalls
-from .options import CONNECTION_OPTIONS, SERVICE
+from .options import CONNECTION_OPTIONS, SERVICE, UPLOAD_KEY
 
 log = logging.getLogger(__name__)
 
@@ -68,6 +76,20 @@ class Service(Protocol):
         """Receive a result."""
 
 
+@runtime_checkable
+class ParallelService(Protocol):
+    """Handlers of the calls that spread a transfer over several connections."""
+
+    def reserve(self, peer: str | None, demand: wire.Demand) -> wire.Grant:
+        """Grant a window and connections."""
+
+    def get_chunk(self, peer: str | None, wanted: wire.Wanted) -> AsyncIterator[bytes]:
+        """Send one chunk, encoded."""
+
+    async def put_chunk(self, peer: str | None, upload: str, read: Callable[[], Awaitable[Chunk]]) -> None:
+        """Receive one chunk of an open upload."""
+
+
 def _is_news(record: logging.LogRecord) -> bool:
     """Drop gRPC's records of peers that disconnected in mid-stream; the end of the control stream is logged already."""
     return "ExecuteBatchError" not in record.getMessage()
@@ -91,7 +113,10 @@ async def serve(
     with one certificate. calls: through which to revoke peers. Raises TransportError if the address cannot be bound.
     """
     server = grpc.aio.server(options=SERVER_OPTIONS)
-    handlers = _handlers(service, calls or OpenCalls(), sharers * OPEN_CALLS.value)
+    calls = calls or OpenCalls()
+    handlers = _handlers(service, calls, sharers * OPEN_CALLS.value)
+    if isinstance(service, ParallelService):
+        handlers |= _parallel_handlers(service, calls)
     server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler(SERVICE, handlers),))
     tls = server_tls(credentials, newest or (lambda: credentials))
     try:
@@ -154,6 +179,35 @@ def _handlers(service: Service, calls: OpenCalls, most_calls: int) -> dict[str, 
     }
 
 
+def _parallel_handlers(service: ParallelService, calls: OpenCalls) -> dict[str, grpc.RpcMethodHandler]:
+    async def reserve(requests: AsyncIterator[Any], context: Any) -> AsyncIterator[bytes]:
+        yield service.reserve(peer_of(context), await _only(requests, FIRST_MESSAGE_SECONDS.value)).SerializeToString()
+
+    async def get_chunk(requests: AsyncIterator[Any], context: Any) -> AsyncIterator[bytes]:
+        async for piece in service.get_chunk(peer_of(context), await _only(requests, FIRST_MESSAGE_SECONDS.value)):
+            yield piece
+
+    async def put_chunk(requests: AsyncIterator[Any], context: Any) -> AsyncIterator[bytes]:
+        upload = dict(context.invocation_metadata()).get(UPLOAD_KEY, "")
+        await service.put_chunk(peer_of(context), upload, partial(_only, requests, STALL_SECONDS.value))
+        yield b""
+
+    def handler(answer: Callable[..., AsyncIterator[bytes]], read: Callable[[bytes], Any], *, chunk: bool) -> Any:
+        async def guarded(requests: AsyncIterator[Any], context: Any) -> AsyncIterator[bytes]:
+            replies = _not_stalled(calls, _while(peers_end(context), answer(requests, context)), context)
+            most = CHUNK_CALLS if chunk else OPEN_CALLS
+            async for reply in _answered(_counted(calls, most.value, replies, context, chunk=chunk), context):
+                yield reply
+
+        return grpc.stream_stream_rpc_method_handler(guarded, _reading(read))  # a stream, as Fetch is
+
+    return {
+        "Reserve": handler(reserve, partial(frames.read_small, wire.Demand), chunk=False),
+        "GetChunk": handler(get_chunk, partial(frames.read_small, wire.Wanted), chunk=True),
+        "PutChunk": handler(put_chunk, frames.read_chunk, chunk=True),
+    }
+
+
 def _reading(read: Callable[[bytes], Any]) -> Callable[[bytes], Any]:
     """Return a deserializer that returns errors instead of raising them.
 
@@ -169,9 +223,11 @@ def _reading(read: Callable[[bytes], Any]) -> Callable[[bytes], Any]:
     return deserialize
 
 
-async def _messages(requests: AsyncIterator[Any], stall_seconds: float) -> AsyncIterator[Any]:
+async def _messages(
+    requests: AsyncIterator[Any], stall_seconds: float, first_seconds: float = 0.0
+) -> AsyncIterator[Any]:
     """Yield a peer's messages. Raises Unreadable for an invalid one, and TransportError if the next one is late."""
-    seconds: float = FIRST_MESSAGE_SECONDS.value
+    seconds: float = first_seconds or FIRST_MESSAGE_SECONDS.value
     while True:
         try:
             async with asyncio.timeout(seconds) if seconds < float("inf") else contextlib.nullcontext():
@@ -186,6 +242,14 @@ async def _messages(requests: AsyncIterator[Any], stall_seconds: float) -> Async
         seconds = stall_seconds
 
 
+async def _only(requests: AsyncIterator[Any], seconds: float) -> Any:
+    """Return the one message of a call. Raises as `_messages`."""
+    async with contextlib.aclosing(cast(AsyncGenerator[Any], _messages(requests, seconds, seconds))) as messages:
+        async for message in messages:
+            return message
+    raise TransportError("the call ended without a message")
+
+
 async def _fetched(service: Service, requests: AsyncIterator[Any], peer: str | None) -> AsyncIterator[bytes]:
     wanted = await anext(_messages(requests, FIRST_MESSAGE_SECONDS.value), None)
     if wanted is None:
@@ -194,16 +258,18 @@ async def _fetched(service: Service, requests: AsyncIterator[Any], peer: str | N
         yield piece
 
 
-async def _counted(calls: OpenCalls, most: int, replies: AsyncIterator[Any], context: Any) -> AsyncIterator[Any]:
+async def _counted(
+    calls: OpenCalls, most: int, replies: AsyncIterator[Any], context: Any, *, chunk: bool = False
+) -> AsyncIterator[Any]:
     """Yield the replies of a call. Raises Refused if the peer is revoked, TransportError if it has too many calls."""
     peer = peer_of(context)
     # While a first reply that carries the headers is being written, an abort fails and leaves the peer waiting.
     await context.send_initial_metadata(())
     if peer in calls.revoked:
         raise Refused(REVOKED)
-    if calls.count(peer) >= most:
+    if calls.count(peer, chunk=chunk) >= most:
         raise TransportError(f"{most} calls of this site are already open; retry later")
-    with calls.opened(peer, context):
+    with calls.opened(peer, context, chunk=chunk):
         async with contextlib.aclosing(cast(AsyncGenerator[Any], replies)):
             async for reply in replies:
                 yield reply

@@ -347,14 +347,32 @@ class Chunk(_message.Message):
     def __init__(self, part: _Optional[int] = ..., offset: _Optional[int] = ..., digest: _Optional[bytes] = ..., data: _Optional[bytes] = ...) -> None: ...
 
 class Frame(_message.Message):
-    __slots__ = ("announce", "chunk", "seal")
+    __slots__ = ("announce", "chunk", "seal", "parallel")
     ANNOUNCE_FIELD_NUMBER: _ClassVar[int]
     CHUNK_FIELD_NUMBER: _ClassVar[int]
     SEAL_FIELD_NUMBER: _ClassVar[int]
+    PARALLEL_FIELD_NUMBER: _ClassVar[int]
     announce: Announce
     chunk: Chunk
     seal: Seal
-    def __init__(self, announce: _Optional[_Union[Announce, _Mapping]] = ..., chunk: _Optional[_Union[Chunk, _Mapping]] = ..., seal: _Optional[_Union[Seal, _Mapping]] = ...) -> None: ...
+    parallel: bool
+    def __init__(self, announce: _Optional[_Union[Announce, _Mapping]] = ..., chunk: _Optional[_Union[Chunk, _Mapping]] = ..., seal: _Optional[_Union[Seal, _Mapping]] = ..., parallel: _Optional[bool] = ...) -> None: ...
+
+class Demand(_message.Message):
+    __slots__ = ("upload", "window")
+    UPLOAD_FIELD_NUMBER: _ClassVar[int]
+    WINDOW_FIELD_NUMBER: _ClassVar[int]
+    upload: bool
+    window: int
+    def __init__(self, upload: _Optional[bool] = ..., window: _Optional[int] = ...) -> None: ...
+
+class Grant(_message.Message):
+    __slots__ = ("window", "connections")
+    WINDOW_FIELD_NUMBER: _ClassVar[int]
+    CONNECTIONS_FIELD_NUMBER: _ClassVar[int]
+    window: int
+    connections: int
+    def __init__(self, window: _Optional[int] = ..., connections: _Optional[int] = ...) -> None: ...
 
 class Announce(_message.Message):
     __slots__ = ("key", "attempt", "upload", "parts", "header", "declined", "rule")

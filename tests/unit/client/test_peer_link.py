@@ -33,7 +33,7 @@ from fedjob.telemetry.counters import ClientCounters
 from fedjob.tensors.tree import in_memory
 from fedjob.wire import peer
 from fedjob.wire import wire_pb2 as wire
-from fedjob.wire.channel import Gone
+from fedjob.wire.status import Gone
 from fedjob.workflows.validation import check_held
 from harness.peer_files import downloaded, serving
 

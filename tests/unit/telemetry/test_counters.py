@@ -7,8 +7,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from fedjob.api.limits import NAME
-from fedjob.client.connection import _frames, _UploadStream
-from fedjob.objects.chunks import CHUNK_BYTES, ChunkTable
+from fedjob.client.upload import Outgoing, StreamedUpload
+from fedjob.objects.chunks import CHUNK_BYTES
 from fedjob.telemetry.counters import ACCEPTED, MAX_NAMES, ClientCounters, Scalars, ServerCounters
 from fedjob.telemetry.events import ResultJudged, RoundCompleted
 from fedjob.telemetry.records import Missing, RoundRecord, SiteRound
@@ -71,14 +71,14 @@ def test_a_chunk_that_is_sent_once_more_after_a_cut_is_counted() -> None:
     """The sender's own loop: two streams of one upload, the second for what the server lacks after the first."""
     part = flatten({"w": np.zeros(3 * CHUNK_BYTES // 4, np.float32)})
     size, counters = part.layout.size, ClientCounters()
-    tables = [ChunkTable(size)]
+    result = Outgoing(wire.Announce(), [part], counters)
 
     def stream(*wanted: tuple[int, int]) -> None:
-        turn = _UploadStream([size])
+        turn = StreamedUpload(result, lambda: None)
         turn.take(wire.Reply(want=wire.Want(ranges=[wire.Range(part=0, start=a, stop=b) for a, b in wanted])))
-        for frame in _frames(wire.Announce(), [part], tables, turn, counters):
+        for frame in turn.frames():
             if wire.Frame.FromString(frame).HasField("seal"):
-                turn.end()
+                turn.close()
 
     stream((0, size))
     assert (counters.bytes_up, counters.chunks_up_again) == (size, 0)

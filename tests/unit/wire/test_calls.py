@@ -14,8 +14,9 @@ from fedjob.objects.chunks import CHUNK_BYTES, Chunk, Range, digest
 from fedjob.security import certificates
 from fedjob.wire import frames
 from fedjob.wire.calls import OpenCalls
-from fedjob.wire.channel import Channel, PermissionDenied
+from fedjob.wire.channel import Channel
 from fedjob.wire.server import serve
+from fedjob.wire.status import PermissionDenied
 
 CHUNK = frames.chunk(Chunk(0, 0, digest(bytes(CHUNK_BYTES)), bytes(CHUNK_BYTES)))
 

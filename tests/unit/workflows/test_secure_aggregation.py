@@ -26,7 +26,7 @@ from fedjob.simulation.server import MortalCoordinator
 from fedjob.simulation.site import Site
 from fedjob.tensors.tree import from_encoder, to_encoder
 from fedjob.testing import Crash, Faults
-from fedjob.wire.channel import Gone
+from fedjob.wire.status import Gone
 from fedjob.workflows import secure_aggregation
 from fedjob.workflows.encodings import bytes_in, opaque
 from fedjob.workflows.peers import Message

@@ -14,7 +14,7 @@ from ...errors import CodecError, PeerFailed, StateError, TransportError
 from ...model.held import MODEL, Held
 from ...objects.chunks import Chunk
 from ...objects.tensor_file import TensorFile
-from ...wire.channel import Gone
+from ...wire.status import Gone
 from ...wire.wire_pb2 import Packet
 from ...workflows.decentralized.holding import LOCATE, RELAY
 from ...workflows.decentralized.leader import LOST

@@ -22,7 +22,7 @@ from ...security.sealing import Untrusted
 from ...tensors.safetensors import Encoder
 from ...tensors.tree import Tree, from_encoder
 from ...wire import wire_pb2 as wire
-from ...wire.channel import Gone
+from ...wire.status import Gone
 from ...workflows.validation import check_sealed_result, check_task
 from ..connection import JobOver, Take
 from ..download_cache import DownloadCache

@@ -27,7 +27,7 @@ from ...tensors import precision, scratch
 from ...tensors.safetensors import Encoder
 from ...tensors.tree import Tree, from_bytes, from_reader, to_encoder
 from ...wire import wire_pb2 as wire
-from ...wire.channel import Gone
+from ...wire.status import Gone
 from ...workflows.aggregation import stepped
 from ...workflows.decentralized.holding import LOCATE, RELAY
 from ...workflows.peers import Close, Handler, Message

@@ -16,7 +16,8 @@ from ...objects.files import atomic_write, make_folder, remove_temporary
 from ...security import certificates
 from ...telemetry.script_log import Allowance, newest
 from ...wire import wire_pb2 as wire
-from ...wire.channel import Channel, PermissionDenied
+from ...wire.channel import Channel
+from ...wire.status import PermissionDenied
 from ..outbound.gate import LogGate
 from .lines import Lines
 from .masks import Masks

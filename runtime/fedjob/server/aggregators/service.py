@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import AsyncIterator
 
 from ...errors import TransportError
+from ...objects.tensor_file import TensorFile
 from ...wire import wire_pb2 as wire
 from ...wire.decode import read_message
 from ...wire.server import NotThere, Refused
@@ -68,10 +69,7 @@ class AggregatorService(Transfers):
             verdict = None
         return wire.Receipt(upload=announce.upload, verdict=verdict)
 
-    async def fetch(self, peer: str | None, wanted: wire.Wanted) -> AsyncIterator[bytes]:
-        """See wire.proto."""
-        site = self._admit(peer)
+    async def _object(self, site: str, wanted: wire.Wanted) -> TensorFile:
         if not await asyncio.to_thread(self._spool.provide, site, wanted.digest):
             raise NotThere(f"no open task of {site} has an object {wanted.digest[:12]}")
-        async for piece in super().fetch(peer, wanted):
-            yield piece
+        return await super()._object(site, wanted)

@@ -1,0 +1,74 @@
+"""How many connections a transfer should use, found by measuring its rate.  PURE
+
+TCP sends one buffer per round trip, and slows down after each loss, so one connection cannot fill a high-latency link.
+A climb from one connection would take longer than most transfers. The first guess is therefore what a fast link
+needs; the number is then halved while that costs nothing, and doubled while that pays.
+"""
+
+from __future__ import annotations
+
+import math
+
+from ..api.limits import SITE_CONNECTIONS
+from .chunks import CHUNK_BYTES
+
+CHUNKS_PER_CONNECTION = 2  # in flight: one travels while the other is confirmed
+_FAST_CHUNKS_PER_SECOND = 1e9 / 8 / CHUNK_BYTES
+_GAIN = 1.15  # in rate, for which twice the connections are worth having
+_PERIOD_SECONDS = 3.0  # at least, of a measurement
+_SILENT_SECONDS = 5.0  # without any chunk: the link is far slower than guessed
+_VALID_SECONDS = 60.0  # of a measured rate
+
+
+class Parallelism:
+    """The number of connections for one direction of a link, a power of two. Times are in seconds."""
+
+    def __init__(self, round_trip: float) -> None:
+        self._round_trip = round_trip
+        needed = max(_FAST_CHUNKS_PER_SECOND * round_trip, 1.0)
+        self.connections: int = min(1 << math.ceil(math.log2(needed)), SITE_CONNECTIONS.value)
+        self._rates: dict[int, tuple[float, float]] = {}  # chunks per second and when, by number of connections
+        self._guessing = True
+        self.begin(0.0)
+
+    @property
+    def window(self) -> int:
+        """Chunks to have in flight."""
+        return max(self.connections, 2) * CHUNKS_PER_CONNECTION
+
+    def begin(self, now: float) -> None:
+        """Begin a transfer. Its first period has TCP's slow start, and does not count."""
+        self._since, self._chunks, self._settled = now, 0, False
+
+    def overshot(self, now: float) -> bool:
+        """Lower the first guess if no chunk has got through with it; return whether it was lowered."""
+        if not self._guessing or self.connections == 1 or now - self._since < _SILENT_SECONDS + 4 * self._round_trip:
+            return False
+        self.connections = max(self.connections // 8, 1)
+        self.begin(now)
+        return True
+
+    def arrived(self, now: float) -> None:
+        """Count a chunk, and choose anew at the end of a period."""
+        self._guessing = False
+        self._chunks += 1
+        # Chunks in flight together also arrive together, so a rate takes several windows.
+        if now - self._since < _PERIOD_SECONDS or self._chunks < self.window * (3 if self._settled else 1):
+            return
+        before = self.connections
+        if self._settled:
+            self._rates[before] = (self._chunks / (now - self._since), now)
+            valid = max(_VALID_SECONDS, 8 * (now - self._since))
+            self.connections = self._best({n: rate for n, (rate, at) in self._rates.items() if now - at < valid})
+        self._since, self._chunks, self._settled = now, 0, self.connections == before
+
+    def _best(self, rates: dict[int, float]) -> int:
+        rate, half, double = rates[self.connections], self.connections // 2, self.connections * 2
+        if half in rates:
+            if rate < _GAIN * rates[half]:
+                return half
+        elif half >= rate * self._round_trip:  # else their window could not hold what arrives in a round trip
+            return half
+        if double <= SITE_CONNECTIONS.value and rates.get(double, math.inf) >= _GAIN * rate:
+            return double
+        return self.connections

@@ -1,0 +1,211 @@
+"""One transfer over several connections: a call for each chunk, within what the server grants."""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import math
+import queue
+import threading
+import time
+from collections.abc import Callable, Generator, Iterable, Iterator
+from typing import Any, Protocol
+
+import grpc
+
+from ..api.limits import STALL_SECONDS
+from ..errors import TransportError
+from ..objects.chunks import CHUNK_BYTES, Chunk, Range
+from ..objects.parallelism import CHUNKS_PER_CONNECTION, Parallelism
+from ..objects.schedule import Request, Schedule
+from ..objects.windows import AHEAD_CHUNKS, MOST_CHUNKS
+from . import frames
+from . import wire_pb2 as wire
+from .options import SERVICE, UPLOAD_KEY
+from .status import Gone, PermissionDenied, error_of
+
+log = logging.getLogger("fedjob")
+LEAST_BYTES = 16 * CHUNK_BYTES  # a smaller object arrives before further connections are up to speed
+_NEAR_SECONDS = 0.02  # of a round trip, below which Linux's default buffers fill 1 Gbit/s
+_PROBES, _PROBE_SECONDS = 4, 0.15  # at most, to tell a busy machine from a long link
+_RENEW_SECONDS = 0.5  # of a grant
+_TICK_SECONDS = 0.05
+
+
+class Connections(Protocol):
+    """A site's connections with one certificate. channel: that of the control stream."""
+
+    channel: grpc.Channel
+
+    def numbered(self, number: int, *, far: bool = True) -> grpc.Channel:
+        """Return a connection for chunks, which opens with its first call."""
+
+    def keep(self, count: int) -> None:
+        """Close the connections from this number on."""
+
+
+class Link:
+    """What a site has learned about the way to its server."""
+
+    def __init__(self) -> None:
+        self._round_trip = math.inf  # seconds, the least seen; 0 if the server takes no parallel transfers
+        self._parallelism: dict[bool, Parallelism] = {}  # by whether it is that of uploads
+        self._turns = {False: threading.Lock(), True: threading.Lock()}  # a site has one grant for each direction
+
+    @contextlib.contextmanager
+    def transfer(self, connections: Connections, size: int, *, upload: bool) -> Iterator[Transfer | None]:
+        """Yield a transfer of `size` bytes; None if one stream serves it better. Raises TransportError."""
+        if size < LEAST_BYTES or self._round_trip < _NEAR_SECONDS:
+            yield None
+            return
+        with self._turns[upload], contextlib.closing(Lease(connections.channel, upload, self._measured)) as lease:
+            if self._round_trip == math.inf:
+                self._probe(lease)
+            if self._round_trip >= _NEAR_SECONDS:
+                parallelism = self._parallelism.setdefault(upload, Parallelism(self._round_trip))
+                lease.renew(parallelism.window)
+                yield Transfer(connections, lease, parallelism, self._turns[not upload].locked)
+                return
+        yield None
+
+    def _probe(self, lease: Lease) -> None:
+        until = time.monotonic() + _PROBE_SECONDS
+        for _ in range(_PROBES):
+            began = time.monotonic()
+            error = lease.ask(MOST_CHUNKS).exception()
+            if error and error.code() != grpc.StatusCode.UNIMPLEMENTED:
+                raise error_of(error)
+            self._measured(0.0 if error else time.monotonic() - began)
+            if self._round_trip < _NEAR_SECONDS or time.monotonic() > until:
+                return
+
+    def _measured(self, seconds: float) -> None:
+        self._round_trip = min(self._round_trip, seconds)
+
+
+class Lease:
+    """The server's grant for one transfer, which lapses unless it is renewed. measured: takes each round trip."""
+
+    def __init__(self, channel: grpc.Channel, upload: bool, measured: Callable[[float], None]) -> None:
+        self._call = channel.unary_unary(f"/{SERVICE}/Reserve", wire.Demand.SerializeToString, wire.Grant.FromString)
+        self._upload, self._measured = upload, measured
+        self._asked_at = -math.inf
+        self._answer: Any = None
+        self._grant: wire.Grant | None = None
+
+    def ask(self, window: int) -> Any:
+        """Ask for a window, and return the future of the answer."""
+
+        def answered(answer: Any) -> None:
+            if answer.code() == grpc.StatusCode.OK:
+                self._measured(time.monotonic() - began)
+            elif answer.code() == grpc.StatusCode.UNIMPLEMENTED:
+                self._measured(0.0)
+
+        began = self._asked_at = time.monotonic()
+        self._answer = self._call.future(wire.Demand(upload=self._upload, window=window), STALL_SECONDS.value)
+        self._answer.add_done_callback(answered)  # which also keeps the call alive
+        return self._answer
+
+    def renew(self, window: int) -> None:
+        """Ask again if that is due."""
+        if self._answer is None and time.monotonic() - self._asked_at >= _RENEW_SECONDS:
+            self.ask(window)
+
+    def grant(self) -> wire.Grant:
+        """Return the newest grant; waits only for the first. Raises TransportError."""
+        if self._grant is None or (self._answer is not None and self._answer.done()):
+            if error := self._answer.exception():
+                raise error_of(error)
+            self._grant, self._answer = self._answer.result(), None
+        return self._grant
+
+    def close(self) -> None:
+        """Give the window back."""
+        with contextlib.suppress(ValueError):  # the channel is closed
+            self.ask(0)
+
+
+class Transfer:
+    """Moves chunks on the calling thread. Its methods raise TransportError once no connection works.
+
+    shared: returns whether a transfer in the other direction uses the connections too.
+    """
+
+    def __init__(
+        self, connections: Connections, lease: Lease, parallelism: Parallelism, shared: Callable[[], bool]
+    ) -> None:
+        self._connections, self._lease, self._parallelism, self._shared = connections, lease, parallelism, shared
+
+    def get(self, digest: str, wanted: Range) -> Iterator[Chunk]:
+        """Yield the chunks of an object in a range, in order: of tensors that share memory, the last one must win."""
+
+        def start(channel: grpc.Channel, chunk: Range) -> Any:
+            request = wire.Wanted(digest=digest, start=chunk.start, stop=chunk.stop)
+            return channel.unary_unary(f"/{SERVICE}/GetChunk", None, frames.read_chunk).future(
+                request.SerializeToString(), 2 * STALL_SECONDS.value
+            )
+
+        at, early = wanted.start, dict[int, Chunk]()
+        with contextlib.closing(self._replies(Schedule([wanted], AHEAD_CHUNKS * CHUNK_BYTES), start)) as replies:
+            for chunk, reply in replies:
+                early[chunk.start] = reply
+                while at in early:
+                    yield early.pop(at)
+                    at += CHUNK_BYTES
+
+    def put(self, upload: str, ranges: Iterable[Range], read: Callable[[Range], Chunk]) -> Generator[object]:
+        """Send the ranges of an announced upload; yield whenever the server has written a chunk."""
+
+        def start(channel: grpc.Channel, chunk: Range) -> Any:
+            return channel.unary_unary(f"/{SERVICE}/PutChunk").future(
+                frames.chunk(read(chunk)), 2 * STALL_SECONDS.value, [(UPLOAD_KEY, upload)]
+            )
+
+        return self._replies(Schedule(ranges), start)
+
+    def _replies(self, schedule: Schedule, start: Callable[[grpc.Channel, Range], Any]) -> Generator[tuple[Range, Any]]:
+        calls: dict[Request, Any] = {}
+        ended: queue.SimpleQueue[Request] = queue.SimpleQueue()
+        failure = TransportError("no connection works")
+        self._parallelism.begin(time.monotonic())
+        try:
+            while not schedule.done:
+                count, window = self._limits(schedule)
+                if not schedule.usable(count, time.monotonic()) and not schedule.open:
+                    raise failure
+                while request := schedule.next(count, window, time.monotonic()):
+                    calls[request] = start(self._connections.numbered(request.connection), request.chunk)
+                    calls[request].add_done_callback(lambda _, request=request: ended.put(request))
+                try:
+                    request = ended.get(timeout=_TICK_SECONDS)
+                except queue.Empty:
+                    continue
+                if (call := calls.pop(request, None)) is None:  # another request for its chunk was faster
+                    continue
+                if call.code() != grpc.StatusCode.OK:
+                    if isinstance(failure := error_of(call), PermissionDenied | Gone):
+                        raise failure
+                    log.debug("connection %d of a transfer failed: %s", request.connection, failure)
+                    schedule.failed(request, time.monotonic())
+                    continue
+                schedule.arrived(request, time.monotonic())
+                self._parallelism.arrived(time.monotonic())
+                for other in [other for other in calls if other.chunk == request.chunk]:
+                    calls.pop(other).cancel()
+                yield request.chunk, call.result()
+        finally:
+            for call in calls.values():
+                call.cancel()
+
+    def _limits(self, schedule: Schedule) -> tuple[int, int]:
+        """Return the number of connections and the window to use now, and close further connections once idle."""
+        overshot = self._parallelism.overshot(time.monotonic())
+        grant = self._lease.grant()
+        self._lease.renew(self._parallelism.window)
+        window = max(min(grant.window, self._parallelism.window), 1)
+        count = max(min(grant.connections, self._parallelism.connections, window // CHUNKS_PER_CONNECTION), 1)
+        if not self._shared():
+            busy = () if overshot else (request.connection + 1 for request in schedule.open)
+            self._connections.keep(max([count, *busy]))
+        return count, window
