@@ -299,17 +299,24 @@ async def _answered(replies: AsyncIterator[Any], context: Any) -> AsyncIterator[
         why = f"the certificate of {peer_of(context)} expired at {e}; reconnect with a renewed one"
         if e.begun:  # calls that never began are retried over and over
             log.warning("call aborted: %s", why, extra={"site": peer_of(context)})
-        await context.abort(grpc.StatusCode.UNAUTHENTICATED, why)
+        await _abort(context, e, grpc.StatusCode.UNAUTHENTICATED, why)
     except Refused as e:
-        await context.abort(grpc.StatusCode.PERMISSION_DENIED, str(e))
+        await _abort(context, e, grpc.StatusCode.PERMISSION_DENIED, str(e))
     except NotThere as e:
-        await context.abort(grpc.StatusCode.NOT_FOUND, str(e))
+        await _abort(context, e, grpc.StatusCode.NOT_FOUND, str(e))
     except Unreadable as e:
-        await context.abort(grpc.StatusCode.INVALID_ARGUMENT, str(e))
+        await _abort(context, e, grpc.StatusCode.INVALID_ARGUMENT, str(e))
     except TransportError as e:
-        await context.abort(grpc.StatusCode.UNAVAILABLE, str(e))
+        await _abort(context, e, grpc.StatusCode.UNAVAILABLE, str(e))
     except OSError as e:  # out of disk space or file descriptors, which may be temporary
-        await context.abort(grpc.StatusCode.RESOURCE_EXHAUSTED, f"the server cannot accept data now: {e.strerror}")
+        await _abort(context, e, grpc.StatusCode.RESOURCE_EXHAUSTED, f"the server cannot accept data now: {e.strerror}")
+
+
+async def _abort(context: Any, error: BaseException | None, code: grpc.StatusCode, why: str) -> None:
+    """End a call for an error. gRPC keeps that in a reference cycle, where its frames would hold a round's files open."""
+    while error is not None:
+        error.__traceback__, error = None, error.__context__
+    await context.abort(code, why)
 
 
 class _Expired(Exception):  # noqa: N818 - an event, not a fault
