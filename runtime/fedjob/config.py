@@ -5,7 +5,7 @@ scripts. Defaults are therefore omitted, so that an older reader rejects a confi
 feature that the reader lacks. A default that changes between versions, such as that of the quorum, is
 written explicitly.
 
-No other module of the runtime reads the environment.
+In the runtime, only this module and `environment` read the environment.
 """
 
 from __future__ import annotations
@@ -13,8 +13,6 @@ from __future__ import annotations
 import ctypes
 import json
 import os
-import re
-from collections.abc import Mapping
 from pathlib import Path
 from typing import Annotated, Any, Literal, NamedTuple, TypeVar
 
@@ -31,6 +29,10 @@ from pydantic_core import ErrorDetails
 from . import __version__
 from .api import Exchange, FederatedJob, Filter, PolicySpec, Privacy, Workflow
 from .api.v1alpha1.privacy import ENCRYPTED, PeerKey, has_keys
+from .environment import MALLOC_BYTES
+from .environment import MALLOC_ENVIRONMENT as MALLOC_ENVIRONMENT
+from .environment import OWN_PREFIX as OWN_PREFIX
+from .environment import inherited as inherited
 from .errors import ConfigError
 
 T = TypeVar("T", bound=BaseModel)
@@ -52,25 +54,12 @@ GPU_VARIABLE = "FEDJOB_GPU"  # nvidia or amd, if the pod has requested such a GP
 TURNS_VARIABLE = "FEDJOB_TURNS"  # in a local run with --sites: the folder through which sites take turns
 SCRIPT_LOG_VARIABLE = "FEDJOB_SCRIPT_LOG"  # ScriptLogSettings as JSON, if the script runs behind the relay of its log
 SCRIPT_LOG_PERMIT = "script-log"  # file beside the configuration, as a job's command could set any variable
-OWN_PREFIX = "FEDJOB_"
 _SESSION_VARIABLE = "FEDJOB_SESSION"  # ID of the process that has joined the job; its child processes inherit it
-# Variables with which launchers describe a process's rank, and others that torchrun reads.
-_PLACES = re.compile(
-    "(LOCAL_|GROUP_|ROLE_|NODE_)?RANK|((LOCAL|GROUP|ROLE)_)?WORLD_SIZE|ROLE_NAME|MASTER_(ADDR|PORT)|TORCHELASTIC_.*|PET_.*"
-    "|SLURM_(PROCID|NTASKS|LOCALID|NODEID)|(OMPI|MV2)_COMM_WORLD_(LOCAL_)?(RANK|SIZE)|PMIX?_(RANK|SIZE)"
-)
 _sessions: list[int] = []  # the process of each open session; a fork inherits those of its parent
 LogFormat = Literal["text", "json"]
 # Not a field of ServerConfig, as the servers of earlier releases reject unknown ones.
 COMPLETED_ROUNDS_VARIABLE = "FEDJOB_COMPLETED_ROUNDS"
 TRACKING_VARIABLE = "FEDJOB_TRACKING_FILE"  # in which the sidecar for spec.tracking leaves its condition
-_MALLOC_BYTES = (1 << 31) - 1  # glibc's largest threshold
-MALLOC_ENVIRONMENT: Mapping[str, str] = {
-    "MALLOC_ARENA_MAX": "1",
-    "MALLOC_MMAP_THRESHOLD_": str(_MALLOC_BYTES),
-    "MALLOC_TRIM_THRESHOLD_": str(_MALLOC_BYTES),
-}
-"""The settings of `tune_malloc` as environment variables, which also apply to allocations before `init`."""
 
 
 def path_read(value: Any) -> Path:
@@ -354,11 +343,6 @@ def job_namespace() -> str:
     return os.environ.get(NAMESPACE_VARIABLE, "")
 
 
-def inherited() -> dict[str, str]:
-    """Return the environment for a job's processes, without variables about ranks or another job."""
-    return {n: v for n, v in os.environ.items() if not (_PLACES.fullmatch(n) or n.startswith(OWN_PREFIX))}
-
-
 def enter_session() -> None:
     """Mark this process as joined to the job, for its child processes. Raises ConfigError if a parent has joined."""
     owner = os.environ.get(_SESSION_VARIABLE, "")
@@ -467,6 +451,6 @@ def tune_malloc() -> None:
     libc = ctypes.CDLL(None)
     if hasattr(libc, "mallopt") and hasattr(libc, "gnu_get_libc_version"):
         m_trim, m_mmap, m_arenas = -1, -3, -8
-        libc.mallopt(m_mmap, _MALLOC_BYTES)
-        libc.mallopt(m_trim, _MALLOC_BYTES)
+        libc.mallopt(m_mmap, MALLOC_BYTES)
+        libc.mallopt(m_trim, MALLOC_BYTES)
         libc.mallopt(m_arenas, 1)

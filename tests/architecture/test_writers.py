@@ -46,6 +46,7 @@ WRITERS = {
     "runtime/fedjob/trackers/tensorboard_sink.py": "a copy of a run, which goes on after its last whole record",
     "runtime/fedjob/trackers/wandb_sink.py": "the record of offline runs; without it they are written again",
     "runtime/fedjob/local/supervisor.py": "logs",
+    "runtime/fedjob/server/standby.py": "a log",
     "runtime/fedjob/local/pool/forks.py": "a log",
     "runtime/fedjob/local/pool/fork_server.py": "logs, and a file that only this run reads",
     "runtime/fedjob/local/pool/import_log.py": "a file that only this run reads",

@@ -94,7 +94,7 @@ def test_a_status_that_cannot_be_written_decides_nothing(host: Callable[..., Hos
 
 def test_a_server_without_descriptors_has_not_failed_the_job(host: Callable[..., Hosted], tmp_path: Path) -> None:
     """Exit code 1 would mean a failed job; with any other code, the server is restarted."""
-    code = "import resource, sys; 'fedjob.server' in sys.orig_argv and resource.setrlimit(resource.RLIMIT_NOFILE, (12, 12))"
+    code = "import resource, sys; 'fedjob.server' in str(sys.orig_argv) and resource.setrlimit(resource.RLIMIT_NOFILE, (12, 12))"
     (tmp_path / "sitecustomize.py").write_text(code)
     hosted = host(["a"], workflow={"rounds": 1}, environment={"PYTHONPATH": str(tmp_path)})
     assert hosted.wait() not in (0, 1, 2)  # 70, or gRPC's own end

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import json
 import signal
 from collections.abc import Sequence
@@ -98,6 +99,7 @@ def new(
 
 @app.command(epilog=EXIT_CODES)
 def run(
+    ctx: typer.Context,
     job: JobFile,
     overrides: Overrides = None,
     sites: Annotated[
@@ -149,7 +151,7 @@ def run(
         with processes.usable(f"--runs {runs}"):
             folder = (run_folder.latest if resume else run_folder.claim)(_expanded(Path(runs)), parsed.metadata.name)
             this = processes.Run(parsed, folder.resolve(), job.resolve().parent, where, metrics, in_place, policies)
-            this.pooled = sites is not None
+            this.pooled, this.standby = sites is not None, ctx.obj
     except (FedJobError, JobFileError) as e:
         _refuse(str(e))
     _note_unused(parsed)
@@ -254,6 +256,14 @@ app.command(epilog=sign.EXIT_CODES)(sign.sign)
 app.add_typer(image_commands.app, name="image")
 app.add_typer(policy_commands.app, name="policy")
 app.add_typer(audit_commands.app, name="audit")
+
+
+def app_for(arguments: Sequence[str]) -> typer.Typer:
+    """Return the CLI with only the command that the arguments start with, if any: typer is slow to build them all."""
+    narrow, first = copy.copy(app), arguments[:1]
+    narrow.registered_commands = [c for c in app.registered_commands if c.callback and c.callback.__name__ in first]
+    narrow.registered_groups = [group for group in app.registered_groups if group.name in first]
+    return narrow if narrow.registered_commands or narrow.registered_groups else app
 
 
 def _version(wanted: bool) -> None:

@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 import contextlib
-import gc
 import io
 import os
 import signal
 import sys
 from importlib.util import find_spec
-from typing import NoReturn
+from typing import TYPE_CHECKING, NoReturn
 
 from ..errors import ConfigError, exit_code_of, require_posix
+from ..imports import gc_paused
 from . import EXIT_INTERRUPTED
+
+if TYPE_CHECKING:
+    from ..local.standby import Standby
 
 _EXIT_UNWRITTEN = 1
 
@@ -28,16 +31,25 @@ def main() -> None:
         sys.exit(exit_code_of(require_posix) or _bridge())
     if code := exit_code_of(_check_installation):
         sys.exit(code)
-    # The garbage collector would spend a fifth of a short command's time on imported modules, so hide them from it.
-    gc.disable()
-    from .cluster.runner import program
-    from .commands import app
+    if sys.argv[1:2] != ["run"] or "--help" in sys.argv:
+        _command(None)
+        return
+    from ..local.standby import standby_server
 
-    gc.freeze()
-    gc.enable()
+    with standby_server() as standby:
+        with gc_paused(freeze=True):
+            from . import run  # noqa: F401 - the command would import it with the collector running
+        _command(standby)
+
+
+def _command(standby: Standby | None) -> None:
+    with gc_paused(freeze=True):
+        from .cluster.runner import program
+        from .commands import app_for
+
     try:
         try:
-            app(prog_name=program())
+            app_for(sys.argv[1:])(prog_name=program(), obj=standby)
         finally:
             _flush()
     except OSError as e:

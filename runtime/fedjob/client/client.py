@@ -14,6 +14,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
 from ..errors import FedJobError, IdentityError, LocalProtocolError, StateError
+from ..imports import gc_paused
 from ..model import PARTS, FLModel, Weights, holds_tensors, values
 from ..model.cut import Cut
 from ..model.receipt import Receipt
@@ -76,11 +77,12 @@ class Client:
         self, model: Weights | None = None, *, rank: int | str | None = None, config_file: str | None = None
     ) -> None:
         check_offer(model)
-        from ..config import enter_session, gpu_vendor, leave_session
-        from .after_loop import SentModule
-        from .warnings import SiteWarnings
+        with gc_paused():
+            from ..config import enter_session, gpu_vendor, leave_session
+            from .after_loop import SentModule
+            from .warnings import SiteWarnings
 
-        self.config, self.ranks = self._settings(config_file, rank)
+            self.config, self.ranks = self._settings(config_file, rank)
         self.closed = False
         self.process = os.getpid()
         self.thread_failure = ""  # for the farewell
@@ -141,9 +143,10 @@ class Client:
 
             self.group = RankGroup(self.ranks, self.config.work, self.warn)
         if self.ranks.rank == 0:
-            connection, renewal, key = _connect(self.config)
-            self._opened.callback(renewal.close)
-            self._attach(connection, partial(self._listen, connection), key, connection.credentials)
+            with gc_paused():
+                connection, renewal, key = _connect(self.config)
+                self._opened.callback(renewal.close)
+                self._attach(connection, partial(self._listen, connection), key, connection.credentials)
             if where := site_outputs():
                 from .outputs import Outputs
 

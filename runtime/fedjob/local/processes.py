@@ -25,13 +25,13 @@ from ..api.restart_policy import Budget
 from ..api.result import JobResult
 from ..api.v1alpha1.workflows.peer import PeerWorkflow
 from ..audit import AUDIT_FOLDER
+from ..environment import local_server_environment
 from ..errors import ConfigError, JobFailed, StateError
 from ..jobfile import JobFileError, changes, load, to_yaml
 from ..objects.files import atomic_write, make_folder, sync_folder
 from ..privacy.settings import protections
 from ..security import certificates, spiffe
 from ..security.certificates import Credentials
-from ..security.tls import SERVER_ENVIRONMENT
 from ..state import attempts, formats
 from ..state.job_record import JobRecord
 from ..telemetry.records import (
@@ -47,7 +47,7 @@ from ..telemetry.records import (
 )
 from ..telemetry.site_record import SCRIPT_FOLDER
 from ..text.last_error import TERMINATION_VARIABLE
-from . import initial_file, policies, run_folder, site_folder, subreaper
+from . import policies, run_folder, site_folder, subreaper
 from .final_notice import FinalNotices
 from .policies import PolicyFile
 from .ports import ADDRESS, reserve_port
@@ -56,6 +56,7 @@ from .run_folder import JOB_FILE, take_lock
 if TYPE_CHECKING:
     from .pool.forks import Fork
     from .pool.site_pool import SitePool
+    from .standby import Standby
 
 SERVER = "server"
 AGGREGATOR = "aggregator."  # and its number; no site has a dot in its name
@@ -113,6 +114,7 @@ class Run:
     metrics: dict[str, str] = field(default_factory=dict)  # process -> host:port
     processes: dict[str, Process] = field(default_factory=dict)
     pool: SitePool | None = None  # while a pooled run has processes
+    standby: Standby | None = None  # becomes the first server
     notices: FinalNotices = field(default_factory=FinalNotices)
     over: bool = False  # whether the server has ended for good, so that its status is final
     no_room: str = ""  # why nothing can be written to the run's disk; "" if it can
@@ -462,9 +464,7 @@ def _server_process(run: Run, scratch: Path) -> Process:
     )
     path = run.keys / "server.json"
     configuration.write(path, config)
-    environment = {
-        **configuration.inherited(), **SERVER_ENVIRONMENT, **configuration.MALLOC_ENVIRONMENT, "GRPC_TRACE": "handshaker", "PYTHONUTF8": "1",
-    }  # fmt: skip
+    environment = local_server_environment()
     command = [sys.executable, "-m", "fedjob.server", str(path)]
     return Process(SERVER, command, run.folder, environment, Budget(policy.server_restarts, policy.refill_on_rounds))
 
@@ -611,6 +611,8 @@ def _initial(run: Run, scratch: Path) -> Path | None:
     if initial is None:
         return None
     if initial.path is not None:
+        from . import initial_file  # loads numpy
+
         with usable(f"spec.model.initial.path: {initial.path}"):
             return initial_file.checked(run.source / initial.path, initial.digest, run.folder / "state")
     if initial.from_job is not None:

@@ -27,6 +27,13 @@ END_NOW = signal.SIGHUP
 _SIGNALS = (signal.SIGCHLD, signal.SIGTERM, END_NOW)
 PR_SET_PDEATHSIG, PR_SET_CHILD_SUBREAPER = 1, 36
 _NOT_STARTED = 127  # as in a shell
+_libc = ctypes.CDLL(None) if sys.platform == "linux" else None
+
+
+def die_with_parent() -> None:
+    """Have the kernel kill this process when its parent dies. Does nothing outside Linux."""
+    if _libc is not None:
+        _libc.prctl(PR_SET_PDEATHSIG, int(signal.SIGKILL))
 
 
 def main(command: list[str]) -> int:
@@ -37,7 +44,7 @@ def main(command: list[str]) -> int:
         raise OSError(ctypes.get_errno(), "prctl")
 
     def in_child() -> None:
-        libc.prctl(PR_SET_PDEATHSIG, int(signal.SIGKILL))
+        die_with_parent()
         signal.pthread_sigmask(signal.SIG_UNBLOCK, _SIGNALS)
 
     try:

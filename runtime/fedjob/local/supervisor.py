@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import ctypes
 import errno
 import logging
 import os
@@ -12,7 +11,6 @@ import re
 import shutil
 import signal
 import subprocess
-import sys
 import threading
 import time
 from dataclasses import replace
@@ -305,8 +303,7 @@ def _start(run: Run, process: Process, exits: Exits) -> None:
             Path(first_error).unlink(missing_ok=True)
         with _log_path(run, process.name).open("ab") as out:
             process.said = out.tell()
-            fork = run.pool.fork(process, Path(out.name)) if run.pool and not process.serves else None
-            started = fork or subprocess.Popen(
+            started = _preloaded(run, process) or subprocess.Popen(
                 process.command,
                 cwd=process.directory,
                 env=dict(process.environment),
@@ -314,7 +311,7 @@ def _start(run: Run, process: Process, exits: Exits) -> None:
                 stdout=out,
                 stderr=subprocess.STDOUT,
                 start_new_session=True,  # only the runner gets Ctrl-C; it stops the others in order
-                preexec_fn=_die_with_parent,
+                preexec_fn=subreaper.die_with_parent,
             )
     except OSError as e:
         if process.restarts and e.errno in _NO_ROOM:
@@ -338,14 +335,12 @@ def _await_end(run: Run, process: Process, started: subprocess.Popen[bytes] | Fo
     exits.put((process, code))
 
 
-_libc = ctypes.CDLL(None) if sys.platform == "linux" else None
-
-
-def _die_with_parent() -> None:
-    """Have the kernel kill this process when the runner dies. Linux only."""
-    if _libc is not None:
-        pr_set_pdeathsig = 1
-        _libc.prctl(pr_set_pdeathsig, signal.SIGKILL)
+def _preloaded(run: Run, process: Process) -> subprocess.Popen[bytes] | Fork | None:
+    """Start a process from one that has loaded its code already; None if there is none."""
+    log_path = _log_path(run, process.name)
+    if run.standby and process.name == SERVER:
+        return run.standby.assign(process.command[-1], process.directory, log_path, process.environment)
+    return run.pool.fork(process, log_path) if run.pool and not process.serves else None
 
 
 def _stop(run: Run) -> None:

@@ -16,19 +16,15 @@ import socket
 import ssl
 import tempfile
 import threading
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
 
 from cryptography import x509
 
+from ..environment import SERVER_ENVIRONMENT as SERVER_ENVIRONMENT
 from .certificates import CA_FILE, CERT_FILE, KEY_FILE, Credentials, problems, write
-
-# grpcio has no option for a minimum TLS version. This cipher suite disables TLS 1.2, because ECDSA certificates cannot
-# use it; the suites of TLS 1.3 are unaffected. gRPC's C core reads the variable once, on the first import of `grpc`,
-# so it must be set in the environment of the server process.
-SERVER_ENVIRONMENT: Mapping[str, str] = {"GRPC_SSL_CIPHER_SUITES": "ECDHE-RSA-AES256-GCM-SHA384"}
 
 _ALERTS = {
     "CERTIFICATE_EXPIRED": "certificate expired",

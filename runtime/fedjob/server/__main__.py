@@ -18,6 +18,9 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+if __name__ == "__main__":
+    gc.disable()  # during the imports, see `imports`
+
 from ..api.result import JobResult
 from ..config import ServerConfig, read_server, tracking_file, tune_malloc
 from ..errors import FedJobError, IdentityError, JobFailed, TransportError
@@ -68,6 +71,7 @@ def main() -> int:
     try:
         config = read_server(Path(sys.argv[1]))
         gc.freeze()  # else every full collection would visit all that was imported
+        gc.enable()
         return asyncio.run(_run(config))
     except FedJobError as e:
         log.error("%s: %s", type(e).__name__, e)

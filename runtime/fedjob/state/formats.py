@@ -15,7 +15,7 @@ from ..errors import StateError
 from ..objects.files import atomic_write, make_folder, remove_temporary
 from ..telemetry import records
 from ..text.formatting import version_text
-from . import checkpoint, job_record, journal
+from . import CHECKPOINT_VERSION, job_record, journal
 
 FILE = "formats.json"
 RUN_RECORD = 1
@@ -28,7 +28,7 @@ RUN = {
     "runRecord": RUN_RECORD,
     "attemptRecord": 1,
     "jobRecord": job_record.VERSION,
-    "checkpoint": checkpoint.VERSION,
+    "checkpoint": CHECKPOINT_VERSION,
     "journal": journal.VERSION,
 }
 """A run folder or a server's volume, with the server's state."""

@@ -6,6 +6,7 @@ CONFIG is that of a server, SERVER its host:port. The process runs until it is s
 from __future__ import annotations
 
 import asyncio
+import gc
 import logging
 import os
 import signal
@@ -14,6 +15,9 @@ import threading
 from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
+
+if __name__ == "__main__":
+    gc.disable()  # during the imports, see `imports`
 
 from ...config import ServerConfig, read_server, tune_malloc
 from ...model.task_kinds import OFFER
@@ -36,6 +40,8 @@ log = logging.getLogger("fedjob.server")
 
 def main() -> None:
     """Run the aggregator that the command line describes."""
+    gc.freeze()
+    gc.enable()
     log_refusals(log)
     tune_malloc()
     logs.as_text(logging.INFO, "%(asctime)s %(levelname)s %(message)s")

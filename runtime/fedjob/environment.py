@@ -1,0 +1,43 @@
+"""Environment variables with which a job's processes start. Unlike `config`, this module imports nothing slow."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Mapping
+
+OWN_PREFIX = "FEDJOB_"
+# Variables with which launchers describe a process's rank, and others that torchrun reads.
+_PLACES = re.compile(
+    "(LOCAL_|GROUP_|ROLE_|NODE_)?RANK|((LOCAL|GROUP|ROLE)_)?WORLD_SIZE|ROLE_NAME|MASTER_(ADDR|PORT)|TORCHELASTIC_.*|PET_.*"
+    "|SLURM_(PROCID|NTASKS|LOCALID|NODEID)|(OMPI|MV2)_COMM_WORLD_(LOCAL_)?(RANK|SIZE)|PMIX?_(RANK|SIZE)"
+)
+MALLOC_BYTES = (1 << 31) - 1  # glibc's largest threshold
+MALLOC_ENVIRONMENT: Mapping[str, str] = {
+    "MALLOC_ARENA_MAX": "1",
+    "MALLOC_MMAP_THRESHOLD_": str(MALLOC_BYTES),
+    "MALLOC_TRIM_THRESHOLD_": str(MALLOC_BYTES),
+}
+"""The settings of `config.tune_malloc` as environment variables, which also apply to allocations before `init`."""
+
+# grpcio has no option for a minimum TLS version. This cipher suite disables TLS 1.2, because ECDSA certificates cannot
+# use it; the suites of TLS 1.3 are unaffected. gRPC's C core reads the variable once, on the first import of `grpc`,
+# so it must be set in the environment of the server process.
+SERVER_ENVIRONMENT: Mapping[str, str] = {"GRPC_SSL_CIPHER_SUITES": "ECDHE-RSA-AES256-GCM-SHA384"}
+
+
+def inherited() -> dict[str, str]:
+    """Return the environment for a job's processes, without variables about ranks or another job."""
+    return {n: v for n, v in os.environ.items() if not (_PLACES.fullmatch(n) or n.startswith(OWN_PREFIX))}
+
+
+def local_server_environment() -> dict[str, str]:
+    """Return the environment of the server and the aggregators of a local run."""
+    return {
+        "OPENBLAS_THREAD_TIMEOUT": "20",  # idle threads spin for 2^20 cycles; by default for 0.1 s, also on import
+        **inherited(),
+        **SERVER_ENVIRONMENT,
+        **MALLOC_ENVIRONMENT,
+        "GRPC_TRACE": "handshaker",
+        "PYTHONUTF8": "1",
+    }
