@@ -4,12 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import gc
 import logging
 import os
 import resource
 import signal
 import sys
 from collections.abc import Sequence
+
+if __name__ == "__main__":
+    gc.disable()  # during the imports, see `fedjob.imports`
 
 import uvloop
 
@@ -81,4 +85,6 @@ def _log_as_json() -> None:
 
 
 if __name__ == "__main__":
+    gc.freeze()
+    gc.enable()
     sys.exit(main())
