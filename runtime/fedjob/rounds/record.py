@@ -62,18 +62,17 @@ def round_record(
 
 def pool_scores(job: Coordinator, number: int, model: Tree | None) -> None:
     """Describe the open round with the pooled evaluation of the model with which it began, if sites have added scores."""
-    if job.details.curves:
+    with job.changed:
+        scored = any(result.scores for files in job.files.values() for result in files.results.values())
+    if job.details.curves or not scored:
         return
     results = scores_of(job, number, model)
     if any(result.scores for result in results):
         found = pooled_evaluation.of_round(job, results, masked=job.kinds.get(SCORES.name) is SCORES)
         job.describe(replace(job.details, metrics={**found.metrics, **job.details.metrics}, curves=found.curves))
     elif not job.in_flight.outcome:
-        with job.changed:
-            unused = any(result.scores for files in job.files.values() for result in files.results.values())
-        if unused:
-            why = "its scores are of other models than the one with which it began"
-            job.warn(pooled_evaluation.NOT_POOLED, f"a round has no pooled metrics: {why}")
+        why = "its scores are of other models than the one with which it began"
+        job.warn(pooled_evaluation.NOT_POOLED, f"a round has no pooled metrics: {why}")
 
 
 def _means(results: list[Message]) -> dict[str, float]:
