@@ -89,9 +89,12 @@ def _left_behind(job: Federation) -> Iterable[str]:
         yield f"left in the run folder: {sorted(more)}"
     if state := {p.name for p in job.state.iterdir()} - _STATE:
         yield f"left in state/: {sorted(state)}"
-    bases = 1 if job.shape.params == "Diff" else 0  # the base of a site's next difference
+    bases = 0 if job.shape.params == "Full" else 1  # the base of a site's next difference
     for site in job.state.glob("sites/*"):
-        kept = sorted(p.name for p in site.iterdir() if p.name != "formats.json")
+        kept = sorted(p.name for p in site.iterdir() if p.name not in ("formats.json", "residual"))
+        residuals = sorted(p.name for p in site.glob("residual/*"))  # a local run may get more rounds
+        if len(residuals) > 3 or not all(name.startswith("keep-") for name in residuals):
+            yield f"left in state/sites/{site.name}/residual: {residuals}"
         if len(kept) > bases or not all(name.startswith("base-") for name in kept):
             yield f"left in state/sites/{site.name}: {kept}"
     checkpoint = {p.name for p in (job.state / "checkpoint").iterdir()} - _CHECKPOINT

@@ -177,7 +177,7 @@ class Shape:
     name: str
     elements: int
     rounds: int
-    params: Literal["Full", "Diff"] = "Full"
+    params: Literal["Full", "Diff", "Int8Diff"] = "Full"
 
     @property
     def model_bytes(self) -> int:
@@ -202,6 +202,7 @@ SHAPES = (
     Shape("small", 20_000, 20),
     Shape("large", 5_000_000, 12),  # 30 MB
     Shape("difference", 2_000_000, 12, "Diff"),  # 12 MB
+    Shape("quantized", 2_000_000, 12, "Int8Diff"),
 )
 INTRUSIONS = (
     "not TLS",
