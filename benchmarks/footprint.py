@@ -2,11 +2,14 @@
 
 PSS divides each page among the processes that share it, so its sum counts forks and shared memory once. Reading it
 walks a process's page tables. Therefore memory is sampled as often as a fixed share of a core allows.
+
+`disk_peak` samples the disk space of a server in a similar way.
 """
 
 from __future__ import annotations
 
 import contextlib
+import os
 import threading
 import time
 from collections import Counter
@@ -19,6 +22,7 @@ from processes import descendants
 from usage import cpu_seconds
 
 SHARE_OF_A_CORE = 0.03
+_NOT_THE_SERVERS = ("sites", "aggregators")  # in the state folder of a local run
 _CPU_PERIOD_SECONDS, _LOOK_PERIOD_SECONDS = 0.2, 1.0
 
 
@@ -91,3 +95,41 @@ def sampled(role_of: Callable[[str], str]) -> Iterator[Footprint]:
         finally:
             stop.set()
         watch.result()
+
+
+@contextlib.contextmanager
+def disk_peak(run: Path, period_seconds: float) -> Iterator[Counter[str]]:
+    """Sample the server's files in a run folder during the block. Yields bytes by file, of the largest sample."""
+    peak, stop = Counter[str](), threading.Event()
+
+    def watch() -> None:
+        while not stop.wait(period_seconds):
+            if (now := _server_files(run.resolve())).total() > peak.total():
+                now &= _server_files(run.resolve())  # a sample takes time, and may see a file and its successor
+            if now.total() > peak.total():
+                peak.clear()
+                peak.update(now)
+
+    with ThreadPoolExecutor(1) as pool:
+        watching = pool.submit(watch)
+        try:
+            yield peak
+        finally:
+            stop.set()
+        watching.result()
+
+
+def _server_files(run: Path) -> Counter[str]:
+    """Return allocated bytes by file: hard links once, and with deleted files that a descendant has open."""
+    paths = [Path(folder, name) for folder, _, names in os.walk(run / "state") for name in names]
+    paths += run.glob("*.safetensors*")
+    for pid in descendants():
+        with contextlib.suppress(OSError):  # the process has exited
+            paths += Path(f"/proc/{pid}/fd").iterdir()
+    found: dict[int, tuple[str, int]] = {}
+    for path in paths:
+        with contextlib.suppress(OSError, ValueError):  # it is gone, or elsewhere
+            name, facts = (path.readlink() if path.is_symlink() else path).relative_to(run), path.stat()
+            if len(name.parts) < 2 or (name.parts[0] == "state" and name.parts[1] not in _NOT_THE_SERVERS):
+                found.setdefault(facts.st_ino, (str(name), facts.st_blocks * 512))
+    return Counter(dict(found.values()))

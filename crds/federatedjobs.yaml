@@ -1120,6 +1120,11 @@ spec:
                   deliver:
                     description: 'Whether sites that name a volume for it (outputs.claim of their SitePolicy) get the final model. Default: true.'
                     type: boolean
+                  masterWeights:
+                    description: 'Whether the server keeps tensors of fewer than 32 bits as float32 between rounds. false saves disk space; it
+                      needs exchange.params: Full, neither secure aggregation nor differential privacy, and one of FedAvg, FedProx, Ditto, Cyclic,
+                      CrossSiteEvaluation, Median, TrimmedMean. Default: true.'
+                    type: boolean
               server:
                 description: The process that runs the job's workflow.
                 type: object
@@ -1697,6 +1702,11 @@ spec:
                 == ''Quorum'' && (self.workflow.clientsPerRound == 0 ? size(self.sites) : self.workflow.clientsPerRound) == 2 ? 1 : (self.workflow.clientsPerRound
                 == 0 ? size(self.sites) : self.workflow.clientsPerRound) / 2 + 1))'
               message: 'workflow.close: must be Deadline unless the quorum is below the number of sampled sites'
+            - rule: self.?model.?masterWeights.orValue(true) || self.workflow.type in ['FedAvg', 'FedProx', 'Ditto', 'Cyclic', 'CrossSiteEvaluation',
+                'Median', 'TrimmedMean'] && self.?model.?exchange.?params.orValue('Full') == 'Full' && !(self.?privacy.?secureAggregation.orValue('')
+                == 'Masks') && !self.?privacy.?differential.hasValue()
+              message: 'model.masterWeights: must be true with differences, secure aggregation or differential privacy, and in workflows other
+                than FedAvg, FedProx, Ditto, Cyclic, CrossSiteEvaluation, Median, TrimmedMean'
             - rule: '!has(self.server) || self.server.aggregators == 0 || self.server.aggregators <= size(self.sites)'
               message: 'server.aggregators: must be at most the number of sites'
             - rule: '!has(self.server) || self.server.aggregators == 0 || self.workflow.type in [''FedAvg'', ''FedProx'', ''FedAvgM'', ''FedOpt'']'
@@ -2522,8 +2532,8 @@ spec:
             && [self.spec.?model.?exchange.?filters.orValue([])] == [oldSelf.spec.?model.?exchange.?filters.orValue([])] && [self.spec.?model.?exchange.?maxBytes.orValue('256Gi')]
             == [oldSelf.spec.?model.?exchange.?maxBytes.orValue('256Gi')] && [self.spec.?model.?best.?metric] == [oldSelf.spec.?model.?best.?metric]
             && [self.spec.?model.?best.?goal] == [oldSelf.spec.?model.?best.?goal] && [self.spec.?model.?deliver] == [oldSelf.spec.?model.?deliver]
-            && [self.spec.?server.?storage.?storageClassName] == [oldSelf.spec.?server.?storage.?storageClassName] && [self.spec.?server.?aggregators.orValue(0)]
-            == [oldSelf.spec.?server.?aggregators.orValue(0)]
+            && [self.spec.?model.?masterWeights.orValue(true)] == [oldSelf.spec.?model.?masterWeights.orValue(true)] && [self.spec.?server.?storage.?storageClassName]
+            == [oldSelf.spec.?server.?storage.?storageClassName] && [self.spec.?server.?aggregators.orValue(0)] == [oldSelf.spec.?server.?aggregators.orValue(0)]
           message: 'spec: workflow.type, model, server.aggregators and server.storage.storageClassName cannot be changed once the job has started;
             create a new job'
           messageExpression: 'has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)

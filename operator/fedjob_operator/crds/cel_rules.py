@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from fedjob.api import Differential, FederatedJob, FederatedSite, Privacy
-from fedjob.api.v1alpha1.job import AVERAGING, Trainer
+from fedjob.api.v1alpha1.job import AVERAGING, REPLACING, Trainer
 from fedjob.api.v1alpha1.names import CHILD_PREFIX, OWN_SECRETS
 from fedjob.api.v1alpha1.privacy import ENCRYPTED, FEWEST_MASKED, MASKED, MOST_MASKED, NOISED, SCORING
 from fedjob.api.v1alpha1.workflows.boosted_trees import LOSSES
@@ -420,6 +420,12 @@ JOB: Final[Mapping[str, tuple[Rule, ...]]] = {
         Rule(
             f"self.workflow.close != 'Quorum' || {_ASKED} > {_LEAST}",
             "workflow.close: must be Deadline unless the quorum is below the number of sampled sites",
+        ),
+        Rule(
+            f"self.?model.?masterWeights.orValue(true) || self.workflow.type in {list(REPLACING)}"
+            f" && self.?model.?exchange.?params.orValue('Full') == 'Full' && !({_MASKS}) && !{_NOISE}",
+            "model.masterWeights: must be true with differences, secure aggregation or differential privacy, and in "
+            f"workflows other than {', '.join(REPLACING)}",
         ),
         Rule(f"{_FLAT} || self.server.aggregators <= size(self.sites)", "server.aggregators: must be at most the number of sites"),
         Rule(

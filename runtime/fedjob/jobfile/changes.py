@@ -17,6 +17,7 @@ _SHOWN_CHARACTERS = 60
 # What the state on the disk was made with: the checkpoint, the answers of the running round, the first model.
 _FIXED = ("spec.model", "spec.workflow.type", "spec.server.aggregators")
 NEW_DEFAULTS = ("spec.failurePolicy.serverLostSeconds", "spec.workflow.maxExamples")  # differ after an upgrade alone
+_IMPLIED = {"spec.model.masterWeights": True}  # defaults that a job does not store
 _FEATURES = "spec.workflow.options.features"
 # A round's results are saved by the number of their task. Any other field of a workflow may change what a task says or
 # whom it asks; these only decide when a round or the job ends.
@@ -64,7 +65,7 @@ def changes(before: FederatedJob, after: FederatedJob, completed_rounds: int) ->
     jobs = (before.untracked(), after.untracked())  # trackers only read a run
     old, new = (dict(_fields(job.model_dump(mode="json", by_alias=True, exclude_none=True))) for job in jobs)
     names = [*old, *(name for name in new if name not in old)]
-    differ = [name for name in names if old.get(name) != new.get(name)]
+    differ = [name for name in names if old.get(name, _IMPLIED.get(name)) != new.get(name, _IMPLIED.get(name))]
     # A list or map that gets its first member, or loses its last, is described by that member.
     parents = {name for name in differ if any(other.startswith((f"{name}[", f"{name}.")) for other in differ)}
     differ = [name for name in differ if name not in parents or name.endswith("]") or _has_value(name, old, new)]

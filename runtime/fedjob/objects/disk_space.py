@@ -7,12 +7,14 @@ those without room retry until there is enough.
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import os
 from collections.abc import Mapping
 from pathlib import Path
 
 from ..text.formatting import bytes_text
+from .files import reclaim
 
 _NAMED = 3  # the largest reservations that an error names
 _FULL = frozenset({errno.ENOSPC, errno.EDQUOT})
@@ -36,8 +38,7 @@ def claim(folder: Path, recycled: Path, promised: Mapping[str, int], reserve: in
     """
     wanted = sum(promised.values()) + reserve
     if wanted > _free(folder):
-        for path in recycled.glob("*"):
-            path.unlink(missing_ok=True)
+        reclaim(recycled.glob("*"))
     if wanted > _free(folder):
         drop_downloads(folder)
     if wanted > (free := _free(folder)):
@@ -51,6 +52,18 @@ def drop_downloads(state: Path) -> None:
     """Delete the checkpoints that `fedjob download` holds, or has left behind: training comes first."""
     for path in state.glob("checkpoint/.download-*"):
         path.unlink(missing_ok=True)
+
+
+def room(state: Path) -> int:
+    """Return the bytes that checkpoints and rounds can take: those that are free, and those that they have."""
+    blocks = {}  # by inode
+    for path in (
+        path for folder in ("checkpoint", "round-*", "recycled", "best") for path in state.glob(f"{folder}/*")
+    ):
+        with contextlib.suppress(FileNotFoundError):
+            found = path.stat()
+            blocks[found.st_ino] = found.st_blocks
+    return _free(state) + 512 * sum(blocks.values())
 
 
 def _free(folder: Path) -> int:

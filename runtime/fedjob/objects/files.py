@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import IO
 
 _RECYCLED_BYTES = 1 << 20  # creating a smaller file costs next to nothing
+_FIT = 0.02  # share by which files of the same kind may differ, in their headers
 
 
 def sync_file(path: Path) -> None:
@@ -70,19 +71,36 @@ def recycle(paths: Iterable[Path], recycled: Path) -> None:
 
 
 def take_recycled(recycled: Path | None, path: Path, size: int = 0) -> None:
-    """Move the recycled file that is nearest to `size` bytes to `path`, if there is one and `path` does not exist."""
+    """Move a recycled file of about `size` bytes, or else the nearest, to `path`, unless that exists or will be small."""
+    if recycled is None or 0 < size < _RECYCLED_BYTES or path.exists():
+        return
+    for old in _by_fit(recycled, size):
+        with contextlib.suppress(FileNotFoundError):  # another upload was faster
+            Path(old).rename(path)
+            return
 
-    def misfit(old: Path) -> int:
-        try:
-            return abs(old.stat().st_size - size)
-        except FileNotFoundError:
-            return 0
 
-    if recycled is not None and not path.exists():
-        for old in sorted(recycled.glob("*"), key=misfit):
-            with contextlib.suppress(FileNotFoundError):  # another upload was faster
-                old.rename(path)
-                return
+def _by_fit(recycled: Path, size: int) -> Iterator[str]:
+    """Yield the files that fit as they are found, so that no upload looks at those of all sites; then the others."""
+    others = []
+    with contextlib.suppress(FileNotFoundError), os.scandir(recycled) as entries:
+        for entry in entries:
+            with contextlib.suppress(FileNotFoundError):
+                if (misfit := abs(entry.stat().st_size - size)) <= _FIT * size:
+                    yield entry.path
+                else:
+                    others.append((misfit, entry.path))
+    yield from (path for _, path in sorted(others))
+
+
+def reclaim(paths: Iterable[Path]) -> None:
+    """Delete files, and free their space even if they are still open. A file with another hard link stays whole."""
+    for path in paths:
+        # The file may be gone, and a network file system may refuse the descriptor of a deleted one.
+        with contextlib.suppress(OSError), path.open("r+b") as file:
+            path.unlink()  # first: an upload may take a recycled file at any time
+            if not os.fstat(file.fileno()).st_nlink:
+                file.truncate(0)
 
 
 @contextmanager

@@ -7,7 +7,6 @@ share, and is notified after every event.
 
 from __future__ import annotations
 
-import gc
 import logging
 import math
 import shutil
@@ -27,8 +26,7 @@ from ..model.header import Header
 from ..model.receipt import Receipt
 from ..model.task_kinds import FOR_SCRIPTS, OFFER, TRAIN, TaskKind
 from ..objects import disk_space
-from ..objects.chunks import CHUNK_BYTES
-from ..objects.files import recycle
+from ..objects.files import reclaim, recycle
 from ..objects.partial import PartialUpload
 from ..state import journal
 from ..state.description_record import DescriptionRecord
@@ -96,6 +94,7 @@ class Coordinator:
         self.described = DescriptionRecord(folder, attempt)
         self.conditions = Conditions()
         self.warnings = Warnings(folder / WARNINGS_FILE)
+        self.offer_waits: Callable[[int], None] = lambda _: None  # takes the size of an offer that finds no room
         self.cards = KeyCards(self.kinds, self.warnings)
         self.logged_at = -math.inf  # when a site last logged something; monotonic
         self.machine = Machine(
@@ -342,7 +341,6 @@ class Coordinator:
     def finish_round(self) -> None:
         """Delete the round's results, once the state after it is on disk. Call this between rounds only."""
         with self.changed:
-            large = any(part.size > CHUNK_BYTES for files in self.files.values() for part in files.parts.values())
             staying = self.in_flight.release()
             folders = {self.journals[number].folder for number in staying}
             for place in [place for place, upload in self.uploads.items() if upload.folder not in folders]:
@@ -358,8 +356,6 @@ class Coordinator:
             self.files = {key: files for key, files in self.files.items() if key.round in staying}
             self.announced = {}
             self.details = Details()
-        if large:
-            gc.collect()  # the traceback of a failed transfer keeps the round's files open, and so their disk space
 
     def go_on_from(self, number: int) -> None:
         """Continue from the state on disk, which precedes this round. Call this before the round.
@@ -465,6 +461,7 @@ class Coordinator:
             except OSError as e:
                 if not disk_space.is_full(e):
                     raise
+                reclaim(self.recycled.glob("*"))
                 disk_space.drop_downloads(self.folder)
                 self.conditions.no_room(_SERVER, e, self.folder)
             else:

@@ -213,8 +213,13 @@ class SiteEvents:
                 promised = Counter[str]()
                 for (site, _), partial in job.uploads.items():
                     promised[site] += partial.unwritten()
-                # An offered initial model becomes the first state.
-                disk_space.claim(job.folder, job.recycled, promised, first_state or sum(upload.partial.sizes))
+                size = sum(upload.partial.sizes)
+                try:  # an offered initial model becomes the first state
+                    disk_space.claim(job.folder, job.recycled, promised, first_state or size)
+                except OSError:
+                    if upload.task.kind.once:
+                        job.offer_waits(size)
+                    raise
             job.conditions.has_room(upload.site)
 
     def release(self, upload: Upload) -> None:

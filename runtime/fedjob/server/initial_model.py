@@ -17,7 +17,8 @@ from ..model.description import Description, read_description
 from ..model.held import MODEL, Held
 from ..model.task_kinds import DESCRIBE
 from ..objects.adapter_files import CONFIG_FILE, WEIGHTS_FILE
-from ..objects.tensor_file import TensorFile, open_tensor_file
+from ..objects.files import reclaim
+from ..objects.tensor_file import TensorFile, existing_file, open_tensor_file
 from ..rounds.coordinator import Coordinator
 from ..telemetry.records import InitialModel
 from ..tensors import precision
@@ -72,7 +73,16 @@ def choose(config: ServerConfig, coordinator: Coordinator, initial: TensorFile |
     for pattern in precision.unmatched_patterns(list(model.layout.by_name), checked):
         message = f"spec.model.exchange.include[{include.index(pattern)}] {pattern!r} matches no tensor of {whose}"
         raise JobFailed("NoTensorIncluded", message)
-    return buffer_checks.marked(precision.master_form(model, include), config.job.spec, coordinator)
+    master = precision.master_form(model, include, widens=config.job.spec.model.has_master_weights)
+    master = buffer_checks.marked(master, config.job.spec, coordinator)
+    return with_layout(master, master.layout)  # lazy, so that it is read from the first checkpoint once that exists
+
+
+def drop_offers(coordinator: Coordinator) -> None:
+    """Delete the offered models. Call this once the first checkpoint has the initial model."""
+    with coordinator.changed:
+        offers = [each for files in coordinator.files.values() if files.kind.once for each in files.results.values()]
+    reclaim(file.path for offer in offers if (file := existing_file(offer.parts.get("params"))))
 
 
 def _not_at_sites(config: ServerConfig, coordinator: Coordinator, initial: TensorFile) -> Tree:

@@ -17,6 +17,8 @@ from ..config import ServerConfig, exchanged
 from ..errors import FedJobError, JobFailed, PeerFailed, StateError
 from ..model.held import MODEL
 from ..objects import page_cache
+from ..objects.chunks import CHUNK_BYTES
+from ..objects.files import reclaim
 from ..objects.scratch_file import ScratchFile
 from ..objects.tensor_file import existing_file
 from ..privacy.settings import masking_of
@@ -52,8 +54,7 @@ from ..telemetry.records import (
     read_history,
 )
 from ..tensors import scratch
-from ..tensors.precision import wire_form
-from ..tensors.tree import Tree
+from ..tensors.tree import LazyTree, Tree
 from ..text.absences import grouped
 from ..text.formatting import plural, round_text
 from ..workflows import algorithm_for, custom, finite
@@ -72,8 +73,10 @@ from . import (
     final_model,
     initial_model,
     spent_epsilon,
+    volume_check,
 )
 from .best_model import BestKeeper
+from .disk_estimate import first_files
 from .statistics_file import statistics_file
 from .status import JobProgress
 
@@ -261,30 +264,30 @@ def drive(run: JobRun, sync: type[checkpoint.BackgroundSync] = checkpoint.Backgr
     background = sync(folder, [run.config.run / HISTORY_FILE], run.coordinator.recycled)
     workflow, reason = _remaining(spec.workflow.model_copy(update={"quorum": spec.effective_quorum}), run.progress)
     if state is None:
-        file = initial_model.verified(run.config, run.coordinator)
-        run.coordinator.await_sites(spec.effective_quorum)
-        initial = initial_model.choose(run.config, run.coordinator, file) if workflow.starts_from_model else None
-        state = algorithm.start(initial)
-        run.coordinator.until_space(partial(checkpoint.save, folder, state, run.coordinator.running_seconds()))
-        _sync(run, background.saved)
-        page_cache.prepare(run.coordinator.recycled, first_files(spec, state.model), page_cache.free_bytes() // 2)
+        state, spare = _first_state(run, algorithm, background)
     elif state.round < workflow.rounds:
+        spare = volume_check.check(run.config, run.coordinator, state)
         run.coordinator.await_sites(1)
+    else:
+        spare = 0
+    make_room = _room_maker(spec, background, checkpoint.size_of(state), spare)
     for warning in spent_epsilon.warnings_of(spec, state.model) if not state.round else ():
         run.coordinator.warn(*warning)
     run.emit(RoundsStarted())
     best = _best_keeper(run)
     while state.round < workflow.rounds:
-        for after in _rounds(run, background, state, workflow, best):
+        for after in _rounds(run, background, make_room, state, workflow, best):
             state, (workflow, reason) = after, _remaining(workflow, run.progress)
             if state.round >= workflow.rounds:
                 break
     if algorithm.at_sites:
         state = algorithm.at_sites.gather(run.coordinator, state, workflow, state.round)
+    background.wait()
+    reclaim(run.coordinator.recycled.glob("*"))  # the final model takes their place
     if state.model is not None:
         publish = partial(final_model.publish, run.config, state.model, run.coordinator.record.initial_model)
         run.emit(ModelPublished(run.coordinator.until_space(publish)))
-    unscored = _evaluate(_rounds(run, background, state, workflow, best), run.progress)
+    unscored = _evaluate(_rounds(run, background, make_room, state, workflow, best), run.progress)
     _publish_best(run, best)
     delivery.spread(run.config, run.coordinator, state)
     delivery.prepare(run.config, run.coordinator, state.model)
@@ -296,6 +299,36 @@ def drive(run: JobRun, sync: type[checkpoint.BackgroundSync] = checkpoint.Backgr
     if unscored:
         return JobResult("Complete", "EvaluationIncomplete", "; ".join(filter(None, (reason, unscored, answers))))
     return JobResult("Complete", reason or "RoundsCompleted", answers)
+
+
+def _first_state(run: JobRun, algorithm: AnyAlgorithm, background: checkpoint.BackgroundSync) -> tuple[State, int]:
+    """Get the initial model and save the state before the first round; return it, and the disk's bytes to spare."""
+    config, job, spec = run.config, run.coordinator, run.config.job.spec
+    job.offer_waits = cache(partial(volume_check.check_offer, config, job, algorithm))  # once, as the site retries
+    file = initial_model.verified(config, job)
+    job.await_sites(spec.effective_quorum)
+    initial = initial_model.choose(config, job, file) if spec.workflow.starts_from_model else None
+    state = algorithm.start(initial)
+    spare = volume_check.check(config, job, state)
+    job.until_space(partial(checkpoint.save, config.state / CHECKPOINT, state, job.running_seconds()))
+    _sync(run, background.saved)
+    if isinstance(initial, LazyTree) and initial.stored:
+        initial_model.drop_offers(job)
+    page_cache.prepare(job.recycled, first_files(spec, state.model), page_cache.free_bytes() // 2)
+    return state, spare
+
+
+def _room_maker(spec: JobSpec, background: checkpoint.BackgroundSync, size: int, spare: int) -> Callable[[], None]:
+    """Return what to call before a state of `size` bytes is saved. spare: bytes that the job does not need.
+
+    Rounds that run ahead of the sync take two more states, so a job that is short of space waits for it.
+    """
+    if size < CHUNK_BYTES:
+        return lambda: None
+    if spec.model.has_master_weights and spare >= 2 * size:
+        return background.remove_skipped
+    background.saved()  # an earlier process may have left its newest state unsynced
+    return background.wait
 
 
 def _sync(run: JobRun, later: Callable[[], None]) -> None:
@@ -325,14 +358,6 @@ def _publish_best(run: JobRun, keeper: BestKeeper | None) -> None:
         run.emit(BestPublished(best))
 
 
-def first_files(spec: JobSpec, model: Tree | None) -> list[int]:
-    """Return the sizes of the files that the server writes once the sites have trained: updates, and the next model."""
-    if model is None or isinstance(spec.workflow, PeerWorkflow):
-        return []
-    updates = 0 if spec.server.aggregators else spec.workflow.clients_per_round or len(spec.sites)
-    return [wire_form(model, spec.model.exchange.dtype).layout.size] * updates + [model.layout.size]
-
-
 def _remaining(workflow: Workflow, progress: JobProgress) -> tuple[Workflow, str]:
     """Return the workflow, and why it stops early ("" if it does not): then it has no more rounds than were trained.
 
@@ -349,6 +374,7 @@ def _remaining(workflow: Workflow, progress: JobProgress) -> tuple[Workflow, str
 def _rounds(
     run: JobRun,
     background: checkpoint.BackgroundSync,
+    make_room: Callable[[], None],
     before: State,
     workflow: Workflow,
     best: BestKeeper | None,
@@ -371,6 +397,7 @@ def _rounds(
         tell = cache(partial(_tell, run, state, kind, (began, time.monotonic()), traffic))  # once
         folder, seconds = run.config.state / CHECKPOINT, run.coordinator.running_seconds()
         history = [run.config.run / HISTORY_FILE]
+        run.coordinator.until_space(make_room)
         run.coordinator.until_space(
             partial(checkpoint.save, folder, state, seconds, tell, run.coordinator.recycled, history)
         )

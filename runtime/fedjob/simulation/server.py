@@ -47,5 +47,11 @@ class NoSync(checkpoint.BackgroundSync):
     def saved(self) -> None:
         """See `BackgroundSync.saved`."""
 
+    def wait(self) -> None:
+        """See `BackgroundSync.wait`."""
+
+    def remove_skipped(self) -> None:
+        """See `BackgroundSync.remove_skipped`."""
+
     def close(self, seconds: float) -> None:
         """See `BackgroundSync.close`."""

@@ -7,7 +7,7 @@ place makes the state valid, and the next round begins at once. A power cut lose
 model takes longer than a round, so it runs in the background of the next rounds, and a second manifest names the last
 state that is synced. Until there is one, each state is synced before the next round. `load` takes the first manifest,
 or the second if the first is damaged: then some rounds run again, to the same bytes. Files that neither manifest names
-are removed.
+are removed. So at most four states exist: one synced, one being synced, the newest, and one being written.
 """
 
 from __future__ import annotations
@@ -67,6 +67,11 @@ def save(
     atomic_write(folder / _NEWEST, text, durable=not known)
 
 
+def size_of(state: Any) -> int:
+    """Return the size of a state's tensor files, in bytes."""
+    return sum(value.layout.size for _, value in _entries(state) if hasattr(value, "layout"))
+
+
 def _entries(state: Any) -> Iterator[tuple[str, Any]]:
     """Yield the fields of a state. A tuple of trees has an entry for each, such as `trees.0`."""
     for f in fields(state):
@@ -105,14 +110,23 @@ def make_durable(folder: Path, also: Iterable[Path] = (), recycled: Path | None 
     saved meanwhile is left to the next call.
     """
     text = (folder / _NEWEST).read_bytes()
-    _force(folder, _files(text), also)
-    atomic_write(folder / _DURABLE, text)
+    _sync(folder, text, also)
+    _remove_others(folder, text, recycled)
+
+
+def _sync(folder: Path, manifest: bytes, also: Iterable[Path]) -> None:
+    _force(folder, _files(manifest), also)
+    atomic_write(folder / _DURABLE, manifest)
+
+
+def _remove_others(folder: Path, manifest: bytes, recycled: Path | None, after: int = -1) -> None:
+    """Remove the files that neither this manifest nor the newest names. after: spare those up to this round."""
     newest = (folder / _NEWEST).read_bytes()
-    keep = {*_files(text), *_files(newest)}
+    keep = {*_files(manifest), *_files(newest)}
     # A file of a later round belongs to the state that is being saved now.
-    at = json.loads(newest)["plain"]["round"]
+    at = _round(newest)
     found = [p for p in folder.glob("*.safetensors") if p.name not in keep]
-    old = [p for p in found if int(p.stem.rpartition("-")[2]) <= at]
+    old = [p for p in found if after < int(p.stem.rpartition("-")[2]) <= at]
     if recycled is not None:
         recycle(old, recycled)
     for path in old:
@@ -132,6 +146,10 @@ def _files(manifest: bytes) -> list[str]:
     return [tree["file"] for tree in json.loads(manifest)["trees"].values()]
 
 
+def _round(manifest: bytes) -> int:
+    return int(json.loads(manifest)["plain"]["round"])
+
+
 def tidy(folder: Path) -> None:
     """Remove the partial files of a killed process. Call this before the first `save`."""
     for path in folder.glob(".*"):
@@ -143,31 +161,51 @@ class BackgroundSync:
 
     def __init__(self, folder: Path, also: Iterable[Path] = (), recycled: Path | None = None) -> None:
         self._folder, self._also, self._recycled = folder, tuple(also), recycled
-        self._due = threading.Event()
-        self._over = False
+        self._changed, self._removing = threading.Condition(), threading.Lock()
+        self._due = self._over = False
+        self._syncing = b""  # the manifest
         self._thread = threading.Thread(target=self._run, name="keeper", daemon=True)
         self._thread.start()
 
     def saved(self) -> None:
         """Sync the state that was just saved."""
-        self._due.set()
+        with self._changed:
+            self._due = True
+            self._changed.notify_all()
+
+    def wait(self) -> None:
+        """Wait until the newest state is synced and older ones are removed, or that has failed."""
+        with self._changed:
+            self._changed.wait_for(lambda: not (self._due or self._syncing))
+
+    def remove_skipped(self) -> None:
+        """Remove the states that were saved and replaced during the current sync. Raises OSError."""
+        with self._changed, self._removing:
+            if self._syncing:
+                _remove_others(self._folder, self._syncing, self._recycled, after=_round(self._syncing))
 
     def close(self, seconds: float) -> None:
         """Wait until the newest state is synced, at most `seconds`."""
         self._over = True
-        self._due.set()
+        self.saved()
         self._thread.join(seconds)
 
     def _run(self) -> None:
         over = False
         while not over:
-            self._due.wait()
-            self._due.clear()
-            over = self._over
             try:
-                make_durable(self._folder, [path for path in self._also if path.exists()], self._recycled)
-            except OSError as e:  # the last synced state stays valid; the next round retries
+                with self._changed:
+                    self._changed.wait_for(lambda: self._due)
+                    self._due, over = False, self._over
+                    self._syncing = (self._folder / _NEWEST).read_bytes()
+                _sync(self._folder, self._syncing, [path for path in self._also if path.exists()])
+                with self._removing:
+                    _remove_others(self._folder, self._syncing, self._recycled)
+            except (OSError, ValueError, KeyError) as e:  # the last synced state stays valid; the next round retries
                 log.warning("cannot sync the checkpoint to disk: %s; retrying after the next round", e)
+            with self._changed:
+                self._syncing = b""
+                self._changed.notify_all()
 
 
 def load(folder: Path, kind: type[Any], known: Callable[[Any], bool] = lambda _: True) -> tuple[Any, float] | None:

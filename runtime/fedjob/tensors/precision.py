@@ -87,10 +87,14 @@ def master_dtype(dtype: str) -> str:
 # --------------------------------------------------------------------------------------------------- forms of a model
 
 
-def master_form(model: Tree, patterns: Sequence[str] = ()) -> Tree:
-    """Return the selected tensors in their master dtypes; `model` itself if nothing changes."""
+def master_form(model: Tree, patterns: Sequence[str] = (), *, widens: bool = True) -> Tree:
+    """Return the selected tensors in their master dtypes; `model` itself if nothing changes.
+
+    widens: False for a job without master weights, whose tensors keep their own dtypes.
+    """
     own = _own(model.layout)
-    chosen = {name: master_dtype(own[name]) for name in included(model.layout.by_name, patterns)}
+    names = included(model.layout.by_name, patterns)
+    chosen = {name: master_dtype(own[name]) if widens else own[name] for name in names}
     return _recast(model, chosen, own)
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import sys
 from pathlib import Path
@@ -9,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from fedjob.objects import page_cache
-from fedjob.objects.files import take_recycled
+from fedjob.objects.files import reclaim, take_recycled
 from harness import proc
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="needs Linux")
@@ -43,13 +44,43 @@ def test_an_error_only_ends_the_preparation(tmp_path: Path) -> None:
     assert sizes(tmp_path) == []
 
 
-@pytest.mark.parametrize("size", [10, 20, 40])
+@pytest.mark.parametrize("size", [1 << 20, 2 << 20, 4 << 20])
 def test_the_recycled_file_of_the_nearest_size_is_taken(size: int, tmp_path: Path) -> None:
     (recycled := tmp_path / "r").mkdir()
-    for each in (10, 20, 40):
+    for each in (1 << 20, 2 << 20, 4 << 20):
         (recycled / str(each)).write_bytes(bytes(each))
-    take_recycled(recycled, tmp_path / "file", size + 1)
+    take_recycled(recycled, tmp_path / "file", size + 200_000)
     assert (tmp_path / "file").stat().st_size == size
+
+
+def test_each_upload_looks_at_one_recycled_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (recycled := tmp_path / "r").mkdir()
+    for site in range(50):
+        (recycled / str(site)).touch()
+        os.truncate(recycled / str(site), SIZE)
+    seen, scandir = [], os.scandir
+
+    @contextlib.contextmanager
+    def counted(folder):
+        with scandir(folder) as entries:
+            yield (seen.append(entry) or entry for entry in entries)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "scandir", counted)
+        for site in range(50):
+            take_recycled(recycled, tmp_path / f"shares-{site}", 1000)
+            take_recycled(recycled, tmp_path / f"update-{site}", SIZE + 8)
+    assert len(seen) == len(list(tmp_path.glob("update-*"))) == 50
+
+
+def test_reclaiming_frees_an_open_file_and_spares_a_linked_one(tmp_path: Path) -> None:
+    for name in ("open", "linked"):
+        (tmp_path / name).write_bytes(b"model")
+    (tmp_path / "published").hardlink_to(tmp_path / "linked")
+    with (tmp_path / "open").open("rb") as file:
+        reclaim(tmp_path / name for name in ("gone", "open", "linked"))
+        assert file.read() == b""
+    assert {path.name: path.read_bytes() for path in tmp_path.iterdir()} == {"published": b"model"}
 
 
 def test_the_limit_of_a_container_bounds_free_memory(tmp_path: Path) -> None:

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-import gc
 import json
-import weakref
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any, cast
@@ -23,6 +21,7 @@ from fedjob.rounds.limits import Limits
 from fedjob.rounds.site_events import SiteEvents
 from fedjob.security.spiffe import TRUST_DOMAIN, Identity, spiffe
 from fedjob.server import runner
+from fedjob.server.disk_estimate import first_files
 from fedjob.server.servicer import JobService
 from fedjob.server.transfers import read_chunks
 from fedjob.tensors.tree import in_memory
@@ -117,26 +116,14 @@ def test_a_site_that_cannot_do_what_the_workflow_needs_fails_the_job(monkeypatch
         ({}, [2, 2, 2, 2]),
         ({"workflow": {"rounds": 1, "clientsPerRound": 2}, "model": {"exchange": {"dtype": "BF16"}}}, [1, 1, 2]),
         ({"server": {"aggregators": 1}}, [2]),
+        ({"model": {"exchange": {"params": "Int8Diff"}}}, [0.5, 0.5, 0.5, 2]),
         ({"workflow": {"rounds": 1, "type": "Swarm"}}, []),
     ],
 )
-def test_the_server_prepares_only_files_that_it_will_write(fields: dict[str, Any], mebibytes: list[int]) -> None:
+def test_the_server_prepares_only_files_that_it_will_write(fields: dict[str, Any], mebibytes: list[float]) -> None:
     plain = {"workflow": {"rounds": 1}, "trainer": {"command": ["train"]}, "sites": [{"name": n} for n in "abc"]}
     spec, model = (
         JobSpec.model_validate_json(json.dumps(plain | fields)),
         in_memory({"w": np.zeros(1 << 19, np.float32)}),
     )
-    assert [size >> 20 for size in runner.first_files(spec, model)] == mebibytes
-
-
-def test_a_reference_cycle_does_not_keep_the_files_of_a_closed_round(tmp_path: Path) -> None:
-    """A failed transfer leaves one: its future has the error, whose traceback has the frame that awaited it."""
-    coordinator = Coordinator("a", frozenset(), Limits(*[60.0] * 5), tmp_path, kinds=table(TRAIN, TaskKind("Hint")))
-    coordinator.send("a", Message("Hint", 0, {"x": in_memory({"w": np.zeros(700_000, np.float32)})}))
-    cycle: list[Any] = list(coordinator.files.values())
-    cycle.append(cycle)
-    file = weakref.ref(cycle[0].parts["x"])
-    gc.collect()  # makes it old, as a round does
-    del cycle
-    coordinator.finish_round()
-    assert file() is None
+    assert [round(size / 2**20, 1) for size in first_files(spec, model)] == mebibytes

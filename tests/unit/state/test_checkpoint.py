@@ -404,3 +404,21 @@ def test_a_truncated_manifest_is_refused_by_name(tmp_path: Path, keep: int) -> N
     path.write_bytes(path.read_bytes()[:keep])
     with pytest.raises(StateError, match=r"checkpoint\.json: not a checkpoint"):
         load(tmp_path, State)
+
+
+def test_rounds_that_outrun_the_disk_keep_four_states(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    save(tmp_path, State(0, model(0)), 0.0)
+    make_durable(tmp_path)
+    began, done = threading.Event(), threading.Event()
+    monkeypatch.setattr(checkpoint, "sync_file", lambda _: (began.set(), done.wait(20)))
+    background = BackgroundSync(tmp_path)
+    for number in range(1, 12):
+        background.remove_skipped()
+        save(tmp_path, State(number, model(number)), 0.0)
+        background.saved()
+        assert began.wait(20)
+    assert names(tmp_path)[2:] == [f"model-{number:06d}.safetensors" for number in (0, 1, 10, 11)]
+    done.set()
+    background.wait()
+    assert names(tmp_path)[2:] == ["model-000011.safetensors"]
+    background.close(20)

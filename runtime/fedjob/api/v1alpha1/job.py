@@ -394,6 +394,10 @@ class Best(Part):
     goal: Literal["Minimize", "Maximize"] = Field(description="Whether a lower or a higher value is better.")
 
 
+REPLACING = ("FedAvg", "FedProx", "Ditto", "Cyclic", "CrossSiteEvaluation", "Median", "TrimmedMean")
+"""Workflows whose server replaces its model with the sites' weights, and adds no step to it."""
+
+
 class ModelSpec(Part):
     """The model that the sites train together."""
 
@@ -415,6 +419,17 @@ class ModelSpec(Part):
         description="Whether sites that name a volume for it (outputs.claim of their SitePolicy) get the final model. "
         "Default: true.",
     )
+    master_weights: bool | None = Field(
+        default=None,
+        description="Whether the server keeps tensors of fewer than 32 bits as float32 between rounds. false saves "
+        "disk space; it needs exchange.params: Full, neither secure aggregation nor differential privacy, and one of "
+        f"{', '.join(REPLACING)}. Default: true.",
+    )
+
+    @property
+    def has_master_weights(self) -> bool:
+        """`master_weights`, or its default."""
+        return self.master_weights is not False
 
 
 class Storage(Part):
@@ -760,6 +775,7 @@ class JobSpec(Part):
         elif self.model.best and not self._scores_global_model:
             why = "Gossip and Split score no global model in their rounds, and publish: false keeps it at the sites"
             yield Broken(("model", "best"), self.model.best.metric, f"no value in this workflow: {why}")
+        yield from self._broken_master_rules()
         of_rounds = broken_round_rules(self.workflow, len(self.sites), len(self.required_sites))
         for rule in (*of_rounds, *self.workflow.broken_site_rules([site.name for site in self.sites])):
             yield Broken(("workflow", *rule.path), rule.given, rule.allowed)
@@ -773,6 +789,16 @@ class JobSpec(Part):
             for name, count in (("nodes", self.trainer.nodes), ("processesPerNode", self.trainer.processes_per_node)):
                 if count != 1:
                     yield Broken(("trainer", name), count, "1; in Split, a site has one process")
+
+    def _broken_master_rules(self) -> Iterator[Broken]:
+        needing = {
+            self.workflow.type: self.workflow.type not in REPLACING,
+            f"exchange.params: {self.model.exchange.params}": self.model.exchange.params != "Full",
+            "secure aggregation": self.privacy.masks,
+            "differential privacy": self.privacy.differential is not None,
+        }
+        if not self.model.has_master_weights and (found := [what for what, needs in needing.items() if needs]):
+            yield Broken(("model", "masterWeights"), False, f"true with {found[0]}: small steps would be rounded away")
 
 
 class FederatedJob(Part):

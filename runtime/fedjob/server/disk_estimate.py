@@ -1,0 +1,71 @@
+"""The sizes of a server's files, from its job and the layout of its model.  PURE
+
+Not included: `optimizer_params`, further tasks of a Custom workflow, and masked uploads that a dropout repeats.
+"""
+
+from __future__ import annotations
+
+from ..api import JobSpec
+from ..api.v1alpha1.job import REPLACING
+from ..api.v1alpha1.workflow import least_results
+from ..api.v1alpha1.workflows.fedbuff import FedBuff
+from ..api.v1alpha1.workflows.peer import PeerWorkflow
+from ..tensors import int8, model_buffers
+from ..tensors.precision import own_size, wire_form
+from ..tensors.tree import Tree
+
+_MASKED_BYTES, _SUM_BYTES = 4, 8  # of a number in a masked update, and in an aggregator's sum
+
+
+def first_files(spec: JobSpec, model: Tree | None) -> list[int]:
+    """Return the sizes of the files that the server writes once the sites have trained: updates, and the next model."""
+    if model is None or isinstance(spec.workflow, PeerWorkflow):
+        return []
+    return [_update_bytes(spec, model)] * (0 if spec.server.aggregators else _sampled(spec)) + [model.layout.size]
+
+
+def needed_bytes(spec: JobSpec, model: Tree, state_bytes: int, initial_bytes: int = 0) -> int:
+    """Return the peak of the server's files if each checkpoint is synced before the next is written.
+
+    model: in master weights. state_bytes: of a checkpoint. initial_bytes: of the initial file, whose tensors the final
+    model has even if they never travel.
+    """
+    form = wire_form(model, spec.model.exchange.dtype)
+    task = 0 if form is model else form.layout.size  # else sites download the checkpoint
+    in_rounds = 2 * state_bytes + task + _round_bytes(spec, model, form.layout.size, task)
+    published = max(own_size(model.layout), initial_bytes)
+    at_end = state_bytes + task + published * (2 if spec.best else 1)
+    if spec.workflow.type == "CrossSiteEvaluation":  # each site's model, as a result and as a task
+        at_end += task + 2 * len(spec.sites) * form.layout.size
+    return max(in_rounds, at_end) + (model.layout.size if spec.best else 0)
+
+
+def _round_bytes(spec: JobSpec, model: Tree, wire: int, task: int) -> int:
+    """Return the size of a round's files besides its first task. wire: size of the wire form. task: of its own file."""
+    workflow, sites, update = spec.workflow, _sampled(spec), _update_bytes(spec, model)
+    if aggregators := min(spec.server.aggregators, sites):
+        return aggregators * _SUM_BYTES * _numbers(model) + (update if spec.server.summation == "InOrder" else 0)
+    further = 0
+    if spec.privacy.masks:  # the opened sum; a server optimizer still holds that of the previous round
+        further = update * (1 if workflow.type in REPLACING else 2)
+    elif workflow.type == "Cyclic":  # a task for each site
+        further = (sites - 1) * (wire + (model.layout.size if task and spec.model.exchange.params != "Full" else 0))
+    elif isinstance(workflow, FedBuff):  # the older models on which sites still train
+        further = max(sites - least_results(workflow, len(spec.sites), 0), 0) * (model.layout.size + task)
+    return sites * update + further
+
+
+def _update_bytes(spec: JobSpec, model: Tree) -> int:
+    if spec.privacy.masks:
+        return _MASKED_BYTES * _numbers(model)
+    sent = wire_form(model, spec.model.exchange.dtype).layout
+    packs = spec.model.exchange.params == "Int8Diff"
+    return (int8.packed_layout(sent, model_buffers.floats(sent)) if packs else sent).size
+
+
+def _sampled(spec: JobSpec) -> int:
+    return spec.workflow.clients_per_round or len(spec.sites)
+
+
+def _numbers(model: Tree) -> int:
+    return sum(spec.count for spec in model.layout.specs)

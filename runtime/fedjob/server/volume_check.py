@@ -1,0 +1,67 @@
+"""The check, before the first round, that the server's volume has room for the job.
+
+It only warns: space may be added at any time, and a round can close without the updates that find no room.
+"""
+
+from __future__ import annotations
+
+import math
+
+import numpy as np
+
+from ..api import Custom
+from ..api.v1alpha1.workflows.peer import PeerWorkflow
+from ..config import ServerConfig
+from ..objects import disk_space
+from ..rounds.coordinator import Coordinator
+from ..state import checkpoint
+from ..tensors.dtypes import ITEM_BYTES
+from ..tensors.precision import master_form
+from ..tensors.safetensors import Layout, TensorSpec
+from ..tensors.tree import LazyTree
+from ..text.formatting import bytes_text
+from ..workflows.algorithm import AnyAlgorithm, State
+from .disk_estimate import needed_bytes
+
+REASON = "VolumeTooSmall"
+_MARGIN = 1.1  # for the file system's own blocks, the history and logs
+
+
+def check(config: ServerConfig, job: Coordinator, state: State) -> int:
+    """Warn if the rounds from this state need more space than there is; return the bytes to spare."""
+    spec, room = config.job.spec, disk_space.room(config.state)
+    if state.model is None or isinstance(spec.workflow, PeerWorkflow):
+        return room
+    needed = needed_bytes(spec, state.model, checkpoint.size_of(state), _initial_bytes(config))
+    if needed > room:
+        _warn(config, job, bytes_text(needed), needed, room)
+    return room - needed
+
+
+def check_offer(config: ServerConfig, job: Coordinator, algorithm: AnyAlgorithm, size_bytes: int) -> None:
+    """Warn if even the initial model finds no room. Its dtypes are unknown until it arrives."""
+    spec, needs = config.job.spec, []
+    if isinstance(spec.workflow, PeerWorkflow):
+        return
+    for dtype in ("F32", "BF16"):
+        layout = Layout((TensorSpec("model", dtype, (size_bytes // ITEM_BYTES[dtype],), 0, size_bytes),))
+        offered = LazyTree(layout, lambda _, start, stop: np.zeros(stop - start))
+        model = master_form(offered, widens=spec.model.has_master_weights)
+        state = model.layout.size if isinstance(spec.workflow, Custom) else checkpoint.size_of(algorithm.start(model))
+        needs.append(needed_bytes(spec, model, state))
+    wide, narrow = map(bytes_text, needs)
+    text = wide if wide == narrow else f"{wide} for a float32 model or {narrow} for a 16-bit one"
+    _warn(config, job, text, max(needs), disk_space.room(config.state))
+
+
+def _warn(config: ServerConfig, job: Coordinator, text: str, needed: int, room: int) -> None:
+    if config.termination:  # in a pod
+        size = math.ceil(_MARGIN * (needed + _initial_bytes(config)) / 2**30)
+        remedy = f"raise spec.server.storage.size to {size}Gi"
+    else:
+        remedy = "free space, or choose another disk with --runs"
+    job.warn(REASON, f"the server's files need about {text}, but its disk has room for {bytes_text(room)}; {remedy}")
+
+
+def _initial_bytes(config: ServerConfig) -> int:
+    return config.initial.stat().st_size if config.initial and config.initial.exists() else 0

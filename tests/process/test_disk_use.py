@@ -1,0 +1,131 @@
+"""The server's disk in real jobs: its peak, the estimate of it, and a volume that is too small."""
+
+from __future__ import annotations
+
+import importlib
+import os
+import subprocess
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import ml_dtypes
+import numpy as np
+import pytest
+
+from fedjob import jobfile
+from fedjob.objects.tensor_file import read_values
+from fedjob.server.disk_estimate import needed_bytes
+from fedjob.state.checkpoint import size_of
+from fedjob.tensors.precision import master_form
+from fedjob.tensors.tree import in_memory
+from fedjob.workflows import WORKFLOWS
+
+if TYPE_CHECKING:
+    from conftest import Job
+
+MODEL_BYTES = 4 << 20
+SCRIPT = f"""
+import json, time
+from pathlib import Path
+import ml_dtypes, numpy as np, fedjob
+
+def synced():
+    found = [Path("runs/job-01/state/checkpoint", name) for name in ("checkpoint.json", "durable.json")]
+    return all(map(Path.exists, found)) and found[0].read_bytes() == found[1].read_bytes()
+
+fedjob.init({{"w": np.zeros({MODEL_BYTES} // np.dtype(DTYPE).itemsize, DTYPE)}})
+while fedjob.is_running():
+    w = (fedjob.receive().params or {{"w": w}})["w"]
+    while SLOW and not synced():  # as real training, which takes longer than the sync
+        time.sleep(0.01)
+    time.sleep(0.05 * SLOW)
+    params = None if fedjob.is_evaluate() else {{"w": (w + 1).astype(DTYPE)}}
+    fedjob.send(fedjob.FLModel(params=params, metrics={{"loss": abs(float(w[0]) - 1)}}))
+"""
+BF16, F32 = np.dtype(ml_dtypes.bfloat16).name, "float32"
+NO_MASTER = {"model": {"masterWeights": False}}
+CASES: dict[str, tuple[str, str, dict[str, Any], float]] = {  # dtype, sites, spec, and the estimate in models
+    "bfloat16": (BF16, "a", {}, 6),
+    "no master weights": (BF16, "a", NO_MASTER, 3),
+    "evaluated": (BF16, "a", {**NO_MASTER, "workflow": {"options": {"evaluate": True}}}, 3),
+    "float32": (F32, "abc", {}, 5),
+    "best": (BF16, "a", {"model": {"best": {"metric": "loss", "goal": "Minimize"}}}, 8),
+    "Int8Diff": (F32, "ab", {"model": {"exchange": {"params": "Int8Diff", "dtype": "BF16"}}}, 3),
+    "FedOpt": (F32, "ab", {"workflow": {"type": "FedOpt"}}, 8),
+    "Cyclic": (F32, "abc", {"workflow": {"type": "Cyclic"}}, 7),
+    "FedBuff": (F32, "abc", {"workflow": {"type": "FedBuff", "quorum": 2}}, 6),
+    "cross-site": (F32, "ab", {"workflow": {"type": "CrossSiteEvaluation"}}, 6),
+    "masks": (F32, "abc", {"privacy": {"secureAggregation": "Masks"}}, 6),
+    "masks and FedOpt": (F32, "abc", {"privacy": {"secureAggregation": "Masks"}, "workflow": {"type": "FedOpt"}}, 11),
+    "aggregators": (BF16, "ab", {**NO_MASTER, "server": {"aggregators": 2}}, 10),
+}
+
+
+@pytest.mark.parametrize(
+    "case", [pytest.param(name, marks=() if name == "no master weights" else pytest.mark.nightly) for name in CASES]
+)
+def test_the_estimate_is_the_measured_peak(
+    case: str, new_job: Callable[..., Job], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    dtype, sites, fields, models = CASES[case]
+    fields = fields | {"workflow": {"rounds": 5, **fields.get("workflow", {})}}
+    job = new_job(f"DTYPE, SLOW = {dtype!r}, True{SCRIPT}", sites, **fields)
+    spec = jobfile.load(job / "job.yaml").spec
+    model = in_memory({"w": np.zeros(MODEL_BYTES, np.uint8).view(dtype)})
+    master = master_form(model, widens=spec.model.has_master_weights)
+    estimate = needed_bytes(spec, master, size_of(WORKFLOWS[spec.workflow.type].start(master)))
+    monkeypatch.syspath_prepend(Path(__file__).parents[2] / "benchmarks")
+    with importlib.import_module("footprint").disk_peak(job / "runs/job-01", 0.005) as peak:
+        job.run()
+    assert estimate / MODEL_BYTES == pytest.approx(models, abs=0.02)
+    assert 0.8 * estimate < peak.total() < 1.02 * estimate, peak
+    assert "VolumeTooSmall" not in job.output
+
+
+@pytest.fixture
+def volume() -> Iterator[Callable[[Path, float], None]]:
+    """Mount or resize a file system with room for so many models."""
+    if os.geteuid():
+        pytest.skip("needs root")
+    mounted: set[Path] = set()
+
+    def resize(folder: Path, models: float) -> None:
+        folder.mkdir(exist_ok=True)
+        options = f"{'remount,' * (folder in mounted)}size={int(models * MODEL_BYTES)}"
+        subprocess.run(["mount", "-t", "tmpfs", "-o", options, "tmpfs", folder], check=True)
+        mounted.add(folder)
+
+    yield resize
+    for folder in mounted:
+        subprocess.run(["umount", "--lazy", folder], check=True)
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize(
+    ("fields", "small", "said", "enough"),
+    [
+        ({}, 1.5, "need about 12.0 MiB for a float32 model or 24.0 MiB for a 16-bit one", 6.2),
+        ({}, 2.5, "need about 24.0 MiB, but", 6.2),
+        (NO_MASTER, 2.5, "need about 12.0 MiB, but", 3.2),
+    ],
+)
+def test_a_job_says_how_much_space_it_needs_and_completes_with_that(
+    fields: dict[str, Any],
+    small: float,
+    said: str,
+    enough: float,
+    new_job: Callable[..., Job],
+    volume: Callable[[Path, float], None],
+    until: Callable[..., Any],
+) -> None:
+    job = new_job(f"DTYPE, SLOW = {BF16!r}, False{SCRIPT}", "a", workflow={"rounds": 40}, **fields)
+    volume(job / "runs", small)
+    run = job.start()
+    until(lambda: said in " ".join(job.output.split()))
+    assert run.history == []
+    volume(job / "runs", enough)
+    until(lambda: len(run.history) >= 3)
+    run.kill("server")
+    assert run.wait() == 0, run.story()
+    assert set(read_values(run.folder / "model.safetensors")["w"].tolist()) == {40}
