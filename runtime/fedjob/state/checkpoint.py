@@ -27,8 +27,9 @@ from ..errors import StateError
 from ..objects.files import atomic_write, make_folder, recycle, sync_file, sync_folder
 from ..objects.tensor_file import TensorFile, existing_file, open_tensor_file, write
 from ..text.formatting import version_text
+from . import CHECKPOINT_VERSION
 
-VERSION = 2
+VERSION = CHECKPOINT_VERSION
 _NEWEST, _DURABLE = "checkpoint.json", "durable.json"
 
 log = logging.getLogger(__name__)
