@@ -8,6 +8,7 @@ their memory.
 from __future__ import annotations
 
 import contextlib
+import itertools
 import logging
 import os
 import queue
@@ -39,7 +40,7 @@ from ..security import tls
 from ..security.certificates import Credentials
 from ..telemetry.counters import ClientCounters
 from ..tensors.dtypes import Bytes
-from ..tensors.safetensors import Encoder
+from ..tensors.safetensors import MAX_HEADER_BYTES, Encoder
 from ..text.formatting import cause, plural, round_text
 from ..wire import wire_pb2 as wire
 from ..wire.channel import Channel, hello
@@ -192,7 +193,7 @@ class ServerConnection:
     def fetch(self, part: wire.Part, take: Take, kept: DownloadCache | None = None) -> None:
         """Download a part: each chunk once and verified; after an interruption, only the missing ones.
 
-        take: called with the offset and bytes of each chunk, in order unless one arrived damaged.
+        take: called with the offset and bytes of each chunk, in order up to the end of the header.
         kept: chunks that an earlier process has cached.
         Raises ServerLost, JobOver, CodecError, Gone if the round has closed, and whatever `take` raises.
         """
@@ -216,19 +217,20 @@ class ServerConnection:
             raise CodecError(f"{part.name} arrived with digest {found[:12]}, expected {part.digest[:12]}")
 
     def _arriving(self, part: wire.Part, table: ChunkTable, kept: DownloadCache | None) -> Iterator[Chunk]:
-        """Yield the chunks that the table lacks, in order: cached ones from disk, the others from the server."""
-        for wanted in chunks.missing_ranges([table]):
-            for start, stop, here in (
-                kept.spans(wanted.start, wanted.stop) if kept else [(wanted.start, wanted.stop, False)]
-            ):
-                if here and kept:
-                    yield from kept.pieces(start, stop)
-                    continue
-                for piece in self._channel.fetch(part.digest, Range(0, start, stop)):
-                    self.counters.bytes_down += len(piece.data)
-                    yield piece
-                    if kept:
-                        kept.keep(piece)
+        """Yield the chunks that the table lacks: cached ones from disk, the others from the server."""
+        spans = [span for gap in table.missing() for span in (kept.spans(*gap) if kept else [(*gap, False)])]
+        # Only a header must come in order. Beyond it, one transfer gets all that is not cached.
+        spans.sort(key=lambda span: span[2] and span[0] > MAX_HEADER_BYTES)
+        for cached, group in itertools.groupby(spans, key=lambda span: span[2]):
+            ranges = [Range(0, start, stop) for start, stop, _ in group]
+            if cached and kept:
+                yield from (piece for each in ranges for piece in kept.pieces(each.start, each.stop))
+                continue
+            for piece in self._channel.fetch(part.digest, *ranges):
+                self.counters.bytes_down += len(piece.data)
+                yield piece
+                if kept:
+                    kept.keep(piece)
 
     def submit(self, announce: wire.Announce, parts: Sequence[Encoder]) -> wire.Verdict:
         """Upload a result and return its receipt. After each interruption, send only what the server lacks.

@@ -67,7 +67,7 @@ class Parallelism:
         if half in rates:
             if rate < _GAIN * rates[half]:
                 return half
-        elif half >= rate * self._round_trip:  # else their window could not hold what arrives in a round trip
+        elif half >= 2 * rate * self._round_trip:  # else each connection carries a good part of a buffer
             return half
         if double <= SITE_CONNECTIONS.value and rates.get(double, math.inf) >= _GAIN * rate:
             return double

@@ -1,7 +1,7 @@
 """Which chunk of a transfer travels on which connection.  PURE
 
-Each chunk is a request of its own, so a fast connection carries more of them. A late chunk is requested again on
-another connection, so that the slowest one holds up neither the receiver nor the end of the transfer.
+Each chunk is a request of its own, so a fast connection carries more of them. When no new chunk may start, a late
+one is requested again on an idle connection, so that the slowest connection does not decide when the transfer ends.
 """
 
 from __future__ import annotations
@@ -31,15 +31,14 @@ class Request:
 class Schedule:
     """The requests for some ranges. open: those without an outcome, oldest first.
 
-    ahead: bytes beyond the first missing chunk from which none is requested.
+    before: no chunk from this offset on is requested, as the receiver waits for an earlier one.
     """
 
-    def __init__(self, ranges: Iterable[Range], ahead: float = math.inf) -> None:
-        self._waiting, self._ahead = deque(ranges), ahead
+    def __init__(self, ranges: Iterable[Range]) -> None:
+        self._waiting, self.before = deque(ranges), math.inf
         self.open: list[Request] = []
         self._durations: deque[float] = deque(maxlen=64)
         self._last: dict[int, tuple[float, float]] = {}  # duration and end of the last request, by connection
-        self._overtaken = -math.inf  # the start of the newest request that has succeeded
         self._failures = Counter[int]()
         self._rests_until: dict[int, float] = {}
 
@@ -57,11 +56,14 @@ class Schedule:
         if len(self.open) >= window or not (usable := self.usable(connections, now)):
             return None
         usual = statistics.median(self._durations) if self._durations else math.inf
-        if chunk := self._late(now - _LATE * usual):
-            tried = {request.connection for request in self.open if request.chunk == chunk}
-            if others := [each for each in usable if each not in tried]:
-                return self._start(chunk, others, usual, now)
-        return self._start(self._take(), usable, usual, now) if self._room() > 0 else None
+        if self._waiting and self._waiting[0].start < self.before:
+            return self._start(self._take(), usable, usual, now)
+        if len(self.open) > window / 2:  # the link is still busy
+            return None
+        idle = sorted(set(usable) - {request.connection for request in self.open})
+        newest = {request.chunk: request.since for request in self.open}
+        late = [chunk for chunk, since in newest.items() if now - since > _LATE * usual]
+        return self._start(late[0], idle, usual, now) if late and idle else None
 
     def arrived(self, request: Request, now: float) -> None:
         """Close all requests for the chunk of this one."""
@@ -70,7 +72,6 @@ class Schedule:
             if each.since <= request.since:
                 self._last[each.connection] = (now - each.since, now)
         self._durations.append(now - request.since)
-        self._overtaken = max(self._overtaken, request.since)
         del self._failures[request.connection]
 
     def failed(self, request: Request, now: float) -> None:
@@ -88,22 +89,6 @@ class Schedule:
         if stop < first.stop:
             self._waiting.appendleft(Range(first.part, stop, first.stop))
         return Range(first.part, first.start, stop)
-
-    def _room(self) -> float:
-        """Return how many more bytes may be requested before the first missing chunk arrives."""
-        if not self._waiting:
-            return 0
-        start = self._waiting[0].start
-        return min((request.chunk.start for request in self.open), default=start) + self._ahead - start
-
-    def _late(self, due: float) -> Range | None:
-        """Return a chunk that was last requested before `due`, if the transfer is about to wait for it."""
-        if self._waiting:
-            if self._room() >= self._ahead / 4:
-                return None
-            due = min(due, self._overtaken)  # if all are late, the link is to blame
-        newest = {request.chunk: request.since for request in self.open}
-        return next((chunk for chunk, since in newest.items() if since < due), None)
 
     def _start(self, chunk: Range, connections: list[int], usual: float, now: float) -> Request:
         """Put a chunk on the connection that should deliver it first."""

@@ -13,7 +13,6 @@ from .chunks import WINDOW_CHUNKS
 
 MOST_CHUNKS = 64  # for one upload: 1 Gbit/s with a round trip of 200 ms needs 25
 BUDGET_CHUNKS = 128  # for all of them
-AHEAD_CHUNKS = 128  # of a parallel download, which wait in the memory of the site for an earlier one
 _FAR_SECONDS = 0.2  # until the first chunk
 _LEASE_SECONDS = 5.0
 
@@ -46,6 +45,11 @@ class Windows:
         self._leases[transfer] = now + _LEASE_SECONDS
         self._uploads.setdefault(transfer, _Upload(0, 0, now)).wanted = min(wanted, MOST_CHUNKS)
         return self.grant(transfer)
+
+    def is_open(self, transfer: object, now: float) -> bool:
+        """Return whether a transfer has a window."""
+        self._lapse(now)
+        return transfer in self._uploads
 
     def _lapse(self, now: float) -> None:
         for transfer in [transfer for transfer, until in self._leases.items() if until < now]:

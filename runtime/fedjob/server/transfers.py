@@ -15,7 +15,7 @@ from ..errors import IdentityError, TransportError
 from ..model.receipt import Receipt
 from ..objects.chunks import ACK_EVERY, CHUNK_BYTES, Chunk, digest
 from ..objects.tensor_file import TensorFile
-from ..objects.windows import AHEAD_CHUNKS, BUDGET_CHUNKS, Windows
+from ..objects.windows import BUDGET_CHUNKS, Windows
 from ..rounds.task_files import Upload
 from ..security.certificates import admit
 from ..telemetry.events import ChunksReceived, ChunksSent, Emit, ResultJudged
@@ -77,7 +77,7 @@ class Transfers:
         self._sending = asyncio.Semaphore(_SENDING_CHUNKS)
         self._scratch = memoryview(bytearray(CHUNK_BYTES))  # of the event loop
         self._getting = asyncio.Semaphore(BUDGET_CHUNKS)
-        self._furthest: dict[str, tuple[str, int]] = {}  # object and offset of a parallel download, by site
+        self._furthest: Counter[str] = Counter()  # offset in a parallel download, by site
         self._parallel: dict[tuple[str, str], Upload] = {}  # by site and ID
 
     def reserve(self, peer: str | None, demand: wire.Demand) -> wire.Grant:
@@ -86,6 +86,8 @@ class Transfers:
         if not demand.window:
             self._windows.close((site, demand.upload))
             return wire.Grant()
+        if not (demand.upload or self._windows.is_open((site, False), time.monotonic())):
+            del self._furthest[site]
         # A fixed share, as connections stay open for a while after their transfer.
         share = min(max(CONNECTIONS.value // 2 // len(self._sites.clients), 1), SITE_CONNECTIONS.value)
         window = self._windows.lease((site, demand.upload), demand.window, time.monotonic())
@@ -99,11 +101,8 @@ class Transfers:
             raise Refused(f"invalid range: bytes {wanted.start} to {wanted.stop} are not one chunk")
         async with self._getting:
             yield (await self._next_chunks(stored, wanted.start, wanted.stop))[0]
-        # Chunks overtake each other, but progress goes back only when a download starts over.
-        known, done = self._furthest.get(site, ("", 0))
-        goes_on = known == wanted.digest and done - wanted.stop <= AHEAD_CHUNKS * CHUNK_BYTES
-        self._furthest[site] = (wanted.digest, done := max(done, wanted.stop) if goes_on else wanted.stop)
-        self._sites.sent(site, done, stored.size, size)
+        done = self._furthest[site] = max(self._furthest[site], wanted.stop)  # chunks overtake each other
+        self._sites.sent(site, min(done, stored.size), stored.size, size)
         self._emit(ChunksSent(site, size))
 
     async def put_chunk(self, peer: str | None, upload: str, read: Callable[[], Awaitable[Chunk]]) -> None:

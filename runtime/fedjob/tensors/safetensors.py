@@ -434,6 +434,7 @@ class Decoder:
         self._tensors: dict[str, Any] = {}
         self._targets: list[tuple[int, int, memoryview | staging.Staged]] = []
         self._starts: list[int] = []
+        self._overwritten: set[int] = set()  # of targets that share their memory, the last wins, whenever it arrives
         self._narrow: list[tuple[memoryview, str, str]] = []  # tensors to widen: memory, dtype in the file, own dtype
 
     @property
@@ -475,7 +476,8 @@ class Decoder:
         while rest:
             start, stop, target = self._targets[i]
             n = min(len(rest), stop - at)
-            target[at - start : at - start + n] = rest[:n]
+            if i not in self._overwritten:
+                target[at - start : at - start + n] = rest[:n]
             rest, at, i = rest[n:], at + n, i + 1
 
     def _begin(self, layout: Layout) -> None:
@@ -507,6 +509,8 @@ class Decoder:
                     self._narrow.append((memory[spec.name], spec.dtype, wide))
             # Narrower data goes to the end of its tensor's memory and is widened in place: no second copy.
             self._aim(spec, memory[spec.name][spec.start - spec.stop :])
+        last = {staging.place(target): i for i, (_, _, target) in enumerate(self._targets)}
+        self._overwritten = set(range(len(self._targets))) - set(last.values())
 
     def _aim(self, spec: TensorSpec, target: memoryview | staging.Staged) -> None:
         if spec.stop > spec.start:

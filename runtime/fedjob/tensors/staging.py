@@ -8,6 +8,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+import numpy as np
+
 from . import torch_module
 from .dtypes import ITEM_BYTES, NAMES
 
@@ -27,6 +29,13 @@ def accepts(name: str, own: Any, shape: tuple[int, ...]) -> bool:
     return bool(plain and own.layout == torch.strided and tuple(own.shape) == shape)
 
 
+def place(target: memoryview | Staged) -> object:
+    """Return a key that is equal for targets that are the same memory."""
+    if isinstance(target, Staged):
+        return target.place
+    return np.frombuffer(target, np.uint8).__array_interface__["data"][0], len(target)
+
+
 class Staged:
     """Takes the bytes of a tensor as a memoryview would, in any order, and passes them on to `own`.
 
@@ -39,6 +48,7 @@ class Staged:
         self._own, self._allocate = own.detach(), allocate
         self._direct = own.is_contiguous() and own.dtype == getattr(self._torch, NAMES[dtype])
         self._missing = own.numel() * ITEM_BYTES[dtype]
+        self.place = (own.device, own.data_ptr() or id(own), own.dtype, own.shape, own.stride())
         self._host: tuple[Any, memoryview] | None = None
         torch_module.synchronize(own)  # another stream may still read it
 

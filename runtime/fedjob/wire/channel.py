@@ -73,19 +73,20 @@ class Channel:
                     self._far = time.monotonic() - began > round_trips * _FAR_SECONDS
                 yield event
 
-    def fetch(self, digest: str, wanted: Range) -> Iterator[Chunk]:
-        """Download the chunks of an object in a range."""
+    def fetch(self, digest: str, *ranges: Range) -> Iterator[Chunk]:
+        """Download the chunks of an object in ascending ranges. After its header, they may come in any order."""
         with (
             self._connection() as connection,
-            self._link.transfer(connection, wanted.stop - wanted.start, upload=False) as transfer,
+            self._link.transfer(connection, sum(each.stop - each.start for each in ranges), upload=False) as transfer,
         ):
             if transfer:
-                yield from transfer.get(digest, wanted)
+                yield from transfer.get(digest, ranges)
                 return
             fetch = connection.numbered(0, far=bool(self._far)).unary_stream(
                 f"/{SERVICE}/Fetch", wire.Wanted.SerializeToString, frames.read_chunk
             )
-            yield from mapped(fetch(wire.Wanted(digest=digest, start=wanted.start, stop=wanted.stop)))
+            for wanted in ranges:
+                yield from mapped(fetch(wire.Wanted(digest=digest, start=wanted.start, stop=wanted.stop)))
 
     @contextlib.contextmanager
     def parallel_upload(self, size: int) -> Iterator[Transfer | None]:

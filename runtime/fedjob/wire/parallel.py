@@ -8,7 +8,7 @@ import math
 import queue
 import threading
 import time
-from collections.abc import Callable, Generator, Iterable, Iterator
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from typing import Any, Protocol
 
 import grpc
@@ -18,7 +18,8 @@ from ..errors import TransportError
 from ..objects.chunks import CHUNK_BYTES, Chunk, Range
 from ..objects.parallelism import CHUNKS_PER_CONNECTION, Parallelism
 from ..objects.schedule import Request, Schedule
-from ..objects.windows import AHEAD_CHUNKS, MOST_CHUNKS
+from ..objects.windows import MOST_CHUNKS
+from ..tensors.safetensors import MAX_HEADER_BYTES
 from . import frames
 from . import wire_pb2 as wire
 from .options import SERVICE, UPLOAD_KEY
@@ -30,6 +31,7 @@ _NEAR_SECONDS = 0.02  # of a round trip, below which Linux's default buffers fil
 _PROBES, _PROBE_SECONDS = 4, 0.15  # at most, to tell a busy machine from a long link
 _RENEW_SECONDS = 0.5  # of a grant
 _TICK_SECONDS = 0.05
+_AHEAD_BYTES = 2 * MOST_CHUNKS * CHUNK_BYTES  # of a download, which may wait in memory for its header
 
 
 class Connections(Protocol):
@@ -50,6 +52,7 @@ class Link:
     def __init__(self) -> None:
         self._round_trip = math.inf  # seconds, the least seen; 0 if the server takes no parallel transfers
         self._parallelism: dict[bool, Parallelism] = {}  # by whether it is that of uploads
+        self._last: wire.Grant | None = None
         self._turns = {False: threading.Lock(), True: threading.Lock()}  # a site has one grant for each direction
 
     @contextlib.contextmanager
@@ -64,7 +67,10 @@ class Link:
             if self._round_trip >= _NEAR_SECONDS:
                 parallelism = self._parallelism.setdefault(upload, Parallelism(self._round_trip))
                 lease.renew(parallelism.window)
+                # This saves a download a round trip, and the server's memory is safe: it sends only so much at once.
+                lease.granted = None if upload else self._last
                 yield Transfer(connections, lease, parallelism, self._turns[not upload].locked)
+                self._last = lease.granted
                 return
         yield None
 
@@ -91,7 +97,7 @@ class Lease:
         self._upload, self._measured = upload, measured
         self._asked_at = -math.inf
         self._answer: Any = None
-        self._grant: wire.Grant | None = None
+        self.granted: wire.Grant | None = None
 
     def ask(self, window: int) -> Any:
         """Ask for a window, and return the future of the answer."""
@@ -114,11 +120,11 @@ class Lease:
 
     def grant(self) -> wire.Grant:
         """Return the newest grant; waits only for the first. Raises TransportError."""
-        if self._grant is None or (self._answer is not None and self._answer.done()):
+        if self.granted is None or (self._answer is not None and self._answer.done()):
             if error := self._answer.exception():
                 raise error_of(error)
-            self._grant, self._answer = self._answer.result(), None
-        return self._grant
+            self.granted, self._answer = self._answer.result(), None
+        return self.granted
 
     def close(self) -> None:
         """Give the window back."""
@@ -137,8 +143,8 @@ class Transfer:
     ) -> None:
         self._connections, self._lease, self._parallelism, self._shared = connections, lease, parallelism, shared
 
-    def get(self, digest: str, wanted: Range) -> Iterator[Chunk]:
-        """Yield the chunks of an object in a range, in order: of tensors that share memory, the last one must win."""
+    def get(self, digest: str, ranges: Sequence[Range]) -> Iterator[Chunk]:
+        """Yield the chunks in ascending ranges of a tensor file: in order to the end of its header, then as they come."""
 
         def start(channel: grpc.Channel, chunk: Range) -> Any:
             request = wire.Wanted(digest=digest, start=chunk.start, stop=chunk.stop)
@@ -146,13 +152,21 @@ class Transfer:
                 request.SerializeToString(), 2 * STALL_SECONDS.value
             )
 
-        at, early = wanted.start, dict[int, Chunk]()
-        with contextlib.closing(self._replies(Schedule([wanted], AHEAD_CHUNKS * CHUNK_BYTES), start)) as replies:
-            for chunk, reply in replies:
-                early[chunk.start] = reply
-                while at in early:
-                    yield early.pop(at)
-                    at += CHUNK_BYTES
+        schedule, early, header_end = Schedule(ranges), dict[int, Chunk](), 8 + MAX_HEADER_BYTES
+        with contextlib.closing(self._replies(schedule, start)) as replies:
+            for at in (at for each in ranges for at in range(each.start, each.stop, CHUNK_BYTES)):
+                if at >= header_end:
+                    break
+                schedule.before = at + _AHEAD_BYTES
+                while at not in early:
+                    chunk, reply = next(replies)
+                    early[chunk.start] = reply
+                if at == 0:
+                    header_end = min(header_end, 8 + int.from_bytes(early[0].data[:8], "little"))
+                yield early.pop(at)
+            schedule.before = math.inf
+            yield from (early.pop(at) for at in sorted(early))
+            yield from (reply for _, reply in replies)
 
     def put(self, upload: str, ranges: Iterable[Range], read: Callable[[Range], Chunk]) -> Generator[object]:
         """Send the ranges of an announced upload; yield whenever the server has written a chunk."""

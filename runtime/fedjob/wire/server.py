@@ -245,9 +245,11 @@ async def _messages(
 async def _only(requests: AsyncIterator[Any], seconds: float) -> Any:
     """Return the one message of a call. Raises as `_messages`."""
     async with contextlib.aclosing(cast(AsyncGenerator[Any], _messages(requests, seconds, seconds))) as messages:
-        async for message in messages:
-            return message
-    raise TransportError("the call ended without a message")
+        # Read to the end, or gRPC's iterator keeps the message in a reference cycle.
+        message, further = await anext(messages, None), await anext(messages, None)
+    if message is None or further is not None:
+        raise TransportError("expected exactly one message in this call")
+    return message
 
 
 async def _fetched(service: Service, requests: AsyncIterator[Any], peer: str | None) -> AsyncIterator[bytes]:
