@@ -55,7 +55,7 @@ class BareGrpc:
 
 @contextlib.contextmanager
 def connected(folder: Path, size: int, clients: int) -> Iterator[BareGrpc]:
-    """Start the processes, and run one round, which touches all their memory. Raises MeasureError."""
+    """Start the processes, and let the clients receive their first model. Raises MeasureError."""
     folder.mkdir()
     issue(folder)
     log = folder / "bare.log"
@@ -72,7 +72,7 @@ def connected(folder: Path, size: int, clients: int) -> Iterator[BareGrpc]:
         server = start()
         port = next_line(server, _START_SECONDS, log).strip()
         bare = BareGrpc(server, [start(port) for _ in range(clients)], size, log)
-        bare.seconds("round")
+        bare.seconds("receive")
         yield bare
 
 

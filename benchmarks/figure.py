@@ -31,7 +31,7 @@ class Settings:
     folder: Path = BUILD / "bench"
     rounds: int = 200
     peer_rounds: int = 10
-    starts: int = 5
+    starts: int = 3
     transfers: int = 5
     model: int = GIB
     large: int = 4 * GIB
@@ -53,6 +53,7 @@ class Settings:
     links: tuple[str, ...] = ("default-buffers", "lossy-default-buffers")
     gateway_job: tuple[int, int] = (512 * MIB, 8)
     remote_job: tuple[int, int] = (64 * MIB, 64)
+    far_job: tuple[int, int] = (GIB, 1)
     buffers: int = 0
     round_trip_seconds: float = 0.2
     exchanges: tuple[str, ...] = ("Full/Keep", "Diff/BF16", "Int8Diff/BF16")

@@ -2,41 +2,45 @@
 
 from __future__ import annotations
 
+import os
 import statistics
 from dataclasses import replace
 from typing import Any
 
 import bare_grpc
 import ours
-from comparison import peer_runs
+from comparison import compared, peer_runs
 from figure import GIB, WARM_UP_ROUNDS, Figure, Settings, gib_per_second, size_text, spread
-from peers import PeerRun, Work
+from peers import Work
 from processes import MeasureError
 from usage import cpu_seconds
 
 CLIENTS = 2
-GOAL_OF_BARE = 1.25
+GOAL_OF_BARE, GOAL_OF_NVFLARE = 1.25, 3.7
 _PEER_SECONDS_PER_GIB = 120.0  # timeout of a round
 
 
 def measure(settings: Settings) -> Figure:
     """Run rounds at full speed and in turns with bare ones; then with BF16, with the peers, and with a larger model."""
-    run, turns = beside_bare(settings)
-    free = run.marks.round_seconds()[: settings.model_rounds - 1]
+    run, bare, turns = _beside_bare(settings)
+    free, count = run.marks.round_seconds(CLIENTS)[: len(bare)], settings.peer_model_rounds - 1
     seconds = {"fp32": statistics.median(free[WARM_UP_ROUNDS:]), "BF16": _bf16_seconds(settings)}
     of_bare = spread(turn["cpu"] / turn["bare_cpu"] for turn in turns)
-    runs, failed = peer_runs(settings, _peer_work(settings))
-    peers = {name: round(statistics.median(peer.round_seconds), 3) for name, peer in runs.items()}
-    compared = free[: settings.peer_model_rounds - 1]  # the same rounds as of each peer, warm-up included
-    large = _large(settings) if settings.large else None
-    return Figure(
-        title=f"FedAvg round, {size_text(settings.model)} model, {CLIENTS} clients: {of_bare['median']:.2f} × the CPU of bare gRPC",
-        value=round(statistics.median(compared), 3),
-        unit="s",
-        goal=f"≤ {GOAL_OF_BARE:g} × its CPU" + (f"; {size_text(settings.large)} completes" if large else ""),
-        met=of_bare["median"] <= GOAL_OF_BARE and "error" not in (large or {}),
-        peers=peers,
+    runs, failed = peer_runs(settings, _peer_work(settings), tuned=True)
+    title = f"FedAvg round, {size_text(settings.model)} model, {CLIENTS} clients"
+    figure = compared(title, free[:count], runs, failed, {"nvflare": GOAL_OF_NVFLARE})
+    bare_seconds, cpu = round(statistics.median(bare[:count]), 3), of_bare["median"]
+    remarks = [*figure.remarks, f"bare gRPC: {bare_seconds:g} s", f"medians of the first {count} rounds"]
+    further = [Figure(f"CPU of a {title}", cpu, "× bare gRPC", f"≤ {GOAL_OF_BARE:g} ×", cpu <= GOAL_OF_BARE)]
+    if large := _large(settings) if settings.large else None:
+        further.append(Figure(f"job with a {large['size']} model", 0.0, "", "completes", "error" not in large))
+    return replace(
+        figure,
+        remarks=remarks,
+        further=further,
         detail={
+            **figure.detail,
+            "bare_seconds": bare_seconds,
             "size": size_text(settings.model),
             "clients": CLIENTS,
             "cpu_of_bare": of_bare,
@@ -45,24 +49,27 @@ def measure(settings: Settings) -> Figure:
             "round_seconds": spread(free[WARM_UP_ROUNDS:]),
             "seconds_by_dtype": {dtype: round(each, 3) for dtype, each in seconds.items()},
             "usage": run.usage.summary(),
-            "peers": {name: _detail(peer) for name, peer in runs.items()},
-            "failed": failed,
             "large": large,
         },
     )
 
 
-def beside_bare(settings: Settings) -> tuple[ours.OurRun, list[dict[str, float]]]:
-    """Return a job whose last rounds alternate with bare ones, and what each of these pairs cost."""
-    first = settings.model_rounds - 1
-    job = ours.large(settings.model, CLIENTS, settings.model_rounds + settings.transfers, library="torch")
+def _beside_bare(settings: Settings) -> tuple[ours.OurRun, list[float], list[dict[str, float]]]:
+    """Run a job's first rounds, as many bare ones, and then both in turns.
+
+    Returns the job, the seconds of the first bare rounds, and what each turn cost.
+    """
+    first = max(settings.model_rounds, settings.peer_model_rounds)
+    job = ours.large(settings.model, CLIENTS, first + settings.transfers + 1, library="torch")
     waiting = {"BENCH_WAIT": "receive", "BENCH_WAIT_FROM": str(first)}
     with ours.running(settings.folder / "round", replace(job, variables=waiting)) as run:
         run.until("ready", first)
+        os.sync()  # else the server would sync its checkpoint during the bare rounds
         with bare_grpc.connected(run.log.parent / "bare", job.work.size, CLIENTS) as bare:
+            seconds = [bare.seconds("round") for _ in range(first - 1)]
             turns = [_turn(run, bare, first + number) for number in range(settings.transfers)]
         run.marks.let_go(CLIENTS)
-        return ours.finished(run), turns
+        return ours.finished(run), seconds, turns
 
 
 def _turn(run: ours.Running, bare: bare_grpc.BareGrpc, number: int) -> dict[str, float]:
@@ -79,7 +86,7 @@ def _turn(run: ours.Running, bare: bare_grpc.BareGrpc, number: int) -> dict[str,
 def _bf16_seconds(settings: Settings) -> float:
     job = ours.large(settings.model, CLIENTS, settings.model_rounds, library="torch")
     run = ours.run(settings.folder / "round-bf16", replace(job, exchange={"dtype": "BF16"}))
-    return statistics.median(run.marks.round_seconds()[WARM_UP_ROUNDS:])
+    return statistics.median(run.marks.round_seconds(CLIENTS)[WARM_UP_ROUNDS:])
 
 
 def described(run: ours.OurRun) -> dict[str, Any]:
@@ -123,13 +130,3 @@ def _large(settings: Settings) -> dict[str, Any]:
 def _peer_work(settings: Settings) -> Work:
     seconds = 180.0 + settings.peer_model_rounds * (30.0 + settings.model / GIB * _PEER_SECONDS_PER_GIB)
     return Work(CLIENTS, settings.peer_model_rounds, 64, settings.model // 4 // 64, seconds)
-
-
-def _detail(peer: PeerRun) -> dict[str, Any]:
-    return {
-        "deployment": peer.deployment,
-        "versions": peer.versions,
-        "round_seconds": spread(peer.round_seconds),
-        "rounds": len(peer.round_seconds) // CLIENTS + 1,
-        "usage": peer.usage,
-    }

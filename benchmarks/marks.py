@@ -15,6 +15,7 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
+from itertools import pairwise, takewhile
 from pathlib import Path
 
 from processes import MeasureError, tail
@@ -82,10 +83,11 @@ class Marks:
         at = self.at(event)
         return [at[site, t + 1].seconds - m.seconds for (site, t), m in sorted(at.items()) if (site, t + 1) in at]
 
-    def round_seconds(self) -> list[float]:
-        """Return the seconds from the task of each round to that of the next, at the site that has it first."""
-        began = {mark.round: mark.seconds for mark in reversed(self.of("ready"))}
-        return [began[t + 1] - began[t] for t in range(len(began) - 1)]
+    def round_seconds(self, sites: int) -> list[float]:
+        """Return the seconds from when all sites have the model of a round until all have the next."""
+        last = {mark.round: mark.seconds for mark in self.of("received")}
+        whole = takewhile(lambda number: self.counts["received", number] == sites, sorted(last))
+        return [last[later] - last[earlier] for earlier, later in pairwise(whole)]
 
     def between(self, begin: str, end: str) -> list[float]:
         """Return the seconds between two events of the same site and round."""

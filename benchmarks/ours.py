@@ -44,6 +44,7 @@ class Job:
     exchange: dict[str, Any] = field(default_factory=dict)
     options: dict[str, Any] = field(default_factory=dict)  # of the workflow
     privacy: dict[str, Any] = field(default_factory=dict)
+    model: dict[str, Any] = field(default_factory=dict)  # further fields of spec.model
     offered: bool = True  # whether the first site uploads the initial model; if not, the server reads a file
 
 
@@ -195,7 +196,7 @@ def role(command: str, variables: dict[str, str]) -> str:
 def _manifest(job: Job, variables: dict[str, str]) -> dict[str, Any]:
     env = [{"name": name, "value": value} for name, value in variables.items()]
     sites: list[dict[str, Any]] = [{"name": f"site-{i + 1:02d}"} for i in range(job.work.clients)]
-    model: dict[str, Any] = {"exchange": job.exchange}
+    model: dict[str, Any] = {"exchange": job.exchange, **job.model}
     if job.offered:
         sites[0]["env"] = [{"name": "BENCH_OFFER", "value": "1"}]
     else:

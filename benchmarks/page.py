@@ -1,7 +1,8 @@
 """Write a result into the pages of figures, between their markers, and draw its chart.
 
 Usage: python benchmarks/page.py build/bench.json [-]. With `-`, print the tables instead.
-The result becomes benchmarks/recorded.json, with which a test compares the pages.
+The result becomes benchmarks/recorded.json, with which a test compares the pages. Benchmarks that it lacks keep
+their recorded figures, if those are from the same kind of machine.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ import json
 import re
 import sys
 from collections.abc import Callable, Iterable, Sequence
+from functools import partial
 from itertools import zip_longest
 from pathlib import Path
 from typing import Any
@@ -37,6 +39,7 @@ _SIMULATORS = {
     "flower-tuned": "Flower, 1 CPU a client",
 }
 _FUNCTIONS = 8
+_ABSENT = "No result is recorded."
 
 
 def write(result: dict[str, Any]) -> None:
@@ -47,6 +50,13 @@ def write(result: dict[str, Any]) -> None:
     RECORDED.write_text(json.dumps(result, indent=1, ensure_ascii=False) + "\n", encoding="utf-8")
 
 
+def completed(result: dict[str, Any], recorded: dict[str, Any]) -> dict[str, Any]:
+    """Return a result with the recorded figures in place of those that are absent, skipped or failed."""
+    same = all(result["machine"][key] == recorded["machine"][key] for key in ("processor", "cores"))
+    taken = {name: figure for name, figure in result.items() if name == "machine" or figure.get("detail")}
+    return recorded | taken if same else taken
+
+
 def filled(text: str, result: dict[str, Any]) -> str:
     """Return a page with the figures of a result between its markers."""
     return _BLOCK.sub(lambda found: f"{found[1]}\n{_BLOCKS[found[2]](result)}\n\n{found[3]}", text)
@@ -54,8 +64,7 @@ def filled(text: str, result: dict[str, Any]) -> str:
 
 def _machine(result: dict[str, Any]) -> str:
     machine = result["machine"]
-    shown = (*SUBJECTS, "simulation", "boosted-trees")
-    dates = ", ".join(sorted({result[name]["taken"][:10] for name in shown if name in result}))
+    dates = ", ".join(sorted({figure["taken"][:10] for figure in result.values() if "taken" in figure}))
     return (
         f"{machine['processor']}, {machine['cores']} cores, {machine['memory_gib']} GiB, {machine['system']}; "
         f"Python {machine['python']}, grpcio {machine['grpcio']}, NumPy {machine['numpy']}; measured on {dates}."
@@ -64,7 +73,7 @@ def _machine(result: dict[str, Any]) -> str:
 
 def _comparison(result: dict[str, Any]) -> str:
     round_, start = result["round"], result["startup"]
-    peers = round_["detail"]["peers"]
+    peers = {plot.framework(name): run for name, run in round_["detail"]["peers"].items()}
     systems = [plot.OURS, *peers]
     rows = {label: {bar.system: bar.text for bar in bars} for label, bars in plot.round_times(result)}
     rows["Start-up, to the first model at a client"] = {
@@ -78,6 +87,65 @@ def _comparison(result: dict[str, Any]) -> str:
     return _table(
         ["", plot.OURS, *versions], ([label, *(row.get(s, "") for s in systems)] for label, row in rows.items())
     )
+
+
+def _runs(name: str, result: dict[str, Any]) -> str:
+    if "compared_rounds" not in (detail := result.get(name, {}).get("detail", {})):
+        return _ABSENT
+    ours, count = result[name]["value"], detail["compared_rounds"]
+    rows = [[plot.OURS, count, plot.rounded(ours), "", ""]]
+    if bare := detail.get("bare_seconds"):
+        rows.append(["Bare gRPC", count, plot.rounded(bare), f"{bare / ours:.2f}", "no digests, checks or files"])
+    rows += [
+        [plot.NAMES[peer], len(run["round_seconds"]), plot.rounded(run["seconds"]), f"{run['ratio']:.2f}", "; ".join(run["notes"])]
+        for peer, run in detail["peers"].items()
+    ]  # fmt: skip
+    rows += [[plot.NAMES[peer], 0, "", "", "failed"] for peer in detail["failed"]]
+    job = f"{detail['size']} model, {detail['clients']} site{'s' * (detail['clients'] > 1)}"
+    return _table([job, "Rounds", "Seconds", "Ratio to fedjob", "Remark"], rows)
+
+
+def _startup(result: dict[str, Any]) -> str:
+    if "spans" not in (detail := result["startup"]["detail"]):
+        return _ABSENT
+    rows = [
+        [plot.NAMES.get(s["system"], plot.OURS), _ranged(s), f"{s['median'] / result['startup']['value']:.1f}", s["steps"]]
+        for s in detail["spans"]
+    ]  # fmt: skip
+    return _table(["Start-up", f"Seconds, median of {detail['starts']} (range)", "Ratio to fedjob", "Steps"], rows)
+
+
+def _high_latency(result: dict[str, Any]) -> str:
+    if not (detail := result.get("high-latency", {}).get("detail")):
+        return _ABSENT
+    ways = ("first download", "first upload", "second download", "second upload")
+    rows = [
+        [f"`{name}`", link["size"], *(_share(link["transfers"][way]) for way in ways),
+         f"{_share(link['raw'])}, {link['raw']['size']}" if "raw" in link else ""]
+        for name, link in detail["links"].items()
+    ]  # fmt: skip
+    return _table(["Link", "Object", *map(str.capitalize, ways), "One Python TLS socket"], rows)
+
+
+def _gateway(result: dict[str, Any]) -> str:
+    rows = [
+        [d["sites"], d["size"], d["buffers"], _share(d["upload"]), _share(d["download"]), f"{d['server_peak_mib']:,.0f} MiB"]
+        for name in ("gateway", "remote-sites") if (d := result.get(name, {}).get("detail"))
+    ]  # fmt: skip
+    return (
+        _table(["Sites", "Model", "TCP buffers", "Uploads", "Downloads", "Server's memory"], rows) if rows else _ABSENT
+    )
+
+
+def _share(transfer: dict[str, float]) -> str:
+    return f"{transfer['share']:.2f} ({transfer['steady_share']:.2f})"
+
+
+def _disk(result: dict[str, Any]) -> str:
+    if not (detail := result.get("disk", {}).get("detail")):
+        return _ABSENT
+    rows = ([name, f"{models:.2f} × the model"] for name, models in detail["models"].items())
+    return _table([f"{detail['size']} bfloat16 model", "Peak of the server's files"], rows)
 
 
 def _round(result: dict[str, Any]) -> str:
@@ -110,7 +178,7 @@ def _many_sites(result: dict[str, Any]) -> str:
 
 def _simulation(result: dict[str, Any]) -> str:
     if not (detail := result.get("simulation", {}).get("detail")):
-        return "No result is recorded."
+        return _ABSENT
     rows = [
         [_SIMULATORS[name], *(f"{plot.rounded(run[key])} s" for key in ("seconds", "first_round_seconds", "later_round_seconds")),
          f"{sum(run['cpu_seconds'].values()):.0f} s", f"{sum(run['peak_mib'].values()):,.0f} MiB", f"{run['accuracy']:.3f}"]
@@ -122,7 +190,7 @@ def _simulation(result: dict[str, Any]) -> str:
 
 def _boosted_trees(result: dict[str, Any]) -> str:
     if not (detail := result.get("boosted-trees", {}).get("detail")):
-        return "No result is recorded."
+        return _ABSENT
     rows = [
         [f"{size['rows']:,} rows", *(f"{size[name]['median']:.1f} s" for name in ("fedjob", "masked", "xgboost")),
          _ranged(size["ratio"], 1), " and ".join(f"{loss:.4f}" for loss in size["loss"].values())]
@@ -215,12 +283,14 @@ def _table(head: Sequence[str], rows: Iterable[Sequence[Any]]) -> str:
 _BLOCKS: dict[str, Callable[[dict[str, Any]], str]] = {
     "machine": _machine, "comparison": _comparison, "round": _round, "many-sites": _many_sites, "transfer": _transfer,
     "large-object": _large_object, "memory": _memory, "secure-sums": _secure_sums, "masked-jobs": _masked_jobs,
-    "simulation": _simulation, "boosted-trees": _boosted_trees, "profile": _profile,
+    "simulation": _simulation, "boosted-trees": _boosted_trees, "profile": _profile, "startup": _startup,
+    "first-rounds": partial(_runs, "round"), "far-round": partial(_runs, "far-round"), "high-latency": _high_latency,
+    "gateway": _gateway, "disk": _disk,
 }  # fmt: skip
 
 
 if __name__ == "__main__":
-    told = json.loads(Path(sys.argv[1]).read_text(encoding="utf-8"))
+    told = completed(*(json.loads(path.read_text(encoding="utf-8")) for path in (Path(sys.argv[1]), RECORDED)))
     if lacking := [name for name in SUBJECTS if "detail" not in told.get(name, {})]:
         sys.exit(f"{sys.argv[1]} lacks figures; add them with: make bench ONLY={','.join(lacking)} ARGS=--keep")
     if sys.argv[2:] == ["-"]:

@@ -16,7 +16,7 @@ from typing import Any
 
 OURS = "fedjob"
 _COLOURS = {OURS: "#2563eb", "nvflare": "#9aa3af", "flower": "#c9a66b"}
-NAMES = {"nvflare": "NVFLARE", "flower": "Flower"}
+NAMES = {"nvflare": "NVFLARE", "nvflare-tuned": "NVFLARE, tuned", "flower": "Flower"}
 # The processes whose memory compares: supervisors and relays are left out for every framework.
 AGGREGATING = {OURS: "server", "nvflare": "server job", "flower": "ServerApp"}
 TRAINING = {OURS: "client", "nvflare": "client job", "flower": "ClientApp"}
@@ -57,17 +57,26 @@ def round_times(result: dict[str, Any]) -> tuple[tuple[str, tuple[Bar, ...]], ..
         ours, unit = measure["value"], measure["unit"]
         bars = [Bar(OURS, 1.0, f"{rounded(ours)} {unit}")]
         for system, value in measure["peers"].items():
-            ratio = value / ours
+            ratio = measure["detail"].get("ratios", {}).get(system, value / ours)  # a peer may have had fewer rounds
             bars.append(Bar(system, ratio, f"{rounded(value)} {unit} ({ratio:.{0 if ratio >= 10 else 1}f} ×)"))
         groups.append((f"Round, {measure['detail']['size']} model", tuple(bars)))
     return tuple(groups)
 
 
 def peaks(detail: dict[str, Any], roles: dict[str, str]) -> tuple[Bar, ...]:
-    """Return the peak memory of one role of each framework in the rounds with a large model."""
+    """Return the peak memory of one role of each framework in the rounds with a large model; of its best run."""
     usages = {OURS: detail["usage"], **{name: peer["usage"] for name, peer in detail["peers"].items()}}
-    found = {system: usage.get(roles[system], {}).get("peak_anonymous_mib") for system, usage in usages.items()}
-    return tuple(Bar(system, mib, f"{mib:,.0f} MiB") for system, mib in found.items() if mib)
+    found: dict[str, float] = {}
+    for name, usage in usages.items():
+        system = framework(name)
+        if mib := usage.get(roles[system], {}).get("peak_anonymous_mib"):
+            found[system] = min(mib, found.get(system, mib))
+    return tuple(Bar(system, mib, f"{mib:,.0f} MiB") for system, mib in found.items())
+
+
+def framework(run: str) -> str:
+    """Return the framework of a run, such as nvflare for nvflare-tuned."""
+    return run.partition("-")[0]
 
 
 def rounded(value: float) -> str:

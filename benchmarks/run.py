@@ -20,8 +20,10 @@ from typing import Any
 
 import aggregators
 import boosted_trees
+import disk
 import empty_round
 import encryption
+import far_round
 import gateway
 import high_latency
 import large_object
@@ -59,6 +61,8 @@ MEASURES: dict[str, Callable[[Settings], Figure]] = {
     "high-latency": high_latency.measure,
     "gateway": gateway.measure,
     "remote-sites": gateway.measure_memory,
+    "far-round": far_round.measure,
+    "disk": disk.measure,
     "traffic": traffic.measure,
     "aggregators": aggregators.measure,
     "encryption": encryption.measure,
@@ -76,6 +80,7 @@ SMOKE = Settings(
     peer_model_rounds=2, grid=((16 * MIB, 2),), sizes=(16 * MIB, 32 * MIB), clients=(2, 3), client_model=16 * MIB,
     object=64 * MIB, cuts=2, sites=4, site_rounds=8, idle_seconds=1.0, crowds=((MIB, 2),), aggregators=1,
     links=("resets",), round_trip_seconds=0.004, gateway_job=(16 * MIB, 2), remote_job=(4 * MIB, 3),
+    far_job=(16 * MIB, 1),
     exchanges=(traffic.INT8,), example_seeds=0, masked_values=1_000_000, simulated_sites=4, simulated_rounds=2,
     tree_rows=(1000, 4000), tree_rounds=2,
 )  # fmt: skip
@@ -245,10 +250,10 @@ def _text(value: Any) -> str:
 
 _OPTIONS: dict[str, tuple[Callable[[str], Any], str, str]] = {
     "rounds": (int, "N", "rounds of the job without training (empty-round)"),
-    "peer_rounds": (int, "N", "rounds of each peer's job without training (empty-round, startup)"),
-    "starts": (int, "N", "starts of a job (startup)"),
+    "peer_rounds": (int, "N", "rounds of each peer's job without training (empty-round)"),
+    "starts": (int, "N", "starts of each system (startup)"),
     "transfers": (int, "N", "transfers in each direction (transfer), and rounds (round), in turns with bare gRPC"),
-    "model": (_size, "SIZE", "model size (transfer, round, high-latency, traffic, secure-aggregation, profile)"),
+    "model": (_size, "SIZE", "model size (transfer, round, high-latency, disk, traffic, secure-aggregation, profile)"),
     "large": (_size, "SIZE", "size of an additional model, without peers (round); 0 to skip it"),
     "model_rounds": (int, "N", "rounds of the job with a large model (round, profile)"),
     "grid_rounds": (int, "N", "rounds of each job (memory, scaling)"),
@@ -262,6 +267,7 @@ _OPTIONS: dict[str, tuple[Callable[[str], Any], str, str]] = {
     "seed": (int, "N", "seed of the connection resets (large-object, high-latency)"),
     "gateway_job": (_job, "SIZExN", "model size and number of sites (gateway)"),
     "remote_job": (_job, "SIZExN", "model size and number of sites (remote-sites)"),
+    "far_job": (_job, "SIZExN", "model size and number of sites (far-round)"),
     "buffers": (_size, "SIZE", "largest TCP buffers at all ends (gateway, remote-sites); 0 for Linux's own"),
     "sites": (int, "N", "number of sites (many-sites)"),
     "site_rounds": (int, "N", "rounds (many-sites)"),

@@ -3,45 +3,51 @@
 from __future__ import annotations
 
 import statistics
+from collections import defaultdict
 from typing import Any
 
 import ours
-from comparison import peer_runs
-from empty_round import empty_work
-from figure import Figure, Settings
-from peers import PeerRun
+from comparison import failures, peer_runs
+from figure import Figure, Settings, spread
+from plot import NAMES, OURS
 
-GOAL_SECONDS = 1.0
+GOAL_OF_FLOWER = 8.0
+_COVERED = "certificates, start of server and clients, submission"
 STEPS = ("started", "imported", "initialised", "received")
 
 
 def measure(settings: Settings) -> Figure:
-    """Return the median of several starts, and the steps that each peer's start includes."""
-    starts = [ours.run(settings.folder / "startup", ours.empty(1)) for _ in range(settings.starts)]
-    seconds = [run.since_began("received") for run in starts]
-    runs, failed = peer_runs(settings, empty_work(settings))
+    """Start the systems in turns, and return medians. A peer counts with its shortest span of steps."""
+    job, starts, failed = ours.empty(1), list[ours.OurRun](), dict[str, str]()
+    seconds: dict[tuple[str, str], list[float]] = defaultdict(list)
+    for _ in range(settings.starts):
+        starts.append(ours.run(settings.folder / "startup", job))
+        seconds[OURS, _COVERED].append(starts[-1].since_began("received"))
+        runs, errors = peer_runs(settings, job.work)
+        failed |= errors
+        for name, run in runs.items():
+            for steps, each in run.start_seconds.items():
+                seconds[name, steps].append(each)
+    spans: list[dict[str, Any]] = [
+        {"system": name, "steps": steps, **spread(each)} for (name, steps), each in seconds.items()
+    ]
+    peers = {name: min(span["median"] for span in spans if span["system"] == name) for name, _ in seconds}
+    value = peers.pop(OURS)
+    remarks = [
+        f"{NAMES.get(s['system'], OURS)}, {s['median']:g} s ({s['median'] / value:.1f} ×): {s['steps']}" for s in spans
+    ]
     return Figure(
-        title="`fedjob run` to the first model at a client",
-        value=round(statistics.median(seconds), 3),
+        title=f"start to the first model at a client, median of {settings.starts}",
+        value=value,
         unit="s",
-        goal=f"≤ {GOAL_SECONDS:.0f} s",
-        met=statistics.median(seconds) <= GOAL_SECONDS,
-        peers={name: round(peer.first_model_seconds, 3) for name, peer in runs.items()},
+        goal=f"≥ {GOAL_OF_FLOWER:g} × faster than Flower",
+        met=peers.get("flower", 0.0) >= GOAL_OF_FLOWER * value,
+        peers=peers,
         detail={
-            "runs": [round(s, 3) for s in seconds],
-            "includes": "certificates, start of server and clients, submission",
+            "starts": settings.starts,
+            "spans": spans,
             "script_median": {e: round(statistics.median(run.since_began(e) for run in starts), 3) for e in STEPS},
-            "peers": {name: _detail(peer) for name, peer in runs.items()},
             "failed": failed,
         },
+        remarks=[*remarks, *failures(failed)],
     )
-
-
-def _detail(peer: PeerRun) -> dict[str, Any]:
-    whole = peer.with_deployment_seconds
-    return {
-        "deployment": peer.deployment,
-        "versions": peer.versions,
-        "includes": peer.first_model_includes,
-        "with_deployment": None if whole is None else round(whole, 3),
-    }

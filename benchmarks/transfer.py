@@ -40,6 +40,7 @@ def measure(settings: Settings) -> Figure:
         goal=f"each way ≥ {GOAL_OF_RAW:g} × {_RAW}, and ≥ {GOAL_OF_BARE:g} × {_BARE}",
         met=min(of_raw.values()) >= GOAL_OF_RAW and min(of_bare.values()) >= GOAL_OF_BARE,
         peers={_RAW: rates[_RAW], _BARE: rates[f"{_BARE}, {slower}"]},
+        remarks=[f"{way}: {ratio:g} × {_BARE}" for way, ratio in of_bare.items()],
         detail={
             "size": size_text(settings.model),
             "gib_per_second": rates,

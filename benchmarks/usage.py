@@ -81,7 +81,7 @@ class Usage:
 
     def pids(self, role: str) -> list[int]:
         """Return the processes of a role."""
-        return [pid for pid, its in self.roles.items() if role in (its, its.partition("/")[0])]
+        return [pid for pid, its in list(self.roles.items()) if role in (its, its.partition("/")[0])]
 
     def look(self) -> None:
         """Find new processes, and update those that have called exec."""

@@ -1,5 +1,6 @@
-"""Client with a large model: adds a random number to the model received. Usage: large.py TENSORS VALUES numpy|torch
+"""Client with a large model: adds a random number to the model received. Usage: large.py TENSORS VALUES LIBRARY
 
+LIBRARY is numpy, torch, or bfloat16 for torch with that dtype.
 It waits for the benchmark before the calls that BENCH_WAIT lists, from round BENCH_WAIT_FROM on. Only the first site
 offers an initial model.
 """
@@ -15,7 +16,7 @@ import fedjob
 
 tensors, values, library = int(sys.argv[1]), int(sys.argv[2]), sys.argv[3]
 offers = "BENCH_OFFER" in os.environ
-if library == "torch":
+if library != "numpy":
     import torch
 else:
     import numpy as np
@@ -23,8 +24,9 @@ else:
 
 def initial():
     """Return random tensors, which cannot be compressed or deduplicated."""
-    if library == "torch":
-        return {f"layer{i}": torch.rand(values) for i in range(tensors)}
+    if library != "numpy":
+        dtype = torch.bfloat16 if library == "bfloat16" else torch.float32
+        return {f"layer{i}": torch.rand(values, dtype=dtype) for i in range(tensors)}
     source = np.random.default_rng(1)
     return {f"layer{i}": source.random(values, np.float32) for i in range(tensors)}
 

@@ -1,4 +1,4 @@
-"""A CA and a server certificate for 127.0.0.1, issued for one run of a peer."""
+"""A CA and a server certificate for loopback addresses, issued for one run of a peer."""
 
 from __future__ import annotations
 
@@ -11,6 +11,8 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
+
+FAR_ADDRESS = "127.0.0.3"  # a second address of a server, for sites behind a far link
 
 
 @dataclass(frozen=True)
@@ -28,6 +30,7 @@ def issue(folder: Path) -> Certificates:
     names = x509.SubjectAlternativeName([
         x509.DNSName("localhost"),
         x509.IPAddress(ipaddress.ip_address("127.0.0.1")),
+        x509.IPAddress(ipaddress.ip_address(FAR_ADDRESS)),
     ])  # fmt: skip
     root = _builder("benchmark authority", authority, x509.BasicConstraints(ca=True, path_length=0))
     leaf = _builder("localhost", server, x509.BasicConstraints(ca=False, path_length=None))

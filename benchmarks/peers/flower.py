@@ -8,15 +8,16 @@ import time
 from pathlib import Path
 
 from folders import emptied, lightened
-from marks import VARIABLE, Marks, marks
-from processes import MeasureError, await_port, contained, free_ports, start, succeed
+from marks import VARIABLE, marks
+from processes import await_port, contained, free_ports, start, succeed
 from usage import watched
 
-from peers import START_SECONDS, PeerRun, Work
-from peers.certificates import issue
+from peers import START_SECONDS, PeerRun, Work, await_rounds, carried, network
+from peers.certificates import FAR_ADDRESS, issue
 from peers.environment import environment, versions
 
 VERSION = "1.42.0"
+POLL_SECONDS = 3.0
 APP = Path(__file__).parent / "flower_app"
 # The first match counts, and the command of a SuperNode names its SuperLink.
 _ROLES = {"flower-supernode": "SuperNode", "superlink": "SuperLink", "serverapp": "ServerApp", "clientapp": "ClientApp"}
@@ -33,34 +34,31 @@ def run(folder: Path, work: Work) -> PeerRun:
     """Run one job. Raises MeasureError."""
     venv = install()
     app = shutil.copytree(APP, emptied(folder) / "app")
-    with contained(), marks(folder) as seen, watched(_role) as usage:
+    # The ServerApp uses the same port as the SuperNodes, so only an address tells them apart.
+    far = network(work, f"to {FAR_ADDRESS}", f"from {FAR_ADDRESS}")
+    with far as link, contained(), marks(folder) as seen, watched(_role) as usage:
         env = {**QUIET, "FLWR_HOME": str(folder), "HOME": str(folder), VARIABLE: str(seen.path)}
         deployed = time.monotonic()
-        server = _deploy(venv / "bin", folder, env, work.clients)
+        server = _deploy(venv / "bin", folder, env, work.clients, far=link is not None)
         began = time.monotonic()
         sizes = f"clients={work.clients} rounds={work.rounds} tensors={work.tensors} values={work.values}"
         submit: list[str | Path] = [venv / "bin/flwr", "run", ".", "benchmark", "--run-config", sizes]
         succeed(start(submit, folder / "submit.log", cwd=app, env=env), folder / "submit.log", START_SECONDS)
-        seen.until(lambda m: m.counts["done", work.rounds] > 0, server, folder / "superlink.log", work.seconds)
+        seconds = await_rounds(work, seen, usage, server, folder / "superlink.log")
+        models = carried(link, work)
     lightened(folder)
-    seconds = _complete(seen, work)
     first = seen.of("received")[0].seconds
     return PeerRun(
         deployment="SuperLink and SuperNodes, TLS, subprocess isolation",
         versions=versions(venv, "flwr", "numpy", "torch"),
         round_seconds=seconds,
-        first_model_seconds=first - began,
-        first_model_includes="submission to a SuperLink and SuperNodes that run already",
-        with_deployment_seconds=first - deployed,
+        start_seconds={
+            f"submission to a running deployment, which polls every {POLL_SECONDS:g} s": first - began,
+            "certificates, start of SuperLink and then SuperNodes, submission, polling": first - deployed,
+        },
         usage=usage.summary(),
+        carried=models,
     )
-
-
-def _complete(seen: Marks, work: Work) -> list[float]:
-    """Return the times between rounds. Raises MeasureError if a round failed, as it would look fast."""
-    if (received := len(seen.of("received"))) != work.clients * work.rounds:
-        raise MeasureError(f"flower: {received} models received, expected {work.clients} x {work.rounds}")
-    return seen.intervals()
 
 
 def _role(command: str, _: dict[str, str]) -> str:
@@ -70,7 +68,7 @@ def _role(command: str, _: dict[str, str]) -> str:
     return ""
 
 
-def _deploy(bin_: Path, work: Path, env: dict[str, str], clients: int) -> subprocess.Popen[bytes]:
+def _deploy(bin_: Path, work: Path, env: dict[str, str], clients: int, *, far: bool) -> subprocess.Popen[bytes]:
     """Start a SuperLink and the SuperNodes. Return the SuperLink once all accept connections."""
     tls = issue(work)
     port, *nodes = free_ports(1 + clients)
@@ -84,7 +82,8 @@ def _deploy(bin_: Path, work: Path, env: dict[str, str], clients: int) -> subpro
     # Flower finds its apps on the PATH. Runtime installation of dependencies is disabled.
     env = {**env, "PATH": f"{bin_}:/usr/local/bin:/usr/bin:/bin"}
     log = work / "superlink.log"
-    listen = ["--host", "127.0.0.1", "--port", str(port), "--disable-runtime-dependency-installation"]
+    host = "0.0.0.0" if far else "127.0.0.1"  # a far link's namespace has only loopback addresses
+    listen = ["--host", host, "--port", str(port), "--disable-runtime-dependency-installation"]
     server = start([bin_ / "flower-superlink", *files, *listen], log, cwd=work, env=env)
     await_port(port, server, log, START_SECONDS)
     started = []
@@ -94,7 +93,7 @@ def _deploy(bin_: Path, work: Path, env: dict[str, str], clients: int) -> subpro
             "--root-certificates",
             tls.ca,
             "--superlink",
-            address,
+            f"{FAR_ADDRESS}:{port}" if far else address,
             "--host",
             "127.0.0.1",
             "--port",

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shutil
 import time
+from ctypes.util import find_library
 from pathlib import Path
 
 from folders import emptied, lightened
@@ -11,10 +12,11 @@ from marks import VARIABLE, marks
 from processes import contained, isolated, start
 from usage import watched
 
-from peers import PeerRun, Work
+from peers import PeerRun, Work, await_rounds, carried, network
 from peers.environment import environment, versions
 
 VERSION = "2.9.0"
+POLL_SECONDS = 2.0
 PORTS = (8002, 8003)  # of the server and its admin console, fixed by the provisioning
 # Every server and client has a parent process and a process for the job.
 _ROLES = {
@@ -30,34 +32,40 @@ def install() -> Path:
     return environment("nvflare", VERSION)
 
 
-def run(folder: Path, work: Work) -> PeerRun:
-    """Run one job. Raises MeasureError."""
+def run(folder: Path, work: Work, *, tuned: bool = False) -> PeerRun:
+    """Run one job. tuned: with its advice for large models. Raises MeasureError."""
     venv = install()
     job = shutil.copytree(JOB, emptied(folder) / "job")
     log = folder / "submit.log"
-    with contained(), marks(folder) as seen, watched(_role) as usage:
+    far = network(work, f"dport {PORTS[0]}", f"sport {PORTS[0]}")  # a job reaches its parent at another port
+    with far as link, contained(), marks(folder) as seen, watched(_role) as usage:
         env = {
             # The start scripts of the deployment call python3.
             "PATH": f"{venv / 'bin'}:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
             "HOME": str(folder),
             "NVFLARE_POC_WORKSPACE": str(folder / "poc"),
             "PYTHONPATH": str(job),  # has the model's class
+            "TMPDIR": str(emptied(folder / "tmp")),  # for offloaded tensors
+            "NVFLARE_ENABLE_JEMALLOC_PRELOAD": str(tuned).lower(),
             VARIABLE: str(seen.path),
         }
         began = time.monotonic()
-        sizes = map(str, (work.clients, work.rounds, work.tensors, work.values))
-        # NVFLARE's server listens on all addresses: leave it only the loopback one.
-        submit = isolated([venv / "bin/python", "submit.py", *sizes], PORTS)
-        process = start(submit, log, cwd=job, env=env)
-        seen.until(lambda m: m.counts["sent", work.rounds - 1] == work.clients, process, log, work.seconds)
+        arguments = map(str, (work.clients, work.rounds, work.tensors, work.values, int(tuned)))
+        submit: list[str | Path] = [venv / "bin/python", "submit.py", *arguments]
+        # NVFLARE's server listens on all addresses: leave it only those of loopback, as a far link does.
+        process = start(submit if link else isolated(submit, PORTS), log, cwd=job, env=env)
+        seconds = await_rounds(work, seen, usage, process, log)
+        models = carried(link, work)
+    jemalloc = tuned and find_library("jemalloc")
     lightened(folder)
+    steps = "certificates, start of server and clients, a fixed pause of 3 s, submission, polling"
     return PeerRun(
-        deployment="POC, mTLS, http driver (its default)",
+        deployment="POC, mTLS, http driver (its default)" + (", jemalloc" if jemalloc else ""),
         versions=versions(venv, "nvflare", "numpy", "torch"),
-        round_seconds=seen.intervals(),
-        first_model_seconds=seen.of("received")[0].seconds - began,
-        first_model_includes="provisioning, start of server and clients, submission",
+        round_seconds=seconds,
+        start_seconds={steps: seen.of("received")[0].seconds - began},
         usage=usage.summary(),
+        carried=models,
     )
 
 

@@ -2,21 +2,12 @@
 
 from __future__ import annotations
 
-import importlib
 import json
 from pathlib import Path
-
-import pytest
 
 ROOT = Path(__file__).parents[2]
 RECORDED = json.loads((ROOT / "benchmarks/recorded.json").read_text("utf-8"))
 REGENERATE = "run: python benchmarks/page.py benchmarks/recorded.json"
-
-
-@pytest.fixture
-def benchmark(monkeypatch):
-    monkeypatch.syspath_prepend(ROOT / "benchmarks")
-    return importlib.import_module
 
 
 def test_the_pages_and_the_chart_show_the_recorded_result(benchmark, tmp_path):
@@ -31,7 +22,15 @@ def test_the_pages_and_the_chart_show_the_recorded_result(benchmark, tmp_path):
 def test_a_new_result_changes_the_figures_and_their_ratios(benchmark):
     page = benchmark("page")
     slower = {**RECORDED, "round": {**RECORDED["round"], "value": 10.0, "peers": {"nvflare": 5.0, "flower": 250.0}}}
+    slower["round"]["detail"] = {**RECORDED["round"]["detail"], "ratios": {}}
     assert "| 10.0 s | 5.00 s (0.5 ×) | 250 s (25 ×) |" in page.filled(page.PAGES[0].read_text("utf-8"), slower)
+
+
+def test_recorded_figures_complete_a_result_of_the_same_machine_only(benchmark):
+    completed = benchmark("page").completed
+    result = {"machine": RECORDED["machine"], "disk": {"detail": {"size": "1 GiB"}}, "round": {"error": "timeout"}}
+    assert completed(result, RECORDED) == {**RECORDED, "disk": result["disk"]}
+    assert "round" not in completed({**result, "machine": {**RECORDED["machine"], "cores": 999}}, RECORDED)
 
 
 def test_the_readme_repeats_the_round_times_of_the_page(benchmark):

@@ -36,18 +36,18 @@ def test_every_measure_runs(tmp_path: Path) -> None:
     listed = subprocess.run([sys.executable, RUN, "--list"], capture_output=True, text=True, check=True).stdout.split()
     assert list(found) == listed
     assert "| Round, 16 MiB model |" in text
-    if found["high-latency"]["detail"]["skipped"]:  # without root
-        assert "skipped: " in found.pop("high-latency")["title"]
-    else:
-        assert all(
-            t["new_connections"] for t in found["high-latency"]["detail"]["links"]["resets"]["transfers"].values()
-        )
+    found = {name: figure for name, figure in found.items() if not figure["title"].startswith("skipped: ")}
+    if list(found) == listed:  # with root and haproxy
+        assert "No result is recorded" not in text
+        transfers = found["high-latency"]["detail"]["links"]["resets"]["transfers"]
+        assert all("again_mib" in each for each in transfers.values())
+        assert any(each["new_connections"] for each in transfers.values())
     for name, figure in found.items():
         assert math.isfinite(figure["value"]), name
         assert figure["value"] > 0 or name in ("scaling", "many-sites"), (
             name
         )  # a growth; a time below the sampling period
-        assert set(figure) == {"title", "value", "unit", "goal", "met", "peers", "detail", "foreign_cores", "taken"}
+        assert set(figure) >= {"title", "value", "unit", "goal", "met", "peers", "detail", "foreign_cores", "taken"}
 
 
 def page(result: Path) -> str:

@@ -24,4 +24,3 @@ while flare.is_running():
         for tensor in model.params.values():
             tensor += change
     flare.send(flare.FLModel(params=model.params, meta={"NUM_STEPS_CURRENT_ROUND": 1}))
-    mark("sent", flare.get_site_name(), model.current_round)
