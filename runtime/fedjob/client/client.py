@@ -553,6 +553,10 @@ class Client:
         self._warnings.collect()
         if task is None:
             self._mind_final_model()
+            if self.config.int8_diff and self._connection is not None:
+                from .outbound import quantization
+
+                quantization.conclude(self.config)
             if self._outputs is not None:
                 self._outputs.conclude()
         if task is None or self._task is None or task.key != self._task.key:

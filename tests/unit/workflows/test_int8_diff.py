@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -131,6 +132,13 @@ def test_a_submitted_model_is_not_quantized() -> None:
 def test_weights_of_another_shape_are_an_error() -> None:
     with pytest.raises(LocalProtocolError, match=r"'w' is F32 \[32, 33\], expected F32 \[33, 32\]"):
         run(workflow("FedAvg", 1), START, {"a": lambda _: FLModel(params={"w": START["w"].T})}, exchange=INT8)
+
+
+def test_a_pod_deletes_its_residuals_once_the_job_is_complete(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("tempfile.TemporaryDirectory", lambda: contextlib.nullcontext(str(tmp_path)))
+    monkeypatch.setattr("fedjob.client.outbound.quantization.STATE_FOLDER", str(tmp_path / "site-pod"))
+    run(workflow("FedAvg", 5), START, dict.fromkeys(("pod", "local"), pushing(STEPS[0])["s0"]), exchange=INT8)
+    assert [len(list(tmp_path.glob(f"site-{site}/residual/*"))) for site in ("pod", "local")] == [0, 3]
 
 
 def test_a_lost_residual_costs_one_rounding(

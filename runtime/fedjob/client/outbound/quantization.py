@@ -6,7 +6,9 @@ The residual is kept as a script's state is: written before the update leaves, a
 from __future__ import annotations
 
 import logging
+import shutil
 
+from ...api.v1alpha1.names import STATE_FOLDER
 from ...config import SiteConfig
 from ...filters import passed, stages
 from ...filters.feedback import Feedback, residual_of
@@ -28,6 +30,12 @@ log = logging.getLogger("fedjob")
 def applies(task: wire.Task, config: SiteConfig) -> bool:
     """Return whether the params of a result are quantized: only if a later update can make up for the error."""
     return config.int8_diff and task.key.kind == TRAIN.name and not task.key.HasField("sender")
+
+
+def conclude(config: SiteConfig) -> None:
+    """Delete the residuals of a complete job from a pod's volume. A local run keeps them: it may get more rounds."""
+    if str(config.work) == STATE_FOLDER:
+        shutil.rmtree(config.work / FOLDER, ignore_errors=True)
 
 
 def quantized(
