@@ -33,7 +33,12 @@ _CLIENT_OPTIONS = [
     ("grpc.max_reconnect_backoff_ms", 2_000),
 ]
 # Downloads have a connection of their own: behind an upload, TCP would take the far end's queue for congestion.
-_DOWNLOAD_OPTIONS = [*_CLIENT_OPTIONS, ("grpc.use_local_subchannel_pool", 1)]
+_CHUNK_OPTIONS = [
+    *_CLIENT_OPTIONS,
+    ("grpc.use_local_subchannel_pool", 1),
+    # Takes up to twice as long. If the server closed them first, gRPC would write a line to the script's log for each.
+    ("grpc.client_idle_timeout_ms", 25_000),
+]
 # On a near link, a fixed window bounds what is lost with the connection: this much, what the server has read ahead, what
 # gRPC has queued, and a partially received chunk.
 _NEAR_OPTIONS = [("grpc.http2.bdp_probe", 0), ("grpc.http2.lookahead_bytes", (WINDOW_CHUNKS - 8) * CHUNK_BYTES)]
@@ -58,7 +63,6 @@ class Channel:
         self._lock = threading.Lock()
         self._connections = [_Connection(*self._where, credentials)]  # the newest is the last
         self._closed = False
-        self._far: bool | None = None  # whether the link has a long round trip; None before the first answer
         self._link = Link()
 
     def attend(self, events: Iterator[wire.Upward]) -> Iterator[wire.Downward]:
@@ -69,8 +73,8 @@ class Channel:
             round_trips = 1 if connection.tried else _OPENING_ROUND_TRIPS
             connection.tried = True
             for event in mapped(connection.attend(events)):
-                if self._far is None:
-                    self._far = time.monotonic() - began > round_trips * _FAR_SECONDS
+                if self._link.far is None:
+                    self._link.far = time.monotonic() - began > round_trips * _FAR_SECONDS
                 yield event
 
     def fetch(self, digest: str, *ranges: Range) -> Iterator[Chunk]:
@@ -82,7 +86,7 @@ class Channel:
             if transfer:
                 yield from transfer.get(digest, ranges)
                 return
-            fetch = connection.numbered(0, far=bool(self._far)).unary_stream(
+            fetch = connection.numbered(0, far=bool(self._link.far)).unary_stream(
                 f"/{SERVICE}/Fetch", wire.Wanted.SerializeToString, frames.read_chunk
             )
             for wanted in ranges:
@@ -189,7 +193,7 @@ class _Connection:
             if self._closed:
                 return self.channel  # on which every call fails
             if number not in self._numbered:
-                options = dict([*_DOWNLOAD_OPTIONS, *(_FAR_OPTIONS if far else _NEAR_OPTIONS), *self._options])
+                options = dict([*_CHUNK_OPTIONS, *(_FAR_OPTIONS if far else _NEAR_OPTIONS), *self._options])
                 self._numbered[number] = self._open(list(options.items()))
             return self._numbered[number]
 

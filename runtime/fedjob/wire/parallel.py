@@ -28,7 +28,8 @@ from .status import Gone, PermissionDenied, error_of
 log = logging.getLogger("fedjob")
 LEAST_BYTES = 16 * CHUNK_BYTES  # a smaller object arrives before further connections are up to speed
 _NEAR_SECONDS = 0.02  # of a round trip, below which Linux's default buffers fill 1 Gbit/s
-_PROBES, _PROBE_SECONDS = 4, 0.15  # at most, to tell a busy machine from a long link
+_PROBES = 8  # at most, to tell a busy machine from a long link
+_PROBE_SECONDS, _PROBE_FAR_SECONDS = 0.5, 0.15
 _RENEW_SECONDS = 0.5  # of a grant
 _TICK_SECONDS = 0.05
 _AHEAD_BYTES = 2 * MOST_CHUNKS * CHUNK_BYTES  # of a download, which may wait in memory for its header
@@ -50,6 +51,7 @@ class Link:
     """What a site has learned about the way to its server."""
 
     def __init__(self) -> None:
+        self.far: bool | None = None  # whether the first answer took long; None before it
         self._round_trip = math.inf  # seconds, the least seen; 0 if the server takes no parallel transfers
         self._parallelism: dict[bool, Parallelism] = {}  # by whether it is that of uploads
         self._last: wire.Grant | None = None
@@ -69,13 +71,13 @@ class Link:
                 lease.renew(parallelism.window)
                 # This saves a download a round trip, and the server's memory is safe: it sends only so much at once.
                 lease.granted = None if upload else self._last
-                yield Transfer(connections, lease, parallelism, self._turns[not upload].locked)
+                yield Transfer(connections, lease, parallelism, self._turns[not upload])
                 self._last = lease.granted
                 return
         yield None
 
     def _probe(self, lease: Lease) -> None:
-        until = time.monotonic() + _PROBE_SECONDS
+        until = time.monotonic() + (_PROBE_FAR_SECONDS if self.far else _PROBE_SECONDS)
         for _ in range(_PROBES):
             began = time.monotonic()
             error = lease.ask(MOST_CHUNKS).exception()
@@ -135,13 +137,13 @@ class Lease:
 class Transfer:
     """Moves chunks on the calling thread. Its methods raise TransportError once no connection works.
 
-    shared: returns whether a transfer in the other direction uses the connections too.
+    opposite: held by a transfer in the other direction, which uses the same connections.
     """
 
     def __init__(
-        self, connections: Connections, lease: Lease, parallelism: Parallelism, shared: Callable[[], bool]
+        self, connections: Connections, lease: Lease, parallelism: Parallelism, opposite: threading.Lock
     ) -> None:
-        self._connections, self._lease, self._parallelism, self._shared = connections, lease, parallelism, shared
+        self._connections, self._lease, self._parallelism, self._opposite = connections, lease, parallelism, opposite
 
     def get(self, digest: str, ranges: Sequence[Range]) -> Iterator[Chunk]:
         """Yield the chunks in ascending ranges of a tensor file: in order to the end of its header, then as they come."""
@@ -202,9 +204,11 @@ class Transfer:
                         raise failure
                     log.debug("connection %d of a transfer failed: %s", request.connection, failure)
                     schedule.failed(request, time.monotonic())
+                    self._parallelism.failed(request.connection, request.since, time.monotonic())
                     continue
                 schedule.arrived(request, time.monotonic())
-                self._parallelism.arrived(time.monotonic())
+                if request.chunk.stop - request.chunk.start == CHUNK_BYTES:
+                    self._parallelism.arrived(time.monotonic())
                 for other in [other for other in calls if other.chunk == request.chunk]:
                     calls.pop(other).cancel()
                 yield request.chunk, call.result()
@@ -219,7 +223,10 @@ class Transfer:
         self._lease.renew(self._parallelism.window)
         window = max(min(grant.window, self._parallelism.window), 1)
         count = max(min(grant.connections, self._parallelism.connections, window // CHUNKS_PER_CONNECTION), 1)
-        if not self._shared():
-            busy = () if overshot else (request.connection + 1 for request in schedule.open)
-            self._connections.keep(max([count, *busy]))
+        busy = () if overshot else (request.connection + 1 for request in schedule.open)
+        if self._opposite.acquire(blocking=False):
+            try:
+                self._connections.keep(max([self._parallelism.connections, *busy]))
+            finally:
+                self._opposite.release()
         return count, window

@@ -1,0 +1,236 @@
+"""Transfers over several connections, between a real client and server with a slow line between them."""
+
+import asyncio
+import contextlib
+import gc
+import os
+import threading
+from datetime import UTC, datetime, timedelta
+
+import grpc
+import numpy as np
+import pytest
+
+from fedjob.api import FedAvg
+from fedjob.api.limits import CHUNK_CALLS
+from fedjob.client import messages
+from fedjob.client.connection import ServerConnection
+from fedjob.client.download_cache import DownloadCache
+from fedjob.model.header import Header
+from fedjob.objects.chunks import CHUNK_BYTES, Chunk, digest
+from fedjob.objects.partial import PartialUpload
+from fedjob.objects.tensor_file import write_values
+from fedjob.rounds.coordinator import Coordinator
+from fedjob.rounds.limits import Limits
+from fedjob.security import certificates
+from fedjob.tensors.safetensors import Decoder, flatten
+from fedjob.wire import frames
+from fedjob.wire import wire_pb2 as wire
+from fedjob.wire.options import SERVICE, UPLOAD_KEY
+from fedjob.workflows import fedavg, trees
+from harness.chaos.plan import Cut, Flip
+from harness.chaos.proxy import Line
+from harness.patience import PATIENCE_SECONDS, wait_until
+
+ELEMENTS = 6 * CHUNK_BYTES
+
+
+class Proxy(Line):
+    """A line that can be an HTTP proxy, and can refuse or ignore all but some connections."""
+
+    http, most, hangs = False, float("inf"), False
+
+    async def _carry(self, connection):
+        loop, near = asyncio.get_running_loop(), connection.sinks["down"]
+        self.most -= 1
+        if self.most < 0:
+            with near, contextlib.ExitStack() as stack:
+                stack.callback(self._connections.discard, connection)
+                return await asyncio.sleep(1000 if self.hangs else 0)
+        if self.http:
+            assert (await loop.sock_recv(near, 4096)).startswith(b"CONNECT hub.invalid:443 ")
+            await loop.sock_sendall(near, b"HTTP/1.0 200 OK\r\n\r\n")
+        return await super()._carry(connection)
+
+
+class _Job:
+    """A round of FedAvg with the sites a and b, of which a is enough."""
+
+    def __init__(self, folder, serving, stack):
+        self._valid = {"now": datetime.now(UTC), "lifetime": timedelta(hours=1)}
+        self._authority, self._stack = certificates.create_authority("c0ffee", **self._valid), stack
+        self.values = np.arange(ELEMENTS, dtype=np.float32)
+        self.file, self.means = write_values(folder / "model", {"w": self.values}), []
+        self.coordinator = Coordinator("ab", frozenset(), Limits(600.0, 0.0, 600.0, 0.0, 600.0), folder)
+        self.address = stack.enter_context(serving(self.coordinator, folder, self._authority))
+        self.line = Proxy(lambda: ("127.0.0.1", int(self.address.rpartition(":")[2])))
+        self.line.latency = 0.02
+        over = threading.Event()
+
+        async def forward():
+            async with self.line.listening():
+                await asyncio.to_thread(over.wait)
+
+        (thread := threading.Thread(target=asyncio.run, args=(forward(),))).start()
+        stack.callback(thread.join)
+        stack.callback(over.set)
+        wait_until(lambda: self.line.port)
+
+    def _credentials(self, site):
+        return certificates.issue(self._authority, self._authority.site(site), **self._valid)
+
+    def join(self):
+        line = f"127.0.0.1:{self.line.port}"
+        address, proxy = ("hub.invalid:443", f"http://{line}") if self.line.http else (line, "")
+        self.site = ServerConnection(address, "localhost", self._credentials("a"), 1, 600.0, proxy=proxy)
+        self._stack.callback(self.site.close)
+        wait_until(self.site.heard)
+        states = fedavg.server(self.coordinator, fedavg.start(self.file), FedAvg(rounds=1, quorum=1, close="Quorum"))
+        means = (trees.array(state.model, "w") for state in states)
+        threading.Thread(target=self.means.extend, args=(means,), daemon=True).start()
+        self.task = self.site.next_task(PATIENCE_SECONDS)
+        self.result = messages._announce(
+            self.task, Header(base=self.file.digest), {"params": flatten({"w": self.values + 1})}
+        )
+
+    def receive(self, kept=None):
+        decoder = Decoder({"w": "numpy"})
+        self.site.fetch(self.task.parts[0], decoder.write_at, kept)
+        assert np.array_equal(decoder.tree()["w"], self.values)
+
+    def send(self):
+        assert self.site.submit(*self.result).accepted
+        assert np.array_equal(wait_until(lambda: self.means)[0], self.values + 1)
+
+    def call(self, site, name):
+        """Return a method on a direct connection of its own."""
+        own = self._credentials(site)
+        tls = grpc.ssl_channel_credentials(own.ca_pem, own.key_pem, own.cert_pem)
+        options = {"ssl_target_name_override": "localhost", "enable_http_proxy": 0, "use_local_subchannel_pool": 1}
+        channel = grpc.secure_channel(self.address, tls, [(f"grpc.{key}", value) for key, value in options.items()])
+        return self._stack.enter_context(channel).stream_stream(f"/{SERVICE}/{name}")
+
+    def kept_open(self, *first):
+        self._stack.callback((over := threading.Event()).set)
+        yield from first
+        over.wait()
+
+
+@pytest.fixture
+def job(tmp_path, serving):
+    with contextlib.ExitStack() as stack:
+        yield _Job(tmp_path, serving, stack)
+
+
+@pytest.mark.integration
+def test_both_directions_use_several_connections_of_a_proxy_and_survive_their_faults(job):
+    job.line.http = True
+    job.join()
+    faults = [each for way in ("down", "up") for each in (Cut((), "RST", way, 5 << 20), Flip((), way, 15 << 20, 3))]
+    armed = [job.line.arm(fault) for fault in faults]
+    job.receive()
+    assert job.line.made > 8
+    wait_until(lambda: job.coordinator.machine.sites["a"].state == "Training")
+    job.send()
+    assert all(each.struck.is_set() for each in armed)
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("hangs", [False, True])
+def test_the_two_connections_of_earlier_releases_are_enough(job, hangs):
+    job.line.most, job.line.hangs = 2, hangs
+    job.join()
+    job.receive()
+    job.send()
+    assert job.line.made == 2
+
+
+@pytest.mark.nightly
+def test_a_download_resumes_from_scattered_chunks(job, tmp_path):
+    job.join()
+    kept = DownloadCache(tmp_path, job.task.parts[0], after_seconds=0.0)
+    for index in (1, 20, 22):
+        at = index * CHUNK_BYTES
+        kept.keep(Chunk(0, at, job.file.digest_at(index), job.file.bytes_at(at, CHUNK_BYTES)))
+    with contextlib.closing(kept):
+        job.receive(kept)
+    assert job.site.counters.bytes_down == job.file.size - 3 * CHUNK_BYTES
+    job.send()
+
+
+@pytest.mark.nightly
+def test_interrupted_and_finished_transfers_leave_no_chunks_or_descriptors(job):
+    def interrupt(*_):
+        raise KeyboardInterrupt
+
+    job.join()
+    job.receive()
+    gc.collect()
+    descriptors = len(os.listdir("/proc/self/fd"))  # noqa: PTH208
+    gc.disable()
+    try:
+        for _ in range(5):
+            with pytest.raises(KeyboardInterrupt):
+                job.site.fetch(job.task.parts[0], interrupt)
+            job.receive()
+        job.send()
+        assert sum(type(each) is Chunk for each in gc.get_objects()) < 8
+    finally:
+        gc.enable()
+    assert len(os.listdir("/proc/self/fd")) < descriptors + 8  # noqa: PTH208
+
+
+@pytest.mark.security
+@pytest.mark.integration
+def test_chunk_calls_reach_only_the_callers_own_upload_and_are_bounded(job):
+    job.join()
+    announce, _ = job.result
+    announce.attempt, announce.upload = 1, "a" * 32
+    first = wire.Frame(announce=announce, parallel=True).SerializeToString()
+    next(upload := job.call("a", "Submit")(job.kept_open(first)))
+    zeros, named = bytes(CHUNK_BYTES), [(UPLOAD_KEY, announce.upload)]
+    piece = frames.chunk(Chunk(0, CHUNK_BYTES, digest(zeros), zeros))
+    whole = wire.Wanted(digest=job.file.digest, stop=job.file.size).SerializeToString()
+    one = wire.Wanted(digest=job.file.digest, stop=CHUNK_BYTES).SerializeToString()
+    for site, name, message, error in (
+        ("b", "PutChunk", piece, "no such upload"),
+        ("x", "PutChunk", piece, "PERMISSION_DENIED"),
+        ("x", "GetChunk", one, "PERMISSION_DENIED"),
+        ("x", "Reserve", b"", "PERMISSION_DENIED"),
+        ("a", "GetChunk", whole, "not one chunk"),
+    ):
+        with pytest.raises(grpc.RpcError, match=error):
+            list(job.call(site, name)(iter([message]), metadata=named))
+    assert [partial.held for partial in job.coordinator.uploads.values()] == [0]
+
+    puts = [job.call("a", "PutChunk") for _ in range(8)]
+    calls = [puts[i % 8](job.kept_open(), metadata=named) for i in range(CHUNK_CALLS.value + 3)]
+    wait_until(lambda: sum(call.done() for call in calls) == 3)
+    for call in (*calls, upload):
+        call.cancel()
+    job.send()
+
+
+def pieces(tree):
+    encoder = flatten(tree)
+    size = encoder.layout.size
+    return size, [(at, bytes(encoder.read(at, min(at + CHUNK_BYTES, size)))) for at in range(0, size, CHUNK_BYTES)]
+
+
+def test_a_nan_that_overtakes_the_header_is_found(tmp_path):
+    values = np.zeros(CHUNK_BYTES, np.float32)
+    size, found = pieces({"fine": values, "w": np.where(np.arange(values.size) == 7, np.nan, values)})
+    with contextlib.closing(PartialUpload(tmp_path, "a", "1", [("params", size)])) as partial:
+        partial.resume()
+        for at, data in reversed(found):
+            partial.write(Chunk(0, at, digest(data), data))
+        assert partial.non_finite() == {"params": ["w"]}
+
+
+def test_of_tied_tensors_the_last_wins_in_any_order_of_arrival():
+    tied = np.zeros(CHUNK_BYTES // 2, np.float32)
+    _, (first, *rest) = pieces({"embedding": tied + 1, "head": tied + 2})
+    decoder = Decoder(memory=lambda _: {"embedding": tied, "head": tied})
+    for at, data in (first, *reversed(rest)):
+        decoder.write_at(at, data)
+    assert np.all(tied == 2)
