@@ -104,8 +104,11 @@ def disk_peak(run: Path, period_seconds: float) -> Iterator[Counter[str]]:
 
     def watch() -> None:
         while not stop.wait(period_seconds):
-            if (now := _server_files(run.resolve())).total() > peak.total():
-                now &= _server_files(run.resolve())  # a sample takes time, and may see a file and its successor
+            # A look takes time, and may see a file and its successor. Only what two looks find existed at once.
+            first, second = _server_files(run.resolve()), _server_files(run.resolve())
+            now = Counter(
+                {name: min(size, second[inode][1]) for inode, (name, size) in first.items() if inode in second}
+            )
             if now.total() > peak.total():
                 peak.clear()
                 peak.update(now)
@@ -119,8 +122,8 @@ def disk_peak(run: Path, period_seconds: float) -> Iterator[Counter[str]]:
         watching.result()
 
 
-def _server_files(run: Path) -> Counter[str]:
-    """Return allocated bytes by file: hard links once, and with deleted files that a descendant has open."""
+def _server_files(run: Path) -> dict[int, tuple[str, int]]:
+    """Return a name and the allocated bytes by inode, including deleted files that a descendant has open."""
     paths = [Path(folder, name) for folder, _, names in os.walk(run / "state") for name in names]
     paths += run.glob("*.safetensors*")
     for pid in descendants():
@@ -132,4 +135,4 @@ def _server_files(run: Path) -> Counter[str]:
             name, facts = (path.readlink() if path.is_symlink() else path).relative_to(run), path.stat()
             if len(name.parts) < 2 or (name.parts[0] == "state" and name.parts[1] not in _NOT_THE_SERVERS):
                 found.setdefault(facts.st_ino, (str(name), facts.st_blocks * 512))
-    return Counter(dict(found.values()))
+    return found
