@@ -55,6 +55,7 @@ spec:
     exchange: {params: Diff, include: ["*lora*", head.*], buffers: ["*.ema"], dtype: BF16, filters: [{clip: 10, bufferClip: 100}], maxBytes: 4Gi}
     best: {metric: loss, goal: Minimize}
     deliver: false
+    masterWeights: true
   server:
     aggregators: 0
     summation: InOrder
