@@ -91,6 +91,7 @@ def _configure(device: int, conditions: Conditions, crossing: Sequence[str]) -> 
         "conf/far/rp_filter": "0",
         "conf/all/rp_filter": "0",
         "tcp_no_metrics_save": "1",  # no connection learns from an earlier one
+        "tcp_min_tso_segs": "45",  # slow connections would send pairs of segments, too many for `_carry`
         "tcp_wmem": f"4096 16384 {conditions.send_bytes}",
         "tcp_rmem": f"4096 131072 {conditions.receive_bytes}",
     }.items():
