@@ -62,7 +62,7 @@ class Parallelism:
             self.begin(now)
 
     def arrived(self, now: float) -> None:
-        """Count a chunk, and choose anew at the end of a period."""
+        """Count a chunk, and choose again at the end of a period."""
         self._guessing = False
         self._chunks += 1
         # Chunks in flight together also arrive together, so a rate takes several windows.

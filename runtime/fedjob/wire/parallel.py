@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import logging
 import math
 import queue
 import threading
@@ -25,7 +24,6 @@ from . import wire_pb2 as wire
 from .options import SERVICE, UPLOAD_KEY
 from .status import Gone, PermissionDenied, error_of
 
-log = logging.getLogger("fedjob")
 LEAST_BYTES = 16 * CHUNK_BYTES  # a smaller object arrives before further connections are up to speed
 _NEAR_SECONDS = 0.02  # of a round trip, below which Linux's default buffers fill 1 Gbit/s
 _PROBES = 8  # at most, to tell a busy machine from a long link
@@ -202,7 +200,6 @@ class Transfer:
                 if call.code() != grpc.StatusCode.OK:
                     if isinstance(failure := error_of(call), PermissionDenied | Gone):
                         raise failure
-                    log.debug("connection %d of a transfer failed: %s", request.connection, failure)
                     schedule.failed(request, time.monotonic())
                     self._parallelism.failed(request.connection, request.since, time.monotonic())
                     continue

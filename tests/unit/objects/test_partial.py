@@ -365,11 +365,11 @@ def test_numbers_that_lie_across_two_chunks_are_left_to_others(tmp_path: Path, s
     assert partial.non_finite() == ({"params": ["w"]} if aligned else {})
 
 
-def test_numbers_whose_header_came_late_are_left_to_others(tmp_path: Path) -> None:
+def test_numbers_whose_header_came_late_are_scanned_too(tmp_path: Path) -> None:
     partial = announced(tmp_path)
     partial.write(piece_of(0, 2 * CHUNK))
     send(partial, 1000)
-    assert partial.non_finite() == {"optimizer_params": []}
+    assert partial.non_finite() == {"params": [], "optimizer_params": []}
 
 
 def test_a_file_of_an_earlier_round_is_written_over_and_nothing_of_it_is_left(tmp_path: Path) -> None:
