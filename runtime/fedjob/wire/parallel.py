@@ -8,6 +8,7 @@ import queue
 import threading
 import time
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from functools import partial
 from typing import Any, Protocol
 
 import grpc
@@ -21,6 +22,7 @@ from ..objects.windows import MOST_CHUNKS
 from ..tensors.safetensors import MAX_HEADER_BYTES
 from . import frames
 from . import wire_pb2 as wire
+from .decode import read_message
 from .options import SERVICE, UPLOAD_KEY
 from .status import Gone, PermissionDenied, error_of
 
@@ -93,7 +95,9 @@ class Lease:
     """The server's grant for one transfer, which lapses unless it is renewed. measured: takes each round trip."""
 
     def __init__(self, channel: grpc.Channel, upload: bool, measured: Callable[[float], None]) -> None:
-        self._call = channel.unary_unary(f"/{SERVICE}/Reserve", wire.Demand.SerializeToString, wire.Grant.FromString)
+        self._call = channel.unary_unary(
+            f"/{SERVICE}/Reserve", wire.Demand.SerializeToString, partial(read_message, wire.Grant)
+        )
         self._upload, self._measured = upload, measured
         self._asked_at = -math.inf
         self._answer: Any = None

@@ -195,8 +195,8 @@ def _parallel_handlers(service: ParallelService, calls: OpenCalls) -> dict[str, 
     def handler(answer: Callable[..., AsyncIterator[bytes]], read: Callable[[bytes], Any], *, chunk: bool) -> Any:
         async def guarded(requests: AsyncIterator[Any], context: Any) -> AsyncIterator[bytes]:
             replies = _not_stalled(calls, _while(peers_end(context), answer(requests, context)), context)
-            most = CHUNK_CALLS if chunk else OPEN_CALLS
-            async for reply in _answered(_counted(calls, most.value, replies, context, chunk=chunk), context):
+            most = CHUNK_CALLS.value if chunk else OPEN_CALLS.value
+            async for reply in _answered(_counted(calls, most, replies, context, chunk=chunk), context):
                 yield reply
 
         return grpc.stream_stream_rpc_method_handler(guarded, _reading(read))  # a stream, as Fetch is

@@ -141,5 +141,7 @@ def pod_modules(root: Path) -> Iterator[Entry]:
         for path in sorted((root / room).rglob("*.py")):
             if path.name == "__main__.py" or '__name__ == "__main__"' in path.read_text("utf-8"):
                 name = ".".join(path.relative_to(root / room).with_suffix("").parts).removesuffix(".__main__")
-                if re.fullmatch(r"fedjob\.(server.*|reader|initial|cli\.cluster\..*)|fedjob_operator", name):
+                if re.fullmatch(
+                    r"fedjob\.(server(?!\.standby).*|reader|initial|cli\.cluster\..*)|fedjob_operator", name
+                ):
                     yield f"python -m {name}", {}

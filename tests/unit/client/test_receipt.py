@@ -18,7 +18,7 @@ from fedjob.wire import wire_pb2 as wire
 def at_work(connection: Any) -> Client:
     """A client with this connection, or none, as on ranks other than 0."""
     joined = Client.__new__(Client)
-    joined.config = cast(Any, SimpleNamespace(site="a", include=(), only_noised=False))
+    joined.config = cast(Any, SimpleNamespace(site="a", include=(), only_noised=False, int8_diff=False))
     joined.closed, joined.group, joined._connection = False, None, connection
     joined._workflow_runs, joined._offers_later, joined._unchecked_gpu = True, False, ""
     joined._not_final = joined._offered = joined._task = joined._model = joined._noised = joined._outputs = None
