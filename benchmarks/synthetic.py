@@ -17,6 +17,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from functools import cached_property
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any, cast
 
 import numpy as np
@@ -135,13 +136,14 @@ class Arrival:
     """Replaces an `Upload`."""
 
     site: str
+    announce: wire.Announce
     partial: Sink
 
 
 class Hub:
     """Replaces `SiteEvents`. Exchanges one object in each direction with one site, across reconnects."""
 
-    job = None  # only logged values would need one
+    job = SimpleNamespace(attempt=None)  # no site is of its attempt, so none is offered a final model
 
     def __init__(self, source: Source) -> None:
         self.clients, self.kinds = (SITE,), ("Train",)
@@ -182,7 +184,7 @@ class Hub:
 
     def begin(self, site: str, announce: wire.Announce) -> Arrival:
         """See `SiteEvents.begin`. Returns the same sink after a reconnect."""
-        self.arrival = self.arrival or Arrival(site, Sink([p.size for p in announce.parts]))
+        self.arrival = self.arrival or Arrival(site, announce, Sink([p.size for p in announce.parts]))
         return self.arrival
 
     def accept(self, arrival: Arrival, digests: Sequence[str]) -> Receipt:
