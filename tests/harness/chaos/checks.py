@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
@@ -87,7 +88,9 @@ def _left_behind(job: Federation) -> Iterable[str]:
         yield f"left in TMPDIR: {scratch}"
     if more := {p.name for p in job.run.iterdir()} - _RUN_FOLDER:
         yield f"left in the run folder: {sorted(more)}"
-    if state := {p.name for p in job.state.iterdir()} - _STATE:
+    status = job.run / "status.json"
+    warned = {"warnings.json"} if status.exists() and json.loads(status.read_bytes()).get("warnings") else set()
+    if state := {p.name for p in job.state.iterdir()} - _STATE - warned:
         yield f"left in state/: {sorted(state)}"
     bases = 0 if job.shape.params == "Full" else 1  # the base of a site's next difference
     for site in job.state.glob("sites/*"):
