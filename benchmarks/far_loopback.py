@@ -106,7 +106,7 @@ def _configure(device: int, conditions: Conditions, crossing: Sequence[str]) -> 
 
 def _carry(device: int, link: Link, stop: threading.Event) -> None:
     with contextlib.suppress(PermissionError):
-        # TCP takes a late packet for a full queue. A nice value would count only within this session of processes.
+        # TCP takes a late packet for a full queue. A nice value would count only within its autogroup.
         os.sched_setscheduler(0, os.SCHED_FIFO, os.sched_param(2))
     while not stop.is_set():
         seconds = min(max(link.next_arrival() - time.monotonic(), 0.0), _STOP_SECONDS)
