@@ -1,4 +1,4 @@
-"""Windows of uploads: how many chunks each sender may have in flight, out of one budget.  PURE
+"""Windows of uploads and parallel downloads: how many chunks each may have in flight, out of one budget.  PURE
 
 Chunks in flight end up in the receiver's memory, so their number is bounded over all uploads, however many there are.
 A window is small enough for a cut connection to cost little, and grows only on far links: there, it must hold what

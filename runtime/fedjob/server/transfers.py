@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from collections import Counter, defaultdict, deque
+from collections import Counter, deque
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import aclosing
 from typing import Protocol
@@ -15,13 +15,14 @@ from ..errors import IdentityError, TransportError
 from ..model.receipt import Receipt
 from ..objects.chunks import ACK_EVERY, CHUNK_BYTES, Chunk, digest
 from ..objects.tensor_file import TensorFile
-from ..objects.windows import BUDGET_CHUNKS, MOST_CHUNKS, Windows
+from ..objects.windows import BUDGET_CHUNKS, Windows
 from ..rounds.task_files import Upload
 from ..security.certificates import admit
 from ..telemetry.events import ChunksReceived, ChunksSent, Emit, ResultJudged
 from ..wire import wire_pb2 as wire
 from ..wire.frames import chunk
 from ..wire.server import NotThere, Refused
+from .send_slots import SendSlots
 
 log = logging.getLogger(__name__)
 _READ_AHEAD = 4  # chunks that a worker reads at once for a download, unless there are many
@@ -76,9 +77,7 @@ class Transfers:
         self._windows = windows or Windows()
         self._sending = asyncio.Semaphore(_SENDING_CHUNKS)
         self._scratch = memoryview(bytearray(CHUNK_BYTES))  # of the event loop
-        self._getting = asyncio.Semaphore(BUDGET_CHUNKS)
-        # A site that does not read its chunks must leave room for the others.
-        self._site_getting: dict[str, asyncio.Semaphore] = defaultdict(lambda: asyncio.Semaphore(MOST_CHUNKS))
+        self._slots = SendSlots(BUDGET_CHUNKS)
         self._furthest: Counter[str] = Counter()  # offset in a parallel download, by site
         self._parallel: dict[tuple[str, str], Upload] = {}  # by site and ID
 
@@ -101,7 +100,7 @@ class Transfers:
         stored = await self._object(site, wanted)
         if not 0 < size <= CHUNK_BYTES:
             raise Refused(f"invalid range: bytes {wanted.start} to {wanted.stop} are not one chunk")
-        async with self._site_getting[site], self._getting:
+        async with self._slots.slot(site):
             yield (await self._next_chunks(stored, wanted.start, wanted.stop))[0]
         done = self._furthest[site] = max(self._furthest[site], wanted.stop)  # chunks overtake each other
         self._sites.sent(site, min(done, stored.size), stored.size, size)

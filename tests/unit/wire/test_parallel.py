@@ -12,7 +12,7 @@ import numpy as np
 import pytest
 
 from fedjob.api import FedAvg
-from fedjob.api.limits import CHUNK_CALLS
+from fedjob.api.limits import CHUNK_CALLS, STALL_SECONDS
 from fedjob.client import messages
 from fedjob.client.connection import ServerConnection
 from fedjob.client.download_cache import DownloadCache
@@ -54,14 +54,14 @@ class Proxy(Line):
 
 
 class _Job:
-    """A round of FedAvg with the sites a and b, of which a is enough."""
+    """A round of FedAvg with the sites a to d, of which a is enough."""
 
     def __init__(self, folder, serving, stack):
         self._valid = {"now": datetime.now(UTC), "lifetime": timedelta(hours=1)}
         self._authority, self._stack = certificates.create_authority("c0ffee", **self._valid), stack
         self.values = np.arange(ELEMENTS, dtype=np.float32)
         self.file, self.means = write_values(folder / "model", {"w": self.values}), []
-        self.coordinator = Coordinator("ab", frozenset(), Limits(600.0, 0.0, 600.0, 0.0, 600.0), folder)
+        self.coordinator = Coordinator("abcd", frozenset(), Limits(600.0, 0.0, 600.0, 0.0, 600.0), folder)
         self.address = stack.enter_context(serving(self.coordinator, folder, self._authority))
         self.line = Proxy(lambda: ("127.0.0.1", int(self.address.rpartition(":")[2])))
         self.line.latency = 0.02
@@ -79,11 +79,15 @@ class _Job:
     def _credentials(self, site):
         return certificates.issue(self._authority, self._authority.site(site), **self._valid)
 
+    def connect(self, site, address, proxy=""):
+        connection = ServerConnection(address, "localhost", self._credentials(site), 1, 600.0, proxy=proxy)
+        self._stack.callback(connection.close)
+        return connection
+
     def join(self):
         line = f"127.0.0.1:{self.line.port}"
         address, proxy = ("hub.invalid:443", f"http://{line}") if self.line.http else (line, "")
-        self.site = ServerConnection(address, "localhost", self._credentials("a"), 1, 600.0, proxy=proxy)
-        self._stack.callback(self.site.close)
+        self.site = self.connect("a", address, proxy)
         wait_until(self.site.heard)
         states = fedavg.server(self.coordinator, fedavg.start(self.file), FedAvg(rounds=1, quorum=1, close="Quorum"))
         means = (trees.array(state.model, "w") for state in states)
@@ -107,6 +111,7 @@ class _Job:
         own = self._credentials(site)
         tls = grpc.ssl_channel_credentials(own.ca_pem, own.key_pem, own.cert_pem)
         options = {"ssl_target_name_override": "localhost", "enable_http_proxy": 0, "use_local_subchannel_pool": 1}
+        options["http2.bdp_probe"] = 0  # else gRPC takes chunks that nobody reads
         channel = grpc.secure_channel(self.address, tls, [(f"grpc.{key}", value) for key, value in options.items()])
         return self._stack.enter_context(channel).stream_stream(f"/{SERVICE}/{name}")
 
@@ -207,6 +212,26 @@ def test_chunk_calls_reach_only_the_callers_own_upload_and_are_bounded(job):
     calls = [puts[i % 8](job.kept_open(), metadata=named) for i in range(CHUNK_CALLS.value + 3)]
     wait_until(lambda: sum(call.done() for call in calls) == 3)
     for call in (*calls, upload):
+        call.cancel()
+    job.send()
+
+
+@pytest.mark.security
+@pytest.mark.integration
+def test_sites_that_do_not_read_their_chunks_leave_room_for_the_others(job):
+    job.join()
+    one = wire.Wanted(digest=job.file.digest, stop=CHUNK_BYTES).SerializeToString()
+    unread = []
+    for site in "bcd":
+        job.connect(site, job.address).next_task(PATIENCE_SECONDS)
+        gets = [job.call(site, "GetChunk") for _ in range(8)]
+        calls = [gets[i % 8](iter([one])) for i in range(CHUNK_CALLS.value + 1)]
+        wait_until(lambda calls=calls: any(call.done() for call in calls))  # one too many: the rest has arrived
+        unread += calls
+    assert list(job.call("a", "GetChunk")(iter([one]), timeout=STALL_SECONDS.value / 2))
+    job.receive()
+    assert sum(call.done() for call in unread) == 3
+    for call in unread:
         call.cancel()
     job.send()
 
