@@ -56,6 +56,7 @@ class FrozenUpdates:
     def freeze(self, number: int, update: Tree, examples: float, model: str, key: str, introduction: str) -> Frozen:
         """Store the update of a round under a new ID, and delete those of other rounds. Raises NotFinite and OSError."""
         make_folder(self._folder)
+        self._last = None  # an open file keeps its disk space
         for path in (*self._folder.glob("update-*"), *self._folder.glob(".update-*")):
             if not path.name.startswith(f"update-{number}-"):
                 path.unlink()

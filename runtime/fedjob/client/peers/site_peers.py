@@ -194,6 +194,7 @@ class SitePeers:
                 result = self._carry_out(task, handler, if_gone)
                 if not self._line.is_over(task.key):
                     self._answer(task, *result)
+                del result  # else its files keep their disk space until the next task
                 self._line.done(task.key)
         except FedJobError as e:  # the script's own calls raise it too
             log.debug("%s: %s", kind, e)
