@@ -20,7 +20,7 @@ class Conditions:
     def __init__(self) -> None:
         self._lock = threading.RLock()
         self._now: dict[str, Condition] = {}
-        self._without_room: set[str] = set()
+        self._without_room: dict[str, str] = {}  # the last error of each
 
     def set(self, condition: Condition) -> None:
         """Set a condition, until `clear` of its type."""
@@ -43,14 +43,15 @@ class Conditions:
     def no_room(self, who: str, error: OSError, folder: Path) -> None:
         """Set DiskFull: there is no space for the data of `who`, a site or the server."""
         with self._lock:
-            self._without_room.add(who)
-            where, waiting = error.filename or folder, ", ".join(sorted(self._without_room))
-            self.set(Condition(DISK_FULL, "NoSpace", f"{where}: {error.strerror}; waiting for space: {waiting}"))
+            self._without_room[who] = f"{error.filename or folder}: {error.strerror}"
+            waiting = sorted(self._without_room)
+            why = self._without_room[waiting[0]]  # not the latest: it would change with every site's retry
+            self.set(Condition(DISK_FULL, "NoSpace", f"{why}; waiting for space: {', '.join(waiting)}"))
 
     def has_room(self, *who: str) -> None:
         """Clear DiskFull for these sites or the server, which have space now or need none."""
         with self._lock:
             if self._without_room:
-                self._without_room.difference_update(who)
+                self._without_room = {name: why for name, why in self._without_room.items() if name not in who}
                 if not self._without_room:
                     self.clear(DISK_FULL)

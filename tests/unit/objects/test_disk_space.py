@@ -86,3 +86,11 @@ def test_the_condition_names_who_waits_and_ends_with_the_last(tmp_path: Path) ->
     assert len(conditions.now()) == 1
     conditions.has_room("b", "c")
     assert conditions.now() == ()
+
+
+def test_the_retries_of_waiting_sites_do_not_change_the_condition(tmp_path):
+    conditions, seen = Conditions(), []
+    for site in "ababab":
+        conditions.no_room(site, OSError(errno.ENOSPC, f"no room for {site}"), tmp_path)
+        seen.append(conditions.now())
+    assert len(set(seen[1:])) == 1
