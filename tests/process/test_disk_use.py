@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import importlib
 import os
+import re
 import subprocess
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -14,8 +15,8 @@ import numpy as np
 import pytest
 
 from fedjob import jobfile
-from fedjob.objects.tensor_file import read_values
-from fedjob.server.disk_estimate import needed_bytes
+from fedjob.objects.tensor_file import read_values, write_values
+from fedjob.server.disk_estimate import needed_bytes, sites_bytes
 from fedjob.state.checkpoint import size_of
 from fedjob.tensors.precision import master_form
 from fedjob.tensors.tree import in_memory
@@ -43,8 +44,22 @@ while fedjob.is_running():
     params = None if fedjob.is_evaluate() else {{"w": (w + 1).astype(DTYPE)}}
     fedjob.send(fedjob.FLModel(params=params, metrics={{"loss": abs(float(w[0]) - 1)}}))
 """
+TORCH = f"""
+import torch, fedjob
+
+model = torch.nn.Linear({MODEL_BYTES} // 2, 1, bias=False, dtype=torch.bfloat16)
+fedjob.init(model.state_dict())
+while fedjob.is_running():
+    optimizer = torch.optim.SGD(model.parameters(), lr=0.01)
+    fedjob.receive(into=model).correction.attach(model, optimizer)
+    model.weight.sum().backward()
+    optimizer.step()
+    fedjob.send(fedjob.FLModel(params=model.state_dict()))
+"""
 BF16, F32 = np.dtype(ml_dtypes.bfloat16).name, "float32"
 NO_MASTER = {"model": {"masterWeights": False}}
+DIFF = {"model": {"exchange": {"params": "Diff"}}}
+INITIAL = "../initial.safetensors"  # each site gets a copy of the job's folder
 IN_CI = "no master weights"
 CASES: dict[str, tuple[str, str, dict[str, Any], float]] = {  # dtype, sites, spec, and the estimate in models
     "bfloat16": (BF16, "a", {}, 6),
@@ -83,6 +98,47 @@ def test_the_estimate_is_the_measured_peak(
     assert peak.total() < 1.02 * estimate, peak
     assert peak.total() > 0.8 * estimate or case == IN_CI, peak  # the samples of a short job may miss its peak
     assert "VolumeTooSmall" not in job.output
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize(
+    "fields",
+    [
+        DIFF,
+        {"model": {"exchange": {"params": "Int8Diff"}}},
+        {"workflow": {"type": "SCAFFOLD"}},
+        {"workflow": {"type": "FedDyn"}},
+        {"privacy": {"secureAggregation": "Masks"}},
+        {
+            "privacy": {"differential": {"unit": "Site", "epsilon": 8, "clip": 1}},
+            "model": {"initial": {"path": INITIAL}},
+        },
+        {"server": {"aggregators": 2}},
+    ],
+    ids=str,
+)
+def test_a_local_run_fits_into_the_estimate_with_the_files_of_its_sites(fields, new_job, volume):
+    fields = fields | {"workflow": {"rounds": 5, **fields.get("workflow", {})}}
+    job = new_job(TORCH if "type" in fields["workflow"] else f"DTYPE, SLOW = {BF16!r}, 0{SCRIPT}", "abc", **fields)
+    master = master_form(write_values(job / INITIAL, {"w": np.zeros(MODEL_BYTES, np.uint8).view(BF16)}))
+    spec = jobfile.load(job / "job.yaml").spec
+    estimate = needed_bytes(spec, master, size_of(WORKFLOWS[spec.workflow.type].start(master)))
+    volume(job / "runs", (estimate + sites_bytes(spec, master)) / MODEL_BYTES + bool(spec.model.initial) + 0.2)
+    job.run()
+    assert not re.search("VolumeTooSmall|DiskFull|restart", job.output), job.output
+
+
+@pytest.mark.nightly
+def test_a_script_that_fills_the_disk_waits_for_space_without_using_its_restarts(new_job, volume, until):
+    policy = {"siteRestarts": 0}
+    job = new_job(f"DTYPE, SLOW = {BF16!r}, 0{SCRIPT}", "ab", workflow={"rounds": 3}, failurePolicy=policy, **DIFF)
+    volume(job / "runs", 4.5)
+    run = job.start()
+    until(lambda: "once there is space" in " ".join(job.output.split()))
+    volume(job / "runs", 9.2)
+    assert run.wait() == 0, run.story()
+    assert "need about 36.0 MiB" in " ".join(job.output.split())
+    assert set(read_values(run.folder / "model.safetensors")["w"].tolist()) == {3}
 
 
 @pytest.fixture

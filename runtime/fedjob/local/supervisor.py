@@ -163,6 +163,8 @@ def _start_again(run: Run, process: Process, exits: Exits, *, has_turn: bool = F
     if not process.serves and run.result() is not None:
         _leave_turn(run, process)
         _say_final(run, process, endings.SCRIPT_ENDED)
+    elif run.no_room and not (process.serves or has_turn):
+        process.due = time.monotonic() + _ROOM_SECONDS
     elif process.serves or run.pool is None or has_turn:
         _start(run, process, exits)
     else:
@@ -219,6 +221,10 @@ def _again(run: Run, process: Process, code: int) -> int | None:
     if decision.rule is not None and decision.action in ("FailSite", "FailJob"):
         return _by_rule(run, process, code, decision.rule)
     how = _how(run, process, code)
+    if not process.serves and disk_check.lacking(run.folder):  # the likely cause, which its log could not take
+        log.warning("%s ended with %s while the disk is full; it restarts once there is space", process.name, how)
+        process.restarts, process.due = process.restarts + 1, time.monotonic() + _ROOM_SECONDS
+        return None
     if decision.action == "Exhausted":
         process.given_up = _last_death(run, process, how, endings.spent(process.budget.allowed))
         if process.serves:

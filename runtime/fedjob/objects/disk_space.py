@@ -17,6 +17,8 @@ from ..text.formatting import bytes_text
 from .files import reclaim
 
 _NAMED = 3  # the largest reservations that an error names
+_ROUND_FILES = ("checkpoint/*", "round-*/*", "recycled/*", "best/*")
+_LOCAL_FILES = ("sites/*/base-*", "sites/*/*/keep-*", "sites/*/masking/*", "sites/*/noised/*", "aggregators/*/*/*")
 _FULL = frozenset({errno.ENOSPC, errno.EDQUOT})
 
 
@@ -57,9 +59,7 @@ def drop_downloads(state: Path) -> None:
 def room(state: Path) -> int:
     """Return the bytes that checkpoints and rounds can take: those that are free, and those that they have."""
     blocks = {}  # by inode
-    for path in (
-        path for folder in ("checkpoint", "round-*", "recycled", "best") for path in state.glob(f"{folder}/*")
-    ):
+    for path in (path for pattern in (*_ROUND_FILES, *_LOCAL_FILES) for path in state.glob(pattern)):
         with contextlib.suppress(FileNotFoundError):
             found = path.stat()
             blocks[found.st_ino] = found.st_blocks

@@ -1,4 +1,4 @@
-"""The sizes of a server's files, from its job and the layout of its model.  PURE
+"""The sizes of a job's files, from its spec and the layout of its model.  PURE
 
 Not included: `optimizer_params`, further tasks of a Custom workflow, and masked uploads that a dropout repeats.
 """
@@ -15,6 +15,8 @@ from ..tensors.precision import own_size, wire_form
 from ..tensors.tree import Tree
 
 _MASKED_BYTES, _SUM_BYTES = 4, 8  # of a number in a masked update, and in an aggregator's sum
+_STATEFUL = ("SCAFFOLD", "FedDyn")  # their sites keep a correction of the model's size
+_KEPT_STATES = 3  # the two that `kept_state` retains, and the next
 
 
 def first_files(spec: JobSpec, model: Tree | None) -> list[int]:
@@ -40,6 +42,29 @@ def needed_bytes(spec: JobSpec, model: Tree, state_bytes: int, initial_bytes: in
     return max(in_rounds, at_end) + (model.layout.size if spec.best else 0)
 
 
+def sites_bytes(spec: JobSpec, model: Tree) -> int:
+    """Return the peak of the files of all sites and aggregators, without what the scripts themselves keep."""
+    wire, update = wire_form(model, spec.model.exchange.dtype).layout.size, _update_bytes(spec, model)
+    params, stateful = spec.model.exchange.params, spec.workflow.type in _STATEFUL
+    masks, noised = spec.privacy.masks, spec.privacy.differential is not None
+    differs = params != "Full" or masks or noised
+    site = wire if differs or stateful else 0  # the received model
+    if stateful:
+        site += _KEPT_STATES * model.layout.size
+    if params == "Int8Diff":  # its residual
+        site += _KEPT_STATES * update
+    if masks:  # the update before it is masked
+        site += wire
+    if noised:  # the last update and the next
+        site += 2 * wire
+    # The task, an offered initial model, the sum, and the master weights to which it adds differences.
+    aggregator = 2 * wire + _SUM_BYTES * _numbers(model) + (model.layout.size if differs else 0)
+    if spec.server.summation == "InOrder":  # the first update, and the sum that it continues
+        aggregator += update + _SUM_BYTES * _numbers(model)
+    spools = spec.server.aggregators * aggregator + _sampled(spec) * update if spec.server.aggregators else 0
+    return len(spec.sites) * site + spools
+
+
 def _round_bytes(spec: JobSpec, model: Tree, wire: int, task: int) -> int:
     """Return the size of a round's files besides its first task. wire: size of the wire form. task: of its own file."""
     workflow, sites, update = spec.workflow, _sampled(spec), _update_bytes(spec, model)
@@ -48,6 +73,8 @@ def _round_bytes(spec: JobSpec, model: Tree, wire: int, task: int) -> int:
     further = 0
     if spec.privacy.masks:  # the opened sum; a server optimizer still holds that of the previous round
         further = update * (1 if workflow.type in REPLACING else 2)
+    elif workflow.type == "SCAFFOLD":  # the first control variate, which no checkpoint has
+        further = model.layout.size
     elif workflow.type == "Cyclic":  # a task for each site
         further = (sites - 1) * (wire + (model.layout.size if task and spec.model.exchange.params != "Full" else 0))
     elif isinstance(workflow, FedBuff):  # the older models on which sites still train

@@ -18,10 +18,10 @@ from ..state import checkpoint
 from ..tensors.dtypes import ITEM_BYTES
 from ..tensors.precision import master_form
 from ..tensors.safetensors import Layout, TensorSpec
-from ..tensors.tree import LazyTree
+from ..tensors.tree import LazyTree, Tree
 from ..text.formatting import bytes_text
 from ..workflows.algorithm import AnyAlgorithm, State
-from .disk_estimate import needed_bytes
+from .disk_estimate import needed_bytes, sites_bytes
 
 REASON = "VolumeTooSmall"
 _MARGIN = 1.1  # for the file system's own blocks, the history and logs
@@ -33,6 +33,7 @@ def check(config: ServerConfig, job: Coordinator, state: State) -> int:
     if state.model is None or isinstance(spec.workflow, PeerWorkflow):
         return room
     needed = needed_bytes(spec, state.model, checkpoint.size_of(state), _initial_bytes(config))
+    needed += _sites_bytes(config, state.model)
     if needed > room:
         _warn(config, job, bytes_text(needed), needed, room)
     return room - needed
@@ -48,7 +49,7 @@ def check_offer(config: ServerConfig, job: Coordinator, algorithm: AnyAlgorithm,
         offered = LazyTree(layout, lambda _, start, stop: np.zeros(stop - start))
         model = master_form(offered, widens=spec.model.has_master_weights)
         state = model.layout.size if isinstance(spec.workflow, Custom) else checkpoint.size_of(algorithm.start(model))
-        needs.append(needed_bytes(spec, model, state))
+        needs.append(needed_bytes(spec, model, state) + _sites_bytes(config, model))
     wide, narrow = map(bytes_text, needs)
     text = wide if wide == narrow else f"{wide} for a float32 model or {narrow} for a 16-bit one"
     _warn(config, job, text, max(needs), disk_space.room(config.state))
@@ -60,7 +61,12 @@ def _warn(config: ServerConfig, job: Coordinator, text: str, needed: int, room: 
         remedy = f"raise spec.server.storage.size to {size}Gi"
     else:
         remedy = "free space, or choose another disk with --runs"
-    job.warn(REASON, f"the server's files need about {text}, but its disk has room for {bytes_text(room)}; {remedy}")
+    job.warn(REASON, f"the job's files need about {text}, but its disk has room for {bytes_text(room)}; {remedy}")
+
+
+def _sites_bytes(config: ServerConfig, model: Tree) -> int:
+    """Return what the sites need of the server's disk, which they share in a local run."""
+    return 0 if config.termination else sites_bytes(config.job.spec, model)
 
 
 def _initial_bytes(config: ServerConfig) -> int:
