@@ -187,7 +187,7 @@ def _change(name: str, old: Mapping[str, Any], new: Mapping[str, Any], completed
     if name.startswith("spec.model.best"):
         return Change(name, before, after, "applies to the models from now on; earlier ones are gone")
     if any(name == fixed or name.startswith(f"{fixed}.") for fixed in _FIXED):
-        return Change(name, before, after, "the model of this run was made with the former", refused=True)
+        return Change(name, before, after, "the model of this run was made with the former; restore it", refused=True)
     if name == "spec.workflow.options.buffers":
         return Change(name, before, after, "adds buffers from now on; tensors that are buffers stay so")
     if name.startswith("spec.sites["):
