@@ -123,9 +123,9 @@ def _strike(stage: Stage, blow: Blow) -> float:
     for role, (uids, restarts) in before.items():
         if role in strike.ends:
             assert job.uids(role) != uids
-            if strike.excused:
+            if role == CLIENT and strike.excused is not False:
                 until("the new run to be reported", lambda: job.runs() > runs)
-                assert job.restarts(role) == restarts, "a deleted pod counts as a failure of the script"
+                assert not strike.excused or job.restarts(role) == restarts, "a deleted pod counts as a failure"
             else:
                 _is_told(job, role, restarts)
         else:

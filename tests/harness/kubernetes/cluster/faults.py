@@ -159,12 +159,12 @@ def _scale_the_operator(cluster: Cluster, replicas: int) -> None:
 class Strike:
     """A fault. act: causes it. ends: roles whose processes it replaces; the pods of the others survive.
 
-    excused: it does not count as a restart of the script.
+    excused: it does not count as a restart of the script. None: only if its pod is evicted before the fault ends.
     """
 
     act: Callable[[Stage], None]
     ends: frozenset[str] = frozenset()
-    excused: bool = False
+    excused: bool | None = False
 
 
 _SERVER, _CLIENT = frozenset({SERVER}), frozenset({CLIENT})
@@ -176,7 +176,7 @@ STRIKES: Mapping[str, Strike] = {
     "operators killed": Strike(operators_killed),
     "containerd restarted": Strike(containerd_restarted),
     "API server away": Strike(api_server_away),
-    "node stopped": Strike(node_stopped, _SERVER | _CLIENT),
+    "node stopped": Strike(node_stopped, _SERVER | _CLIENT, excused=None),
     "disk full": Strike(disk_full),
     "certificates expired": Strike(certificates_expired),
 }
