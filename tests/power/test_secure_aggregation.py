@@ -24,7 +24,7 @@ SITES = "abcd"
 
 @pytest.fixture
 def observer(monkeypatch):
-    with_server = Site._with_server
+    with_server, fetch = Site._with_server, Site.fetch
 
     def dying(call, events):
         try:
@@ -33,6 +33,8 @@ def observer(monkeypatch):
             raise testing.Killed from e
 
     monkeypatch.setattr(Site, "_with_server", lambda site, call: with_server(site, partial(dying, call)))
+    # A simulated download reads the server's disk itself.
+    monkeypatch.setattr(Site, "fetch", lambda site, *part: site._with_server(lambda _: fetch(site, *part)))
     monkeypatch.setattr(masking, "SIZE", 20_000)  # uploads are files
     return masking.Observer().watch(monkeypatch)
 
@@ -63,6 +65,7 @@ def run(power, folder, cut, kept):
     return None
 
 
+@pytest.mark.timeout(900)
 @pytest.mark.parametrize(
     ("kept", "most"),
     [("some", 8), *(pytest.param(kept, None, marks=pytest.mark.nightly) for kept in ("nothing", "names", "some"))],
