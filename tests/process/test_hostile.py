@@ -21,6 +21,7 @@ from fedjob.client import messages
 from fedjob.model import FLModel
 from fedjob.security import certificates
 from fedjob.wire import wire_pb2 as wire
+from fedjob.wire.channel import Channel
 from harness import proc
 from harness.patience import scale
 
@@ -357,17 +358,12 @@ def test_a_flood_of_refused_calls_is_some_lines_of_the_log_and_a_count(limited: 
     assert good.offer(ZEROS).accepted
     late = mallory.task("Train")
     late.key.kind, late.key.ask = "Offer", 7  # a task that does not exist
-
-    async def flood() -> None:
-        with aio(hosted, "mallory") as channel:
-            for number in range(calls):
-                this = call(channel, "Submit")
-                await this.write(announcement(mallory, late, number))
-                assert wire.Reply.FromString(await this.read()).verdict.reason == "PastRound"
-                this.cancel()
-            await channel.close()
-
-    asyncio.run(flood())
+    own = hosted.settings("mallory")
+    # Not grpc.aio, whose writes fail now and then in the lowest supported grpcio if the server ends the call at once.
+    with contextlib.closing(Channel(own.server, own.server_name, certificates.read(own.tls))) as channel:
+        for number in range(calls):
+            (reply,) = channel.submit(iter([announcement(mallory, late, number)]))
+            assert reply.verdict.reason == "PastRound"
     good_round(good)
     mallory.leave()
     assert hosted.wait() == 0

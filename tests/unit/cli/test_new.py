@@ -197,4 +197,5 @@ def test_missing_packages_are_named():
     write({"own/study.yaml": JOB, "own/requirements.txt": lines.encode("utf-16")})
     *_, change, install, run = create("my study", "own").splitlines()
     assert (change, run) == ("  cd 'my study'", "  fedjob run study.yaml")
-    assert install.endswith("pip install -r requirements.txt  # for not-installed")
+    assert "pip install " in install  # that of uv in an environment without pip
+    assert install.endswith(" -r requirements.txt  # for not-installed")

@@ -55,7 +55,7 @@ def test_the_curves_are_those_of_the_rows():
     y = random.random(len(p)) < p
     _, curves = scores.pooled(scores.counts(y, p))
     np.testing.assert_allclose(curves.calibration.x, curves.calibration.y, atol=0.02)
-    assert np.trapezoid(curves.roc.y, curves.roc.x) == pytest.approx(metrics.roc_auc_score(y, p), abs=0.002)
+    assert metrics.auc(curves.roc.x, curves.roc.y) == pytest.approx(metrics.roc_auc_score(y, p), abs=0.002)
     precision, recall, _ = metrics.precision_recall_curve(y, p)
     x, found = curves.precision_recall.x[2:-4], curves.precision_recall.y[2:-4]
     np.testing.assert_allclose(found, np.interp(x, recall[::-1], precision[::-1]), atol=0.01)
