@@ -359,7 +359,6 @@ def test_a_flood_of_refused_calls_is_some_lines_of_the_log_and_a_count(limited: 
     late = mallory.task("Train")
     late.key.kind, late.key.ask = "Offer", 7  # a task that does not exist
     own = hosted.settings("mallory")
-    # Not grpc.aio, whose writes fail now and then in the lowest supported grpcio if the server ends the call at once.
     with contextlib.closing(Channel(own.server, own.server_name, certificates.read(own.tls))) as channel:
         for number in range(calls):
             (reply,) = channel.submit(iter([announcement(mallory, late, number)]))
