@@ -10,6 +10,7 @@ from ..api.v1alpha1.job import REPLACING
 from ..api.v1alpha1.workflow import least_results
 from ..api.v1alpha1.workflows.fedbuff import FedBuff
 from ..api.v1alpha1.workflows.peer import PeerWorkflow
+from ..config import exchanged
 from ..tensors import int8, model_buffers
 from ..tensors.precision import own_size, wire_form
 from ..tensors.tree import Tree
@@ -46,16 +47,15 @@ def sites_bytes(spec: JobSpec, model: Tree) -> int:
     """Return the peak of the files of all sites and aggregators, without what the scripts themselves keep."""
     wire, update = wire_form(model, spec.model.exchange.dtype).layout.size, _update_bytes(spec, model)
     params, stateful = spec.model.exchange.params, spec.workflow.type in _STATEFUL
-    masks, noised = spec.privacy.masks, spec.privacy.differential is not None
-    differs = params != "Full" or masks or noised
+    differs = exchanged(spec.model.exchange, spec.privacy)["params_type"] == "DIFF"
     site = wire if differs or stateful else 0  # the received model
     if stateful:
         site += _KEPT_STATES * model.layout.size
     if params == "Int8Diff":  # its residual
         site += _KEPT_STATES * update
-    if masks:  # the update before it is masked
+    if spec.privacy.masks:  # the update before it is masked
         site += wire
-    if noised:  # the last update and the next
+    if spec.privacy.differential is not None:  # the last noised update and the next
         site += 2 * wire
     # The task, an offered initial model, the sum, and the master weights to which it adds differences.
     aggregator = 2 * wire + _SUM_BYTES * _numbers(model) + (model.layout.size if differs else 0)
