@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import shutil
 import stat
+import sys
 from pathlib import Path
 
 import pytest
@@ -197,5 +198,5 @@ def test_missing_packages_are_named():
     write({"own/study.yaml": JOB, "own/requirements.txt": lines.encode("utf-16")})
     *_, change, install, run = create("my study", "own").splitlines()
     assert (change, run) == ("  cd 'my study'", "  fedjob run study.yaml")
-    assert "pip install " in install  # that of uv in an environment without pip
-    assert install.endswith(" -r requirements.txt  # for not-installed")
+    install = install.replace(f"uv pip install --python {sys.executable}", "pip install")  # if pip is missing
+    assert install.endswith("pip install -r requirements.txt  # for not-installed")
