@@ -155,18 +155,18 @@ class _Changes:
 def _handlers(service: Service, calls: OpenCalls, most_calls: int) -> dict[str, grpc.RpcMethodHandler]:
     counted = partial(_counted, calls, most_calls)
 
-    async def attend(requests: AsyncIterator[Any], context: Any) -> AsyncIterator[wire.Downward]:
-        replies = service.attend(peer_of(context), _messages(requests, float("inf")))
+    async def attend(_requests: object, context: Any) -> AsyncIterator[wire.Downward]:
+        replies = service.attend(peer_of(context), _messages(context, float("inf")))
         async for event in _answered(counted(_until(peers_end(context), replies), context), context):
             yield event
 
-    async def fetch(requests: AsyncIterator[Any], context: Any) -> AsyncIterator[bytes]:
-        pieces = _while(peers_end(context), _fetched(service, requests, peer_of(context)))
+    async def fetch(_requests: object, context: Any) -> AsyncIterator[bytes]:
+        pieces = _while(peers_end(context), _fetched(service, context))
         async for piece in _answered(counted(_not_stalled(calls, pieces, context), context), context):
             yield piece
 
-    async def submit(requests: AsyncIterator[Any], context: Any) -> AsyncIterator[wire.Reply]:
-        replies = service.submit(peer_of(context), _messages(requests, STALL_SECONDS.value))
+    async def submit(_requests: object, context: Any) -> AsyncIterator[wire.Reply]:
+        replies = service.submit(peer_of(context), _messages(context, STALL_SECONDS.value))
         async for reply in _answered(counted(_until(peers_end(context), replies), context), context):
             yield reply
 
@@ -180,21 +180,21 @@ def _handlers(service: Service, calls: OpenCalls, most_calls: int) -> dict[str, 
 
 
 def _parallel_handlers(service: ParallelService, calls: OpenCalls) -> dict[str, grpc.RpcMethodHandler]:
-    async def reserve(requests: AsyncIterator[Any], context: Any) -> AsyncIterator[bytes]:
-        yield service.reserve(peer_of(context), await _only(requests, FIRST_MESSAGE_SECONDS.value)).SerializeToString()
+    async def reserve(context: Any) -> AsyncIterator[bytes]:
+        yield service.reserve(peer_of(context), await _only(context, FIRST_MESSAGE_SECONDS.value)).SerializeToString()
 
-    async def get_chunk(requests: AsyncIterator[Any], context: Any) -> AsyncIterator[bytes]:
-        async for piece in service.get_chunk(peer_of(context), await _only(requests, FIRST_MESSAGE_SECONDS.value)):
+    async def get_chunk(context: Any) -> AsyncIterator[bytes]:
+        async for piece in service.get_chunk(peer_of(context), await _only(context, FIRST_MESSAGE_SECONDS.value)):
             yield piece
 
-    async def put_chunk(requests: AsyncIterator[Any], context: Any) -> AsyncIterator[bytes]:
+    async def put_chunk(context: Any) -> AsyncIterator[bytes]:
         upload = dict(context.invocation_metadata()).get(UPLOAD_KEY, "")
-        await service.put_chunk(peer_of(context), upload, partial(_only, requests, STALL_SECONDS.value))
+        await service.put_chunk(peer_of(context), upload, partial(_only, context, STALL_SECONDS.value))
         yield b""
 
     def handler(answer: Callable[..., AsyncIterator[bytes]], read: Callable[[bytes], Any], *, chunk: bool) -> Any:
-        async def guarded(requests: AsyncIterator[Any], context: Any) -> AsyncIterator[bytes]:
-            replies = _not_stalled(calls, _while(peers_end(context), answer(requests, context)), context)
+        async def guarded(_requests: object, context: Any) -> AsyncIterator[bytes]:
+            replies = _not_stalled(calls, _while(peers_end(context), answer(context)), context)
             most = CHUNK_CALLS.value if chunk else OPEN_CALLS.value
             async for reply in _answered(_counted(calls, most, replies, context, chunk=chunk), context):
                 yield reply
@@ -223,40 +223,39 @@ def _reading(read: Callable[[bytes], Any]) -> Callable[[bytes], Any]:
     return deserialize
 
 
-async def _messages(
-    requests: AsyncIterator[Any], stall_seconds: float, first_seconds: float = 0.0
-) -> AsyncIterator[Any]:
+async def _messages(context: Any, stall_seconds: float, first_seconds: float = 0.0) -> AsyncIterator[Any]:
     """Yield a peer's messages. Raises Unreadable for an invalid one, and TransportError if the next one is late."""
     seconds: float = first_seconds or FIRST_MESSAGE_SECONDS.value
     while True:
         try:
             async with asyncio.timeout(seconds) if seconds < float("inf") else contextlib.nullcontext():
-                message = await anext(requests)
-        except StopAsyncIteration:
-            return
+                # Unless it is exhausted, gRPC's request iterator keeps the call in a reference cycle, and a call
+                # counts against `max_concurrent_streams` until it is freed.
+                message = await context.read()
         except TimeoutError:
             raise TransportError(f"received no message for {seconds:.0f} s") from None
+        if message is grpc.aio.EOF:
+            return
         if isinstance(message, Unreadable):
             raise message
         yield message
         seconds = stall_seconds
 
 
-async def _only(requests: AsyncIterator[Any], seconds: float) -> Any:
+async def _only(context: Any, seconds: float) -> Any:
     """Return the one message of a call. Raises as `_messages`."""
-    async with contextlib.aclosing(cast(AsyncGenerator[Any], _messages(requests, seconds, seconds))) as messages:
-        # Read to the end, or gRPC's iterator keeps the message in a reference cycle.
+    async with contextlib.aclosing(cast(AsyncGenerator[Any], _messages(context, seconds, seconds))) as messages:
         message, further = await anext(messages, None), await anext(messages, None)
     if message is None or further is not None:
         raise TransportError("expected exactly one message in this call")
     return message
 
 
-async def _fetched(service: Service, requests: AsyncIterator[Any], peer: str | None) -> AsyncIterator[bytes]:
-    wanted = await anext(_messages(requests, FIRST_MESSAGE_SECONDS.value), None)
+async def _fetched(service: Service, context: Any) -> AsyncIterator[bytes]:
+    wanted = await anext(_messages(context, FIRST_MESSAGE_SECONDS.value), None)
     if wanted is None:
         raise Unreadable("invalid download: expected the name of an object")
-    async for piece in service.fetch(peer, wanted):
+    async for piece in service.fetch(peer_of(context), wanted):
         yield piece
 
 
@@ -318,7 +317,12 @@ async def _abort(context: Any, error: BaseException | None, code: grpc.StatusCod
     """End a call for an error. gRPC keeps that in a reference cycle, where its frames would hold a round's files open."""
     while error is not None:
         error.__traceback__, error = None, error.__context__
-    await context.abort(code, why)
+    try:
+        await context.abort(code, why)
+    except grpc.aio.AbortError as aborted:
+        # In grpcio 1.80, the call holds this error, whose frames hold the call, and so one of the connection's streams.
+        asyncio.get_running_loop().call_soon(aborted.with_traceback, None)
+        raise
 
 
 class _Expired(Exception):  # noqa: N818 - an event, not a fault

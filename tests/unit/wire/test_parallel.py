@@ -12,7 +12,7 @@ import numpy as np
 import pytest
 
 from fedjob.api import FedAvg
-from fedjob.api.limits import CHUNK_CALLS, STALL_SECONDS
+from fedjob.api.limits import CHUNK_CALLS, OPEN_CALLS, STALL_SECONDS
 from fedjob.client import messages
 from fedjob.client.connection import ServerConnection
 from fedjob.client.download_cache import DownloadCache
@@ -234,6 +234,24 @@ def test_sites_that_do_not_read_their_chunks_leave_room_for_the_others(job):
     for call in unread:
         call.cancel()
     job.send()
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("ending", ["answered", "aborted", "cancelled"])
+def test_ended_calls_do_not_use_up_the_streams_of_a_connection(job, ending, request):
+    job.join()
+    last = job.file.size // CHUNK_BYTES * CHUNK_BYTES
+    wanted = wire.Wanted(digest=job.file.digest, start=last, stop=job.file.size).SerializeToString()
+    fetch = job.call("a", "Fetch")
+    gc.disable()
+    request.addfinalizer(gc.enable)
+    for _ in range(2 * OPEN_CALLS.value):
+        if ending == "aborted":
+            assert fetch(iter([b""])).code() == grpc.StatusCode.NOT_FOUND
+        elif ending == "cancelled":
+            (call := fetch(job.kept_open())).initial_metadata()
+            assert call.cancel()
+        assert len(list(fetch(iter([wanted])))) == 1
 
 
 def pieces(tree):
