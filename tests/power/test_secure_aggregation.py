@@ -32,9 +32,14 @@ def observer(monkeypatch):
         except OSError as e:  # the server has no power
             raise testing.Killed from e
 
+    def fetch_again(site, *part):
+        with contextlib.suppress(OSError):  # a simulated download reads the server's disk itself
+            return fetch(site, *part)
+        site._network.server_died()
+        return fetch(site, *part)
+
     monkeypatch.setattr(Site, "_with_server", lambda site, call: with_server(site, partial(dying, call)))
-    # A simulated download reads the server's disk itself.
-    monkeypatch.setattr(Site, "fetch", lambda site, *part: site._with_server(lambda _: fetch(site, *part)))
+    monkeypatch.setattr(Site, "fetch", fetch_again)
     monkeypatch.setattr(masking, "SIZE", 20_000)  # uploads are files
     return masking.Observer().watch(monkeypatch)
 
