@@ -20,6 +20,7 @@ _SETTINGS = {  # by the field of the configuration that earlier releases reject
     "require_encryption": "peerEncryption: Required",
     "peer_keys": "peers.keys",
 }
+_INTERNAL = frozenset({*_SETTINGS, "masking", "noise"})  # users know these by other names
 
 
 def as_told(seen: ObservedSite, spec: SiteJobSpec, policy: PolicySpec) -> ObservedSite:
@@ -40,9 +41,15 @@ def _old_image(spec: SiteJobSpec, policy: PolicySpec) -> str:
     )
 
 
+def _names_settings(words: str) -> bool:
+    """Return whether an image's own error says which settings to remove."""
+    fields = words.partition("does not support ")[2]
+    return bool(fields) and _INTERNAL.isdisjoint(fields.split(", "))
+
+
 def _told(pod: Pod, old_image: str, *, hides: bool) -> Pod:
     if pod.exit_code is None:
         return replace(pod, previous=pod.previous and _told(pod.previous, old_image, hides=hides))
-    if _REJECTED in pod.words and (hides or "does not support" not in pod.words):
+    if _REJECTED in pod.words and (hides or not _names_settings(pod.words)):
         return replace(pod, words=old_image, verdict="", report=None)  # our own text, which tells nothing of the data
     return replace(pod, words="", verdict="", report=None) if hides else pod

@@ -546,3 +546,14 @@ def test_an_image_that_is_too_old_for_the_policy_is_named_without_its_words(said
     [(field, value)] = exchange.items()
     assert f"of the job or of the site's policy ({field}: {value});" in plan.status["lastTermination"]
     assert said not in str(plan.status)
+
+
+@pytest.mark.parametrize(
+    ("fields", "shown"),
+    [("min_sites", False), ("masking, noise", False), ("int8_diff, require_encryption", False), ("buffers", True)],
+)
+def test_an_old_images_error_is_shown_unless_it_has_internal_names(fields, shown):
+    said = f"fedjob 0.2.0 in this image does not support {fields}, written by fedjob 0.3.0"
+    dead = pod(exit_code=1, words=f"fedjob.errors.ConfigError: /etc/fedjob/config.json: {said}")
+    message = look(site_job(told()), FAILED, dead).status["lastTermination"]
+    assert (said if shown else "too old for a setting") in message
