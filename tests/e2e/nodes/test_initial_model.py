@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -79,8 +80,9 @@ def test_a_file_is_uploaded_despite_cuts_and_damage_and_a_second_job_starts_from
             assert "upload interrupted" in (said := killed.communicate()[1]), said
         assert "claimUid" not in first.raw["status"]["initialModel"]
         link.sent = 0
-        assert "resuming the upload at" in fedjob("submit", "first.yaml", kubeconfig=link.kubeconfig)
-        assert link.sent < 45_000_000
+        said = fedjob("submit", "first.yaml", kubeconfig=link.kubeconfig)
+        (kept,) = re.findall(r"resuming the upload at ([\d.]+) MiB", said)  # depends on what was in flight at the cuts
+        assert link.sent == pytest.approx(file.stat().st_size - float(kept) * 2**20, abs=1_000_000)
     until("the upload's pod to go", lambda: not first.pods("writer"))
     assert second.condition("Admitted")[1] == "WaitingForJob"
 
