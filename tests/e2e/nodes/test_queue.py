@@ -36,7 +36,8 @@ def crowded(cluster: Cluster, hub: Helm) -> Iterator[Cluster]:
     quota = {"apiVersion": "v1", "kind": "ResourceQuota", "metadata": {"name": QUOTA, "namespace": TEAM}}
     cluster.apply({**quota, "spec": {"hard": {"pods": str(2 * AT_ONCE)}}})
     yield cluster
-    cluster.plane.kubectl("delete", "federatedjobs", "--namespace", TEAM, "--selector", "test=queue", "--wait=false")
+    jobs = f"/apis/{names.API_VERSION}/namespaces/{TEAM}/federatedjobs?labelSelector=test%3Dqueue"
+    cluster.plane.kubectl("delete", "--raw", jobs)  # one request, as kubectl limits its rate
     cluster.plane.kubectl("delete", "resourcequota", "--namespace", TEAM, QUOTA)
     hub.run("upgrade", "fedjob", chart, *place, "--reuse-values", "--set", "jobsAtOnce=0", "--wait")
 
