@@ -286,7 +286,8 @@ def _state(site: Raw) -> str:
 
 def _why(site: Raw) -> str:
     if site.get("state") == "Running":
-        return one_line(site.get("trainingMessage") or "")
+        last_failure = site.get("message") if site.get("training") == "Lost" else ""
+        return one_line(site.get("trainingMessage") or last_failure or "")
     reason = site.get("reason") or ""
     if reason in ("", "NotStarted", "Pending", "Suspended", "Succeeded") and not site.get("message"):
         return ""

@@ -68,6 +68,12 @@ def test_a_revoked_site_is_shown_with_the_command_that_admits_it() -> None:
     assert "fedjob site approve" in shown(job(sites=[{"name": "b", "state": "Refused", "reason": "SiteNotApproved"}]))
 
 
+def test_a_restarted_site_shows_its_last_failure_until_it_reconnects():
+    site = {"name": "b", "state": "Running", "reason": "Running", "message": "restarted: pod p was evicted"}
+    assert "pod p was evicted" in shown(job(sites=[site | {"training": "Lost"}]))
+    assert "evicted" not in shown(job(sites=[site | {"training": "Training"}]))
+
+
 def test_a_job_that_completed_early_says_why() -> None:
     early = shown(job(condition("Complete", "True", "EarlyStopped", "loss is 0.1")))
     assert "Complete: EarlyStopped: loss is 0.1" in early
