@@ -87,7 +87,7 @@ _FAILED = (
     ),
     Case(
         _failed("DeadlineExceeded"), "a round longer than the job may last", ("spec.activeDeadlineSeconds",),
-        spec={"code": scripts.HOLDS_FIRST, "activeDeadlineSeconds": 5}, act=_after(5, trains),
+        spec={"code": scripts.HOLDS_FIRST, "activeDeadlineSeconds": 30}, act=_after(30, trains),
     ),
     Case(
         _failed("RestartBudgetExhausted"), "a server that is killed, and has no restarts", ("exit code 137",),
