@@ -85,6 +85,7 @@ def test_a_failed_job_continues_once_with_full_budgets_and_without_its_ttl(world
     wait(world, 0)
     status = world.status(key)
     assert (status["attempt"], status["progress"]["state"], status["server"]["counted"]) == (2, "Interrupted", 0)
+    assert status["progress"]["reason"] == "Resuming"
     assert not status.keys() & {"completionTime", "failure", "duration"}
     start_again(world, key)
     wait(world, 2000)

@@ -126,6 +126,7 @@ def test_a_model_is_copied_once_its_job_is_complete_and_the_ttl_waits_for_that(w
     uid = raw(world, first)["metadata"]["uid"]
     source, _ = world.jobs(COPY)[0]["spec"]["template"]["spec"]["volumes"]
     assert source["persistentVolumeClaim"] == {"claimName": names.base("first", uid), "readOnly": True}
+    assert world.condition(second, "Admitted") == ("False", "CopyingModel")
     end_copy(world, 4, "No space left on device")
     assert "No space left" in said(world, second, "Admitted")
     world.now += timedelta(days=2)

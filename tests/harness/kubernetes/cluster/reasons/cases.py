@@ -30,15 +30,17 @@ _LEDGER: Final = "a job shows it as LedgerNotReady: tests/unit/policy/test_budge
 _TRACKER: Final = "it holds up no job: tests/e2e/nodes/test_tracking.py"
 _INITIAL: Final = "it takes a file or a second job: tests/e2e/nodes/test_initial_model.py"
 _SOURCE: Final = "it takes a second job: tests/unit/operator/federatedjob/test_initial_model.py"
+_CHECKS: Final = "no job shows it: tests/e2e/control_plane/operator/test_acceptance.py"
+_RESUME: Final = "it follows a failure: tests/e2e/control_plane/operator/cli/test_resume.py"
+_VOLUME: Final = "it follows trouble with the volume: tests/unit/operator/federatedjob/test_volume.py"
 NOT_HERE: Final = {
     **dict.fromkeys((admitted("WaitingForUpload"), admitted("WaitingForJob")), _INITIAL),
     Told("FederatedJob", "Failed", "InitialModelInvalid"): _INITIAL,
     Told("FederatedJob", "Accepted", "InitialJobNotFound"): _INITIAL,
     Told("FederatedJob", "Accepted", "InitialJobUnusable"): _SOURCE,
+    admitted("CopyingModel"): _SOURCE,
     admitted("CopyFailed"): _SOURCE,
-    Told(
-        "SitePolicy", "ChecksValid", "InvalidCheck"
-    ): "no job shows it: tests/e2e/control_plane/operator/test_acceptance.py",
+    **{Told("SitePolicy", "ChecksValid", reason): _CHECKS for reason in POLICY_CONDITIONS["ChecksValid"].reasons},
     **{Told("SitePolicy", "Audited", reason): _AUDIT for reason in POLICY_CONDITIONS["Audited"].reasons},
     Told("FederatedJob", "CertificatesReady", "KmsUnavailable"): _KMS,
     Told("SiteJob", "Running", "KmsUnavailable"): _KMS,
@@ -69,11 +71,11 @@ NOT_HERE: Final = {
     server("VolumeNotFound"): "the operator makes the claim, and reports its loss as VolumeReady",
     Told("FederatedJob", "VolumeReady", "VolumeDeleting"): _DELETION,
     Told("FederatedJob", "VolumeReady", "VolumeLost"): _DELETION,
+    Told("FederatedJob", "VolumeReady", "VolumeAvailable"): _VOLUME,
     Told("FederatedJob", "Failed", "StateLost"): _DELETION,
     Told("FederatedJob", "Failed", "ChangeRefused"): "it takes two attempts: tests/process/test_attempts.py",
-    Told(
-        "FederatedJob", "Accepted", "NotResumable"
-    ): "it follows a failure: tests/e2e/control_plane/operator/cli/test_resume.py",
+    Told("FederatedJob", "Accepted", "NotResumable"): _RESUME,
+    admitted("Resuming"): "it follows a failure: tests/unit/operator/federatedjob/test_continuation.py",
     server("Evicted"): "a server writes only to its volume: tests/unit/operator/common/test_restart_causes.py",
     admitted("PodSecurity"): "it judges pods alone",
 }
