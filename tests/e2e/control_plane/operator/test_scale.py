@@ -136,8 +136,23 @@ def _calls(operator: Operator) -> dict[str, int]:
 
 def _beside(watches: contextlib.ExitStack, crowd: Crowd, kind: Kind, read: Callable[[Iterable[Any]], None]) -> None:
     """Read a watch in a thread, for as long as `watches` lasts."""
-    events = watches.enter_context(crowd.admin.watching(kind, crowd.namespace))
-    threading.Thread(target=read, args=(events,), daemon=True).start()
+    done = threading.Event()
+
+    def events():
+        listed = crowd.admin.call("GET", kind.path(crowd.namespace))
+        yield from ({"type": "ADDED", "object": raw} for raw in listed["items"])
+        since = listed["metadata"]["resourceVersion"]
+        while not done.is_set():  # the API server also closes a watch whose reader falls behind
+            with crowd.admin.watching(kind, crowd.namespace, since, 10) as watch:
+                for event in watch:
+                    assert event["type"] != "ERROR", event
+                    since = event["object"]["metadata"]["resourceVersion"]
+                    yield event
+
+    reader = threading.Thread(target=read, args=(events(),), daemon=True)
+    reader.start()
+    watches.callback(reader.join)
+    watches.callback(done.set)
 
 
 @pytest.mark.measure("O2")
