@@ -1,7 +1,7 @@
 """What `kubectl get`, `kubectl describe` and `fedjob status` show of a cause, and how soon.
 
 All print data of the API server, so the times come from the history of its objects. The output comes from
-the commands.
+the commands, except for the reason of a restart: the next pod may be ready before a command has started.
 """
 
 from __future__ import annotations
@@ -25,6 +25,7 @@ from fedjob.api.v1alpha1.reasons import (
 )
 from fedjob.cli.cluster.views import render
 from fedjob.cli.screen import console
+from fedjob_operator.controllers.common.run import DEATHS
 from fedjob_operator.names import FEDERATED_JOB
 
 from ...kube import Raw
@@ -72,7 +73,12 @@ def listen(case: Case, cluster: Cluster, history: History, began: float) -> dict
         if None not in heard.values():
             break
         time.sleep(0.3)  # between two checks
-    asked = {command: _ask_until(command, case, cluster, words[command], began) for command in words}
+    asked = {
+        command: next(text for at, text in _TEXTS[command](history, place) if at == heard[command])
+        if case.told.reason in DEATHS and heard[command] is not None
+        else _ask_until(command, case, cluster, words[command], began)
+        for command in words
+    }
     return {
         command: Saying(
             seconds=None if (at := heard[command]) is None else round(max(at - began, 0.0), 1),
@@ -94,7 +100,7 @@ def _wanted(case: Case) -> dict[str, tuple[str, ...]]:
 
 
 def _ask_until(command: str, case: Case, cluster: Cluster, words: tuple[str, ...], began: float) -> str:
-    """Run a command until it shows all of `words`, as a crashing process runs for a moment between two failures."""
+    """Run a command until it shows all of `words`, or until the timeout."""
     while True:
         printed = _ask(command, case, cluster)
         if all(word in printed for word in words) or time.time() > began + PATIENCE_SECONDS:
