@@ -385,7 +385,10 @@ def _judging_seconds(case: Context, ready: State, views: Sequence[SiteView]) -> 
 
     The server learns of them in the response to its next report, and it alone knows which rounds are complete.
     """
-    if ready.status != TRUE or case.progress.get("state") != "Running":
+    state = case.progress.get("state")
+    # A short job can run all of its rounds between two reports.
+    may_have_trained = state == "Starting" and any(view.state == "Failed" for view in views)
+    if ready.status != TRUE or not (state == "Running" or may_have_trained):
         return None
     known = case.known_sites
     noticed = [moment(known.get(view.name, {}).get("absentSince")) or case.now for view in views if view.out]

@@ -152,11 +152,23 @@ def test_a_site_failure_after_the_last_round_does_not_fail_the_job(world: Any) -
         world.up(key)
 
 
-def test_a_running_server_decides_on_departed_sites(world: Any) -> None:
+def test_a_server_that_stays_starting_delays_the_failure_by_20_seconds(world):
+    key = world.submit(failurePolicy={"siteRestarts": 0})
+    world.up(key)
+    world.report(key, "Starting")
+    world.end_pod(world.script("a"), 1)
+    for seconds, failed in ((0, "False"), (19, "False"), (1, "True")):
+        world.now += timedelta(seconds=seconds)
+        world.settle()
+        assert conditions(world, key)["Failed"][0] == failed
+
+
+@pytest.mark.parametrize(("state", "completed"), [("Running", 1), ("Starting", 0)])
+def test_a_running_server_decides_on_departed_sites(world: Any, state: str, completed: int) -> None:
     """The last round may be complete, with its report still under way."""
     key = world.submit(failurePolicy={"siteRestarts": 0})
     world.up(key)
-    world.report(key, completed=1)
+    world.report(key, state, completed)
     world.end_pod(world.script("a"), 1)
     world.settle()
     assert conditions(world, key)["Failed"][0] == "False"
