@@ -11,6 +11,7 @@ from pydantic_core import ErrorDetails
 
 from fedjob.api.v1alpha1.fields import RULES_BROKEN, Broken
 from fedjob.api.v1alpha1.job import FederatedJob
+from fedjob.jobfile.quoting import advise_quotes
 from fedjob.jobfile.schema import (
     WORKFLOW,
     FieldPath,
@@ -20,7 +21,6 @@ from fedjob.jobfile.schema import (
     either,
     fields,
     find,
-    fits,
     is_key,
     type_of,
 )
@@ -156,8 +156,9 @@ def _problems(details: ErrorDetails, spots: Mapping[FieldPath, Spot], model: typ
     if details["type"] == "missing":
         return [_problem(f"missing, expected {phrase}", path, spots)]
     place = path[:-1] if is_key(details["loc"], model) else path
-    given = _given(details["input"], spots.get(place))
-    return [_problem(f"got {given}, expected {phrase}{_hint(node, details['input'], given)}", place, spots)]
+    value, spot = details["input"], spots.get(place)
+    expected = advise_quotes(node, value, spot.text if spot else None) or phrase + _hint(node, value)
+    return [_problem(f"got {_given(value, spot)}, expected {expected}", place, spots)]
 
 
 def _rule(start: FieldPath, rule: Broken, spots: Mapping[FieldPath, Spot]) -> Problem:
@@ -182,7 +183,7 @@ def _given(value: object, spot: Spot | None) -> str:
     return shown(value)
 
 
-def _hint(node: Schema | None, value: object, given: str) -> str:
+def _hint(node: Schema | None, value: object) -> str:
     """Return how to write a value of the wrong type, if its intended form is clear."""
     wanted = type_of(node) if node else None
     if wanted in ("integer", "number") and isinstance(value, str) and re.fullmatch(r"-?[0-9][0-9.eE+-]*", value):
@@ -191,8 +192,6 @@ def _hint(node: Schema | None, value: object, given: str) -> str:
         return ", without a decimal point"
     if wanted == "boolean" and isinstance(value, str) and value in ("true", "false"):
         return ", without quotes"
-    if wanted == "string" and isinstance(value, bool | int | float) and "quotes" not in allowed(node or {}):
-        return ", in quotes" if fits(node, given) else ""  # quotes do not help if the text does not match either
     return ""
 
 

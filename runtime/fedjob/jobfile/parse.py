@@ -18,7 +18,8 @@ import yaml
 
 from fedjob.jobfile import syntax_hints
 from fedjob.jobfile.errors import JobFileError, Problem, Spot, shown
-from fedjob.jobfile.schema import FieldPath, Schema, allowed, find, fits
+from fedjob.jobfile.quoting import advise_quotes
+from fedjob.jobfile.schema import FieldPath, Schema, allowed, find, type_of
 from fedjob.jobfile.toml_lines import toml_spots
 from fedjob.text.sanitize import one_line
 
@@ -160,8 +161,8 @@ def _children(value: object) -> Iterator[object]:
 
 def _instead_of(text: str, node: Schema | None) -> str:
     """Return what to write instead of an ambiguous number; quotes only if the field accepts the text."""
-    if node is not None and not fits(node, text):
-        return allowed(node)
+    if node is not None and type_of(node) == "string":
+        return advise_quotes(node, None, text) or allowed(node)
     return "a plain decimal number, or text in quotes"
 
 

@@ -139,8 +139,7 @@ def test_a_job_survives_a_round_trip_through_yaml() -> None:
         pytest.param(
             "hospital-b",
             "no",
-            "job.yaml:9: spec.sites[1].name: got no, expected lower-case letters, digits and '-', starting and ending "
-            "with a letter or digit (at most 63 characters), in quotes",
+            'job.yaml:9: spec.sites[1].name: got no, expected text; write "no"',
             id="a word that YAML reads as a boolean is shown as written",
         ),
         pytest.param(
@@ -481,8 +480,8 @@ def test_quotes_are_suggested_only_if_they_help(name: str) -> None:
     job = Path(__file__).with_name("ten-lines.yaml").read_text()
     said = problems(re.sub(r"name: [\w-]+", f"name: {name}", job, count=1))
     assert "starting with a letter" in said
-    assert "quotes" not in said
-    assert problems(re.sub(r"- name: [\w-]+", f"- name: {name}", job, count=1)).endswith("in quotes")
+    assert "write" not in said
+    assert problems(re.sub(r"- name: [\w-]+", f"- name: {name}", job, count=1)).endswith(f'write "{name}"')
 
 
 def with_aliases(text: str, times: int) -> str:
