@@ -105,7 +105,7 @@ def test_without_a_terminal_a_run_prints_plain_lines(undisturbed: Started) -> No
 
 def test_with_json_stdout_is_one_document_and_the_lines_go_to_stderr(new_job: Callable[..., Job]) -> None:
     job = new_job(SCRIPT, "a", workflow={"rounds": 2})
-    command = [sys.executable, "-m", "fedjob.cli.main", "run", "job.yaml", "--set", "workflow.rounds=1", "-o", "json"]
+    command = [sys.executable, "-m", "fedjob.cli.main", "run", "--set", "workflow.rounds=1", "-o", "json"]
     done = subprocess.run(command, cwd=job.folder, capture_output=True, text=True, timeout=60, check=True)
     found = json.loads(done.stdout)
     [site] = found.pop("sites")

@@ -21,14 +21,31 @@ from .audit import commands as audit_commands
 from .cluster import commands as cluster_commands
 from .cluster import options as cluster_options
 from .image import commands as image_commands
-from .options import Output, OutputOption, Overrides
+from .options import OptionalJobFile, Output, OutputOption, Overrides, choose_job_file
 from .terminal import emit, say, say_error
 
 EXIT_CODES = """Exit codes: 0 success, 1 the job failed, 2 invalid job file or option, 130 interrupted."""
 
+# The help lists commands in the order in which a project needs them. Those not named here follow, as registered.
+_HELP_ORDER = (
+    "new", "validate", "run", "report", "track", "export", "image", "manifest", "sign", "policy", "audit", "bridge",
+    "schema", "digest", "submit", "status", "logs", "get", "download", "suspend", "resume", "cancel",
+)  # fmt: skip
+
 
 class Commands(TyperGroup):
     """The command group. Ctrl-C ends a command with one line; a job on a cluster is not affected."""
+
+    def list_commands(self, ctx: Any) -> list[str]:
+        """Return the names of the commands, in the order of the help."""
+        names = super().list_commands(ctx)
+        first = [name for name in _HELP_ORDER if name in names]
+        return first + [name for name in names if name not in first]
+
+    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
+        """Parse the arguments, which may print the help."""
+        _hide_flag_types(self, ctx)
+        return super().parse_args(ctx, args)
 
     def invoke(self, ctx: Any) -> Any:
         """Run the command. From here on Ctrl-C raises KeyboardInterrupt, so that it can clean up."""
@@ -39,6 +56,15 @@ class Commands(TyperGroup):
         except KeyboardInterrupt:
             say_error("interrupted")
             raise typer.Exit(EXIT_INTERRUPTED) from None
+
+
+def _hide_flag_types(command: Any, ctx: Any) -> None:
+    """Keep typer from showing `--resume <bool>`, as if a flag took a value, in a command and its subcommands."""
+    for parameter in command.get_params(ctx):
+        if getattr(parameter, "is_flag", False):
+            parameter.metavar = ""
+    for subcommand in getattr(command, "commands", {}).values():
+        _hide_flag_types(subcommand, ctx)
 
 
 app = typer.Typer(
@@ -54,8 +80,7 @@ app = typer.Typer(
     rich_markup_mode="markdown",
 )
 
-JobFile = Annotated[Path, typer.Argument(metavar="FILE", help="Job file: YAML, JSON or TOML.", show_default=False)]
-Runs = Annotated[str, typer.Option(help="Folder that holds all run folders.")]
+Runs = Annotated[str, typer.Option(metavar="DIR", help="Folder that holds all run folders.")]
 _RUNS = Path("runs")
 _ENDINGS = (signal.SIGTERM, signal.SIGHUP)
 
@@ -100,7 +125,7 @@ def new(
 @app.command(epilog=EXIT_CODES)
 def run(
     ctx: typer.Context,
-    job: JobFile,
+    job: OptionalJobFile = None,
     overrides: Overrides = None,
     sites: Annotated[
         int | None,
@@ -132,6 +157,8 @@ def run(
 
     Example: `fedjob run examples/mnist/job.yaml`
 
+    In a directory with a job.yaml: `fedjob run`
+
     A shorter run, with another learning rate: `fedjob run job.yaml --set workflow.rounds=3 --set trainer.env.LR=0.05`
 
     A hundred sites instead of the listed ones: `fedjob run job.yaml --sites 100`
@@ -144,6 +171,7 @@ def run(
     _heed_endings()
     if not runs:
         _refuse("--runs '': not a folder; for the current folder, use --runs .")
+    job = choose_job_file(job)
     parsed = _load(job, overrides or [], sites)
     where = _data(data or [], parsed)
     try:
@@ -174,7 +202,7 @@ def digest(
 
 
 @app.command(epilog=EXIT_CODES)
-def validate(job: JobFile) -> None:
+def validate(job: OptionalJobFile = None) -> None:
     """Check a job file without running it.
 
     Prints one line per problem: file, line, field, value, and what is allowed.
@@ -183,6 +211,7 @@ def validate(job: JobFile) -> None:
     """
     from ..text.formatting import plural
 
+    job = choose_job_file(job)
     parsed = _load(job)
     _note_unused(parsed)
     sites, rounds = plural(len(parsed.spec.sites), "site"), plural(parsed.spec.workflow.rounds, "round")

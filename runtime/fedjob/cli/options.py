@@ -2,10 +2,21 @@
 
 from __future__ import annotations
 
+import os
+from pathlib import Path
 from typing import Annotated, Literal
 
 import typer
 
+from .terminal import say_error
+
+_DEFAULT_JOB_FILE = Path("job.yaml")
+_OTHER_JOB_FILES = ("job.yml", "job.json", "job.toml")
+
+OptionalJobFile = Annotated[
+    Path | None,
+    typer.Argument(metavar="FILE", help="Job file: YAML, JSON or TOML. Default: job.yaml.", show_default=False),
+]
 Overrides = Annotated[
     list[str] | None,
     typer.Option(
@@ -22,3 +33,19 @@ OutputOption = typer.Option(
 
 
 BestOption = typer.Option("--best", help="Take the model with the best score instead of the final one.")
+
+
+def choose_job_file(given: Path | None) -> Path:
+    """Return the given job file, or else job.yaml in the current directory. Exits with one line if there is neither."""
+    if given is not None:
+        return given
+    if os.path.lexists(_DEFAULT_JOB_FILE):  # loading it reports a broken link
+        return _DEFAULT_JOB_FILE
+
+    others = [name for name in _OTHER_JOB_FILES if os.path.lexists(name)]
+    if others:
+        advice = f"to use {others[0]}, pass its name"
+    else:
+        advice = "pass the path of a job file, or create a project with: fedjob new my-project"
+    say_error(f"no {_DEFAULT_JOB_FILE} in the current directory; {advice}")
+    raise typer.Exit(2)

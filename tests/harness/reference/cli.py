@@ -34,11 +34,12 @@ def page() -> str:
 
 def leaves(path: str, command: Any) -> Iterator[tuple[str, Any]]:
     """Yield the commands that are not groups of others."""
-    for name, child in getattr(command, "commands", {}).items():
-        if not child.hidden:
-            yield from leaves(f"{path} {name}", child)
     if not hasattr(command, "commands"):
         yield path, command
+        return
+    for name in command.list_commands(None):
+        if not command.commands[name].hidden:
+            yield from leaves(f"{path} {name}", command.commands[name])
 
 
 def _section(path: str, command: Any) -> str:

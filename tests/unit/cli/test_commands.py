@@ -12,7 +12,10 @@ import sys
 from pathlib import Path
 
 import pytest
+from typer.main import get_command
+from typer.testing import CliRunner
 
+from fedjob.cli.commands import app
 from fedjob.cli.run import resume_command
 from fedjob.telemetry.records import HISTORY_FILE, RoundRecord, append
 
@@ -48,6 +51,38 @@ def test_the_help_of_every_command_has_an_example_and_the_exit_codes(command: st
     words = plain(shown.stdout)
     assert f"Example: fedjob {command}" in words
     assert "Exit codes: 0" in words
+
+
+@pytest.mark.parametrize("command", [[], ["run"], ["audit", "show"]])
+def test_the_help_shows_flags_without_a_value(command):
+    shown = CliRunner().invoke(app, [*command, "--help"]).output
+    assert "--help Show this message" in plain(shown)
+    assert "bool" not in shown.lower()
+
+
+def test_the_help_starts_with_the_commands_of_a_first_project():
+    listed = re.findall(r"^│ ([a-z]+) ", CliRunner().invoke(app, ["--help"]).output, re.MULTILINE)
+    assert listed[:4] == ["new", "validate", "run", "report"]
+    assert sorted(listed) == sorted(get_command(app).commands)
+
+
+@pytest.mark.parametrize("command", ["validate", "manifest"])
+def test_the_job_file_defaults_to_job_yaml(command, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "job.yaml").write_text(JOB)
+    (tmp_path / "train.py").write_text("import fedjob\n")
+    unnamed = CliRunner().invoke(app, [command])
+    assert unnamed.exit_code == 0
+    assert unnamed.output == CliRunner().invoke(app, [command, "job.yaml"]).output
+
+
+def test_without_job_yaml_the_error_says_what_to_do(tmp_path):
+    refused = fedjob("run", folder=tmp_path)
+    assert refused.returncode == 2
+    assert refused.stderr.startswith("no job.yaml in the current directory; pass the path of a job file")
+    assert list(tmp_path.iterdir()) == []
+    (tmp_path / "job.toml").touch()
+    assert "to use job.toml, pass its name" in fedjob("validate", folder=tmp_path).stderr
 
 
 def test_the_root_help_lists_all_commands() -> None:

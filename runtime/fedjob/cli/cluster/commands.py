@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from ..options import BestOption, Output, OutputOption, Overrides
+from ..options import BestOption, OptionalJobFile, Output, OutputOption, Overrides, choose_job_file
 from ..terminal import confirmed, emit, say
 from . import site_commands
 from .options import EXIT_CODES, Context, Format, Image, JobName, Kubeconfig, Namespace
@@ -29,7 +29,7 @@ _SECONDS = {"s": 1, "m": 60, "h": 3600}
 
 
 def register(app: typer.Typer) -> None:
-    """Add the commands to the CLI, in the order in which a job needs them."""
+    """Add the commands to the CLI."""
     command = app.command
     command(epilog=EXIT_CODES)(manifest)  # works without a cluster
     for function in (submit, upload, get, status, logs, suspend, resume, download, cancel):
@@ -37,6 +37,7 @@ def register(app: typer.Typer) -> None:
     app.add_typer(site_commands.app, name="site", rich_help_panel=_PANEL)
 
 
+# `submit` starts training at the sites, so it has no default file.
 JobFile = Annotated[
     Path, typer.Argument(metavar="FILE", help="Job file: YAML, JSON or TOML, as for `run`.", show_default=False)
 ]
@@ -51,7 +52,7 @@ Include = Annotated[
 
 
 def manifest(
-    job: JobFile,
+    job: OptionalJobFile = None,
     overrides: Overrides = None,
     files: Files = None,
     image: Annotated[
@@ -67,6 +68,7 @@ def manifest(
     from ...jobfile import JobFileError
     from .manifest import needs_server_side, one_file
 
+    job = choose_job_file(job)
     source = pinned_source(parsed_source(job, files, include, overrides, image))
     try:
         document = one_file(source, image)
