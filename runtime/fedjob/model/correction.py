@@ -10,6 +10,8 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
+from .optimizers import unwrap_optimizer
+
 Arrays = Mapping[str, Any]  # tensor name -> numpy array
 
 
@@ -55,9 +57,13 @@ class Correction:
         """Correct each `optimizer.step()` of a torch module until the round's result is sent.
 
         model: the module whose state dict has the names of the received model.
+        optimizer: a torch optimizer, or a wrapper around one, as Accelerate, Lightning Fabric and `fedjob.private` return.
         Raises ValueError, here or in a step, for an optimizer with which the workflow's equations do not hold.
         """
-        if self.rule is None or optimizer in self._hooks:
+        if self.rule is None:
+            return
+        optimizer = unwrap_optimizer(optimizer)
+        if optimizer in self._hooks:
             return
         named = {id(w): name for name, w in model.state_dict(keep_vars=True).items() if name in self.names}
         terms = [

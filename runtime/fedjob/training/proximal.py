@@ -15,6 +15,7 @@ import torch
 
 from ..client.outbound import local_rule
 from ..config import SiteConfig
+from ..model.optimizers import unwrap_optimizer
 
 
 class ProximalTerm:
@@ -36,7 +37,7 @@ class ProximalTerm:
             return
         named = module.named_parameters(remove_duplicate=False)
         exchanged = {w for name, w in named if name.replace("_orig_mod.", "") in names}
-        stepped = {_unwrapped(each) for each in optimizers}
+        stepped = {unwrap_optimizer(each) for each in optimizers}
         if all(exchanged.isdisjoint(_parameters(each)) for each in stepped):
             raise ValueError(
                 "FedProx adds its term in optimizer.step(), but the trainer's optimizer has no parameter of the "
@@ -83,8 +84,3 @@ class ProximalTerm:
 
 def _parameters(optimizer: Any) -> list[Any]:
     return [w for group in optimizer.param_groups for w in group["params"]]
-
-
-def _unwrapped(optimizer: Any) -> Any:
-    """Return the optimizer inside accelerate's, which runs no hooks."""
-    return _unwrapped(optimizer.optimizer) if type(optimizer).__name__ == "AcceleratedOptimizer" else optimizer

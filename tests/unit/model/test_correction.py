@@ -127,3 +127,32 @@ def test_a_grad_scaler_works_unless_the_optimizer_unscales() -> None:
 def test_gradients_under_other_names_are_refused() -> None:
     with pytest.raises(ValueError, match="no gradient has the name of a received tensor, such as 'v'"):
         correction().apply({"x": 1}, {"x": 1}, 0.1)
+
+
+class Delegating(torch.optim.Optimizer):
+    """A wrapper in the manner of most libraries: it inherits from Optimizer, but does not initialize it."""
+
+    def __init__(self, inner):
+        self.inner, self.param_groups = inner, inner.param_groups
+
+    def step(self):  # noqa: D102
+        self.inner.step()
+
+
+def test_nested_wrappers_are_corrected_once_in_each_step():
+    model = module()
+    inner = SGD(model.parameters(), lr=0.25)
+    outer, term = Delegating(Delegating(inner)), correction(mu=1.0, needs_rate=True)
+    term.attach(model, outer)
+    term.attach(model, inner)
+    outer.step()
+    assert model.w.tolist() == [0.75] * 3
+    assert term.steps == 1
+
+
+def test_a_wrapper_around_two_optimizers_is_rejected():
+    model = module()
+    both = Delegating(SGD([model.w], lr=0.1))
+    both.second = SGD([model.v], lr=0.1)
+    with pytest.raises(TypeError, match="a wrapper around exactly one, got Delegating"):
+        correction(mu=1.0).attach(model, both)
