@@ -27,7 +27,7 @@ from fedjob.export import oci_client
 from fedjob.model.description import Description
 from fedjob.objects.tensor_file import write
 from fedjob.tensors.tree import from_bytes, in_memory, with_layout
-from harness import boosting
+from harness import boosting, tracker_servers
 from harness.kubernetes.kube import until
 from harness.kubernetes.processes import Processes
 from harness.registry import (
@@ -384,6 +384,15 @@ def test_a_registered_model_gets_a_version_for_each_run(run: Path, tmp_path: Pat
         assert "Not a directory" in export(other, "mlflow:digits", code=3)
     assert [failed.info.status for failed in client.search_runs([unwritable])] == ["FAILED"]
     assert export(other, "mlflow:digits") == "models:/digits/2"
+
+    def ignore_filters(request: tracker_servers.Request) -> tracker_servers.Reply:
+        request.path = re.sub(r"filter=[^&]*", "", request.path)
+        return request.sent_to(mlflow_server)
+
+    os.environ["MLFLOW_EXPERIMENT_NAME"] = "on-disk"
+    client.create_experiment("on-disk", str(tmp_path / "files"))
+    with tracker_servers.serving(ignore_filters) as os.environ["MLFLOW_TRACKING_URI"]:
+        assert export(other, "mlflow:letters") == export(other, "mlflow:letters") == "models:/letters/1"
 
     os.environ.update(MLFLOW_TRACKING_URI=f"http://{USER}:{PASSWORD}@127.0.0.1:1", MLFLOW_HTTP_REQUEST_MAX_RETRIES="0")
     assert "check MLFLOW_TRACKING_URI" in export(run, "mlflow:digits", code=3)

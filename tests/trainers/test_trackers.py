@@ -15,8 +15,10 @@ import threading
 from collections import defaultdict
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from copy import deepcopy
 from dataclasses import astuple, dataclass
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 from unittest.mock import patch
 
@@ -26,6 +28,7 @@ from typer.testing import CliRunner
 from fedjob import jobfile
 from fedjob.cli.commands import app
 from fedjob.telemetry.records import LoggedValue, read_history, read_metrics
+from fedjob.trackers import mlflow_sink, wandb_sink
 from fedjob.trackers.companion import Companion
 from fedjob.trackers.follower import Follower, Progress
 from fedjob.trackers.source import RunFolder
@@ -33,6 +36,7 @@ from fedjob.trackers.target import Target
 from harness import proc
 from harness.patience import wait_until
 from harness.policies import RULE
+from harness.tracker_servers import Reply, Request, Wandb, WandbRun, serving
 from harness.trackers import (
     NOW,
     OFFLINE,
@@ -72,6 +76,7 @@ while fedjob.is_running():
     metrics = {"loss": 8 - number, "recall@5": number / 8, "scored_by_" + site: 1}
     fedjob.send(fedjob.FLModel(params=None if fedjob.is_evaluate() else model.params, metrics=metrics))
 """
+OTHER_SEARCHES = ("as documented", "everything", "without tags")
 INITIAL = "import numpy as np\ndef model(): return {'w': np.zeros(4, np.float32)}"
 
 
@@ -222,6 +227,229 @@ def test_an_event_file_goes_on_after_a_torn_record_and_stays_in_its_folder(tmp_p
         assert_as_in_the_report(tracker.read()[0], run)
     tracker.add(write_run(run, LoggedValue("../../out", 0, 0, "k", 1.0)))
     assert sorted(path.name for path in tmp_path.iterdir()) == ["events", "run"]
+
+
+def track(run: Path, *options: str, code: int = 0) -> str:
+    result = CliRunner().invoke(app, ["track", str(run), *options])
+    assert result.exit_code == code, result.output
+    return result.output
+
+
+@pytest.mark.parametrize(
+    "search", ["everything twice", *(pytest.param(each, marks=pytest.mark.nightly) for each in OTHER_SEARCHES)]
+)
+def test_mlflow_runs_of_others_stay_as_they_are_whatever_a_search_returns(
+    server: str, tmp_path: Path, search: str
+) -> None:
+    from mlflow import MlflowClient
+
+    client, name = MlflowClient(server), f"/Users/first.last@example.org/{tmp_path.name}"
+    experiment, elsewhere = client.create_experiment(name), client.create_experiment(f"{name}-2")
+    others = [client.create_run(experiment, run_name="job-01").info.run_id]
+
+    def answer(request: Request) -> Reply:
+        if not request.path.endswith("/search") or search == "as documented":
+            return request.sent_to(server)
+        token = request.body.get("page_token")
+        request.body = {"experiment_ids": [experiment, elsewhere], "run_view_type": "ALL", "max_results": 100}
+        runs = request.sent_to(server)[2]["runs"]
+        if search == "without tags":
+            return 200, {}, {"runs": [{"info": each["info"]} for each in runs]}
+        if search == "everything twice":
+            return 200, {}, {"runs": runs, "next_page_token": "again"}
+        return 200, {}, {"runs": runs[2:]} if token else {"runs": runs[:2], "next_page_token": "rest"}
+
+    def stored() -> list[Any]:
+        return [client.get_run(run_id).to_dictionary() for run_id in others]
+
+    one_site = {"sites": [{"name": "a"}]}
+    run = write_run(tmp_path / "job-01", scored(0, 1, sites="a"), **one_site)
+    track(write_run(tmp_path / "earlier/job-01", uid="earlier", **one_site), "--mlflow", server, "--experiment", name)
+    track(run, "--mlflow", server, "--experiment", f"{name}-2")
+    others += [each.info.run_id for each in client.search_runs([experiment, elsewhere])]
+    before = stored()
+    with serving(answer) as hosted:
+        track(run, "--mlflow", hosted, "--experiment", name)
+        assert stored() == before
+        own = [each for each in client.search_runs([experiment]) if each.info.run_id not in others]
+        assert sorted(each.info.run_name for each in own) == ["a", "job-01"]
+        for each in own:
+            key = each.data.tags["fedjob.run"]
+            child = {"fedjob.run": key, "mlflow.parentRunId": each.info.run_id}
+            for tags in (each.data.tags, child, {"fedjob.run": key}, {"fedjob.run": f"{key}0"}):
+                others.append(client.create_run(experiment, 1, tags).info.run_id)
+        before = stored()
+        track(write_run(run, scored(1, 2, sites="a"), **one_site), "--mlflow", hosted, "--experiment", name)
+    assert stored() == before
+    for each in own:
+        assert [point.value for point in client.get_metric_history(each.info.run_id, "loss")] == [1, 2]
+
+
+def test_mlflow_runs_of_an_earlier_release_are_continued_and_their_copies_kept(tmp_path: Path, request: Any) -> None:
+    from mlflow import MlflowClient
+
+    tracker, run = tracker_of("MLflow", tmp_path, request), write_run(tmp_path / "job-01", scored(0, 1))
+    tracker.add(run)
+    client = MlflowClient(tracker.target.address)
+    experiment, pairs = client.get_experiment_by_name(tmp_path.name).experiment_id, []
+    for each in client.search_runs([experiment]):
+        client.delete_tag(each.info.run_id, "fedjob.run_id")
+        tags = client.get_run(each.info.run_id).data.tags
+        pairs.append((each, client.create_run(experiment, each.info.start_time + 1, tags)))
+    tracker.add(write_run(run, scored(1, 2)))
+    for original, copy in pairs:
+        assert [point.value for point in client.get_metric_history(original.info.run_id, "loss")] == [1, 2]
+        assert client.get_run(copy.info.run_id).to_dictionary() == copy.to_dictionary()
+
+
+def test_mlflow_is_left_alone_for_as_long_as_it_asks(server: str, tmp_path: Path, monkeypatch: Any) -> None:
+    refusals = {
+        "runs/create": [(429, "7"), (503, "8")],
+        "runs/log-batch": [(429, ""), (429, "soon"), (429, ""), (503, "Thu, 01 Jan 1970 00:00:00 GMT")],
+        "runs/update": [(429, "200"), (429, "200")],
+    }
+    pauses: list[tuple[float, str]] = []
+
+    def answer(request: Request) -> Reply:
+        if not (left := refusals.get(request.path.partition("/mlflow/")[2])):
+            return request.sent_to(server)
+        status, retry_after = left.pop(0)
+        if status == 503:  # a proxy may answer so after the request has taken effect
+            request.sent_to(server)
+        return status, {"Retry-After": retry_after} if retry_after else {}, {}
+
+    run = write_run(tmp_path / "job-01", scored(0, 1))
+    with serving(answer) as hosted:
+        follower = Follower(RunFolder(run), Target("MLflow", hosted, tmp_path.name))
+        clock = SimpleNamespace(sleep=lambda seconds: pauses.append((seconds, follower.progress.waiting)))
+        with monkeypatch.context() as patched:
+            patched.setattr(mlflow_sink, "time", clock)
+            follower.run()
+        assert [seconds for seconds, _ in pauses] == [7, 8, 1, 1, 2, 4, 200]
+        assert pauses[1][1] == "the server is busy (HTTP 503); retrying in 8 s"
+        assert "needs a pause of 400 s; fedjob waits at most 300 s" in follower.progress.error
+
+        refusals["runs/update"] = [(429, "1")]
+        said = track(run, "--mlflow", hosted, "--experiment", tmp_path.name)
+    assert "MLflow: the server is busy (HTTP 429); retrying in 1 s" in said
+    [runs] = in_mlflow(server, tmp_path.name)
+    assert_as_in_the_report(runs, run)
+    assert {each.state for each in runs.values()} == {"FINISHED"}
+
+
+def test_databricks_gets_a_path_as_the_experiment(server: str, tmp_path: Path) -> None:
+    def answer(request: Request) -> Reply:
+        if request.path.endswith("experiments/create"):
+            if not request.body["name"].startswith("/"):
+                message = "An experiment name must be an absolute path within the Databricks workspace"
+                return 400, {}, {"error_code": "INVALID_PARAMETER_VALUE", "message": message}
+            request.body["name"] = request.body["name"].removeprefix("/Workspace")
+        return request.sent_to(server)
+
+    run = write_run(tmp_path / "job-01", scored(0, 1))
+    with serving(answer) as hosted:
+        said = track(run, "--mlflow", hosted, "--experiment", "plain", code=3)
+        assert "set spec.tracking[].project or --experiment" in said
+        for number in (1, 2):
+            track(write_run(run, scored(number, 1)), "--mlflow", hosted, "--experiment", "/Workspace/Shared/digits")
+    [runs] = in_mlflow(server, "/Shared/digits")
+    assert_as_in_the_report(runs, run)
+
+
+@contextlib.contextmanager
+def wandb_online(answer: Callable[[Request], Reply]) -> Iterator[None]:
+    with serving(answer) as address:
+        os.environ.update(WANDB_MODE="online", WANDB_BASE_URL=address, WANDB_API_KEY="0" * 40)
+        try:
+            yield
+        finally:
+            sys.modules["wandb"].teardown()
+
+
+def test_wandb_replaces_deleted_runs_and_leaves_all_others_as_they_are(tmp_path: Path) -> None:
+    wandb, run = Wandb(), write_run(tmp_path / "job-01", scored(0, 1))
+    earlier = shutil.copytree(run, tmp_path / "copy")
+
+    def found() -> dict[str, list[float]]:
+        assert {code for each in wandb.runs.values() for code in each.exit_codes or [None]} == {0}
+        return {each.name: each.losses for each in wandb.runs.values()}
+
+    wandb.runs["trial"] = WandbRun("trial", exit_codes=[0])
+    os.environ.update(WANDB_SWEEP_ID="sweep", WANDB_RUN_ID="trial")  # as under `wandb agent`
+    with wandb_online(wandb.answer):
+        track(run, "--wandb", "p")
+        assert found() == {"trial": [], "job-01": [1], "a": [1], "b": [1]}
+
+        wandb.delete("job-01")
+        wandb.delete("a")
+        [taken] = [run_id for run_id, each in wandb.runs.items() if each.name == "b"]
+        wandb.runs[taken] = WandbRun("theirs", "their-group", exit_codes=[0])
+        track(write_run(run, scored(1, 2)), "--wandb", "p")
+        assert found() == {"trial": [], "theirs": [], "job-01": [1, 2], "a": [1, 2], "b": [1, 2]}
+        assert wandb.runs[taken] == WandbRun("theirs", "their-group", exit_codes=[0])
+
+        before = deepcopy(wandb.runs)
+        assert "earlier copy" in track(earlier, "--wandb", "p")
+        track(write_run(earlier, scored(1, 5, at=NOW + 50)), "--wandb", "p")  # resumed by itself
+        assert {run_id: wandb.runs[run_id] for run_id in before} == before
+        assert len(wandb.runs) == len(before) + 3
+
+
+def test_wandb_goes_on_after_a_failed_start_and_a_deletion_during_the_job(tmp_path: Path) -> None:
+    wandb, run, ended = Wandb(), write_run(tmp_path / "job-01", scored(0, 1)), threading.Event()
+    refusals: list[Reply] = [(400, {}, {"errors": [{"message": "not now"}]})]
+
+    def answer(request: Request) -> Reply:
+        if refusals and (request.body.get("variables") or {}).get("jobType") == "job":
+            return refusals.pop()
+        return wandb.answer(request)
+
+    with wandb_online(answer):
+        follower = Follower(RunFolder(run, lambda: not ended.is_set()), Target("WandB", project="p"))
+        follower.start()
+        wait_until(lambda: follower.progress.values == 10 and not follower.progress.error)
+        wandb.delete("a")
+        write_run(run, scored(1, 2))
+        ended.set()
+        follower.join()
+    assert (follower.progress.complete, refusals) == (True, [])
+    assert {each.name: each.losses for each in wandb.runs.values()} == {name: [1, 2] for name in ("job-01", "a", "b")}
+    assert {code for each in wandb.runs.values() for code in each.exit_codes} == {0}
+
+
+def test_a_wait_for_wandb_is_reported(tmp_path: Path, monkeypatch: Any) -> None:
+    wandb, run = Wandb(), write_run(tmp_path / "job-01", scored(0, 1))
+    follower, busy = Follower(RunFolder(run), Target("WandB", project="p")), [True]
+    monkeypatch.setattr(wandb_sink, "_QUIET_SECONDS", 0)
+    with wandb_online(
+        lambda request: (429, {"Retry-After": "1"}, {}) if busy and busy.pop() else wandb.answer(request)
+    ):
+        follower.start()
+        wait_until(lambda: "busy" in follower.progress.waiting)
+        follower.join()
+    assert (follower.progress.complete, follower.progress.waiting) == (True, "")
+
+
+@pytest.mark.parametrize("kind", ["TensorBoard", "WandB"])
+def test_folders_of_others_stay_as_they_are_whatever_their_names(kind: str, tmp_path: Path, request: Any) -> None:
+    tracker, run = tracker_of(kind, tmp_path, request), write_run(tmp_path / "job-01", scored(0, 1))
+    tracker.add(run)
+    own = min([*tmp_path.glob("events/*"), *tmp_path.glob("wandb/offline-run-*")], key=lambda path: len(path.name))
+    others = [shutil.copytree(own, f"{own}-backup", symlinks=True), own.with_name(f"0-{own.name}"), own]
+    shutil.rmtree(own)
+    others[2] = own if kind == "TensorBoard" else own.with_name(f"offline-run-20200101_000000-{own.name[-12:]}")
+    for folder in others[1:]:
+        folder.mkdir()
+        (folder / f"run-{own.name[-12:]}.wandb").write_text("the records of another run")
+
+    def stored() -> dict[Path, bytes]:
+        files = (path for folder in others for path in Path(folder).rglob("*"))
+        return {path: path.read_bytes() for path in files if path.is_file() and not path.is_symlink()}
+
+    before = stored()
+    assert tracker.add(write_run(run, scored(1, 2))).added == 20
+    assert tracker.add(run).added == 0
+    assert stored() == before
 
 
 @contextlib.contextmanager

@@ -912,6 +912,30 @@ TRACKER_DRAIN_SECONDS: Final = Limit(
     "A tracker may be slow or hang",
     "The command ends with the job's exit code; `fedjob track` adds the rest",
 )
+TRACKER_WAIT_SECONDS: Final = Limit(
+    _PEOPLE,
+    "Time that a request waits while an MLflow server asks for pauses",
+    300,
+    "seconds",
+    "Enough for a rate limit by the minute; a quota by the hour would look like a hang",
+    "Tracking is retried while the job runs; afterwards `fedjob track` fails and names the pause",
+)
+TRACKER_SEARCH_PAGES: Final = Limit(
+    _PEOPLE,
+    "Pages of a search in MLflow",
+    1000,
+    "pages",
+    "A server that ignores the filter returns everything, and a faulty one may never end",
+    "Tracking or the export fails",
+)
+TRACKER_RUN_IDS: Final = Limit(
+    _PEOPLE,
+    "IDs that are tried for one run in W&B",
+    100,
+    "IDs",
+    "Each deletion of the run uses one up",
+    "Tracking fails; another project has new IDs",
+)
 
 _AUDIT: Final = "Audit log of a site"
 

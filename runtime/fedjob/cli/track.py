@@ -140,6 +140,7 @@ def show(folder: RunFolder, targets: Sequence[Target], abandoned: Callable[[], b
     if folder.alive():
         say_error(f"following {folder.name} until the job ends; Ctrl-C stops only the tracking")
     told: dict[Follower, tuple[str, str]] = dict.fromkeys(followers, ("", ""))
+    waits: dict[Follower, str] = dict.fromkeys(followers, "")
     with _status_line() as update:
         while busy := [follower for follower in followers if follower.is_alive()]:
             if abandoned():
@@ -147,6 +148,7 @@ def show(folder: RunFolder, targets: Sequence[Target], abandoned: Callable[[], b
             update(", ".join(map(_count, followers)))
             for follower in busy:
                 told[follower] = _tell(follower, *told[follower])
+                waits[follower] = _tell_wait(follower, waits[follower])
             busy[0].join(0.2)
     for follower in followers:
         say(summary(follower.target, follower.progress), err=not follower.progress.complete)
@@ -171,6 +173,14 @@ def _tell(follower: Follower, where: str, error: str) -> tuple[str, str]:
     if cause(progress.error) != error:
         say_error(f"{title}: {f'{progress.error}; retrying' if progress.error else 'writing again'}")
     return progress.where, cause(progress.error)
+
+
+def _tell_wait(follower: Follower, before: str) -> str:
+    """Say why a tracker waits, unless that was the last thing said about a wait. Returns what has been said."""
+    waiting = follower.progress.waiting
+    if waiting and waiting != before:
+        say_error(f"{follower.target.title}: {waiting}")
+    return waiting or before
 
 
 @contextlib.contextmanager

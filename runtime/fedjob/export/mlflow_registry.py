@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import os
 import re
 import time
@@ -12,6 +13,7 @@ from typing import Any
 
 from ..errors import ConfigError, ExportError
 from ..text.sanitize import cut, one_line
+from ..trackers.mlflow_search import all_results
 from .lineage import LINEAGE_FILE, Lineage
 from .source import other_formats
 
@@ -54,15 +56,26 @@ def register(client: Any, name: str, model: Path, lineage: Lineage) -> str:
     """Add a version to the registered model `name`, unless it has this one; return its URI. Raises ExportError."""
     tags = {key: cut(value, _TAG_CHARACTERS) for key, value in lineage.labels("fedjob.").items()}
     with _explained():
-        if not client.search_registered_models(f"name = '{name}'"):
-            client.create_registered_model(name)
+        _create_if_missing(client, name)
         same = f"name = '{name}' AND tags.`fedjob.model.digest` = '{lineage.model.digest}'"
-        version = next((v for v in client.search_model_versions(same) if tags.items() <= v.tags.items()), None)
+        versions = all_results(functools.partial(client.search_model_versions, same))
+        version = next((v for v in versions if v.name == name and tags.items() <= v.tags.items()), None)
         if version is None:
             with _new_run(client, lineage.job.name, tags) as run:
                 _log(client, run.run_id, model, lineage)
                 version = client.create_model_version(name, f"{run.artifact_uri}/{_FOLDER}", run.run_id, tags)
     return f"models:/{name}/{version.version}"
+
+
+def _create_if_missing(client: Any, name: str) -> None:
+    models = all_results(functools.partial(client.search_registered_models, f"name = '{name}'"))
+    if any(model.name == name for model in models):
+        return
+    try:
+        client.create_registered_model(name)
+    except Exception as e:
+        if getattr(e, "error_code", "") != "RESOURCE_ALREADY_EXISTS":  # in MySQL, also under another case
+            raise
 
 
 @contextlib.contextmanager

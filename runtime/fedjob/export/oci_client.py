@@ -23,6 +23,7 @@ from requests.utils import parse_dict_header
 from ..api.limits import EXPORT_ATTEMPTS, EXPORT_REDIRECTS, EXPORT_WAIT_SECONDS
 from ..errors import ExportError
 from ..text.formatting import seconds_text
+from ..text.retry_after import retry_after_seconds
 from ..text.sanitize import one_line
 from . import replies
 from .oci_login import Login
@@ -170,7 +171,7 @@ class Repository:
         for _ in range(EXPORT_REDIRECTS.value + 1):
             reply = self._send(method, url, authorization, **options)
             if replies.is_temporary(reply.status):
-                wait_seconds = replies.retry_after_seconds(reply.headers.get("Retry-After", ""), datetime.now(UTC))
+                wait_seconds = retry_after_seconds(reply.headers.get("Retry-After", ""), datetime.now(UTC))
                 raise _TemporaryError(self._refusal(reply), wait_seconds)
             if not replies.is_redirect(reply.status, method) or not reply.headers.get("Location"):
                 return reply

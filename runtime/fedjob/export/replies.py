@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from datetime import UTC, datetime
-from email.utils import parsedate_to_datetime
 from urllib.parse import urljoin, urlsplit
 
 from ..errors import ExportError
@@ -20,18 +18,6 @@ def is_redirect(status: int, method: str) -> bool:
 def is_temporary(status: int) -> bool:
     """Return whether a request may succeed later."""
     return status in (408, 429) or (status >= 500 and status not in (501, 505))
-
-
-def retry_after_seconds(header: str, now: datetime) -> float:
-    """Return the wait that a Retry-After header asks for, in seconds or as a date; 0 if it is invalid."""
-    text = header.strip()
-    if text.isascii() and text.isdigit():
-        return float(text[:12])
-    try:
-        then = parsedate_to_datetime(text)
-        return max((then.replace(tzinfo=then.tzinfo or UTC) - now).total_seconds(), 0)
-    except (ValueError, OverflowError):
-        return 0
 
 
 def resolved(url: str, location: str) -> str:

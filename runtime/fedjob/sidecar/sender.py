@@ -43,7 +43,7 @@ def main(server: str, run: str, kind: str, project: str, report: str) -> None:
         follower.join(_PERIOD_SECONDS)
         running, progress = follower.is_alive(), follower.progress
         healthy = DELIVERED if progress.complete else SENDING if progress.where else PENDING
-        now = (TRACKER_FAILED, progress.error) if progress.error else (healthy, progress.where)
+        now = (TRACKER_FAILED, progress.error) if progress.error else (healthy, progress.waiting or progress.where)
         if now != said:
             tracker_condition.write(Path(report), *now)
             said = now

@@ -54,7 +54,7 @@ def _log_errors(followers: list[Follower]) -> NoReturn:
     told = dict.fromkeys(followers, "")
     while True:
         for follower, before in told.items():
-            if cause(error := follower.progress.error) != before:
+            if cause(error := follower.progress.waiting or follower.progress.error) != before:
                 told[follower] = cause(error)
                 log.warning("%s: %s", follower.target.title, error or "writing again")
         time.sleep(0.5)

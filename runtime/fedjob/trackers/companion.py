@@ -63,7 +63,7 @@ def summary(target: Target, progress: Progress) -> str:
     """Return what a tracker has, and where to look or what went wrong."""
     if not progress.complete:
         written = f" after {plural(progress.values, 'value')}" if progress.values else ""
-        return f"{target.title}: incomplete{written}: {progress.error or 'not finished in time'}"
+        return f"{target.title}: incomplete{written}: {progress.waiting or progress.error or 'not finished in time'}"
     new = "" if progress.added >= progress.values else f", {progress.added:,} of them new"
     note = f" ({progress.note})" if progress.note else ""
     return f"{target.title}: {plural(progress.values, 'value')}{new}{note}: {progress.where}"

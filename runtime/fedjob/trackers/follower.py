@@ -11,6 +11,7 @@ from collections import defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 
+from ..api.limits import TRACKER_WAIT_SECONDS
 from ..errors import ConfigError, StateError
 from ..telemetry.records import HISTORY_FILE, METRICS_FILE, STATUS_FILE, LoggedValue, RoundRecord
 from ..text.formatting import plural
@@ -20,6 +21,7 @@ from .points import Epsilon, LoggedPoints, Point, RoundPoints
 from .sink import Busy, Emptied, Sink
 from .source import Replaced, RunFolder, Tail
 from .target import Target
+from .throttling import Throttled
 
 log = logging.getLogger("fedjob.trackers")
 _POLL_SECONDS, _LONGEST_PAUSE_SECONDS, _WAKE_SECONDS = 1.0, 30.0, 0.1
@@ -35,6 +37,7 @@ class Progress:
     values: of the run that the tracker has. added: by this follower. total: that have been read from the run's files.
     where: an address or a command that shows them. error: why the last attempt failed, until the next succeeds.
     note: what was left out. complete: whether the job has ended and the tracker has everything.
+    waiting: why a request waits for the server, while it does.
     """
 
     values: int = 0
@@ -44,6 +47,7 @@ class Progress:
     error: str = ""
     note: str = ""
     complete: bool = False
+    waiting: str = ""
 
 
 class _Reading:
@@ -88,6 +92,11 @@ class Follower(threading.Thread):
             except Busy as e:
                 self._fail(e)
                 time.sleep(_POLL_SECONDS)
+            except Throttled as e:
+                self._fail(e)
+                if not alive:
+                    return
+                self._pause(min(e.seconds, TRACKER_WAIT_SECONDS.value))
             except Exception as e:  # noqa: BLE001 - each library has its own
                 self._fail(e)
                 if isinstance(e, ConfigError) or (isinstance(e, StateError) and not alive):
@@ -103,6 +112,9 @@ class Follower(threading.Thread):
         log.debug("cannot write to %s", self.target.title, exc_info=error)
         text = f"{error.filename}: {error.strerror}" if isinstance(error, OSError) and error.filename else str(error)
         self.progress = replace(self.progress, error=self.target.shown(text or type(error).__name__))
+
+    def _report_wait(self, reason: str) -> None:
+        self.progress = replace(self.progress, waiting=reason)
 
     def _pause(self, seconds: float) -> None:
         """Wait, but not beyond the job's end."""
@@ -129,7 +141,11 @@ class Follower(threading.Thread):
         self.target.check()
         description, epsilon = self._look()
         for branch in itertools.count():
-            with contextlib.closing(self.target.open(description, description.key(branch))) as sink:
+            try:
+                sink = self.target.open(description, description.key(branch), self._report_wait)
+            except Diverged:
+                continue
+            with contextlib.closing(sink):
                 ahead = _Reading(self.folder, sink)
                 try:
                     lacking = sum(1 for _ in ahead.new_points(epsilon, final=description.state != "Running"))
@@ -162,8 +178,9 @@ class Follower(threading.Thread):
         held, count = defaultdict[tuple[str, Stream], list[Point]](list), 0
 
         def write(key: tuple[str, Stream]) -> int:
-            batch, before = held.pop(key), self.progress
+            batch = held.pop(key)
             sink.write(*key, batch, reading.tally.marks[key])
+            before = self.progress
             values, added = before.values + len(batch), before.added + len(batch)
             self.progress = replace(before, values=values, added=added, total=max(before.total, values), error="")
             return len(batch)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import fcntl
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import BinaryIO, Protocol
 
@@ -12,6 +12,7 @@ from .marks import Mark, Stream
 from .points import Point
 
 WAITING = "another process writes this run to"
+ReportWait = Callable[[str], None]  # takes why a sink waits for its server, and "" when the wait is over
 
 
 class Sink(Protocol):

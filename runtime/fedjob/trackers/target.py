@@ -13,7 +13,7 @@ from ..api import FederatedJob
 from ..errors import ConfigError
 from ..text.sanitize import cut, one_line
 from .description import Description
-from .sink import Sink
+from .sink import ReportWait, Sink
 
 TENSORBOARD_FOLDER = "tensorboard"  # in a run folder
 _PACKAGES = {"MLflow": "mlflow", "TensorBoard": "tensorboard", "WandB": "wandb"}  # also the names of the extras
@@ -62,20 +62,21 @@ class Target:
                 "for a team, set WANDB_ENTITY"
             )
 
-    def open(self, description: Description, key: str) -> Sink:
-        """Return the sink of the runs with the ID `key`. Raises the errors of the tracker's library."""
+    def open(self, description: Description, key: str, report_wait: ReportWait) -> Sink:
+        """Return the sink of the runs with the ID `key`. Raises Diverged, and the errors of the tracker's library."""
         if self.type == "MLflow":
             from .mlflow_sink import MlflowSink
 
             experiment = self.project or os.environ.get("MLFLOW_EXPERIMENT_NAME") or description.job
-            return MlflowSink(self.uri, experiment, description, key)
+            return MlflowSink(self.uri, experiment, description, key, report_wait)
         if self.type == "TensorBoard":
             from .tensorboard_sink import TensorBoardSink
 
             return TensorBoardSink(Path(self.address).expanduser(), description, key)
         from .wandb_sink import WandbSink
 
-        return WandbSink(self.project or os.environ.get("WANDB_PROJECT") or description.job, description, key)
+        project = self.project or os.environ.get("WANDB_PROJECT") or description.job
+        return WandbSink(project, description, key, report_wait)
 
     def shown(self, text: str) -> str:
         """Return a text on one line, without credentials."""

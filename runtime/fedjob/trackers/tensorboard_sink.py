@@ -20,13 +20,14 @@ from tensorboard.plugins.text.summary_v2 import text_pb
 from tensorboard.summary.writer.record_writer import RecordWriter
 
 from .description import Description
-from .marks import STREAMS, Mark, Stream
+from .marks import STREAMS, Diverged, Mark, Stream
 from .names import LOGGED, as_it_is
 from .points import JOB, Point
 from .sink import Emptied, locked
 
 # One file for each run, since TensorBoard follows only the newest of a folder.
 _FILE = "events.out.tfevents.0.fedjob"
+_LOCK = ".lock"
 _TEXT = "fedjob/job"  # no metric has this name
 _HEADER, _CHECKSUM = struct.Struct("<QI"), struct.Struct("<I")
 
@@ -48,9 +49,9 @@ class TensorBoardSink:
     spell = staticmethod(as_it_is)
 
     def __init__(self, root: Path, description: Description, key: str) -> None:
-        self._folder = next(root.glob(f"*-{key}"), root / f"{_file_name(description.name)}-{key}")
+        self._folder = _folder_of_job(root, description.name, key)
         self._folder.mkdir(parents=True, exist_ok=True)
-        self._lock = locked(self._folder / ".lock")
+        self._lock = locked(self._folder / _LOCK)
         self._files: dict[str, _Events] = {}
         self.where = f"tensorboard --logdir {shlex.quote(str(root))}"
 
@@ -104,6 +105,17 @@ class TensorBoardSink:
             for event in events if had.size else [Event(file_version="brain.Event:2"), *events]:
                 writer.write(event.SerializeToString())
         had.size = path.stat().st_size
+
+
+def _folder_of_job(root: Path, name: str, key: str) -> Path:
+    """Return the folder that has the job's files, or else a new one. Raises Diverged if its name is taken."""
+    usual = root / f"{_file_name(name)}-{key}"
+    for folder in (usual, *sorted(root.glob(f"*-{key}"))):  # the run folder may have had another name
+        if any(folder.glob(f"**/{_FILE}")):
+            return folder
+    if usual.is_file() or (any(usual.glob("*")) and not (usual / _LOCK).exists()):
+        raise Diverged
+    return usual
 
 
 def _scalar(point: Point) -> Any:

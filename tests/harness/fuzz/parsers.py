@@ -68,6 +68,7 @@ from fedjob.telemetry import script_log, site_record, tracker_condition
 from fedjob.telemetry.records import LoggedValue, RoundRecord, Status, read_history, read_metrics, read_status, to_json
 from fedjob.tensors.safetensors import Decoder, Layout, flatten, header_length, parse
 from fedjob.tensors.tree import LazyTree
+from fedjob.text.retry_after import retry_after_seconds
 from fedjob.trackers import marks, names, points
 from fedjob.trackers.source import Tail
 from fedjob.wire import wire_pb2 as wire
@@ -402,7 +403,7 @@ PARSERS = {
     "shares": Parser(read_shares, (ValueError,), (b'{"a": "00ff"}',)),
     "envelope-content": Parser(_envelope_content, (CodecError,), (_content(),)),
     "retry-after": Parser(
-        lambda data: replies.retry_after_seconds(data.decode("latin-1"), NOW),
+        lambda data: retry_after_seconds(data.decode("latin-1"), NOW),
         (),
         (b"120", b"Tue, 01 Jan 2030 00:01:00 GMT"),
     ),
