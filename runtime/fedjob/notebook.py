@@ -183,7 +183,7 @@ def run(
     )
     this.on_prepared = trackers.start
     try:
-        with trackers, showing(this.status, screen):
+        with trackers, showing(this.status, screen, folder):
             code = supervisor.run_job(this, resume=resume)
     except KeyboardInterrupt:
         screen.print("interrupted; continue with resume=True" if folder.exists() else "interrupted", highlight=False)

@@ -68,7 +68,7 @@ def test_a_job_that_no_site_evaluates_is_complete(host: Callable[..., Hosted], u
     state, reason, message = ended(hosted)
     assert (state, reason) == ("Complete", "EvaluationIncomplete")
     why = "the final model was not evaluated by a, b: ValueError: no validation data (not connected for 2 s)"
-    assert message == f"{why}; 1 of 1 round; results: a 1 of 1, b 1 of 1"
+    assert message == f"{why}; 1 of 1 round; every site contributed to every round"
     assert hosted.history[-1].metrics == {}
 
 

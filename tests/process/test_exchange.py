@@ -49,7 +49,8 @@ def test_only_an_adapter_travels_and_the_report_says_what_that_saves(adapter: Ca
         assert (record.bytes_wire, record.bytes_included) == (3 * 500 * 2, 3 * 500 * 4)
         assert record.sites["a"].bytes_whole == 3 * 20_500 * 4
         assert record.sites["a"].bytes_up < 3 * 500 * 2 + 1000
-    assert "without partial exchange and dtype" in job.output
+    assert "by not sending frozen or excluded tensors and " in job.output
+    assert "by model.exchange.dtype" in job.output
     assert "<h2>Saved traffic</h2>" in (run.folder / "report.html").read_text()
 
 

@@ -55,7 +55,8 @@ def test_an_update_has_a_quarter_of_the_bytes(undisturbed: Started) -> None:
     last = undisturbed.history[-1]
     assert 0.25 < last.sites["a"].bytes_up / last.bytes_included < 0.26
     saved = saving_text(undisturbed.folder)
-    assert "Int8Diff saved 25" in saved
+    assert "saved 25" in saved
+    assert saved.endswith("by Int8Diff")
     assert "dtype" not in saved
 
 

@@ -96,11 +96,13 @@ def test_without_a_terminal_a_run_prints_plain_lines(undisturbed: Started) -> No
     for words in (
         "running job in runs/job-01",
         STARTING,
-        "job job complete  RoundsCompleted: 4 of 4 rounds; results: a 4 of 4, b 4 of 4",
+        "job job complete  RoundsCompleted: 4 of 4 rounds; every site contributed to every round",
         "model   runs/job-01/model.safetensors",
         "report  runs/job-01/report.html",
     ):
         assert words in output.splitlines()
+    rounds = [line.split()[:3] for line in output.splitlines() if line.startswith("round")]
+    assert rounds == [["round", f"{number}/4", "mean"] for number in (1, 2, 3, 4)]
 
 
 def test_with_json_stdout_is_one_document_and_the_lines_go_to_stderr(new_job: Callable[..., Job]) -> None:
@@ -263,7 +265,8 @@ def test_a_site_without_restarts_left_departs_and_the_others_continue(
     assert run.missing(2) == {"b": "PeerLost"}
     assert "exit code 3: no data here (1 restart used up)" in run.history[2].missing[0].message
     assert run.site("b")["restarts"] == 1
-    answers = "3 of 3 rounds; results: b 0 of 3 (exit code 3: no data here (1 restart used up)), a 3 of 3"
+    why = "exit code 3: no data here (1 restart used up)"
+    answers = f"3 of 3 rounds; b missed 3 of 3 rounds ({why}); no other site missed a round"
     assert f"job job complete  RoundsCompleted: {answers}" in job.output.splitlines()
     assert answers in (run.folder / "report.html").read_text()
     assert "b ended with exit code 3: no data here (1 restart used up); see runs/job-01/logs/b.log" in job.output

@@ -70,13 +70,15 @@ def tables(outcome: Outcome, width: int) -> list[Table]:
 
 
 def notes(outcome: Outcome, width: int) -> Iterator[str]:
-    """Yield which model the metrics score, and how much is left out."""
+    """Yield which model the metrics score, how the sites are weighted, and how much is left out."""
     if _hides_sites(outcome):
         yield outcome.attention
     if outcome.metric_names:
         older = f" {names_text(outcome.older_scores)} scored an older one." if outcome.older_scores else ""
         yield f"Metrics score {outcome.scored_model}.{older}"
         yield from outcome.partial_means
+    if outcome.weighting_note:
+        yield outcome.weighting_note
     left = [
         plural(n, noun) for n, noun in ((_hidden_sites(outcome), "site"), (_laid_out(outcome, width)[1], "value")) if n
     ]
@@ -211,8 +213,9 @@ def _columns(outcome: Outcome, longest: int) -> tuple[list[Column], int]:
     of_all = cells({site.name: site.contributed for site in outcome.sites}, lambda count: f"{count:g}/{rounds}")
     contributed = (*(f"{site.contributed}/{site.asked}" for site in sites), *of_all[len(sites) :])
     own = {} if spread else contribution.columns([(site.examples, site.contribution) for site in sites])
+    counts = [Column("examples", examples, count_text(outcome.examples))] if outcome.has_example_counts else []
     return [
-        Column("examples", examples, count_text(outcome.examples) if outcome.examples or not rounds else ""),
+        *counts,
         Column("rounds", contributed, f"{rounds}/{outcome.total_rounds}"),
         *(Column(header, texts) for header, texts in own.items()),
         *values,

@@ -20,17 +20,16 @@ from rich.text import Text
 
 from fedjob.cli.final_table import Summary
 from fedjob.cli.live_sites import SITES_IN_FULL, site_view
+from fedjob.cli.round_lines import METRICS_IN_LINE, History, describe_rounds, find_new_rounds, format_metrics
 from fedjob.cli.screen import Harmless
 from fedjob.cli.screen import console as filtered
 from fedjob.cli.warning_lines import WarningLines
 from fedjob.report.summary import read_outcome, short_message
 from fedjob.telemetry import contribution
-from fedjob.telemetry.records import SiteStatus, Status
+from fedjob.telemetry.records import RoundRecord, SiteStatus, Status
 from fedjob.text.absences import DEATHS, cause
 from fedjob.text.formatting import (
     bytes_text,
-    metric_text,
-    name_text,
     names_text,
     plural,
     rate_text,
@@ -45,7 +44,6 @@ _RATE_WINDOW_SECONDS = 5.0  # long enough for a steady rate, short enough to sho
 _SILENT_SECONDS = 5.0  # a status older than this is flagged
 _GATHER_SECONDS = 10.0  # for which plain lines gather the changes of many sites
 _SITE_LINES = 6  # at a time
-_METRICS_IN_HEAD = 4
 
 _JOB_STYLE: Mapping[str, str] = {
     "Starting": "cyan",
@@ -57,11 +55,11 @@ _JOB_STYLE: Mapping[str, str] = {
 
 
 @contextmanager
-def showing(latest: Latest, console: Console | None = None) -> Iterator[None]:
-    """Show a run's progress during the `with` block, and its last status at the end."""
+def showing(latest: Latest, console: Console | None = None, run_folder: Path | None = None) -> Iterator[None]:
+    """Show a run's progress during the `with` block, and its last status at the end. Arguments: as for `watch`."""
     stop = threading.Event()
     thread = threading.Thread(
-        target=_watch_while_heard, args=(latest, stop, console or filtered()), name="live-view", daemon=True
+        target=_watch_while_heard, args=(latest, stop, console or filtered(), run_folder), name="live-view", daemon=True
     )
     thread.start()
     try:
@@ -71,7 +69,7 @@ def showing(latest: Latest, console: Console | None = None) -> Iterator[None]:
         thread.join()
 
 
-def _watch_while_heard(latest: Latest, stop: threading.Event, console: Console) -> None:
+def _watch_while_heard(latest: Latest, stop: threading.Event, console: Console, run_folder: Path | None) -> None:
     """Watch until the output is closed, which does not stop the job."""
     warnings = WarningLines()
 
@@ -85,28 +83,33 @@ def _watch_while_heard(latest: Latest, stop: threading.Event, console: Console) 
         return status
 
     with suppress(OSError):
-        watch(after_warnings, stop, console)
+        watch(after_warnings, stop, console, run_folder)
         stop.wait()  # scripts may warn after the job's end
         if (status := latest()) is not None:
             say(warnings.last(status))
 
 
-def watch(latest: Latest, stop: threading.Event, console: Console) -> Status | None:
+def watch(latest: Latest, stop: threading.Event, console: Console, run_folder: Path | None = None) -> Status | None:
     """Show the job's status until the job has ended or `stop` is set, and return the last status shown.
 
     latest: returns the newest status, None while there is none. Called about five times a second.
+    run_folder: whose history has the scores of the rounds that end between two statuses.
     """
-    return (_watch_terminal if console.is_terminal else _watch_plain)(latest, stop, console)
+    if console.is_terminal:
+        return _watch_terminal(latest, stop, console)
+    return _watch_plain(latest, stop, console, History(run_folder) if run_folder else None)
 
 
-def _watch_plain(latest: Latest, stop: threading.Event, console: Console) -> Status | None:
+def _watch_plain(latest: Latest, stop: threading.Event, console: Console, history: History | None) -> Status | None:
     shown: Status | None = None
     gathered = GatheredLines()
     stopped = False
     while True:
         current = latest() or shown
         if current is not None:
-            for line in gathered.lines(shown, current, math.inf if stopped else time.monotonic()):
+            new = find_new_rounds(shown, current)
+            records = history.take(new) if history and new else []
+            for line in gathered.lines(shown, current, math.inf if stopped else time.monotonic(), records):
                 console.print(line, markup=False, highlight=False, soft_wrap=True)
             shown = current
         if stopped or (shown is not None and shown.ended):
@@ -147,15 +150,21 @@ class GatheredLines:
         self._changes: dict[str, list[str]] = {}
         self._due = math.inf
 
-    def lines(self, previous: Status | None, current: Status, now: float) -> list[str]:
-        """Return the lines to print now. now: seconds of any clock; infinite for the last status."""
+    def lines(
+        self, previous: Status | None, current: Status, now: float, records: Sequence[RoundRecord] = ()
+    ) -> list[str]:
+        """Return the lines to print now.
+
+        now: seconds of any clock; infinite for the last status. records: of the rounds between the two statuses.
+        """
         before = {site.name: site for site in previous.sites} if previous else {}
         for site in current.sites:
             for change in _changes(before.get(site.name, SiteStatus(site.name)), site, current.ended):
                 self._changes[change] = [*self._changes.pop(change, ()), site.name]  # the newest change last
                 self._due = min(self._due, now + _GATHER_SECONDS)
         first = [line for part in (_job_began, _condition_lines) for line in part(previous, current)]
-        last = [line for part in (_round_lines, _evaluation_lines, _job_ended) for line in part(previous, current)]
+        last = describe_rounds(previous, current, records)
+        last += _evaluation_lines(previous, current) + _job_ended(previous, current)
         few = len(current.sites) <= SITES_IN_FULL
         if few or first or last or now >= self._due:
             told, self._changes, self._due = _site_lines(self._changes, None if few else _SITE_LINES), {}, math.inf
@@ -195,39 +204,13 @@ def _condition_lines(previous: Status | None, current: Status) -> list[str]:
     return began + [f"{name} resolved" for name in sorted(over)]
 
 
-def _round_lines(previous: Status | None, current: Status) -> list[str]:
-    before = previous.progress.completed_rounds if previous else 0
-    progress = current.progress
-    if progress.completed_rounds <= before:
-        return []
-    told = []
-    if (recalled := progress.recalled_rounds) > before:
-        which = "round 1 of {}" if recalled == 1 else f"rounds 1-{recalled} of {{}}"
-        told, before = [f"{which.format(progress.total_rounds)} already completed"], recalled
-    if progress.completed_rounds <= before:
-        return told
-    first = before + 1
-    # Several short rounds may end between two statuses, and a view may join a run in progress.
-    several = first < progress.completed_rounds and previous is not None
-    number = f"rounds {first}-{progress.completed_rounds}" if several else f"round {progress.completed_rounds}"
-    facts = [f"{number}/{progress.total_rounds}"]
-    if not (current.evaluation and current.evaluation.complete):  # else the status has the final model's metrics
-        facts += [f"{name} {value}" for name, value in _first(current, progress.contributors)]
-    facts.append(f"sites {progress.contributors}/{len(current.sites)}")
-    facts += contribution.course(progress.leader, progress.term, progress.order)
-    facts.append(seconds_text(progress.last_round_seconds))
-    if progress.eta_seconds is not None and progress.completed_rounds < progress.total_rounds:
-        facts.append(f"eta {seconds_text(progress.eta_seconds)}")
-    return [*told, "  ".join(facts)]
-
-
 def _evaluation_lines(previous: Status | None, current: Status) -> list[str]:
     before, now = previous.evaluation if previous else None, current.evaluation
     if now is None or (before is not None and before.complete == now.complete):
         return []
     if not now.complete:
         return ["final evaluation started"]
-    metrics = _first(current, now.contributors) if now.contributors else []
+    metrics = format_metrics(current, now.contributors) if now.contributors else []
     facts = ["final evaluation", *(f"{name} {value}" for name, value in metrics)]
     return ["  ".join([*facts, f"sites {now.contributors}/{len(current.sites)}", seconds_text(now.seconds)])]
 
@@ -255,13 +238,6 @@ def _changes(before: SiteStatus, now: SiteStatus, ended: bool) -> Iterator[str]:
         yield "connected"
     elif before.state == "Lost" and now.state not in ("Absent", "Left"):
         yield "reconnected"
-
-
-def _first(status: Status, stated: int = 0) -> list[tuple[str, str]]:
-    """Return the first means, each with its number of sites if it lacks some. stated: a number that the line has."""
-    of = {name: f" ({n} of {len(status.sites)} sites)" for name, n in status.metric_sites.items() if n != stated}
-    first = list(status.metrics.items())[:_METRICS_IN_HEAD]
-    return [(name_text(name), metric_text(value) + of.get(name, "")) for name, value in first]
 
 
 # ---------------------------------------------------------------- the view in a terminal
@@ -333,9 +309,9 @@ def _timing(status: Status) -> str:
 def _facts(recent: Sequence[Status]) -> RenderableType:
     oldest, status = recent[0], recent[-1]
     line = Text()
-    for name, value in _first(status):
+    for name, value in format_metrics(status):
         line.append(f"{name} ", style="dim").append(value, style="bold").append("  ")
-    if (more := len(status.metrics) + status.metrics_left_out - _METRICS_IN_HEAD) > 0:
+    if (more := len(status.metrics) + status.metrics_left_out - METRICS_IN_LINE) > 0:
         line.append(f"and {more} more  ", style="dim")
     elapsed = status.updated_at - oldest.updated_at
     for name, count, before in (
@@ -363,15 +339,14 @@ def final_table(run_folder: Path) -> RenderableType:
 
 
 def saving_text(run_folder: Path) -> str:
-    """Return the traffic that `model.exchange` saved, in one line; "" if none."""
+    """Return the run's traffic and what reduced it, in one line; "" if nothing did."""
     travel = read_outcome(run_folder).travel
     if travel.whole == travel.moved:
         return ""
-    # Frozen layers stay at the sites without any `include`.
-    savings = ("partial exchange", travel.include), ("dtype", travel.dtype - travel.int8), ("Int8Diff", travel.int8)
-    choices = [(name, count) for name, count in savings if count]
-    names = " and ".join(name for name, _ in choices)
-    saved = ", ".join(f"{name} saved {bytes_text(count)}" for name, count in choices)
-    return (
-        f"{bytes_text(travel.moved)}, {bytes_text(travel.whole)} without {names} ({100 * travel.share:.3g} %): {saved}"
+    savings = (
+        (travel.include, "not sending frozen or excluded tensors"),
+        (travel.dtype - travel.int8, "model.exchange.dtype"),
+        (travel.int8, "Int8Diff"),
     )
+    saved = [f"{bytes_text(count)} by {cause}" for count, cause in savings if count]
+    return f"{bytes_text(travel.moved)} transferred; saved {' and '.join(saved)}"

@@ -66,7 +66,11 @@ def _site_table(sites: Sequence[SiteStatus], width: int, *, missed: bool = False
     if missed and any(site.rounds.missed for site in sites):
         own = {"missed in a row": tuple(str(site.rounds.missed or "") for site in sites), **own}
     room = width - longest - 29  # state and transfer
-    wanted = {"restarts": any(site.restarts for site in sites), "examples": True, "metric": metric is not None}
+    wanted = {
+        "restarts": any(site.restarts for site in sites),
+        "examples": contribution.has_example_counts(site.examples for site in sites),
+        "metric": metric is not None,
+    }
     for name, needed in (("restarts", 10), ("examples", 10), ("metric", 14)):
         wanted[name] = wanted[name] and room >= needed
         room -= needed * wanted[name]

@@ -50,10 +50,10 @@ def _run_and_show(this: processes.Run, output: Output, *, resume: bool) -> int:
     folder = Path(os.path.relpath(this.folder))
     say_error(f"{'resuming' if resume else 'running'} {this.job.metadata.name} in {folder}")
     if this.slowdown > 1:
-        turns = f"{len(this.job.spec.sites)} sites take turns, {this.at_once} at a time"
-        say_error(f"{turns}; deadlines are {this.slowdown} times as long")
+        simulating = f"simulating {len(this.job.spec.sites)} sites, {this.at_once} at a time"
+        say_error(f"{simulating}; timeouts are multiplied by {this.slowdown} to allow for the wait")
     try:
-        with showing(this.status, console(stderr=output == "json")):
+        with showing(this.status, console(stderr=output == "json"), this.folder):
             code = supervisor.run_job(this, resume=resume)
     except KeyboardInterrupt:
         code = EXIT_INTERRUPTED

@@ -19,17 +19,18 @@ from fedjob.report.time_plots import saving_charts, time_charts, traffic_charts
 from fedjob.report.value_plots import logged_charts, score_charts
 from fedjob.report.workflow_plots import workflow_charts
 from fedjob.telemetry import privacy
+from fedjob.telemetry.contribution import has_example_counts
 from fedjob.telemetry.coverage import pooled_sites
-from fedjob.telemetry.records import HISTORY_FILE, METRICS_FILE, RoundRecord
-from fedjob.text.formatting import bytes_text, metric_text, plural, round_text, seconds_text
+from fedjob.telemetry.records import HISTORY_FILE, METRICS_FILE, RoundRecord, Status
+from fedjob.text.formatting import bytes_text, metric_text, names_text, plural, round_text, seconds_text
 
 REPORT_FILE = "report.html"
 
 _METRIC_TILES = 4
 _TRAVEL_NOTE = (
-    "The table has the mean traffic per round, both ways, with the settings of spec.model.exchange and without them. "
-    "Sending differences (params: Diff) saves no bytes; it preserves precision with a narrow dtype. "
-    "The savings of params: Int8Diff count as those of dtype."
+    "The table shows the mean traffic per round in both directions, and what it would be in the tensors' original "
+    "dtypes, or if frozen and excluded tensors were sent too. The savings of params: Int8Diff count as those of dtype; "
+    "params: Diff saves no bytes."
 )
 
 
@@ -64,8 +65,9 @@ def render(outcome: Outcome, job_file: str = "") -> str:
         sections=_sections(outcome),
         rounds=[_round_row(record) for record in outcome.records],
         sites=outcome.by_attention if many else outcome.sites,
-        message=short_message(outcome.status) if many else outcome.status.message,
+        ending=_describe_ending(outcome.status),
         attention=outcome.attention if many else "",
+        absences=_describe_absences(outcome) if not many else "",
         metrics=outcome.metric_names[: REPORT_NAMES.value],
         keys=outcome.logged_keys[: REPORT_NAMES.value],
         troubled=[site for site in outcome.sites if site.status.message],
@@ -109,10 +111,28 @@ def _tiles(outcome: Outcome) -> list[Tile]:
     return tiles
 
 
+def _describe_ending(status: Status) -> str:
+    """Return why a job completed, unless it simply ran all its rounds."""
+    if status.state != "Complete" or status.reason == "RoundsCompleted":
+        return ""
+    return ": ".join(filter(None, (status.reason, short_message(status))))
+
+
+def _describe_absences(outcome: Outcome) -> str:
+    absent = [site.name for site in outcome.sites if site.missed]
+    return f"Rounds were missed by {names_text(absent)}; the table of rounds has the causes." if absent else ""
+
+
 def _means_text(outcome: Outcome) -> str:
-    pooled = outcome.scoring.details.metrics if outcome.scoring else {}
-    means = ": mean over the sites, weighted by number of examples" + (", unless pooled" if pooled else "")
-    return means if len(pooled) < len(outcome.metrics) else ""
+    scoring = outcome.scoring
+    pooled = scoring.details.metrics if scoring else {}
+    if len(pooled) >= len(outcome.metrics):
+        return ""
+    # A final evaluation may report its own numbers of examples.
+    scored = [part.examples for part in scoring.sites.values()] if scoring else []
+    is_weighted = outcome.has_example_counts or has_example_counts(scored)
+    weighting = ", weighted by number of examples" if is_weighted else ""
+    return f": mean over the sites{weighting}" + (", unless pooled" if pooled else "")
 
 
 def _first_score(outcome: Outcome, metric: str) -> str:

@@ -1,12 +1,14 @@
 """Results of a run: the files of a run folder, joined per site, for the final table and the report."""
 
+import math
+import re
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from fedjob.telemetry import coverage
-from fedjob.telemetry.contribution import summed
+from fedjob.telemetry.contribution import has_example_counts, summed
 from fedjob.telemetry.records import (
     HISTORY_FILE,
     METRICS_FILE,
@@ -30,6 +32,7 @@ from fedjob.text.formatting import names_text, round_text
 # Reasons for which a site sent no result. Every other reason means that its result was refused.
 _SENT_NOTHING = frozenset({"PeerLost", "DeadlineExceeded", "Declined"})
 IN_TROUBLE = frozenset({"Lost", "Refused", "Declined"})  # states of a site
+_ROUNDS_THEN_SITES = re.compile(r"( of [\d,]+ rounds?); .*")  # the end of a complete job's message
 
 
 @dataclass(frozen=True)
@@ -242,6 +245,28 @@ class Outcome:
         return sum(site.examples for site in self.sites)
 
     @property
+    def has_example_counts(self) -> bool:
+        """Whether any site reports a number of examples other than the default, 1."""
+        return has_example_counts(site.examples for site in self.sites)
+
+    @property
+    def weighting_note(self) -> str:
+        """A sentence on how the sites with the default number of examples count; "" if there is nothing to say."""
+        defaulting = [site.name for site in self.sites if site.examples == 1]
+        if not defaulting:
+            return ""
+        # Under differential privacy the numbers come from the job file, not from the script.
+        from_script = not (self.status.privacy and self.status.privacy.unit)
+        if self.has_example_counts:
+            note = f"num_examples is 1 at {names_text(defaulting)}; that is the default if a script does not set it."
+            return note if from_script else ""
+        if len(defaulting) == 1 or not all(map(_has_equal_weights, self.rounds)):
+            return ""
+        return "Sites count equally in each round" + (
+            ": num_examples is 1, its default, at every site." if from_script else "."
+        )
+
+    @property
     def travel(self) -> Travel:
         """Traffic of all sites."""
         return sum((site.travel for site in self.sites), Travel())
@@ -263,8 +288,15 @@ class Outcome:
 
 
 def short_message(status: Status) -> str:
-    """Return a job's message without its list of the sites' results, for a view that sums up many sites itself."""
-    return status.message.partition("; results: ")[0] if status.state == "Complete" else status.message
+    """Return a job's message without the sites' participation, for a view that shows this itself."""
+    return _ROUNDS_THEN_SITES.sub(r"\1", status.message) if status.state == "Complete" else status.message
+
+
+def _has_equal_weights(record: RoundRecord) -> bool:
+    """Return whether a round is known to have given each update the same weight."""
+    weights = record.details.weights.values()
+    # In an asynchronous job, fast sites are in more rounds.
+    return bool(weights) and not record.details.staleness and math.isclose(min(weights), max(weights))
 
 
 def read_outcome(run_folder: Path) -> Outcome:

@@ -174,7 +174,7 @@ def saving_charts(outcome: Outcome) -> list[Chart]:
     stacks = (
         ("transferred", "--green", [site.travel.moved for site in shown]),
         ("saved by dtype", "--sky", [site.travel.dtype for site in shown]),
-        ("saved by partial exchange", "--faint", [site.travel.include for site in shown]),
+        ("frozen or excluded, not sent", "--faint", [site.travel.include for site in shown]),
     )
     used = [stack for stack in stacks if any(stack[2])]
     data = [

@@ -1,5 +1,6 @@
 """Charts of a run in the terms of its workflow: shares, leaders, order, staleness, drift, and who sent to whom."""
 
+import math
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
@@ -13,6 +14,7 @@ from fedjob.text.formatting import binary_unit, bytes_text
 
 _FEW_SITES = 12  # with more, rows are low, and values show only on hover
 _ROWS = 24  # more sites share this height; the axis names some of them, and all show on hover
+_SAME_WEIGHT = 0.02  # relative difference up to which two weights would look alike in a chart
 _SITE_AXIS = {"type": "category", "automargin": True, "showgrid": False}
 
 
@@ -20,8 +22,11 @@ def workflow_charts(outcome: Outcome) -> list[Chart]:
     """Return a chart for each thing that the workflow has told of its rounds."""
     told = [record.details for record in outcome.rounds]
     positions = [{site: at for at, site in enumerate(each.order, 1)} for each in told]
+    weights = [each.weights for each in told]
+    if not _weights_vary(weights):
+        weights = []
     by_round: list[tuple[str, str, Sequence[Mapping[str, float]]]] = [
-        ("Weight", "Of each update in the new model.", [each.weights for each in told]),
+        ("Aggregation weight per round", "How much each update counted.", weights),
         ("Order", "1: trained first.", positions),
         ("Staleness", "Models made while the site trained.", [each.staleness for each in told]),
         ("Drift", "Distance of an update from the model that it started from.", [each.drift for each in told]),
@@ -33,7 +38,7 @@ def workflow_charts(outcome: Outcome) -> list[Chart]:
         "Relayed by the server": [each for each in transfers if each.relayed],
     }
     return [
-        *([_shares(outcome)] if any(each.weights for each in told) else []),
+        *([_shares(outcome)] if _shares_differ_from_examples(outcome) else []),
         *(_over_rounds(outcome, title, note, values) for title, note, values in by_round if any(values)),
         *([_leaders(outcome)] if any(each.leader for each in told) else []),
         *(_between_sites(outcome, title, sent) for title, sent in by_path.items() if sent),
@@ -53,12 +58,33 @@ def _clips(outcome: Outcome) -> Iterator[tuple[str, str, Sequence[Mapping[str, f
         yield f"Clip of {part.lower()}", f"The share of a change that the clip has kept.{names}", factors
 
 
-def _shares(outcome: Outcome) -> Chart:
-    keys = (Key("■", "--blue", "of all weights"), Key("■", "--faint", "of all examples"))
-    shares: tuple[list[float | None], ...] = (
-        [site.contribution.share for site in outcome.sites],
-        [site.examples / (outcome.examples or 1) for site in outcome.sites],
+def _weights_vary(rounds: Sequence[Mapping[str, float]]) -> bool:
+    """Return whether any site's aggregation weight changes between rounds."""
+    return any(
+        not math.isclose(weights.get(site, 0.0), rounds[0].get(site, 0.0), rel_tol=_SAME_WEIGHT)
+        for weights in rounds
+        for site in {*weights, *rounds[0]}
     )
+
+
+def _shares_differ_from_examples(outcome: Outcome) -> bool:
+    """Return whether any site counted more or less than its number of examples suggests."""
+    if not outcome.has_weights:
+        return False
+    return any(
+        not math.isclose(site.contribution.share or 0.0, site.examples / (outcome.examples or 1), rel_tol=_SAME_WEIGHT)
+        for site in outcome.sites
+    )
+
+
+def _shares(outcome: Outcome) -> Chart:
+    title = "Contribution of each site"
+    note = "How much its updates counted over all rounds."
+    keys: tuple[Key, ...] = (Key("■", "--blue", "share of the aggregation weight"),)
+    shares: list[list[float | None]] = [[site.contribution.share for site in outcome.sites]]
+    if outcome.has_example_counts:
+        keys += (Key("■", "--faint", "share of the examples"),)
+        shares.append([site.examples / (outcome.examples or 1) for site in outcome.sites])
     data = [
         {
             "type": "bar",
@@ -74,11 +100,11 @@ def _shares(outcome: Outcome) -> Chart:
     if len(outcome.sites) > _ROWS:
         names = [site.name for site in outcome.sites]
         values = {
-            f"share {key.label}": {name: value for name, value in zip(names, own, strict=True) if value is not None}
+            key.label: {name: value for name, value in zip(names, own, strict=True) if value is not None}
             for key, own in zip(keys, shares, strict=True)
         }
-        return replace(bars_by_site(values, {}, names, ""), title="Share", note="Over the whole run.", finding="")
-    return _by_site(outcome, "Share", "Over the whole run.", keys, data, {"tickformat": ".1~%"})
+        return replace(bars_by_site(values, {}, names, ""), title=title, note=note, finding="")
+    return _by_site(outcome, title, note, keys, data, {"tickformat": ".1~%"})
 
 
 def _over_rounds(outcome: Outcome, title: str, note: str, values: Sequence[Mapping[str, float]]) -> Chart:

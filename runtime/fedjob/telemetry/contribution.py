@@ -59,6 +59,14 @@ def summed(history: Iterable[RoundRecord]) -> Contributions:
     return found
 
 
+def has_example_counts(examples: Iterable[float]) -> bool:
+    """Return whether the sites' numbers of examples are worth showing: not all are 0 (unknown) or 1.
+
+    A script without `num_examples` reports 1, which the records cannot tell from a site with one example.
+    """
+    return any(count not in (0, 1) for count in examples)
+
+
 def columns(sites: Sequence[tuple[float, Contribution]]) -> dict[str, tuple[str, ...]]:
     """Return the columns that a table of sites gains: header -> cells. sites: each with its number of examples.
 

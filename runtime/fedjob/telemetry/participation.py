@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
 from ..text.absences import cause
-from ..text.formatting import plural
+from ..text.formatting import names_text, plural
 from ..text.sanitize import cut
 from .records import Participation, RoundRecord
 
@@ -38,20 +38,29 @@ def of(history: Iterable[RoundRecord]) -> dict[str, Participation]:
 
 
 def summary(completed: int, total: int, sites: Mapping[str, Participation]) -> str:
-    """Summarize a job's results: `3 of 3 rounds; results: b 1 of 3 (why), a 3 of 3`.
+    """Summarize a job's rounds: `3 of 3 rounds; b missed 2 of 3 rounds (why); no other site missed a round`.
 
     completed, total: rounds. Sites that missed the most rounds come first; of many sites, the rest is counted.
     """
+    rounds = f"{completed:,} of {plural(total, 'round')}"
+    if all(part.answered == part.asked == completed for part in sites.values()):
+        return f"{rounds}; every site contributed to every round"
+
     ranked = sorted(sites.items(), key=lambda each: (each[1].answered - each[1].asked, each[0]))
-    told = [_answers(name, part) for name, part in ranked[:_MOST_NAMED]]
-    if rest := [part for _, part in ranked[_MOST_NAMED:]]:
-        late = sum(part.answered < part.asked for part in rest)
-        told.append(f"{plural(len(rest), 'more site')}, {late or 'none'} of which missed a round")
-    return f"{completed} of {plural(total, 'round')}; results: {', '.join(told)}"
+    absent = [(name, part) for name, part in ranked if part.answered < part.asked]
+    idle = [name for name, part in ranked if not part.asked]
+    facts = [_describe_absence(name, part) for name, part in absent[:_MOST_NAMED]]
+    if unnamed := absent[_MOST_NAMED:]:
+        facts.append(f"{plural(len(unnamed), 'more site')} missed rounds")
+    if idle:
+        facts.append(f"{names_text(idle)} had no task")
+    if not facts:  # the job samples its sites, or a site joined later
+        facts.append("every site contributed whenever it was selected")
+    elif len(absent) + len(idle) < len(sites):
+        facts.append("no other site missed a round")
+    return "; ".join([rounds, *facts])
 
 
-def _answers(name: str, part: Participation) -> str:
-    if not part.asked:
-        return f"{name} had no task"
-    why = f" ({cut(cause(part.why), _WHY_BYTES)})" if part.answered < part.asked else ""
-    return f"{name} {part.answered} of {part.asked}{why}"
+def _describe_absence(name: str, part: Participation) -> str:
+    why = cut(cause(part.why), _WHY_BYTES)
+    return f"{name} missed {part.asked - part.answered} of {plural(part.asked, 'round')} ({why})"

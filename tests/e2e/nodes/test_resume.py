@@ -84,7 +84,7 @@ def test_a_failed_job_continues_to_the_bytes_of_a_local_run(
         fedjob("run", "job.yaml", code=1)
         write([C, A], "fail")
         assert "resumed at round 3 of 5" in fedjob("submit", "job.yaml", "--resume", *tracked)
-    results = f"{A} 5 of 5, " + (f"{B} 5 of 5" if change == "none" else f"{C} 3 of 3")
+    results = "5 of 5 rounds; every site contributed " + ("to every round" if change == "none" else "whenever it was")
     assert results in fedjob("status", name, "--wait")
     job = Submitted(cluster, name)
     job.wait("to give up its tracker", lambda: job.condition("Tracking")[1] == "Incomplete")

@@ -88,8 +88,8 @@ FAILED = replace(RUNNING, state="Failed", reason="QuorumNotMet", message="Round 
         pytest.param(
             RUNNING,
             finished(5),
-            ["rounds 3-5/10  accuracy 0.9300  sites 3/3  2.1 s  eta 14 s"],
-            id="rounds between two updates share a line",
+            ["round 5/10  accuracy 0.9300  sites 3/3  2.1 s  eta 14 s"],
+            id="without a history only the newest round is shown",
         ),
         pytest.param(
             RUNNING,
@@ -410,7 +410,7 @@ def test_after_an_evaluation_the_final_table_scores_the_final_model(run_folder: 
 
 
 def test_the_final_table_of_a_run_without_rounds_or_status_is_empty(tmp_path: Path) -> None:
-    assert rows(text_of(final_table(tmp_path))) == [["global", "0", "0/0"]]
+    assert rows(text_of(final_table(tmp_path))) == [["global", "0/0"]]
 
 
 @pytest.mark.parametrize("width", [60, 80, 200])

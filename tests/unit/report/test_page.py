@@ -82,7 +82,7 @@ def test_the_headline_has_the_results(tmp_path: Path) -> None:
     folder = tmp_path / "digits-01"
     write_run(folder, evaluate=False, rounds=2)
     text = page_of(folder).text
-    for words in ("✓ Complete", "All 2 rounds are complete.", "Rounds 2 of 2", "Sites 3 all contributed"):
+    for words in ("✓ Complete", "Rounds 2 of 2", "Sites 3 all contributed"):
         assert words in text
     assert "Scores of the global model at the start of round 2" in text
 
@@ -328,10 +328,12 @@ def test_the_page_shows_the_traffic_with_and_without_each_setting(tmp_path: Path
     assert [trace["name"] for trace in chart.figure["data"]] == [
         "transferred",
         "saved by dtype",
-        "saved by partial exchange",
+        "frozen or excluded, not sent",
     ]
     assert [trace["x"] for trace in chart.figure["data"]] == [[75, 45], [75, 45], [350, 210]]
-    assert saving_text(tmp_path / "run").startswith("120 MiB, 800 MiB without partial exchange and dtype (15 %)")
+    assert saving_text(tmp_path / "run") == (
+        "120 MiB transferred; saved 560 MiB by not sending frozen or excluded tensors and 120 MiB by model.exchange.dtype"
+    )
 
 
 def test_a_run_with_default_settings_has_no_section_on_saved_traffic(tmp_path: Path) -> None:

@@ -129,10 +129,10 @@ def test_the_report_draws_what_the_workflow_has_told(tmp_path: Path) -> None:
     assert workflow_charts(read_outcome(tmp_path)) == []
     append(tmp_path / HISTORY_FILE, *HISTORY)
     drawn = {chart.title: chart.figure["data"] for chart in workflow_charts(read_outcome(tmp_path))}
-    assert [bars["x"] for bars in drawn.pop("Share")] == [[0.75, 0.25], [0.5, 0.5]]
+    assert [bars["x"] for bars in drawn.pop("Contribution of each site")] == [[0.75, 0.25], [0.5, 0.5]]
     assert [(marks["x"], marks["y"]) for marks in drawn.pop("Leader")] == [([1], ["a"]), ([2], ["b"])]
     assert {title: Figure(data).data[0].z for title, data in drawn.items()} == {
-        "Weight": ([0.25, 1.25], [0.5, None]),
+        "Aggregation weight per round": ([0.25, 1.25], [0.5, None]),
         "Order": ([None, 2], [None, 1]),
         "Staleness": ([3, 2], [0, None]),
         "Drift": ([1.5, None], [None, None]),

@@ -30,8 +30,15 @@ def test_rounds_are_counted_per_site_and_a_result_resets_the_missed_ones() -> No
 
 def test_the_summary_starts_with_the_site_that_missed_the_most() -> None:
     sites = {"a": Participation(3, 3), "b": Participation(3, 1, 2, LOST), "c": Participation()}
-    said = "3 of 3 rounds; results: b 1 of 3 (not connected for 300 s), a 3 of 3, c had no task"
-    assert participation.summary(3, 3, sites) == said
+    assert participation.summary(3, 3, sites) == (
+        "3 of 3 rounds; b missed 2 of 3 rounds (not connected for 300 s); c had no task; no other site missed a round"
+    )
+
+
+def test_the_summary_claims_every_round_only_if_every_site_was_in_it():
+    always, sampled = Participation(3, 3), Participation(2, 2)
+    assert participation.summary(3, 5, {"a": always}) == "3 of 5 rounds; every site contributed to every round"
+    assert participation.summary(3, 3, {"a": always, "b": sampled}).endswith("whenever it was selected")
 
 
 SITES = st.dictionaries(
@@ -52,7 +59,7 @@ def test_the_summary_is_bounded_and_names_the_sites_that_missed_the_most(
 ) -> None:
     said = participation.summary(3, 3, sites)
     assert len(said) < 2000
-    named = [name for name in sites if f"{name} " in said]
-    assert len(named) >= min(len(sites), 8)
+    named = [name for name in sites if f"{name} missed" in said]
+    assert len(named) == min(sum(part.answered < part.asked for part in sites.values()), 8)
     least = min((sites[name].asked - sites[name].answered for name in named), default=0)
     assert all(sites[name].asked - sites[name].answered <= least for name in sites if name not in named)

@@ -231,7 +231,8 @@ def _course(progress: Raw) -> list[str]:
 
 def _site_table(sites: list[Raw]) -> Table:
     """Return a table with a row per site, without empty columns."""
-    restarts, examples = any(site.get("restarts") for site in sites), any(site.get("examples") for site in sites)
+    restarts = any(site.get("restarts") for site in sites)
+    examples = contribution.has_example_counts(site.get("examples") or 0 for site in sites)
     table = Table(box=None, pad_edge=False, header_style="dim")
     table.add_column("site", no_wrap=True)
     table.add_column("state", no_wrap=True)
