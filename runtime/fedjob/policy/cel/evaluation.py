@@ -11,7 +11,8 @@ from celpy.evaluation import Activation, CELEvalError, Evaluator
 from lark import Tree
 
 from fedjob.policy.cel import Budget, BudgetError, ExpressionError, functions
-from fedjob.policy.cel.functions import kind
+from fedjob.policy.cel.functions import kind, look_up
+from fedjob.policy.cel.literals import read_bytes, read_string
 from fedjob.policy.cel.syntax import MACROS, Node, macro_parts
 
 _CHARACTERS_PER_STEP = 64
@@ -48,6 +49,21 @@ class _Metered(Evaluator):
     def ident_value(self, name: str, root_scope: bool = False) -> Any:  # noqa: ARG002
         return self._scope[name]
 
+    def literal(self, tree: Any) -> Any:
+        [token] = tree.children
+        if token.type == "STRING_LIT":
+            return read_string(token.value)
+        if token.type == "BYTES_LIT":
+            return read_bytes(token.value)
+        return super().literal(tree)
+
+    def mapinits(self, tree: Any) -> Any:
+        entries: Any = super().mapinits(tree)
+        for key in entries:
+            if kind(key) not in ("string", "int", "bool"):
+                raise ExpressionError(f"got a map key of type {kind(key)}, expected a string, an int or a bool")
+        return entries
+
     def expr(self, tree: Any) -> Any:
         condition, then, otherwise = tree.children
         return self._value(then if self.truth(condition) else otherwise)
@@ -59,10 +75,10 @@ class _Metered(Evaluator):
         return _decided(False, (partial(self.truth, child) for child in tree.children))
 
     def member_dot(self, tree: Any) -> Any:
-        return _entry(self._value(tree.children[0]), str(tree.children[1]))
+        return self._entry(self._value(tree.children[0]), str(tree.children[1]))
 
     def member_index(self, tree: Any) -> Any:
-        return _entry(self._value(tree.children[0]), self.visit(tree.children[1]))
+        return self._entry(self._value(tree.children[0]), self.visit(tree.children[1]))
 
     def macro_has_eval(self, exprlist: Any) -> Any:
         parent, name = exprlist.children[0].children
@@ -83,6 +99,23 @@ class _Metered(Evaluator):
             return _decided(macro == "exists", tests)
         kept = [item for item, test in zip(items, tests, strict=True) if test()]
         return kept if macro == "filter" else len(kept) == 1
+
+    def _entry(self, container: Any, key: Any) -> Any:
+        kinds = kind(container), kind(key)
+        if kinds == ("list", "int") or (kinds == ("list", "double") and key.is_integer()):
+            if not 0 <= int(key) < len(container):
+                raise ExpressionError(f"no index {int(key)} in a list of {len(container)}")
+            return container[int(key)]
+        if kinds == ("map", "string"):
+            found = [container[key]] if key in container else []
+        elif kinds in (("map", "int"), ("map", "double"), ("map", "bool")):
+            self._budget.spend(len(container))
+            found = look_up(container, key)
+        else:
+            raise ExpressionError(f"a value of type {kinds[0]} has no key of type {kinds[1]}")
+        if not found:
+            raise ExpressionError(f"no such key: {str(key)[:_MAX_SHOWN]}; test optional fields with has()")
+        return found[0]
 
     def _test(self, tree: Any, bound: Mapping[str, Any]) -> bool:
         return _bool(self._with(tree, bound))
@@ -136,14 +169,3 @@ def _decided(decisive: bool, operands: Iterable[Callable[[], bool]]) -> bool:
     if failure is not None:
         raise failure
     return not decisive
-
-
-def _entry(container: Any, key: Any) -> Any:
-    if kind(container) == "list" and kind(key) == "int":
-        if not 0 <= int(key) < len(container):
-            raise ExpressionError(f"no index {int(key)} in a list of {len(container)}")
-    elif kind(container) != "map" or kind(key) not in ("string", "int", "bool"):
-        raise ExpressionError(f"a value of type {kind(container)} has no key of type {kind(key)}")
-    elif key not in container:
-        raise ExpressionError(f"no such key: {str(key)[:_MAX_SHOWN]}; test optional fields with has()")
-    return container[key]

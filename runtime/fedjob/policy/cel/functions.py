@@ -6,17 +6,19 @@ They replace those of the library that keep Python's meaning of an operator, suc
 
 from __future__ import annotations
 
+import math
 import operator
 from collections.abc import Callable
 from functools import lru_cache, partial
 from typing import Any
 
 import re2
-from celpy.celtypes import BoolType, DoubleType, IntType
+from celpy.celtypes import BoolType
 
 from fedjob.api.limits import CHECK_PATTERN
 from fedjob.api.quantity import number
 from fedjob.policy.cel import Budget, ExpressionError
+from fedjob.policy.cel.conversions import to_double, to_int, to_string
 
 GLOBAL = ("size", "int", "double", "string", "quantity", "matches")
 METHODS = ("size", "contains", "startsWith", "endsWith", "matches", "lowerAscii")
@@ -25,8 +27,9 @@ _KINDS: dict[str, Any] = {
     "bool": bool | BoolType, "int": int, "double": float, "string": str, "bytes": bytes, "list": list, "map": dict,
 }  # fmt: skip
 _NUMBERS = (("int", "int"), ("double", "double"))
-_ORDERED = (*_NUMBERS, ("int", "double"), ("double", "int"), ("string", "string"))
+_MIXED = (("int", "double"), ("double", "int"))
 _TEXTS = ("string", "string")
+_ORDERED = (*_NUMBERS, *_MIXED, _TEXTS, ("bytes", "bytes"), ("bool", "bool"))
 _PATTERN_BYTES = 1 << 17  # of RE2's memory, which bounds the size of a program
 _COMPILE_STEPS = 8  # for each character of a pattern: one class of Unicode has hundreds of ranges
 _MATCHED_PER_STEP = 128  # instructions times characters
@@ -46,19 +49,19 @@ def _kind_of(given: type) -> str:
 def table(budget: Budget) -> dict[str, Callable[..., Any]]:
     """Return the functions by their names in the library."""
     signatures: dict[str, tuple[Any, ...]] = {
-        "_+_": (operator.add, *_NUMBERS, _TEXTS, ("list", "list")),
+        "_+_": (operator.add, *_NUMBERS, _TEXTS, ("bytes", "bytes"), ("list", "list")),
         "_-_": (operator.sub, *_NUMBERS),
         "_*_": (operator.mul, *_NUMBERS),
-        "_/_": (operator.truediv, *_NUMBERS),
+        "_/_": (_divide, *_NUMBERS),
         "_%_": (operator.mod, ("int", "int")),
         "_<_": (partial(_compare, operator.lt), *_ORDERED),
         "_<=_": (partial(_compare, operator.le), *_ORDERED),
         "_>_": (partial(_compare, operator.gt), *_ORDERED),
         "_>=_": (partial(_compare, operator.ge), *_ORDERED),
         "size": (len, ("string",), ("bytes",), ("list",), ("map",)),
-        "int": (IntType, ("int",), ("double",), ("string",)),
-        "double": (DoubleType, ("int",), ("double",), ("string",)),
-        "string": (lambda value: str(_plain(value)), ("int",), ("string",)),
+        "int": (to_int, ("int",), ("double",), ("string",)),
+        "double": (to_double, ("int",), ("double",), ("string",)),
+        "string": (to_string, ("bool",), ("int",), ("double",), ("string",), ("bytes",)),
         "quantity": (_quantity, ("int",), ("double",), ("string",)),
         "contains": (str.__contains__, _TEXTS),
         "startsWith": (str.startswith, _TEXTS),
@@ -98,7 +101,16 @@ def _plain(value: Any) -> Any:
 def _compare(relation: Callable[[Any, Any], bool], left: Any, right: Any) -> bool:
     if sorted((kind(left), kind(right))) in (["double", "string"], ["int", "string"]):  # else `!=` would always hold
         raise ExpressionError("cannot compare a number with a string; convert it with int or quantity")
+    if (kind(left), kind(right)) in _MIXED:  # CEL rounds the integer, where Python is exact
+        return relation(float(left), float(right))
     return relation(_plain(left), _plain(right))
+
+
+def _divide(dividend: Any, divisor: Any) -> Any:
+    """Return a quotient; that of doubles as in IEEE 754, where the library makes any division by zero +Inf."""
+    if kind(divisor) == "double" and float(divisor) == 0:
+        return float(dividend) * math.copysign(math.inf, divisor)
+    return dividend / divisor
 
 
 def _quantity(value: str | float) -> float:
@@ -112,6 +124,11 @@ def _within(item: Any, container: Any) -> bool:
     if not isinstance(container, list | dict):
         raise ExpressionError(f"in does not apply to {kind(container)}, expected a list or a map")
     return _plain(item) in map(_plain, container)
+
+
+def look_up(entries: dict[Any, Any], key: Any) -> list[Any]:
+    """Return the value for a key as a list of one or none. Equal numbers are the same key, whatever their types."""
+    return [value for candidate, value in entries.items() if _plain(candidate) == _plain(key)]
 
 
 def _matches(budget: Budget, text: str, pattern: str) -> bool:

@@ -8,12 +8,12 @@ from functools import lru_cache
 from typing import Any
 
 from celpy.celparser import CELParseError, CELParser
-from celpy.evaluation import celstr
 from lark import Token, Tree
 
 from fedjob.api.limits import CHECK_DEPTH
 from fedjob.policy.cel import ExpressionError
 from fedjob.policy.cel.functions import GLOBAL, METHODS, program
+from fedjob.policy.cel.literals import read_string
 
 Node = Tree[Token]
 Fields = Mapping[str, Any] | None
@@ -103,14 +103,7 @@ def check_patterns(tree: Any) -> None:
         if call.children[-2:-1] == ["matches"] and _is(last := _arguments(call)[-1], "literal"):
             literal = last.children[0].children[0]
             if literal.type == "STRING_LIT":
-                program(_text(literal))
-
-
-def _text(literal: Token) -> str:
-    try:
-        return celstr(literal)
-    except (ValueError, OverflowError):
-        raise ExpressionError("matches: invalid escape in the pattern") from None
+                program(read_string(literal.value))
 
 
 def _known(what: str, name: str, among: Mapping[str, Fields]) -> Fields:
