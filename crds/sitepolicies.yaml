@@ -768,8 +768,8 @@ spec:
                       minLength: 1
                       maxLength: 65536
                     usernameClaim:
-                      description: Claim with the submitter's name. With email, a token whose email_verified is not true is refused, unless it
-                        lacks that claim.
+                      description: Claim with the submitter's name. With email, a token is refused if it has the claim email_verified or xms_edov
+                        with a value other than true. For Microsoft Entra ID, use oid.
                       type: string
                       minLength: 1
                       maxLength: 256

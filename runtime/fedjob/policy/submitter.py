@@ -16,6 +16,9 @@ from fedjob.policy import tokens
 from fedjob.policy.tokens import InvalidToken
 from fedjob.policy.verdict import Objection, unlisted
 
+_EMAIL_FLAGS = ("email_verified", "xms_edov")  # Microsoft Entra ID sends only the second
+_TRUE = (True, "true", "1")  # some providers write a flag as text
+
 
 @dataclass(frozen=True)
 class Submitter:
@@ -69,9 +72,10 @@ def _by_token(issuers: Sequence[Issuer], spec: SiteJobSpec, at: datetime, now: d
 
 def _name(issuer: Issuer, claims: Mapping[str, Any]) -> str:
     claim = issuer.username_claim
-    # At some providers, users choose their address. Some write the claim as text.
-    if claim == "email" and claims.get("email_verified", True) not in (True, "true"):
-        raise InvalidToken("has an email address that its issuer has not verified (email_verified)")
+    if claim == "email":  # at some providers, users choose their address
+        for flag in _EMAIL_FLAGS:
+            if claims.get(flag, True) not in _TRUE:
+                raise InvalidToken(f"has an email address that its issuer has not verified ({flag})")
     try:
         return Signer.model_validate({"name": claims.get(claim), "issuer": issuer.name}).name
     except ValidationError:

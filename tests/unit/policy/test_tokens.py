@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import itertools
 import json
+import re
 from datetime import UTC, datetime, timedelta
+from pathlib import Path
 from typing import Any
 
 import jwt
@@ -162,6 +165,44 @@ def test_an_email_address_names_the_submitter_unless_the_provider_doubts_it() ->
     assert signer(by_email(email_verified="true"))
     for doubt in (False, "false"):
         assert "email_verified" in refusal(by_email(email_verified=doubt))
+
+
+@pytest.mark.parametrize(("verified", "unverified"), [(True, False), ("true", "false"), ("1", "0")])
+def test_an_address_that_entra_id_has_not_verified_names_nobody(verified: Any, unverified: Any) -> None:
+    def by(claim: str, **flags: Any) -> Plan:
+        return plan({**SPEC, "token": token(email="a@uni.example", oid="1234", **flags)}, usernameClaim=claim)
+
+    assert signer(by("email", xms_edov=verified))["name"] == "a@uni.example"
+    assert "(xms_edov)" in refusal(by("email", xms_edov=unverified))
+    assert "(xms_edov)" in refusal(by("email", xms_edov=unverified, email_verified=True))
+    assert signer(by("oid", xms_edov=unverified))["name"] == "1234"
+
+
+def test_the_recipe_for_rotated_keys_keeps_jobs_running_and_drops_unused_keys(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    page = (Path(__file__).parents[3] / "docs/guides/site-admin/who-asks.md").read_text("utf-8")
+    [recipe] = re.findall(r"```python\n(.*?)```", page, re.DOTALL)
+    monkeypatch.chdir(tmp_path)
+
+    def merge(published: list[signing.SigningKey], specs: list[Any]) -> list[Any]:
+        Path("published.json").write_text(json.dumps({"keys": [key.jwk for key in published]}))
+        Path("sitejobs.json").write_text(json.dumps({"items": [{"spec": spec} for spec in specs]}))
+        exec(recipe, {})
+        return list(json.loads(Path("jwks.json").read_text())["keys"])
+
+    rotated = [signing.read_key(signing.new_key()) for _ in range(5)]
+    Path("jwks.json").write_text(json.dumps({"keys": [KEY.jwk]}))
+    running = {**SPEC, "token": token() + "\n"}
+    junk = [SPEC, *({**SPEC, "token": text} for text in ("a.b.c", "ä", "W10.b.c", "eyJraWQiOltdfQ.b.c"))]
+    for previous, current in itertools.pairwise(rotated):
+        keys = merge([current, previous], [running, *junk])
+        assert len(keys) == 3
+        assert signer(plan(running, keys=keys)) == signer(plan({**SPEC, "token": token(current)}, keys=keys))
+    assert merge([current], []) == [current.jwk]
+    with pytest.raises(SystemExit, match="no keys"):
+        merge([], [])
+    assert json.loads(Path("jwks.json").read_text()) == {"keys": [current.jwk]}
 
 
 def test_submitters_are_the_hubs_word_unless_the_rule_has_issuers() -> None:

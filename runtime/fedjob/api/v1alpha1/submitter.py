@@ -39,8 +39,8 @@ class Issuer(Part):
         min_length=1,
         max_length=256,
         title="text",
-        description="Claim with the submitter's name. With email, a token whose email_verified is not true is "
-        "refused, unless it lacks that claim.",
+        description="Claim with the submitter's name. With email, a token is refused if it has the claim "
+        "email_verified or xms_edov with a value other than true. For Microsoft Entra ID, use oid.",
     )
 
 
