@@ -1657,12 +1657,13 @@ spec:
                       - TensorBoard
                       - WandB
                     project:
-                      description: 'MLflow experiment or W&B project. TensorBoard has none. Default: the job''s name. Allowed: letters, digits,
-                        ''-'', ''_'', ''.'' and spaces, starting and ending with a letter or digit.'
+                      description: 'MLflow experiment or W&B project. TensorBoard has none. Only MLflow takes a path, which Databricks requires.
+                        Default: the job''s name. Allowed: letters, digits, ''-'', ''_'', ''.'' and spaces, starting and ending with a letter
+                        or digit, or a path such as /Shared/digits.'
                       type: string
                       minLength: 1
                       maxLength: 128
-                      pattern: ^[A-Za-z0-9]([-A-Za-z0-9_. ]*[A-Za-z0-9])?$
+                      pattern: ^([A-Za-z0-9]([-A-Za-z0-9_. ]*[A-Za-z0-9])?|(/[A-Za-z0-9_][-A-Za-z0-9_.@+' ]*)+)$
                     destination:
                       description: 'Name of one of the hub''s tracking destinations, never an address. A local run ignores it. Default: the hub''s
                         only destination of this type that the namespace may use. Allowed: lower-case letters, digits and ''-'', starting and

@@ -346,13 +346,14 @@ def test_databricks_gets_a_path_as_the_experiment(server: str, tmp_path: Path) -
             request.body["name"] = request.body["name"].removeprefix("/Workspace")
         return request.sent_to(server)
 
-    run = write_run(tmp_path / "job-01", scored(0, 1))
+    run, path = write_run(tmp_path / "job-01", scored(0, 1)), "/Users/first.last@example.org/my digits"
     with serving(answer) as hosted:
         said = track(run, "--mlflow", hosted, "--experiment", "plain", code=3)
         assert "set spec.tracking[].project or --experiment" in said
+        os.environ["MLFLOW_TRACKING_URI"] = hosted
         for number in (1, 2):
-            track(write_run(run, scored(number, 1)), "--mlflow", hosted, "--experiment", "/Workspace/Shared/digits")
-    [runs] = in_mlflow(server, "/Shared/digits")
+            track(write_run(run, scored(number, 1), tracking=[{"type": "MLflow", "project": f"/Workspace{path}"}]))
+    [runs] = in_mlflow(server, path)
     assert_as_in_the_report(runs, run)
 
 

@@ -219,6 +219,11 @@ def test_a_job_that_carries_train_py_needs_no_command() -> None:
             id="the type of a tracker is unique",
         ),
         pytest.param(
+            change("spec/tracking", [{"type": "WandB", "project": "/Shared/digits"}]),
+            """spec.tracking[0].project: got "/Shared/digits", expected a name without '/', because only MLflow takes a path""",
+            id="only the experiment of MLflow can be a path",
+        ),
+        pytest.param(
             change("spec/quota", {}),
             "spec.quota: unknown field, expected one of workflow, trainer, sites, model, server, failurePolicy, "
             "startDeadlineSeconds, activeDeadlineSeconds, suspend, resumeAfterAttempt, ttlSecondsAfterFinished, "

@@ -9,13 +9,17 @@ from fedjob.api.v1alpha1.fields import Broken, DnsLabel, Part
 
 TrackerType = Literal["MLflow", "TensorBoard", "WandB"]
 # What all three take as it is: W&B refuses / \ # ? % and :, and TensorBoard's is a folder.
+_NAME = r"[A-Za-z0-9]([-A-Za-z0-9_. ]*[A-Za-z0-9])?"
+# In a Databricks workspace, such as /Users/first.last@example.org/digits. No part can be "." or "..".
+EXPERIMENT_PATH = r"(/[A-Za-z0-9_][-A-Za-z0-9_.@+' ]*)+"
 ProjectName = Annotated[
     str,
     Field(
         min_length=1,
         max_length=128,
-        pattern=r"^[A-Za-z0-9]([-A-Za-z0-9_. ]*[A-Za-z0-9])?$",
-        title="letters, digits, '-', '_', '.' and spaces, starting and ending with a letter or digit",
+        pattern=rf"^({_NAME}|{EXPERIMENT_PATH})$",
+        title="letters, digits, '-', '_', '.' and spaces, starting and ending with a letter or digit, "
+        "or a path such as /Shared/digits",
     ),
 ]
 
@@ -25,13 +29,19 @@ class Tracker(Part):
 
     type: TrackerType = Field(description="Kind of tracker. WandB is Weights & Biases.")
     project: ProjectName | None = Field(
-        default=None, description="MLflow experiment or W&B project. TensorBoard has none. Default: the job's name."
+        default=None,
+        description="MLflow experiment or W&B project. TensorBoard has none. Only MLflow takes a path, which "
+        "Databricks requires. Default: the job's name.",
     )
     destination: DnsLabel | None = Field(
         default=None,
         description="Name of one of the hub's tracking destinations, never an address. A local run ignores it. "
         "Default: the hub's only destination of this type that the namespace may use.",
     )
+
+    def _broken_rules(self) -> Iterator[Broken]:
+        if self.project and self.project.startswith("/") and self.type != "MLflow":
+            yield Broken(("project",), self.project, "a name without '/', because only MLflow takes a path")
 
 
 def broken_tracking_rules(trackers: Sequence[Tracker]) -> Iterator[Broken]:
