@@ -268,7 +268,9 @@ def test_a_site_without_restarts_left_departs_and_the_others_continue(
     why = "exit code 3: no data here (1 restart used up)"
     answers = f"3 of 3 rounds; b missed 3 of 3 rounds ({why}); no other site missed a round"
     assert f"job job complete  RoundsCompleted: {answers}" in job.output.splitlines()
-    assert answers in (run.folder / "report.html").read_text()
+    report = (run.folder / "report.html").read_text()
+    assert "Rounds were missed by b;" in report
+    assert why in report
     assert "b ended with exit code 3: no data here (1 restart used up); see runs/job-01/logs/b.log" in job.output
     assert "site b departed: RestartBudgetExhausted" in run.log("server")
     assert left_of(job) == {}
