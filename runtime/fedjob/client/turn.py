@@ -13,6 +13,8 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
+from ..tensors import torch_module
+
 REQUESTS = "requests.pipe"  # no site has a dot in its name
 RESTS, ASKS = "rests", "asks"
 
@@ -28,7 +30,7 @@ class Turn:
     @contextlib.contextmanager
     def given_up(self) -> Iterator[None]:
         """Let other sites work during a wait, and queue behind them afterwards."""
-        getattr(ctypes.CDLL(None), "malloc_trim", int)(0)  # the next site needs the memory that this one has freed
+        _release_memory()
         self._say(RESTS)
         yield
         own = os.open(self._folder / self._site, os.O_RDWR)  # with a writer, the read blocks
@@ -41,3 +43,11 @@ class Turn:
     def _say(self, verb: str) -> None:
         with (self._folder / REQUESTS).open("wb", buffering=0) as pipe:
             pipe.write(f"{self._site} {verb} {self._model_bytes}\n".encode())
+
+
+def _release_memory() -> None:
+    """Return the memory that this process has freed to the machine and its GPUs: the next site needs it."""
+    getattr(ctypes.CDLL(None), "malloc_trim", int)(0)
+    torch = torch_module.loaded()
+    if hasattr(torch, "cuda") and torch.cuda.is_initialized():  # a site without a CUDA context must not get one
+        torch.cuda.empty_cache()
