@@ -14,6 +14,7 @@ from greenlet import getcurrent, greenlet
 from ..errors import TransportError
 from ..rounds.clock import Clock
 from ..wire.peer import Find
+from . import torch_state
 from .faults import Faults, Killed
 
 if TYPE_CHECKING:
@@ -27,6 +28,7 @@ class _Thread:
     run: greenlet
     ready: Callable[[], bool]
     until: float = math.inf
+    in_backward: bool = False
 
 
 class Network(Clock):
@@ -61,7 +63,8 @@ class Network(Clock):
         """End threads."""
         self._waiting = [thread for thread in self._waiting if thread.run not in runs]
         for run in runs:
-            run.throw()
+            with torch_state.set_aside():
+                run.throw()
 
     def reach(self, site: str) -> Find:
         """Return how a site serves files. Raises TransportError if it cannot be reached."""
@@ -79,17 +82,23 @@ class Network(Clock):
         if not ready:
             self._now = min([self._now + seconds, *(thread.until for thread in self._waiting)])
             return
-        chosen = self._order.choice(ready)
+        # Autograd takes a second backward pass in a thread for a nested one, so the first has to end before it.
+        in_backward = next((thread for thread in ready if thread.in_backward), None)
+        chosen = in_backward or self._order.choice(ready)
         self._waiting.remove(chosen)
-        chosen.run.switch()
+        with torch_state.set_aside():
+            chosen.run.switch()
         if self._killed:
             self._killed = False
             raise Killed
 
     def pause(self, ready: Callable[[], bool], until: float = math.inf) -> None:
         """Let others run until `ready` is true. A site calls this."""
-        self._waiting.append(_Thread(getcurrent(), ready, until))
-        self._server.switch()
+        in_backward = torch_state.is_in_backward() and not any(thread.in_backward for thread in self._waiting)
+        self._waiting.append(_Thread(getcurrent(), ready, until, in_backward))
+        with torch_state.set_aside():
+            self._server.switch()
+        torch_state.keep_backward_in_thread()
 
     def work(self, site: str) -> None:
         """Let the time pass that a site needs for a task."""

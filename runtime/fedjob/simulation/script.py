@@ -25,6 +25,7 @@ class Script:
     """A whole training script as a function: it calls `fedjob.init`, `receive` and `send`, or `fedjob.patch`.
 
     A crash of its site starts it again. All scripts share the globals of this process, such as random number generators.
+    Each has its own thread settings of PyTorch, such as grad mode, autocast and the default device.
     """
 
     main: Callable[[], object]

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import contextlib
 import functools
-import threading
 from collections.abc import Callable, Iterator
+from contextvars import ContextVar
 from typing import Any
 from weakref import WeakKeyDictionary
 
@@ -17,7 +17,7 @@ import torch
 
 # A scaler whose update the top awaits -> whether the top has overflowed, and how to tell it whether to step.
 awaited: WeakKeyDictionary[Any, tuple[bool, Callable[[bool], None]]] = WeakKeyDictionary()
-_thread = threading.local()
+_unscaled: ContextVar[bool] = ContextVar("unscaled", default=False)  # simulated sites share a thread
 
 
 @functools.cache
@@ -31,11 +31,11 @@ def install() -> None:
 @contextlib.contextmanager
 def already_unscaled() -> Iterator[None]:
     """Let scalers pass the gradients of the top to its optimizer as they are."""
-    _thread.unscaled = True
+    token = _unscaled.set(True)
     try:
         yield
     finally:
-        _thread.unscaled = False
+        _unscaled.reset(token)
 
 
 def _wrapped(method: Any, around: Callable[..., Any]) -> Any:
@@ -65,18 +65,18 @@ def _scale(method: Any, scaler: Any, outputs: Any) -> Any:
 
 
 def _unscale(method: Any, scaler: Any, optimizer: Any) -> None:
-    if not getattr(_thread, "unscaled", False):
+    if not _unscaled.get():
         method(scaler, optimizer)
 
 
 def _step(method: Any, scaler: Any, optimizer: Any, *args: Any, **options: Any) -> Any:
-    step = optimizer.step if getattr(_thread, "unscaled", False) else functools.partial(method, scaler, optimizer)
+    step = optimizer.step if _unscaled.get() else functools.partial(method, scaler, optimizer)
     return step(*args, **options)
 
 
 def _update(method: Any, scaler: Any, new_scale: Any = None) -> None:
     """Tell the top whether the step was taken."""
-    if getattr(_thread, "unscaled", False):
+    if _unscaled.get():
         return
     if scaler not in awaited:
         method(scaler, new_scale)
