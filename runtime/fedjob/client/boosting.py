@@ -84,7 +84,7 @@ class BoostingSite:
     """Answers tasks, from any thread. final: the job's result, once the server has sent it."""
 
     def __init__(self, config: SiteConfig, keyring: Keyring | None, rows: Rows, options: BoostedTreesOptions) -> None:
-        self._config, self._keyring, self._rows, self._options = config, keyring, rows, options
+        self._config, self._rows, self._options = config, rows, options
         self._masker = SumMasker(config, keyring, len(config.sites)) if keyring else None
         self._lock = threading.Lock()  # a cancelled task may still be at work
         self._asked: set[str] = set()
@@ -157,7 +157,7 @@ class BoostingSite:
             self.final = Trees(self._rows.model)
         elif not request.final:
             log.info("%s of %d: growing trees", round_text(task.round), self._config.workflow["rounds"])
-        introduction = self._keyring.introduction().decode() if self._keyring else ""
+        introduction = self._masker.introduction() if self._masker else ""
         metrics = not self._config.withhold_metrics
         told = Columns(tuple(self._rows.training.columns), metrics, metrics and self._rows.validates, introduction)
         return opaque(to_json(told))

@@ -1,5 +1,6 @@
 """What the server of boosted trees can learn: under masks, and when it asks for more than the job allows."""
 
+import shutil
 from dataclasses import replace
 
 import numpy as np
@@ -8,6 +9,7 @@ import pytest
 import fedjob
 from fedjob.api import Privacy
 from fedjob.boosting.growth import Branch, Path
+from fedjob.client.outbound.secure_sum import SumMasker
 from fedjob.workflows import boosted_trees, secure_sum
 from fedjob.workflows.boosting_tasks import COUNT, HISTOGRAM, LOSS, Request, Sites
 from harness.boosting import divided, run, table
@@ -33,6 +35,24 @@ def test_an_upload_looks_random_and_only_the_sum_of_all_opens(monkeypatch):
     numbers = np.concatenate(seen)
     assert len(np.unique(numbers)) == len(numbers)  # most are zero under their masks, so no mask is used twice
     assert {site.examples for record in result.history for site in record.sites.values()} == {0}
+
+
+def test_a_site_that_has_lost_its_record_continues_under_new_masks(monkeypatch):
+    uploads = []
+
+    def masked(self, task, name, *more, real=SumMasker.masked):
+        part = real(self, task, name, *more)
+        if (self._config.site, name) == ("b", "histograms 0"):
+            uploads.append(part.read(part.layout.specs[0], 0, part.layout.specs[0].count))
+            if len(uploads) == 1:
+                shutil.rmtree(self._folder)
+        return part
+
+    expected = run(SITES, rounds=1)[0].file
+    monkeypatch.setattr(SumMasker, "masked", masked)
+    assert run(SITES, rounds=1, privacy=MASKS)[0].file == expected
+    first, again = uploads
+    assert (first != again).all()
 
 
 def asking(monkeypatch, ask):

@@ -1,7 +1,10 @@
 """`fedjob.add_scores` gives the metrics of all sites' rows together, and releases no more than a site allows."""
 
 import json
+import shutil
+from dataclasses import replace
 from functools import partial
+from hashlib import sha256
 
 import numpy as np
 import pandas as pd
@@ -12,11 +15,16 @@ from sklearn.metrics import average_precision_score, roc_auc_score
 import fedjob
 from fedjob import FLModel, testing
 from fedjob.api import Custom, FedAvg, Privacy
+from fedjob.client.outbound.masked_scores import MaskedScores
+from fedjob.client.outbound.secure_sum import SumMasker
 from fedjob.client.scores import TaskScores
 from fedjob.errors import LocalProtocolError
-from fedjob.model.score_counts import unpacked
+from fedjob.model.score_counts import packed, unpacked
+from fedjob.privacy import masks
+from fedjob.security.sealing import derived
 from fedjob.simulation.site import Site
-from fedjob.workflows import WORKFLOWS, secure_sum
+from fedjob.workflows import WORKFLOWS, pooled_evaluation, secure_sum
+from fedjob.workflows.encodings import bytes_in
 from harness.masking import MASKS
 from harness.quadratics import workflow
 
@@ -178,6 +186,56 @@ def test_sites_refuse_a_sum_without_one_of_them(sent, monkeypatch):
     monkeypatch.setattr(secure_sum, "roster_part", lambda keys: real({site: keys[site] for site in "abc"}))
     assert "BadRoster" in warned(run(privacy=MASKS))
     assert sent == ([], [])
+
+
+@pytest.mark.security
+def test_a_new_pod_with_other_scores_reuses_no_mask_and_gets_the_server_no_second_sum(sent, monkeypatch):
+    keep, pool, kept, repeated = MaskedScores.keep, pooled_evaluation._under_masks, {}, []
+
+    def remembered(self, number, counts):
+        kept[self._site] = self, counts
+        return keep(self, number, counts)
+
+    def twice(peers, results):
+        first = pool(peers, results)
+        # Site b is left with its key alone, and scores the round again with another row.
+        scores, counts = kept["b"]
+        shutil.rmtree(scores._masker._folder)
+        changed = unpacked(counts)
+        changed[1, 7] += 1
+        text = keep(scores, 0, packed(changed))
+        repeated.append(pool(peers, [replace(each, scores=text) if each.sender == "b" else each for each in results]))
+        return first
+
+    monkeypatch.setattr(MaskedScores, "keep", remembered)
+    monkeypatch.setattr(pooled_evaluation, "_under_masks", twice)
+    run(FedAvg(rounds=1), privacy=MASKS)
+    *first, again = sent[1]
+    assert len(first) == 4
+    assert all((again != upload).all() for upload in first)
+    assert "AlreadyOpened" in repeated[0]
+
+
+@pytest.mark.security
+def test_masks_cancel_with_a_site_of_an_earlier_release(monkeypatch):
+    introduction, masked = SumMasker.introduction, SumMasker.masked
+
+    def as_in_0_3(self, task, name, request, integers, **_):
+        entries = json.loads(bytes_in(task.parts["roster"]))
+        pairs = {site: self._keyring.sender(site, entry.encode()) for site, entry in entries.items()}
+        asked = json.dumps([self._config.uid, task.round, name, request, sorted(pairs)]).encode()
+        keys = json.dumps({site: pair.other.key for site, pair in pairs.items()}, sort_keys=True).encode()
+        seeds = {site: derived(pair.key, b"sum mask" + sha256(asked + keys).digest()) for site, pair in pairs.items()}
+        return masks.masked(secure_sum.part_of(integers), [seeds["c"], seeds["d"]], [seeds["a"]])
+
+    def is_earlier(masker):
+        return masker._config.site == "b"
+
+    monkeypatch.setattr(
+        SumMasker, "introduction", lambda s: s._keyring.introduction().decode() if is_earlier(s) else introduction(s)
+    )
+    monkeypatch.setattr(SumMasker, "masked", lambda s, *a, **k: (as_in_0_3 if is_earlier(s) else masked)(s, *a, **k))
+    assert_pooled(run(FedAvg(rounds=1), privacy=MASKS).history[0].metrics, START)
 
 
 def test_under_masks_a_round_without_a_site_has_no_auc_at_all():

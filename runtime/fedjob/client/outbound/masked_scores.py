@@ -18,19 +18,20 @@ class MaskedScores:
     """Keeps the counts of the newest round, and masks them for the roster of all sites."""
 
     def __init__(self, config: SiteConfig, keyring: Keyring) -> None:
-        self._site, self._keyring, self._path = config.site, keyring, config.work / "scores"
+        self._site, self._path = config.site, config.work / "scores"
         self._masker = SumMasker(config, keyring, len(config.sites))
 
     def keep(self, number: int, packed: str) -> str:
         """Store the counts of a round; return what its result says in their place. Raises OSError."""
         make_folder(self._path.parent)
         atomic_write(self._path, f"{number} {packed}".encode(), durable=False)
-        return MASKED + self._keyring.introduction().decode()
+        return MASKED + self._masker.introduction()
 
     def answer(self, task: Message) -> Message:
         """Return the masked counts of the task's round. Raises as `SumMasker.masked` does, except for NewKey."""
         with contextlib.suppress(FileNotFoundError, NewKey):
             number, _, packed = self._path.read_text(encoding="ascii").partition(" ")
             if number == str(task.round) and (counts := unpacked(packed)) is not None:
-                return Message(SCORES.name, task.round, {COUNTS: self._masker.masked(task, "scores", "", counts)})
+                masked = self._masker.masked(task, "scores", "", counts, pins_nonces=True)
+                return Message(SCORES.name, task.round, {COUNTS: masked})
         raise PeerFailed(self._site, "Declined", "the site has lost its scores or its key in a restart")
