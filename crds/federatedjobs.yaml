@@ -2163,7 +2163,8 @@ spec:
                               pattern: ^[0-9]+(\.[0-9]+)?(e[-+][0-9]+)?$
                         x-kubernetes-list-type: atomic
                       outside:
-                        description: 'What the job reveals outside ε, with metrics: Send.'
+                        description: 'What the job reveals outside ε, with metrics: Send. Without differential privacy: what secure aggregation
+                          leaves unmasked, besides metrics.'
                         type: array
                         maxItems: 8
                         items:
@@ -2171,7 +2172,7 @@ spec:
                           maxLength: 1024
                         x-kubernetes-list-type: atomic
                       colludingSites:
-                        description: 'Under secure aggregation: number of sites that may collude with the server.'
+                        description: Number of colluding sites that secure aggregation tolerates. Absent unless every round was masked.
                         type: integer
                         format: int64
                         minimum: 0

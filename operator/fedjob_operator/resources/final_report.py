@@ -33,6 +33,10 @@ class FinalReport:
         if (privacy := before.get("privacy")) and "spent" in privacy:  # rounds have passed that no report has counted
             spent = [{**each, "epsilon": privacy["epsilon"]} for each in privacy["spent"]]
             found["progress"]["privacy"] = {**privacy, "spent": spent}
+        if privacy and before.get("attempt") != status.get("attempt"):  # this attempt may have had other settings
+            found["progress"]["privacy"] = {
+                name: value for name, value in found["progress"]["privacy"].items() if name != "colludingSites"
+            }
         if self.model is not None:
             found["model"] = _written(self.model)
         if self.metrics is not None:

@@ -21,11 +21,12 @@ from ..objects.chunks import CHUNK_BYTES
 from ..objects.files import reclaim
 from ..objects.scratch_file import ScratchFile
 from ..objects.tensor_file import existing_file
+from ..privacy import attempt_settings
 from ..privacy.settings import masking_of
 from ..rounds.coordinator import Coordinator, Interrupted
 from ..rounds.limits import Limits
 from ..rounds.record import pool_scores, round_record
-from ..state import checkpoint, opened_round
+from ..state import attempts, checkpoint, opened_round
 from ..telemetry import participation
 from ..telemetry.conditions import STOP_METRIC
 from ..telemetry.counters import ServerCounters
@@ -72,6 +73,7 @@ from . import (
     earlier_rounds,
     final_model,
     initial_model,
+    participant_sets,
     spent_epsilon,
     volume_check,
 )
@@ -100,6 +102,8 @@ def job_run(config: ServerConfig, coordinator: Coordinator) -> JobRun:
     """Return a run with nothing done yet."""
     job = JobRef(config.job.metadata.name, config.uid, config.attempt)
     progress = JobProgress(job, config.job.spec.workflow.rounds, spent=spent_epsilon.of_run(config))
+    progress.earlier_privacy = attempts.earlier_privacy(config)
+    progress.privacy_changes = tuple(attempt_settings.changed_fields(progress.earlier_privacy, config.job.spec))
     counters = ServerCounters()
     files = history_file(config.run / HISTORY_FILE), values_file(config.run / METRICS_FILE)
     statistics = statistics_file(config.run / STATISTICS_FILE)
@@ -257,6 +261,9 @@ def drive(run: JobRun, sync: type[checkpoint.BackgroundSync] = checkpoint.Backgr
     checkpoint.tidy(folder)
     state = _saved(run)
     earlier_rounds.check(state.round if state else None, run.config.state, run.coordinator.warn)
+    for message in attempt_settings.describe_changes(run.progress.earlier_privacy, spec):
+        run.coordinator.warn("PrivacyChanged", message)
+    _check_participants(run)
     if spent := run.progress.spent:
         run.coordinator.until_space(partial(spent.go_on_from, state.round if state else 0, run.config.state))
     if isinstance(state, holding.State):
@@ -432,8 +439,15 @@ def _tell(
     run.emit(RoundCompleted(record))
     if record.kind == "Train":
         _look_for_stop_metric(run, record)
+        _check_participants(run)
     log.info("%s complete: %d results, %d missing, %.2f s", round_text(record.round, record.kind),
              len(record.contributors), len(record.missing), record.seconds)  # fmt: skip
+
+
+def _check_participants(run: JobRun) -> None:
+    """Warn if the secure sums of different rounds can reveal a single site."""
+    if message := participant_sets.subtraction_warning(run.config.job.spec, run.progress.participant_sets):
+        run.coordinator.warn(participant_sets.REASON, message)
 
 
 def _digest(state: State) -> str:

@@ -12,8 +12,8 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from ..api import JobSpec
-from ..api.v1alpha1.privacy import collusion
 from ..config import Noise, ServerConfig
+from ..privacy import attempt_settings
 from ..privacy.accounting import epsilon
 from ..privacy.settings import mechanism, noise_of
 from ..state import attempt_rounds
@@ -58,12 +58,24 @@ class SpentEpsilon:
             attempt_rounds.write(state, found)
             self._attempts = found
 
-    def status(self, warnings: Sequence[JobWarning], left_out: int, *, complete: bool) -> PrivacyStatus | None:
-        """Return what protects the job; None if neither noise nor masks do. left_out: number of further warnings."""
-        spec, privacy = self._spec, self._spec.privacy
-        colluding = collusion(privacy, spec.workflow, len(spec.sites)).colluding_sites if privacy.masks else None
-        if (asked := privacy.differential) is None:
-            return PrivacyStatus(colluding_sites=colluding) if privacy.masks else None
+    def status(
+        self,
+        warnings: Sequence[JobWarning],
+        left_out: int,
+        *,
+        complete: bool,
+        earlier: attempt_settings.Settings | None = None,
+    ) -> PrivacyStatus | None:
+        """Return what has protected every round; None if neither noise nor masks have.
+
+        left_out: number of further warnings. earlier: the settings of earlier attempts.
+        """
+        spec = self._spec
+        colluding = attempt_settings.tolerated_colluders(earlier or {}, spec)
+        if (asked := spec.privacy.differential) is None:
+            if colluding is None:
+                return None
+            return PrivacyStatus(outside=tuple(_unmasked(spec)), colluding_sites=colluding)
         uncounted = uncounted_sites(warnings)
         sites = {}
         for site in (*self._noise, *sorted({*self._rounds, *self._attempts.examples} - self._noise.keys())):
@@ -106,6 +118,11 @@ def of_run(config: ServerConfig) -> SpentEpsilon:
     completed = max((record.round + 1 for record in history if record.kind == "Train"), default=0)
     sites = [site.name for site in spec.sites]
     return SpentEpsilon(spec, attempt_rounds.updated(config.state, config.attempt, sites, completed), history)
+
+
+def _unmasked(spec: JobSpec) -> Iterator[str]:
+    if spec.workflow.starts_from_model and spec.model.initial is None:
+        yield "the initial model, which one site has provided"
 
 
 def _outside(spec: JobSpec) -> Iterator[str]:

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from ..api import StopWhen
 from ..api.limits import STATUS_CELLS, STATUS_METRICS, STATUS_SITE_METRICS
 from ..model.task_kinds import EVALUATE, SUBMIT
+from ..privacy import attempt_settings
 from ..rounds.coordinator import Coordinator
 from ..telemetry import coverage, participation
 from ..telemetry.contribution import Contributions
@@ -19,9 +20,11 @@ from ..telemetry.records import (
     FinalModel,
     JobRef,
     JobState,
+    JobWarning,
     Metrics,
     Missing,
     Participation,
+    PrivacyStatus,
     Progress,
     RoundRecord,
     SiteStatus,
@@ -29,6 +32,7 @@ from ..telemetry.records import (
     Traffic,
     last_rows,
 )
+from .participant_sets import ParticipantSets
 from .spent_epsilon import SpentEpsilon
 
 
@@ -58,6 +62,9 @@ class JobProgress:
     participation: dict[str, Participation] = field(default_factory=dict)  # by site, from its first task on
     contributions: Contributions = field(default_factory=Contributions)
     spent: SpentEpsilon | None = None
+    earlier_privacy: attempt_settings.Settings = field(default_factory=dict)  # of earlier attempts
+    privacy_changes: tuple[str, ...] = ()  # see `Status`
+    participant_sets: ParticipantSets = field(default_factory=ParticipantSets)
     script_logs: dict[str, str] = field(default_factory=dict)  # by site; see `SiteStatus`
 
     def apply(self, event: Event) -> None:
@@ -95,6 +102,7 @@ class JobProgress:
         self.unscored = record.missing if record.kind == "Evaluate" else ()
         self.missing_cells = sum(not cell.metrics for cell in record.details.matrix)
         if record.kind == "Train":
+            self.participant_sets.add(record.round, record.contributors)
             self.round_seconds.append(record.seconds)
             self.round_metrics.append(record.metrics)
             self.contributors = len(record.contributors)
@@ -110,7 +118,8 @@ def status(progress: JobProgress, coordinator: Coordinator) -> Status:
     """Return the job's current status."""
     now = time.monotonic()
     last = progress.round_seconds[-1] if progress.round_seconds else 0.0
-    details, spent = progress.contributions.last, progress.spent
+    details = progress.contributions.last
+    earlier_in, earlier_out = progress.bytes_before
     warnings, warnings_left_out = coordinator.warnings.shown()
     return Status(
         job=progress.job,
@@ -131,9 +140,7 @@ def status(progress: JobProgress, coordinator: Coordinator) -> Status:
             last_round_seconds=last,
             eta_seconds=_eta_seconds(progress, coordinator),
         ),
-        bytes=Traffic(
-            progress.bytes_before[0] + coordinator.bytes_in, progress.bytes_before[1] + coordinator.bytes_out
-        ),
+        bytes=Traffic(earlier_in + coordinator.bytes_in, earlier_out + coordinator.bytes_out),
         metrics=dict(list(progress.metrics.items())[: STATUS_METRICS.value]),
         metric_sites={
             name: count
@@ -164,8 +171,16 @@ def status(progress: JobProgress, coordinator: Coordinator) -> Status:
         evaluation=progress.evaluation or _open_evaluation(coordinator),
         warnings=warnings,
         warnings_left_out=warnings_left_out,
-        privacy=spent.status(warnings, warnings_left_out, complete=progress.state == "Complete") if spent else None,
+        privacy=_privacy(progress, warnings, warnings_left_out),
+        privacy_changes=progress.privacy_changes,
     )
+
+
+def _privacy(progress: JobProgress, warnings: Sequence[JobWarning], left_out: int) -> PrivacyStatus | None:
+    if progress.spent is None:
+        return None
+    complete = progress.state == "Complete"
+    return progress.spent.status(warnings, left_out, complete=complete, earlier=progress.earlier_privacy)
 
 
 def _open_evaluation(coordinator: Coordinator) -> Evaluation | None:

@@ -19,6 +19,7 @@ from ..errors import JobFailed, StateError
 from ..jobfile import site_state
 from ..jobfile.changes import Change, Repeats, changes, repeated
 from ..objects.files import atomic_write, remove_temporary
+from ..privacy import attempt_settings
 from ..privacy.settings import masking_of
 from ..telemetry.records import HISTORY_FILE, STATISTICS_FILE, STATUS_FILE, read_history
 from ..text.formatting import round_text
@@ -37,6 +38,7 @@ class Attempt:
     """An attempt that has used the state.
 
     began_again: it or an earlier one has discarded completed rounds. scripts: see `begin`.
+    earlier_privacy: the settings of the rounds that began before it; None if they were not recorded.
     """
 
     number: int
@@ -44,6 +46,7 @@ class Attempt:
     workflow_code: str = ""
     began_again: bool = False
     scripts: str = ""
+    earlier_privacy: attempt_settings.Settings | None = None
 
 
 def read(state: Path) -> Attempt | None:
@@ -52,7 +55,8 @@ def read(state: Path) -> Attempt | None:
         saved = json.loads((state / FILE).read_bytes())
         job = FederatedJob.model_validate(saved["job"])
         code, scripts = str(saved["workflowCode"]), str(saved["scripts"])
-        return Attempt(int(saved["attempt"]), job, code, bool(saved["beganAgain"]), scripts)
+        earlier = attempt_settings.parse(saved["earlierPrivacy"]) if "earlierPrivacy" in saved else None
+        return Attempt(int(saved["attempt"]), job, code, bool(saved["beganAgain"]), scripts, earlier)
     except FileNotFoundError:
         return None
     except (ValueError, KeyError, TypeError, OverflowError, RecursionError) as e:
@@ -64,6 +68,8 @@ def write(state: Path, attempt: Attempt) -> None:
     """Record an attempt. On a full disk it stays unknown, which at worst repeats a round."""
     path, job = state / FILE, attempt.job.model_dump(mode="json", by_alias=True, exclude_defaults=True)
     saved = {"attempt": attempt.number, "job": job, "workflowCode": attempt.workflow_code, "scripts": attempt.scripts}
+    if attempt.earlier_privacy is not None:
+        saved["earlierPrivacy"] = {field: sorted(values) for field, values in attempt.earlier_privacy.items()}
     try:
         remove_temporary(path)
         atomic_write(path, json.dumps({**saved, "beganAgain": attempt.began_again}).encode())
@@ -82,6 +88,7 @@ def begin(config: ServerConfig, scripts: str = "") -> None:
     if last is not None and last.number == config.attempt:
         return
     failed = _has_failed(config, last)
+    earlier = _privacy_until_now(config, last)  # before an open round is discarded
     if last is not None:
         what = repeated(_changes(config, last, scripts), config.job.spec, failed=failed)
     elif (failed or config.continued_after) and (config.state / _CHECKPOINT).exists():  # anything may have changed
@@ -93,7 +100,33 @@ def begin(config: ServerConfig, scripts: str = "") -> None:
     if last is not None and config.report and (lost := site_state.losses(last.job.spec, config.job.spec)):
         _warn_of_lost_state(config, lost)  # only on a cluster: the sites of a local run have one folder each
     began_again = what == "AllRounds" or (last is not None and last.began_again)
-    write(config.state, Attempt(config.attempt, config.job, config.workflow_code, began_again, scripts))
+    write(config.state, Attempt(config.attempt, config.job, config.workflow_code, began_again, scripts, earlier))
+
+
+def earlier_privacy(config: ServerConfig) -> attempt_settings.Settings:
+    """Return the privacy settings of the rounds that earlier attempts have begun."""
+    if config.attempt == 1:
+        return {}
+    attempt = read(config.state)
+    if attempt is None or attempt.number != config.attempt:  # it was refused, or could not be recorded
+        return _privacy_until_now(config, attempt)
+    return _privacy_before(attempt)
+
+
+def _privacy_before(attempt: Attempt) -> attempt_settings.Settings:
+    if attempt.earlier_privacy is not None:
+        return attempt.earlier_privacy
+    return {} if attempt.number == 1 else attempt_settings.UNKNOWN
+
+
+def _privacy_until_now(config: ServerConfig, last: Attempt | None) -> attempt_settings.Settings:
+    """Return the privacy settings of all rounds that have begun. The server has seen results of an open round too."""
+    has_begun = (config.run / HISTORY_FILE).exists() or any(config.state.glob("round-*"))
+    if last is None:
+        return attempt_settings.UNKNOWN if has_begun else {}
+    if not has_begun:
+        return last.earlier_privacy or {}
+    return attempt_settings.merge(_privacy_before(last), attempt_settings.of_job(last.job.spec))
 
 
 def _warn_of_lost_state(config: ServerConfig, lost: dict[str, str]) -> None:

@@ -34,18 +34,19 @@ def rounded_up(epsilon: float) -> float:
 
 
 def notes(privacy: PrivacyStatus | None) -> list[str]:
-    """Return a line each for the guarantee, what lies outside it, and masks, where they apply."""
+    """Return a line each for differential privacy, secure aggregation and what lies outside them, where they apply."""
     if privacy is None:
         return []
     found = []
     if privacy.unit:
         bound = f"epsilon {privacy.epsilon} at each site, delta {privacy.delta}"
         found.append(f"differential privacy, unit {privacy.unit}: at most {bound}")
-    if privacy.outside:
-        found.append(f"outside epsilon (metrics: Send): {'; '.join(privacy.outside)}")
     if privacy.colluding_sites is not None:
-        tolerated = plural(privacy.colluding_sites, "site") if privacy.colluding_sites else "no site"
-        found.append(f"secure aggregation by masks: {tolerated} may collude with the server")
+        tolerance = plural(privacy.colluding_sites, "site")
+        found.append(f"secure aggregation: updates are masked (collusion tolerance: {tolerance})")
+    if privacy.outside:
+        label = "outside epsilon (metrics: Send)" if privacy.unit else "not masked"
+        found.append(f"{label}: {'; '.join(privacy.outside)}")
     return found
 
 

@@ -500,10 +500,10 @@ class SiteEpsilon:
 
 @dataclass(frozen=True)
 class PrivacyStatus:
-    """What protects a job.
+    """What has protected every round of a job.
 
     unit, epsilon, delta: of its differential privacy; the unit is "" without it. outside: what leaves the sites beside
-    the noised updates. colluding_sites: that its masks tolerate; None without masks.
+    the noised or masked updates. colluding_sites: that its masks tolerate; None unless every round was masked.
     """
 
     unit: str = ""
@@ -521,6 +521,7 @@ class Status:
     metrics: the newest means, those of the most sites first. metrics_left_out: number of further metrics.
     evaluation: None before the final evaluation. warnings: oldest first. warnings_left_out: number of further ones.
     best: None until the job has published such a model. initial_model: None if a site offers it.
+    privacy_changes: the fields of `spec.privacy` whose present value has not applied to every round.
     """
 
     job: JobRef = field(default_factory=JobRef)
@@ -543,6 +544,7 @@ class Status:
     privacy: PrivacyStatus | None = None
     tracking: Condition | None = None  # of the sidecar for spec.tracking; only in reports to the hub
     initial_model: InitialModel | None = None
+    privacy_changes: tuple[str, ...] = ()
 
     @property
     def ended(self) -> bool:

@@ -51,6 +51,8 @@ def describe(name: str, job: FederatedJob | None, status: Status, started: float
     runs: dict[str, Parameters] = {JOB: {}, **{site.name: {} for site in status.sites}}
     times = milliseconds(started), 0 if alive else milliseconds(status.updated_at)
     found = runs | (parameters(job) if job else {})
+    for field in status.privacy_changes:  # the present value would claim too much
+        found[JOB][f"privacy.{field}"] = "(differs between rounds)"
     return Description(status.job.uid, status.job.name, name, state, *times, found, facts)
 
 

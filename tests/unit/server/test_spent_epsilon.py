@@ -111,7 +111,7 @@ def test_status_and_report_tell_what_is_outside_epsilon_and_what_masks_tolerate(
         assert "psilon spent, at most: a 8.0, b 8.0, c 8.0" in text
         assert "(metrics: Send): metrics, logged values, meta and texts of errors; the choice of the best" in text
         assert "model; the round in which stopWhen ends the job" in text
-        assert "1 site may collude with the server" in text
+        assert "updates are masked (collusion tolerance: 1 site)" in text
 
 
 def test_the_hub_shows_the_whole_epsilon_if_it_has_missed_rounds():

@@ -58,10 +58,15 @@ class JobPrivacy(Part):
         default=None, strict=False, max_length=256, description="What each site has spent."
     )
     outside: tuple[Note, ...] | None = Field(
-        default=None, strict=False, max_length=8, description="What the job reveals outside ε, with metrics: Send."
+        default=None,
+        strict=False,
+        max_length=8,
+        description="What the job reveals outside ε, with metrics: Send. Without differential privacy: what secure "
+        "aggregation leaves unmasked, besides metrics.",
     )
     colluding_sites: Count | None = Field(
-        default=None, description="Under secure aggregation: number of sites that may collude with the server."
+        default=None,
+        description="Number of colluding sites that secure aggregation tolerates. Absent unless every round was masked.",
     )
 
 

@@ -1,0 +1,74 @@
+"""The privacy settings under which a job's rounds have run, over all of its attempts.  PURE"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+from pydantic import TypeAdapter
+
+from ..api import JobSpec
+from ..api.v1alpha1.privacy import collusion
+
+Settings = Mapping[str, frozenset[str]]
+"""Field of `spec.privacy` -> its values. `differential` is missing, as a job that has started cannot change it."""
+
+_MASKS, _COLLUDING = "secureAggregation", "colludingSites"
+_UNRECORDED = "unrecorded"
+UNKNOWN: Settings = {_MASKS: frozenset({_UNRECORDED})}
+"""The settings of attempts that have left no record, such as those of earlier releases."""
+
+
+def of_job(spec: JobSpec) -> Settings:
+    """Return the settings that a job runs with, defaults included."""
+    privacy = spec.privacy
+    values = {
+        _MASKS: privacy.secure_aggregation,
+        "metrics": "Withhold" if privacy.withholds_metrics else "Send",
+        "peerEncryption": privacy.peer_encryption,
+    }
+    if privacy.masks:
+        values[_COLLUDING] = str(collusion(privacy, spec.workflow, len(spec.sites)).colluding_sites)
+    return {field: frozenset({value}) for field, value in values.items()}
+
+
+def parse(saved: object) -> Settings:
+    """Return the settings in their JSON form, which has a list for each field. Raises ValueError."""
+    settings = TypeAdapter(dict[str, frozenset[str]]).validate_python(saved)
+    if not all(value.isdecimal() for value in settings.get(_COLLUDING, ())):
+        raise ValueError(f"{_COLLUDING}: expected numbers")
+    return settings
+
+
+def merge(first: Settings, second: Settings) -> Settings:
+    """Return the settings of both."""
+    return {field: first.get(field, frozenset()) | second.get(field, frozenset()) for field in {**first, **second}}
+
+
+def tolerated_colluders(earlier: Settings, spec: JobSpec) -> int | None:
+    """Return how many colluding sites every round has tolerated; None unless every round was masked."""
+    settings = merge(earlier, of_job(spec))
+    if settings[_MASKS] != {"Masks"}:
+        return None
+    return min(map(int, settings[_COLLUDING]))
+
+
+def changed_fields(earlier: Settings, spec: JobSpec) -> dict[str, list[str]]:
+    """Return the fields whose present value has not applied to every round, each with its other values."""
+    changed = {}
+    for field, present in of_job(spec).items():
+        others = earlier.get(field, frozenset()) - present
+        if not spec.privacy.masks:  # such a job claims nothing that an unrecorded attempt could contradict
+            others -= {_UNRECORDED}
+        if others:
+            changed[field] = sorted(others)
+    return changed
+
+
+def describe_changes(earlier: Settings, spec: JobSpec) -> Iterator[str]:
+    """Yield a sentence for each of the `changed_fields`."""
+    for field, others in changed_fields(earlier, spec).items():
+        (present,) = of_job(spec)[field]
+        if known := [value for value in others if value != _UNRECORDED]:
+            yield f"spec.privacy.{field} is {present} now, but earlier rounds ran with {' or '.join(known)}"
+        else:
+            yield f"spec.privacy.{field} is {present} now, but its value in earlier rounds was not recorded"

@@ -1,0 +1,163 @@
+"""What a job says of its protection holds for every round, and it warns when its sums can reveal a site."""
+
+import json
+from collections import Counter
+from contextlib import closing
+from functools import partial
+
+import pytest
+
+from fedjob import testing
+from fedjob.api import Exchange, FedAvg, FederatedJob, Privacy
+from fedjob.server import runner
+from fedjob.server.status import status
+from fedjob.simulation.network import Network
+from fedjob.simulation.script import answering, run_script
+from fedjob.simulation.site import Site
+from fedjob.state import attempts
+from fedjob.telemetry import privacy
+from fedjob.testing import Faults
+from fedjob.trackers.description import describe
+from fedjob.trackers.points import JOB
+from fedjob_operator.resources import final_report
+from harness.masking import MASKS, MODEL
+from harness.noised import echo
+from harness.noised import privacy as noise
+
+pytestmark = [pytest.mark.security, pytest.mark.integration]
+
+PLAIN = Privacy()
+
+
+def masks(**more):
+    return Privacy(secure_aggregation="Masks", **more)
+
+
+@pytest.fixture
+def attempt(tmp_path, monkeypatch):
+    """Continue one job up to a number of rounds, with other settings and new sites each time; return its status."""
+    runs, drive = [], runner.drive
+    monkeypatch.setattr(runner, "drive", lambda run, sync: (runs.append(run), drive(run, sync))[1])
+
+    def run(rounds, settings, sites="abcd"):
+        config = testing._server_config(tmp_path, FedAvg(rounds=rounds), MODEL, sites, (), Exchange(), settings)
+        spec = {
+            "workflow": {"rounds": rounds},
+            "trainer": {"command": ["train"]},
+            "sites": [{"name": site} for site in sites],
+            "privacy": settings,
+        }
+        head = {"apiVersion": "fedjob.dev/v1alpha1", "kind": "FederatedJob", "metadata": {"name": "job"}}
+        job = FederatedJob.model_validate({**head, "spec": spec})
+        config = config.model_copy(update={"job": job, "attempt": len(runs) + 1})
+        attempts.begin(config)
+        with closing(Network(Faults())) as network:
+            for name in sites:
+                site = Site(testing._site_config(config, name), network, frozenset())
+                site.start(partial(run_script, answering(echo), site, network, Counter()))
+            testing._serve(config, network, testing._Rounds())
+        return status(runs[-1].progress, runs[-1].coordinator)
+
+    return run
+
+
+def warned(result, reason):
+    return [each.message for each in result.warnings if each.reason == reason]
+
+
+def test_a_job_that_keeps_its_masks_keeps_its_statement(attempt):
+    attempt(1, MASKS)
+    last = attempt(2, masks(colluding_sites=1))  # the default, spelled out
+    assert privacy.notes(last.privacy) == [
+        "secure aggregation: updates are masked (collusion tolerance: 1 site)",
+        "not masked: the initial model, which one site has provided",
+    ]
+    assert (last.warnings, last.privacy_changes) == ((), ())
+
+
+@pytest.mark.parametrize("settings", [(PLAIN, MASKS), (MASKS, PLAIN), (MASKS, PLAIN, MASKS, MASKS)])
+def test_masks_are_not_claimed_unless_every_round_had_them(attempt, settings):
+    *_, last = (attempt(rounds, each) for rounds, each in enumerate(settings, 1))
+    assert last.privacy is None
+    assert "but earlier rounds ran with" in warned(last, "PrivacyChanged")[-1]
+    parameters = describe("job", None, last, 0, alive=False).parameters[JOB]
+    assert parameters == {"privacy.secureAggregation": "(differs between rounds)"}
+
+
+def test_the_weakest_setting_of_any_round_is_stated(attempt):
+    attempt(1, masks(colluding_sites=0))
+    last = attempt(2, masks(colluding_sites=2, metrics="Withhold"))
+    assert last.privacy.colluding_sites == 0
+    assert warned(last, "PrivacyChanged") == [
+        "spec.privacy.metrics is Withhold now, but earlier rounds ran with Send",
+        "spec.privacy.colludingSites is 2 now, but earlier rounds ran with 0",
+    ]
+
+
+def test_a_round_that_began_without_masks_counts_although_it_starts_again(attempt, monkeypatch):
+    def killed(*_):
+        raise testing.Killed
+
+    with monkeypatch.context() as patch, pytest.raises(testing.Killed):  # noqa: PT012
+        patch.setattr(runner, "pool_scores", killed)
+        attempt(1, PLAIN)
+    assert attempt(1, MASKS).privacy is None
+
+
+@pytest.mark.parametrize(("earlier", "is_claimed"), [(1, True), (2, False)])
+def test_an_earlier_release_has_recorded_only_its_last_attempt(attempt, tmp_path, earlier, is_claimed):
+    for rounds in range(1, earlier + 1):
+        attempt(rounds, MASKS)
+    saved = json.loads((tmp_path / attempts.FILE).read_text())
+    del saved["earlierPrivacy"]
+    (tmp_path / attempts.FILE).write_text(json.dumps(saved))
+    last = attempt(earlier + 1, MASKS)
+    assert (last.privacy is not None, not last.warnings) == (is_claimed, is_claimed)
+
+
+def test_a_site_that_joins_a_masked_job_is_named_once(attempt):
+    attempt(1, MASKS, "abc")
+    attempt(2, MASKS, "abcd")
+    (message,) = warned(attempt(3, MASKS, "abc"), "ParticipantsChanged")
+    assert message.startswith("round 2 has different sites than earlier rounds (with d)")
+
+
+@pytest.mark.parametrize(
+    ("workflow", "settings", "silent", "cause"),
+    [
+        (FedAvg(rounds=3, clients_per_round=3), MASKS, (), "clientsPerRound samples different sites"),
+        (FedAvg(rounds=2), MASKS, (1,), "round 2 has different sites than earlier rounds (without d)"),
+        (FedAvg(rounds=2), MASKS, (0, 1), ""),
+        (FedAvg(rounds=2, clients_per_round=4), MASKS, (), ""),
+        (FedAvg(rounds=1, clients_per_round=3), MASKS, (), ""),
+        (FedAvg(rounds=2), PLAIN, (1,), ""),
+        (FedAvg(rounds=2), noise(secureAggregation="Masks"), (1,), ""),
+    ],
+)
+def test_sums_over_different_sites_give_a_warning_without_noise(workflow, settings, silent, cause):
+    result = testing.run(
+        workflow, MODEL, dict.fromkeys("abcd", echo), privacy=settings, faults=Faults(silent={"d": frozenset(silent)})
+    )
+    assert [cause in message for message in warned(result, "ParticipantsChanged")] == ([True] if cause else [])
+
+
+def test_a_server_that_dies_before_it_has_warned_warns_after_its_restart(monkeypatch):
+    check, kills = runner._check_participants, []
+
+    def killed_once(run):
+        if run.progress.participant_sets.change and not kills:
+            kills.append(run)
+            raise testing.Killed
+        check(run)
+
+    monkeypatch.setattr(runner, "_check_participants", killed_once)
+    faults = Faults(silent={"d": frozenset({1})})
+    result = testing.run(FedAvg(rounds=2), MODEL, dict.fromkeys("abcd", echo), privacy=MASKS, faults=faults)
+    assert (len(kills), len(warned(result, "ParticipantsChanged"))) == (1, 1)
+
+
+@pytest.mark.parametrize(("reported_attempt", "claim"), [(2, {"colludingSites": 1}), (1, {})])
+def test_the_hub_claims_no_masks_for_an_attempt_that_has_never_reported(reported_attempt, claim):
+    progress = {"state": "Running", "attempt": reported_attempt, "privacy": {"colludingSites": 1}}
+    last = final_report.read('{"progress": {"state": "Complete", "completedRounds": 9}}')
+    assert last.over({"attempt": 2, "progress": progress})["progress"]["privacy"] == claim
