@@ -166,7 +166,7 @@ def run(
 ) -> CompleteRun:
     """Run a job and show its progress. Arguments and errors are those of `fedjob.run`."""
     if isinstance(job, Mapping):
-        parsed, source = validate(dict(job), overrides=overrides, sites=sites), Path.cwd()
+        parsed, source = validate(dict(job), overrides=overrides, sites=sites, warn=True), Path.cwd()
     else:
         parsed, source = load(job, overrides, sites), Path(job).resolve().parent
     admitting = for_run(policies, parsed)

@@ -14,7 +14,7 @@ from typing import Any
 
 from fedjob.api.endings import SCRIPT_ENDED
 from fedjob.api.limits import HUB_METRICS, HUB_REPORT, NAME, STATUS_WARNINGS, WARNING_TEXT
-from fedjob.telemetry.records import Contribution, FinalModel, PrivacyStatus, Progress, Status
+from fedjob.telemetry.records import Contribution, FinalModel, JobWarning, PrivacyStatus, Progress, Status
 from fedjob.text.sanitize import one_line
 
 from .. import names
@@ -22,6 +22,7 @@ from ..controllers.federatedjob.delivery import has_begun
 from ..controllers.federatedjob.revocation import is_revoked
 from ..resources.observed import Raw, stamp
 from ..resources.plan import Manifest
+from ..resources.pruned_fields import pruned_fields
 
 MAX_BYTES = HUB_REPORT.value
 _MAX_CONDITIONS = 8
@@ -76,7 +77,7 @@ def manifest(job: Raw, report: Status, now: datetime) -> Manifest:
             "reason": report.tracking.reason,
             "message": report.tracking.message[:_MAX_TEXT],
         }
-    if warnings := _warnings(report):
+    if warnings := _warnings(job, report):
         told["warnings"] = warnings
     if report.privacy:
         told["privacy"] = _privacy(report.privacy)
@@ -128,10 +129,11 @@ def _sites(report: Status) -> list[dict[str, Any]]:
     ]
 
 
-def _warnings(report: Status) -> list[dict[str, Any]]:
+def _warnings(job: Raw, report: Status) -> list[dict[str, Any]]:
     """Return the warnings, without values for which the API server would reject the whole report."""
     known, found = {site.name for site in report.sites}, []
-    for warning in report.warnings[: STATUS_WARNINGS.value]:
+    unset = [JobWarning("PrivacyFieldUnset", line) for line in pruned_fields(job, ("spec", "privacy"))]
+    for warning in [*unset, *report.warnings][: STATUS_WARNINGS.value]:
         sites = [name for name in warning.sites if name in known]
         about = {"sites": sites[:_MAX_NAMED], "siteCount": len(sites)} if sites else {}
         if _is_word(warning.reason):
@@ -148,8 +150,9 @@ def _privacy(privacy: PrivacyStatus) -> dict[str, Any]:
         highest = set(sorted(sites, key=lambda name: -sites[name])[:_MAX_SPENT])  # removed sites count too
         spent = [{"site": name, "epsilon": repr(value)} for name, value in sites.items() if name in highest]
         found |= {"unit": privacy.unit, "epsilon": repr(abs(privacy.epsilon)), "delta": repr(abs(privacy.delta))}
-        outside = [text[:_MAX_TEXT] for text in privacy.outside[:_MAX_CONDITIONS]]
-        found |= {"spent": spent, **({"outside": outside} if outside else {})}
+        found["spent"] = spent
+    if found and privacy.outside:
+        found["outside"] = [text[:_MAX_TEXT] for text in privacy.outside[:_MAX_CONDITIONS]]
     return found
 
 

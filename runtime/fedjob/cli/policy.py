@@ -66,7 +66,7 @@ def check(
     try:
         if len(policy) > 1 or ("=" in str(policy[0]) and not policy[0].exists()):
             raise ConfigError("--policy: expected one FILE; check each site by itself, with --site NAME")
-        spec, created = _policy(policy[0]), None
+        spec, created, parsed = _policy(policy[0]), None, None
         if (site_job := resources.only(list(resources.documents(text_of(job), str(job))), "SiteJob")) is not None:
             if namespace or overrides or files or include or (hub, default_image) != (DEFAULT_HUB, DEFAULT_IMAGE):
                 raise ConfigError(f"{job}: a SiteJob is judged as it is; remove the options that describe a job")
@@ -75,12 +75,13 @@ def check(
         else:
             parsed = _submitted(job, [parse_override(text) for text in overrides or ()], files or (), include or ())
             assignments = _assignments(parsed, site, namespace, hub, default_image)
+        warnings = _warn(policy[0], spec, parsed)
     except (JobFileError, ConfigError, Refused) as e:
         say_error(str(e))
         raise typer.Exit(_INVALID) from None
     reports = [_report(spec, each, created, real=site_job is not None) for each in assignments]
     if output == "json":
-        emit(json.dumps({"sites": reports}, indent=2) + "\n")
+        emit(json.dumps({"sites": reports, "warnings": warnings}, indent=2) + "\n")
     else:
         say("\n".join(_text(reports)))
     found = {report["status"] for report in reports}
@@ -110,6 +111,7 @@ def for_run(options: Sequence[str], job: FederatedJob) -> dict[str, PolicyFile]:
     found = {site: policy for site in sites if (policy := given.get(site) or given.get(""))}
     policies.admit(job, found)
     for path, spec in {each.path: each.spec for each in found.values()}.items():
+        _warn(path, spec, job)
         say_error(f"{path}: not applied in a local run: {', '.join(policies.not_applied(spec, job))}")
     return found
 
@@ -121,6 +123,19 @@ def _policy(path: Path) -> PolicySpec:
     if found := list(problems(policy)):
         raise ConfigError("\n".join(f"{path}: {each}" for each in found))
     return policy
+
+
+def _warn(path: Path, policy: PolicySpec, job: FederatedJob | None) -> list[str]:
+    """Print and return the settings of a policy that protect less than they suggest. Raises JobFileError."""
+    from ..policy import ineffective
+
+    warnings = list(resources.unset_policy_fields(text_of(path), str(path)))
+    warnings += (f"{path}: {line}" for line in ineffective.settings(policy))
+    if job is not None and (line := ineffective.unmasked_initial_model(policy, job.spec)):
+        warnings.append(f"{path}: {line}")
+    for line in warnings:
+        say_error(f"warning: {line}")
+    return warnings
 
 
 def _created(site_job: resources.Document) -> datetime | None:
@@ -186,7 +201,7 @@ def _report(policy: PolicySpec, spec: SiteJobSpec, created: datetime | None, *, 
             "image": spec.trainer.image,
             "files": sorted(spec.trainer.files),
         },
-        "limits": [asdict(each) for each in explanation.of_limits(policy, decision, spec.privacy)],
+        "limits": [asdict(each) for each in explanation.of_limits(policy, decision, spec)],
         "rules": [asdict(each) for each in explanation.of_rules(policy, decision)],
     }
 

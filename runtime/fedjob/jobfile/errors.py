@@ -67,11 +67,12 @@ class JobFileError(ValueError):
     def __init__(self, source: str, problems: Sequence[Problem], more: int = 0) -> None:
         self.source = source
         self.problems = tuple(problems)
-        lines = [_line(source, problem) for problem in problems]
+        lines = [problem_line(source, problem) for problem in problems]
         super().__init__("\n".join([*lines, *([f"{one_line(source)}: and {more} more"] if more else [])]))
 
 
-def _line(source: str, problem: Problem) -> str:
+def problem_line(source: str, problem: Problem) -> str:
+    """Return a problem as one line, with its position."""
     place = ":".join(
         [one_line(problem.source or source), *(str(number) for number in (problem.line, problem.column) if number)]
     )

@@ -1,5 +1,6 @@
 """Loading a FederatedJob from a file, and writing it as YAML."""
 
+import logging
 import os
 import stat
 from collections.abc import Mapping, Sequence
@@ -9,12 +10,14 @@ import yaml
 from pydantic import ValidationError
 
 from fedjob.api.v1alpha1.job import FederatedJob
-from fedjob.jobfile import added_rounds, errors
+from fedjob.jobfile import added_rounds, empty_fields, errors
 from fedjob.jobfile.errors import JobFileError, Problem, Spot
 from fedjob.jobfile.overrides import Override, overridden
 from fedjob.jobfile.parse import AMBIGUOUS, FLOAT, MAX_FILE_BYTES, READERS
 from fedjob.jobfile.schema import FieldPath
 from fedjob.jobfile.site_count import with_sites
+
+log = logging.getLogger("fedjob")
 
 
 def load(path: str | os.PathLike[str], overrides: Sequence[Override] = (), sites: int | None = None) -> FederatedJob:
@@ -45,7 +48,7 @@ def loads(
     document, spots = reader(text, source)
     if document in (None, {}):
         raise JobFileError(source, [Problem("empty, expected a FederatedJob")])
-    return validate(document, source, spots, overrides, sites)
+    return validate(document, source, spots, overrides, sites, warn=True)
 
 
 def validate(
@@ -54,11 +57,13 @@ def validate(
     spots: Mapping[FieldPath, Spot] | None = None,
     overrides: Sequence[Override] = (),
     sites: int | None = None,
+    *,
+    warn: bool = False,
 ) -> FederatedJob:
     """Return the job in a document of plain mappings, lists and scalars, with camelCase names. Raises JobFileError.
 
     spots: positions of the values in `source`, for messages. overrides: fields to change. sites: number of sites to
-    put in the place of the listed ones.
+    put in the place of the listed ones. warn: log the fields that have no value, for a document that a user has written.
     """
     document, spots = overridden(document, spots or {}, overrides)
     if not isinstance(document, dict):
@@ -70,8 +75,13 @@ def validate(
         job = FederatedJob.model_validate(document, by_alias=True, by_name=False)
     except ValidationError as error:
         raise errors.from_validation(error, source, spots) from None
+    if blank := list(empty_fields.errors(document, spots)):
+        raise JobFileError(source, blank)
     if problem := added_rounds.problem(job.spec, spots):
         raise JobFileError(source, [problem])
+    if warn:
+        for problem in list(empty_fields.warnings(document, spots))[: errors.MAX_PROBLEMS]:
+            log.warning("warning: %s", errors.problem_line(source, problem))
     return job
 
 

@@ -3,8 +3,9 @@
 import difflib
 import re
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
+from fedjob.jobfile.empty_fields import value_at
 from fedjob.jobfile.errors import JobFileError, Problem, Spot, shown, unknown_field
 from fedjob.jobfile.parse import read_yaml
 from fedjob.jobfile.schema import FieldPath, Schema, allowed, find, type_of
@@ -46,13 +47,14 @@ def overridden(
         node = find(path) or {}
         value: object
         if _is_variable(node):
-            name = (_inner(document, path) or {"name": name})["name"]
+            name = (value_at(document, path) or {"name": name})["name"]
             value = {"name": name, "value": _parsed(override, find((*path, "value")) or {}, path)}
         else:
             value = _parsed(override, node, path)
         document = _without(document, path) if value is None else _replaced(document, path, value)
         others = {known: spot for known, spot in spots.items() if known[: len(path)] != path}
-        spots = {**others, path: Spot(None, source=override.origin)}
+        is_blank = value is None and not override.value.strip()  # as with a shell variable that is not set
+        spots = {**others, path: Spot(None, "" if is_blank else None, override.origin)}
     return document, spots
 
 
@@ -62,7 +64,7 @@ def _located(document: object, override: Override) -> tuple[FieldPath, str]:
     path: FieldPath = () if name in (find(()) or {})["properties"] else ("spec",)
     rest = override.field
     while rest:
-        node, inner = find(path) or {}, _inner(document, path)
+        node, inner = find(path) or {}, value_at(document, path)
         if "items" in node:
             name, rest = _first(rest, override)
             path = (*path, _position(inner, name, rest, path, override))
@@ -127,25 +129,12 @@ def _parsed(override: Override, node: Schema, path: FieldPath) -> object:
         raise _wrong(error.problems[0].message, path, override) from None
 
 
-def _inner(document: object, path: FieldPath) -> Any:
-    """Return the value at `path`, None if there is none."""
-    for step in path:
-        match document, step:
-            case dict(), str():
-                document = document.get(step)
-            case list(), int() if step < len(document):
-                document = document[step]
-            case _:
-                return None
-    return document
-
-
 def _replaced(document: object, path: FieldPath, value: object) -> object:
     """Return the document with another value at `path`. Copies what it changes, as YAML's aliases share values."""
     if not path:
         return value
     step, rest = path[0], path[1:]
-    inner = _replaced(_inner(document, (step,)), rest, value)
+    inner = _replaced(value_at(document, (step,)), rest, value)
     match document, step:
         case dict() | None, str():
             return {**(document or {}), step: inner}
@@ -159,7 +148,7 @@ def _without(document: object, path: FieldPath) -> object:
     """Return the document without the field at `path`, which then has its default. An entry of a list has none."""
     if isinstance(path[-1], int):
         return _replaced(document, path, None)
-    if not isinstance(parent := _inner(document, path[:-1]), dict):
+    if not isinstance(parent := value_at(document, path[:-1]), dict):
         return document
     return _replaced(document, path[:-1], {name: value for name, value in parent.items() if name != path[-1]})
 

@@ -11,7 +11,7 @@ from typing import Any, TypeVar
 from pydantic import BaseModel, ValidationError
 
 from fedjob.api import API_VERSION, POLICY_NAME, PolicySpec
-from fedjob.jobfile import errors
+from fedjob.jobfile import empty_fields, errors
 from fedjob.jobfile.errors import JobFileError, Problem, Spot, shown
 from fedjob.jobfile.load import text_of
 from fedjob.jobfile.parse import READERS, read_yaml
@@ -21,6 +21,10 @@ T = TypeVar("T", bound=BaseModel)
 _MARKER = re.compile(r"^(?=---(?:\s|$))", re.MULTILINE)
 _MAX_DOCUMENTS = 256
 _BESIDE_POLICY = ("data", "caBundle")  # values of the site's chart that are fields of its SitePolicy
+_IN_POLICY = frozenset(
+    {"rules", "limits", "floor", "exchange", "peers", "pods", "issuers", "suspend", "budgets", "audit", "outputs"}
+)
+_PROTECTING_VALUES = ("policy", "data", "networkPolicy")
 
 
 @dataclass(frozen=True)
@@ -76,8 +80,21 @@ def policy_in(text: str, source: str) -> PolicySpec:
     return _of_values(plain[0]) if "policy" in plain[0].fields else plain[0].part(PolicySpec)
 
 
+def unset_policy_fields(text: str, source: str) -> Iterator[str]:
+    """Yield a line for each field of a valid policy that is null. Helm and the API server can drop it silently."""
+    for document in documents(text, source):
+        if (kind := document.fields.get("kind")) not in (None, "SitePolicy"):
+            continue
+        for path in empty_fields.null_paths(document.fields):
+            if kind == "SitePolicy" and path[0] != "spec":
+                continue
+            if "policy" in document.fields and path[0] not in _PROTECTING_VALUES:
+                continue
+            yield errors.problem_line(source, empty_fields.problem_at(empty_fields.UNSET, path, document.spots))
+
+
 def _of_values(values: Document) -> PolicySpec:
-    if misplaced := values.fields.keys() & {"rules", "limits", "floor", "peers", "pods", "issuers", "suspend"}:
+    if misplaced := values.fields.keys() & _IN_POLICY:
         raise values.refuse("unknown value; it goes under policy", min(misplaced))
     values.part(PolicySpec, "policy")  # so that its own errors have their full path
     whole = {name: value for name, value in values.fields["policy"].items() if name not in _BESIDE_POLICY}

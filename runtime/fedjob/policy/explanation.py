@@ -7,9 +7,10 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Literal
 
-from fedjob.api import PolicySpec, Privacy
+from fedjob.api import PolicySpec, SiteJobSpec
+from fedjob.api.v1alpha1.privacy import has_keys
 from fedjob.policy import script_log
-from fedjob.policy.budgets import shown
+from fedjob.policy.budgets import budget_of, shown
 from fedjob.policy.decision import Decision
 from fedjob.policy.limits import sections
 from fedjob.policy.rules import Match
@@ -18,7 +19,7 @@ from fedjob.policy.verdict import Objection
 
 @dataclass(frozen=True)
 class Finding:
-    """The result of a limit, a rule or a check. subject: its field. reasons: why it has not passed."""
+    """The result of a limit, a rule or a check. subject: its field. reasons: why it has not passed, or what it covers."""
 
     subject: str
     result: Literal["Passed", "Failed", "Error", "Skipped"]
@@ -26,18 +27,27 @@ class Finding:
     checks: tuple[Finding, ...] = ()
 
 
-def of_limits(policy: PolicySpec, decision: Decision, privacy: Privacy) -> Iterator[Finding]:
-    """Yield a finding for each limit that the policy sets, and one for what the job needs and the policy lacks."""
+def of_limits(policy: PolicySpec, decision: Decision, spec: SiteJobSpec) -> Iterator[Finding]:
+    """Yield a finding for each limit that the policy sets, and one for what the job needs and the policy lacks.
+
+    A limit that does not apply to this job is skipped, as "passed" would suggest that it protects the data.
+    """
     if not (decision.limits or decision.matches):
         return
     left = list(decision.limits)
     for field, value in _set_limits(policy):
         if field.endswith(".scriptLog") and value == "Send":
-            yield _of_the_log(f"{field}: {value}", script_log.overridden_by(policy, privacy))
+            yield _of_the_log(f"{field}: {value}", script_log.overridden_by(policy, spec.privacy))
             continue
         own = [each for each in left if f"({field}" in each.message]
         left = [each for each in left if each not in own]
-        yield Finding(f"{field}: {value}", "Failed" if own else "Passed", tuple(map(_in_full, own)))
+        subject = f"{field}: {value}"
+        if own:
+            yield Finding(subject, "Failed", tuple(map(_in_full, own)))
+        elif why := _why_not_applied(field, spec):
+            yield Finding(subject, "Skipped", (why,))
+        else:
+            yield Finding(subject, "Passed", tuple(_not_covered(field, spec)))
     if left:
         yield Finding("other settings", "Failed", tuple(map(_in_full, left)))
     if (quote := decision.quote) is not None:
@@ -47,6 +57,20 @@ def of_limits(policy: PolicySpec, decision: Decision, privacy: Privacy) -> Itera
         )
         subject = f"budget {budget.name}: ε {budget.epsilon:g} at δ {budget.delta:g}"
         yield Finding(subject, "Failed" if quote.total > budget.epsilon else "Passed", (cost,))
+    elif budget_of(policy, spec.data) is None:
+        why = f"it does not cover data {spec.data} (data[].budget)" if spec.data else "the job names no data"
+        yield from (Finding(f"budget {budget.name}", "Skipped", (why,)) for budget in policy.budgets)
+
+
+def _why_not_applied(field: str, spec: SiteJobSpec) -> str:
+    if field.endswith((".peerEncryption", "peers.keys")) and not has_keys(spec.workflow, spec.privacy):
+        return "the sites of this job send each other no messages; the server reads what they send"
+    return ""
+
+
+def _not_covered(field: str, spec: SiteJobSpec) -> Iterator[str]:
+    if field.endswith(".minSites") and not has_keys(spec.workflow, spec.privacy):
+        yield "it limits what other sites receive; without secure aggregation, the server reads what each site sends"
 
 
 def _of_the_log(subject: str, stricter: list[str]) -> Finding:

@@ -78,7 +78,7 @@ def test_each_limit_rule_and_check_is_explained() -> None:
 
 def test_pins_and_what_no_limit_names_are_explained_too() -> None:
     pins = {"keys": [{"site": "b", "fingerprint": "sha256:" + "0" * 64}]}
-    assert "passed peers.keys: b" in " ".join(checked({"peers": pins})[1].split())
+    assert "skipped peers.keys: b" in " ".join(checked({"peers": pins})[1].split())
     code, out, _ = checked({}, "--set", "workflow={type: Swarm, rounds: 1, options: {peers: Direct}}")
     assert (code, "failed other settings" in " ".join(out.split())) == (1, True)
 

@@ -57,8 +57,12 @@ def budget_fields(policy: Raw, ledger: Ledger | None) -> dict[str, Any]:
         | ({"spent": rounded_up(used, 4)} if math.isfinite(used) else {})
         for budget, used in found
     ]
-    summary = ", ".join(
-        f"{f'{budget.name} ' if len(found) > 1 else ''}ε {'?' if math.isnan(used) else shown(used)}/{budget.epsilon:g}"
-        for budget, used in found
-    )
-    return count | {"budgets": budgets, "budgetSummary": summary[:_SUMMARY]}
+    covering = {volume.get("budget") for volume in policy["spec"].get("data") or ()}
+    summaries = []
+    for budget, used in found:
+        if budget.name not in covering:  # "ε 0/3" would suggest that it is in force
+            summaries.append(f"{budget.name} covers no data")
+            continue
+        name = f"{budget.name} " if len(found) > 1 else ""
+        summaries.append(f"{name}ε {'?' if math.isnan(used) else shown(used)}/{budget.epsilon:g}")
+    return count | {"budgets": budgets, "budgetSummary": ", ".join(summaries)[:_SUMMARY]}

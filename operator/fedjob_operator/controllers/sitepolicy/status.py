@@ -13,6 +13,7 @@ from ..common.conditions import FALSE, TRUE, State, present, settle
 from ..common.work_status import changed, work_status
 from .budgets import budget_fields, ledger_ready
 from .checks import checks_valid
+from .ineffective import settings_effective
 
 _KEY_READY = "SiteKeyReady"
 _AT_THE_HUB = "the hub's operator keeps this site's keys, so pins do not protect the site from the hub"
@@ -37,7 +38,7 @@ def policy_status(
         states[_KEY_READY] = State(FALSE, key.problem, key.message)
     elif key.fingerprint:
         states[_KEY_READY] = State(TRUE, "KeptBySite") if remote else State(TRUE, "KeptByHub", _AT_THE_HUB)
-    states |= checks_valid(raw) | ledger_ready(raw, ledger)
+    states |= checks_valid(raw) | settings_effective(raw) | ledger_ready(raw, ledger)
     optional = {
         "siteKey": key.fingerprint,
         "nextSiteKey": key.next_fingerprint,

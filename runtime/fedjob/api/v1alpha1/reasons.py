@@ -695,6 +695,15 @@ POLICY_CONDITIONS: Final[Mapping[str, Condition]] = {
             ),
         },
     ),
+    "SettingsEffective": Condition(
+        "Every setting of the policy has an effect. Present only if one has none.",
+        {
+            "NoEffect": Reason(
+                "A setting restricts no job, such as a budget that no data names, or a rule that never applies.",
+                "Correct or remove the setting that the message names.",
+            ),
+        },
+    ),
     "Audited": Condition(
         "The operator stores the site's audit log.",
         {

@@ -41,6 +41,7 @@ NOT_HERE: Final = {
     admitted("CopyingModel"): _SOURCE,
     admitted("CopyFailed"): _SOURCE,
     **{Told("SitePolicy", "ChecksValid", reason): _CHECKS for reason in POLICY_CONDITIONS["ChecksValid"].reasons},
+    Told("SitePolicy", "SettingsEffective", "NoEffect"): "no job shows it: tests/unit/policy/test_ineffective.py",
     **{Told("SitePolicy", "Audited", reason): _AUDIT for reason in POLICY_CONDITIONS["Audited"].reasons},
     Told("FederatedJob", "CertificatesReady", "KmsUnavailable"): _KMS,
     Told("SiteJob", "Running", "KmsUnavailable"): _KMS,

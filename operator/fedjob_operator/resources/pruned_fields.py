@@ -1,0 +1,31 @@
+"""Fields that a user has applied without a value. The API server drops them without a warning.  PURE
+
+Only `kubectl apply` leaves a trace of them, in an annotation.
+"""
+
+from __future__ import annotations
+
+import json
+from itertools import islice
+
+from fedjob.jobfile.empty_fields import null_paths
+from fedjob.jobfile.errors import dotted
+from fedjob.jobfile.schema import FieldPath
+
+from .observed import Raw
+
+_LAST_APPLIED = "kubectl.kubernetes.io/last-applied-configuration"
+_MOST_FIELDS = 8
+_DROPPED = "had no value in the last `kubectl apply`, so it counts as unset; give it a value, or remove it"
+
+
+def pruned_fields(raw: Raw, below: FieldPath) -> list[str]:
+    """Return a line for each of the first fields at or below a path that were applied as null."""
+    text = (raw["metadata"].get("annotations") or {}).get(_LAST_APPLIED, "")
+    if "null" not in text:
+        return []
+    try:
+        paths = (path for path in null_paths(json.loads(text)) if path[: len(below)] == below)
+        return [f"{dotted(path)}: {_DROPPED}" for path in islice(paths, _MOST_FIELDS)]
+    except (ValueError, RecursionError):  # anyone who may write the object may write the annotation
+        return []
