@@ -9,7 +9,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
 TESTS = ROOT / "tests"
-SECURITY_PAGES = ("docs/concepts/security.md", "docs/contributing/security-tests.md")
+SECURITY_PAGES = ("docs/concepts/security.md", "docs/reference/threats.md", "docs/contributing/security-tests.md")
 
 # Reasons for which CI may skip a test. Every other skip fails it.
 LISTED_SKIPS = (
