@@ -22,6 +22,7 @@ def site(client: Client) -> None:
         while client.is_running():
             with TURNS:
                 if (model := client.receive()) is not None:
+                    model.params["w"][0] += 1  # else the job warns that the update changes nothing
                     client.send(fedjob.FLModel(params=model.params))
 
 

@@ -1,4 +1,4 @@
-"""Client without training: returns the model received, and reports timestamps. Usage: empty.py VALUES [HOLD]
+"""Client without training: changes one number of the model, and reports timestamps. Usage: empty.py VALUES [HOLD]
 
 HOLD: a round in which the first site waits for the benchmark, while all others wait for the next round.
 """
@@ -28,5 +28,6 @@ with fedjob.init({"layer": np.full(values, 0.5, np.float32)}):
         mark("received", site, model.current_round)
         if first and model.current_round == hold:
             wait_for_go()
+        model.params["layer"][0] += 1  # else the job warns that the update changes nothing
         fedjob.send(fedjob.FLModel(params=model.params, meta={"num_examples": 1}))
         mark("sent", site, model.current_round)

@@ -269,12 +269,13 @@ def private(
 
 
 def load(model: Any, path: str | os.PathLike[str], include: Sequence[str] = ()) -> None:
-    """Load a job's final model into a torch module.
+    """Load a job's final model into a torch module, or into nested dicts and lists of tensors, arrays or variables.
 
-    model: built as in the training script. path: the run's folder, or the file that `fedjob download` writes.
+    model: built as in the training script. JAX arrays and numbers are replaced in their dict or list.
+    path: the run's folder, or the file that `fedjob download` writes.
     include: the job's `spec.model.exchange.include`, if it excludes trained tensors; the module keeps its own.
     Raises OSError or CodecError if it cannot be read, and ValueError if the module has other tensors, other frozen
-    weights or other settings of its adapter than the job's.
+    weights or other settings of its adapter than the job's, or cannot hold the file's values.
     """
     from .training import final_model
 

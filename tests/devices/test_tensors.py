@@ -84,7 +84,9 @@ def test_the_host_holds_at_most_one_tensor_for_a_device(target, form, most, monk
 
     monkeypatch.setattr(safetensors, "_allocate", watched)
     sent = weights(5)
-    received(flatten(sent), {name: FORMS[form](torch.empty_like(w, device=target)) for name, w in sent.items()})
+    own = {name: FORMS[form](torch.empty_like(w, device=target)) for name, w in sent.items()}
+    encoder = flatten(sent)
+    Decoder(memory=lambda _: own).write(encoder.read(0, encoder.layout.size))  # `into` rejects the meta device
     assert max(alive) == most
 
 

@@ -47,6 +47,7 @@ def aggregator() -> Iterator[Callable[..., subprocess.Popen[bytes]]]:
 def train(hosted: Any, site: str) -> None:
     """Play a site. Its float64 tensor shows any change in the order of a sum; c diverges once, and e skips once."""
     model = {"w": np.zeros(300_000, np.float32), "fine": np.zeros(99), "steps": np.zeros(1, np.int64)}
+    model["tied"] = model["w"]
     with Client(model, config_file=str(hosted.run.keys / f"{site}.json")) as client:
         while (got := client.receive(60)) is not None:
             turn, chance = (site, got.current_round), np.random.default_rng([ord(site), got.current_round])
@@ -59,6 +60,7 @@ def train(hosted: Any, site: str) -> None:
                 moment = got.optimizer_params["m"].sum() if got.optimizer_params else 0.0
                 params = {n: (v + chance.normal(moment, 9, v.shape)).astype(v.dtype) for n, v in got.params.items()}
                 params["w"][0] = np.nan if turn == ("c", 0) else 0.0
+                params["tied"] = params["w"]
                 state = {"m": chance.random(3 + (turn == ("g", 0)), np.float32)}
                 client.send(FLModel(params=params, optimizer_params=state, meta={"num_examples": ord(site) - 96}))
 

@@ -66,6 +66,7 @@ def test_only_a_script_that_uses_a_local_model_after_its_loop_is_told(host, scri
 def loads_by_hand(client, model, *, copies):
     while client.is_running():
         model.load_state_dict(client.receive().params)
+        model.bias.data += 1
         state = {name: each.clone() if copies else each for name, each in model.state_dict().items()}
         client.send(FLModel(params=state if client.get_task_name() == "train" else None, metrics={"score": 1}))
     return model.state_dict()

@@ -170,7 +170,7 @@ def test_a_download_resumes_in_a_new_client_from_a_new_server_without_excluded_t
         patch.setattr(final_model._Download, "keep", keep_three)
         patch.setattr(threading, "excepthook", lambda _: None)
         first = joined(server)
-        first.send(FLModel(params=first.receive().params))
+        first.send(FLModel(params={"w": first.receive().params["w"] + 1}))
         assert cut.wait(60)
         first.shutdown(RuntimeError("killed"))
     assert not (keeping / "model.safetensors").exists()

@@ -23,11 +23,12 @@ SCRIPT = """
 import sys, numpy as np, fedjob
 assert fedjob.__file__.startswith(sys.argv[1]), fedjob.__file__
 size = int(sys.argv[2])
-fedjob.init({"w": np.zeros(size, np.float32)})
+fedjob.init(dict.fromkeys(["w", "tied"], np.zeros(size, np.float32)))
 while fedjob.is_running():
     model = fedjob.receive()
     fedjob.log("seen", float(model.params["w"][0]))
-    assert fedjob.send(fedjob.FLModel(params={"w": model.params["w"] + 1}, metrics={"score": 1.0}))
+    params = dict.fromkeys(["w", "tied"], model.params["tied"] + 1)
+    assert fedjob.send(fedjob.FLModel(params=params, metrics={"score": 1.0}))
 """
 
 
@@ -67,7 +68,8 @@ def test_a_script_works_with_a_server_of_another_version(
     done = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
     [model] = (tmp_path / "runs").glob("mixed-*/model.safetensors")
-    assert np.array_equal(load_file(model)["w"], np.full(size, 3, np.float32))
+    for name in ("w", "tied"):
+        assert np.array_equal(load_file(model)[name], np.full(size, 3, np.float32))
 
 
 SWARM = """

@@ -74,8 +74,9 @@ first_error.record_exceptions()  # a rank may fail before `init`, as it loads it
 def init(model: Weights | None = None, *, rank: int | str | None = None, config_file: str | None = None) -> Client:
     """Join the job. Call this once, before any other function of this module.
 
-    model: a state dict or a list of arrays to offer as the initial model. It is read only if the server has none and
-    requests it from this site, at the latest during the first `is_running` or `receive`.
+    model: the initial model to offer: a state dict, or nested dicts, lists and tuples of tensors, NumPy or JAX arrays,
+    or Keras variables. It is read only if the server has none and requests it from this site, at the latest during the
+    first `is_running` or `receive`.
     rank: of this process within its site; default: torchrun's RANK, else 0.
     config_file: the site's configuration, which fedjob writes; default: the file that FEDJOB_CONFIG names.
     Returns the `Client` that the other functions use.
@@ -136,9 +137,10 @@ def receive(timeout: float | None = None, *, into: Any = None) -> FLModel | None
     Without `into`, its tensors are the script's to keep, and it is the same object until `send` is called. With
     `into`, every call writes the global model, also over what the script has trained since an earlier one.
     timeout: seconds to wait for a task; None waits until the job ends.
-    into: a module or its state dict, whose tensors are overwritten, so that the model is in memory once; or
-    (module, optimizer). If the job ends during the download, they may hold parts of the new model.
-    Raises ReceiveTimeout, whatever `is_running` raises, and ValueError if `into` has other tensors.
+    into: a module, (module, optimizer), or anything that `init` takes. Its tensors are overwritten, so that the model
+    is in memory once; JAX arrays and numbers are replaced in their dict or list. If the job ends during the download,
+    it may hold parts of the new model.
+    Raises ReceiveTimeout, whatever `is_running` raises, and ValueError if `into` cannot hold the global model.
 
         received = fedjob.receive(into=model)
         print(f"round {received.current_round + 1} of {received.total_rounds}")

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from ..config import Ranks, SiteConfig
     from ..security.cert_watcher import Renewal
     from ..security.certificates import Credentials
-    from ..tensors.safetensors import Encoder
+    from ..tensors.safetensors import Encoder, Layout
     from ..wire.wire_pb2 import Announce, Task, Upward, Verdict
     from ..workflows.peers import Handler
     from .connection import ServerConnection
@@ -48,6 +48,7 @@ if TYPE_CHECKING:
     from .peers.sealed_connection import SealedConnection
     from .scores import TaskScores
     from .turn import Turn
+    from .unchanged import UnchangedUpdates
 
 log = logging.getLogger("fedjob")
 _NOT_FINAL = (
@@ -63,6 +64,7 @@ _UNWRITABLE = (
     "the script may not write to {}, where it keeps state between rounds; in a cluster, the site must make the root "
     "folder of its pods.stateClaim writable for the pod's group, or set fsGroup for the job's data"
 )
+_FREE_FORM = ("Custom", "Split")  # workflows in which a site may rightly train only a part, or nothing
 _TEXT = 2000  # characters of a farewell
 
 
@@ -110,6 +112,8 @@ class Client:
         self._sent.add(model)
         self._forms: dict[str, Mapping[str, str]] = {}  # part -> tensor name -> torch or numpy
         self._unknown: Unknown | None = None
+        self._has_trained = False  # this process has received a task to train
+        self._unchanged: UnchangedUpdates | None = None  # until an update of the site changes the model
         self._received_at = 0.0  # monotonic
         self._warnings = SiteWarnings(self.config.work, self._tell_warning if self.ranks.rank == 0 else None)
         self._state_doubt: str | None = None  # about the kept state at its first task
@@ -247,7 +251,8 @@ class Client:
         """See `fedjob.receive`."""
         from .memory import Into
 
-        target = Into(into) if into is not None else None
+        is_noisy = bool(self.config.noise or self.config.masking)
+        target = Into(into, ties_may_differ=is_noisy) if into is not None else None
         while True:
             task = self._next_task(timeout)
             if task is None:
@@ -360,8 +365,13 @@ class Client:
         from .outbound import kept_state
         from .outbound.local_rule import corrections
 
+        layouts: dict[str, Layout] = {}
+
+        def memory(part: str, layout: Layout) -> Mapping[str, Any]:
+            layouts[part] = layout
+            return into.memory(part, layout) if into else fresh(part, layout)
+
         parts: dict[str, Any] | None = {}
-        memory = into.memory if into else fresh
         if self._connection is not None:
             parts = download(self._holder or self._connection, task, self._forms, self.config, memory)
             if parts is not None and self._state_doubt is None:
@@ -372,6 +382,8 @@ class Client:
         if parts is None:
             return None
         parts = into.settle(parts) if into else parts
+        if self._connection is not None and task.key.kind == TRAIN.name and "params" in parts:
+            self._watch_training(task, parts["params"], layouts["params"])
         if "torch" in sys.modules and parts.keys() & {"keep", "optimizer_params"}:
             fused.keep_strides()
         kind, total = FOR_SCRIPTS[task.key.kind], self.config.workflow["rounds"]
@@ -399,6 +411,35 @@ class Client:
             },
             **corrections(task, parts, self.config),
         )
+
+    def _watch_training(self, task: Task, params: Any, layout: Layout) -> None:
+        """Prepare the checks that the result of a training task has what the script has trained."""
+        from .outbound.noised_updates import model_digest
+        from .unchanged import UnchangedUpdates
+
+        if self.config.workflow["type"] in _FREE_FORM:
+            return
+        self.module_watch.begin_training()
+        if not self._has_trained and not task.counted:  # else the site may have converged in earlier rounds
+            self._unchanged = UnchangedUpdates()
+        self._has_trained = True
+        if self._unchanged is not None:
+            self._unchanged.note_received(params, layout, model_digest(task))
+
+    def _mind_unchanged(self, task: Task, model: FLModel, added: Mapping[str, Any] | None) -> None:
+        """Warn if no update of this site has changed the model."""
+        from .unchanged import MESSAGE
+
+        if self._unchanged is None or task.key.kind != TRAIN.name or model.params is None:
+            return
+        if added or not self._unchanged.is_unchanged(model):
+            self._unchanged = None
+            return
+        # A single update proves little: a warm-up may begin with a learning rate of 0.
+        if self._unchanged.count > 1 or task.key.round == self.config.workflow["rounds"] - 1:
+            self._unchanged = None
+            # Under differential privacy, this finding depends on the data and has no noise.
+            self._warnings.add("UpdateUnchanged", MESSAGE, leaves=self.config.noise is None)
 
     @cached_property
     def scores(self) -> TaskScores:
@@ -441,6 +482,7 @@ class Client:
         self._note_sent(task, model)
         self._look_for_buffers(model)
         self._mind_integers(parts)
+        self._mind_unchanged(task, model, added)
         began = time.monotonic()
         self._took("train", began - self._received_at)
         if not self.config.only_noised:
@@ -511,7 +553,7 @@ class Client:
         from .outbound.withheld import WARNINGS_UNDER_NOISE
 
         if (self.config.min_sites > 1 or self._masker or self._noised) and parts:
-            layout = parts[0].layout
+            layout = parts[0].layout.expanded
             packed = {spec.name for spec in layout.specs if self.config.int8_diff and int8.looks_packed(spec)}
             if model_buffers.names(layout) - model_buffers.floats(layout) - model_buffers.counters(layout) - packed:
                 self.warn("IntegersUnchanged", WARNINGS_UNDER_NOISE["IntegersUnchanged"] if self._noised else _INTEGERS)
@@ -775,7 +817,7 @@ class Client:
 
 def check_offer(model: object) -> None:
     """Raise TypeError or ValueError if the argument of `fedjob.init` is neither None nor a model."""
-    if model is not None and not isinstance(model, Mapping | list):
+    if model is not None and not isinstance(model, Mapping | list | tuple):
         raise TypeError(f"init(model): expected a state dict or a list of arrays, got {type(model).__name__}")
     if model is not None and not holds_tensors(model):
         raise ValueError(

@@ -25,6 +25,7 @@ from torch.distributed import PrefixStore  # type: ignore[attr-defined]
 from ..config import Ranks
 from ..errors import OUT_OF_STEP, FedJobError, JobFailed, LocalProtocolError, ReceiveTimeout, ended
 from ..model.receipt import Receipt
+from ..tensors import ties
 from ..tensors.safetensors import Decoder, flatten
 from ..wire.wire_pb2 import Task
 from .default_group import DefaultGroup
@@ -116,12 +117,14 @@ class RankGroup:
 
     def _share_tree(self, tree: Any, memory: Callable[[Any], Any]) -> Any:
         if self._ranks.rank == 0:
-            encoder = flatten(tree)
-            size = self._of_rank_0(encoder.layout.size)
+            whole = flatten(tree)
+            encoder = ties.packed_encoder(whole, ties.marked(whole.layout))
+            size, _ = self._of_rank_0([encoder.layout.size, whole.layout.size])
             for at in range(0, size, _CHUNK_BYTES):
                 self._broadcast(bytearray(encoder.read(at, min(at + _CHUNK_BYTES, size))))
             return tree
-        size, decoder = self._of_rank_0(), Decoder(memory=memory)
+        size, expanded_size = self._of_rank_0()
+        decoder = Decoder(memory=memory, expanded_size=expanded_size)
         while decoder.position < size:
             decoder.write(memoryview(self._broadcast(bytearray(min(_CHUNK_BYTES, size - decoder.position)))))
         return decoder.tree()

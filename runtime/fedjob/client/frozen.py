@@ -118,13 +118,18 @@ class FrozenTensors:
         self._sums: dict[str, tuple[str, int]] = {}
         self._digests: dict[str, str] = {}
 
+    @property
+    def module(self) -> Any:
+        """The module; None once it has been freed."""
+        return self._module()
+
     def is_of(self, module: Any) -> bool:
         """Return whether these are the tensors of this module."""
         return self._module() is module
 
     def own_names(self, travelling: Collection[str]) -> dict[str, str]:
         """Return name in the global model, which may be the one that PEFT saves -> name in the module."""
-        return {name: self._adapter.saved.get(name, name) for name in travelling}
+        return {name: self._adapter.saved.get(name, plain(name)) for name in travelling}
 
     def describe(self, travelling: Collection[str]) -> Description:
         """Return the description of the module. Reads each tensor once, in the first call that concerns it."""

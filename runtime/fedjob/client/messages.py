@@ -22,10 +22,10 @@ from ..model.header import Cutback, Header, read_header
 from ..model.task_kinds import ADDED, CONTROL, DESCRIBE, FOR_SCRIPTS, SUBMIT, TRAIN
 from ..objects.chunks import whole_digest
 from ..objects.tensor_file import TensorFile
-from ..tensors import int8, model_buffers, precision
+from ..tensors import int8, model_buffers, precision, ties
 from ..tensors.dtypes import Bytes
 from ..tensors.safetensors import Decoder, Encoder, Layout, flatten, forms, header_length, parse
-from ..tensors.tree import from_encoder
+from ..tensors.tree import Tree, from_encoder
 from ..text.sanitize import cut, legible
 from ..wire import wire_pb2 as wire
 from ..wire.status import Gone
@@ -75,20 +75,21 @@ def download(
     needs_base = stateful or (compares and task.key.kind == TRAIN.name)
     try:
         for part in task.parts:
+            fetched = _smallest_file(part, config)
             if task.key.kind == SUBMIT.name:  # the global model must not overwrite the one that the script submits
                 if config.params_type == ParamsType.DIFF:
                     with _new_base(config, part.digest) as base:
-                        _take_part(connection, part, partial(_take_base, base), config.work)
+                        _take_part(connection, fetched, partial(_take_base, base), config.work)
                 continue
-            decoder = Decoder(known.get(part.name, {}), part.size, partial(memory, part.name))
+            decoder = Decoder(known.get(part.name, {}), fetched.size, partial(memory, part.name), part.size)
             if part.name == "params" and needs_base:
                 with _new_base(config, part.digest) as base:
-                    _take_part(connection, part, partial(_take_both, decoder, base), config.work)
+                    _take_part(connection, fetched, partial(_take_both, decoder, base), config.work)
             else:
-                _take_part(connection, part, decoder.write_at, config.work)
+                _take_part(connection, fetched, decoder.write_at, config.work)
             trees[part.name] = decoder.tree()
             if part.name == "params" and decoder.layout is not None:
-                known[BUFFERS] = dict.fromkeys(model_buffers.floats(decoder.layout), "")
+                known[BUFFERS] = dict.fromkeys(model_buffers.floats(decoder.layout.expanded), "")
                 known[_RECEIVED] = dict.fromkeys(decoder.layout.by_name, "")
     except (Gone, JobOver):
         connection.done(task.key)
@@ -100,6 +101,13 @@ def download(
     if (state := kept_state.load(config.work, task.counted)) is not None:
         trees["keep"] = state
     return trees
+
+
+def _smallest_file(part: wire.Part, config: SiteConfig) -> wire.Part:
+    """Return the packed file of a part if it has one. Secure aggregation verifies the stored model by its digest."""
+    if not part.HasField("packed") or config.masking:
+        return part
+    return wire.Part(name=part.name, size=part.packed.size, digest=part.packed.digest)
 
 
 def _take_part(connection: Source, part: wire.Part, take: Take, folder: Path) -> None:
@@ -228,10 +236,13 @@ def announcement(
     if "params" in parts:
         _check_names(parts["params"], known, config)
         buffers = frozenset(known[BUFFERS]) if BUFFERS in known else model_buffers.floats(parts["params"].layout)
+        tied = ties.marked(parts["params"].layout)
         parts["params"], update = _leaving(task, parts["params"], kind, config, buffers)
         kind, clipped = update.kind, update.clipped
         if local_rule.has_state(task, config):
             _move_state(task, given, parts["params"], kind, config)
+        if task.takes_packed and not config.masking:  # masks cover every name, as they must cancel between all sites
+            parts["params"] = ties.packed_encoder(parts["params"], tied)
     if added:
         parts[ADDED], report = _flattened(ADDED, added), report | {ADDED: listed(list(added))}
     tested = values.examples(model.meta or {}, (MetaKey.NUM_EXAMPLES,))  # an evaluation has no steps of training
@@ -330,7 +341,7 @@ def _new_base(config: SiteConfig, digest: str) -> Iterator[BinaryIO]:
     temporary.rename(path)
 
 
-def _base(config: SiteConfig, digest: str) -> TensorFile:
+def _base(config: SiteConfig, digest: str) -> Tree:
     """Return the task's model as received, from its file. Raises LocalProtocolError if it was not received."""
     path = base_path(config, digest)
     try:
@@ -342,4 +353,4 @@ def _base(config: SiteConfig, digest: str) -> TensorFile:
             "the model of this round was not received: call fedjob.receive() before fedjob.send() in each round, "
             "because updates are sent as the difference from it (spec.model.exchange.params: Diff)"
         ) from None
-    return TensorFile(path, layout, digest, b"")
+    return ties.expanded(TensorFile(path, layout, digest, b""))

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import gc
 import zlib
-from collections.abc import Container, Iterator, Mapping
+from collections.abc import Container
 from dataclasses import replace
 from typing import Any
 
@@ -20,6 +20,7 @@ from ..tensors.dtypes import FLOATS
 from ..tensors.precision import KEEP
 from ..tensors.safetensors import Encoder, flatten
 from ..tensors.tree import blocks, from_encoder
+from .leaves import leaves
 
 # Workflows that treat all tensors alike.
 _PLAIN = ("FedAvg", "FedProx", "Ditto", "Median", "TrimmedMean", "Cyclic", "PeerCyclic", "Swarm", "Gossip", "Split")
@@ -34,7 +35,7 @@ def names(model: Any) -> set[str]:
     """Return the names of the tensors in a tree that are buffers of a live module."""
     if (torch := torch_module.loaded()) is None:
         return set()
-    sent = {name: place for name, value in _named(model, "") if (place := _place(torch, value))}
+    sent = {name: place for name, value in leaves(model).items() if (place := _place(torch, value))}
     if not sent:  # looking through all objects takes a tenth of a second
         return set()
     modules = (each for each in gc.get_objects() if issubclass(type(each), torch.nn.Module))
@@ -64,14 +65,6 @@ def _checksums(params: Any, chosen: set[str]) -> dict[str, int]:
     tree = from_encoder(flatten(params, chosen.__contains__))
     floats = (spec for spec in tree.layout.specs if spec.dtype in FLOATS)
     return {spec.name: sum(zlib.crc32(tree.read(spec, *at).tobytes()) for at in blocks(spec)) for spec in floats}
-
-
-def _named(node: Any, name: str) -> Iterator[tuple[str, Any]]:
-    if isinstance(node, Mapping | list | tuple):
-        for key, child in node.items() if isinstance(node, Mapping) else enumerate(node):
-            yield from _named(child, f"{name}/{key}" if name else str(key))
-    else:
-        yield name, node
 
 
 def _place(torch: Any, value: Any) -> tuple[int, tuple[int, ...]] | None:

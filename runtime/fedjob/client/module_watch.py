@@ -6,14 +6,18 @@ from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
+import numpy as np
+
 from ..api.globs import fits_name
 from ..errors import RemoteProtocolError
 from ..model import FLModel
 from ..model.description import Description, listed, unpacked
 from ..model.header import Header, read_header
 from ..tensors import precision
-from . import adapters
-from .frozen import FrozenTensors, Gather, is_module, tensors
+from ..tensors.extents import is_plain_tensor
+from . import adapters, leaves
+from .frozen import FrozenTensors, Gather, is_dense, is_module, tensors
+from .optimizer_watch import OptimizerWatch
 
 if TYPE_CHECKING:
     from ..config import SiteConfig
@@ -33,12 +37,18 @@ class ModuleWatch:
         self._travelling: Collection[str] = ()
         self._own_loop = False  # the script chooses what it sends
         self._warned: set[str] = set()
+        self._optimizers: OptimizerWatch | None = None  # until the first result
+        self._has_trained = False
 
     @property
     def grows(self) -> bool:
         """Whether the server adds tensors to the global model. They would bypass the job's filters, noise and masks."""
         config = self._config
         return config.workflow["type"] in _GROWING and not (config.filters or config.noise or config.masking)
+
+    @property
+    def _is_patched_trainer(self) -> bool:
+        return self.frozen is not None and not self._own_loop
 
     def watch(self, module: Any, gather: Gather = lambda each: each) -> FrozenTensors:
         """Watch this module from now on."""
@@ -68,11 +78,27 @@ class ModuleWatch:
         if why := self.frozen.describe(travelling).mismatch(_of_job(task)):
             raise ValueError(why)
 
+    def begin_training(self) -> None:
+        """Record what optimizers train, in the first round of this process."""
+        if not (self._has_trained or self._is_patched_trainer):
+            self._has_trained, self._optimizers = True, OptimizerWatch()
+
     def outgoing(self, model: FLModel) -> FLModel:
         """Return a result of a script's own loop under the names of the global model; name what it leaves behind."""
-        if not self._own_loop or self.frozen is None or not isinstance(getattr(model, "params", None), Mapping):
+        optimizers, self._optimizers = self._optimizers, None
+        if self._is_patched_trainer or getattr(model, "params", None) is None:
             return model
-        if left := [name for name in self.frozen.changed(self._travelling) if self.chosen(name)]:
+        module = self.frozen.module if self.frozen is not None else None
+        if optimizers and (left := optimizers.left_behind(model.params, model.keep, module, self.chosen)):
+            self.warn_once(
+                "TensorsNotExchanged",
+                f"the model's optimizer also trains parameters that the site does not send: {listed(left)}; add them "
+                "to the model that the script offers and sends, or pass them as FLModel(keep=…) if they are personal",
+            )
+        if self.frozen is None or not isinstance(model.params, Mapping):
+            return model
+        changed = [name for name in self.frozen.changed(self._travelling) if self.chosen(name)]
+        if left := _not_kept(changed, module, model.keep):
             self.warn_once(
                 "TensorsNotExchanged",
                 f"training changes tensors that the global model lacks: {listed(left)}; offer and send the whole "
@@ -113,6 +139,17 @@ class ModuleWatch:
                 f"spec.model.exchange.include leaves out tensors that are not in the base model's checkpoint: "
                 f"{listed(left)}; include them, or keep them at the sites with a pattern that begins with '!'",
             )
+
+
+def _not_kept(names: list[str], module: Any, keep: Any) -> list[str]:
+    """Return the tensors of a module that the script's kept state has neither themselves nor as a copy."""
+    if not names or keep is None:
+        return names
+    own = tensors(module)
+    kept = [each for each in leaves.leaves(keep).values() if is_plain_tensor(each) or isinstance(each, np.ndarray)]
+    return [
+        name for name in names if not (is_dense(own[name]) and any(leaves.are_close(each, own[name]) for each in kept))
+    ]
 
 
 def _of_job(task: wire.Task) -> Description:

@@ -49,5 +49,7 @@ def _check(part: wire.Part, *, for_script: bool) -> None:
         raise RemoteProtocolError(
             f"invalid task from the server: invalid digest {one_line(repr(part.digest), SENTENCE.value)} of {part.name}"
         )
+    if part.HasField("packed") and not (_DIGEST.fullmatch(part.packed.digest) and part.packed.size <= part.size):
+        raise RemoteProtocolError(f"invalid task from the server: invalid digest or size of the packed {part.name}")
     if part.size > (most := PART_BYTES.value):
         raise RemoteProtocolError(f"invalid task from the server: {part.name} has {part.size} bytes; at most {most}")

@@ -13,10 +13,10 @@ from dataclasses import dataclass, replace
 import numpy as np
 
 from ..privacy.noise import noised
-from ..tensors import model_buffers
+from ..tensors import model_buffers, ties
 from ..tensors.conversion import widened
-from ..tensors.dtypes import FLOATS, ITEM_BYTES
-from ..tensors.safetensors import Layout, TensorSpec
+from ..tensors.dtypes import FLOATS
+from ..tensors.safetensors import Layout, TensorSpec, place_specs
 from ..tensors.tree import Block, LazyTree, Tree, blocks
 from .stage import Update
 
@@ -26,7 +26,7 @@ log = logging.getLogger("fedjob")
 
 @dataclass(frozen=True)
 class ReceivedForm:
-    """Gives a difference the order and the dtypes of the received model, and its integers. Texts are dropped.
+    """Gives a difference the order, dtypes and ties of the received model, and its integers. Texts are dropped.
 
     The difference must have the same names and shapes.
     """
@@ -88,7 +88,4 @@ def _wide(block: Block) -> Block:
 
 def _aligned(layout: Layout) -> Layout:
     """Return the tensors of a layout, widest first: no number then lies in two chunks, to be noised for each."""
-    placed, at = {}, 0
-    for spec in sorted(layout.specs, key=lambda spec: -ITEM_BYTES[spec.dtype]):
-        placed[spec.name] = replace(spec, start=at, stop=(at := at + spec.stop - spec.start))
-    return Layout(tuple(placed[s.name] for s in layout.specs), framework=layout.framework, buffers=layout.buffers)
+    return Layout(place_specs(layout.specs), ties.flat_skeleton(layout), layout.framework, layout.buffers)

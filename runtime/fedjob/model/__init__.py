@@ -20,7 +20,7 @@ class ParamsType(enum.StrEnum):
     DIFF = "DIFF"  # new weights minus received weights
 
 
-Weights = Mapping[str, Any] | list[Any]  # a state dict, or the arrays of a framework without names
+Weights = Mapping[str, Any] | list[Any] | tuple[Any, ...]  # a state dict, or the arrays of a framework without names
 PARTS = ("params", "optimizer_params")  # fields of FLModel with tensors; also the names of the parts of a result
 
 

@@ -52,7 +52,7 @@ from .machine import Machine
 from .membership import JOB_OVER, Member
 from .quorum import Rule, Wait
 from .task import TaskKey, TaskState, restore
-from .task_files import TaskFiles, sent_parts, wire_key
+from .task_files import TaskFiles, packed_parts, sent_parts, wire_key
 from .team import Team
 
 T = TypeVar("T")
@@ -302,11 +302,12 @@ class Coordinator:
         book = self.journal(task.round)
         exact = not self.older
         parts = self.until_space(partial(sent_parts, task, key, book.folder, self.limits, self.recycled, exact))
+        packed = self.until_space(partial(packed_parts, parts, key, book.folder, self.recycled))
         header = Header(task.num_examples, task.metrics, task.meta, held=task.held)
         header = header.described(self.described.packed if task.kind in FOR_SCRIPTS else "")
         text = header.to_json() if header != Header() else ""
         kind, is_note = self.kinds[task.kind], rule is None
-        files = TaskFiles(key, kind, parts, task.parts, self.attempt, text, is_note, exact, task.encodings)
+        files = TaskFiles(key, kind, parts, task.parts, self.attempt, text, is_note, exact, task.encodings, packed)
         files.restore(book)
         state = TaskState(key, sites, rule, tuple((n, p.size, p.digest) for n, p in parts.items()))
         restore(state, book.records, files.results)

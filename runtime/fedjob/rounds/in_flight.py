@@ -35,7 +35,7 @@ from .events import Begin
 from .membership import absences, silence
 from .quorum import Rule
 from .task import TaskKey, TaskState, restore
-from .task_files import TaskFiles, sent_parts, stem
+from .task_files import TaskFiles, packed_parts, sent_parts, stem
 
 if TYPE_CHECKING:
     from .coordinator import Coordinator
@@ -117,14 +117,16 @@ class InFlight:
     def _prepared(self, key: TaskKey, sites: Sequence[str]) -> tuple[TaskState, TaskFiles]:
         job, task = self._job, Train(round=key.round, params=self._models[key.round])
         if first := job.files.get(key._replace(number=0)):
-            parts, exact = first.parts, first.exact_buffers
+            parts, packed, exact = first.parts, first.packed, first.exact_buffers
         else:
             folder = job.journal(key.round).folder
             exact = not job.older
             parts = job.until_space(partial(sent_parts, task, key, folder, job.limits, job.recycled, exact))
+            packed = job.until_space(partial(packed_parts, parts, key, folder, job.recycled))
         sizes = tuple((name, part.size, part.digest) for name, part in parts.items())
         state = TaskState(key, frozenset(sites), Rule(0, job.limits.round_seconds), sizes, arrivals={})
-        return state, TaskFiles(key, job.kinds[key.kind], parts, task.parts, job.attempt, exact_buffers=exact)
+        kind = job.kinds[key.kind]
+        return state, TaskFiles(key, kind, parts, task.parts, job.attempt, exact_buffers=exact, packed=packed)
 
     def _begin(self, state: TaskState, files: TaskFiles) -> None:
         job, number = self._job, state.key.round

@@ -118,7 +118,7 @@ class SiteEvents:
             if final := self._job.deliveries.object(name, digest):
                 return final
             for key, task in self._job.machine.tasks.items():
-                for part in self._job.files[key].parts.values() if task.waits_for(name) else ():
+                for part in self._job.files[key].downloads if task.waits_for(name) else ():
                     if part.digest == digest:
                         return part
                 for part in self._job.files[key].objects() if key.site == name else ():

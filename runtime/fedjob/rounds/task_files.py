@@ -22,7 +22,7 @@ from ..objects.partial import PartialUpload
 from ..objects.tensor_file import TensorFile, existing_file, open_tensor_file, write
 from ..state.journal import Journal
 from ..telemetry.records import Clipped, SiteRound, Transfer
-from ..tensors import int8, model_buffers, precision
+from ..tensors import int8, model_buffers, precision, ties
 from ..tensors.tree import LazyTree, Tree, from_bytes, with_layout
 from ..text.sanitize import one_line
 from ..wire import wire_pb2 as wire
@@ -58,7 +58,7 @@ class TaskFiles:
     get their layout. attempt: of the job. header: JSON that travels with the task. note: whether it is one,
     without results. results: by site. records: of the results, for the history. returned: results for the
     site that has sent the task, with their journal entries. exact_buffers: see wire.proto.
-    encodings: see `Message`.
+    encodings: see `Message`. packed: smaller files of parts with tied tensors; see `packed_parts`.
     """
 
     key: TaskKey
@@ -70,6 +70,7 @@ class TaskFiles:
     note: bool = False
     exact_buffers: bool = False
     encodings: Mapping[str, Encoding] = field(default_factory=dict)
+    packed: Mapping[str, TensorFile] = field(default_factory=dict)
     results: dict[str, Message] = field(default_factory=dict)
     records: dict[str, SiteRound] = field(default_factory=dict)
     refused: dict[str, Absence] = field(default_factory=dict)  # by the workflow, after they were accepted
@@ -83,9 +84,23 @@ class TaskFiles:
         if sum(part.size for part in parts) <= INLINE_BYTES.value:
             for part, file in zip(parts, self.parts.values(), strict=True):
                 part.data = file.bytes_at(0, file.size)
+        for part in parts:
+            if packed := self.packed.get(part.name):
+                part.packed.size, part.packed.digest = packed.size, packed.digest
         task = wire.Task(key=wire_key(self.key), attempt=self.attempt, parts=parts, header=self.header, note=self.note)
         task.exact_buffers = self.exact_buffers
+        task.takes_packed = self.takes_packed
         return wire.Downward(task=task)
+
+    @property
+    def downloads(self) -> tuple[TensorFile, ...]:
+        """The files that the task's sites may download."""
+        return (*self.parts.values(), *self.packed.values())
+
+    @property
+    def takes_packed(self) -> bool:
+        """Whether a result may have packed params: the server reads them, and the model bounds their expanded size."""
+        return self.kind.update and "params" in self.parts and not self.key.sender
 
     def relayed(self, site: str) -> wire.Downward:
         """Return the message that sends a result to the site that has sent the task."""
@@ -138,6 +153,12 @@ class TaskFiles:
         self, header: Header, parts: Mapping[str, Tree], non_finite: Mapping[str, Sequence[str]]
     ) -> Absence | None:
         """Return why a received result is refused, or None. non_finite: as in `validation.check_parts`."""
+        if packed := [name for name, part in parts.items() if part.layout.ties]:
+            if packed != ["params"] or not self.takes_packed:
+                return Absence("Malformed", f"{packed[-1]}: expected data under every name of a tied tensor")
+            if non_finite.get("params"):  # the scan on arrival has not seen the further names
+                non_finite = {name: found for name, found in non_finite.items() if name != "params"}
+            parts = _expanded(parts)
         problem = check_parts(self.kind, self.parts, parts, non_finite, header.params_type)
         problem = problem or check_encoded(self.encodings, header, parts)
         if problem is not None or header.params_type != ParamsType.DIFF or "params" not in parts:
@@ -166,7 +187,7 @@ class TaskFiles:
         self, site: str, header: Header, parts: Mapping[str, Tree], entries: PartEntries, record: SiteRound
     ) -> None:
         """Add a result that counts. entries: of its parts, in the journal."""
-        trees = self._trees(header, parts)
+        trees = self._trees(header, _expanded(parts))
         held = {name: each.at(site) for name, each in read_held(header.held).items()}  # a site speaks for itself
         self.transfers += [Transfer(sender, site, size, relayed) for sender, size, relayed in header.received]
         base = (self.masters if header.params_type == ParamsType.DIFF else self.parts).get("params")
@@ -286,6 +307,23 @@ def sent_parts(
         expected = f"expected at most {limits.max_bytes} (spec.model.exchange.maxBytes)"
         raise JobFailed("TooLarge", f"the global model has {size} bytes, {expected}")
     return parts
+
+
+def packed_parts(
+    parts: Mapping[str, TensorFile], key: TaskKey, folder: Path, recycled: Path | None = None
+) -> dict[str, TensorFile]:
+    """Write the params of a task without the data of further names, if they have tied tensors. Raises OSError."""
+    whole = parts.get("params")
+    if whole is None or whole.size <= INLINE_BYTES.value or not ties.download_size(whole.layout):
+        return {}
+    packed = ties.packed(whole, ties.marked(whole.layout))
+    if packed is whole or packed.layout.size >= whole.size or packed.layout.expanded.header != whole.layout.header:
+        return {}
+    return {"params": write(folder / f"task.{key.kind}.{key.number}.params.packed", packed, recycled)}
+
+
+def _expanded(parts: Mapping[str, Tree]) -> dict[str, Tree]:
+    return {name: ties.expanded(part) for name, part in parts.items()}
 
 
 def examples_of(kind: TaskKind, header: Header) -> float:

@@ -13,6 +13,7 @@ from ..api.v1alpha1.workflows.peer import PeerWorkflow
 from ..config import exchanged
 from ..tensors import int8, model_buffers
 from ..tensors.precision import own_size, wire_form
+from ..tensors.ties import download_size
 from ..tensors.tree import Tree
 
 _MASKED_BYTES, _SUM_BYTES = 4, 8  # of a number in a masked update, and in an aggregator's sum
@@ -35,7 +36,8 @@ def needed_bytes(spec: JobSpec, model: Tree, state_bytes: int, initial_bytes: in
     """
     form = wire_form(model, spec.model.exchange.dtype)
     task = 0 if form is model else form.layout.size  # else sites download the checkpoint
-    in_rounds = 2 * state_bytes + task + _round_bytes(spec, model, form.layout.size, task)
+    packed = download_size(form.layout)
+    in_rounds = 2 * state_bytes + task + packed + _round_bytes(spec, model, form.layout.size, task)
     published = max(own_size(model.layout), initial_bytes)
     at_end = state_bytes + task + published * (2 if spec.best else 1)
     if spec.workflow.type == "CrossSiteEvaluation":  # each site's model, as a result and as a task

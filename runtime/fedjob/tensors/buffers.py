@@ -1,7 +1,7 @@
 """Zero-copy access to the bytes of live tensors and arrays.  PURE
 
 Non-contiguous tensors are gathered and GPU tensors are staged one chunk at a time; no tensor is ever copied
-as a whole.
+as a whole. Only JAX arrays and Keras variables on an accelerator are, as their libraries do it.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from typing import Any
 import numpy as np
 
 from ..errors import CodecError
-from . import torch_module, unsupported
+from . import foreign, torch_module, unsupported
 from .dtypes import CODES, ITEM_BYTES, Bytes
 
 _FORMS = {int: "int", float: "float"}
@@ -38,10 +38,19 @@ class Leaf:
 def leaf(value: Any, path: tuple[str, ...]) -> Leaf:
     """Return a value as a leaf. path: its place in the tree. Raises CodecError, with a remedy, if it cannot be sent."""
     torch = torch_module.loaded()
+    if foreign.is_jax_array(value) or foreign.is_variable(value):
+        value = _on_host(value, path)
     is_tensor = torch is not None and isinstance(value, torch.Tensor)
     if why := unsupported.tensor(torch, value) if is_tensor else unsupported.other(value):
         raise CodecError(f"{where(path)}: {why}")
     return _torch_leaf(torch, value) if is_tensor else _numpy_leaf(value)
+
+
+def _on_host(value: Any, path: tuple[str, ...]) -> Any:
+    try:
+        return foreign.to_numpy(value)
+    except (RuntimeError, TypeError, ValueError) as e:  # such as a donated JAX array, or a random key
+        raise CodecError(f"{where(path)}: cannot be read as a NumPy array: {e}") from e
 
 
 def _numpy_leaf(value: Any) -> Leaf:
@@ -58,7 +67,10 @@ def _numpy_leaf(value: Any) -> Leaf:
         gathered = np.concatenate(list(_gather(array, a, b)) or [array.reshape(-1)]).view(np.uint8)
         return gathered[start - a * item : stop - a * item].data
 
-    return Leaf(CODES[array.dtype.name], array.shape, form, source)
+    code = CODES[array.dtype.name]
+    is_array = form == "numpy" and array.size > 1
+    memory = (array.__array_interface__["data"][0], code, array.shape, array.strides) if is_array else None
+    return Leaf(code, array.shape, form, source, memory)
 
 
 def _torch_leaf(torch: Any, tensor: Any) -> Leaf:

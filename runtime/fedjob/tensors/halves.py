@@ -23,7 +23,7 @@ def cut(model: Tree, patterns: Sequence[str]) -> tuple[Tree, Tree]:
     if not 0 < len(top) < len(nodes):
         raise CodecError(f"{field} selects {len(top)} of {len(nodes)} tensors; expected some on each side")
     for name, node in nodes.items():
-        if (name in top) != (node.get("s", name) in top):
+        if node["f"] == "torch" and (name in top) != (node.get("s", name) in top):
             raise CodecError(f"{field} separates the tied tensors {node['s']!r} and {name!r}; keep them on one side")
     return _only(model, nodes.keys() - top), _only(model, top)
 

@@ -17,19 +17,20 @@ where the file stores another; if the own dtype is wider, `Decoder` returns the 
 Tensors are never copied as a whole. `Encoder.read` returns slices of live tensors, gathered if they are not
 contiguous and staged if they are on a GPU; `Decoder.write` copies incoming bytes to their final place, or
 there through `staging`.
-Tensors that share memory (tied weights) are sent under each name, so that every reader finds them, and
-share memory again at the receiver.
+Tensors that share memory (tied weights) are stored under each name, so that every reader finds them. At the
+receiver, torch tensors share memory again if their values are still equal. `ties` sends their data once.
 """
 
 from __future__ import annotations
 
 import bisect
+import copy
 import json
 import math
 import struct
 import sys
-from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass, field
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from functools import cached_property, lru_cache, partial
 from typing import Any
 
@@ -53,6 +54,7 @@ _WIDEN_ELEMENTS = 1 << 18  # 1 MiB of scratch: 7 GiB/s of bfloat16 (measured)
 # Most brackets, and most colons, in a header per tensor: 3 and 4 for its entry, the rest for its place in the skeleton.
 _MARKS_A_TENSOR = 6
 _BUFFERS = "fedjob_buffers"  # in the metadata: the positions of the marked tensors in the header
+_TIES = "fedjob_ties"  # in the metadata: "2=0" if the third tensor in the header has the data of the first
 _DESCRIPTION, _ORIGIN = "fedjob_description", "fedjob_origin"
 TORCH = "pt"
 _FRAMEWORKS = (TORCH, "np", "flax", "jax", "tf", "mlx")  # values of `format` in use
@@ -86,6 +88,7 @@ class Layout:
     buffers: tensors that are marked as buffers, since their names do not show it; see `model_buffers`.
     description: of an initial or final model, as JSON; see `model.description`.
     origin: of an update that stays at the sites, as JSON; see `workflows.decentralized.origin`.
+    ties: of a packed file: each name that has no data, with the name whose data it has; see `ties`.
     """
 
     specs: tuple[TensorSpec, ...]
@@ -94,13 +97,16 @@ class Layout:
     buffers: frozenset[str] = frozenset()
     description: str = ""
     origin: str = ""
+    ties: tuple[tuple[str, str], ...] = ()
 
     @cached_property
     def header(self) -> bytes:
         """Length prefix and JSON header, padded with spaces so that the data starts at a multiple of 8 bytes."""
         places = " ".join(str(at) for at, s in enumerate(self.specs) if s.name in self.buffers)
         metadata = {"format": self.framework, "fedjob": self.skeleton, _BUFFERS: places, _DESCRIPTION: self.description}
-        said = {key: value for key, value in (metadata | {_ORIGIN: self.origin}).items() if value}
+        positions = {s.name: at for at, s in enumerate(self.specs)}
+        ties = " ".join(f"{positions[name]}={positions[first]}" for name, first in self.ties)
+        said = {key: value for key, value in (metadata | {_ORIGIN: self.origin, _TIES: ties}).items() if value}
         entries: dict[str, Any] = {"__metadata__": said} if said else {}
         for s in self.specs:
             entries[s.name] = {"dtype": s.dtype, "shape": list(s.shape), "data_offsets": [s.start, s.stop]}
@@ -147,6 +153,25 @@ class Layout:
         """Name -> spec."""
         return {s.name: s for s in self.specs}
 
+    @cached_property
+    def expanded(self) -> Layout:
+        """The layout of a packed file with data under every name; that of any other file itself."""
+        if not self.ties:
+            return self
+        shapes = {name: self.by_name[first].shape for name, first in self.ties}
+        specs = [replace(s, shape=shapes.get(s.name, s.shape)) for s in self.specs]
+        return replace(self, specs=place_specs(specs), ties=())
+
+
+def place_specs(specs: Sequence[TensorSpec]) -> tuple[TensorSpec, ...]:
+    """Return specs with the offsets that `flatten` gives to tensors of these dtypes and shapes."""
+    placed, start = {}, 0
+    for spec in sorted(specs, key=lambda spec: -ITEM_BYTES[spec.dtype]):
+        stop = start + spec.count * ITEM_BYTES[spec.dtype]
+        placed[spec.name] = replace(spec, start=start, stop=stop)
+        start = stop
+    return tuple(placed[spec.name] for spec in specs)
+
 
 def header_length(prefix: Bytes, most: int = MAX_HEADER_BYTES) -> int:
     """Return the size of prefix and header, read from the file's first 8 bytes.
@@ -183,9 +208,9 @@ def _parse(header: bytes) -> Layout:
     framework = metadata.get("format") if isinstance(metadata, dict) else None
     known = framework if framework in _FRAMEWORKS else ""
     specs = tuple(_spec(name, entry) for name, entry in entries.items())
-    layout = Layout(
-        specs, shape, known, _marked(specs, metadata), _text(metadata, _DESCRIPTION), _text(metadata, _ORIGIN)
-    )
+    description, origin = _text(metadata, _DESCRIPTION), _text(metadata, _ORIGIN)
+    ties = _ties(specs, _text(metadata, _TIES))
+    layout = Layout(specs, shape, known, _marked(specs, metadata), description, origin, ties)
     _check_skeleton(layout)
     end = 0
     for s in layout.data_order:
@@ -209,6 +234,21 @@ def _marked(specs: tuple[TensorSpec, ...], metadata: Any) -> frozenset[str]:
     places = metadata.get(_BUFFERS) if isinstance(metadata, dict) else None
     listed = set(places.split(" ", len(specs))) if isinstance(places, str) else ()
     return frozenset(spec.name for at, spec in enumerate(specs) if str(at) in listed)
+
+
+def _ties(specs: tuple[TensorSpec, ...], text: str) -> tuple[tuple[str, str], ...]:
+    """Parse the ties of a packed file. Raises CodecError unless each joins an empty tensor to one with data."""
+    if not text:
+        return ()
+    by_position = {str(at): spec for at, spec in enumerate(specs)}
+    ties = {}
+    for entry in text.split(" ", len(specs)):
+        position, _, first_position = entry.partition("=")
+        spec, first = by_position.get(position), by_position.get(first_position)
+        if not (spec and first and spec.shape == (0,) and first.count and spec.dtype == first.dtype):
+            raise CodecError(f"not a tensor file: __metadata__.{_TIES} does not match its tensors")
+        ties[spec.name] = first.name
+    return tuple(ties.items())
 
 
 def _check_cost(text: bytes) -> None:
@@ -414,6 +454,8 @@ class Decoder:
     forms: tensor name -> "torch" or "numpy", to override the sender's form. size: announced size of the
     file; a header that contradicts it is rejected before memory is allocated. memory: returns tensors to fill,
     by name, once the layout is known; new ones are allocated where there is none or it does not fit.
+    expanded_size: of a packed file, the size that it stands for; without it, a packed file is rejected. `memory`
+    gets its expanded layout.
 
     Writes may have any length. They must be in order up to the end of the header; data may follow in any
     order, each byte once.
@@ -424,8 +466,11 @@ class Decoder:
         forms: Mapping[str, str] | None = None,
         size: int | None = None,
         memory: Callable[[Layout], Mapping[str, Any]] = lambda _: {},
+        expanded_size: int | None = None,
     ) -> None:
         self._memory = memory
+        self._expanded_size = expanded_size
+        self._given: Mapping[str, Any] = {}
         self.position = 0  # bytes received
         self.layout: Layout | None = None
         self._size = size
@@ -483,30 +528,32 @@ class Decoder:
     def _begin(self, layout: Layout) -> None:
         if self._size not in (None, layout.size):
             raise CodecError(f"the announced file size is {self._size} bytes, but its header says {layout.size}")
+        if (layout.ties or self._expanded_size) and layout.expanded.size != self._expanded_size:
+            raise CodecError(
+                f"the file's tied tensors expand to {layout.expanded.size} bytes, which were not announced"
+            )
         self.layout = layout
         sent, own = forms(layout), own_dtypes(layout)
-        shared = {leaf["x"]: leaf["s"] for leaf in _leaves(layout) if "s" in leaf}
         memory: dict[str, memoryview] = {}
-        given = self._memory(layout)
+        given = self._given = self._memory(layout.expanded)
+        without_data = dict(layout.ties)
         for spec in layout.data_order:
+            if spec.name in without_data:
+                continue
             form = self._forms.get(spec.name) or sent.get(spec.name) or _native_form(layout.framework)
             wide = max(own.get(spec.name, spec.dtype), spec.dtype, key=ITEM_BYTES.__getitem__)
-            first = layout.by_name.get(shared.get(spec.name, ""))
             offered = given.get(spec.name)
             takes = form not in _NUMERIC and staging.accepts(spec.name, offered, spec.shape)
             place = _place(offered, spec.shape, wide, form) if takes or isinstance(offered, np.ndarray) else None
-            if first and first.name in memory and (first.dtype, first.shape, form) == (spec.dtype, spec.shape, "torch"):
-                self._tensors[spec.name], memory[spec.name] = self._tensors[first.name], memory[first.name]
-            elif takes and not place:
+            if takes and not place:
                 self._tensors[spec.name] = offered
                 self._aim(
                     spec, staging.Staged(offered, spec.dtype, partial(_allocate, spec.shape, spec.dtype, "torch"))
                 )
                 continue
-            else:
-                self._tensors[spec.name], memory[spec.name] = place or _allocate(spec.shape, wide, form)
-                if wide != spec.dtype and spec.count:
-                    self._narrow.append((memory[spec.name], spec.dtype, wide))
+            self._tensors[spec.name], memory[spec.name] = place or _allocate(spec.shape, wide, form)
+            if wide != spec.dtype and spec.count:
+                self._narrow.append((memory[spec.name], spec.dtype, wide))
             # Narrower data goes to the end of its tensor's memory and is widened in place: no second copy.
             self._aim(spec, memory[spec.name][spec.start - spec.stop :])
         last = {staging.place(target): i for i, (_, _, target) in enumerate(self._targets)}
@@ -523,13 +570,39 @@ class Decoder:
             raise CodecError(f"the file is incomplete: received {self.position} bytes")
         while self._narrow:
             _widen(*self._narrow.pop())
+        self._tie(self.layout)
         if not self.layout.skeleton:
             return dict(self._tensors)
         return structure.assemble(json.loads(self.layout.skeleton), self._value)
 
+    def _tie(self, layout: Layout) -> None:
+        """Give values to the names that came without data, and let tied torch tensors share their memory."""
+        sent = forms(layout) if layout.ties else {}
+        for name, first in layout.ties:
+            tensor = self._tensors[first]
+            shares = tensor is self._given.get(first) or (sent.get(name) == "torch" and _is_torch(tensor))
+            self._tensors[name] = tensor if shares else copy.deepcopy(tensor)
+        for leaf in _leaves(layout) if '"s"' in layout.skeleton else ():
+            name, first = leaf["x"], leaf.get("s")
+            is_own = name in self._given or first in self._given
+            if leaf["f"] == "torch" and not is_own and _are_equal(self._tensors[name], self._tensors.get(first)):
+                self._tensors[name] = self._tensors[first]
+
     def _value(self, name: str) -> Any:
         leaf = self._tensors[name]
         return leaf.value() if isinstance(leaf, _Numeric) else leaf
+
+
+def _is_torch(value: Any) -> bool:
+    return (torch := torch_module.loaded()) is not None and isinstance(value, torch.Tensor)
+
+
+def _are_equal(one: Any, other: Any) -> bool:
+    """Return whether two torch tensors from `_allocate` have the same dtype, shape and bytes."""
+    if not (_is_torch(one) and _is_torch(other)) or (one.dtype, one.shape) != (other.dtype, other.shape):
+        return False
+    byte = torch_module.loaded().uint8
+    return one is other or bool(one.reshape(-1).view(byte).equal(other.reshape(-1).view(byte)))
 
 
 def view(file: memoryview) -> Any:

@@ -6,6 +6,7 @@ Values that would arrive altered are rejected too, such as a masked array, which
 from __future__ import annotations
 
 import dataclasses
+import sys
 from typing import Any
 
 import numpy as np
@@ -118,11 +119,19 @@ def _advice(value: Any, kind: str) -> str:
         return "send value.real and value.imag"
     if hasattr(value, "state_dict"):
         return "send value.state_dict()"
+    if _is_pytree(value):
+        return "send jax.tree.leaves(value), and restore it with jax.tree.unflatten"
     if dataclasses.is_dataclass(value) and not isinstance(value, type):
         return "send its fields as a dict"
     if hasattr(value, "__array__") or hasattr(value, "__dlpack__"):
         return "send numpy.asarray(value)"
     return "send tensors, arrays, numbers or strings"
+
+
+def _is_pytree(value: Any) -> bool:
+    """Return whether JAX knows a value as a container, such as a module of Equinox."""
+    tree_util = sys.modules.get("jax.tree_util")
+    return tree_util is not None and not tree_util.all_leaves([value])
 
 
 def _plain(value: Any) -> str:

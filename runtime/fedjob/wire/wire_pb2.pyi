@@ -29,16 +29,26 @@ class Sender(_message.Message):
     def __init__(self, site: _Optional[str] = ..., kind: _Optional[str] = ..., ask: _Optional[int] = ...) -> None: ...
 
 class Part(_message.Message):
-    __slots__ = ("name", "size", "digest", "data")
+    __slots__ = ("name", "size", "digest", "data", "packed")
     NAME_FIELD_NUMBER: _ClassVar[int]
     SIZE_FIELD_NUMBER: _ClassVar[int]
     DIGEST_FIELD_NUMBER: _ClassVar[int]
     DATA_FIELD_NUMBER: _ClassVar[int]
+    PACKED_FIELD_NUMBER: _ClassVar[int]
     name: str
     size: int
     digest: str
     data: bytes
-    def __init__(self, name: _Optional[str] = ..., size: _Optional[int] = ..., digest: _Optional[str] = ..., data: _Optional[bytes] = ...) -> None: ...
+    packed: Packed
+    def __init__(self, name: _Optional[str] = ..., size: _Optional[int] = ..., digest: _Optional[str] = ..., data: _Optional[bytes] = ..., packed: _Optional[_Union[Packed, _Mapping]] = ...) -> None: ...
+
+class Packed(_message.Message):
+    __slots__ = ("size", "digest")
+    SIZE_FIELD_NUMBER: _ClassVar[int]
+    DIGEST_FIELD_NUMBER: _ClassVar[int]
+    size: int
+    digest: str
+    def __init__(self, size: _Optional[int] = ..., digest: _Optional[str] = ...) -> None: ...
 
 class Upward(_message.Message):
     __slots__ = ("hello", "value", "farewell", "renewed", "result", "done", "batch", "packet", "log", "script_log", "delivered")
@@ -227,7 +237,7 @@ class Welcome(_message.Message):
     def __init__(self, version: _Optional[str] = ..., protocol: _Optional[int] = ...) -> None: ...
 
 class Task(_message.Message):
-    __slots__ = ("key", "attempt", "parts", "header", "note", "counted", "exact_buffers", "rounds")
+    __slots__ = ("key", "attempt", "parts", "header", "note", "counted", "exact_buffers", "rounds", "takes_packed")
     KEY_FIELD_NUMBER: _ClassVar[int]
     ATTEMPT_FIELD_NUMBER: _ClassVar[int]
     PARTS_FIELD_NUMBER: _ClassVar[int]
@@ -236,6 +246,7 @@ class Task(_message.Message):
     COUNTED_FIELD_NUMBER: _ClassVar[int]
     EXACT_BUFFERS_FIELD_NUMBER: _ClassVar[int]
     ROUNDS_FIELD_NUMBER: _ClassVar[int]
+    TAKES_PACKED_FIELD_NUMBER: _ClassVar[int]
     key: Key
     attempt: int
     parts: _containers.RepeatedCompositeFieldContainer[Part]
@@ -244,7 +255,8 @@ class Task(_message.Message):
     counted: int
     exact_buffers: bool
     rounds: int
-    def __init__(self, key: _Optional[_Union[Key, _Mapping]] = ..., attempt: _Optional[int] = ..., parts: _Optional[_Iterable[_Union[Part, _Mapping]]] = ..., header: _Optional[str] = ..., note: _Optional[bool] = ..., counted: _Optional[int] = ..., exact_buffers: _Optional[bool] = ..., rounds: _Optional[int] = ...) -> None: ...
+    takes_packed: bool
+    def __init__(self, key: _Optional[_Union[Key, _Mapping]] = ..., attempt: _Optional[int] = ..., parts: _Optional[_Iterable[_Union[Part, _Mapping]]] = ..., header: _Optional[str] = ..., note: _Optional[bool] = ..., counted: _Optional[int] = ..., exact_buffers: _Optional[bool] = ..., rounds: _Optional[int] = ..., takes_packed: _Optional[bool] = ...) -> None: ...
 
 class Relayed(_message.Message):
     __slots__ = ("key", "site", "parts", "header", "reason", "message")

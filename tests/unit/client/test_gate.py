@@ -335,6 +335,7 @@ def measuring(got):
     got.correction.apply(got.params, {"w": np.ones(2, "f4")}, 2.0)
     fedjob.log(SECRET, 1)
     meta = {"num_examples": 7, "note": SECRET, "added": SECRET, "at_rest": SECRET, "total_rate": SECRET}
+    got.params["w"] += 0.125
     return echo(got, metrics={SECRET: 1}, meta=meta)
 
 
@@ -354,7 +355,7 @@ def test_the_job_is_warned_that_its_means_lack_a_site(job):
     sites = {name: lambda got, loss=loss: echo(got, metrics={"loss": loss}) for name, loss in (("a", 9), ("b", 1))}
     result = testing.run(workflow("FedAvg", 2), START, sites)
     assert result.history[0].metrics == {"loss": 1}
-    assert [(each.reason, each.sites) for each in result.warnings] == [("MetricsWithheld", ("a",))]
+    assert [each.sites for each in result.warnings if each.reason == "MetricsWithheld"] == [("a",)]
 
 
 def test_a_site_that_withholds_metrics_sends_no_statistics(job):

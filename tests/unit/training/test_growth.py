@@ -44,6 +44,7 @@ def own_loop(body=0):
         while fedjob.is_running():
             fedjob.receive(into=model)
             model[0].weight.data += 1
+            model[1].bias.data += 1
             fedjob.send(fedjob.FLModel(params={"1.bias": model[1].bias}))
 
     return testing.Script(train)

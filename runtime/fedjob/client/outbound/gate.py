@@ -71,7 +71,7 @@ class Gate:
         named = {part.name: encoder for part, encoder in zip(announce.parts, parts, strict=True)}
         if (purpose := purpose_of(self._workflow, key.kind, result=result, masks=self._masks)) is None:
             return self._refuse(key, f"{key.kind} has no purpose in the workflow {self._workflow}", result=result)
-        layouts = {name: encoder.layout for name, encoder in named.items()}
+        layouts = {name: encoder.layout.expanded for name, encoder in named.items()}
         beyond = refusals.of_round(self._config, key.kind, key.round, self._updates)
         if why := beyond or refusals.of_content(self._config, purpose, announce, layouts):
             return self._refuse(key, why, result=result)

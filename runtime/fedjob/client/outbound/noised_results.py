@@ -19,7 +19,7 @@ from ...filters.noise import ReceivedForm, SiteNoise
 from ...filters.stage import Update
 from ...model import MetaKey, ParamsType
 from ...model.header import Header
-from ...tensors import int8, model_buffers
+from ...tensors import int8, model_buffers, ties
 from ...tensors.dtypes import FLOATS
 from ...tensors.safetensors import Encoder, TensorSpec
 from ...tensors.tree import Block, LazyTree, Tree, from_encoder, to_encoder
@@ -69,9 +69,16 @@ def _packed(difference: Encoder, received: Tree) -> str:
 
 def leaving(task: wire.Task, header: str, update: Tree, config: SiteConfig) -> tuple[wire.Announce, list[Encoder]]:
     """Return the result of a task from its frozen update, and save the states that follow from it."""
+    assert config.noise is not None
+    tied = ties.marked(update.layout)
+    if config.noise.unit == "Site":
+        # Each name of a tied tensor has noise of its own. Their mean is post-processing, and keeps the names equal.
+        update = ties.averaged(update, ties.marked(update.layout, "torch"))
     sent, made = _filtered(task, update, config)
     if local_rule.has_state(task, config):
         local_rule.replay_state(task, int8.unpacked(from_encoder(sent), update.layout), config)
+    if task.takes_packed and not config.masking:
+        sent = ties.packed_encoder(sent, tied)
     for folder in (config.work, config.work / quantization.FOLDER, config.work / local_rule.FOLDER):
         kept_state.sync(folder, task.key)
     header = json.dumps(json.loads(header) | ({"clipped": made.clipped} if made.clipped else {}), ensure_ascii=False)

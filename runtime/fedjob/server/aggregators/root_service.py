@@ -127,7 +127,7 @@ class RootService:
         """Send an object of a task or of an order."""
         self._admit(peer)
         with self._job.changed:
-            sent = {part.digest: part for files in self._job.files.values() for part in files.parts.values()}
+            sent = {part.digest: part for files in self._job.files.values() for part in files.downloads}
             sent |= {final.digest: final} if (final := self._job.deliveries.offer.file) else {}
         file = sent.get(wanted.digest) or self._job.offered.get(wanted.digest)
         if file is None:

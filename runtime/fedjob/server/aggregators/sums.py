@@ -9,6 +9,7 @@ from dataclasses import replace
 from ...errors import StateError, TransportError
 from ...objects.chunks import CHUNK_BYTES, Chunk
 from ...objects.tensor_file import TensorFile, write
+from ...tensors import ties
 from ...tensors.dtypes import FLOATS
 from ...tensors.precision import with_dtypes
 from ...tensors.tree import Tree, with_layout
@@ -59,6 +60,7 @@ def _mean(spool: Spool, order: wire.Order, trees: Sequence[Tree]) -> Tree:
     shares = [term.share for term in order.terms]
     if first:
         trees, shares = [first, *trees], [1 - sum(shares), *shares]
+    trees = [ties.expanded(tree) for tree in trees]
     return weighted_mean([stepped(weights, tree) for tree in trees] if weights else trees, shares, total)
 
 

@@ -1,0 +1,103 @@
+"""Parameters that a script's own loop trains together with the model, but neither sends nor keeps.
+
+A parameter is named only on evidence: its optimizer also trains tensors of the global model, and nothing in the result
+can be a copy of it. So an optimizer of a personal model is no finding, and neither are master weights.
+"""
+
+from __future__ import annotations
+
+import functools
+import gc
+import math
+import weakref
+from collections.abc import Callable, Iterable
+from typing import Any
+
+from ..tensors import torch_module
+from ..tensors.extents import extent_of
+from . import frozen, leaves
+
+_watches = weakref.WeakSet["OptimizerWatch"]()
+
+
+class OptimizerWatch:
+    """Records what torch optimizers train, from its creation until it is freed. It keeps no tensor alive."""
+
+    def __init__(self) -> None:
+        self._seen = weakref.WeakSet[Any]()
+        self._trained: list[list[weakref.ref[Any]]] = []  # the parameters of each optimizer
+        if torch_module.loaded() is not None:
+            _register_hook()
+            _watches.add(self)
+
+    def note_step(self, optimizer: Any) -> None:
+        """Record the parameters that have a gradient in an optimizer's first step."""
+        if optimizer not in self._seen:
+            self._seen.add(optimizer)
+            parameters = (each for group in optimizer.param_groups for each in group["params"])
+            self._trained.append([weakref.ref(each) for each in parameters if each.grad is not None])
+
+    def left_behind(self, params: Any, keep: Any, module: Any, chosen: Callable[[str], bool]) -> list[str]:
+        """Return the names of trained parameters that a result lacks.
+
+        module: that the script receives into, or None; `ModuleWatch` checks its tensors. chosen: by the job's patterns.
+        """
+        if not self._trained:
+            return []
+        sent = leaves.leaves(params)
+        in_module = _addresses(module.parameters()) if module is not None else set()
+        exchanged = _addresses(sent.values()) | in_module
+        covered = exchanged | _addresses(leaves.leaves(keep).values())
+        left: list[Any] = []
+        for references in self._trained:
+            trained = [each for reference in references if extent_of(each := reference())]
+            if _addresses(trained) & exchanged:
+                left += [each for each in trained if not _addresses([each]) & covered]
+        if not left:
+            return []
+        modules = _live_modules()
+        own_names = frozen.tensors(module) if module is not None else {}
+        others = [value for name, value in sent.items() if name not in own_names]
+        room = _copied_elements([*others, *leaves.leaves(keep).values()], modules)
+        names = _names([each for each in left if each.numel() > room], modules)
+        return [f"{owner}.{name}" if owner else name for owner, name in names if chosen(name)]
+
+
+@functools.cache
+def _register_hook() -> None:
+    """Register one hook for good: removing it could disturb another thread that is in a step."""
+    from torch.optim.optimizer import register_optimizer_step_pre_hook
+
+    register_optimizer_step_pre_hook(_before_step)
+
+
+def _before_step(optimizer: Any, *_: Any) -> None:
+    if not torch_module.loaded().compiler.is_compiling():
+        for watch in list(_watches):
+            watch.note_step(optimizer)
+
+
+def _addresses(values: Iterable[Any]) -> set[tuple[str, int]]:
+    """Return where tensors begin; arrays from `.numpy()` and reshaped views begin at the same place."""
+    return {(extent.device, extent.address) for extent in map(extent_of, values) if extent}
+
+
+def _live_modules() -> list[Any]:
+    """Return all torch modules of the process, which takes about a tenth of a second."""
+    module_type = torch_module.loaded().nn.Module
+    return [each for each in gc.get_objects() if issubclass(type(each), module_type) and "_modules" in vars(each)]
+
+
+def _copied_elements(values: Iterable[Any], modules: list[Any]) -> int:
+    """Return the number of elements in the tensors that are no module's own."""
+    own = _addresses(each for module in modules for each in (*module._parameters.values(), *module._buffers.values()))
+    tensors = (value for value in values if hasattr(value, "shape") or isinstance(value, float))
+    return sum(math.prod(leaves.shape_of(each)) for each in tensors if not _addresses([each]) & own)
+
+
+def _names(parameters: list[Any], modules: list[Any]) -> list[tuple[str, str]]:
+    """Return the class of each parameter's outermost module, and its name there."""
+    children = {id(child) for module in modules for child in module._modules.values()}
+    roots = (module for module in modules if id(module) not in children)
+    known = {id(each): (type(root).__name__, name) for root in roots for name, each in root.named_parameters()}
+    return [known.get(id(each), ("", f"a parameter of shape {list(each.shape)}")) for each in parameters]

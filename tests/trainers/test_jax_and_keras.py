@@ -1,0 +1,75 @@
+"""Arrays of JAX and variables of Keras in every call that takes a model."""
+
+import dataclasses
+import os
+
+import jax
+import jax.numpy as jnp
+import numpy as np
+import pytest
+
+import fedjob
+from fedjob import testing
+from fedjob.api import FedAvg
+from fedjob.errors import CodecError
+from fedjob.objects.tensor_file import write_values
+from fedjob.tensors.safetensors import flatten
+
+STEP = {"a": 1, "b": 3}
+
+
+def run(script):
+    result = testing.run(FedAvg(rounds=2), None, dict.fromkeys(STEP, testing.Script(script)))
+    assert not result.warnings
+    return result.params
+
+
+def test_a_pytree_is_offered_received_into_and_sent():
+    def script():
+        params = {"dense": {"kernel": jnp.zeros((2, 2), jnp.bfloat16)}, "scales": [jnp.zeros(())]}
+        fedjob.init(params)
+        while fedjob.is_running():
+            fedjob.receive(into=params)
+            assert all(isinstance(leaf, jax.Array) for leaf in jax.tree.leaves(params))
+            params = jax.tree.map(lambda leaf: leaf + STEP[fedjob.get_site_name()], params)
+            fedjob.send(fedjob.FLModel(params=params))
+
+    final = run(script)
+    assert final["dense"]["kernel"].dtype == jnp.bfloat16
+    assert final["dense"]["kernel"].tolist() == [[4, 4], [4, 4]]
+    assert final["scales"][0] == 4
+
+
+def test_a_jax_array_in_a_tuple_is_rejected_before_anything_changes(tmp_path):
+    write_values(tmp_path / "model.safetensors", [np.ones(2, np.float32), (np.ones(2, np.float32),)])
+    own = [np.zeros(2, np.float32), (jnp.zeros(2),)]
+    with pytest.raises(ValueError, match="'1/0' is immutable, and so is the tuple that holds it"):
+        fedjob.load(own, tmp_path)
+    assert not own[0].any()
+
+
+def test_what_jax_cannot_hand_over_is_named_with_a_fix():
+    @jax.tree_util.register_dataclass
+    @dataclasses.dataclass
+    class Layer:
+        weight: jax.Array
+
+    with pytest.raises(CodecError, match=r"net: a Layer cannot be sent: send jax\.tree\.leaves"):
+        flatten({"net": Layer(jnp.zeros(2))})
+    with pytest.raises(CodecError, match=r"key: cannot be read as a NumPy array.*key_data"):
+        flatten({"key": jax.random.key(0)})
+
+
+def test_the_variables_of_a_keras_model_are_assigned():
+    os.environ.setdefault("KERAS_BACKEND", "jax")
+    import keras
+
+    def script():
+        model = keras.Sequential([keras.Input((1,)), keras.layers.Dense(1, kernel_initializer="zeros")])
+        fedjob.init(model.weights)
+        while fedjob.is_running():
+            fedjob.receive(into=model.weights)
+            model.set_weights([each + STEP[fedjob.get_site_name()] for each in model.get_weights()])
+            fedjob.send(fedjob.FLModel(params=model.weights))
+
+    assert [each.item() for each in run(script)] == [4, 4]

@@ -1,0 +1,128 @@
+"""Warnings of training that does not reach the global model, and correct scripts that get none."""
+
+import numpy as np
+import pytest
+import torch
+
+import fedjob
+from fedjob import FLModel, testing
+from fedjob.api import Exchange, FedAvg, Privacy
+from harness.noised import privacy
+
+START = {"table": np.linspace(1, 2, 1000, dtype=np.float32)}
+
+
+def echo(received):
+    return FLModel(params=received.params, metrics={"loss": 1})
+
+
+def changing(*rounds, by=1.0):
+    """Return a site that changes a single number in some rounds."""
+
+    def train(received):
+        if received.current_round in rounds:
+            received.params["table"][3] += by
+        return echo(received)
+
+    return train
+
+
+def zero_difference(_):
+    return FLModel("DIFF", {"table": np.zeros(1000, np.float32)})
+
+
+def warned(result):
+    return [(warning.reason, *warning.sites) for warning in result.warnings]
+
+
+JOBS = {
+    "full": {},
+    "narrow difference": {"exchange": Exchange(params="Diff", dtype="BF16")},
+    "masks": {"exchange": Exchange(params="Diff"), "privacy": Privacy.model_validate({"secureAggregation": "Masks"})},
+}
+
+
+@pytest.mark.parametrize("job", JOBS)
+def test_only_a_site_whose_updates_change_nothing_is_named(job):
+    sites = {"idle": echo, "sparse": changing(0, 1, 2, by=1e-5), "warm-up": changing(1, 2), "converged": changing(0)}
+    assert warned(testing.run(FedAvg(rounds=3), START, sites, **JOBS[job])) == [("UpdateUnchanged", "idle")]
+
+
+def test_a_difference_of_zero_is_named_in_a_job_of_one_round():
+    result = testing.run(FedAvg(rounds=1), START, {"a": zero_difference}, exchange=Exchange(params="Diff"))
+    assert warned(result) == [("UpdateUnchanged", "a")]
+
+
+@pytest.mark.parametrize("metrics", ["Withhold", "Send"])
+def test_under_differential_privacy_the_finding_stays_at_the_site(caplog, metrics):
+    noised = privacy(metrics=metrics)
+    result = testing.run(FedAvg(rounds=2), START, {"a": echo}, privacy=noised, examples={"a": 10})
+    assert "UpdateUnchanged" in caplog.text
+    assert "UpdateUnchanged" not in [warning.reason for warning in result.warnings]
+
+
+def with_head(sent, *, shared_optimizer=True, uses_into=True, exchange=Exchange()):
+    """Run a loop that trains a body and a head. sent: returns the FLModel from these and their common module."""
+
+    def script():
+        body, head = torch.nn.Linear(2, 2), torch.nn.Linear(2, 1)
+        groups = (
+            [[*body.parameters(), *head.parameters()]] if shared_optimizer else [body.parameters(), head.parameters()]
+        )
+        optimizers = [torch.optim.SGD(group, lr=0.1) for group in groups]
+        fedjob.init(sent(body, head).params)
+        while fedjob.is_running():
+            fedjob.receive(into=body if uses_into else None)
+            head(body(torch.ones(2))).backward()
+            for optimizer in optimizers:
+                optimizer.step()
+            fedjob.send(sent(body, head))
+
+    return testing.run(FedAvg(rounds=1), None, {"a": testing.Script(script)}, exchange=exchange).warnings
+
+
+def body_alone(body, _):
+    return FLModel(params=body.state_dict())
+
+
+def copies(module):
+    return {name: each.clone() for name, each in module.state_dict().items()}
+
+
+@pytest.mark.parametrize("uses_into", [True, False])
+def test_a_parameter_that_the_models_optimizer_trains_beside_it_is_named(uses_into):
+    [warning] = with_head(body_alone, uses_into=uses_into)
+    assert warning.reason == "TensorsNotExchanged"
+    assert "Linear.weight, Linear.bias" in warning.message
+
+
+CORRECT = {
+    "kept": (lambda body, head: FLModel(params=body.state_dict(), keep=head.state_dict()), {}),
+    "kept as a copy": (lambda body, head: FLModel(params=body.state_dict(), keep=copies(head)), {}),
+    "own optimizer": (body_alone, {"shared_optimizer": False}),
+    "sent as a copy": (lambda body, head: FLModel(params=[body.state_dict(), copies(head)]), {"uses_into": False}),
+    "excluded": (
+        lambda body, head: FLModel(params={**body.state_dict(), "head": head.state_dict()}),
+        {"exchange": Exchange(include=["!head/*"])},
+    ),
+}
+
+
+@pytest.mark.parametrize("name", CORRECT)
+def test_a_head_that_is_sent_or_personal_is_not_named(name):
+    sent, options = CORRECT[name]
+    assert not with_head(sent, **options)
+
+
+@pytest.mark.parametrize("keeps", [True, False])
+def test_a_layer_of_the_module_that_is_not_sent_is_named_unless_it_is_kept(keeps):
+    def script():
+        model = torch.nn.Linear(2, 2)
+        while fedjob.is_running():
+            fedjob.receive(into=model)
+            for parameter in model.parameters():
+                parameter.data += 1
+            fedjob.send(FLModel(params={"weight": model.weight}, keep=[model.bias.clone()] if keeps else None))
+
+    result = testing.run(FedAvg(rounds=1), {"weight": torch.zeros(2, 2)}, {"a": testing.Script(script)})
+    assert warned(result) == ([] if keeps else [("TensorsNotExchanged", "a")])
