@@ -157,8 +157,6 @@ def run(
 
     Example: `fedjob run examples/mnist/job.yaml`
 
-    In a directory with a job.yaml: `fedjob run`
-
     A shorter run, with another learning rate: `fedjob run job.yaml --set workflow.rounds=3 --set trainer.env.LR=0.05`
 
     A hundred sites instead of the listed ones: `fedjob run job.yaml --sites 100`
