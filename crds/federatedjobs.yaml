@@ -1672,6 +1672,9 @@ spec:
                       minLength: 1
                       maxLength: 63
                       pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                  x-kubernetes-validations:
+                  - rule: self.type == 'MLflow' || !has(self.project) || !self.project.startsWith('/')
+                    message: 'project: must not be a path unless type is MLflow'
                 x-kubernetes-list-type: map
                 x-kubernetes-list-map-keys:
                 - type

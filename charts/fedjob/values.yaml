@@ -153,7 +153,8 @@ tracking:
   # all), and `egress`: NetworkPolicy rules with `to` and `ports`. The rules hold for the whole pod, including the
   # server and a job's own code. Optional: `secret`, a Secret fj-tracking-NAME in each of these namespaces with the
   # key `token`, or `username` and `password`; `caBundle` (`configMap`, `key`), also there; `proxyUrl`, or that key
-  # of the Secret if it has a password; and W&B's `entity`.
+  # of the Secret if it has a password; W&B's `entity`; and MLflow's `experimentFolder`, the path that contains
+  # the jobs' experiments, as on Databricks.
   destinations: []
   # Requests and limits of the sidecar. If a quota or rule refuses them, the server starts without it.
   resources:

@@ -19,6 +19,7 @@ from fedjob.api.v1alpha1.fields import (
     ResourceName,
     repeated,
 )
+from fedjob.api.v1alpha1.tracking import EXPERIMENT_PATH
 
 _HOST = r"([A-Za-z0-9]([-A-Za-z0-9.]*[A-Za-z0-9])?|\[[0-9a-fA-F:.]+\])(:[1-9][0-9]{0,4})?"  # without a password
 _BYTE = "(25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])"
@@ -74,7 +75,14 @@ class EgressRule(Part):
 
 
 class Destination(Part):
-    """A tracker. secret: with its credentials, in each job's namespace. namespaces: whose jobs may use it; * for all."""
+    """A tracker. secret: with its credentials, in each job's namespace. namespaces: whose jobs may use it; * for all.
+
+    experiment_folder: the path that contains the MLflow experiments of all these jobs.
+    """
+
+    model_config = ConfigDict(
+        json_schema_extra={"dependencies": {"experimentFolder": {"properties": {"type": {"enum": ["MLflow"]}}}}}
+    )
 
     name: DnsLabel
     type: Literal["MLflow", "WandB"]
@@ -85,6 +93,23 @@ class Destination(Part):
     ca_bundle: CaBundle | None = None
     proxy_url: Annotated[str, Field(pattern=rf"^http://{_HOST}$")] | None = None
     entity: Annotated[str, Field(pattern=r"^[-A-Za-z0-9_.]{1,128}$")] | None = None
+    experiment_folder: Annotated[str, Field(max_length=128, pattern=rf"^{EXPERIMENT_PATH}$")] | None = None
+
+    def _broken_rules(self) -> Iterator[Broken]:
+        if self.experiment_folder and self.type != "MLflow":
+            yield Broken(("experimentFolder",), self.experiment_folder, "none, because only MLflow has folders")
+
+    def allows(self, project: str | None) -> bool:
+        """Return whether a job may write to an experiment or project. Only a path can lie outside the folder."""
+        if self.experiment_folder and project and project.startswith("/"):
+            return project.startswith(f"{self.experiment_folder}/")
+        return True
+
+    def resolve(self, project: str) -> str:
+        """Return the tracker's name for an experiment or project."""
+        if self.experiment_folder and not project.startswith("/"):
+            return f"{self.experiment_folder}/{project}"
+        return project
 
     def is_open_to(self, namespace: str) -> bool:
         """Return whether the jobs of a namespace may use it."""

@@ -485,6 +485,12 @@ JOB: Final[Mapping[str, tuple[Rule, ...]]] = {
         Rule("!has(self.digest) || !has(self.object)", "digest: must not be set with object"),
     ),
     "spec.server.scheduling.tolerations[]": _TOLERATION,
+    "spec.tracking[]": (
+        Rule(
+            "self.type == 'MLflow' || !has(self.project) || !self.project.startsWith('/')",
+            "project: must not be a path unless type is MLflow",
+        ),
+    ),
     "spec.model.exchange": (
         Rule(
             "!has(self.filters) || size(self.filters) == 0 || self.params != 'Full'",

@@ -116,10 +116,16 @@ def _sidecar(seen: Observed, run: int) -> Sidecar | None:
 
 
 def _unplaced(job: FederatedJob, tracking: Tracking) -> Iterator[State]:
-    """Yield a problem for each tracker that does not mean exactly one destination. Others' destinations stay unnamed."""
+    """Yield a problem for each tracker without a destination that it may use. Others' destinations stay unnamed."""
     namespace = job.metadata.namespace
     for position, tracker in enumerate(job.spec.trackers):
-        if tracker.type != "TensorBoard" and len(candidates(tracker, namespace, tracking)) != 1:
+        places = candidates(tracker, namespace, tracking)
+        if len(places) == 1 and not places[0].allows(tracker.project):
+            expected = f"expected a name, or a path in {places[0].experiment_folder}"
+            yield State(
+                FALSE, "NoDestination", f'spec.tracking[{position}].project: got "{tracker.project}", {expected}'
+            )
+        elif tracker.type != "TensorBoard" and len(places) != 1:
             usable = candidates(tracker.model_copy(update={"destination": None}), namespace, tracking)
             given = f'got "{tracker.destination}"' if tracker.destination else "not set"
             known = f"expected one of {', '.join(each.name for each in usable)}"

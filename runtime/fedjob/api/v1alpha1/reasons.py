@@ -346,7 +346,8 @@ JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
             "Sending": Reason("The trackers have accepted what the sidecar has sent."),
             "Delivered": Reason("The job has ended, and the trackers have every value."),
             "NoDestination": Reason(
-                "A tracker does not mean exactly one destination that the job's namespace may use.",
+                "A tracker does not mean exactly one destination that the job's namespace may use, or its experiment "
+                "is outside that destination's folder.",
                 f"Correct spec.tracking, or have tracking.destinations of the hub's chart changed. {_CATCH_UP}",
             ),
             "ConfigMissing": Reason(

@@ -10,6 +10,7 @@ from datetime import timedelta
 
 import pytest
 
+from fedjob.api import Tracker
 from fedjob.sidecar import config
 from fedjob_operator import names
 from fedjob_operator.destinations import tracking
@@ -116,6 +117,41 @@ def test_a_job_without_a_destination_trains_and_reaches_no_tracker(world, tracke
     assert (world.status(key)["state"], world.condition(key, "Ready")[0]) == ("Training", "True")
     assert opened(world, key) == []
     assert "initContainers" not in pod_spec(world)
+
+
+@pytest.mark.parametrize(
+    ("folder", "project", "experiment"),
+    [
+        (None, "/Users/me@example.org/digits", "/Users/me@example.org/digits"),
+        ("/Shared/team-a", None, "/Shared/team-a/digits"),
+        ("/Shared/team-a", "study", "/Shared/team-a/study"),
+        ("/Shared/team-a", "/Shared/team-a/2030/study", "/Shared/team-a/2030/study"),
+    ],
+)
+def test_an_experiment_is_a_path_in_the_folder_of_its_destination(world, folder, project, experiment):
+    offer(world, destination("ours", 1, experimentFolder=folder))
+    world.up(world.submit(tracking=[{"type": "MLflow", "project": project}]))
+    [place] = config.read(pod_spec(world)["initContainers"][-1]["command"][-1]).trackers
+    assert place.project == experiment
+
+
+@pytest.mark.security
+@pytest.mark.parametrize("project", ["/Shared/team-b/study", "/Shared/team-a2/study", "/Shared/team-a"])
+def test_a_job_with_an_experiment_outside_the_folder_trains_and_reaches_no_tracker(world, project):
+    offer(world, destination("ours", 1, experimentFolder="/Shared/team-a"))
+    key = world.submit(tracking=[{"type": "MLflow", "project": project}])
+    world.up(key)
+    message = f'spec.tracking[0].project: got "{project}", expected a name, or a path in /Shared/team-a'
+    assert said(world, key) == ("False", "NoDestination", message)
+    assert (world.status(key)["state"], opened(world, key)) == ("Training", [])
+    assert "initContainers" not in pod_spec(world)
+
+
+@pytest.mark.security
+@pytest.mark.parametrize("rest", ["../team-b/study", "./study", "/study", "%2e%2e/study", " ../study", "study/"])
+def test_a_path_cannot_lead_out_of_its_folder(rest):
+    with pytest.raises(ValueError, match="project"):
+        Tracker(type="MLflow", project=f"/Shared/team-a/{rest}")
 
 
 @pytest.mark.security

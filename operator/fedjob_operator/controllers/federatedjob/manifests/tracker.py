@@ -45,9 +45,9 @@ def candidates(tracker: Tracker, namespace: str, tracking: Tracking) -> list[Des
 
 
 def chosen(job: FederatedJob, tracking: Tracking) -> list[tuple[Tracker, Destination]]:
-    """Return the job's trackers that mean exactly one destination, each with it."""
+    """Return the job's trackers that mean exactly one destination, each with it, if it allows their project."""
     found = ((tracker, candidates(tracker, job.metadata.namespace, tracking)) for tracker in job.spec.trackers)
-    return [(tracker, places[0]) for tracker, places in found if len(places) == 1]
+    return [(tracker, places[0]) for tracker, places in found if len(places) == 1 and places[0].allows(tracker.project)]
 
 
 def egress(job: FederatedJob, tracking: Tracking) -> list[dict[str, Any]]:
@@ -110,7 +110,7 @@ def _config(job: FederatedJob, places: list[tuple[Tracker, Destination]]) -> dic
     trackers = [
         {
             "type": place.type,
-            "project": tracker.project or job.metadata.name,
+            "project": place.resolve(tracker.project or job.metadata.name),
             "destination": place.name,
             "address": place.address,
             "folder": f"{_MOUNTS}/{place.type.lower()}",
