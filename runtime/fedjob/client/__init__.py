@@ -145,7 +145,15 @@ def receive(timeout: float | None = None, *, into: Any = None) -> FLModel | None
         received = fedjob.receive(into=model)
         print(f"round {received.current_round + 1} of {received.total_rounds}")
     """
-    return _current().receive(timeout, into=into)
+    from . import temporaries
+
+    client = _current()
+    is_temporary = sys.getrefcount(into) == temporaries.ONE_REFERENCE
+    copies = list(temporaries.unreachable(into)) if is_temporary else []
+    received = client.receive(timeout, into=into)
+    if copies and received is not None:
+        client.module_watch.received_into_copies(copies, received)
+    return received
 
 
 def send(model: FLModel, clear_cache: bool | None = None) -> Receipt:  # noqa: ARG001

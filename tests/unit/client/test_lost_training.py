@@ -126,3 +126,39 @@ def test_a_layer_of_the_module_that_is_not_sent_is_named_unless_it_is_kept(keeps
 
     result = testing.run(FedAvg(rounds=1), {"weight": torch.zeros(2, 2)}, {"a": testing.Script(script)})
     assert warned(result) == ([] if keeps else [("TensorsNotExchanged", "a")])
+
+
+def receiving(target):
+    """Return the warnings of a script that receives into `target(model)`."""
+
+    def script():
+        model = torch.nn.Linear(2, 2)
+        model.arrays = {name: each.numpy().copy() for name, each in model.state_dict().items()}
+        while fedjob.is_running():
+            fedjob.receive(into=target(model))
+            fedjob.send(FLModel(params={name: each + 1 for name, each in model.state_dict().items()}))
+
+    return warned(testing.run(FedAvg(rounds=1), torch.nn.Linear(2, 2).state_dict(), {"a": testing.Script(script)}))
+
+
+@pytest.mark.parametrize(
+    "target", [copies, lambda model: {name: each.copy() for name, each in model.arrays.items()}], ids=["torch", "numpy"]
+)
+def test_receiving_into_temporary_copies_is_named(target):
+    assert receiving(target) == [("ModelNotLoaded", "a")]
+
+
+REACHABLE = {
+    "state dict": lambda model: model.state_dict(),
+    "parameters": lambda model: dict(model.named_parameters()),
+    "views as arrays": lambda model: {name: each.numpy() for name, each in model.state_dict().items()},
+    "a dict that the script holds": lambda model: model.arrays,
+    "arrays that the script holds": lambda model: dict(model.arrays),
+    "views as tensors": lambda model: {name: torch.from_numpy(each) for name, each in model.arrays.items()},
+    "a copy that is not exchanged": lambda model: {**model.state_dict(), "other": torch.zeros(1)},
+}
+
+
+@pytest.mark.parametrize("name", REACHABLE)
+def test_receiving_into_memory_that_the_script_can_reach_is_not_named(name):
+    assert not receiving(REACHABLE[name])

@@ -32,6 +32,7 @@ WARNINGS = _UNTRUSTED | frozenset({
     "MetricReplaced", "MetricsWithheld", "NoTrainingStep", "NotEncrypted", "NotFinalModel", "NotPrivate",
     "OptimizerReset", "StateNotRestored", "StateUnwritable", "TensorsNotExchanged", "TensorsNotIncluded",
     "TooManyWarnings", "TrainedAgain", "UnknownBuffers", "WeightsReplaced", "ScoresLeftOut", "UpdateUnchanged",
+    "ModelNotLoaded",
 })  # fmt: skip
 """Reasons of the warnings that fedjob itself gives at a site."""
 WARNINGS_UNDER_NOISE = dict.fromkeys([*_UNTRUSTED, "GpuUnusable", "NotEncrypted", "StateUnwritable"], UNDER_NOISE) | {

@@ -26,6 +26,7 @@ _LATER = {
         "fedjob.client.module_buffers",
         "fedjob.client.module_watch",
         "fedjob.client.outbound.kept_state",
+        "fedjob.client.temporaries",
         "fedjob.client.unchanged",
     ),
     "fedjob.client.outbound.noised_updates": ("fedjob.client.outbound.noised_results",),

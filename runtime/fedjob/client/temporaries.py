@@ -1,0 +1,46 @@
+"""Copies that exist only for one call, as in `receive(into=model.get_weights())`: filling them changes no model.
+
+Reference counts prove that nothing else can reach such a copy. Any doubt counts as reachable.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections import OrderedDict
+from collections.abc import Iterator
+from typing import Any
+
+import numpy as np
+
+from ..tensors import foreign, torch_module
+
+# What `sys.getrefcount` returns for a value with one reference. From Python 3.14 on, not all references are counted.
+ONE_REFERENCE = 2 if sys.version_info < (3, 14) else -1
+
+
+def unreachable(container: Any, prefix: str = "") -> Iterator[str]:
+    """Yield the names of the tensors that only a temporary container leads to."""
+    if type(container) not in (dict, OrderedDict, list, tuple):
+        return
+    for key in container if isinstance(container, dict) else range(len(container)):
+        if foreign.is_jax_array(container[key]):  # it is replaced, and only the container has the new one
+            yield f"{prefix}{key}"
+        elif sys.getrefcount(container[key]) == ONE_REFERENCE:
+            if _owns_memory(container[key]):
+                yield f"{prefix}{key}"
+            yield from unreachable(container[key], f"{prefix}{key}/")
+
+
+def _owns_memory(value: Any) -> bool:
+    """Return whether no other array or tensor has a value's memory."""
+    if type(value) is np.ndarray:
+        return bool(value.flags.owndata)  # a view of it would be a further reference
+    torch = torch_module.loaded()
+    if torch is None or type(value) is not torch.Tensor or value.layout != torch.strided:
+        return False
+    try:
+        storage = value.untyped_storage()
+        users = torch._C._storage_Use_Count(storage._cdata) - 1  # without `storage` itself
+        return bool(storage.resizable() and users == 1 and value._use_count() == 1)  # borrowed memory is not resizable
+    except (AttributeError, RuntimeError):  # these counters are private to torch
+        return False
