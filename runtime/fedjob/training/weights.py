@@ -68,8 +68,15 @@ def named(module: Any) -> dict[str, Any]:
 
 
 def size(module: Any) -> int:
-    """Return the bytes of all tensors of the module, those that stay at the site included."""
-    return sum(value.nbytes for value in (*module.parameters(), *module.buffers()))
+    """Return the bytes of the module's parameters and persistent buffers, those that stay at the site included."""
+    # Non-persistent buffers, such as BERT's position_ids, are in no state dict: leaving them out saves nothing.
+    persistent = {
+        id(value): value
+        for layer in module.modules()
+        for name, value in layer.named_buffers(recurse=False)
+        if name not in layer._non_persistent_buffers_set  # state_dict() would gather shards
+    }
+    return sum(value.nbytes for value in (*module.parameters(), *persistent.values()))
 
 
 def check(module: Any, shapes: Mapping[str, Sequence[int]], include: Sequence[str], *, begun: bool = False) -> None:

@@ -30,7 +30,7 @@ def test_a_tied_weight_travels_once_and_a_buffer_if_it_is_saved() -> None:
     module = Tied()
     assert weights.offered(module).keys() == {"embedding.weight", *NORM}
     assert weights.all_of(module).keys() == {"embedding.weight", "head.weight", *NORM}
-    assert weights.size(module) == 4 * (15 + 3 + 3 + 3 + 3 + 2) + 8
+    assert weights.size(module) == 4 * (15 + 3 + 3 + 3 + 3) + 8
 
 
 def test_frozen_layers_stay_except_for_statistics_that_training_changes() -> None:
