@@ -214,11 +214,13 @@ def read_table(
         raise ValueError(f"{site}{Path(path).name}: {e}") from None
 
 
-def patch(trainer: Any) -> None:
+def patch(trainer: Any, *, fresh_optimizer: bool = False) -> None:
     """Let a trainer take part in the job: it receives the global model before it trains, and sends the result.
 
     trainer: a `Trainer` of Lightning or Hugging Face; see `fedjob.lightning` and `fedjob.hf`. Its own number of epochs
     or steps is what one round trains.
+    fresh_optimizer: start each round without the optimizer's state, such as momentum. The learning rate schedule
+    continues.
     Raises TypeError for any other object, and ValueError for a trainer that cannot train round by round.
 
         fedjob.patch(trainer)
@@ -229,11 +231,11 @@ def patch(trainer: Any) -> None:
     if packages & {"lightning", "pytorch_lightning"}:
         from . import lightning
 
-        lightning.patch(trainer)
+        lightning.patch(trainer, fresh_optimizer=fresh_optimizer)
     elif "transformers" in packages:
         from . import hf
 
-        hf.patch(trainer)
+        hf.patch(trainer, fresh_optimizer=fresh_optimizer)
     else:
         name = f"{type(trainer).__module__}.{type(trainer).__qualname__}"
         raise TypeError(f"patch(): expected a Trainer of Lightning or Hugging Face, got {name}")

@@ -33,15 +33,17 @@ _REFUSED = {
 }
 
 
-def patch(trainer: Any) -> None:
+def patch(trainer: Any, *, fresh_optimizer: bool = False) -> None:
     """Let a Lightning trainer take part in the job. Call it once, before the first `is_running`.
 
+    fresh_optimizer: start each round without the optimizers' state, such as momentum. The learning rate schedule
+    continues.
     Raises ValueError for a trainer that cannot train round by round, with the reason.
     """
     if isinstance(getattr(trainer.fit, "__self__", None), Tasks):
         return
     _check(trainer)
-    tasks = Tasks(trainer)
+    tasks = Tasks(trainer, fresh_optimizer)
     trainer.fit, trainer.validate, trainer.test, trainer.predict = tasks.fit, tasks.validate, tasks.test, tasks.predict
 
 

@@ -27,14 +27,16 @@ __all__ = [*_api, "patch"]
 _SHARD = "use from_pretrained(…, distributed_config=DistributedConfig(fsdp_size=…))"
 
 
-def patch(trainer: Any) -> None:
+def patch(trainer: Any, *, fresh_optimizer: bool = False) -> None:
     """Let a Hugging Face trainer take part in the job. Call it before the trainer's first `evaluate` or `train`.
 
+    fresh_optimizer: start each round without the optimizer's state, such as momentum. The learning rate schedule
+    continues.
     Raises ValueError for a trainer that cannot train round by round, with the reason.
     """
     _check(trainer)
     if not hasattr(trainer, "_fedjob_tasks"):
-        trainer._fedjob_tasks = tasks = _Tasks(trainer)
+        trainer._fedjob_tasks = tasks = _Tasks(trainer, fresh_optimizer)
         trainer.train, trainer.evaluate, trainer.predict = tasks.train, tasks.evaluate, tasks.predict
 
 

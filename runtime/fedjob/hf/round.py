@@ -20,6 +20,8 @@ from ..training import random_state
 from ..training.exchange import ModelExchange
 from ..training.optimizer_state import Optimization
 from ..training.patches import overridden
+from ..training.swapped_weights import SwapWatch
+from ..training.unsent import UnsentTensors
 from . import scores
 from .callbacks import CallbackStates, Reporters, early_stopping_afresh
 from .data import Place, Reader
@@ -32,12 +34,19 @@ class Round:
     """The training of one task. After `run`: steps taken, examples used, and the state to keep."""
 
     def __init__(
-        self, trainer: Any, exchange: ModelExchange, received: FLModel, reader: Reader, reporters: Reporters
+        self,
+        trainer: Any,
+        exchange: ModelExchange,
+        received: FLModel,
+        reader: Reader,
+        reporters: Reporters,
+        fresh_optimizer: bool,
     ) -> None:
         self.steps = self.examples = 0
         self.state: dict[str, Any] = {}
         self._trainer, self._exchange, self._reader, self._reporters = trainer, exchange, reader, reporters
         self._client, self._saved = exchange.client, exchange.state
+        self._fresh_optimizer = fresh_optimizer
         self._callbacks = CallbackStates(trainer, self._client)
         self._folder: Path = self._client.config.work / f"trainer-{self._client.ranks.rank}"
         saved = self._saved or {}
@@ -56,6 +65,8 @@ class Round:
         self._begun = False
         self._stack = ExitStack()
         self._optimization: Optimization
+        self._unsent: UnsentTensors
+        self._swaps: SwapWatch
         self._initial_values, self._batch_samples = trainer.set_initial_training_values, trainer.get_batch_samples
         self._log_save_evaluate, self._call_event = (
             trainer._maybe_log_save_evaluate,
@@ -77,6 +88,7 @@ class Round:
                 random_state.write(self._end_random())  # its seed is also that of the sampler
                 self._write_checkpoint(self._first_step)
                 output = train(str(self._folder))
+        self._warn_of_losses()
         self._finish()
         return output
 
@@ -130,7 +142,9 @@ class Round:
     def _begin(self) -> None:
         """Restore what the checkpoint lacks."""
         trainer, state, saved = self._trainer, self._trainer.state, self._saved
-        self._optimization = Optimization(trainer.model, [trainer.optimizer], [trainer.lr_scheduler])
+        self._optimization = Optimization(
+            trainer.model, [trainer.optimizer], [trainer.lr_scheduler], fresh=self._fresh_optimizer
+        )
         self._callbacks.restore(None if saved is None else saved.get("callbacks", {}))
         self._stack.enter_context(early_stopping_afresh(trainer))
         if saved is None:
@@ -145,6 +159,17 @@ class Round:
         state.compute_steps(trainer.args, state.max_steps)
         exportable = [each for each in (*trainer.callback_handler.callbacks, trainer.control) if _is_exportable(each)]
         state.stateful_callbacks = type(state)(stateful_callbacks=exportable).stateful_callbacks
+
+    def _start_from_global(self) -> None:
+        """Give model and optimizer the global weights: a callback may have loaded others."""
+        trainer, client = self._trainer, self._client
+        with random_state.preserved():
+            self._exchange.receive(trainer.model, trainer.args.device)
+        self._optimization.follow_weights()
+        self._exchange.correct([trainer.optimizer])
+        self._unsent = UnsentTensors(trainer.model, [trainer.optimizer])
+        callbacks, watched = trainer.callback_handler.callbacks, (self._saved or {}).get("watched")
+        self._swaps = SwapWatch(trainer.model, callbacks, watched, client.module_watch.chosen, client.warn)
 
     # ------------------------------------------------------------------------------------------- during the training
 
@@ -162,9 +187,7 @@ class Round:
             case "on_train_begin":
                 self._begin()
                 control = deliver(self._reporters.begin())
-                with random_state.preserved():
-                    self._exchange.receive(self._trainer.model)  # a callback may have loaded other weights
-                self._exchange.correct([self._trainer.optimizer])
+                self._start_from_global()
             case "on_epoch_begin":
                 if not self._begun:
                     self._begun = True
@@ -172,6 +195,12 @@ class Round:
                 if not self._reader.place.batches:
                     control = deliver()
                     self._reader.begin_epoch()
+            case "on_pre_optimizer_step":
+                self._swaps.check()
+                control = deliver()
+            case "on_optimizer_step":
+                self._swaps.note_step()
+                control = deliver()
             case "on_step_end":
                 control = deliver()
                 control.should_training_stop |= state.global_step >= self._last_step
@@ -215,6 +244,15 @@ class Round:
 
     # -------------------------------------------------------------------------------------------- after the training
 
+    def _warn_of_losses(self) -> None:
+        """Name what keeps this round's training, or the next global model, from taking effect."""
+        trainer, client = self._trainer, self._client
+        self._swaps.check()
+        for message in self._unsent.describe(trainer, [trainer.optimizer], client.module_watch.chosen):
+            client.warn("TensorsNotExchanged", message)
+        for message in self._optimization.find_risks():
+            client.warn("WeightsReplaced", message)
+
     def _finish(self) -> None:
         from accelerate.utils import gather_object
 
@@ -233,6 +271,7 @@ class Round:
             "scaler": scaler.state_dict() if scaler is not None else {},
             "trainer": _as_json(vars(trainer.state) | {"stateful_callbacks": {}}),
             "callbacks": self._callbacks.read(),
+            "watched": self._swaps.read(),
             "length": dataclasses.asdict(self._length),
             "ranks": ranks,
         }

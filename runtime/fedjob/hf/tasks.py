@@ -18,8 +18,8 @@ from .round import Round
 class Tasks:
     """The methods that replace a trainer's own."""
 
-    def __init__(self, trainer: Any) -> None:
-        self._trainer = trainer
+    def __init__(self, trainer: Any, fresh_optimizer: bool = False) -> None:
+        self._trainer, self._fresh_optimizer = trainer, fresh_optimizer
         self._train, self._evaluate, self._predict = trainer.train, trainer.evaluate, trainer.predict
         self._exchange = (ShardedExchange if is_sharded(trainer.model) else ModelExchange)(trainer.model)
         self._client = self._exchange.client
@@ -58,13 +58,13 @@ class Tasks:
             raise ValueError(f"train(resume_from_checkpoint=…): {why}")
         callbacks.check(trainer)
         with random_state.preserved():
-            received = self._exchange.receive(trainer.model)
+            received = self._exchange.receive(trainer.model, trainer.args.device)
         if received is None:
             return nothing
         if self._client.get_task_name() == "validate":
             self._validate()
             return nothing
-        training = Round(trainer, self._exchange, received, self._reader, self._reporters)
+        training = Round(trainer, self._exchange, received, self._reader, self._reporters, self._fresh_optimizer)
         self._let_train()
         with self._new_optimizer(), overridden(self, _busy=True):
             output = training.run(lambda checkpoint: self._train(checkpoint, *args, **options))
@@ -93,7 +93,7 @@ class Tasks:
             stack.enter_context(overridden(self, _busy=True))
             # These round the weights for good. The trainer ignores them too while it trains.
             stack.enter_context(overridden(trainer.args, fp16_full_eval=False, bf16_full_eval=False))
-            of_task = self._exchange.at_hand and self._exchange.receive(trainer.model) is not None
+            of_task = self._exchange.at_hand and self._exchange.receive(trainer.model, trainer.args.device) is not None
             if of_task and hasattr(trainer.optimizer, "eval"):  # a schedule-free one would mix in its own weights
                 stack.enter_context(overridden(trainer.optimizer, eval=lambda: None))
             yield of_task

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import io
 import logging
+from collections import defaultdict
 from collections.abc import Collection, Mapping
 from typing import Any
 
@@ -19,11 +20,12 @@ from .. import client as api
 from ..errors import LocalProtocolError
 from ..model import FLModel, MetaKey
 from ..model.description import listed
-from . import random_state, weights
+from . import placement, random_state, weights
 from .proximal import ProximalTerm
 from .workflows import refusal
 
 log = logging.getLogger("fedjob")
+_PACKED = "packed"
 _NO_STATE = (
     "no state from an earlier round, so optimizer and schedule start afresh; on a cluster, state outlives a pod only "
     "with pods.stateClaim in the SitePolicy"
@@ -59,9 +61,10 @@ class ModelExchange:
         else:
             self.client.offer_later()
 
-    def receive(self, module: Any) -> FLModel | None:
+    def receive(self, module: Any, device: torch.device | str = "cpu") -> FLModel | None:
         """Write the model of the current task into a module; None once the job is complete. Repeatable.
 
+        device: on which this rank trains; the module may not be there yet.
         Raises ValueError if the module has other tensors.
         """
         own = weights.named(module)
@@ -78,6 +81,7 @@ class ModelExchange:
         self._compare(module, received.params)
         self._received, self._module, self.metrics, self.state = received, module, None, self._restored(received.keep)
         if self.state is not None:
+            self.state = placement.move_back(self.state, self.state.get("off_host", ()), device)
             for name, value in self.state["excluded"].items():
                 if name not in received.params:  # else the global model has taken it on
                     own[name].copy_(value)
@@ -138,7 +142,7 @@ class ModelExchange:
         self._received.correction.steps = steps
         own, (changed, added) = weights.named(module), self._beside(module, self._received.params)
         local = weights.excluded(module, self.client.config.include) | {name: own[name] for name in changed}
-        more = {"examples": examples, "excluded": local}
+        more = {"examples": examples, "excluded": local, "off_host": placement.find_off_host(state)}
         keep = self._kept(_plain({**state, **more}), self._received.current_round or 0)
         self._trained = list(self._received.params)
         params = self._whole({name: own[name] for name in self._trained})
@@ -183,10 +187,15 @@ class ModelExchange:
                 own[name].copy_(value)
 
     def _kept(self, state: dict[str, Any], _: int, /) -> Any:
-        return {"optimizers": state.pop("optimizers"), "other": _packed(state)}
+        # A wrapper's own format may have keys that `keep` does not take, such as tuples.
+        optimizers = [each if "state" in each else {_PACKED: _packed(each)} for each in state.pop("optimizers")]
+        return {"optimizers": optimizers, "other": _packed(state)}
 
     def _restored(self, keep: Any) -> dict[str, Any] | None:
-        return None if keep is None else {"optimizers": keep["optimizers"], **_unpacked(keep["other"])}
+        if keep is None:
+            return None
+        optimizers = [_unpacked(each[_PACKED]) if _PACKED in each else each for each in keep["optimizers"]]
+        return {"optimizers": optimizers, **_unpacked(keep["other"])}
 
 
 def random_states() -> list[dict[str, Any]]:
@@ -200,8 +209,8 @@ def random_states() -> list[dict[str, Any]]:
 
 
 def _plain(state: Any) -> Any:
-    """Replace NumPy's numbers, which a schedule may compute and a safe `torch.load` refuses."""
-    if type(state) is dict:
+    """Replace what a safe `torch.load` refuses: NumPy's numbers, which a schedule may compute, and defaultdicts."""
+    if type(state) in (dict, defaultdict):
         return {key: _plain(value) for key, value in state.items()}
     if type(state) in (list, tuple):
         return type(state)(map(_plain, state))
@@ -216,4 +225,4 @@ def _packed(state: Any) -> torch.Tensor:
 
 
 def _unpacked(data: torch.Tensor) -> Any:
-    return torch.load(io.BytesIO(data.numpy().tobytes()), weights_only=True)
+    return torch.load(io.BytesIO(data.numpy().tobytes()), map_location="cpu", weights_only=True)

@@ -6,6 +6,7 @@ If not, training continues as if the schedule had had the new settings from its 
 
     optimization = Optimization(module, optimizers, schedulers)  # before the first step of a round
     optimization.restore(saved)                                  # from the second round on
+    optimization.follow_weights()                                # while the module holds the global model
     ...
     saved = optimization.read()
 """
@@ -22,7 +23,9 @@ from weakref import WeakKeyDictionary
 
 import torch
 
+from .optimizer_copy import InitialState, unwrapped
 from .plain_state import is_plain, merged, same
+from .weight_copies import WeightCopies
 
 _BUILT: WeakKeyDictionary[Any, Any] = WeakKeyDictionary()  # as first seen: a trainer may use them in every round
 _NOT_SETTINGS = ("params", "param_names")
@@ -30,10 +33,23 @@ _ADD_STATE = ("amsgrad", "centered", "momentum")  # switched on, they need tenso
 
 
 class Optimization:
-    """The optimizers of a module and their schedulers, as the script has built them."""
+    """The optimizers of a module and their schedulers, as the script has built them.
 
-    def __init__(self, module: Any, optimizers: Sequence[Any], schedulers: Sequence[Any]) -> None:
+    fresh: only the schedules continue from round to round, and the optimizers' state is not saved.
+    """
+
+    def __init__(
+        self, module: Any, optimizers: Sequence[Any], schedulers: Sequence[Any], *, fresh: bool = False
+    ) -> None:
         self._module, self._optimizers, self._schedulers = module, list(optimizers), list(schedulers)
+        self._fresh = fresh
+        self._copies = [WeightCopies(module, each, number) for number, each in enumerate(optimizers)]
+        self._checksums: list[Mapping[str, Any]] = [{} for _ in optimizers]  # of the last round
+        self._reset_to_old_weights: set[int] = set()  # optimizers that copied the weights when they were built
+        self._reused = [_inner(each) in _BUILT for each in optimizers]
+        for each, copies, is_reused in zip(optimizers, self._copies, self._reused, strict=True):
+            if (fresh or copies.cannot_follow) and not is_reused:
+                unwrapped(each)._fedjob_initial = InitialState(unwrapped(each), copies.weights)
         self._built = {
             "groups": [_BUILT.setdefault(_inner(each), _groups(each.param_groups)) for each in optimizers],
             "schedules": [_BUILT.setdefault(each, copy.deepcopy(_schedule(each))) for each in schedulers],
@@ -45,12 +61,14 @@ class Optimization:
         """Return the state, under the keys `optimizers`, `schedules` and `settings`. It shares their tensors."""
         names = self._names()
         return {
-            "optimizers": [each.state_dict() for each in self._optimizers],
+            "optimizers": [{} if self._fresh else each.state_dict() for each in self._optimizers],
             "schedules": [_schedule(each) for each in self._schedulers],
             "settings": {
                 **self._built,
                 "names": [_members(each, names) for each in self._optimizers],
                 "factors": [_factors(each) for each in self._schedulers],
+                "rates": [_groups(_rates(each.param_groups)) for each in self._optimizers],
+                "checksums": [each.read_checksums() for each in self._copies],
             },
         }
 
@@ -65,13 +83,30 @@ class Optimization:
             return [f"the script has {counts}, so optimizers and schedules start afresh"]
         if len(saved["schedules"]) < len(self._schedulers):
             afresh.append("the script has a new learning rate schedule, which starts at its first step")
-        for number, optimizer in enumerate(self._optimizers):
-            _inner(optimizer).state.clear()  # or the device holds the state twice while it loads
-            if not self._restore_optimizer(number, saved["optimizers"][number], before):
-                name = self._built["optimizer_types"][number]
-                afresh.append(f"the saved state of the optimizer does not fit the script's {name}, which starts afresh")
+        self._checksums = list(before.get("checksums", self._checksums))
+        for number in range(len(self._optimizers)):
+            if why := self._restore_optimizer(number, saved["optimizers"][number], before):
+                afresh.append(why)
             self._restore_schedules(number, saved["schedules"], before)
         return afresh
+
+    def follow_weights(self) -> None:
+        """Write the module's weights into the optimizers' own copies of them, such as master weights."""
+        for copies, checksums in zip(self._copies, self._checksums, strict=True):
+            copies.follow_weights(checksums)
+
+    def find_risks(self) -> list[str]:
+        """Return a sentence for each optimizer whose copy of the weights may overwrite the next global model."""
+        found = []
+        for number, (optimizer, copies) in enumerate(zip(self._optimizers, self._copies, strict=True)):
+            continues = self._reused[number] or not self._fresh
+            if number in self._reset_to_old_weights or (continues and copies.has_unchecked_copy()):
+                found.append(
+                    f"the optimizer {type(unwrapped(optimizer)).__name__} holds a copy of the weights, which may "
+                    "overwrite the global model; let the trainer create the optimizer, and use "
+                    "fedjob.patch(trainer, fresh_optimizer=True)"
+                )
+        return found
 
     def _assumed(self, saved: Mapping[str, Any]) -> dict[str, Any]:
         """Return settings for a state without any, such that those of the script apply."""
@@ -86,14 +121,57 @@ class Optimization:
     def _names(self) -> dict[int, str]:
         return {id(value): name.replace("_orig_mod.", "") for name, value in self._module.named_parameters()}
 
-    def _restore_optimizer(self, number: int, saved: Mapping[str, Any], before: Mapping[str, Any]) -> bool:
+    def _restore_optimizer(self, number: int, saved: Mapping[str, Any], before: Mapping[str, Any]) -> str | None:
+        """Load an optimizer's state, or only its learning rates. Return why it starts afresh unasked, if it does."""
+        optimizer, copies = self._optimizers[number], self._copies[number]
+        old, new = before["groups"][number], self._built["groups"][number]
+        name = self._built["optimizer_types"][number]
+        misfit = f"the saved state of the optimizer does not fit the script's {name}, which starts afresh"
+        if before["optimizer_types"][number] != name:
+            _clear_state(optimizer)
+            return None if self._fresh else misfit
+        if len(old) == len(new):
+            self._add_groups(optimizer, before["names"][number][len(old) :], self._names())
+            copies.examine()
+
+        if self._fresh or not saved:
+            self._restart(number, saved, before)
+            return None
+        if copies.cannot_follow and copies.were_replaced(self._checksums[number]):
+            self._restart(number, saved, before)
+            return (
+                f"the optimizer {type(unwrapped(optimizer)).__name__} starts afresh in each round, because its state "
+                "would pull the global model back to this site's earlier weights; confirm this with "
+                "fedjob.patch(trainer, fresh_optimizer=True), or use another optimizer"
+            )
+        _clear_state(optimizer)  # or the device holds the state twice while it loads
+        if not saved.keys() >= {"state", "param_groups"}:  # a wrapper with a format of its own
+            optimizer.load_state_dict(saved)
+            return None
+        return None if self._load_state(number, saved, before) else misfit
+
+    def _restart(self, number: int, saved: Mapping[str, Any], before: Mapping[str, Any]) -> None:
+        """Leave an optimizer as the script has built it, except for the values that schedules have set."""
+        optimizer, old, new = self._optimizers[number], before["groups"][number], self._built["groups"][number]
+        self._checksums[number] = {}
+        if self._reused[number] and (initial := vars(unwrapped(optimizer)).get("_fedjob_initial")):
+            initial.restore()
+            if self._copies[number].cannot_follow and initial.may_hold_weights:
+                self._reset_to_old_weights.add(number)
+        elif self._reused[number]:  # an earlier trainer of this process has let it continue
+            _clear_state(optimizer)
+        if len(old) != len(new):
+            return
+        # Earlier versions kept the rates only in the state dict.
+        rates = before["rates"][number] if "rates" in before else _rates(saved["param_groups"])
+        old, new = _rates(old), _rates(new)
+        for at, (group, values) in enumerate(zip(optimizer.param_groups, rates, strict=False)):
+            group.update(copy.deepcopy(_group(values, old[at], new[at]) if at < len(new) else values))
+
+    def _load_state(self, number: int, saved: Mapping[str, Any], before: Mapping[str, Any]) -> bool:
         """Load the state of each parameter by its name, and the groups' values. Return whether the state fits."""
         optimizer, old, new = self._optimizers[number], before["groups"][number], self._built["groups"][number]
         names, members = self._names(), before["names"][number]
-        if before["optimizer_types"][number] != self._built["optimizer_types"][number]:
-            return False
-        if len(old) == len(new):
-            self._add_groups(optimizer, members[len(old) :], names)
         groups, fits = optimizer.state_dict()["param_groups"], True
         for at, (group, values) in enumerate(zip(groups, _groups(saved["param_groups"]), strict=False)):
             if len(old) == len(new):
@@ -155,6 +233,13 @@ def _inner(optimizer: Any) -> Any:
     wrapped = vars(optimizer).get("optimizer") if type(optimizer).__name__ == "AcceleratedOptimizer" else None
     wrapped = vars(optimizer).get("_optimizer", wrapped)
     return optimizer if wrapped is None else _inner(wrapped)
+
+
+def _clear_state(optimizer: Any) -> None:
+    """Empty the state that `load_state_dict` replaces. A wrapper may keep its own outside the state dict."""
+    inner = _inner(optimizer)
+    if type(inner).state_dict is torch.optim.Optimizer.state_dict:
+        inner.state.clear()
 
 
 def _groups(groups: Sequence[Mapping[str, Any]]) -> list[dict[str, Any]]:

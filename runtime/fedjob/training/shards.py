@@ -87,7 +87,7 @@ class ShardedExchange(ModelExchange):
         saved = set(path.parent.iterdir())
         for stale in saved - set(sorted(each for each in saved if each <= path)[-_SAVED:]):
             stale.unlink()
-        state: dict[str, Any] = torch.load(path, weights_only=True)
+        state: dict[str, Any] = torch.load(path, map_location="cpu", weights_only=True)
         return state
 
     def _file(self, number: int) -> Path:

@@ -43,6 +43,11 @@ def for_scoring(callbacks: list[Any]) -> list[Any]:
     return [each for each in callbacks if not is_a(each, *_ONLY_IN_FIT)]
 
 
+def may_swap_weights(callbacks: list[Any]) -> list[Any]:
+    """Return the callbacks besides Lightning's averaging ones, which replace the weights only in the last round."""
+    return [each for each in callbacks if not is_a(each, *_AVERAGING)]
+
+
 def start_round(trainer: Any, patches: Patches, is_last: bool) -> None:
     """Prepare Lightning's own callbacks for another `fit`."""
     for each in trainer.callbacks:

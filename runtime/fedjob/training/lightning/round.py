@@ -12,6 +12,8 @@ from ...model import FLModel
 from ..exchange import ModelExchange
 from ..optimizer_state import Optimization
 from ..patches import Patches, nothing
+from ..swapped_weights import SwapWatch
+from ..unsent import UnsentTensors
 from . import callbacks, examples, switches
 from .classes import is_a, overrides, package_of
 from .data_order import DataOrder, OpenData
@@ -47,10 +49,10 @@ class Round:
 
     def __init__(
         self, trainer: Any, exchange: ModelExchange, received: FLModel, length: Length, left: Left | None,
-        unchanged: list[Any], start_from_global: Callable[[], None],
+        unchanged: list[Any], start_from_global: Callable[[], None], fresh_optimizer: bool,
     ) -> None:  # fmt: skip
         self._trainer, self._loop, self._exchange, self._length = trainer, trainer.fit_loop, exchange, length
-        self._start_from_global = start_from_global
+        self._start_from_global, self._fresh_optimizer = start_from_global, fresh_optimizer
         self._saved: Mapping[str, Any] = exchange.state or {}
         self.number, self._rounds = received.current_round or 0, received.total_rounds or 1
         self._is_last = self.number >= self._rounds - 1
@@ -103,11 +105,21 @@ class Round:
             return int(steps) if self._has_gradients else 0
         return int(steps) or (self._examples.batches if self._has_stepped else 0)
 
+    def warn_of_losses(self) -> None:
+        """Name what keeps this round's training, or the next global model, from taking effect."""
+        trainer, client = self._trainer, self._exchange.client
+        self._swaps.check()
+        for message in self._unsent.describe(trainer, trainer.optimizers, client.module_watch.chosen):
+            client.warn("TensorsNotExchanged", message)
+        for message in self._optimization.find_risks():
+            client.warn("WeightsReplaced", message)
+
     def read(self) -> tuple[int, dict[str, Any]]:
         """Return the site's examples in this round, and the state for the next one."""
         trainer = self._trainer
         metrics = {name: value.detach().cpu() for name, value in trainer.callback_metrics.items()}
         more = {"round": self.number, "plan": self._plan, "metrics": metrics, "switches": self._switches}
+        more["watched"] = self._swaps.read()
         state = {**self._state, **self._optimization.read(), **more, "precision": trainer.precision_plugin.state_dict()}
         return examples.total(state.pop("read")), state
 
@@ -150,7 +162,7 @@ class Round:
         switches.write(module, {name: now for name, (_, now) in self._switches.items()})
         write_counters(trainer, self._saved)
         schedulers = [each.scheduler for each in trainer.lr_scheduler_configs]
-        self._optimization = Optimization(module, trainer.optimizers, schedulers)
+        self._optimization = Optimization(module, trainer.optimizers, schedulers, fresh=self._fresh_optimizer)
 
     def _run(self, run_stage: Any) -> Any:
         trainer = self._trainer
@@ -185,7 +197,12 @@ class Round:
             self._restore_optimizers()
         for each in filter(callbacks.follows_epochs, trainer.callbacks if self._within_epoch else ()):
             self._call_epoch_start(each)
+        self._optimization.follow_weights()
         self._exchange.correct(trainer.optimizers)
+        client = self._exchange.client
+        self._unsent = UnsentTensors(module, trainer.optimizers)
+        watched = callbacks.may_swap_weights(trainer.callbacks)
+        self._swaps = SwapWatch(module, watched, self._saved.get("watched"), client.module_watch.chosen, client.warn)
         switches.write(module, {name: now for name, (_, now) in self._switches.items()})
         self._switched = switches.read(module)
         self._versions = [each._version for each in module.parameters()]
@@ -227,9 +244,11 @@ class Round:
 
     def _count_gradients(self, *_: Any) -> None:
         self._has_gradients = True
+        self._swaps.check()
 
     def _count_batch(self, trainer: Any, _: Any, __: Any, batch: Any, place: int) -> None:
         """Count the examples of a batch, and log what the module logs."""
+        self._swaps.note_step()
         self._examples.add(trainer.train_dataloader, batch, place)
         every, logs = trainer.log_every_n_steps, any(hasattr(each, "_logs_to_job") for each in trainer.loggers)
         if every and trainer.global_step % every == 0 and not logs:

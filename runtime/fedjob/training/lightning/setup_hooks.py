@@ -44,7 +44,7 @@ class SetupHooks:
 
     def __init__(self, file: Path) -> None:
         self._file = file
-        self._random: dict[str, Any] = torch.load(file, weights_only=True) if file.exists() else {}
+        self._random: dict[str, Any] = torch.load(file, map_location="cpu", weights_only=True) if file.exists() else {}
         self._owners: dict[str, _Owner] = {}
 
     def steer(self, trainer: Any, until_set_up: Patches, until_end: Patches) -> list[Any]:

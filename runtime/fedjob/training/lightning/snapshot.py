@@ -8,6 +8,7 @@ from typing import Any
 import torch
 
 from .. import weights
+from ..held_tensors import local
 
 
 class Snapshot:
@@ -15,22 +16,18 @@ class Snapshot:
 
     def __init__(self, module: Any, names: Iterable[str]) -> None:
         own = weights.named(module)
-        self._values = {name: _local(own[name]).to("cpu", copy=True) for name in names if torch.is_tensor(own[name])}
+        self._values = {name: local(own[name]).to("cpu", copy=True) for name in names if torch.is_tensor(own[name])}
 
     def changed(self, module: Any) -> list[str]:
         """Return the names of the tensors that differ in a module."""
         own = weights.named(module)
-        return [name for name, value in self._values.items() if name in own and not _same(_local(own[name]), value)]
+        return [name for name, value in self._values.items() if name in own and not _same(local(own[name]), value)]
 
     def write(self, module: Any) -> None:
         """Write the tensors into a module."""
         own = weights.named(module)
         for name in self._values.keys() & own.keys():
-            _local(own[name]).copy_(self._values[name])
-
-
-def _local(value: Any) -> Any:
-    return value.to_local() if hasattr(value, "to_local") else value
+            local(own[name]).copy_(self._values[name])
 
 
 def _same(own: torch.Tensor, saved: torch.Tensor) -> bool:

@@ -40,9 +40,9 @@ class _Site:
         self._global: Snapshot | None = None  # until the training starts
         atexit.register(self.hooks.tear_down)
 
-    def receive(self, module: Any) -> FLModel | None:
+    def receive(self, module: Any, device: Any) -> FLModel | None:
         """Write the global model into a module, whatever it has held since the task began."""
-        received = self.exchange.receive(module)
+        received = self.exchange.receive(module, device)
         if received is None:
             self._global = None
         elif received is not self._received or not isinstance(self.exchange, ShardedExchange):
@@ -82,8 +82,8 @@ _sites: dict[Any, _Site] = {}  # by client
 class Tasks:
     """The methods that replace a trainer's own."""
 
-    def __init__(self, trainer: Any) -> None:
-        self._trainer = trainer
+    def __init__(self, trainer: Any, fresh_optimizer: bool = False) -> None:
+        self._trainer, self._fresh_optimizer = trainer, fresh_optimizer
         self._length: Length | None = None
         self._own = {name: getattr(trainer, name) for name in ("fit", "validate", "test", "predict")}
         self._is_sharded = is_a(trainer.strategy, "ModelParallelStrategy")
@@ -129,7 +129,9 @@ class Tasks:
                 raise package_of(trainer).utilities.exceptions._TunerExitException  # ends `fit` in good order
             left, site.left = site.left, None
             undo = lambda: site.undo_hooks(trainer.lightning_module, release=True)  # noqa: E731
-            rounds.append(Round(trainer, self._exchange, received, length, left, unchanged, undo))
+            rounds.append(
+                Round(trainer, self._exchange, received, length, left, unchanged, undo, self._fresh_optimizer)
+            )
             rounds[0].steer(patches)
 
         with self._steered(model, start, of_task=True, trains=True), overridden(client.scores, ignored=True):
@@ -156,6 +158,7 @@ class Tasks:
     def _send(self, training: Round) -> None:
         trainer, site = self._trainer, self._site
         if steps := training.steps:
+            training.warn_of_losses()
             examples, state = training.read()
             state["callbacks"] = site.states.read(trainer, training.number)
             site.left = training.left
@@ -248,7 +251,7 @@ class Tasks:
             each.requires_grad = True
         try:
             with random_state.preserved():
-                return self._site.receive(module)
+                return self._site.receive(module, self._trainer.strategy.root_device)
         finally:
             switches.write(module, frozen)
 
