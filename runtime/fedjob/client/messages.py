@@ -223,12 +223,7 @@ def announcement(
     report = local_rule.report(task, given, config)
     if model.keep is not None:
         kept_state.save(config.work, task.key, model.keep)
-    parts: dict[str, Encoder] = {}
-    if not evaluating:
-        for name in ("params",) if task.key.kind == SUBMIT.name else PARTS:
-            if (tree := getattr(model, name)) is not None:
-                parts[name] = _flattened(name, tree, config.include if name == "params" else ())
-                known[name] = forms(parts[name].layout)
+    parts = {} if evaluating else _parts_of(task, model, known, config)
     if "params" in parts:
         whole = max(whole, parts["params"].layout.data_size + parts["params"].left_bytes)
     kind, digest = ParamsType(model.params_type or ParamsType.FULL), model_digest(task)
@@ -259,6 +254,16 @@ def announcement(
     if config.noise and parts:  # an update goes through `freeze`
         raise LocalProtocolError(NO_OPTIMIZER)
     return _announce(task, noised_results.declared(header, config.noise) if config.noise else header, parts)
+
+
+def _parts_of(task: wire.Task, model: FLModel, known: Forms, config: SiteConfig) -> dict[str, Encoder]:
+    """Return the tensors of a result by part, and note their forms. Raises CodecError."""
+    parts = {}
+    for name in ("params",) if task.key.kind == SUBMIT.name else PARTS:
+        if (tree := getattr(model, name)) is not None:
+            parts[name] = _flattened(name, tree, config.include if name == "params" else ())
+            known[name] = forms(parts[name].layout)
+    return parts
 
 
 def freeze(

@@ -121,7 +121,7 @@ class Target:
         )
 
     def _copies(self, extents: Mapping[str, Extent | None]) -> set[str]:
-        """Return the tensors that each call of `state_dict` makes anew."""
+        """Return the tensors that `state_dict` copies in each call."""
         again = leaves.leaves(self._read())
         return {name for name, extent in extents.items() if extent_of(again.get(self._own_names[name])) != extent}
 
