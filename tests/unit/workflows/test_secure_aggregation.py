@@ -125,6 +125,14 @@ def test_tensors_of_a_millionth_and_of_a_million_are_summed_correctly():
     assert masked.params["wide"] == pytest.approx(plain.params["wide"], rel=1e-12)
 
 
+def test_the_names_of_a_tied_tensor_stay_equal_under_dither():
+    def change(site, params):
+        return dict.fromkeys("ab", noisy(site, params)["a"])
+
+    masked, _ = both(dict.fromkeys("ab", np.ones(4096, np.float32)), change)
+    assert masked.params["a"].tobytes() == masked.params["b"].tobytes()
+
+
 def test_32_sites_have_a_billion_examples_each():
     """fedbiomed/fedbiomed #1210: weights overflowed 32 bits."""
     sites = [chr(0x100 + at) for at in range(32)]

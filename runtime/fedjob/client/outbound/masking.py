@@ -19,6 +19,7 @@ from ...privacy.dither import dithered
 from ...privacy.double_masking import Participant
 from ...privacy.roster import Frozen, Roster, objection, objection_to_mask, read, to_json
 from ...security.sealing import derived
+from ...tensors import ties
 from ...tensors.dtypes import FLOATS
 from ...tensors.safetensors import Encoder
 from ...tensors.tree import Tree, from_encoder, to_encoder
@@ -139,7 +140,9 @@ class Masker:
             return None
         exponents = {scale.name: each for scale, each in zip(roster.scales, frozen.exponents, strict=True)}
         # The update is the seed: the server does not know it, and a run stays reproducible.
-        return dithered(update, base, exponents, derived(bytes.fromhex(update.digest), b"dither"))
+        noisy = dithered(update, base, exponents, derived(bytes.fromhex(update.digest), b"dither"))
+        # All names of a tied tensor get the same dither: they stay equal, and averaging them removes none of it.
+        return ties.copied(noisy, ties.confirmed(update, ties.marked(update.layout)))
 
     def _verify_keys(self, roster: Roster, introductions: dict[str, str]) -> None:
         """Raise Untrusted unless each key is that of its site: with another, the server could remove a pair mask."""
