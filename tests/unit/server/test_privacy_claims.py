@@ -7,7 +7,7 @@ from functools import partial
 
 import pytest
 
-from fedjob import testing
+from fedjob import FLModel, testing
 from fedjob.api import Exchange, FedAvg, FederatedJob, Privacy
 from fedjob.server import runner
 from fedjob.server.status import status
@@ -21,12 +21,15 @@ from fedjob.trackers.description import describe
 from fedjob.trackers.points import JOB
 from fedjob_operator.resources import final_report
 from harness.masking import MASKS, MODEL
-from harness.noised import echo
 from harness.noised import privacy as noise
 
 pytestmark = [pytest.mark.security, pytest.mark.integration]
 
 PLAIN = Privacy()
+
+
+def train(model):
+    return FLModel(params={"w": model.params["w"] + 1})
 
 
 def masks(**more):
@@ -54,7 +57,7 @@ def attempt(tmp_path, monkeypatch):
         with closing(Network(Faults())) as network:
             for name in sites:
                 site = Site(testing._site_config(config, name), network, frozenset())
-                site.start(partial(run_script, answering(echo), site, network, Counter()))
+                site.start(partial(run_script, answering(train), site, network, Counter()))
             testing._serve(config, network, testing._Rounds())
         return status(runs[-1].progress, runs[-1].coordinator)
 
@@ -136,7 +139,7 @@ def test_a_site_that_joins_a_masked_job_is_named_once(attempt):
 )
 def test_sums_over_different_sites_give_a_warning_without_noise(workflow, settings, silent, cause):
     result = testing.run(
-        workflow, MODEL, dict.fromkeys("abcd", echo), privacy=settings, faults=Faults(silent={"d": frozenset(silent)})
+        workflow, MODEL, dict.fromkeys("abcd", train), privacy=settings, faults=Faults(silent={"d": frozenset(silent)})
     )
     assert [cause in message for message in warned(result, "ParticipantsChanged")] == ([True] if cause else [])
 
@@ -152,7 +155,7 @@ def test_a_server_that_dies_before_it_has_warned_warns_after_its_restart(monkeyp
 
     monkeypatch.setattr(runner, "_check_participants", killed_once)
     faults = Faults(silent={"d": frozenset({1})})
-    result = testing.run(FedAvg(rounds=2), MODEL, dict.fromkeys("abcd", echo), privacy=MASKS, faults=faults)
+    result = testing.run(FedAvg(rounds=2), MODEL, dict.fromkeys("abcd", train), privacy=MASKS, faults=faults)
     assert (len(kills), len(warned(result, "ParticipantsChanged"))) == (1, 1)
 
 
