@@ -583,7 +583,7 @@ class Decoder:
             shares = tensor is self._given.get(first) or (sent.get(name) == "torch" and _is_torch(tensor))
             self._tensors[name] = tensor if shares else copy.deepcopy(tensor)
         for leaf in _leaves(layout) if '"s"' in layout.skeleton else ():
-            name, first = leaf["x"], leaf.get("s")
+            name, first = leaf["x"], leaf.get("s", leaf["x"])
             is_own = name in self._given or first in self._given
             if leaf["f"] == "torch" and not is_own and _are_equal(self._tensors[name], self._tensors.get(first)):
                 self._tensors[name] = self._tensors[first]
