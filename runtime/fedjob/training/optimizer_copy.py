@@ -31,7 +31,8 @@ def make_twin(optimizer: Any, weights: Mapping[str, torch.Tensor], stand_ins: Ma
     replaced |= {id(each): object.__new__(type(each)) for each in originals}
     replaced |= _detached(optimizer, weights)
     for name, stand_in in stand_ins.items():
-        vars(stand_in).update(copy.deepcopy(vars(weights[name]), replaced))
+        if stand_in.requires_grad:  # an optimizer may keep state in attributes of the weights
+            vars(stand_in).update(copy.deepcopy(vars(weights[name]), replaced))
     for each in originals:
         hooks: dict[str, Any] = {name: OrderedDict() for name in vars(each) if name.endswith("_hooks")}
         vars(replaced[id(each)]).update(copy.deepcopy(_attributes(each), replaced), **hooks)

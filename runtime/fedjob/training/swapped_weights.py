@@ -31,7 +31,7 @@ class SwapWatch:
         self._warn = warn
         weights = {plain(name): each for name, each in module.named_parameters()}
         self._name = _choose({name: each for name, each in weights.items() if chosen(name)})
-        self._weight = weights.get(self._name, torch.empty(0))
+        self._weight = weights.get(self._name, torch.empty(0, device="cpu"))
         self._kept: list[tuple[Any, torch.Tensor]] = []
         self._stepped = self._weight
 

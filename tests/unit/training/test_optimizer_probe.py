@@ -12,7 +12,9 @@ from harness.optimizers import Lookahead, Masters, MastersInGroups, ScheduleFree
 
 QUICK = ("SGD", "AdamW", "ASGD")
 # The others need sparse gradients, or a loss that depends on the weights.
-OF_TORCH = sorted(set(torch.optim.__all__) - {"Optimizer", "SparseAdam", "LBFGS", "lr_scheduler", "swa_utils"})
+OF_TORCH = [
+    name for name in torch.optim.__all__ if name[0].isupper() and name not in ("Optimizer", "SparseAdam", "LBFGS")
+]
 
 
 class Clamping(torch.optim.SGD):
