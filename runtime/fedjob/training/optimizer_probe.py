@@ -24,6 +24,7 @@ Weights = Mapping[str, torch.Tensor]
 
 _PERIODS = (1, 8, 64)  # in steps: some optimizers, such as Lookahead, pull only now and then
 _MANY_ELEMENTS = 1 << 20  # the longest period would take too long with more
+_LARGE_WEIGHT = 1 << 14  # elements
 _IDLE_RATE, _REAL_RATE = 1e-8, 5e-2
 _IGNORED, _REMEMBERED = 1e-3, 2e-2  # mean distances between the twins' weights, which are put 1 to 2 apart
 
@@ -36,18 +37,29 @@ class Finding:
     mirrors: Sequence[Mirror] = ()
 
 
+@dataclass(frozen=True)
+class _Trial:
+    """probed: the weights that get gradients. periods: the numbers of steps within which a pull shows."""
+
+    probed: Weights
+    periods: Sequence[int]
+
+
 def examine(optimizer: torch.optim.Optimizer, weights: Weights) -> Finding | None:
     """Return how an optimizer treats weights that were replaced between its steps; None if it cannot be tried."""
     trained = _trained(optimizer, weights)
     # A few small weights are enough, unless the optimizer needs a gradient for each.
-    for probed in (_sample(optimizer, trained), trained):
+    for trials in (_trials_of_sample(_sample(optimizer, trained)), [_trial_of(trained)]):
         try:
-            with _without_side_effects():
-                step = _first_pull(optimizer, weights, probed)
+            for trial in trials:
+                with _without_side_effects():
+                    step = _first_pull(optimizer, weights, trial)
+                if step is not None:
+                    return Finding(True, _explaining_mirrors(optimizer, weights, trial, step))
         except Exception as e:  # noqa: BLE001 - the optimizer may need what only training provides
             log.debug("cannot step a copy of %s: %r", type(optimizer).__name__, e)
-            continue
-        return Finding() if step is None else Finding(True, _explaining_mirrors(optimizer, weights, probed, step))
+        else:
+            return Finding()
     return None
 
 
@@ -116,34 +128,32 @@ class _Twin:
 
 
 def _first_pull(
-    optimizer: torch.optim.Optimizer, weights: Weights, probed: Weights, mirrors: Sequence[Mirror] = ()
+    optimizer: torch.optim.Optimizer, weights: Weights, trial: _Trial, mirrors: Sequence[Mirror] = ()
 ) -> int | None:
     """Return the first step whose result does not follow from the weights that it started with; None if all do.
 
     Two twins get opposite weights for a period, and then equal ones. Their results must differ, and then agree.
     """
-    one, other = (_Twin(optimizer, weights, probed, _IDLE_RATE) for _ in range(2))
-    is_large = sum(each.numel() for each in probed.values()) > _MANY_ELEMENTS
-    periods = _PERIODS[:-1] if is_large else _PERIODS
-    signs = [sign for period in periods for sign in [-1.0] * period + [1.0] * period]
+    one, other = (_Twin(optimizer, weights, trial.probed, _IDLE_RATE) for _ in range(2))
+    signs = [sign for period in trial.periods for sign in [-1.0] * period + [1.0] * period]
     for step, sign in enumerate(signs, start=1):
         one.put_weights(1.0, mirrors)
         other.put_weights(sign, mirrors)
         one.step()
         other.step()
-        for name in probed:
+        for name in trial.probed:
             distance = (one.weights[name] - other.weights[name]).float().abs().mean().item()
             if distance < _IGNORED if sign < 0 else distance > _REMEMBERED:
                 return step
     return None
 
 
-def _explaining_mirrors(optimizer: torch.optim.Optimizer, weights: Weights, probed: Weights, step: int) -> list[Mirror]:
+def _explaining_mirrors(optimizer: torch.optim.Optimizer, weights: Weights, trial: _Trial, step: int) -> list[Mirror]:
     """Return the copies that equal the weights after a step that pulls, if nothing else pulls besides them."""
     try:
         with _without_side_effects():
             mirrors = _mirrors_after(optimizer, weights, step)
-            if mirrors and _first_pull(optimizer, weights, probed, mirrors) is None:
+            if mirrors and _first_pull(optimizer, weights, trial, mirrors) is None:
                 return mirrors
     except Exception as e:  # noqa: BLE001
         log.debug("cannot find the weights in a copy of %s: %r", type(optimizer).__name__, e)
@@ -182,6 +192,20 @@ def _sample(optimizer: torch.optim.Optimizer, trained: Weights) -> dict[str, tor
     for name, weight in sorted(trained.items(), key=lambda item: item[1].numel()):
         smallest.setdefault((groups.get(weight), weight.dtype, weight.dim() >= 2), name)
     return {name: trained[name] for name in smallest.values()}
+
+
+def _trial_of(probed: Weights) -> _Trial:
+    is_large = sum(each.numel() for each in probed.values()) > _MANY_ELEMENTS
+    return _Trial(probed, _PERIODS[:-1] if is_large else _PERIODS)
+
+
+def _trials_of_sample(sample: Weights) -> list[_Trial]:
+    """Return trials in which large weights take few steps, if there are small ones to take many."""
+    large = {name: each for name, each in sample.items() if each.numel() > _LARGE_WEIGHT}
+    small = {name: each for name, each in sample.items() if name not in large}
+    if not (small and large):
+        return [_trial_of(sample)]
+    return [_trial_of(small), _Trial(large, _PERIODS[:1])]
 
 
 @contextmanager

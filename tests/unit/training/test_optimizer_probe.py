@@ -121,6 +121,15 @@ def test_other_memory_of_the_weights_is_noticed(kind):
     assert finding(lambda weights: kind(weights, 0.1)) == Finding(pulls_back=True, mirrors=[])
 
 
+def test_copies_of_only_the_large_weights_are_found():
+    class OfMatrices(Masters):
+        def update(self, group):
+            super().update({**group, "params": [each for each in group["params"] if each.dim() == 2]})
+
+    weights = dict(torch.nn.Linear(200, 100).named_parameters())
+    assert [each.weight for each in examine(OfMatrices(weights.values(), 0.1), weights).mirrors] == ["weight"]
+
+
 def test_an_optimizer_that_cannot_be_tried_is_named_if_it_has_a_copy():
     net = module()
     optimizer = OnlyInTraining(net.parameters(), 0.1)
