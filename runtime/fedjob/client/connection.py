@@ -52,6 +52,7 @@ from .upload import Outgoing, ParallelUpload, StreamedUpload
 from .validation import protocol_of, validate_task
 
 log = logging.getLogger("fedjob")
+_jitter = random.SystemRandom()  # the global generator belongs to the script, which may have seeded it
 _RENEW_SECONDS = 10.0
 _QUIET_SECONDS = 1.0
 _NOTICE_SECONDS = 5.0  # for a fedjob call to raise ServerLost; after that, the script is busy with its own code
@@ -437,7 +438,7 @@ class ServerConnection:
                         self._line.put(unsent)
             # Wakes at once when the process closes; jitter keeps a thousand sites from reconnecting together.
             with self._changed:
-                self._changed.wait_for(lambda: self._closing, backoff * random.uniform(0.5, 1.0))
+                self._changed.wait_for(lambda: self._closing, backoff * _jitter.uniform(0.5, 1.0))
             backoff = min(backoff * 2, 2.0)
         return None
 
@@ -521,7 +522,7 @@ class ServerConnection:
             if now - max(outage.since, min(self._alive_at, now)) > self._patience:
                 raise ServerLost(self._lost_message(error)) from error
             log.info("transfer interrupted (%s); resuming", error)
-            self._changed.wait_for(lambda: self._ended or self._broken, outage.backoff * random.uniform(0.5, 1.0))
+            self._changed.wait_for(lambda: self._ended or self._broken, outage.backoff * _jitter.uniform(0.5, 1.0))
         outage.backoff = min(outage.backoff * 2, 2.0)
 
     def _lost_message(self, error: Exception) -> str:

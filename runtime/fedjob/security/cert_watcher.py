@@ -21,6 +21,7 @@ from .certificates import CA_FILE, CERT_FILE, KEY_FILE, Credentials
 from .spiffe import Identity
 
 log = logging.getLogger("fedjob")
+_jitter = random.SystemRandom()  # the global generator belongs to the script, which may have seeded it
 
 _LOOK_SECONDS = 2.0  # a check costs three stat calls; the kubelet takes up to a minute to update a mounted Secret
 _Stamp = tuple[tuple[int, int, int], ...]
@@ -103,7 +104,7 @@ class Renewal:
 
     def _follow(self) -> None:
         complaint = ""
-        while not self._over.wait(_LOOK_SECONDS * random.uniform(0.5, 1.5)):  # spreads the load of many sites
+        while not self._over.wait(_LOOK_SECONDS * _jitter.uniform(0.5, 1.5)):  # spreads the load of many sites
             newest = self._watcher.current()
             if newest == self._held:
                 continue
