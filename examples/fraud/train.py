@@ -3,6 +3,8 @@
 import os
 from pathlib import Path
 
+import pandas as pd
+
 import fedjob
 
 # Only these columns are read, so an ID or a name in the file never reaches the model.
@@ -11,14 +13,15 @@ LABEL = "fraud"
 
 
 def load(folder, site):
-    """Return the training and test rows: SITE.csv and SITE-test.csv, or without the latter a random quarter."""
+    """Return the training and test rows: SITE.csv and SITE-test.csv, or without the latter a quarter of the rows."""
     if not (path := Path(folder, f"{site}.csv")).is_file():
         raise FileNotFoundError(f"{folder} is not a folder with {path.name}; add that file, or run prepare.py")
     rows = read(path)
     if (held_out := Path(folder, f"{site}-test.csv")).exists():
         return rows, read(held_out)
-    test = rows.sample(frac=0.25, random_state=0)  # seeded: a restarted script must have the same rows
-    return rows.drop(test.index), test
+    # By a hash of each row, so that a row stays on its side of the split after a restart, and when others are added.
+    test = pd.util.hash_pandas_object(rows.astype(float), index=False) % 4 == 0
+    return rows[~test], rows[test]
 
 
 def read(path):

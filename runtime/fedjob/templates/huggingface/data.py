@@ -3,6 +3,7 @@
 import csv
 import os
 import random
+import zlib
 from pathlib import Path
 
 import fedjob
@@ -15,9 +16,13 @@ def load():
     folder = os.environ.get("FEDJOB_DATA")
     pairs = read(Path(folder, "data.csv")) if folder else simulate()
     print(f"{len(pairs)} texts from {folder or 'the synthetic dataset'}")
-    random.Random(0).shuffle(pairs)
-    held_out = max(1, len(pairs) // 5)
-    return pairs[held_out:], pairs[:held_out]
+    train, test = [], []
+    for text, label in pairs:
+        # A hash keeps each text on its side of the split when others are added.
+        (test if zlib.crc32(text.encode()) % 5 == 0 else train).append((text, label))
+    if not train or not test:  # only with a handful of texts
+        return pairs[1:], pairs[:1]
+    return train, test
 
 
 def read(path):

@@ -8,6 +8,7 @@ The folder is laid out as in the Medical Segmentation Decathlon, with the same n
 
 import os
 import re
+import zlib
 from pathlib import Path
 
 import nibabel as nib
@@ -38,8 +39,13 @@ def load():
     print(f"{len(cases)} volumes from {folder or 'the synthetic dataset'}")
     if not any(case["label"].any() for case in cases):
         raise ValueError(f"all labels in {folder} are background at {SPACING} mm; check them, and SPACING in data.py")
-    test, train = np.split(np.random.default_rng(0).permutation(len(cases)), [max(1, len(cases) // 5)])
-    return [cases[i] for i in train], [cases[i] for i in test]
+    train, test = [], []
+    for case in cases:
+        # A hash keeps each case on its side of the split when others are added.
+        (test if zlib.crc32(case["image"].numpy().tobytes()) % 5 == 0 else train).append(case)
+    if not train or not test:  # only with a handful of cases
+        return cases[1:], cases[:1]
+    return train, test
 
 
 def pairs(folder):

@@ -2,6 +2,7 @@
 
 import csv
 import os
+import zlib
 from pathlib import Path
 
 import numpy as np
@@ -18,8 +19,19 @@ def load():
     folder = os.environ.get("FEDJOB_DATA")
     x, y = read(Path(folder, "data.csv")) if folder else simulate()
     print(f"{len(y)} rows from {folder or 'the synthetic dataset'}")
-    test, train = np.split(np.random.default_rng(0).permutation(len(y)), [max(1, len(y) // 5)])
-    return (x[train], y[train]), (x[test], y[test])
+    test = hold_out([row.tobytes() for row in x])
+    return (x[~test], y[~test]), (x[test], y[test])
+
+
+def hold_out(keys):
+    """Mark a fifth of the rows by a hash of their keys, as bytes. If your rows have a person's ID, use that as the key.
+
+    Differential privacy needs such a split: after a seeded shuffle, one more row would move many others.
+    """
+    test = np.array([zlib.crc32(key) % 5 == 0 for key in keys])
+    if test.all() or not test.any():  # only with a handful of rows
+        test = np.arange(len(keys)) == 0
+    return test
 
 
 def read(path):
