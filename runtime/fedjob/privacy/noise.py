@@ -39,8 +39,16 @@ def gaussian(count: int) -> NDArray[np.float64]:
 def noised(values: ArrayLike, sigma: float) -> NDArray[np.float64]:
     """Return values plus Gaussian noise of this standard deviation, on a grid that hides their low bits."""
     exact = np.asarray(values, np.float64)
+    return add_noise(exact, sigma, gaussian(exact.size).reshape(exact.shape))
+
+
+def add_noise(values: ArrayLike, sigma: float, normal: NDArray[np.float64]) -> NDArray[np.float64]:
+    """Return what `noised` does, with numbers of `gaussian` that were drawn ahead. Each may be used only once."""
     step = 2.0 ** (math.frexp(sigma)[1] - _GRID_BITS)
-    return np.rint((exact + sigma * gaussian(exact.size).reshape(exact.shape)) / step) * step + 0.0  # never -0
+    total = sigma * normal
+    total += values
+    total /= step
+    return np.rint(total) * step + 0.0  # never -0
 
 
 def _words(count: int) -> NDArray[np.uint64]:

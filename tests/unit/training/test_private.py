@@ -6,7 +6,6 @@ import copy
 import math
 import sys
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
 from typing import Any
 
 import numpy as np
@@ -23,88 +22,9 @@ from fedjob.config import Ranks
 from fedjob.errors import ConfigError
 from fedjob.privacy.accounting import Mechanism, epsilon
 from fedjob.privacy.settings import noise_of
+from harness.private_training import Job, Loop, close, epoch, net, privacy, records, sgd, step, with_loss
 
 pytestmark = [pytest.mark.integration, pytest.mark.security]  # importing Opacus takes seconds
-
-Loop = Callable[[Any, Any, Any], object]  # model, optimizer, loader
-
-
-def records(count: int = 40) -> TensorDataset:
-    inputs = torch.randn(count, 4, generator=torch.Generator().manual_seed(1))
-    return TensorDataset(inputs, (inputs[:, 0] > 0).long())
-
-
-def net() -> nn.Sequential:
-    torch.manual_seed(0)
-    return nn.Sequential(nn.Linear(4, 8), nn.ReLU(inplace=True), nn.Linear(8, 2))
-
-
-def sgd(model: nn.Module) -> torch.optim.SGD:
-    return torch.optim.SGD(model.parameters(), lr=1.0)
-
-
-def privacy(**fields: Any) -> Privacy:
-    differential = {"unit": "Record", "epsilon": 3, "batchSize": 40, "stepsPerRound": 2, **fields}
-    return Privacy.model_validate({"differential": differential})
-
-
-def step(model: Any, optimizer: Any, batch: Any, loss: Any = functional.cross_entropy) -> None:
-    optimizer.zero_grad()
-    loss(model(batch[0]), batch[1]).backward()
-    optimizer.step()
-
-
-def epoch(model: Any, optimizer: Any, loader: Any, loss: Any = functional.cross_entropy) -> None:
-    for batch in loader:
-        step(model, optimizer, batch, loss)
-
-
-def with_loss(loss: Any) -> Loop:
-    return lambda *made: epoch(*made, loss=loss)
-
-
-@dataclass(frozen=True)
-class Job:
-    """One site of 40 declared records. By default, each batch has all of them."""
-
-    model: Callable[[], nn.Module] = net
-    privacy: Privacy = privacy()  # noqa: RUF009
-    workflow: Any = FedAvg(rounds=1)  # noqa: RUF009
-    exchange: Exchange = Exchange()  # noqa: RUF009
-
-    def run(self, main: Callable[[], object]) -> testing.Result:
-        """Run a script."""
-        examples = {"a": 40} if self.privacy.differential else None
-        initial, sites = self.model().state_dict(), {"a": testing.Script(main)}
-        return testing.run(
-            self.workflow, initial, sites, privacy=self.privacy, examples=examples, exchange=self.exchange
-        )
-
-    def update(self, loop: Loop = epoch, dataset: Any = None, **options: Any) -> torch.Tensor:
-        """Run the usual script around a loop, and return how the global model has changed."""
-
-        def main() -> None:
-            model = self.model()
-            made = fedjob.private(model, sgd(model), records() if dataset is None else dataset, **options)
-            while fedjob.receive(into=model):
-                result = loop(*made)
-                fedjob.send(result if isinstance(result, FLModel) else FLModel(params=model.state_dict()))
-
-        return self.change(self.run(main).params)
-
-    def change(self, params: Any) -> torch.Tensor:
-        """Return the difference from the initial model, flat."""
-        return torch.cat([(params[n] - w).flatten() for n, w in self.model().state_dict().items() if n in params])
-
-
-@pytest.fixture
-def fixed_noise(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Make all noise one standard deviation, so that two runs can be compared."""
-    monkeypatch.setattr("fedjob.privacy.noise.gaussian", np.ones)
-
-
-def close(one: torch.Tensor, other: torch.Tensor) -> bool:
-    return torch.allclose(one, other, rtol=1e-4, atol=1e-5)
 
 
 # ------------------------------------------------------------------------------------------------------ the mechanism
@@ -164,6 +84,22 @@ def test_the_noise_is_the_booked_one_and_a_seed_does_not_repeat_it_or_the_batche
     assert all(one != other for one, other in zip(*batches, strict=True)), "batches, dropout and augmentation"
 
 
+def test_noise_that_is_drawn_ahead_is_used_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    from fedjob.training.private import noise_supply
+
+    monkeypatch.setattr(noise_supply, "_MOST_AHEAD", 2 * 2**16)
+    supply = noise_supply.NoiseSupply()
+    steps = np.zeros((3, 300_000))
+    for values in steps:
+        supply.prepare(len(values))
+        for part in np.split(values, [7, 100_000]):
+            supply.add_to(part, sigma=2.0, divisor=4)
+    supply.close()
+    assert steps.std(axis=1) == pytest.approx(0.5, rel=0.02)
+    runs = np.lib.stride_tricks.sliding_window_view(steps.flatten(), 3) @ [1, 2.0**24, 2.0**48]
+    assert len(np.unique(runs)) == len(runs), "no three numbers in a row occur twice"
+
+
 def test_the_last_block_of_a_large_tensor_is_noised() -> None:
     def large() -> nn.Module:
         torch.manual_seed(0)
@@ -190,8 +126,8 @@ def test_opacus_813_a_weighted_sampler_cannot_change_the_rate() -> None:
             step(model, optimizer, batch)
 
     Job(privacy=privacy(batchSize=10, stepsPerRound=20)).update(loop, records(4000))  # a hundred times the declared
-    assert len(sizes) == 20
-    assert np.mean(sizes) == pytest.approx(4000 * 10 / 40, abs=40)  # 6.5 standard errors
+    assert len(sizes) == 20 + 5  # and the probes
+    assert np.mean(sizes[:20]) == pytest.approx(4000 * 10 / 40, abs=40)  # 6.5 standard errors
 
 
 @pytest.mark.parametrize("rate", [0.02, 0.5, 0.97])
@@ -351,6 +287,26 @@ def test_frozen_layers_stay_as_they_are_and_narrow_dtypes_travel() -> None:
 BODY = Job(workflow=FedAvg(rounds=2), exchange=Exchange(include=("0.*",)))
 
 
+def test_a_list_may_not_return_a_trained_tensor_as_it_was_received() -> None:
+    def main(rolls_back: bool) -> None:
+        model = net()
+        model[0].requires_grad_(False)
+        made = fedjob.private(model, sgd(model), records())
+        received = fedjob.receive().params
+        model.load_state_dict(dict(zip(model.state_dict(), received, strict=True)))
+        epoch(*made)
+        trained = list(model.state_dict().values())
+        fedjob.send(FLModel(params=received if rolls_back else [*received[:2], *trained[2:]]))
+
+    def run(rolls_back: bool) -> testing.Result:
+        initial, sites = list(net().state_dict().values()), {"a": testing.Script(lambda: main(rolls_back))}
+        return testing.run(FedAvg(rounds=1), initial, sites, privacy=privacy(), examples={"a": 40})
+
+    assert run(rolls_back=False).rounds == 1
+    with pytest.raises(LocalProtocolError, match="not what private steps have made"):
+        run(rolls_back=True)
+
+
 def test_a_local_head_may_train_privately_and_come_back_from_kept_state() -> None:
     def main() -> None:
         model, optimizer, loader = fedjob.private(model := net(), sgd(model), records())
@@ -437,13 +393,28 @@ def sending_another(*made: Any) -> FLModel:
     return FLModel(params=other.state_dict())
 
 
+def rolling_back(model: Any, *rest: Any) -> FLModel:
+    received = copy.deepcopy(model.state_dict())
+    epoch(model, *rest)
+    return FLModel(params=received)
+
+
+def rolling_back_a_bias(model: Any, *rest: Any) -> FLModel:
+    received = rolling_back(model, *rest).params
+    return FLModel(params=model.state_dict() | {"2.bias": received["2.bias"]})
+
+
+def sending_zeros(model: Any, *rest: Any) -> FLModel:
+    epoch(model, *rest)
+    return FLModel("DIFF", {name: torch.zeros_like(w) for name, w in model.state_dict().items()})
+
+
 def old_iterator(model: Any, optimizer: Any, loader: Any) -> None:
     step(model, optimizer, next(old := iter(loader)))
     epoch(model, optimizer, loader)
     step(model, optimizer, next(old))
 
 
-OUTSIDE = nn.Linear(2, 2)
 WRONG_LOOPS: dict[str, tuple[Loop, str]] = {
     "no step": (lambda *_: None, "has 0 of its 2 private steps"),
     "early stop": (lambda m, o, loader: step(m, o, next(iter(loader))), "has 1 of its 2 private steps"),
@@ -469,8 +440,9 @@ WRONG_LOOPS: dict[str, tuple[Loop, str]] = {
     "summed loss": (with_loss(nn.CrossEntropyLoss(reduction="sum")), "pass loss_reduction='sum'"),
     "own summed loss": (with_loss(lambda out, _: out.square().sum()), "pass loss_reduction='sum'"),
     "class weights": (with_loss(nn.CrossEntropyLoss(torch.tensor([1.0, 9.0]))), "divides by a total"),
-    "ignored targets": (with_loss(nn.NLLLoss(ignore_index=0)), "divides by a total"),
-    "head outside": (with_loss(lambda out, y: functional.cross_entropy(OUTSIDE(out), y)), "outside the model"),
+    "rollback": (rolling_back, "not what private steps have made"),
+    "rollback of one tensor": (rolling_back_a_bias, r"the sent 2\.bias is not"),
+    "difference of zero": (sending_zeros, "not what private steps have made"),
 }
 
 
@@ -482,7 +454,7 @@ def test_a_loop_that_would_break_the_guarantee_is_refused(case: str) -> None:
 
 
 def test_batch_statistics_are_refused() -> None:
-    with pytest.raises(LocalProtocolError, match="batch normalization in training mode"):
+    with pytest.raises(LocalProtocolError, match=r"BatchNorm must stay in eval\(\) mode"):
         Job(with_statistics).update()
 
     def validating_first(model: Any, *rest: Any) -> None:

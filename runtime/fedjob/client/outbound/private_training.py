@@ -10,6 +10,10 @@ MISSING = (
     "spec.privacy.differential.unit is Record, but the script does not train privately: call `model, optimizer, loader "
     "= fedjob.private(model, optimizer, dataset)` and train with these, or use the unit Site"
 )
+PROBES_SKIPPED = (
+    "the script left the private loader before its probe steps, so fedjob could not check that the records' gradients "
+    "are independent; iterate until the loader ends, as in `for batch in loader`, instead of counting steps"
+)
 
 
 class PrivateTraining(Protocol):

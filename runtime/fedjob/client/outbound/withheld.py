@@ -15,7 +15,7 @@ from ...telemetry.warnings import TRAINED_AGAIN
 from ...workflows.decentralized.leader import LOST
 from ...workflows.decentralized.lockstep import BAD_BATCH, INTERRUPTED
 from ...workflows.updates import STATE_LOST
-from .private_training import MISSING
+from .private_training import MISSING, PROBES_SKIPPED
 
 TEXT = "the site's policy keeps the text in its log (limits.exchange.lastWords)"
 NO_MODEL = "the script offers no model: call fedjob.init(model.state_dict()), or set spec.model.initial"
@@ -30,6 +30,7 @@ _UNTRUSTED = frozenset({
 WARNINGS = _UNTRUSTED | frozenset({
     "CallbackIgnored", "CallbackStateLost", "GpuUnusable", "IntegersUnchanged", "LimitIgnored", "MetricLeftOut",
     "MetricReplaced", "MetricsWithheld", "NoTrainingStep", "NotEncrypted", "NotFinalModel", "NotPrivate",
+    "PenaltyIgnored", "ProbesSkipped",
     "OptimizerReset", "StateNotRestored", "StateUnwritable", "TensorsNotExchanged", "TensorsNotIncluded",
     "TooManyWarnings", "TrainedAgain", "UnknownBuffers", "WeightsReplaced", "ScoresLeftOut", "UpdateUnchanged",
     "ModelNotLoaded",
@@ -39,6 +40,7 @@ WARNINGS_UNDER_NOISE = dict.fromkeys([*_UNTRUSTED, "GpuUnusable", "NotEncrypted"
     TRAINED_AGAIN: "the site has trained a round twice, or with other noise; its epsilon may not last for all rounds",
     "IntegersUnchanged": "the site returns integer tensors as it received them, because no noise covers them; make a "
     "tensor a float if it must be trained",
+    "ProbesSkipped": PROBES_SKIPPED,
 }
 """Those of them that no data can cause, each with the text that leaves."""
 _REASONS = _UNTRUSTED | frozenset({

@@ -11,18 +11,22 @@ from collections.abc import Mapping
 from importlib import import_module
 from typing import Any
 
-from torch.utils.data import DataLoader
+from torch.utils.data import DataLoader, Subset
 
 from ... import client as api
 from ...api.v1alpha1.privacy import DEFAULT_BATCH_SIZE
 from ...config import Noise
 from ...errors import ConfigError
-from . import arguments
+from . import arguments, repeats
 
 log = logging.getLogger("fedjob")
 _PLAIN = (
     "the script calls fedjob.private, but the job has no spec.privacy.differential; it trains without clipping and "
     "noise"
+)
+_SPLIT = (
+    "the dataset is a Subset; epsilon holds if its split depends on each record alone, as with a hash of the record's "
+    "ID, but not after random_split with a seed. fedjob cannot check this"
 )
 _NO_OPACUS = (
     "fedjob.private needs the package {}; install fedjob[privacy], or add opacus to the requirements of the job's image"
@@ -47,14 +51,18 @@ def private(
         size = -(-(batch_size or DEFAULT_BATCH_SIZE) // micro_batches)
         return model, optimizer, DataLoader(dataset, size, shuffle=True, **options)
     arguments.check_job(noise, client.ranks.world_size, batch_size)
+    # With workers, a dataset may open its files on first use, which must not happen in this process.
+    repeats.check(dataset, may_read=not options.get("num_workers"))
     _import_opacus()
     from .loader import PrivateLoader
     from .optimizer import PrivateOptimizer
     from .steps import Steps
 
     if not isinstance(steps := client.private_training, Steps):
-        client.train_privately(steps := Steps(noise))
+        client.train_privately(steps := Steps(noise, client.warn))
         _mind_size(len(dataset), noise)
+        if isinstance(dataset, Subset):
+            log.info(_SPLIT)
     optimizer = PrivateOptimizer(model, optimizer, noise, loss_reduction, steps.take)
     steps.adopt(model)
     return model, optimizer, PrivateLoader(dataset, noise, steps, optimizer, micro_batches, options)

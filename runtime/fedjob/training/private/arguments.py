@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping, Sized
 from typing import Any
 
 import torch
-from torch.utils.data import DataLoader, IterableDataset, Sampler, Subset
+from torch.utils.data import DataLoader, IterableDataset, Sampler
 
 from ...config import Noise
 
@@ -51,8 +51,6 @@ def _check_dataset(dataset: Any) -> None:
         raise TypeError("private(): dataset is a tuple of tensors, expected records; pass TensorDataset(*tensors)")
     if not len(dataset):
         raise ValueError("private(): dataset is empty, expected at least one record")
-    if isinstance(dataset, Subset) and len(set(map(int, dataset.indices))) < len(dataset):
-        raise ValueError("private(): dataset repeats records, but epsilon holds only for one that occurs once")
 
 
 def check_job(noise: Noise, world_size: int, batch_size: int | None) -> None:

@@ -16,6 +16,9 @@ from torch.utils.data import DataLoader
 
 from ...config import Noise
 from ...privacy.noise import uniform
+from .. import random_state
+from .coverage import TakenStep
+from .probes import Prober
 from .steps import Batch
 
 if TYPE_CHECKING:
@@ -40,7 +43,7 @@ class PrivateLoader:
     """The batches of a round. Their number does not depend on the data, so neither does a schedule that counts them.
 
     In place of an empty batch it yields the first record, whose gradient the optimizer discards: few models and losses
-    work without a record.
+    work without a record. A pass may end with probes, which its length does not count: they take no step.
     """
 
     def __init__(
@@ -64,9 +67,33 @@ class PrivateLoader:
         _reseed()
         loader = DataLoader(self.dataset, batch_sampler=(rows or [0] for rows, _ in fetched), **self._options)
         for (rows, part), records in zip(drawn, loader, strict=True):
-            self._steps.open(Batch(self._optimizer, len(rows), part == 0, part == self._micro_batches - 1))
+            self._open(rows, part, records)
             yield records
             self._steps.expect_step()
+        yield from self._probe()
+
+    def _open(self, rows: list[int], part: int, records: Any) -> None:
+        """Let the script's next step use a part of a sample. rows: none for a stand-in."""
+        generators = random_state.read()
+
+        def take_part(norms: torch.Tensor, calls: set[str]) -> None:
+            if rows:
+                self._optimizer.accumulate()
+            finite_norms = norms.nan_to_num(nan=0, posinf=0).tolist()
+            self._steps.coverage.consider(TakenStep(self.dataset, rows or [0], finite_norms, calls, generators))
+
+        is_last = part == self._micro_batches - 1
+        self._steps.open(Batch(self._optimizer, records, len(rows) or 1, take_part, completes_sample=is_last))
+        if part == 0:
+            self._optimizer.begin_sample()
+
+    def _probe(self) -> Iterator[Any]:
+        step = self._steps.coverage.due
+        if step is None:
+            return
+        with self._steps.remembering_faults():
+            outcome = yield from Prober(self._steps, self._optimizer, self._options).run(step)
+        self._steps.coverage.settle(drifts=outcome.drifts)
 
     def _draw(self, steps: int) -> Iterator[tuple[list[int], int]]:
         for _ in range(steps):

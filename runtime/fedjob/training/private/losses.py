@@ -1,10 +1,12 @@
-"""Checks of a batch's forward pass and loss, for the common ways in which one record changes another's gradient.
+"""The script's calls of torch between a batch and its step.
 
-Clipping bounds what a record adds by its own gradient. ε holds only if it leaves those of the others as they are.
+Probes compare a few batches, so they can miss what only a rare record brings out. The two such cases in torch's own
+losses, class weights and ignored targets, are handled here in a way that does not depend on the records.
 """
 
 from __future__ import annotations
 
+import weakref
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any
 
@@ -12,75 +14,98 @@ import torch
 from torch.nn import functional
 from torch.overrides import TorchFunctionMode
 
+from ...client.frozen import checksum
 from ...errors import LocalProtocolError
 
 _MARK = "fedjob"  # in the metadata of a node of the autograd graph: why it must not be part of the loss
-_ROOTS = {"SumBackward0": "sum", "MeanBackward0": "mean"}
-_OTHER_REDUCTION = (
-    "the loss is a {0} over the batch, but fedjob.private expects a {1}, so each record's gradient would depend on the "
-    "size of the batch; pass loss_reduction={0!r}, and do not scale the loss by that size"
+_WEIGHTED_MEAN = (
+    "with class weights, {} divides by a total that depends on all records of the batch; use reduction='none', and "
+    "take the mean over the records yourself"
 )
-_UNEVEN_MEAN = (
-    "with class weights or ignored targets, {} divides by a total that depends on all records of the batch; use "
-    "reduction='none', and take the mean over the records yourself"
-)
-_BATCH_NORM = (
-    "batch normalization in training mode mixes the records of a batch; use GroupNorm or LayerNorm, or freeze the "
-    "layer and keep it in eval() mode"
-)
-_NOT_PRIVATE = (
-    "the loss depends on {}, which requires a gradient but is not in the private optimizer; trained without noise, it "
-    "would carry records into the update. Add it to the model and its optimizer, or call requires_grad_(False)"
+_LEARNS_OUTSIDE = (
+    "the loss depends on a tensor of shape {} that requires a gradient and has changed, but is not in the private "
+    "optimizer; trained without noise, it carries records into the update. Add it to the model and its optimizer, or "
+    "keep it constant"
 )
 _EVAL = "{} is in eval() mode, in which Opacus records no gradients; call model.train() before the pass"
 
 
-class LossWatch(TorchFunctionMode):
-    """Sees the script's calls of torch between a batch and its step. trained: the private optimizer's parameters."""
+class OutsideLeaves:
+    """The tensors that get a gradient from the loss, but no private step. They may stay, but must not change."""
 
-    def __init__(self, model: torch.nn.Module, trained: Sequence[Any], loss_reduction: str) -> None:
+    def __init__(self) -> None:
+        self._seen: dict[int, tuple[int, tuple[str, int]]] = {}  # id -> version, checksum
+
+    def check(self, leaf: torch.Tensor) -> None:
+        """Raise LocalProtocolError if the tensor has changed since an earlier backward pass."""
+        now = leaf._version, checksum(leaf)
+        if id(leaf) not in self._seen:
+            self._seen[id(leaf)] = now
+            weakref.finalize(leaf, self._seen.pop, id(leaf))
+        elif now != self._seen[id(leaf)]:
+            raise LocalProtocolError(_LEARNS_OUTSIDE.format(list(leaf.shape)))
+
+
+class LossWatch(TorchFunctionMode):
+    """Sees the script's calls for one batch. trained: the private optimizer's parameters. rows: of the batch."""
+
+    def __init__(self, model: torch.nn.Module, trained: Sequence[Any], outside: OutsideLeaves, rows: int) -> None:
         super().__init__()
-        self._model, self._trained, self._reduction = model, set(trained), loss_reduction
+        self._model, self._trained, self._outside, self._rows = model, set(trained), outside, rows
         self.backward_ran = False
+        self.calls: set[str] = set()  # the functions called before the backward pass
 
     def __torch_function__(
         self, func: Callable[..., Any], types: Any, args: Sequence[Any] = (), kwargs: Mapping[str, Any] | None = None
     ) -> Any:
         kwargs = kwargs or {}
+        if not self.backward_ran:
+            self.calls.add(getattr(func, "__name__", ""))
         if func is torch.Tensor.backward or func is torch.autograd.backward:
             for loss in args[0] if isinstance(args[0], tuple | list) else args[:1]:
                 self._check(loss.grad_fn)
             self.backward_ran = True
-        elif func is functional.batch_norm and kwargs.get("training"):
-            raise LocalProtocolError(_BATCH_NORM)
-        result = func(*args, **kwargs)
-        # A loss that is only logged does no harm, so the verdict waits for the backward pass.
-        if kwargs.get("reduction") in ("mean", "batchmean", "sum") and getattr(result, "grad_fn", None) is not None:
-            result.grad_fn.metadata[_MARK] = self._objection(func, args, kwargs)
-        return result
+        elif _is_mean_over_targets(func, args, kwargs):
+            return self._average(func, args[0], args[1], kwargs)
+        return func(*args, **kwargs)
 
-    def _objection(self, func: Callable[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]) -> str:
-        reduction = "sum" if kwargs["reduction"] == "sum" else "mean"
-        if reduction != self._reduction:
-            return _OTHER_REDUCTION.format(reduction, self._reduction)
-        by_class = func in (functional.cross_entropy, functional.nll_loss) and not args[1].is_floating_point()
-        if reduction == "mean" and by_class and (kwargs["weight"] is not None or kwargs["ignore_index"] in args[1]):
-            return _UNEVEN_MEAN.format(func.__name__)
-        return ""
+    def _average(self, func: Callable[..., Any], scores: Any, targets: Any, kwargs: Mapping[str, Any]) -> Any:
+        """Return the mean over the records of the loss that each record would have alone.
+
+        Torch divides by the batch's number of targets that are not ignored. To reject that only when such a target is
+        sampled would tell the server about one record.
+        """
+        if kwargs["weight"] is not None:
+            loss = func(scores, targets, **kwargs)
+            # A loss that is only logged does no harm, so the error waits for the backward pass.
+            loss.grad_fn.metadata[_MARK] = _WEIGHTED_MEAN.format(func.__name__)
+            return loss
+        counted = targets != kwargs["ignore_index"]
+        if counted.all() or targets.numel() % self._rows:
+            return func(scores, targets, **kwargs)
+        losses = func(scores, targets, **{**kwargs, "reduction": "none"})
+        totals = losses.reshape(self._rows, -1).sum(1)
+        counts = counted.reshape(self._rows, -1).sum(1)
+        return (totals / counts.clamp(min=1)).mean()
 
     def _check(self, root: Any) -> None:
-        if root is not None and (reduction := _ROOTS.get(root.name(), self._reduction)) != self._reduction:
-            raise LocalProtocolError(_OTHER_REDUCTION.format(reduction, self._reduction))
         for node in _graph(root):
             if why := node.metadata.get(_MARK):
                 raise LocalProtocolError(why)
             leaf = getattr(node, "variable", None)
-            if isinstance(leaf, torch.nn.Parameter) and leaf not in self._trained:
-                names = (name for name, weight in self._model.named_parameters() if weight is leaf)
-                raise LocalProtocolError(_NOT_PRIVATE.format(next(names, "a parameter outside the model")))
+            if leaf is not None and leaf not in self._trained:
+                self._outside.check(leaf)
         for name, layer in self._model.named_modules():
             if not layer.training and not self._trained.isdisjoint(layer.parameters(recurse=False)):
                 raise LocalProtocolError(_EVAL.format(name or "the model"))
+
+
+def _is_mean_over_targets(func: Callable[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]) -> bool:
+    """Return whether a call is a differentiable loss that averages over class indices."""
+    if func is not functional.cross_entropy and func is not functional.nll_loss:
+        return False
+    is_mean = kwargs["reduction"] == "mean" and kwargs["size_average"] is not False and kwargs["reduce"] is not False
+    return is_mean and torch.is_grad_enabled() and args[0].requires_grad and not args[1].is_floating_point()
 
 
 def _graph(root: Any) -> Iterator[Any]:

@@ -10,16 +10,15 @@ from contextlib import ExitStack, contextmanager
 from typing import Any
 
 import torch
-from opacus.grad_sample import GradSampleModule
 from opacus.optimizers import DPOptimizer
 
 from ...config import Noise
 from ...errors import LocalProtocolError
-from ...privacy.noise import noised
 from . import support
+from .layers import GradientHooks
+from .noise_supply import NoiseSupply
 
 log = logging.getLogger("fedjob")
-_BLOCK_ELEMENTS = 1 << 20
 _stepping: weakref.WeakKeyDictionary[Any, bool] = weakref.WeakKeyDictionary()  # by each optimizer that was wrapped
 
 _DIRECT = "step() of the original optimizer would train without noise; use the one that fedjob.private returned"
@@ -41,7 +40,7 @@ _OTHER_ROWS = (
 
 
 class PrivateOptimizer(DPOptimizer):  # type: ignore[misc]
-    """Stands in for the script's optimizer. take: is called for each `step`, and calls `accumulate` and `release`."""
+    """Stands in for the script's optimizer. take: is called for each `step`, and decides what it does."""
 
     _step_supports_amp_scaling = True  # so a GradScaler calls `step`, which refuses it
 
@@ -62,6 +61,7 @@ class PrivateOptimizer(DPOptimizer):  # type: ignore[misc]
         self._hooks: Any = None
         self._sums: dict[Any, torch.Tensor] = {}  # of clipped gradients, over the parts of a sample
         self._told = False
+        self._noise = NoiseSupply()
 
     def register_step_pre_hook(self, hook: Any) -> Any:
         """Run a hook once the gradients are noised, as for the term of FedProx."""
@@ -86,40 +86,56 @@ class PrivateOptimizer(DPOptimizer):  # type: ignore[misc]
         support.check(self.model, self.original_optimizer)
         warnings.filterwarnings("ignore", "Full backward hook is firing when gradients are computed with respect to")
         in_place = [layer for layer in self.model.modules() if vars(layer).get("inplace") is True]
-        self._hooks = GradSampleModule(self.model, loss_reduction=self.loss_reduction)
+        self._hooks = GradientHooks(self.model, loss_reduction=self.loss_reduction)
         for layer in in_place:  # torch forbids changing the output of a layer with such hooks
             layer.inplace = False
         try:
             yield
         finally:
-            self._clear()
+            self.clear()
             self._hooks.cleanup()
+            self._noise.close()
             for layer in in_place:
                 layer.inplace = True
 
     @contextmanager
-    def recording(self, *, first: bool) -> Iterator[None]:
-        """Record the gradient of each record. first: the batch is the first part of a sample."""
-        self._clear()
-        if first:
-            self._sums = {}
+    def recording(self) -> Iterator[None]:
+        """Record the gradient of each record."""
+        self.clear()
         self._hooks.enable_hooks()
         try:
             yield
         finally:
             self._hooks.disable_hooks()
 
-    def accumulate(self, records: int) -> None:
-        """Add the clipped gradients of a batch to the sum. records: 0 if the batch is a stand-in."""
-        self._complete_gradients(max(records, 1))
-        if records:
-            self._drop_non_finite()
-            with ExitStack() as exact:  # a rounded sum could move by more than `clip` for one record
-                for device in {weight.device.type for weight in self.params}:
-                    exact.enter_context(torch.autocast(device, enabled=False))
-                self.clip_and_accumulate()
-            self._sums = {w: w.summed_grad + self._sums.get(w, 0) for w in self.params}
-        self._clear()
+    def begin_sample(self) -> None:
+        """Start a new sum, and draw its noise while the script computes the gradients."""
+        self._sums = {}
+        self._noise.prepare(sum(weight.numel() for weight in self.params))
+
+    def collect(self, rows: int) -> torch.Tensor:
+        """Give each weight a `grad_sample` with a finite gradient for each row, and return the rows' norms.
+
+        A row with NaN or infinity counts as zero, because it would pass the clip. Its norm is returned as it was.
+        """
+        self._complete_gradients(rows)
+        by_weight = [each.reshape(rows, -1).norm(dim=1).cpu().double() for each in self.grad_samples]
+        norms: torch.Tensor = torch.stack(by_weight).norm(dim=0)
+        if (bad := ~norms.isfinite()).any():
+            for each in self.grad_samples:
+                each[bad.to(each.device)] = 0
+            if not self._told:
+                self._told = True
+                log.warning("a record's gradient has NaN or infinity; such records count as zero")
+        return norms
+
+    def accumulate(self) -> None:
+        """Clip the collected gradients, and add them to the sum."""
+        with ExitStack() as exact:  # a rounded sum could move by more than `clip` for one record
+            for device in {weight.device.type for weight in self.params}:
+                exact.enter_context(torch.autocast(device, enabled=False))
+            self.clip_and_accumulate()
+        self._sums = {w: w.summed_grad + self._sums.get(w, 0) for w in self.params}
 
     def release(self) -> None:
         """Step with the noised sum. The divisor is the expected size of a batch, whatever the data set's size."""
@@ -128,9 +144,9 @@ class PrivateOptimizer(DPOptimizer):  # type: ignore[misc]
         sums, self._sums = self._sums, {}
         for weight in self.params:
             flat = sums.pop(weight).reshape(-1) if weight in sums else weight.new_zeros(weight.numel())
-            for block in flat.split(_BLOCK_ELEMENTS):
-                block.copy_(torch.from_numpy(noised(block.cpu().numpy(), sigma) / divisor))
-            weight.grad = torch.empty_like(weight).copy_(flat.view(weight.shape))
+            on_host = flat.cpu()
+            self._noise.add_to(on_host.numpy(), sigma, divisor)
+            weight.grad = torch.empty_like(weight).copy_(on_host.view(weight.shape))
         _stepping[self.original_optimizer] = True
         try:
             self.original_optimizer.step()
@@ -154,17 +170,7 @@ class PrivateOptimizer(DPOptimizer):  # type: ignore[misc]
             found = getattr(weight, "grad_sample", None)
             weight.grad_sample = weight.new_zeros(rows, *weight.shape) if found is None else found.to(weight.dtype)
 
-    def _drop_non_finite(self) -> None:
-        """Count a record with NaN or infinity in its gradient as zero: it would pass the clip and show in the update."""
-        totals = [each.reshape(len(each), -1).sum(1).cpu().double() for each in self.grad_samples]
-        if (bad := ~torch.stack(totals).isfinite().all(0)).any():
-            for each in self.grad_samples:
-                each[bad.to(each.device)] = 0
-            if not self._told:
-                self._told = True
-                log.warning("a record's gradient has NaN or infinity; such records count as zero")
-
-    def _clear(self) -> None:
+    def clear(self) -> None:
         """Forget all gradients without noise, and forward passes without a backward pass."""
         for weight in self.model.parameters():
             weight.grad = weight.grad_sample = weight.summed_grad = None

@@ -5,7 +5,7 @@ Tensors are matched by their values, so a script may send a copy, a part, a list
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any
 
 import numpy as np
@@ -21,7 +21,8 @@ Sums = Mapping[str, tuple[str, int]]  # tensor name -> checksum
 
 _CHANGED = (
     "{} changed outside the private optimizer, so epsilon would not cover the update; between fedjob.receive() and "
-    "fedjob.send(), only its step() may change the model's parameters and buffers"
+    "fedjob.send(), only its step() may change the model's parameters and buffers. A frozen BatchNorm must stay in "
+    "eval() mode"
 )
 _FOREIGN = (
     "{} changed after fedjob.private(), but not by a private step or to a value of the received model; a tensor that "
@@ -42,6 +43,7 @@ class Provenance:
         self._start: Sums | None = None  # before the round's first step
         self._new: list[str] = []  # tensors that differed from the known ones then, until `check` has explained them
         self._kept: set[tuple[str, int]] = set()
+        self._trained: set[str] = set()  # in this round
 
     def adopt(self, model: Any) -> None:
         """Take a module as it is, unless it is known already, or another has begun the round."""
@@ -52,6 +54,7 @@ class Provenance:
         """Start a round. keep: the script's kept state, from which it may restore tensors."""
         self._known = {name: found for name, found in self._known.items() if name not in self._new}
         self._start, self._kept = None, set(map(checksum, _leaves(keep)))
+        self._trained = set()
 
     def before_step(self, model: Any) -> None:
         """Raise LocalProtocolError if the module has changed since the round's previous step."""
@@ -63,9 +66,11 @@ class Provenance:
             raise LocalProtocolError(_CHANGED.format(listed(changed)))
         self._model, self._known = model, now
 
-    def after_step(self) -> None:
-        """Note the result of a private step."""
-        self._known = _sums(self._model)
+    def after_step(self, trained: Iterable[Any]) -> None:
+        """Note the result of a private step on these parameters."""
+        own, stepped = tensors(self._model), set(trained)
+        self._known = {name: checksum(each) for name, each in own.items()}
+        self._trained |= {name for name, each in own.items() if each in stepped}
 
     def check(self, params: Tree, received: Tree) -> None:
         """Raise LocalProtocolError unless the round began with the received model, and params are its result."""
@@ -80,11 +85,22 @@ class Provenance:
             loaded |= holders.keys()
             if name in params.layout.by_name:
                 sent = _tensor(params, name)
-                if not any(_follows(sent, each, before) for each in (*holders.values(), before)):
+                if not any(_follows(sent, each, before) for each in self._list_sources(name, holders, before)):
                     raise LocalProtocolError(_NOT_TRAINED.format(name))
         if foreign := [name for name in self._new if name not in loaded]:
             raise LocalProtocolError(_FOREIGN.format(listed(foreign)))
         self._new = []
+
+    def _list_sources(self, name: str, holders: Mapping[str, torch.Tensor], before: torch.Tensor) -> list[torch.Tensor]:
+        """Return what may be sent under a name. holders: the module's tensors that began with the received value.
+
+        A trained tensor must not return as it was received: the script could choose that by its data, without noise.
+        """
+        if name in holders:
+            return [holders[name]]
+        # The script has renamed the tensor, or has not loaded it.
+        is_trained = name in self._trained or (holders and holders.keys() <= self._trained)
+        return list(holders.values()) if is_trained else [*holders.values(), before]
 
 
 def _sums(model: Any) -> Sums:

@@ -2,14 +2,20 @@
 
 from __future__ import annotations
 
-from contextlib import ExitStack
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
+import torch
+
+from ...client.outbound.private_training import PROBES_SKIPPED
 from ...config import Noise
 from ...errors import LocalProtocolError
 from ...tensors.tree import Tree
-from .losses import LossWatch
+from .coverage import Coverage
+from .dataflow import RecordTrace
+from .losses import LossWatch, OutsideLeaves
 from .provenance import Provenance
 
 if TYPE_CHECKING:
@@ -33,25 +39,37 @@ _TOO_FEW = (
     "the round has {} of its {} private steps; pass over the whole loader of fedjob.private, or lower "
     "spec.privacy.differential.stepsPerRound: when training stops must not depend on the data"
 )
+_TRACED_BATCHES = 2  # of each round: a trace slows every operation
 
 
 @dataclass(frozen=True)
 class Batch:
-    """What the loader has handed to the script. records: 0 for a stand-in. first, last: of the parts of a sample."""
+    """What the loader has handed to the script.
+
+    on_step: uses the collected gradients; it gets their norms and the names of the functions that the script called.
+    completes_sample: the step changes the weights. probe_mode: for a probe, a context in which the script computes.
+    """
 
     optimizer: PrivateOptimizer
-    records: int
-    first: bool
-    last: bool
+    records: Any
+    rows: int
+    on_step: Callable[[torch.Tensor, set[str]], None]
+    completes_sample: bool = False
+    probe_mode: AbstractContextManager[Any] | None = None
 
 
 class Steps:
-    """The `PrivateTraining` of a client. All its optimizers and loaders share one count."""
+    """The `PrivateTraining` of a client. All its optimizers and loaders share one count. warn: see `Client.warn`."""
 
-    def __init__(self, noise: Noise) -> None:
+    def __init__(self, noise: Noise, warn: Callable[[str, str], None]) -> None:
+        self.warn = warn
+        self.coverage = Coverage()
         self._per_round = noise.steps_per_round
-        self._allowed = self._taken = 0
+        self._allowed = self._taken = self._opened = 0
         self._provenance = Provenance()
+        self._trace = RecordTrace()
+        self._outside = OutsideLeaves()
+        self._fault: LocalProtocolError | None = None
         self._batch: tuple[Batch, LossWatch] | None = None
         self._hooked: PrivateOptimizer | None = None
         self._until_step, self._until_end = ExitStack(), ExitStack()
@@ -63,7 +81,7 @@ class Steps:
     def begin(self, keep: Any) -> None:
         """See `PrivateTraining`."""
         self.close()
-        self._allowed, self._taken = self._per_round, 0
+        self._allowed, self._taken, self._opened = self._per_round, 0, 0
         self._provenance.begin(keep)
 
     def start_pass(self) -> int:
@@ -78,7 +96,7 @@ class Steps:
     def open(self, batch: Batch) -> None:
         """Watch the script until its step for this batch."""
         self.expect_step()
-        if self._taken >= self._allowed:  # an iterator that is older than the last step
+        if self._taken >= self._allowed and batch.probe_mode is None:  # an iterator that is older than the last step
             raise LocalProtocolError(_SPENT.format(self._allowed))
         optimizer = batch.optimizer
         if self._hooked is not optimizer:
@@ -86,41 +104,82 @@ class Steps:
             self._until_end.enter_context(optimizer.hooked())
             self._hooked = optimizer
         self._provenance.before_step(optimizer.model)
-        self._until_step.enter_context(optimizer.recording(first=batch.first))
-        watch = LossWatch(optimizer.model, optimizer.params, optimizer.loss_reduction)
+        self._opened += 1
+
+        self._until_step.enter_context(optimizer.recording())
+        if self._is_traced:
+            self._trace.begin_batch(batch.records)
+            self._until_step.enter_context(self._trace)
+        if batch.probe_mode is not None:
+            self._until_step.enter_context(batch.probe_mode)
+        watch = LossWatch(optimizer.model, optimizer.params, self._outside, batch.rows)
         self._until_step.enter_context(watch)
         self._batch = batch, watch
 
     def expect_step(self) -> None:
-        """Raise LocalProtocolError if the latest batch is still without its step."""
+        """End an iteration of the script. Raises LocalProtocolError if its batch is still without its step."""
         if self._batch is not None:
             raise LocalProtocolError(_NO_STEP)
+        self._until_step.close()
 
     def take(self, optimizer: PrivateOptimizer) -> None:
         """Take the step for the latest batch."""
-        if self._batch is None or (batch := self._batch[0]).optimizer is not optimizer:
+        if self._batch is None or self._batch[0].optimizer is not optimizer:
             raise LocalProtocolError(_NO_BATCH)
+        batch, watch = self._batch
         self._drop_batch()
         self._provenance.before_step(optimizer.model)
-        optimizer.accumulate(batch.records)
-        if batch.last:
+
+        norms = optimizer.collect(batch.rows)
+        if self._is_traced:
+            with self.remembering_faults():
+                self._trace.check(optimizer.grad_samples)
+        batch.on_step(norms, watch.calls)
+        optimizer.clear()
+        if batch.completes_sample:
             self._taken += 1
             optimizer.release()
-            self._provenance.after_step()
+            self._provenance.after_step(optimizer.params)
+
         if self._taken == self._allowed:
             self.close()
+        if self._is_traced:  # scripts update their state after the step too
+            self._until_step.enter_context(self._trace)
+
+    @contextmanager
+    def remembering_faults(self) -> Iterator[None]:
+        """Keep every later update from leaving if the block finds a fault, even if the script catches the error."""
+        try:
+            yield
+        except LocalProtocolError as error:
+            self._fault = error
+            raise
 
     def check(self, params: Tree, received: Tree) -> None:
         """See `PrivateTraining`."""
+        self.close()
+        if self._fault is not None:
+            raise self._fault
         if self._taken != self._per_round:
             raise LocalProtocolError(_TOO_FEW.format(self._taken, self._per_round))
         self._provenance.check(params, received)
+        if self.coverage.due is not None:
+            self.warn("ProbesSkipped", PROBES_SKIPPED)
+
+    def drop(self, batch: Batch) -> None:
+        """Stop waiting for the step of this batch, if it is the latest."""
+        if self._batch is not None and self._batch[0] is batch:
+            self.close()
 
     def close(self) -> None:
         """Leave the module as it was, without hooks."""
         self._drop_batch()
         self._until_end.close()
         self._hooked = None
+
+    @property
+    def _is_traced(self) -> bool:
+        return self._opened <= _TRACED_BATCHES
 
     def _drop_batch(self) -> None:
         self._batch = None

@@ -1,0 +1,184 @@
+"""Probe steps: further batches at the end of a pass, whose gradients are compared and then discarded.
+
+They change neither the weights nor the optimizer, and nothing of them leaves the site, so they cost no ε. They follow
+the round's real steps, because a model's initial weights often make gradients zero.
+"""
+
+from __future__ import annotations
+
+import logging
+import pickle
+import random
+from collections import Counter
+from collections.abc import Generator, Mapping, Sequence
+from contextlib import ExitStack
+from typing import TYPE_CHECKING, Any
+
+import numpy as np
+import torch
+from torch.utils.data import DataLoader, default_collate
+
+from ...errors import LocalProtocolError
+from ...model.description import listed
+from .. import random_state
+from .coverage import TakenStep
+from .experiment import Fault, Outcome, examine
+from .observation import Observation, find_lost_gradients
+from .randomness import ConstantRandomness
+from .records import copy_record, digest_record, list_shapes
+from .schedulers import paused_schedule
+from .sketch import Sketcher
+from .steps import Batch
+
+if TYPE_CHECKING:
+    from .optimizer import PrivateOptimizer
+    from .steps import Steps
+
+log = logging.getLogger("fedjob")
+_MOST_RECORDS = 128  # in a probe
+_FAULTS = {
+    Fault.SIZE: (
+        "each record's gradient scales with the size of the batch, so the loss is not the {given} over the records that "
+        "fedjob.private expects. For a {other}, pass loss_reduction={other!r}; do not scale a loss by a fixed batch size"
+    ),
+    Fault.ORDER: (
+        "the model's layers see the records of a batch in different orders, so one record would be clipped as several. "
+        "For packed sequences, sort the batch by length and pass enforce_sorted=True, or use padded sequences"
+    ),
+    Fault.BATCH: (
+        "a record's gradient depends on the other records of its batch, so clipping does not bound its effect. The loss "
+        "must be a plain {given} (see loss_reduction) of terms that each use one record. Look for a function of the batch's loss (as in RMSE), "
+        "statistics of the batch in the loss, a layer or collate_fn (as in batch normalization, Dice or a mean over "
+        "padding), and records that are mixed or compared (as in mixup or a contrastive loss)"
+    ),
+    Fault.STATE: (
+        "a record's gradient depends on the records of earlier batches, so the model or the loss has state that learns "
+        "outside the private optimizer, such as a running mean; make it a parameter of the model and its optimizer, or a "
+        "constant from public data"
+    ),
+    Fault.RATE: (
+        "the learning rate depends on the records of a batch, so they scale the step outside the private optimizer's "
+        "clip; use a schedule that depends only on the number of steps"
+    ),
+}
+_LOST = (
+    "the per-record gradients of {} do not add up to autograd's gradient, so the step would be wrong. The weight is used "
+    "outside the forward() of its layer, or Opacus does not support an option of that layer. To tie weights, give two "
+    "layers the same parameter"
+)
+_PENALTY = (
+    "a term of the loss depends on {} but on no record, and has no effect in private training; use the optimizer's "
+    "weight_decay, or correction.attach for FedProx"
+)
+
+
+class Prober:
+    """Probes a script through its loader. options: those of that loader."""
+
+    def __init__(self, steps: Steps, optimizer: PrivateOptimizer, options: Mapping[str, Any]) -> None:
+        self._steps, self._optimizer, self._options = steps, optimizer, options
+
+    def run(self, step: TakenStep) -> Generator[Any, None, Outcome]:
+        """Yield batches of a step's records to the script. Raises LocalProtocolError if they show a fault."""
+        log.info("checking the script with probe steps, which leave the model as it is")
+        records = self._choose_records(step)
+        sketcher = Sketcher(self._optimizer.params)
+        experiment = examine(size=min(len(step.rows), _MOST_RECORDS))
+        wanted = next(experiment)
+        with random_state.preserved(), paused_schedule(self._optimizer):
+            while True:
+                seen = yield from self._observe([records[at] for at in wanted], step.generators, sketcher)
+                try:
+                    wanted = experiment.send(seen)
+                except StopIteration as end:
+                    outcome: Outcome = end.value
+                    break
+        self._conclude(outcome)
+        return outcome
+
+    def _choose_records(self, step: TakenStep) -> list[Any]:
+        """Fetch a step's records once, so that their augmentation stays the same. The most unusual one is last."""
+        rows = [step.rows[at] for at in np.argsort(step.norms)]
+        if len(rows) == 1:
+            rows.insert(0, (rows[0] + 1) % len(step.dataset))
+        del rows[1 : max(1, len(rows) - _MOST_RECORDS + 1)]
+        records = self._fetch(step.dataset, rows)
+
+        # If the script sorts or mixes rows, the largest gradient may belong to another record. One that has a twin in
+        # the batch is not the unusual one.
+        digests = [digest_record(record) for record in records]
+        counts = Counter(digests)
+        unique = [at for at, digest in enumerate(digests) if counts[digest] == 1]
+        if unique:
+            records.append(records.pop(unique[-1]))
+        return records
+
+    def _fetch(self, dataset: Any, rows: list[int]) -> list[Any]:
+        if not self._options.get("num_workers"):
+            return list(next(iter(DataLoader(dataset, batch_sampler=[rows], collate_fn=copy_record))))
+        # The dataset may work only in a worker. One pickle avoids a file descriptor for each tensor.
+        initialize = self._options.get("worker_init_fn")
+        loader = DataLoader(dataset, batch_sampler=[rows], collate_fn=_pack, num_workers=1, worker_init_fn=initialize)
+        return list(pickle.loads(next(iter(loader))))
+
+    def _observe(
+        self, records: Sequence[Any], generators: Mapping[str, Any], sketcher: Sketcher
+    ) -> Generator[Any, None, Observation]:
+        """Let the script run one iteration on these records, with the random numbers of the repeated step."""
+        random_state.write(generators)
+        collate = self._options.get("collate_fn") or default_collate
+        batch = collate([copy_record(record) for record in records])
+        after_collate = _sample_generators()
+        random_state.write(generators)
+
+        operations = ConstantRandomness()
+        observations: list[Observation] = []
+
+        def take_probe(norms: torch.Tensor, _calls: object) -> None:
+            observation = Observation(
+                gradients=sketcher.sketch_records(),
+                autograd=sketcher.sketch_autograd() if norms.isfinite().all() else None,
+                clip=self._optimizer.max_grad_norm,
+                rates=tuple(float(group.get("lr") or 0) for group in self._optimizer.param_groups),
+                shapes=hash((*map(list_shapes, records), *operations.shapes)),
+                generators=hash((after_collate, _sample_generators())),
+                draws_tensors=operations.draws_tensors,
+                sorts=operations.sorts,
+                coarse=operations.coarse,
+            )
+            observations.append(observation)
+
+        with ExitStack() as until_resumed:
+            until_resumed.enter_context(sketcher.recording_autograd())
+            probe = Batch(self._optimizer, batch, len(records), take_probe, probe_mode=operations)
+            self._steps.open(probe)
+            until_resumed.callback(self._steps.drop, probe)  # the script may leave its loop
+            yield batch
+            self._steps.expect_step()
+        return observations[0]
+
+    def _conclude(self, outcome: Outcome) -> None:
+        given = self._optimizer.loss_reduction
+        if outcome.fault is not None:
+            other = "sum" if given == "mean" else "mean"
+            raise LocalProtocolError(_FAULTS[outcome.fault].format(given=given, other=other))
+
+        names = {weight: name for name, weight in self._optimizer.model.named_parameters()}
+        trained = [names[weight] for weight in self._optimizer.params]
+        lost, penalized = find_lost_gradients(outcome.whole, outcome.pair, mean=given == "mean")
+        if lost:
+            raise LocalProtocolError(_LOST.format(listed([trained[at] for at in lost])))
+        if penalized:
+            self._steps.warn("PenaltyIgnored", _PENALTY.format(listed([trained[at] for at in penalized])))
+
+
+def _pack(records: list[Any]) -> bytes:
+    return pickle.dumps(copy_record(records))
+
+
+def _sample_generators() -> tuple[float, float, float]:
+    """Return the next number of each generator on the host. `ConstantRandomness` sees draws on other devices.
+
+    The states themselves cannot be compared: torch's contains uninitialized bytes.
+    """
+    return random.random(), np.random.random(), float(torch.rand((), dtype=torch.float64, device="cpu"))

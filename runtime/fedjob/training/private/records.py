@@ -1,0 +1,79 @@
+"""The values inside a record or a batch, however the script nests them."""
+
+from __future__ import annotations
+
+import copy
+import dataclasses
+from collections.abc import Iterable, Iterator, Mapping, Sized
+from typing import Any
+
+import numpy as np
+import torch
+from blake3 import blake3
+
+
+def list_values(record: Any) -> Iterator[Any]:
+    """Yield the tensors, arrays, numbers and other objects in nested sequences, mappings and dataclasses."""
+    if isinstance(record, torch.Tensor):  # the usual case, ahead of the slower tests
+        yield record
+        return
+    if isinstance(record, Mapping):
+        parts = list(record.values())
+    elif isinstance(record, list | tuple):
+        parts = list(record)
+    elif dataclasses.is_dataclass(record) and not isinstance(record, type):
+        parts = [getattr(record, field.name, None) for field in dataclasses.fields(record)]
+    else:
+        yield record
+        return
+    for part in parts:
+        yield from list_values(part)
+
+
+def list_tensors(record: Any) -> list[torch.Tensor]:
+    """Return the tensors among `list_values`."""
+    return [value for value in list_values(record) if isinstance(value, torch.Tensor)]
+
+
+def list_operands(values: Iterable[Any]) -> list[torch.Tensor]:
+    """Return the tensors among the arguments or results of an operation. Faster than `list_tensors`."""
+    tensors = []
+    for value in values:
+        if isinstance(value, torch.Tensor):
+            tensors.append(value)
+        elif isinstance(value, (list, tuple)):
+            tensors += list_operands(value)
+    return tensors
+
+
+def list_shapes(record: Any) -> tuple[tuple[int, ...], ...]:
+    """Return the shape of each value; the length stands for the shape of a text."""
+    shapes = []
+    for value in list_values(record):
+        if isinstance(value, torch.Tensor | np.ndarray):
+            shapes.append(tuple(value.shape))
+        else:
+            shapes.append((len(value),) if isinstance(value, Sized) else ())
+    return tuple(shapes)
+
+
+def copy_record(record: Any) -> Any:
+    """Return a deep copy. A row of a large tensor is copied alone, not with the storage that it is a view of."""
+    clones = {id(tensor): tensor.detach().clone() for tensor in list_tensors(record)}
+    return copy.deepcopy(record, clones)
+
+
+def digest_record(record: Any) -> bytes | None:
+    """Return a digest of a record's content, or None if it has a value whose content is unknown."""
+    digest = blake3()
+    for value in list_values(record):
+        if isinstance(value, torch.Tensor) and value.layout == torch.strided:
+            content = value.detach().cpu().flatten().clone().view(torch.uint8).numpy().tobytes()
+        elif isinstance(value, np.ndarray | np.generic) and not value.dtype.hasobject:
+            content = value.tobytes()
+        elif value is None or isinstance(value, str | bytes | int | float):
+            content = repr(value).encode()
+        else:
+            return None
+        digest.update(len(content).to_bytes(8) + content)
+    return digest.digest(length=16)

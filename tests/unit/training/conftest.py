@@ -1,0 +1,30 @@
+"""Fixtures for private training, whose noise and batches no seed of the script can repeat."""
+
+import numpy as np
+import pytest
+
+
+@pytest.fixture
+def fixed_noise(monkeypatch):
+    """Make all noise one standard deviation, so that two runs can be compared."""
+    monkeypatch.setattr("fedjob.privacy.noise.gaussian", np.ones)
+
+
+@pytest.fixture
+def repeatable(monkeypatch):
+    """Leave out the noise, and draw batches and dropout from a seed."""
+    import random
+
+    import torch
+
+    rng = np.random.default_rng(0)
+
+    def reseed():
+        seed = int(rng.integers(2**31))
+        torch.manual_seed(seed)
+        np.random.seed(seed)
+        random.seed(seed)
+
+    monkeypatch.setattr("fedjob.privacy.noise.gaussian", np.zeros)
+    monkeypatch.setattr("fedjob.training.private.loader.uniform", rng.random)
+    monkeypatch.setattr("fedjob.training.private.loader._reseed", reseed)

@@ -1,0 +1,423 @@
+"""Probes and the trace of `fedjob.private`: scripts in which records influence each other, and some that only seem to."""
+
+import copy
+import itertools
+import logging
+import math
+import random
+from functools import partial
+
+import numpy as np
+import pytest
+import torch
+from torch import nn
+from torch.nn import functional
+from torch.nn.utils import rnn
+from torch.utils.checkpoint import checkpoint
+from torch.utils.data import TensorDataset, default_collate
+
+import fedjob
+from fedjob import FLModel, LocalProtocolError
+from fedjob.api import FedAvg
+from harness.private_training import Job, close, epoch, net, privacy, records, sgd, step, with_loss
+
+pytestmark = [pytest.mark.integration, pytest.mark.security, pytest.mark.usefixtures("repeatable")]
+
+IN_BATCH = "depends on the other records of its batch"
+LEARNS = "outside the private optimizer|not in the private optimizer"
+LOCAL_MODEL = "the script's model is this site's local one, not the final global model of the job"
+each_record = partial(functional.cross_entropy, reduction="none")
+
+
+def train(compute, after_step=lambda *_: None):
+    """Return a loop around compute(model, inputs, labels), which returns the loss."""
+
+    def loop(model, optimizer, loader):
+        for inputs, labels in loader:
+            optimizer.zero_grad()
+            loss = compute(model, inputs, labels)
+            loss.backward()
+            optimizer.step()
+            after_step(inputs, loss)
+
+    return loop
+
+
+def warnings_in(caplog):
+    return [each.getMessage() for each in caplog.records if each.levelno >= logging.WARNING and each.msg != LOCAL_MODEL]
+
+
+# ---------------------------------------------------------------------------------------------------- within a batch
+
+
+def mixup(model, x, y):
+    share, partner = np.random.beta(2, 2), torch.randperm(len(x))
+    scores = model(share * x + (1 - share) * x[partner])
+    return share * functional.cross_entropy(scores, y) + (1 - share) * functional.cross_entropy(scores, y[partner])
+
+
+def weighted_in_numpy(model, x, y):
+    counts = np.bincount(y.numpy(), minlength=2)
+    return (each_record(model(x), y) * torch.from_numpy(len(y) / counts.clip(min=1))[y]).mean()
+
+
+def normalized_in_python(model, x, y):
+    loss = functional.cross_entropy(model(x), y)
+    return loss / math.sqrt(float(loss.detach()))
+
+
+def sometimes_centered(model, x, y):
+    return functional.cross_entropy(model(x - x.mean(0) if random.random() < 0.3 else x), y)
+
+
+COUPLED = {
+    "mixup": mixup,
+    "class weights of the batch": weighted_in_numpy,
+    "scale read into Python": normalized_in_python,
+    "hardest half": lambda m, x, y: each_record(m(x), y).topk(len(y) // 2).values.mean(),
+    "root with dropout": lambda m, x, y: functional.cross_entropy(functional.dropout(m(x), 0.3), y).sqrt(),
+    "in some steps only": sometimes_centered,
+}
+
+
+@pytest.mark.parametrize("autocast", [False, True])
+@pytest.mark.parametrize("case", COUPLED)
+def test_records_that_influence_each_other_are_rejected(case, autocast):
+    compute = torch.autocast("cpu", torch.bfloat16, enabled=autocast)(COUPLED[case])
+    with pytest.raises(LocalProtocolError, match=IN_BATCH):
+        Job(privacy=privacy(stepsPerRound=8)).update(train(compute))
+
+
+def test_mixing_in_collate_fn_is_rejected():
+    def collate(rows):
+        inputs, labels = default_collate(rows)
+        return (inputs + inputs.roll(1, 0)) / 2, labels
+
+    with pytest.raises(LocalProtocolError, match=IN_BATCH):
+        Job().update(collate_fn=collate, num_workers=1)
+
+
+@pytest.mark.parametrize("random_rows", [False, True])
+@pytest.mark.parametrize("reduction", ["mean", "sum"])
+def test_a_loss_that_scales_with_the_batch_is_rejected(reduction, random_rows):
+    def compute(model, x, y):
+        x = x + torch.from_numpy(np.random.normal(scale=0.1, size=x.shape)).float() * random_rows
+        losses = each_record(model(x), y)
+        return losses.sum() / 40 if reduction == "mean" else losses.mean() * 40
+
+    with pytest.raises(
+        LocalProtocolError, match=f"scales with the size of the batch, so the loss is not the {reduction}"
+    ):
+        Job(privacy=privacy(clip=0.01)).update(train(compute), loss_reduction=reduction)
+
+
+def test_a_term_that_begins_in_a_later_round_is_found_before_that_round_is_sent():
+    rounds = []
+
+    def loop(*made):
+        rounds.append(fedjob.receive().current_round)
+        epoch(*made, loss=lambda out, y: functional.cross_entropy(out / out.std() if len(rounds) == 3 else out, y))
+
+    with pytest.raises(LocalProtocolError, match=IN_BATCH):
+        Job(workflow=FedAvg(rounds=4)).update(loop)
+    assert rounds == [0, 1, 2]
+
+
+def test_an_update_does_not_leave_if_the_script_catches_the_error():
+    def loop(*made):
+        with pytest.raises(LocalProtocolError, match=IN_BATCH):
+            epoch(*made, loss=lambda out, y: functional.cross_entropy(out, y).log())
+
+    with pytest.raises(LocalProtocolError, match=IN_BATCH):
+        Job().update(loop)
+
+
+class Visits(nn.Module):
+    """An LSTM over packed sequences. The first feature gives a record's length."""
+
+    def __init__(self, *, sorts):
+        from opacus.layers import DPLSTM
+
+        super().__init__()
+        torch.manual_seed(0)
+        self.sorts, self.lstm, self.head = sorts, DPLSTM(1, 3, batch_first=True), nn.Linear(3, 2)
+
+    def forward(self, x):
+        """Return the scores of each sequence."""
+        packed = rnn.pack_padded_sequence(x[..., None], count_visits(x), batch_first=True, enforce_sorted=self.sorts)
+        return self.head(self.lstm(packed)[1][0][-1])
+
+
+def count_visits(x):
+    return (x[:, 0].abs() * 3).long().clamp(1, 4)
+
+
+def test_packed_sequences_must_be_sorted():
+    def sorting(model, x, y):
+        order = count_visits(x).argsort(descending=True)
+        return functional.cross_entropy(model(x[order]), y[order])
+
+    assert Job(partial(Visits, sorts=True)).update(train(sorting)).any()
+    with pytest.raises(LocalProtocolError, match="enforce_sorted=True"):
+        Job(partial(Visits, sorts=False)).update()
+
+
+# --------------------------------------------------------------------------------------------------- between batches
+
+
+def running_mean_of_tensors():
+    mean = torch.zeros(4)
+    return train(lambda m, x, y: functional.cross_entropy(m(x - mean), y), lambda x, _: mean.lerp_(x.mean(0), 0.01))
+
+
+def running_maximum():
+    largest = torch.ones(1)
+
+    def update(x, _):
+        torch.maximum(largest, x.abs().max(), out=largest)
+
+    return train(lambda m, x, y: functional.cross_entropy(m(x / largest), y), update)
+
+
+def statistics_of_the_first_batch():
+    found = {}
+    return train(lambda m, x, y: functional.cross_entropy(m(x / found.setdefault("std", x.std(0))), y))
+
+
+def running_loss_in_python(keeps):
+    losses = [1.0]
+
+    def compute(model, x, y):
+        loss = functional.cross_entropy(model(x), y)
+        scaled = loss / losses[-1]
+        losses.append(keeps * losses[-1] + (1 - keeps) * loss.item())
+        return scaled
+
+    return train(compute)
+
+
+def offset_stepped(*, in_loop):
+    offset = torch.zeros(2, requires_grad=True)
+    local = torch.optim.Adam([offset], lr=1e-6)
+    inner = train(lambda m, x, y: functional.cross_entropy(m(x) + offset, y), lambda *_: in_loop and local.step())
+    return lambda *made: (inner(*made), local.step())
+
+
+LEARNING = {
+    "running mean": running_mean_of_tensors,
+    "running maximum": running_maximum,
+    "first batch": statistics_of_the_first_batch,
+    "previous loss in Python": partial(running_loss_in_python, 0),
+    "fast average in Python": partial(running_loss_in_python, 0.5),
+    "slow average in Python": partial(running_loss_in_python, 0.95),
+    "offset with its own optimizer": partial(offset_stepped, in_loop=True),
+    "offset stepped once a round": partial(offset_stepped, in_loop=False),
+}
+
+
+@pytest.mark.parametrize("case", LEARNING)
+def test_state_that_learns_without_noise_is_rejected(case):
+    with pytest.raises(LocalProtocolError, match=LEARNS):
+        Job(workflow=FedAvg(rounds=2)).update(LEARNING[case]())
+
+
+def test_the_error_names_the_line_that_uses_the_state():
+    with pytest.raises(LocalProtocolError, match=r"see test_private_probes\.py:\d+"):
+        Job().update(running_maximum())
+
+
+def test_a_learning_rate_that_follows_the_loss_is_rejected():
+    def loop(model, optimizer, loader):
+        for x, y in loader:
+            loss = functional.cross_entropy(model(x), y)
+            loss.backward()
+            optimizer.param_groups[0]["lr"] = loss.item()
+            optimizer.step()
+
+    with pytest.raises(LocalProtocolError, match="the learning rate depends on the records"):
+        Job().update(loop)
+
+
+# ----------------------------------------------------------------------------------------------- lost gradients
+
+
+class Scorer(nn.Module):
+    """Scores its output with the matrix of its first layer."""
+
+    def __init__(self):
+        super().__init__()
+        torch.manual_seed(0)
+        self.first = nn.Linear(4, 4)
+
+    def forward(self, x):
+        """Use a weight outside its layer."""
+        return self.first(x).tanh() @ self.first.weight
+
+
+def test_a_gradient_that_no_record_has_is_rejected():
+    with pytest.raises(LocalProtocolError, match=r"gradients of first\.weight do not add up"):
+        Job(Scorer).update()
+
+
+def test_a_penalty_on_the_weights_is_named_and_has_no_effect(caplog):
+    def compute(model, x, y):
+        return functional.cross_entropy(model(x), y) + 0.01 * model[2].weight.square().sum()
+
+    assert close(Job().update(train(compute)), Job().update())
+    [told] = warnings_in(caplog)
+    assert told.startswith("PenaltyIgnored: a term of the loss depends on 2.weight but on no record")
+
+
+def test_a_record_with_an_ignored_target_causes_no_error_and_changes_no_other_gradient():
+    inputs, labels = records(41).tensors
+    labels[40] = -100
+    job = Job(privacy=privacy(clip=100))
+    without, with_it = (job.update(dataset=TensorDataset(inputs[:count], labels[:count])) for count in (40, 41))
+    assert close(with_it, without)
+
+
+# ------------------------------------------------------------------------------------------------ correct scripts
+
+
+def annealed(weight_at):
+    steps = itertools.count()
+
+    def compute(model, x, y):
+        scores = model(x)
+        return functional.cross_entropy(scores, y) + weight_at(next(steps)) * scores.square().mean()
+
+    return train(compute)
+
+
+def with_a_teacher(model, optimizer, loader):
+    teacher = copy.deepcopy(model).requires_grad_(False)
+    for x, y in loader:
+        scores = model(x)
+        (functional.cross_entropy(scores, y) + functional.mse_loss(scores, teacher(x))).backward()
+        optimizer.step()
+        for mine, theirs in zip(teacher.parameters(), model.parameters(), strict=True):
+            mine.lerp_(theirs.detach(), 0.2)
+
+
+def augmented(change):
+    return train(lambda m, x, y: functional.cross_entropy(m(change(x)), y))
+
+
+def with_own_generator(draw):
+    rng = np.random.default_rng(0)
+    return augmented(lambda x: x * torch.tensor(draw(rng, x.shape)).float())
+
+
+def with_a_buffer_and_caches():
+    buffer, cache = torch.empty(100, 4), {}
+
+    def stage(x):
+        buffer[: len(x)] = x
+        return buffer[: len(x)] * cache.setdefault("mask", torch.ones_like(x[0])) + cache.setdefault(
+            "0", x.new_zeros(4)
+        )
+
+    return augmented(stage)
+
+
+def with_metrics():
+    total, seen = torch.zeros(()), []
+    return train(
+        lambda m, x, y: seen.append(x.numpy().mean()) or functional.cross_entropy(m(x), y),
+        lambda _, loss: total.add_(loss.detach()),
+    )
+
+
+def with_checkpoints():
+    def compute(model, x, y):
+        hidden = checkpoint(lambda h: functional.dropout(h.tanh(), 0.5), model[0](x), use_reentrant=True)
+        return functional.cross_entropy(model[2](hidden), y)
+
+    return train(compute)
+
+
+def sorted_and_masked(model, x, y):
+    order = x[:, 0].argsort()
+    return functional.cross_entropy(model(x[order] * torch.bernoulli(torch.full_like(x, 0.7))), y[order])
+
+
+def with_a_constant_head():
+    head = nn.Linear(2, 2)
+    return with_loss(lambda out, y: functional.cross_entropy(head(out), y))
+
+
+CORRECT = {
+    "sum divided by the size": lambda: with_loss(lambda out, y: each_record(out, y).sum() / len(y)),
+    "sum of shares": lambda: with_loss(lambda out, y: (each_record(out, y) / len(y)).sum()),
+    "linear warm-up of a term": lambda: annealed(lambda at: at / 10),
+    "cosine weight of a term": lambda: annealed(lambda at: 1 + math.cos(at / 3)),
+    **{f"a term in every {n}th step": partial(annealed, lambda at, n=n: at % n == 0) for n in (2, 5, 8, 9, 10)},
+    "averaged teacher": lambda: with_a_teacher,
+    "dropout and added noise": lambda: augmented(lambda x: functional.dropout(x, 0.5) + torch.randn_like(x)),
+    "flip of the whole batch": lambda: augmented(lambda x: x.flip(1) if random.random() < 0.5 else x),
+    "masks for each row": lambda: augmented(lambda x: x * torch.randint(2, x.shape)),
+    "numpy for each row": lambda: augmented(lambda x: x * torch.from_numpy(np.random.rand(*x.shape)).float()),
+    "own generator for rows": lambda: with_own_generator(lambda rng, shape: rng.random(shape)),
+    "own generator for the batch": lambda: with_own_generator(lambda rng, _: rng.choice([-1, 1])),
+    "sorted, then masked": lambda: train(sorted_and_masked),
+    "buffer and caches": with_a_buffer_and_caches,
+    "metrics": with_metrics,
+    "gradient checkpoints": with_checkpoints,
+    "inputs that require a gradient": lambda: augmented(lambda x: x.requires_grad_()),
+    "constant head outside the model": with_a_constant_head,
+}
+
+
+@pytest.mark.parametrize("case", CORRECT)
+def test_a_correct_script_runs_without_a_warning(case, caplog):
+    assert Job(workflow=FedAvg(rounds=2)).update(CORRECT[case]()).any()
+    assert warnings_in(caplog) == []
+
+
+@pytest.mark.parametrize("count", [1, 2, 3])
+def test_tiny_datasets_are_probed_too(count):
+    assert Job().update(dataset=records(count)).any()
+
+
+def test_probes_follow_only_the_first_pass_and_leave_a_schedule_alone():
+    iterations, rates = [], []
+
+    def main():
+        model = net()
+        original = sgd(model)
+        original.register_step_pre_hook(lambda *_: rates.append(original.param_groups[0]["lr"]))
+        model, optimizer, loader = fedjob.private(model, original, records())
+        schedule = torch.optim.lr_scheduler.OneCycleLR(optimizer, 0.1, total_steps=rounds * len(loader))
+        while fedjob.receive(into=model):
+            iterations.append(0)
+            for batch in loader:
+                step(model, optimizer, batch)
+                schedule.step()
+                iterations[-1] += 1
+            fedjob.send(FLModel(params=model.state_dict()))
+
+    for rounds in (1, 3):
+        iterations.clear()
+        rates.clear()
+        Job(privacy=privacy(stepsPerRound=4), workflow=FedAvg(rounds=rounds)).run(main)
+        plain = torch.optim.lr_scheduler.OneCycleLR(optimizer := sgd(net()), 0.1, total_steps=rounds * 4)
+        for rate in rates:
+            assert rate == plain.get_last_lr()[0]
+            optimizer.step()
+            plain.step()
+        assert (len(rates), iterations) == (rounds * 4, [9, 4, 4][:rounds])
+
+
+def test_a_loop_that_stops_before_the_probes_trains_as_usual_and_is_named():
+    def main():
+        model, optimizer, loader = fedjob.private(model := net(), sgd(model), records())
+        fedjob.receive(into=model)
+        for at, batch in enumerate(loader):
+            if at == len(loader):
+                break
+            step(model, optimizer, batch)
+        fedjob.send(FLModel(params=model.state_dict()))
+
+    result = Job().run(main)
+    assert close(Job().change(result.params), Job().update())
+    assert [each.reason for each in result.warnings] == ["ProbesSkipped"]
