@@ -42,7 +42,7 @@ def noised(values: ArrayLike, sigma: float) -> NDArray[np.float64]:
     return add_noise(exact, sigma, gaussian(exact.size).reshape(exact.shape))
 
 
-def add_noise(values: ArrayLike, sigma: float, normal: NDArray[np.float64]) -> NDArray[np.float64]:
+def add_noise(values: NDArray[np.floating], sigma: float, normal: NDArray[np.float64]) -> NDArray[np.float64]:
     """Return what `noised` does, with numbers of `gaussian` that were drawn ahead. Each may be used only once."""
     step = 2.0 ** (math.frexp(sigma)[1] - _GRID_BITS)
     total = sigma * normal

@@ -9,7 +9,7 @@ from urllib.parse import quote
 
 import pytest
 
-from fedjob.api import PolicySpec, Privacy, limits
+from fedjob.api import FedAvg, PolicySpec, Privacy, SiteJobSpec, limits
 from fedjob.client.script_log.lines import Lines
 from fedjob.client.script_log.masks import Masks
 from fedjob.policy import explanation
@@ -43,7 +43,8 @@ def sending(**further):
 )
 def test_a_stricter_setting_wins_and_is_named(policy, privacy, stricter):
     policy, privacy = PolicySpec.model_validate(policy), Privacy.model_validate(privacy)
-    findings = explanation.of_limits(policy, Decision(Verdict("False", "Refused", ""), (Objection(""),)), privacy)
+    spec = SiteJobSpec.model_construct(privacy=privacy, workflow=FedAvg(rounds=1))
+    findings = explanation.of_limits(policy, Decision(Verdict("False", "Refused", ""), (Objection(""),)), spec)
     found = next(each for each in findings if each.subject == "limits.exchange.scriptLog: Send")
     assert (is_sent(policy, privacy), found.result) == ((False, "Skipped") if stricter else (True, "Passed"))
     assert found.reasons[0].endswith(stricter)

@@ -30,10 +30,9 @@ _UNTRUSTED = frozenset({
 WARNINGS = _UNTRUSTED | frozenset({
     "CallbackIgnored", "CallbackStateLost", "GpuUnusable", "IntegersUnchanged", "LimitIgnored", "MetricLeftOut",
     "MetricReplaced", "MetricsWithheld", "NoTrainingStep", "NotEncrypted", "NotFinalModel", "NotPrivate",
-    "PenaltyIgnored", "ProbesSkipped",
     "OptimizerReset", "StateNotRestored", "StateUnwritable", "TensorsNotExchanged", "TensorsNotIncluded",
     "TooManyWarnings", "TrainedAgain", "UnknownBuffers", "WeightsReplaced", "ScoresLeftOut", "UpdateUnchanged",
-    "ModelNotLoaded",
+    "ModelNotLoaded", "PenaltyIgnored", "ProbesSkipped",
 })  # fmt: skip
 """Reasons of the warnings that fedjob itself gives at a site."""
 WARNINGS_UNDER_NOISE = dict.fromkeys([*_UNTRUSTED, "GpuUnusable", "NotEncrypted", "StateUnwritable"], UNDER_NOISE) | {
