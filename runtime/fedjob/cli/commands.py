@@ -212,6 +212,11 @@ def validate(job: OptionalJobFile = None) -> None:
     job = choose_job_file(job)
     parsed = _load(job)
     _note_unused(parsed)
+    if parsed.spec.privacy.masks:
+        from ..server import participant_sets
+
+        if risk := participant_sets.subtraction_warning(parsed.spec, participant_sets.ParticipantSets()):
+            say_error(f"warning: {participant_sets.REASON}: {risk}")
     sites, rounds = plural(len(parsed.spec.sites), "site"), plural(parsed.spec.workflow.rounds, "round")
     say(f"{job}: {parsed.metadata.name}: {sites}, {rounds}, valid")
 

@@ -151,7 +151,7 @@ def receive(timeout: float | None = None, *, into: Any = None) -> FLModel | None
     is_temporary = sys.getrefcount(into) == temporaries.ONE_REFERENCE
     copies = list(temporaries.unreachable(into)) if is_temporary else []
     received = client.receive(timeout, into=into)
-    if copies and received is not None:
+    if copies and received is not None and not temporaries.reads_params(sys._getframe(1).f_code):
         client.module_watch.received_into_copies(copies, received)
     return received
 

@@ -113,7 +113,7 @@ class Client:
         self._forms: dict[str, Mapping[str, str]] = {}  # part -> tensor name -> torch or numpy
         self._unknown: Unknown | None = None
         self._has_trained = False  # this process has received a task to train
-        self._unchanged: UnchangedUpdates | None = None  # until an update of the site changes the model
+        self._unchanged: UnchangedUpdates | None = None  # while the site's updates may change nothing
         self._received_at = 0.0  # monotonic
         self._warnings = SiteWarnings(self.config.work, self._tell_warning if self.ranks.rank == 0 else None)
         self._state_doubt: str | None = None  # about the kept state at its first task
@@ -420,14 +420,16 @@ class Client:
         if self.config.workflow["type"] in _FREE_FORM:
             return
         self.module_watch.begin_training()
-        if not self._has_trained and not task.counted:  # else the site may have converged in earlier rounds
+        # After its first update, a site may have converged; then only the optimizers' steps are a reason to look.
+        is_first = not self._has_trained and not task.counted
+        if self._unchanged is None and (is_first or self.module_watch.steps_may_have_missed):
             self._unchanged = UnchangedUpdates()
         self._has_trained = True
         if self._unchanged is not None:
             self._unchanged.note_received(params, layout, model_digest(task))
 
     def _mind_unchanged(self, task: Task, model: FLModel, added: Mapping[str, Any] | None) -> None:
-        """Warn if no update of this site has changed the model."""
+        """Warn if this site's updates do not change the model."""
         from .unchanged import MESSAGE
 
         if self._unchanged is None or task.key.kind != TRAIN.name or model.params is None:

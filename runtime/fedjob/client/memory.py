@@ -12,6 +12,7 @@ from ..objects.chunks import CHUNK_BYTES, digest
 from ..tensors import ties
 from ..tensors.dtypes import Bytes
 from ..tensors.safetensors import Decoder, Encoder, Layout, flatten, forms
+from .frozen import is_module
 from .leaves import leaves
 from .target import Target
 
@@ -44,7 +45,9 @@ class Into:
         if part != "params":
             return leaves(self._optimizer.state_dict()) if self._optimizer is not None else {}
         if lacking := self._target.lacking(layout.by_name):
-            raise ValueError(f"{_CALL}: the received model has {lacking[0]!r}, yours has not")
+            has_modules = any(map(is_module, leaves(self._target.state).values()))
+            fix = "; within a dict or a list, pass each module's state_dict()" if has_modules else ""
+            raise ValueError(f"{_CALL}: the received model has {lacking[0]!r}, yours has not{fix}")
         for spec in layout.specs:
             if (shape := self._target.shape(spec.name)) != spec.shape:
                 which = f"{spec.name!r} is {list(spec.shape)} in the received model"

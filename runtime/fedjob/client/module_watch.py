@@ -37,8 +37,9 @@ class ModuleWatch:
         self._travelling: Collection[str] = ()
         self._own_loop = False  # the script chooses what it sends
         self._warned: set[str] = set()
-        self._optimizers: OptimizerWatch | None = None  # until the first result
-        self._has_trained = False
+        self._optimizers: OptimizerWatch | None = None  # until the round's result
+        self._rounds = 0  # in which this process has trained
+        self.steps_may_have_missed = False  # see `OptimizerWatch.may_have_missed`; of the latest result
 
     @property
     def grows(self) -> bool:
@@ -90,9 +91,10 @@ class ModuleWatch:
             raise ValueError(why)
 
     def begin_training(self) -> None:
-        """Record what optimizers train, in the first round of this process."""
-        if not (self._has_trained or self._is_patched_trainer):
-            self._has_trained, self._optimizers = True, OptimizerWatch()
+        """Record what optimizers train in this round."""
+        if not self._is_patched_trainer:
+            self._rounds += 1
+            self._optimizers = OptimizerWatch()
 
     def outgoing(self, model: FLModel) -> FLModel:
         """Return a result of a script's own loop under the names of the global model; name what it leaves behind."""
@@ -100,7 +102,12 @@ class ModuleWatch:
         if self._is_patched_trainer or getattr(model, "params", None) is None:
             return model
         module = self.frozen.module if self.frozen is not None else None
-        if optimizers and (left := optimizers.left_behind(model.params, model.keep, module, self.chosen)):
+        self.steps_may_have_missed = optimizers is not None and optimizers.may_have_missed(model.params)
+        if (
+            optimizers
+            and self._rounds == 1
+            and (left := optimizers.left_behind(model.params, model.keep, module, self.chosen))
+        ):
             self.warn_once(
                 "TensorsNotExchanged",
                 f"the model's optimizer also trains parameters that the site does not send: {listed(left)}; add them "

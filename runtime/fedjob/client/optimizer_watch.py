@@ -26,16 +26,25 @@ class OptimizerWatch:
     def __init__(self) -> None:
         self._seen = weakref.WeakSet[Any]()
         self._trained: list[list[weakref.ref[Any]]] = []  # the parameters of each optimizer
+        self._had_rate = False
         if torch_module.loaded() is not None:
             _register_hook()
             _watches.add(self)
 
     def note_step(self, optimizer: Any) -> None:
         """Record the parameters that have a gradient in an optimizer's first step."""
+        self._had_rate = self._had_rate or any(group.get("lr") != 0 for group in optimizer.param_groups)
         if optimizer not in self._seen:
             self._seen.add(optimizer)
             parameters = (each for group in optimizer.param_groups for each in group["params"])
             self._trained.append([weakref.ref(each) for each in parameters if each.grad is not None])
+
+    def may_have_missed(self, params: Any) -> bool:
+        """Return whether optimizers have stepped, but only with a learning rate of 0 or on other tensors than these."""
+        if not self._trained:
+            return False
+        trained = _addresses(reference() for references in self._trained for reference in references)
+        return not self._had_rate or trained.isdisjoint(_addresses(leaves.leaves(params).values()))
 
     def left_behind(self, params: Any, keep: Any, module: Any, chosen: Callable[[str], bool]) -> list[str]:
         """Return the names of trained parameters that a result lacks.
@@ -53,6 +62,7 @@ class OptimizerWatch:
             trained = [each for reference in references if extent_of(each := reference())]
             if _addresses(trained) & exchanged:
                 left += [each for each in trained if not _addresses([each]) & covered]
+        left = [each for each in left if not _is_copy(each, sent.values())]
         if not left:
             return []
         modules = _live_modules()
@@ -75,6 +85,11 @@ def _before_step(optimizer: Any, *_: Any) -> None:
     if not torch_module.loaded().compiler.is_compiling():
         for watch in list(_watches):
             watch.note_step(optimizer)
+
+
+def _is_copy(parameter: Any, sent: Iterable[Any]) -> bool:
+    """Return whether a sent tensor has a parameter's values, as it has those of its master weight."""
+    return any(hasattr(each, "shape") and leaves.are_close(each, parameter.detach()) for each in sent)
 
 
 def _addresses(values: Iterable[Any]) -> set[tuple[str, int]]:

@@ -5,9 +5,11 @@ Reference counts prove that nothing else can reach such a copy. Any doubt counts
 
 from __future__ import annotations
 
+import dis
 import sys
 from collections import OrderedDict
 from collections.abc import Iterator
+from types import CodeType
 from typing import Any
 
 import numpy as np
@@ -23,12 +25,18 @@ def unreachable(container: Any, prefix: str = "") -> Iterator[str]:
     if type(container) not in (dict, OrderedDict, list, tuple):
         return
     for key in container if isinstance(container, dict) else range(len(container)):
-        if foreign.is_jax_array(container[key]):  # it is replaced, and only the container has the new one
+        # These are replaced, and only the container has the new value.
+        if foreign.is_jax_array(container[key]) or isinstance(container[key], float | np.floating):
             yield f"{prefix}{key}"
         elif sys.getrefcount(container[key]) == ONE_REFERENCE:
             if _owns_memory(container[key]):
                 yield f"{prefix}{key}"
             yield from unreachable(container[key], f"{prefix}{key}/")
+
+
+def reads_params(code: CodeType) -> bool:
+    """Return whether a function reads an attribute `params`, through which the filled copies may reach the model."""
+    return any(each.opname == "LOAD_ATTR" and each.argval == "params" for each in dis.get_instructions(code))
 
 
 def _owns_memory(value: Any) -> bool:

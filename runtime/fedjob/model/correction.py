@@ -62,7 +62,7 @@ class Correction:
         """
         if self.rule is None:
             return
-        optimizer = unwrap_optimizer(optimizer)
+        wrapper, optimizer = optimizer, unwrap_optimizer(optimizer)
         if optimizer in self._hooks:
             return
         named = {id(w): name for name, w in model.state_dict(keep_vars=True).items() if name in self.names}
@@ -72,6 +72,11 @@ class Correction:
             for w in group["params"]
             if (name := named.get(id(w))) is not None
         ]
+        if wrapper is not optimizer and (name := _find_master_weight(model, optimizer, self.names)):
+            raise ValueError(
+                f"attach(): the optimizer steps on a copy of {name}, such as a master weight, which would get no "
+                "correction; let it train the module's own parameters, and use torch.autocast for 16 bits"
+            )
         if not terms:
             raise ValueError(
                 "attach(): the optimizer trains no tensor of the received model; pass the module whose state dict "
@@ -122,6 +127,18 @@ class Correction:
         self.steps += 1
         self._velocity = momentum * self._velocity + 1.0 - rule.mu * self.total_rate
         self.total_rate += lr * self._velocity
+
+
+def _find_master_weight(model: Any, optimizer: Any, names: frozenset[str]) -> str:
+    """Return an exchanged, trainable weight that an optimizer lacks, although it has a foreign tensor of that shape."""
+    own = model.state_dict(keep_vars=True)
+    stepped = {id(w): w for group in optimizer.param_groups for w in group["params"]}
+    foreign_shapes = {stepped[key].shape for key in stepped.keys() - set(map(id, own.values()))}
+    for name, weight in own.items():
+        is_missed = name in names and getattr(weight, "requires_grad", False) and id(weight) not in stepped
+        if is_missed and weight.shape in foreign_shapes:
+            return str(name)
+    return ""
 
 
 def _like(w: Any, array: Any) -> Any:

@@ -82,7 +82,8 @@ def _check_rest(model: Any, layout: Layout, job: Description, include: Sequence[
             f"frozen tensors differ from those with which {file} was trained: {listed(names)}; build the model from "
             f"the same checkpoint and with the same seed as in training, or accept them with include=['!{names[0]}']"
         )
-    if set(map(adapters.plain, model.state_dict())) <= present:
+    saved = (name for name, each in leaves.leaves(model.state_dict()).items() if hasattr(each, "shape"))
+    if set(map(adapters.plain, saved)) <= present:
         return  # whatever names or form the state dict gives to the parameters
     if missing := weights.untrained(model, {*present, *job.frozen}, include):
         raise ValueError(

@@ -1,12 +1,14 @@
 """Warnings of training that does not reach the global model, and correct scripts that get none."""
 
+import copy
+
 import numpy as np
 import pytest
 import torch
 
 import fedjob
 from fedjob import FLModel, testing
-from fedjob.api import Exchange, FedAvg, Privacy
+from fedjob.api import Exchange, FedAvg, FedProx, Privacy
 from harness.noised import privacy
 
 START = {"table": np.linspace(1, 2, 1000, dtype=np.float32)}
@@ -59,6 +61,55 @@ def test_under_differential_privacy_the_finding_stays_at_the_site(caplog, metric
     result = testing.run(FedAvg(rounds=2), START, {"a": echo}, privacy=noised, examples={"a": 10})
     assert "UpdateUnchanged" in caplog.text
     assert "UpdateUnchanged" not in [warning.reason for warning in result.warnings]
+
+
+@pytest.mark.parametrize("mistake", ["none", "copy from the start", "copy from round 2", "rate of 0 from round 2"])
+def test_training_without_effect_is_named_although_batch_statistics_move(mistake):
+    def script():
+        model = torch.nn.Sequential(torch.nn.Linear(2, 2), torch.nn.BatchNorm1d(2))
+        fedjob.init(model.state_dict())
+        while received := fedjob.receive(into=model):
+            is_wrong = received.current_round > 0 or mistake.endswith("start")
+            trained = copy.deepcopy(model) if is_wrong and mistake.startswith("copy") else model
+            optimizer = torch.optim.SGD(trained.parameters(), lr=0 if is_wrong and mistake.startswith("rate") else 0.1)
+            model(torch.eye(2))
+            trained(torch.eye(2)).exp().sum().backward()
+            optimizer.step()
+            fedjob.send(FLModel(params=model.state_dict()))
+
+    result = testing.run(FedAvg(rounds=4), None, {"a": testing.Script(script)})
+    assert warned(result) == ([] if mistake == "none" else [("UpdateUnchanged", "a")])
+
+
+class WithMasterWeight:
+    """Steps on a copy of a layer's weight, and on its bias itself."""
+
+    def __init__(self, layer):
+        self.layer, self.master = layer, layer.weight.detach().clone().requires_grad_()
+        self.optimizer = torch.optim.SGD([self.master, layer.bias], lr=0.1)
+        self.param_groups = self.optimizer.param_groups
+
+    def step(self):
+        """Take a step, and copy its result."""
+        self.master.grad = self.layer.weight.grad
+        self.optimizer.step()
+        self.layer.weight.data.copy_(self.master)
+
+
+def test_master_weights_get_no_warning_and_no_partial_correction():
+    def script():
+        layer = torch.nn.Linear(2, 2)
+        fedjob.init(layer.state_dict())
+        while received := fedjob.receive(into=layer):
+            optimizer = WithMasterWeight(layer)
+            received.correction.attach(layer, optimizer)
+            layer(torch.ones(2)).sum().backward()
+            optimizer.step()
+            fedjob.send(FLModel(params=layer.state_dict()))
+
+    assert not testing.run(FedAvg(rounds=1), None, {"a": testing.Script(script)}).warnings
+    with pytest.raises(ValueError, match="steps on a copy of weight"):
+        testing.run(FedProx(rounds=1), None, {"a": testing.Script(script)})
 
 
 def with_head(sent, *, shared_optimizer=True, uses_into=True, exchange=Exchange()):
@@ -146,6 +197,22 @@ def receiving(target):
 )
 def test_receiving_into_temporary_copies_is_named(target):
     assert receiving(target) == [("ModelNotLoaded", "a")]
+
+
+@pytest.mark.parametrize("loads", [True, False])
+def test_a_number_in_a_temporary_dict_is_named_unless_the_script_takes_the_params(loads):
+    def forgetting(weights):
+        fedjob.receive(into={"w": weights, "b": 0.0})
+
+    def loading(weights):
+        assert fedjob.receive(into={"w": weights, "b": 0.0}).params["b"] == 0.5
+
+    def script():
+        (loading if loads else forgetting)(weights := np.zeros(2))
+        fedjob.send(FLModel(params={"w": weights + 1, "b": 1.0}))
+
+    result = testing.run(FedAvg(rounds=1), {"w": np.ones(2), "b": 0.5}, {"a": testing.Script(script)})
+    assert warned(result) == ([] if loads else [("ModelNotLoaded", "a")])
 
 
 REACHABLE = {
