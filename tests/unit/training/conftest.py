@@ -28,3 +28,16 @@ def repeatable(monkeypatch):
     monkeypatch.setattr("fedjob.privacy.noise.gaussian", np.zeros)
     monkeypatch.setattr("fedjob.training.private.loader.uniform", rng.random)
     monkeypatch.setattr("fedjob.training.private.loader._reseed", reseed)
+
+
+@pytest.fixture
+def in_place(monkeypatch):
+    """Probe as on an accelerator, where no fork is possible."""
+    monkeypatch.setattr("fedjob.training.private.fork.is_possible", lambda _: False)
+
+
+@pytest.fixture(params=["in forks", "in place"])
+def either_way(request):
+    """Run a test with each way to probe."""
+    if request.param == "in place":
+        request.getfixturevalue("in_place")

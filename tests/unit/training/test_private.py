@@ -126,8 +126,8 @@ def test_opacus_813_a_weighted_sampler_cannot_change_the_rate() -> None:
             step(model, optimizer, batch)
 
     Job(privacy=privacy(batchSize=10, stepsPerRound=20)).update(loop, records(4000))  # a hundred times the declared
-    assert len(sizes) == 20 + 5  # and the probes
-    assert np.mean(sizes[:20]) == pytest.approx(4000 * 10 / 40, abs=40)  # 6.5 standard errors
+    assert len(sizes) == 20
+    assert np.mean(sizes) == pytest.approx(4000 * 10 / 40, abs=40)  # 6.5 standard errors
 
 
 @pytest.mark.parametrize("rate", [0.02, 0.5, 0.97])

@@ -5,7 +5,10 @@ import itertools
 import logging
 import math
 import random
+import tempfile
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
+from pathlib import Path
 
 import numpy as np
 import pytest
@@ -82,6 +85,7 @@ COUPLED = {
 
 @pytest.mark.parametrize("autocast", [False, True])
 @pytest.mark.parametrize("case", COUPLED)
+@pytest.mark.usefixtures("either_way")
 def test_records_that_influence_each_other_are_rejected(case, autocast):
     compute = torch.autocast("cpu", torch.bfloat16, enabled=autocast)(COUPLED[case])
     with pytest.raises(LocalProtocolError, match=IN_BATCH):
@@ -99,6 +103,7 @@ def test_mixing_in_collate_fn_is_rejected():
 
 @pytest.mark.parametrize("random_rows", [False, True])
 @pytest.mark.parametrize("reduction", ["mean", "sum"])
+@pytest.mark.usefixtures("either_way")
 def test_a_loss_that_scales_with_the_batch_is_rejected(reduction, random_rows):
     def compute(model, x, y):
         x = x + torch.from_numpy(np.random.normal(scale=0.1, size=x.shape)).float() * random_rows
@@ -111,6 +116,7 @@ def test_a_loss_that_scales_with_the_batch_is_rejected(reduction, random_rows):
         Job(privacy=privacy(clip=0.01)).update(train(compute), loss_reduction=reduction)
 
 
+@pytest.mark.usefixtures("either_way")
 def test_a_term_that_begins_in_a_later_round_is_found_before_that_round_is_sent():
     rounds = []
 
@@ -152,6 +158,7 @@ def count_visits(x):
     return (x[:, 0].abs() * 3).long().clamp(1, 4)
 
 
+@pytest.mark.usefixtures("either_way")
 def test_packed_sequences_must_be_sorted():
     def sorting(model, x, y):
         order = count_visits(x).argsort(descending=True)
@@ -216,6 +223,7 @@ LEARNING = {
 
 
 @pytest.mark.parametrize("case", LEARNING)
+@pytest.mark.usefixtures("either_way")
 def test_state_that_learns_without_noise_is_rejected(case):
     with pytest.raises(LocalProtocolError, match=LEARNS):
         Job(workflow=FedAvg(rounds=2)).update(LEARNING[case]())
@@ -226,6 +234,7 @@ def test_the_error_names_the_line_that_uses_the_state():
         Job().update(running_maximum())
 
 
+@pytest.mark.usefixtures("either_way")
 def test_a_learning_rate_that_follows_the_loss_is_rejected():
     def loop(model, optimizer, loader):
         for x, y in loader:
@@ -254,11 +263,13 @@ class Scorer(nn.Module):
         return self.first(x).tanh() @ self.first.weight
 
 
+@pytest.mark.usefixtures("either_way")
 def test_a_gradient_that_no_record_has_is_rejected():
     with pytest.raises(LocalProtocolError, match=r"gradients of first\.weight do not add up"):
         Job(Scorer).update()
 
 
+@pytest.mark.usefixtures("either_way")
 def test_a_penalty_on_the_weights_is_named_and_has_no_effect(caplog):
     def compute(model, x, y):
         return functional.cross_entropy(model(x), y) + 0.01 * model[2].weight.square().sum()
@@ -369,17 +380,20 @@ CORRECT = {
 
 
 @pytest.mark.parametrize("case", CORRECT)
+@pytest.mark.usefixtures("either_way")
 def test_a_correct_script_runs_without_a_warning(case, caplog):
     assert Job(workflow=FedAvg(rounds=2)).update(CORRECT[case]()).any()
     assert warnings_in(caplog) == []
 
 
 @pytest.mark.parametrize("count", [1, 2, 3])
+@pytest.mark.usefixtures("either_way")
 def test_tiny_datasets_are_probed_too(count):
     assert Job().update(dataset=records(count)).any()
 
 
-def test_probes_follow_only_the_first_pass_and_leave_a_schedule_alone():
+@pytest.mark.usefixtures("in_place")
+def test_probes_in_place_follow_only_the_first_pass_and_leave_a_schedule_alone():
     iterations, rates = [], []
 
     def main():
@@ -408,6 +422,7 @@ def test_probes_follow_only_the_first_pass_and_leave_a_schedule_alone():
         assert (len(rates), iterations) == (rounds * 4, [9, 4, 4][:rounds])
 
 
+@pytest.mark.usefixtures("in_place")
 def test_a_loop_that_stops_before_the_probes_trains_as_usual_and_is_named():
     def main():
         model, optimizer, loader = fedjob.private(model := net(), sgd(model), records())
@@ -421,3 +436,72 @@ def test_a_loop_that_stops_before_the_probes_trains_as_usual_and_is_named():
     result = Job().run(main)
     assert close(Job().change(result.params), Job().update())
     assert [each.reason for each in result.warnings] == ["ProbesSkipped"]
+
+
+# ------------------------------------------------------------------------------------------------------------ forks
+
+
+def counted(model, optimizer, loader):
+    batches = iter(loader)
+    for _ in range(len(loader)):
+        step(model, optimizer, next(batches), lambda out, y: functional.cross_entropy(out, y).sqrt())
+
+
+def with_own_mixup():
+    rng = np.random.default_rng(0)
+    return augmented(lambda x: (x + x[rng.permutation(len(x))]) / 2)
+
+
+def with_a_running_maximum_in_python():
+    largest = [0.0]
+    return augmented(lambda x: largest.append(x.abs().max().item()) or x / max(largest))
+
+
+@pytest.mark.parametrize("loop", [lambda: counted, with_own_mixup, with_a_running_maximum_in_python])
+def test_forks_find_what_further_iterations_cannot(loop):
+    with pytest.raises(LocalProtocolError, match=f"{IN_BATCH}|{LEARNS}"):
+        Job().update(loop())
+
+
+def test_a_script_sees_nothing_of_the_probes_in_forks(tmp_path, caplog):
+    def loop(model, optimizer, loader):
+        rates = np.linspace(1, 0.5, len(loader))
+        with tempfile.TemporaryDirectory(dir=tmp_path) as scratch, (tmp_path / "open").open("w") as opened:
+            batches = iter(loader)
+            for at in range(len(loader)):
+                inputs, labels = next(batches)
+                assert len(labels) > 2, "as a metric may demand"
+                print(at, file=opened, flush=True)
+                optimizer.param_groups[0]["lr"] = rates[at]
+                step(model, optimizer, (inputs, labels))
+                with (tmp_path / "appended").open("a") as appended:
+                    print(at, file=appended)
+            assert Path(scratch).is_dir()
+
+    assert Job().update(loop).any()
+    assert [(tmp_path / name).read_text().split() for name in ("open", "appended")] == [["0", "1"]] * 2
+    assert warnings_in(caplog) == []
+
+
+def test_a_script_that_hangs_in_a_fork_is_probed_in_place(monkeypatch):
+    monkeypatch.setattr("fedjob.training.private.fork._IDLE_SECONDS", 0.1)
+    with ThreadPoolExecutor(1) as threads:
+        threads.submit(int).result()
+        loss = with_loss(lambda out, y: functional.cross_entropy(out, y) ** threads.submit(float, 0.5).result())
+        with pytest.raises(LocalProtocolError, match=IN_BATCH):
+            Job().update(loss)
+
+
+def test_a_residual_connection_may_be_added_in_place():
+    class Block(nn.Module):
+        def __init__(self, *, in_place):
+            super().__init__()
+            torch.manual_seed(0)
+            self.in_place, self.linear, self.norm = in_place, nn.Linear(2, 2), nn.GroupNorm(1, 2)
+
+        def forward(self, x):
+            x = x.view(-1, 2, 2)
+            out = self.norm(functional.relu(self.linear(x), inplace=self.in_place))
+            return (out.add_(x) if self.in_place else out + x).flatten(1)
+
+    assert close(Job(partial(Block, in_place=True)).update(), Job(partial(Block, in_place=False)).update())

@@ -47,10 +47,11 @@ class Cycle:
         return 50
 
     def __getitem__(self, row):
-        return {"x": INPUTS.numpy()[row % 40], "y": int(LABELS[row % 40])}
+        return {"x": INPUTS.numpy()[row % 40], "y": LABELS[row % 40]}
 
 
 FILES = Files()
+MISSING = torch.zeros(4)
 ROWS = list(PATIENTS)
 REPEATING = {
     "concatenated subsets": ConcatDataset([FILES, Subset(FILES, [7])]),
@@ -73,6 +74,7 @@ DISTINCT = {
     "both parts of a split": ConcatDataset(random_split(FILES, [30, 10])),
     "unused repeat": Subset(Subset(FILES, [3, 4, 3]), [0, 1]),
     "slices of a scan": Wrapper(FILES, [row // 2 for row in range(40)], lambda x, row: x.roll(row % 2)),
+    "shared placeholder": [(MISSING if row % 3 else INPUTS[row], int(LABELS[row])) for row in range(40)],
     "two tables": records() + records(),
 }
 

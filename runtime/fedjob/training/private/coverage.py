@@ -1,4 +1,4 @@
-"""Which of a round's steps the probes repeat: one that took a path through the script that they have not seen.  PURE"""
+"""Which step the probes repeat: one that takes a path through the script that they have not seen.  PURE"""
 
 from __future__ import annotations
 
@@ -11,13 +11,12 @@ _SEVERAL = "several records"  # a step on one record cannot show how the script 
 
 @dataclass(frozen=True)
 class TakenStep:
-    """What it takes to repeat a step. norms: of each row's gradient. generators: their state before the step."""
+    """What it takes to repeat a step. generators: their state before it. calls: none for a step that is still to come."""
 
     dataset: Any
     rows: Sequence[int]
-    norms: Sequence[float]
-    calls: Set[str]
     generators: Mapping[str, Any]
+    calls: Set[str] = frozenset()
 
     @property
     def path(self) -> Set[str]:
@@ -26,30 +25,35 @@ class TakenStep:
 
 
 class Coverage:
-    """The paths that have been probed in this process, and the step that is due."""
+    """The paths that have been probed in this process, and the step that is due.
+
+    forks_fail: the script does not work in a fork.
+    """
 
     def __init__(self) -> None:
         self.due: TakenStep | None = None
+        self.has_probed = False
+        self.forks_fail = False
         self._probed: set[str] = set()
         self._is_final = False
 
     def consider(self, step: TakenStep) -> None:
-        """Make a step the due one if it has more unseen calls, or as many and a more unusual record."""
+        """Make a step the due one if it has more unseen calls."""
         if self._is_final or step.path <= self._probed:
             return
         if self.due is None or self._rank(step) > self._rank(self.due):
             self.due = step
 
-    def settle(self, *, drifts: bool) -> None:
-        """Note that the due step has passed. drifts: the script seems to count iterations, probes among them.
+    def settle(self, step: TakenStep, *, drifts: bool = False) -> None:
+        """Note that a step has been probed. drifts: the script seems to count iterations, probes among them.
 
         Such a script is probed only once: its path may depend on the data, and its schedule must not.
         """
-        assert self.due is not None
-        self._probed |= self.due.path
+        self._probed |= step.path
         self._is_final = drifts
+        self.has_probed = True
         self.due = None
 
-    def _rank(self, step: TakenStep) -> tuple[bool, int, float]:
+    def _rank(self, step: TakenStep) -> tuple[bool, int]:
         unseen = step.path - self._probed
-        return _SEVERAL in unseen, len(unseen), max(step.norms)
+        return _SEVERAL in unseen, len(unseen)

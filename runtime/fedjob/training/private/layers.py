@@ -1,4 +1,4 @@
-"""Per-record gradients for the options of torch's layers that Opacus ignores."""
+"""Opacus's per-record gradients, extended to in-place operations and to the options of layers that it ignores."""
 
 from __future__ import annotations
 
@@ -69,3 +69,27 @@ class GradientHooks(GradSampleModule):  # type: ignore[misc]
     """Opacus's hooks with these corrections. Samplers that a script registers with Opacus still apply."""
 
     GRAD_SAMPLERS: ClassVar[Mapping[type, Any]] = ChainMap(_CORRECTED, _THEIRS)
+
+    def add_hooks(self, **options: Any) -> None:
+        """Leave out Opacus's backward hooks on layers, after which torch forbids `out += identity` and the like."""
+        super().add_hooks(**options)
+        for backward_hook in self.autograd_grad_sample_hooks[1::2]:
+            backward_hook.remove()
+
+    def capture_activations_hook(self, module: nn.Module, inputs: Any, output: Any) -> Any:
+        """Record a layer's inputs, and hook the gradient of its output."""
+        recorded = len(getattr(module, "activations", ()))
+        super().capture_activations_hook(module, inputs, output)
+        if len(getattr(module, "activations", ())) == recorded:
+            return output
+
+        def record_backprops(gradient: torch.Tensor | None) -> None:
+            if gradient is not None:
+                self.capture_backprops_hook(module, None, (gradient,), self.loss_reduction, self.batch_first)
+
+        first = output[0] if isinstance(output, tuple) else output
+        if first is output and isinstance(output, torch.Tensor) and output._is_view():
+            first = output = output.clone()  # a view loses its hooks if it is changed in place
+        if isinstance(first, torch.Tensor) and first.requires_grad:
+            first.register_hook(record_backprops)
+        return output

@@ -6,6 +6,7 @@ import math
 import random
 import secrets
 from collections.abc import Iterator, Mapping
+from dataclasses import replace
 from itertools import tee
 from typing import TYPE_CHECKING, Any
 
@@ -17,6 +18,7 @@ from torch.utils.data import DataLoader
 from ...config import Noise
 from ...privacy.noise import uniform
 from .. import random_state
+from . import fork
 from .coverage import TakenStep
 from .probes import Prober
 from .steps import Batch
@@ -43,7 +45,7 @@ class PrivateLoader:
     """The batches of a round. Their number does not depend on the data, so neither does a schedule that counts them.
 
     In place of an empty batch it yields the first record, whose gradient the optimizer discards: few models and losses
-    work without a record. A pass may end with probes, which its length does not count: they take no step.
+    work without a record. On an accelerator, a pass may end with probes, which its length does not count.
     """
 
     def __init__(
@@ -58,42 +60,66 @@ class PrivateLoader:
         self.dataset, self.batch_size = dataset, noise.batch_size
         self._noise, self._steps, self._optimizer = noise, steps, optimizer
         self._micro_batches, self._options = micro_batches, options
+        self._prober = Prober(steps, optimizer, options)
 
     def __len__(self) -> int:
         return self._noise.steps_per_round * self._micro_batches
 
     def __iter__(self) -> Iterator[Any]:
+        if self._steps.is_copy:
+            yield from self._steps.serve_copy()
         drawn, fetched = tee(self._draw(self._steps.start_pass()))
         _reseed()
         loader = DataLoader(self.dataset, batch_sampler=(rows or [0] for rows, _ in fetched), **self._options)
         for (rows, part), records in zip(drawn, loader, strict=True):
-            self._open(rows, part, records)
+            step = TakenStep(self.dataset, rows or [0], random_state.read())
+            coverage = self._steps.coverage
+            if coverage.due or not coverage.has_probed:
+                yield from self._probe_in_forks(coverage.due or step)
+            self._open(step, records, part, is_stand_in=not rows)
             yield records
             self._steps.expect_step()
-        yield from self._probe()
+        yield from self._probe_after_pass()
 
-    def _open(self, rows: list[int], part: int, records: Any) -> None:
-        """Let the script's next step use a part of a sample. rows: none for a stand-in."""
-        generators = random_state.read()
+    def _open(self, step: TakenStep, records: Any, part: int, *, is_stand_in: bool) -> None:
+        """Let the script's next step use a part of a sample."""
 
-        def take_part(norms: torch.Tensor, calls: set[str]) -> None:
-            if rows:
+        def take_part(_norms: torch.Tensor, calls: set[str]) -> None:
+            if not is_stand_in:
                 self._optimizer.accumulate()
-            finite_norms = norms.nan_to_num(nan=0, posinf=0).tolist()
-            self._steps.coverage.consider(TakenStep(self.dataset, rows or [0], finite_norms, calls, generators))
+            self._steps.coverage.consider(replace(step, calls=calls))
 
         is_last = part == self._micro_batches - 1
-        self._steps.open(Batch(self._optimizer, records, len(rows) or 1, take_part, completes_sample=is_last))
+        self._steps.open(Batch(self._optimizer, records, len(step.rows), take_part, completes_sample=is_last))
         if part == 0:
             self._optimizer.begin_sample()
 
-    def _probe(self) -> Iterator[Any]:
-        step = self._steps.coverage.due
-        if step is None:
+    def _probe_in_forks(self, step: TakenStep) -> Iterator[Any]:
+        coverage = self._steps.coverage
+        if not self._can_fork():
             return
         with self._steps.remembering_faults():
-            outcome = yield from Prober(self._steps, self._optimizer, self._options).run(step)
-        self._steps.coverage.settle(drifts=outcome.drifts)
+            outcome = yield from self._prober.run_in_forks(step)
+        if outcome is not None:
+            coverage.settle(replace(step, calls=step.calls | outcome.whole.calls))
+        elif coverage.has_probed:  # the first probes worked, so this is no reason to disturb the script
+            coverage.settle(step)
+        else:
+            coverage.forks_fail = True
+
+    def _probe_after_pass(self) -> Iterator[Any]:
+        coverage = self._steps.coverage
+        if (step := coverage.due) is None:
+            return
+        if self._can_fork():
+            yield from self._probe_in_forks(step)
+            return
+        with self._steps.remembering_faults():
+            outcome = yield from self._prober.run_in_place(step)
+        coverage.settle(step, drifts=outcome.drifts)
+
+    def _can_fork(self) -> bool:
+        return not self._steps.coverage.forks_fail and fork.is_possible(self._optimizer.params)
 
     def _draw(self, steps: int) -> Iterator[tuple[list[int], int]]:
         for _ in range(steps):

@@ -43,7 +43,14 @@ class Observation:
     generators: int  # hash of the state of the random number generators after the step
     draws_tensors: bool  # the step drew tensors of random numbers that the probe could not make constant
     sorts: bool
-    coarse: bool  # it computed in 16 bits, or on an accelerator, where TF32 may apply
+    calls: frozenset[str]  # the functions of torch that the script called
+    has_16_bits: bool
+    on_accelerator: bool  # where kernels are not deterministic, and TF32 may apply
+
+    @property
+    def coarse(self) -> bool:
+        """Whether the step may have rounded to fewer bits than float32 has."""
+        return self.has_16_bits or self.on_accelerator
 
     @property
     def floor(self) -> float:
@@ -55,10 +62,15 @@ class Observation:
         """The norm of each record's gradient."""
         return _norms(self.gradients)
 
+    @property
+    def spread(self) -> float:
+        """The largest relative distance between the gradients of two adjacent rows."""
+        return measure_change(self.gradients, np.roll(self.gradients, 1, axis=0), self.floor)
+
     def tolerance(self, other: Observation) -> Tolerance:
         """Return what rounding can explain between two steps. Other shapes and positions may run on other kernels."""
         if self.shapes == other.shapes and not self.sorts:
-            return Tolerance(0.02, 0.02) if self.coarse else Tolerance(1e-4, 1e-4)
+            return Tolerance(0.02, 0.02) if self.on_accelerator else Tolerance(1e-4, 1e-4)
         return Tolerance(0.1, 0.6) if self.coarse else Tolerance(5e-3, 0.3)
 
     def select(self, weight: int) -> Observation:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-import warnings
 import weakref
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
@@ -35,7 +34,8 @@ _UNFINISHED = (
 )
 _OTHER_ROWS = (
     "{} got inputs of {} rows, but the private loader's batch has {}; pass the model that batch and no other data, and "
-    "keep one record in each row of the first dimension of every trained layer's input"
+    "keep one record in each row of the first dimension of every trained layer's input. For position "
+    "embeddings, pass position_ids with a row for each record, or freeze them"
 )
 
 
@@ -84,19 +84,13 @@ class PrivateOptimizer(DPOptimizer):  # type: ignore[misc]
     def hooked(self) -> Iterator[None]:
         """Put Opacus's hooks on the module's own layers, so that the names in its state dict stay the same."""
         support.check(self.model, self.original_optimizer)
-        warnings.filterwarnings("ignore", "Full backward hook is firing when gradients are computed with respect to")
-        in_place = [layer for layer in self.model.modules() if vars(layer).get("inplace") is True]
         self._hooks = GradientHooks(self.model, loss_reduction=self.loss_reduction)
-        for layer in in_place:  # torch forbids changing the output of a layer with such hooks
-            layer.inplace = False
         try:
             yield
         finally:
             self.clear()
             self._hooks.cleanup()
             self._noise.close()
-            for layer in in_place:
-                layer.inplace = True
 
     @contextmanager
     def recording(self) -> Iterator[None]:

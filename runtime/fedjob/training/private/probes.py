@@ -1,7 +1,7 @@
-"""Probe steps: further batches at the end of a pass, whose gradients are compared and then discarded.
+"""Probe steps: batches whose gradients are compared and then discarded.
 
-They change neither the weights nor the optimizer, and nothing of them leaves the site, so they cost no ε. They follow
-the round's real steps, because a model's initial weights often make gradients zero.
+They change neither the weights nor the optimizer, and nothing of them leaves the site, so they cost no ε. They run in
+forks of the script where that is possible, and else as further iterations at the end of a pass.
 """
 
 from __future__ import annotations
@@ -9,9 +9,8 @@ from __future__ import annotations
 import logging
 import pickle
 import random
-from collections import Counter
-from collections.abc import Generator, Mapping, Sequence
-from contextlib import ExitStack
+from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager
 from typing import TYPE_CHECKING, Any
 
 import numpy as np
@@ -21,11 +20,12 @@ from torch.utils.data import DataLoader, default_collate
 from ...errors import LocalProtocolError
 from ...model.description import listed
 from .. import random_state
+from . import experiment_in_forks, experiment_in_place, fork
 from .coverage import TakenStep
-from .experiment import Fault, Outcome, examine
+from .experiment import Fault, Outcome
 from .observation import Observation, find_lost_gradients
 from .randomness import ConstantRandomness
-from .records import copy_record, digest_record, list_shapes
+from .records import copy_record, list_shapes, rank_by_unusualness
 from .schedulers import paused_schedule
 from .sketch import Sketcher
 from .steps import Batch
@@ -36,6 +36,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("fedjob")
 _MOST_RECORDS = 128  # in a probe
+_NUDGE = 0.01  # of each weight in a fork
 _FAULTS = {
     Fault.SIZE: (
         "each record's gradient scales with the size of the batch, so the loss is not the {given} over the records that "
@@ -48,8 +49,8 @@ _FAULTS = {
     Fault.BATCH: (
         "a record's gradient depends on the other records of its batch, so clipping does not bound its effect. The loss "
         "must be a plain {given} (see loss_reduction) of terms that each use one record. Look for a function of the batch's loss (as in RMSE), "
-        "statistics of the batch in the loss, a layer or collate_fn (as in batch normalization, Dice or a mean over "
-        "padding), and records that are mixed or compared (as in mixup or a contrastive loss)"
+        "statistics of the batch in the loss, a layer or collate_fn (as in batch normalization or Dice), a mean or "
+        "last position that includes the batch's padding, and records that are mixed or compared (as in mixup or a contrastive loss)"
     ),
     Fault.STATE: (
         "a record's gradient depends on the records of earlier batches, so the model or the loss has state that learns "
@@ -78,40 +79,87 @@ class Prober:
     def __init__(self, steps: Steps, optimizer: PrivateOptimizer, options: Mapping[str, Any]) -> None:
         self._steps, self._optimizer, self._options = steps, optimizer, options
 
-    def run(self, step: TakenStep) -> Generator[Any, None, Outcome]:
+    def run_in_forks(self, step: TakenStep) -> Generator[Any, None, Outcome | None]:
+        """Repeat a step in forks; only in these does the generator yield. Returns None if the script fails there.
+
+        Raises LocalProtocolError if the probes show a fault.
+        """
+        with random_state.preserved():
+            records = self._choose_records(step)
+        sketcher = Sketcher(self._optimizer.params)
+        experiment = experiment_in_forks.examine(size=min(len(step.rows), _MOST_RECORDS))
+        wanted = next(experiment)
+        while True:
+            try:
+                copy = fork.Fork()
+            except OSError:  # as when memory is short
+                return None
+            if copy.is_copy:
+                batches = [[records[at] for at in batch] for batch in wanted]
+                self._become_copy(copy, batches, step.generators, sketcher)
+                yield from self._steps.serve_copy()
+            try:
+                wanted = experiment.send(copy.collect())
+            except StopIteration as end:
+                outcome: Outcome | None = end.value
+                break
+        if outcome is not None:
+            self._conclude(outcome)
+        return outcome
+
+    def run_in_place(self, step: TakenStep) -> Generator[Any, None, Outcome]:
         """Yield batches of a step's records to the script. Raises LocalProtocolError if they show a fault."""
-        log.info("checking the script with probe steps, which leave the model as it is")
+        log.info("checking the script with further batches that take no step; its own counters will include them")
         records = self._choose_records(step)
         sketcher = Sketcher(self._optimizer.params)
-        experiment = examine(size=min(len(step.rows), _MOST_RECORDS))
+        experiment = experiment_in_place.examine(size=min(len(step.rows), _MOST_RECORDS))
         wanted = next(experiment)
+        seen: list[Observation] = []
         with random_state.preserved(), paused_schedule(self._optimizer):
             while True:
-                seen = yield from self._observe([records[at] for at in wanted], step.generators, sketcher)
+                with self._probing([records[at] for at in wanted], step.generators, sketcher, seen.append) as batch:
+                    yield batch
+                    self._steps.expect_step()
                 try:
-                    wanted = experiment.send(seen)
+                    wanted = experiment.send(seen.pop())
                 except StopIteration as end:
                     outcome: Outcome = end.value
                     break
         self._conclude(outcome)
         return outcome
 
+    def _become_copy(
+        self, copy: fork.Fork, batches: list[list[Any]], generators: Mapping[str, Any], sketcher: Sketcher
+    ) -> None:
+        """Let the script's next iterations in this fork be probes. The fork ends with the step of the last."""
+        # Initial weights often make gradients zero.
+        nudges = torch.Generator().manual_seed(0)
+        for weight in self._optimizer.params:
+            weight.data += _NUDGE * torch.randn(weight.shape, generator=nudges, device="cpu")
+        current, until_end = ExitStack(), ExitStack()
+        until_end.enter_context(paused_schedule(self._optimizer))
+
+        def report(observation: Observation) -> None:
+            copy.report(observation)
+            del batches[0]
+            if not batches:
+                until_end.close()
+                fork.end_copy()
+
+        def open_next() -> Any:
+            current.close()
+            return current.enter_context(self._probing(batches[0], generators, sketcher, report))
+
+        self._steps.enter_copy(self._optimizer, open_next)
+
     def _choose_records(self, step: TakenStep) -> list[Any]:
         """Fetch a step's records once, so that their augmentation stays the same. The most unusual one is last."""
-        rows = [step.rows[at] for at in np.argsort(step.norms)]
+        rows = list(step.rows)
         if len(rows) == 1:
-            rows.insert(0, (rows[0] + 1) % len(step.dataset))
-        del rows[1 : max(1, len(rows) - _MOST_RECORDS + 1)]
+            return self._fetch(step.dataset, [(rows[0] + 1) % len(step.dataset), rows[0]])
         records = self._fetch(step.dataset, rows)
-
-        # If the script sorts or mixes rows, the largest gradient may belong to another record. One that has a twin in
-        # the batch is not the unusual one.
-        digests = [digest_record(record) for record in records]
-        counts = Counter(digests)
-        unique = [at for at, digest in enumerate(digests) if counts[digest] == 1]
-        if unique:
-            records.append(records.pop(unique[-1]))
-        return records
+        unusual = records.pop(rank_by_unusualness(records)[-1])
+        return [*records[: _MOST_RECORDS - 1], unusual]
 
     def _fetch(self, dataset: Any, rows: list[int]) -> list[Any]:
         if not self._options.get("num_workers"):
@@ -121,10 +169,15 @@ class Prober:
         loader = DataLoader(dataset, batch_sampler=[rows], collate_fn=_pack, num_workers=1, worker_init_fn=initialize)
         return list(pickle.loads(next(iter(loader))))
 
-    def _observe(
-        self, records: Sequence[Any], generators: Mapping[str, Any], sketcher: Sketcher
-    ) -> Generator[Any, None, Observation]:
-        """Let the script run one iteration on these records, with the random numbers of the repeated step."""
+    @contextmanager
+    def _probing(
+        self,
+        records: Sequence[Any],
+        generators: Mapping[str, Any],
+        sketcher: Sketcher,
+        report: Callable[[Observation], None],
+    ) -> Iterator[Any]:
+        """Return a batch of these records, and report the script's step for it. It gets these random numbers."""
         random_state.write(generators)
         collate = self._options.get("collate_fn") or default_collate
         batch = collate([copy_record(record) for record in records])
@@ -132,9 +185,8 @@ class Prober:
         random_state.write(generators)
 
         operations = ConstantRandomness()
-        observations: list[Observation] = []
 
-        def take_probe(norms: torch.Tensor, _calls: object) -> None:
+        def take_probe(norms: torch.Tensor, calls: set[str]) -> None:
             observation = Observation(
                 gradients=sketcher.sketch_records(),
                 autograd=sketcher.sketch_autograd() if norms.isfinite().all() else None,
@@ -144,9 +196,11 @@ class Prober:
                 generators=hash((after_collate, _sample_generators())),
                 draws_tensors=operations.draws_tensors,
                 sorts=operations.sorts,
-                coarse=operations.coarse,
+                calls=frozenset(calls),
+                has_16_bits=operations.has_16_bits,
+                on_accelerator=operations.on_accelerator,
             )
-            observations.append(observation)
+            report(observation)
 
         with ExitStack() as until_resumed:
             until_resumed.enter_context(sketcher.recording_autograd())
@@ -154,8 +208,6 @@ class Prober:
             self._steps.open(probe)
             until_resumed.callback(self._steps.drop, probe)  # the script may leave its loop
             yield batch
-            self._steps.expect_step()
-        return observations[0]
 
     def _conclude(self, outcome: Outcome) -> None:
         given = self._optimizer.loss_reduction

@@ -50,6 +50,10 @@ class Provenance:
         if model is not self._model and self._start is None:
             self._model, self._known = model, _sums(model)
 
+    def adopt_changes(self, model: Any) -> None:
+        """Take a module as it is now, in a fork that sends nothing."""
+        self._model, self._known = model, _sums(model)
+
     def begin(self, keep: Any) -> None:
         """Start a round. keep: the script's kept state, from which it may restore tensors."""
         self._known = {name: found for name, found in self._known.items() if name not in self._new}

@@ -27,7 +27,8 @@ class ConstantRandomness(TorchDispatchMode):
         self.shapes: list[tuple[int, ...]] = []
         self.draws_tensors = False
         self.sorts = False
-        self.coarse = False
+        self.has_16_bits = False
+        self.on_accelerator = False
 
     def __torch_dispatch__(
         self, func: Any, types: Any, args: Sequence[Any] = (), kwargs: Mapping[str, Any] | None = None
@@ -42,7 +43,8 @@ class ConstantRandomness(TorchDispatchMode):
         self.sorts |= func.overloadpacket is aten.sort
         for each in list_operands([result]):
             self.shapes.append(() if each.is_nested else tuple(each.shape))
-            self.coarse |= each.is_floating_point() and (each.element_size() < 4 or each.device.type != "cpu")
+            self.has_16_bits |= each.is_floating_point() and each.element_size() < 4
+            self.on_accelerator |= each.device.type != "cpu"
         return result
 
 

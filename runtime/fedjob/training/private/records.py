@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import copy
 import dataclasses
-from collections.abc import Iterable, Iterator, Mapping, Sized
+from collections.abc import Iterable, Iterator, Mapping, Sequence, Sized
 from typing import Any
 
 import numpy as np
@@ -55,6 +55,30 @@ def list_shapes(record: Any) -> tuple[tuple[int, ...], ...]:
         else:
             shapes.append((len(value),) if isinstance(value, Sized) else ())
     return tuple(shapes)
+
+
+def rank_by_unusualness(records: Sequence[Any]) -> list[int]:
+    """Return the positions of records, ending with the one whose values or sizes are farthest from the others'."""
+    profiles = [_profile(record) for record in records]
+    width = min(map(len, profiles))
+    table = np.nan_to_num(np.array([profile[:width] for profile in profiles]), nan=1e30, posinf=1e30, neginf=-1e30)
+    deviations = abs(table - np.median(table, axis=0))
+    scores = deviations / (deviations.mean(axis=0) + 1e-30)
+    return list(np.argsort(scores.max(axis=1, initial=0), kind="stable"))
+
+
+def _profile(record: Any) -> list[float]:
+    """Return the size, the least and the greatest number of each value."""
+    numbers: list[float] = []
+    for value in list_values(record):
+        if isinstance(value, torch.Tensor) and value.layout == torch.strided and not value.is_complex():
+            value = value.detach().double().cpu().numpy()
+        array = np.asarray(value) if isinstance(value, np.ndarray | np.generic | int | float) else None
+        if array is not None and array.size and array.dtype.kind in "biuf":
+            numbers += [array.size, float(array.min()), float(array.max())]
+        else:
+            numbers += [len(value) if isinstance(value, str | bytes) else 0, 0, 0]
+    return numbers
 
 
 def copy_record(record: Any) -> Any:

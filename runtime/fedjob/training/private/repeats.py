@@ -167,13 +167,16 @@ def _shares_memory(dataset: Any) -> bool:
 
 
 def _locate(record: Any) -> Hashable:
-    """Return the addresses of a record's arrays, else the identity of its container; None for a plain value."""
+    """Return the addresses of a record that has only arrays, else the identity of its container; None for a value.
+
+    A record with other values too may share an array rightly, as a placeholder or a row of a lookup table.
+    """
     addresses = []
     for value in list_values(record):
         if isinstance(value, torch.Tensor) and value.numel():
             addresses.append(value.data_ptr())
         elif isinstance(value, np.ndarray) and value.size:
             addresses.append(value.ctypes.data)
-    if addresses:
-        return tuple(addresses)
-    return id(record) if isinstance(record, dict | list | tuple) else None
+        else:
+            return id(record) if isinstance(record, dict | list | tuple) else None
+    return tuple(addresses)

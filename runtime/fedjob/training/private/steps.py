@@ -15,6 +15,7 @@ from ...errors import LocalProtocolError
 from ...tensors.tree import Tree
 from .coverage import Coverage
 from .dataflow import RecordTrace
+from .fork import end_copy
 from .losses import LossWatch, OutsideLeaves
 from .provenance import Provenance
 
@@ -72,14 +73,37 @@ class Steps:
         self._fault: LocalProtocolError | None = None
         self._batch: tuple[Batch, LossWatch] | None = None
         self._hooked: PrivateOptimizer | None = None
+        self._open_probe: Callable[[], Any] | None = None  # in a fork
         self._until_step, self._until_end = ExitStack(), ExitStack()
 
     def adopt(self, model: Any) -> None:
         """Train this module from now on."""
         self._provenance.adopt(model)
 
+    @property
+    def is_copy(self) -> bool:
+        """Whether this process is a fork that runs probes."""
+        return self._open_probe is not None
+
+    def enter_copy(self, optimizer: PrivateOptimizer, open_probe: Callable[[], Any]) -> None:
+        """From now on, every batch is a probe that this function opens and returns. It may have changed the weights."""
+        self._open_probe = open_probe
+        self._opened += _TRACED_BATCHES
+        self._provenance.adopt_changes(optimizer.model)
+
+    def serve_copy(self) -> Iterator[Any]:
+        """Yield the probes of a fork. The script may have started another pass to get the next."""
+        assert self._open_probe is not None
+        while True:
+            self._drop_batch()
+            yield self._open_probe()
+            if self._batch is not None:  # no step: the original will raise the error
+                end_copy()
+
     def begin(self, keep: Any) -> None:
         """See `PrivateTraining`."""
+        if self.is_copy:
+            end_copy()
         self.close()
         self._allowed, self._taken, self._opened = self._per_round, 0, 0
         self._provenance.begin(keep)
@@ -157,13 +181,15 @@ class Steps:
 
     def check(self, params: Tree, received: Tree) -> None:
         """See `PrivateTraining`."""
+        if self.is_copy:
+            end_copy()
         self.close()
         if self._fault is not None:
             raise self._fault
         if self._taken != self._per_round:
             raise LocalProtocolError(_TOO_FEW.format(self._taken, self._per_round))
         self._provenance.check(params, received)
-        if self.coverage.due is not None:
+        if not self.coverage.has_probed:
             self.warn("ProbesSkipped", PROBES_SKIPPED)
 
     def drop(self, batch: Batch) -> None:
