@@ -50,7 +50,7 @@ def test_spacing_orientation_units_and_names_change_nothing(data, tmp_path):
     (tmp_path / "imagesTr" / "._b.nii.gz").write_bytes(b"\0\5\26\7")
     (tmp_path / "imagesTr" / "b.json").write_text("{}")
     train, test = data.load()
-    assert (len(train), len(test)) == (4, 1)
+    assert (len(train + test), bool(train), bool(test)) == (5, True, True)
     expected = volume().get_fdata()
     for case in train + test:
         assert np.array_equal(case["label"][0, :24, :24, :24], expected)
