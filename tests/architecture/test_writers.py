@@ -32,6 +32,7 @@ WRITERS = {
     "runtime/fedjob/client/peers/held_files.py": "models at a site: named by digest, forced to disk before the job relies on them",
     "runtime/fedjob/hf/round.py": "counters of a trainer, for the call that follows",
     "runtime/fedjob/training/shards.py": "the state of a rank, forced to disk before the result is sent",
+    "runtime/fedjob/training/private/fork.py": "a pipe and /dev/null; nothing is stored",
     "runtime/fedjob/config.py": "of a run that is being started",
     "runtime/fedjob/local/site_folder.py": "of a run that is being started",
     "runtime/fedjob/state/attempts.py": "a former result gets another name; repeated until the attempt is on disk",

@@ -6,6 +6,7 @@ reports, as it does at an exception.
 
 from __future__ import annotations
 
+import ctypes
 import gc
 import io
 import os
@@ -22,6 +23,7 @@ from typing import Any, NoReturn
 import torch
 
 _IDLE_SECONDS = 10  # without CPU time: the copy waits for a thread, and a fork has none
+_PR_SET_PDEATHSIG = 1
 _WRITING = os.O_WRONLY | os.O_RDWR
 _EFFECTS = (
     "os.exec", "os.fork", "os.kill", "os.link", "os.posix_spawn", "os.remove", "os.rename", "os.rmdir", "os.symlink",
@@ -75,7 +77,7 @@ class Fork:
 
     def _wait(self) -> bool:
         """Wait until the pipe has data or is closed. Return False if the copy stands still."""
-        used = None
+        used = -1
         while not select.select([self._reader], [], [], _IDLE_SECONDS)[0]:
             before, used = used, _read_cpu_ticks(self._pid)
             if used == before:
@@ -89,6 +91,7 @@ def end_copy(*_: object) -> NoReturn:
 
 
 def _isolate(kept_descriptor: int) -> None:
+    ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, int(signal.SIGKILL))
     gc.disable()  # a collection would copy most pages, and run the original's finalizers
     torch.set_num_threads(1)  # OpenMP's threads are gone
     sys.dont_write_bytecode = True

@@ -91,5 +91,5 @@ class GradientHooks(GradSampleModule):  # type: ignore[misc]
         if first is output and isinstance(output, torch.Tensor) and output._is_view():
             first = output = output.clone()  # a view loses its hooks if it is changed in place
         if isinstance(first, torch.Tensor) and first.requires_grad:
-            first.register_hook(record_backprops)
+            first.register_hook(record_backprops)  # type: ignore[no-untyped-call]
         return output

@@ -89,10 +89,10 @@ class PrivateLoader:
                 self._optimizer.accumulate()
             self._steps.coverage.consider(replace(step, calls=calls))
 
-        is_last = part == self._micro_batches - 1
-        self._steps.open(Batch(self._optimizer, records, len(step.rows), take_part, completes_sample=is_last))
         if part == 0:
             self._optimizer.begin_sample()
+        is_last = part == self._micro_batches - 1
+        self._steps.open(Batch(self._optimizer, records, len(step.rows), take_part, completes_sample=is_last))
 
     def _probe_in_forks(self, step: TakenStep) -> Iterator[Any]:
         coverage = self._steps.coverage
