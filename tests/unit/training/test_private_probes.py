@@ -505,3 +505,7 @@ def test_a_residual_connection_may_be_added_in_place():
             return (out.add_(x) if self.in_place else out + x).flatten(1)
 
     assert close(Job(partial(Block, in_place=True)).update(), Job(partial(Block, in_place=False)).update())
+
+
+def test_a_fork_leaves_weights_in_shared_memory_as_they_are():
+    assert close(Job(lambda: net().share_memory()).update(), Job().update())

@@ -135,7 +135,8 @@ class Prober:
         # Initial weights often make gradients zero.
         nudges = torch.Generator().manual_seed(0)
         for weight in self._optimizer.params:
-            weight.data += _NUDGE * torch.randn(weight.shape, generator=nudges, device="cpu")
+            nudge = _NUDGE * torch.randn(weight.shape, generator=nudges, device="cpu")
+            weight.data = weight.data + nudge  # not in place: shared memory is the original's too
         current, until_end = ExitStack(), ExitStack()
         until_end.enter_context(paused_schedule(self._optimizer))
 
