@@ -145,12 +145,12 @@ def test_buffers_keep_each_channel_and_integers_and_constants_stay():
     variance = np.array([1e10, 0.25, 1e-3, 0.0], np.float32)
     model = {
         "bn.running_var": np.ones(4, np.float32), "bn.num_batches_tracked": np.array(5),
-        "mask": np.array([-np.inf, -0.0, np.nan], np.float32),
+        "mask": np.array([-np.inf, -0.0, np.nan], np.float32), "bn.weight": np.ones(4, np.float32),
     }  # fmt: skip
 
     def change(site, params):
-        counted = params["bn.num_batches_tracked"] + 1
-        return params | {"bn.running_var": variance * np.float32(ord(site) / 100), "bn.num_batches_tracked": counted}
+        trained = {"bn.weight": params["bn.weight"] / 2, "bn.num_batches_tracked": params["bn.num_batches_tracked"] + 1}
+        return params | trained | {"bn.running_var": variance * np.float32(ord(site) / 100)}
 
     masked, plain = both(model, change)
     assert masked.params["bn.running_var"] == pytest.approx(plain.params["bn.running_var"], rel=1e-5, abs=1e-8)
