@@ -53,6 +53,10 @@ class Cycle:
 FILES = Files()
 MISSING = torch.zeros(4)
 ROWS = list(PATIENTS)
+RNG = np.random.default_rng(0)
+OVERSAMPLED = [*range(40), *RNG.choice(np.flatnonzero(LABELS), 12)]
+SYMPTOMS = torch.from_numpy(RNG.integers(0, 3, (200, 4))).float()
+MIXING = torch.from_numpy(RNG.normal(size=(4, 4))).float()
 REPEATING = {
     "concatenated subsets": ConcatDataset([FILES, Subset(FILES, [7])]),
     "nested subsets": Subset(Subset(FILES, [3, 4, 3]), [0, 2]),
@@ -66,6 +70,8 @@ REPEATING = {
     "list": ROWS + ROWS[:1],
     "list of texts": [{"text": "chest pain"}] * 2,
     "index modulo the length": Cycle(),
+    "oversampled rows": TensorDataset(INPUTS[OVERSAMPLED], LABELS[OVERSAMPLED]),
+    "copied table": TensorDataset(INPUTS.repeat(2, 1), LABELS.repeat(2)),
 }
 DISTINCT = {
     "equal rows": TensorDataset(torch.ones(40, 4), torch.zeros(40).long()),
@@ -75,7 +81,10 @@ DISTINCT = {
     "unused repeat": Subset(Subset(FILES, [3, 4, 3]), [0, 1]),
     "slices of a scan": Wrapper(FILES, [row // 2 for row in range(40)], lambda x, row: x.roll(row % 2)),
     "shared placeholder": [(MISSING if row % 3 else INPUTS[row], int(LABELS[row])) for row in range(40)],
-    "two tables": records() + records(),
+    "two tables": records(20) + TensorDataset(-INPUTS, LABELS),
+    "categories": TensorDataset(SYMPTOMS, (SYMPTOMS[:, 0] > 0).long()),
+    "projected categories": TensorDataset(SYMPTOMS @ MIXING, torch.from_numpy(RNG.integers(0, 2, 200))),
+    "equal rows with IDs": TensorDataset(INPUTS.repeat(2, 1), LABELS.repeat(2), torch.arange(80)),
 }
 
 
@@ -88,6 +97,12 @@ def test_a_repeated_record_is_rejected(case):
 @pytest.mark.parametrize("case", DISTINCT)
 def test_distinct_records_train(case):
     assert Job().update(dataset=DISTINCT[case]).any()
+
+
+@pytest.mark.parametrize("case", ["oversampled rows", "list"])
+def test_a_repeated_record_is_rejected_with_workers(case):
+    with pytest.raises(ValueError, match="dataset repeats records"):
+        Job().update(dataset=REPEATING[case], num_workers=1)
 
 
 def test_oversampling_is_allowed_without_the_unit_record():

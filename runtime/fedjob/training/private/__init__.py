@@ -51,8 +51,7 @@ def private(
         size = -(-(batch_size or DEFAULT_BATCH_SIZE) // micro_batches)
         return model, optimizer, DataLoader(dataset, size, shuffle=True, **options)
     arguments.check_job(noise, client.ranks.world_size, batch_size)
-    # With workers, a dataset may open its files on first use, which must not happen in this process.
-    repeats.check(dataset, may_read=not options.get("num_workers"))
+    repeats.check(dataset, options)
     _import_opacus()
     from .loader import PrivateLoader
     from .optimizer import PrivateOptimizer

@@ -91,13 +91,35 @@ def digest_record(record: Any) -> bytes | None:
     """Return a digest of a record's content, or None if it has a value whose content is unknown."""
     digest = blake3()
     for value in list_values(record):
-        if isinstance(value, torch.Tensor) and value.layout == torch.strided:
-            content = value.detach().cpu().flatten().clone().view(torch.uint8).numpy().tobytes()
-        elif isinstance(value, np.ndarray | np.generic) and not value.dtype.hasobject:
-            content = value.tobytes()
-        elif value is None or isinstance(value, str | bytes | int | float):
-            content = repr(value).encode()
-        else:
+        content = _read_bytes(value)
+        if content is None:
             return None
         digest.update(len(content).to_bytes(8) + content)
     return digest.digest(length=16)
+
+
+def digest_halves(record: Any) -> tuple[bytes, bytes] | None:
+    """Return a digest of each half of a record's largest floating-point array; None without two such numbers."""
+    arrays = [value for value in list_values(record) if _has_floats(value)]
+    features = max(arrays, key=lambda array: array.nbytes, default=None)
+    content = _read_bytes(features) if features is not None else None
+    if features is None or content is None or len(content) < 2 * features.itemsize:
+        return None
+    middle = len(content) // features.itemsize // 2 * features.itemsize
+    return blake3(content[:middle]).digest(length=16), blake3(content[middle:]).digest(length=16)
+
+
+def _has_floats(value: Any) -> bool:
+    if isinstance(value, torch.Tensor):
+        return value.is_floating_point()
+    return isinstance(value, np.ndarray) and value.dtype.kind == "f"
+
+
+def _read_bytes(value: Any) -> bytes | None:
+    if isinstance(value, torch.Tensor) and value.layout == torch.strided:
+        return value.detach().cpu().flatten().clone().view(torch.uint8).numpy().tobytes()
+    if isinstance(value, np.ndarray | np.generic) and not value.dtype.hasobject:
+        return value.tobytes()
+    if value is None or isinstance(value, str | bytes | int | float):
+        return repr(value).encode()
+    return None

@@ -1,7 +1,7 @@
 """Records that a dataset serves more than once, each time with a clip and a sampling chance of its own.
 
-Equal values prove nothing: two patients may have the same row. A repeat is the same row of an inner dataset, or the
-same memory.
+A repeat is the same row of an inner dataset, or the same memory. Equal values alone prove nothing, because two patients
+may have the same row; `copies` decides when they do.
 """
 
 from __future__ import annotations
@@ -10,17 +10,19 @@ import copy
 import logging
 import time
 from collections import defaultdict
-from collections.abc import Hashable, Iterator
+from collections.abc import Hashable, Iterator, Mapping
 from contextlib import suppress
+from dataclasses import dataclass
 from typing import Any
 
 import numpy as np
 import torch
 from numpy.typing import NDArray
-from torch.utils.data import ConcatDataset, Dataset, Subset
+from torch.utils.data import ConcatDataset, DataLoader, Dataset, Subset, get_worker_info
 
 from .. import random_state
-from .records import digest_record, list_values
+from . import copies
+from .records import digest_halves, digest_record, list_values
 
 Rows = NDArray[np.int64]
 log = logging.getLogger("fedjob")
@@ -29,17 +31,46 @@ _REPEATS = (
     "private(): dataset repeats records, but epsilon holds only for one that occurs once; instead of oversampling, "
     "weight each record's loss by its class"
 )
+_COPIES = (
+    "private(): dataset repeats records: many have exactly the same features and label, as after oversampling, but "
+    "epsilon holds only for a record that occurs once. Drop the duplicates, and weight each record's loss by its class. "
+    "If they are different people, let the dataset return each one's ID too"
+)
 
 
-def check(dataset: Any, *, may_read: bool) -> None:
-    """Raise ValueError if the dataset shows a repeat. may_read: its records can be read in this process."""
+@dataclass(frozen=True)
+class _Reading:
+    """What the records that were read show. equal: how many have the same values as an earlier one."""
+
+    records: int = 0
+    equal: int = 0
+    are_copied: bool = False
+    shares_memory: bool = False
+
+
+def check(dataset: Any, options: Mapping[str, Any]) -> None:
+    """Raise ValueError if the dataset shows a repeat. options: those of its loader."""
     with random_state.preserved():
-        rows_by_source: defaultdict[int, list[Rows]] = defaultdict(list)
-        for source, rows in _resolve(dataset, np.arange(len(dataset))):
-            rows_by_source[id(source)].append(rows)
-        has_repeats = any(_find_twins(np.concatenate(parts)) for parts in rows_by_source.values())
-        if has_repeats or (may_read and _shares_memory(dataset)):
+        if _repeats_rows(dataset):
             raise ValueError(_REPEATS)
+        reading = _read_in_worker(dataset, options) if options.get("num_workers") else _read(dataset)
+
+    if reading.shares_memory:
+        raise ValueError(_REPEATS)
+    if reading.are_copied:
+        raise ValueError(_COPIES)
+    if reading.equal:
+        log.info(
+            "%d of %d records have the same values as another; epsilon holds for different people with equal records, "
+            "but not for duplicates of one record", reading.equal, reading.records,
+        )  # fmt: skip
+
+
+def _repeats_rows(dataset: Any) -> bool:
+    rows_by_source: defaultdict[int, list[Rows]] = defaultdict(list)
+    for source, rows in _resolve(dataset, np.arange(len(dataset))):
+        rows_by_source[id(source)].append(rows)
+    return any(_find_twins(np.concatenate(parts)) for parts in rows_by_source.values())
 
 
 def _resolve(dataset: Any, rows: Rows) -> Iterator[tuple[Any, Rows]]:
@@ -141,29 +172,48 @@ def _are_equal(dataset: Any, one: int, other: int) -> bool:
     return first is not None and first == digest_record(dataset[other])
 
 
-def _shares_memory(dataset: Any) -> bool:
-    """Return whether two rows are the same memory, among as many as time allows. Logs how many are merely equal."""
+def _read(dataset: Any) -> _Reading:
+    """Read as many records as time allows, in random order."""
+    rows_by_digest: defaultdict[bytes, list[int]] = defaultdict(list)
     first_rows: dict[tuple[bytes, Hashable], int] = {}
-    digests = []
     deadline = time.monotonic() + _READING_SECONDS
     for row in map(int, np.random.default_rng(0).permutation(len(dataset))):
         record = dataset[row]
         digest = digest_record(record)
         if digest is None or time.monotonic() > deadline:
             break
-        digests.append(digest)
+        rows_by_digest[digest].append(row)
         address = _locate(record)
         earlier = first_rows.setdefault((digest, address), row)
         # Freed memory is reused, so only two records that exist at once can be compared.
         if address is not None and earlier != row and _locate(dataset[earlier]) == address:
-            return True
+            return _Reading(shares_memory=True)
 
-    if equal := len(digests) - len(set(digests)):
-        log.info(
-            "%d of %d records have the same values as another; epsilon holds for different people with equal records, "
-            "but not for duplicates of one record", equal, len(digests),
-        )  # fmt: skip
-    return False
+    occurrences = [len(rows) for rows in rows_by_digest.values()]
+    are_copied = False
+    if copies.are_frequent(occurrences):
+        halves = [digest_halves(dataset[rows[0]]) for rows in rows_by_digest.values()]
+        are_copied = copies.exclude_chance(halves)
+    return _Reading(records=sum(occurrences), equal=sum(occurrences) - len(occurrences), are_copied=are_copied)
+
+
+def _read_in_worker(dataset: Any, options: Mapping[str, Any]) -> _Reading:
+    """Read in a loader's worker: the dataset may open files on first use, which workers must not inherit."""
+    loader = DataLoader(
+        dataset,
+        batch_sampler=[[0]],
+        collate_fn=_read_dataset_of_worker,
+        num_workers=1,
+        worker_init_fn=options.get("worker_init_fn"),
+    )
+    reading: _Reading = next(iter(loader))
+    return reading
+
+
+def _read_dataset_of_worker(_batch: Any) -> _Reading:
+    worker = get_worker_info()
+    assert worker is not None
+    return _read(worker.dataset)
 
 
 def _locate(record: Any) -> Hashable:
