@@ -144,6 +144,17 @@ def test_sums_over_different_sites_give_a_warning_without_noise(workflow, settin
     assert [cause in message for message in warned(result, "ParticipantsChanged")] == ([True] if cause else [])
 
 
+@pytest.mark.parametrize(("growing", "is_warned"), [("d", True), ("abcd", False), ("", False)])
+def test_sums_with_different_weights_give_a_warning(growing, is_warned):
+    def train_on(site, model):
+        examples = ord(site) * (model.current_round + 1 if site in growing else 1)
+        return FLModel(params=train(model).params, meta={"num_examples": examples})
+
+    result = testing.run(FedAvg(rounds=2), MODEL, {site: partial(train_on, site) for site in "abcd"}, privacy=MASKS)
+    found = ["round 2 weights the sites differently" in message for message in warned(result, "ParticipantsChanged")]
+    assert found == ([True] if is_warned else [])
+
+
 def test_a_server_that_dies_before_it_has_warned_warns_after_its_restart(monkeypatch):
     check, kills = runner._check_participants, []
 
