@@ -186,40 +186,50 @@ def _hidden_sites(outcome: Outcome) -> int:
 
 
 def _columns(outcome: Outcome, longest: int) -> tuple[list[Column], int]:
-    """Return all columns but the sites' names, and how many of them are metrics and logged keys.
+    """Return all columns but the sites' names, and how many of them are metrics and logged keys."""
+    values = _value_columns(outcome, longest)
+    return [*_participation_columns(outcome), *values], len(values)
 
-    Metrics that most sites sent come first.
-    """
-    sites, rounds, metrics = shown_sites(outcome), len(outcome.rounds), outcome.metric_names
-    spread = _SPREAD if _hides_sites(outcome) else {}
 
-    def cells(values: Mapping[str, float | None], text: Callable[[float], str] = metric_text) -> tuple[str, ...]:
-        finite = [value for value in values.values() if value is not None and math.isfinite(value)]
-        shown = [*(values[site.name] for site in sites), *(of(finite) if finite else None for of in spread.values())]
-        return tuple("" if value is None else text(value) for value in shown)
+def _participation_columns(outcome: Outcome) -> list[Column]:
+    sites, rounds = shown_sites(outcome), len(outcome.rounds)
+    columns = []
+    if outcome.has_example_counts:
+        examples = _cells(outcome, {site.name: site.examples or None for site in outcome.sites}, count_text)
+        columns.append(Column("examples", examples, count_text(outcome.examples)))
 
-    values = [
-        Column(
-            name_text(name, longest),
-            cells({s.name: s.metrics.get(name) for s in outcome.sites}),
-            _cell(outcome.metrics, name),
-        )
-        for name in metrics
-    ]
-    for key in outcome.logged_keys:
-        named = f"{key} (logged)" if key in metrics else key
-        values.append(Column(name_text(named, longest), cells({s.name: s.logged.get(key) for s in outcome.sites})))
-    examples = cells({site.name: site.examples or None for site in outcome.sites}, count_text)
-    of_all = cells({site.name: site.contributed for site in outcome.sites}, lambda count: f"{count:g}/{rounds}")
+    of_all = _cells(outcome, {site.name: site.contributed for site in outcome.sites}, lambda n: f"{n:g}/{rounds}")
     contributed = (*(f"{site.contributed}/{site.asked}" for site in sites), *of_all[len(sites) :])
-    own = {} if spread else contribution.columns([(site.examples, site.contribution) for site in sites])
-    counts = [Column("examples", examples, count_text(outcome.examples))] if outcome.has_example_counts else []
-    return [
-        *counts,
-        Column("rounds", contributed, f"{rounds}/{outcome.total_rounds}"),
-        *(Column(header, texts) for header, texts in own.items()),
-        *values,
-    ], len(values)
+    columns.append(Column("rounds", contributed, f"{rounds}/{outcome.total_rounds}"))
+
+    if not _hides_sites(outcome):
+        own = contribution.columns([(site.examples, site.contribution) for site in sites])
+        columns += [Column(header, texts) for header, texts in own.items()]
+    return columns
+
+
+def _value_columns(outcome: Outcome, longest: int) -> list[Column]:
+    """Return the columns of metrics and logged keys. Metrics that most sites sent come first."""
+    columns = []
+    for name in outcome.metric_names:
+        cells = _cells(outcome, {site.name: site.metrics.get(name) for site in outcome.sites})
+        columns.append(Column(name_text(name, longest), cells, _cell(outcome.metrics, name)))
+    for key in outcome.logged_keys:
+        header = f"{key} (logged)" if key in outcome.metric_names else key
+        cells = _cells(outcome, {site.name: site.logged.get(key) for site in outcome.sites})
+        columns.append(Column(name_text(header, longest), cells))
+    return columns
+
+
+def _cells(
+    outcome: Outcome, values: Mapping[str, float | None], text: Callable[[float], str] = metric_text
+) -> tuple[str, ...]:
+    """Return a cell for each shown site and, if some are hidden, the spread over all sites."""
+    shown = [values[site.name] for site in shown_sites(outcome)]
+    if _hides_sites(outcome):
+        finite = [value for value in values.values() if value is not None and math.isfinite(value)]
+        shown += [of(finite) if finite else None for of in _SPREAD.values()]
+    return tuple("" if value is None else text(value) for value in shown)
 
 
 def _room(columns: Sequence[Column]) -> int:

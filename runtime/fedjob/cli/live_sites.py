@@ -65,19 +65,7 @@ def _site_table(sites: Sequence[SiteStatus], width: int, *, missed: bool = False
     own = contribution.columns([(site.examples, site.contribution) for site in sites])
     if missed and any(site.rounds.missed for site in sites):
         own = {"missed in a row": tuple(str(site.rounds.missed or "") for site in sites), **own}
-    room = width - longest - 29  # state and transfer
-    wanted = {
-        "restarts": any(site.restarts for site in sites),
-        "examples": contribution.has_example_counts(site.examples for site in sites),
-        "metric": metric is not None,
-    }
-    for name, needed in (("restarts", 10), ("examples", 10), ("metric", 14)):
-        wanted[name] = wanted[name] and room >= needed
-        room -= needed * wanted[name]
-    room += max(longest - max(len(name) for name in ("site", *(site.name for site in sites))), 0)
-    for name, texts in own.items():
-        room -= max(map(len, (name, *texts))) + 2
-        wanted[name] = room >= 0
+    wanted = _choose_columns(sites, own, width - longest - 29, longest)  # 29 for state and transfer
     table = Table(box=None, pad_edge=False, header_style="dim", expand=False)
     table.add_column("site", no_wrap=True)
     table.add_column("state", no_wrap=True, min_width=11)
@@ -101,6 +89,25 @@ def _site_table(sites: Sequence[SiteStatus], width: int, *, missed: bool = False
         ]
         table.add_row(*cells)
     return table
+
+
+def _choose_columns(
+    sites: Sequence[SiteStatus], own: Mapping[str, Sequence[str]], room: int, longest: int
+) -> dict[str, bool]:
+    """Return whether each optional column has values and fits the room. longest: the width that a name may take."""
+    wanted = {
+        "restarts": any(site.restarts for site in sites),
+        "examples": contribution.has_example_counts(site.examples for site in sites),
+        "metric": any(site.metrics for site in sites),
+    }
+    for name, needed in (("restarts", 10), ("examples", 10), ("metric", 14)):
+        wanted[name] = wanted[name] and room >= needed
+        room -= needed * wanted[name]
+    room += max(longest - max(len(name) for name in ("site", *(site.name for site in sites))), 0)
+    for name, texts in own.items():
+        room -= max(map(len, (name, *texts))) + 2
+        wanted[name] = room >= 0
+    return wanted
 
 
 def _notes(status: Status) -> list[Text]:
