@@ -500,15 +500,18 @@ class Client:
         if model.keep is not None and not verdict.accepted:
             kept_state.drop(self.config.work, task.key)
         receipt = self._put_aside(Receipt(verdict.accepted, verdict.reason, verdict.message), sent=True)
+        self._finish_duties(task, self._connection, has_scores=bool(scores) and evaluates)
+        return receipt
+
+    def _finish_duties(self, task: Task, connection: Gate, *, has_scores: bool) -> None:
+        """Do what cannot wait for the next call, which a script that counts its rounds may never make."""
         last = task.key.round == self.config.workflow["rounds"] - 1
         if last and not self.config.workflow.get("options", {}).get("evaluate"):
-            self._mind_final_model()  # a script that counts rounds does not ask again
-        if ((self._holder or self._masker) and last) or (self._masker and scores and evaluates):
+            self._mind_final_model()
+        others_need_files = ((self._holder or self._masker) and last) or (self._masker and has_scores)
+        if others_need_files:
             with contextlib.suppress(FedJobError):  # the next call raises it
-                self._in_turn(
-                    self._connection, None
-                )  # a script that counts rounds would end, while others need its files
-        return receipt
+                self._in_turn(connection, None)
 
     def _result(
         self, task: Task, model: FLModel, whole: int, added: Mapping[str, Any] | None

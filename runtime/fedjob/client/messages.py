@@ -224,20 +224,11 @@ def announcement(
     if model.keep is not None:
         kept_state.save(config.work, task.key, model.keep)
     parts = {} if evaluating else _parts_of(task, model, known, config)
-    if "params" in parts:
-        whole = max(whole, parts["params"].layout.data_size + parts["params"].left_bytes)
     kind, digest = ParamsType(model.params_type or ParamsType.FULL), model_digest(task)
     clipped: tuple[Cutback, ...] = ()
     if "params" in parts:
-        _check_names(parts["params"], known, config)
-        buffers = frozenset(known[BUFFERS]) if BUFFERS in known else model_buffers.floats(parts["params"].layout)
-        tied = ties.marked(parts["params"].layout)
-        parts["params"], update = _leaving(task, parts["params"], kind, config, buffers)
-        kind, clipped = update.kind, update.clipped
-        if local_rule.has_state(task, config):
-            _move_state(task, given, parts["params"], kind, config)
-        if task.takes_packed and not config.masking:  # masks cover every name, as they must cancel between all sites
-            parts["params"] = ties.packed_encoder(parts["params"], tied)
+        whole = max(whole, parts["params"].layout.data_size + parts["params"].left_bytes)
+        parts["params"], kind, clipped = _encode_params(task, parts["params"], kind, known, config, given)
     if added:
         parts[ADDED], report = _flattened(ADDED, added), report | {ADDED: listed(list(added))}
     tested = values.examples(model.meta or {}, (MetaKey.NUM_EXAMPLES,))  # an evaluation has no steps of training
@@ -254,6 +245,21 @@ def announcement(
     if config.noise and parts:  # an update goes through `freeze`
         raise LocalProtocolError(NO_OPTIMIZER)
     return _announce(task, noised_results.declared(header, config.noise) if config.noise else header, parts)
+
+
+def _encode_params(
+    task: wire.Task, params: Encoder, kind: ParamsType, known: Forms, config: SiteConfig, given: FLModel
+) -> tuple[Encoder, ParamsType, tuple[Cutback, ...]]:
+    """Return the params as they are uploaded, their kind, and what the filters have clipped."""
+    _check_names(params, known, config)
+    buffers = frozenset(known[BUFFERS]) if BUFFERS in known else model_buffers.floats(params.layout)
+    tied = ties.marked(params.layout)
+    params, update = _leaving(task, params, kind, config, buffers)
+    if local_rule.has_state(task, config):
+        _move_state(task, given, params, update.kind, config)
+    if task.takes_packed and not config.masking:  # masks cover every name, as they must cancel between all sites
+        params = ties.packed_encoder(params, tied)
+    return params, update.kind, update.clipped
 
 
 def _parts_of(task: wire.Task, model: FLModel, known: Forms, config: SiteConfig) -> dict[str, Encoder]:
