@@ -84,7 +84,7 @@ class PrivateLoader:
     def _open(self, step: TakenStep, records: Any, part: int, *, is_stand_in: bool) -> None:
         """Let the script's next step use a part of a sample."""
 
-        def take_part(_norms: torch.Tensor, calls: set[str]) -> None:
+        def take_part(calls: set[str], _is_finite: bool) -> None:
             if not is_stand_in:
                 self._optimizer.accumulate()
             self._steps.coverage.consider(replace(step, calls=calls))

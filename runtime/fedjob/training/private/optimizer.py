@@ -107,21 +107,21 @@ class PrivateOptimizer(DPOptimizer):  # type: ignore[misc]
         self._sums = {}
         self._noise.prepare(sum(weight.numel() for weight in self.params))
 
-    def collect(self, rows: int) -> torch.Tensor:
-        """Give each weight a `grad_sample` with a finite gradient for each row, and return the rows' norms.
+    def collect(self, rows: int) -> bool:
+        """Give each weight a `grad_sample` with a finite gradient for each row. Return whether all were finite.
 
-        A row with NaN or infinity counts as zero, because it would pass the clip. Its norm is returned as it was.
+        A row with NaN or infinity counts as zero, because it would pass the clip.
         """
         self._complete_gradients(rows)
         by_weight = [each.reshape(rows, -1).norm(dim=1).cpu().double() for each in self.grad_samples]
-        norms: torch.Tensor = torch.stack(by_weight).norm(dim=0)
+        norms = torch.stack(by_weight).norm(dim=0)
         if (bad := ~norms.isfinite()).any():
             for each in self.grad_samples:
                 each[bad.to(each.device)] = 0
             if not self._told:
                 self._told = True
                 log.warning("a record's gradient has NaN or infinity; such records count as zero")
-        return norms
+        return not bad.any()
 
     def accumulate(self) -> None:
         """Clip the collected gradients, and add them to the sum."""

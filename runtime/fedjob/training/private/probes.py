@@ -48,9 +48,10 @@ _FAULTS = {
     ),
     Fault.BATCH: (
         "a record's gradient depends on the other records of its batch, so clipping does not bound its effect. The loss "
-        "must be a plain {given} (see loss_reduction) of terms that each use one record. Look for a function of the batch's loss (as in RMSE), "
-        "statistics of the batch in the loss, a layer or collate_fn (as in batch normalization or Dice), a mean or "
-        "last position that includes the batch's padding, and records that are mixed or compared (as in mixup or a contrastive loss)"
+        "must be a plain {given} (see loss_reduction) of terms that each use one record. Look for a function of the "
+        "batch's loss (as in RMSE), statistics of the batch in the loss, a layer or collate_fn (as in batch "
+        "normalization or Dice), a mean or last position that includes the batch's padding, and records that are mixed "
+        "or compared (as in mixup or a contrastive loss)"
     ),
     Fault.STATE: (
         "a record's gradient depends on the records of earlier batches, so the model or the loss has state that learns "
@@ -137,6 +138,7 @@ class Prober:
         for weight in self._optimizer.params:
             nudge = _NUDGE * torch.randn(weight.shape, generator=nudges, device="cpu")
             weight.data = weight.data + nudge  # not in place: shared memory is the original's too
+        # These contexts must outlive the loader's generator, which the script may drop after each batch.
         current, until_end = ExitStack(), ExitStack()
         until_end.enter_context(paused_schedule(self._optimizer))
 
@@ -187,10 +189,10 @@ class Prober:
 
         operations = ConstantRandomness()
 
-        def take_probe(norms: torch.Tensor, calls: set[str]) -> None:
+        def take_probe(calls: set[str], is_finite: bool) -> None:
             observation = Observation(
                 gradients=sketcher.sketch_records(),
-                autograd=sketcher.sketch_autograd() if norms.isfinite().all() else None,
+                autograd=sketcher.sketch_autograd() if is_finite else None,
                 clip=self._optimizer.max_grad_norm,
                 rates=tuple(float(group.get("lr") or 0) for group in self._optimizer.param_groups),
                 shapes=hash((*map(list_shapes, records), *operations.shapes)),

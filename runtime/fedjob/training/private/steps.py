@@ -7,8 +7,6 @@ from contextlib import AbstractContextManager, ExitStack, contextmanager
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-import torch
-
 from ...client.outbound.private_training import PROBES_SKIPPED
 from ...config import Noise
 from ...errors import LocalProtocolError
@@ -47,14 +45,14 @@ _TRACED_BATCHES = 2  # of each round: a trace slows every operation
 class Batch:
     """What the loader has handed to the script.
 
-    on_step: uses the collected gradients; it gets their norms and the names of the functions that the script called.
+    on_step: uses the collected gradients. It gets the functions that the script called, and whether all were finite.
     completes_sample: the step changes the weights. probe_mode: for a probe, a context in which the script computes.
     """
 
     optimizer: PrivateOptimizer
     records: Any
     rows: int
-    on_step: Callable[[torch.Tensor, set[str]], None]
+    on_step: Callable[[set[str], bool], None]
     completes_sample: bool = False
     probe_mode: AbstractContextManager[Any] | None = None
 
@@ -154,11 +152,11 @@ class Steps:
         self._drop_batch()
         self._provenance.before_step(optimizer.model)
 
-        norms = optimizer.collect(batch.rows)
+        is_finite = optimizer.collect(batch.rows)
         if self._is_traced:
             with self.remembering_faults():
                 self._trace.check(optimizer.grad_samples)
-        batch.on_step(norms, watch.calls)
+        batch.on_step(watch.calls, is_finite)
         optimizer.clear()
         if batch.completes_sample:
             self._taken += 1
