@@ -64,6 +64,12 @@ class LocalProtocolError(FedJobError):
     """The training script called the client API in the wrong order."""
 
 
+class PrivacyCheckFailed(LocalProtocolError):  # noqa: N818
+    """With the privacy unit Record, a check has shown that the script does not bound the effect of one record."""
+
+    exit_code = 86
+
+
 class RemoteProtocolError(FedJobError):
     """The server sent a message that violates the protocol."""
 

@@ -6,6 +6,7 @@
 | ends with exit code 0 before that | `ended_early` | the site has departed: a restart would end in the same way |
 | raises, ends with another exit code, or is killed | `exited` | it is restarted until its restart budget is used up |
 | matches a rule of `failurePolicy` | `for_good`, with the rule | as the rule says |
+| fails a check of `fedjob.private` | `for_good` | the site fails |
 | runs but sends nothing | that of the round that closes without it | it gets a task in the next round |
 """
 
@@ -17,6 +18,7 @@ from collections.abc import Collection, Mapping
 from ..text.absences import grouped
 from ..text.formatting import plural
 from . import FailureRule
+from .restart_policy import PRIVACY_RULE
 
 SCRIPT_ENDED = "ScriptEnded"  # reason for exit code 0 before the job's end
 _LOOP = "receive and send in `while fedjob.is_running()`"
@@ -54,6 +56,8 @@ def spent(restarts: int) -> str:
 
 def by_rule(rule: FailureRule) -> str:
     """Return why a script whose end matches a rule is not restarted."""
+    if rule is PRIVACY_RULE:
+        return "not restarted after a failed privacy check"
     return f"rule {rule.name} of failurePolicy: {rule.action}"
 
 

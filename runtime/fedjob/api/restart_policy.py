@@ -10,7 +10,13 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Literal
 
+from ..errors import PrivacyCheckFailed
 from . import FailureRule
+
+# The checks of private training sample batches, so a restarted script might pass them by chance.
+PRIVACY_RULE = FailureRule.model_validate(
+    {"name": "privacy-check", "onExitCodes": {"values": [PrivacyCheckFailed.exit_code]}, "action": "FailSite"}
+)
 
 
 @dataclass(frozen=True)
@@ -54,7 +60,7 @@ def decide(
     excused: bool = False,
 ) -> Decision:
     """Decide on a restart. ends: of the processes of one run. role: Client or Server. excused: ended from outside, such as by a drain."""
-    rule = fitting(rules, role, ends)
+    rule = fitting((*rules, PRIVACY_RULE), role, ends)
     if rule is not None and rule.action != "Restart":
         return Decision(rule.action, budget, rule)
     if rule is None and excused:

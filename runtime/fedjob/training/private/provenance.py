@@ -12,7 +12,7 @@ import numpy as np
 import torch
 
 from ...client.frozen import checksum, tensors
-from ...errors import LocalProtocolError
+from ...errors import PrivacyCheckFailed
 from ...model.description import listed
 from ...tensors.dtypes import FLOATS
 from ...tensors.tree import Tree, blocks
@@ -22,7 +22,7 @@ Sums = Mapping[str, tuple[str, int]]  # tensor name -> checksum
 _CHANGED = (
     "{} changed outside the private optimizer, so epsilon would not cover the update; between fedjob.receive() and "
     "fedjob.send(), only its step() may change the model's parameters and buffers. A frozen BatchNorm must stay in "
-    "eval() mode"
+    "eval() mode, and an Embedding must have no max_norm"
 )
 _FOREIGN = (
     "{} changed after fedjob.private(), but not by a private step or to a value of the received model; a tensor that "
@@ -61,13 +61,13 @@ class Provenance:
         self._trained = set()
 
     def before_step(self, model: Any) -> None:
-        """Raise LocalProtocolError if the module has changed since the round's previous step."""
+        """Raise PrivacyCheckFailed if the module has changed since the round's previous step."""
         now = _sums(model)
         changed = [name for name, found in now.items() if found != self._known.get(name)]
         if self._start is None:
             self._start, self._new = now, [name for name in changed if now[name] not in self._kept]
         elif changed:
-            raise LocalProtocolError(_CHANGED.format(listed(changed)))
+            raise PrivacyCheckFailed(_CHANGED.format(listed(changed)))
         self._model, self._known = model, now
 
     def after_step(self, trained: Iterable[Any]) -> None:
@@ -77,7 +77,7 @@ class Provenance:
         self._trained |= {name for name, each in own.items() if each in stepped}
 
     def check(self, params: Tree, received: Tree) -> None:
-        """Raise LocalProtocolError unless the round began with the received model, and params are its result."""
+        """Raise PrivacyCheckFailed unless the round began with the received model, and params are its result."""
         self.before_step(self._model)
         assert self._start is not None
         own, loaded = tensors(self._model), set[str]()
@@ -90,9 +90,9 @@ class Provenance:
             if name in params.layout.by_name:
                 sent = _tensor(params, name)
                 if not any(_follows(sent, each, before) for each in self._list_sources(name, holders, before)):
-                    raise LocalProtocolError(_NOT_TRAINED.format(name))
+                    raise PrivacyCheckFailed(_NOT_TRAINED.format(name))
         if foreign := [name for name in self._new if name not in loaded]:
-            raise LocalProtocolError(_FOREIGN.format(listed(foreign)))
+            raise PrivacyCheckFailed(_FOREIGN.format(listed(foreign)))
         self._new = []
 
     def _list_sources(self, name: str, holders: Mapping[str, torch.Tensor], before: torch.Tensor) -> list[torch.Tensor]:
