@@ -363,6 +363,14 @@ def two_backward_passes(model: Any, optimizer: Any, loader: Any) -> None:
         optimizer.step()
 
 
+def with_a_gradient_penalty(model, optimizer, loader):
+    for inputs, labels in loader:
+        loss = functional.cross_entropy(model(inputs.requires_grad_()), labels)
+        (slopes,) = torch.autograd.grad(loss, inputs, create_graph=True)
+        (loss + slopes.square().sum()).backward()
+        optimizer.step()
+
+
 def dangling_forward(model: Any, optimizer: Any, loader: Any) -> None:
     for batch in loader:
         model(batch[0])
@@ -427,7 +435,8 @@ WRONG_LOOPS: dict[str, tuple[Loop, str]] = {
     "accumulation": (accumulating, r"got no step\(\)"),
     "rejected batch": (rejecting, r"got no step\(\)"),
     "no backward": (lambda _m, o, loader: [o.step() for _ in loader], "without gradients"),
-    "two backward passes": (two_backward_passes, "ran twice"),
+    "two backward passes": (two_backward_passes, "differentiated twice"),
+    "gradient penalty": (with_a_gradient_penalty, "differentiated twice"),
     "dangling forward": (dangling_forward, "without a backward pass"),
     "eval mode": (lambda m, *rest: epoch(m.eval(), *rest), r"call model.train\(\)"),
     "scaler": (scaled, "GradScaler"),

@@ -76,7 +76,7 @@ def recurrent():
 
 def bag(mode):
     def apply(layer, codes):
-        return layer(codes.flatten(), torch.arange(len(codes)) * LENGTH)[:, None].repeat(1, LENGTH, 1)
+        return layer(codes.flatten(), offsets=torch.arange(len(codes)) * LENGTH)[:, None].repeat(1, LENGTH, 1)
 
     return Custom(nn.EmbeddingBag(CODES, WIDTH, mode=mode), apply)
 

@@ -12,8 +12,14 @@ from opacus.grad_sample import GradSampleModule
 from torch import nn
 from torch.nn import functional
 
+from ...errors import LocalProtocolError
+
 Gradients = dict[Any, torch.Tensor]  # weight -> [record, *its shape]
 _THEIRS = GradSampleModule.GRAD_SAMPLERS
+TWICE = (
+    "the model was differentiated twice for one batch; add the losses, and call backward() once. Gradient penalties "
+    "and adversarial examples are not supported"
+)
 
 
 def _sample_embedding(layer: nn.Embedding, inputs: Sequence[torch.Tensor], backprops: torch.Tensor) -> Gradients:
@@ -46,6 +52,15 @@ def _sample_bag(layer: nn.EmbeddingBag, inputs: Sequence[torch.Tensor], backprop
     return {layer.weight: torch.stack(gradients)}
 
 
+def _pass_offsets_by_position(_layer: nn.Module, args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[Any, Any]:
+    """Opacus records only positional arguments."""
+    for name in ("input", "offsets", "per_sample_weights")[len(args) :]:
+        if kwargs.get(name) is None:
+            break
+        args += (kwargs.pop(name),)
+    return args, kwargs
+
+
 def _sample_convolution(layer: Any, inputs: Sequence[torch.Tensor], backprops: torch.Tensor) -> Gradients:
     """Pad the input as `padding_mode` says; Opacus always pads with zeros."""
     if layer.padding_mode != "zeros":
@@ -75,6 +90,10 @@ class GradientHooks(GradSampleModule):  # type: ignore[misc]
         super().add_hooks(**options)
         for backward_hook in self.autograd_grad_sample_hooks[1::2]:
             backward_hook.remove()
+        for layer in self._module.modules():
+            if isinstance(layer, nn.EmbeddingBag):
+                hook = layer.register_forward_pre_hook(_pass_offsets_by_position, with_kwargs=True)
+                self.autograd_grad_sample_hooks.append(hook)
 
     def capture_activations_hook(self, module: nn.Module, inputs: Any, output: Any) -> Any:
         """Record a layer's inputs, and hook the gradient of its output."""
@@ -85,6 +104,8 @@ class GradientHooks(GradSampleModule):  # type: ignore[misc]
 
         def record_backprops(gradient: torch.Tensor | None) -> None:
             if gradient is not None:
+                if self.hooks_enabled and not getattr(module, "activations", None):
+                    raise LocalProtocolError(TWICE)
                 self.capture_backprops_hook(module, None, (gradient,), self.loss_reduction, self.batch_first)
 
         first = output[0] if isinstance(output, tuple) else output

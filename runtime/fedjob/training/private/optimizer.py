@@ -14,7 +14,7 @@ from opacus.optimizers import DPOptimizer
 from ...config import Noise
 from ...errors import LocalProtocolError
 from . import support
-from .layers import GradientHooks
+from .layers import TWICE, GradientHooks
 from .noise_supply import NoiseSupply
 
 log = logging.getLogger("fedjob")
@@ -27,7 +27,6 @@ _USED = (
 )
 _SCALER = "a GradScaler skips steps depending on the data; use torch.autocast with bfloat16, and no scaler"
 _NO_GRADIENT = "step() without gradients: call backward() after zero_grad(), and before step()"
-_TWICE = "backward() ran twice for one batch; add the losses, and call it once"
 _UNFINISHED = (
     "{} ran in training mode without a backward pass, or is used outside the forward() of its layer, so its gradient "
     "is not known for each record; run other forward passes within torch.no_grad()"
@@ -35,7 +34,8 @@ _UNFINISHED = (
 _OTHER_ROWS = (
     "{} got inputs of {} rows, but the private loader's batch has {}; pass the model that batch and no other data, and "
     "keep one record in each row of the first dimension of every trained layer's input. For position "
-    "embeddings, pass position_ids with a row for each record, or freeze them"
+    "embeddings, pass position_ids with a row for each record, or freeze them. For attention and recurrent layers, "
+    "set batch_first=True"
 )
 
 
@@ -153,7 +153,7 @@ class PrivateOptimizer(DPOptimizer):  # type: ignore[misc]
         for weight in self.params:
             found = getattr(weight, "grad_sample", None)
             if isinstance(found, list):
-                raise LocalProtocolError(_TWICE)
+                raise LocalProtocolError(TWICE)
             if found is None and weight.grad is not None and weight.grad.to_dense().any():
                 raise LocalProtocolError(_UNFINISHED.format(names[weight]))
             if found is not None and len(found) != rows:

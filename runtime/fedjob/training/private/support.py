@@ -45,5 +45,8 @@ def _unsupported(layer: nn.Module) -> str:
     if (validate := ModuleValidator.VALIDATORS.get(type(layer))) is not None and validate(layer):
         return f"has no gradient for each record; {_FIX}"
     if next(layer.buffers(), None) is not None:
-        return "has both parameters of its own and buffers, which Opacus does not support; move either to another layer"
+        return (
+            "has both parameters of its own and buffers, which Opacus does not support; move either to another layer, "
+            "and replace spectral_norm with weight_norm"
+        )
     return ""
