@@ -73,11 +73,18 @@ def sometimes_centered(model, x, y):
     return functional.cross_entropy(model(x - x.mean(0) if random.random() < 0.3 else x), y)
 
 
+def trim(losses, keeps):
+    return (losses * keeps(losses, losses.detach().float().quantile(0.9))).mean()
+
+
 COUPLED = {
     "mixup": mixup,
     "class weights of the batch": weighted_in_numpy,
     "scale read into Python": normalized_in_python,
     "hardest half": lambda m, x, y: each_record(m(x), y).topk(len(y) // 2).values.mean(),
+    "trimmed at a quantile": lambda m, x, y: trim(each_record(m(x), y), torch.le),
+    "trimmed below a quantile": lambda m, x, y: trim(each_record(m(x), y), torch.lt),
+    "above the median": lambda m, x, y: trim(each_record(m(x), y), lambda losses, _: losses >= losses.median()),
     "root with dropout": lambda m, x, y: functional.cross_entropy(functional.dropout(m(x), 0.3), y).sqrt(),
     "in some steps only": sometimes_centered,
 }
@@ -90,6 +97,50 @@ def test_records_that_influence_each_other_are_rejected(case, autocast):
     compute = torch.autocast("cpu", torch.bfloat16, enabled=autocast)(COUPLED[case])
     with pytest.raises(LocalProtocolError, match=IN_BATCH):
         Job(privacy=privacy(stepsPerRound=8)).update(train(compute))
+
+
+def cox(model, x, event):
+    order = x[:, 0].argsort()
+    risks, event = model(x)[order, 0], event[order]
+    return -((risks - risks.logcumsumexp(0)) * event).mean()
+
+
+def weighted_mean(model, x, y):
+    weights = 1 + 49 * y
+    return (each_record(model(x), y) * weights).sum() / weights.sum()
+
+
+def squared_error(model, x, y):
+    return functional.mse_loss(model(x)[:, 0].tanh(), y.float())
+
+
+# The loss, and the target of the one record that brings out its fault.
+RARE = {
+    "Cox loss": (cox, 1),
+    "weighted mean": (weighted_mean, 1),
+    "capped loss": (lambda *batch: squared_error(*batch).clamp(max=50), 300),
+    "loss without NaN": (lambda *batch: squared_error(*batch).nan_to_num(), math.nan),
+}
+
+
+def with_one_rare_record(target):
+    targets = torch.zeros(2000, dtype=torch.tensor(target).dtype)
+    targets[7] = target
+    return TensorDataset(records(2000).tensors[0], targets)
+
+
+@pytest.mark.parametrize("case", RARE)
+@pytest.mark.usefixtures("either_way")
+def test_a_fault_that_needs_a_rare_record_is_found_in_any_sample(case):
+    compute, target = RARE[case]
+    with pytest.raises(fedjob.PrivacyCheckFailed, match=f"{IN_BATCH}|a sum of weights"):
+        Job(privacy=privacy(batchSize=1)).update(train(compute), with_one_rare_record(target))
+
+
+@pytest.mark.parametrize("target", [1, 1e20, math.nan])
+@pytest.mark.usefixtures("either_way")
+def test_a_rare_record_is_no_fault_of_a_correct_script(target):
+    assert Job(privacy=privacy(batchSize=1)).update(train(squared_error), with_one_rare_record(target)).any()
 
 
 def test_mixing_in_collate_fn_is_rejected():
@@ -419,7 +470,7 @@ def test_probes_in_place_follow_only_the_first_pass_and_leave_a_schedule_alone()
             assert rate == plain.get_last_lr()[0]
             optimizer.step()
             plain.step()
-        assert (len(rates), iterations) == (rounds * 4, [9, 4, 4][:rounds])
+        assert (len(rates), iterations) == (rounds * 4, [11, 4, 4][:rounds])
 
 
 @pytest.mark.usefixtures("in_place")

@@ -55,6 +55,8 @@ MISSING = torch.zeros(4)
 ROWS = list(PATIENTS)
 RNG = np.random.default_rng(0)
 OVERSAMPLED = [*range(40), *RNG.choice(np.flatnonzero(LABELS), 12)]
+BLANKS = INPUTS.clone()
+BLANKS[:3, :2] = BLANKS[3:6, 2:] = 0
 SYMPTOMS = torch.from_numpy(RNG.integers(0, 3, (200, 4))).float()
 MIXING = torch.from_numpy(RNG.normal(size=(4, 4))).float()
 REPEATING = {
@@ -71,6 +73,7 @@ REPEATING = {
     "list of texts": [{"text": "chest pain"}] * 2,
     "index modulo the length": Cycle(),
     "oversampled rows": TensorDataset(INPUTS[OVERSAMPLED], LABELS[OVERSAMPLED]),
+    "oversampled rows with blanks": TensorDataset(BLANKS[OVERSAMPLED], LABELS[OVERSAMPLED]),
     "copied table": TensorDataset(INPUTS.repeat(2, 1), LABELS.repeat(2)),
 }
 DISTINCT = {

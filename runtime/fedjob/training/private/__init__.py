@@ -51,10 +51,10 @@ def private(
         size = -(-(batch_size or DEFAULT_BATCH_SIZE) // micro_batches)
         return model, optimizer, DataLoader(dataset, size, shuffle=True, **options)
     arguments.check_job(noise, client.ranks.world_size, batch_size)
-    repeats.check(dataset, options)
     _import_opacus()
     from .loader import PrivateLoader
     from .optimizer import PrivateOptimizer
+    from .probes import Prober
     from .steps import Steps
 
     if not isinstance(steps := client.private_training, Steps):
@@ -62,9 +62,12 @@ def private(
         _mind_size(len(dataset), noise)
         if isinstance(dataset, Subset):
             log.info(_SPLIT)
+    survey = steps.surveyor.examine(dataset, options)
+    repeats.check(dataset, survey)
     optimizer = PrivateOptimizer(model, optimizer, noise, loss_reduction, steps.take)
     steps.adopt(model)
-    return model, optimizer, PrivateLoader(dataset, noise, steps, optimizer, micro_batches, options)
+    prober = Prober(steps, optimizer, options, survey.unusual_rows)
+    return model, optimizer, PrivateLoader(dataset, noise, steps, optimizer, prober, micro_batches, options)
 
 
 def _import_opacus() -> None:

@@ -4,19 +4,21 @@ Clipping bounds what a record adds through its own gradient, so ε holds only if
 are. The experiment gives the script several batches at the same weights: a whole batch, pairs of its records, and the
 neighbor of the whole batch, in which one record is replaced. Each record must get the same gradient in all of them.
 
-Records are numbered from 0 to max(size, 2) - 1. The last should be the most unusual one: record 0 replaces it.
+Records are numbered from 0 to max(size, 2) - 1. The first should be ordinary, and the last unusual: record 0 replaces
+the very last one.
 """
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
 from enum import Enum, auto
 
 import numpy as np
 
 from .observation import Array, Observation, Tolerance, match_rows, measure_change
 
-PAIRS = 3  # a batch of two is as close to a single record as scripts that call squeeze() allow
+_SELECTED = 0.6  # the relative distance that shows a dropped record, and that rounding never explains
 _LEAST_SIZE_RATIO = 5  # at which the norms of random gradients still show a factor of the batch size
 
 
@@ -49,16 +51,41 @@ class Batches:
     neighbor: list[int]
 
 
-def choose_batches(size: int, number: int) -> Batches:
-    """Return the batches with one of the pairs, which count from the end. A pair of a tiny batch has one record."""
+# A loss that selects records by their rank treats twins alike, and so shows even if dropped rows match each other.
+TWINS = Batches(whole=[0, 1], pair=[0, 0], neighbor=[1, 1])
+
+
+def choose_batches(size: int) -> list[Batches]:
+    """Return the whole batch and its neighbor with each pair. The last three pairs are the batches of TWINS.
+
+    A pair is as close to a single record as scripts that call squeeze() allow. That of a tiny batch has one record.
+    """
     if size == 1:
-        return Batches(whole=[1], pair=[0], neighbor=[0])
+        return [Batches(whole=[1], pair=[0], neighbor=[0])] * 2
     whole = list(range(size))
-    last = size - 1 - 2 * number
-    pair = [(last - 1) % size, last % size] if size > 2 else [1 - number % 2]
-    if number == PAIRS - 1:  # twins show a loss that selects records, such as the hardest half
-        pair = pair[:1] * len(pair)
-    return Batches(whole, pair, neighbor=[*whole[:-1], 0])
+    if size == 2:
+        pairs = [[1], [0]]
+    else:
+        unusual = [[whole[-2], whole[-1]], [(size - 4) % size, whole[-3]]]
+        pairs = [*unusual, TWINS.whole, TWINS.pair, TWINS.neighbor]
+    return [Batches(whole, pair, neighbor=[*whole[:-1], 0]) for pair in pairs]
+
+
+def choose_dropped(batches: Batches, whole: Observation) -> list[Batches]:
+    """Return the batches with twins of a record that has no gradient in the whole batch, if there is one."""
+    dropped = np.flatnonzero(whole.norms == 0)
+    if len(batches.whole) <= 2 or not len(dropped):
+        return []
+    # If the script reorders its batch, these are twins of another record, which does no harm.
+    return [replace(batches, pair=[int(dropped[0])] * 2)]
+
+
+def selects_records(pairs: Sequence[Observation]) -> bool:
+    """Return whether the observations of all pairs of `choose_batches` show a loss that drops or caps some records."""
+    if len(pairs) < 3:
+        return False
+    mixed, firsts, seconds = pairs[-3:]
+    return _differs_from_twins(mixed, firsts, seconds, slack=0)
 
 
 def find_coupling(
@@ -67,6 +94,8 @@ def find_coupling(
     """Compare two changed batches with the whole one. at_pair, whole: what it would have given in their place."""
     if len(batches.whole) == 1:
         return None
+    if batches == TWINS:
+        return Fault.BATCH if _differs_from_twins(whole, pair, neighbor, slack) else None
     scales = _scales_with_size(pair.norms, at_pair.norms, batches.pair)
     if whole.draws_tensors or whole.generators != pair.generators:
         # The script draws random numbers for each row. They repeat only if the shapes and the positions do.
@@ -81,6 +110,16 @@ def find_coupling(
     if fault is None and neighbor.generators == whole.generators:
         fault = _compare(neighbor, whole, len(batches.whole) - 1, slack)
     return Fault.SIZE if fault and scales else fault
+
+
+def _differs_from_twins(mixed: Observation, firsts: Observation, seconds: Observation, slack: float) -> bool:
+    """Return whether two records get other gradients together than each gets beside a copy of itself."""
+    same_draws = mixed.generators == firsts.generators == seconds.generators and not mixed.draws_tensors
+    if not same_draws or max(firsts.spread, seconds.spread) > _SELECTED / 4:  # each row has its own random numbers
+        return False
+    expected = np.stack([firsts.gradients[0], seconds.gradients[-1]])
+    distances = match_rows(mixed.gradients, expected, 2, max(each.floor for each in (mixed, firsts, seconds)))
+    return bool(distances.max() > _SELECTED + slack)
 
 
 def _compare(part: Observation, whole: Observation, shared: int, slack: float) -> Fault | None:

@@ -8,7 +8,16 @@ from __future__ import annotations
 from collections.abc import Generator
 from dataclasses import replace
 
-from .experiment import PAIRS, Batches, Fault, Outcome, choose_batches, find_coupling, measure_rate_change
+from .experiment import (
+    Batches,
+    Fault,
+    Outcome,
+    choose_batches,
+    choose_dropped,
+    find_coupling,
+    measure_rate_change,
+    selects_records,
+)
 from .observation import Observation, measure_change
 
 # Yields the batches for one fork, and is sent an observation for each that the script got through.
@@ -17,7 +26,7 @@ Probing = Generator[list[list[int]], list[Observation], Outcome | None]
 
 def examine(size: int) -> Probing:
     """Run the experiment with a batch of this size. Returns None if the script does not work in a fork."""
-    choices = [choose_batches(size, number) for number in range(PAIRS)]
+    choices = choose_batches(size)
     outcome = yield from _examine_in_one_fork(choices)
     if outcome is None:
         outcome = yield from _examine_in_separate_forks(choices)
@@ -39,6 +48,8 @@ def _examine_in_one_fork(choices: list[Batches]) -> Probing:
     for batches, pair in zip(choices, pairs, strict=True):
         if find_coupling(batches, whole, pair, whole, neighbor, slack=0):
             return None
+    if selects_records(pairs[::-1]) or choose_dropped(first, whole):
+        return None
     return Outcome(whole, pairs[-1])
 
 
@@ -60,14 +71,18 @@ def _examine_in_separate_forks(choices: list[Batches]) -> Probing:
         whole = replace(whole, draws_tensors=True)
 
     fault = _find_state(after_itself, after_copies, draws_rows=whole.draws_tensors)
-    contrast = copies
+    choices = choose_dropped(choices[0], whole) + choices
+    pairs: list[Observation] = []
     for batches in choices:
         if fault is not None:
             break
-        pairs = yield [batches.pair]
-        if pairs:  # a script may fail on so few records, as when it computes an AUC
-            contrast = pairs[0]
-            fault = find_coupling(batches, whole, contrast, whole, neighbor, slack=0)
+        seen = yield [batches.pair]
+        if seen:  # a script may fail on so few records, as when it computes an AUC
+            pairs += seen
+            fault = find_coupling(batches, whole, seen[0], whole, neighbor, slack=0)
+    if fault is None and len(pairs) == len(choices) and selects_records(pairs):
+        fault = Fault.BATCH
+    contrast = pairs[-1] if pairs else copies
     if fault is None and any(_differ_in_rates(whole, other) for other in (copies, neighbor, contrast)):
         fault = Fault.RATE
 

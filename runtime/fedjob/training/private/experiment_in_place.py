@@ -13,7 +13,17 @@ from typing import TypeVar
 
 import numpy as np
 
-from .experiment import PAIRS, Batches, Fault, Outcome, choose_batches, find_coupling, measure_rate_change
+from .experiment import (
+    TWINS,
+    Batches,
+    Fault,
+    Outcome,
+    choose_batches,
+    choose_dropped,
+    find_coupling,
+    measure_rate_change,
+    selects_records,
+)
 from .observation import Observation, measure_change
 
 _Result = TypeVar("_Result")
@@ -26,17 +36,22 @@ _LEADS = (3, 5, 6, 16)
 
 def examine(size: int) -> Probing[Outcome]:
     """Run the experiment with a batch of this size."""
-    choices = [choose_batches(size, number) for number in range(PAIRS)]
+    choices = choose_batches(size)
     whole = yield choices[0].whole
     neighbor = yield choices[0].neighbor
+    choices = choose_dropped(choices[0], whole) + choices
     pairs = []
     for batches in choices:
         pairs.append((yield batches.pair))
 
+    # The pair that is least like the whole batch moves any state the most.
+    contrasts = sorted(zip(choices, pairs, strict=True), key=lambda each: -_measure_contrast(each[1], whole))
     suspects = []
-    for batches, pair in zip(choices, pairs, strict=True):
+    for batches, pair in contrasts:
         if find_coupling(batches, whole, pair, whole, neighbor, slack=0):
             suspects.append(batches)
+    if selects_records(pairs):
+        suspects.append(TWINS)
     if _is_jagged(whole, neighbor, *pairs):
         suspects.append(choices[0])
     if not suspects:
@@ -48,6 +63,12 @@ def examine(size: int) -> Probing[Outcome]:
         if fault is None:
             return Outcome(whole, pairs[0], drifts=True)
     return Outcome(whole, pairs[0], fault)
+
+
+def _measure_contrast(pair: Observation, whole: Observation) -> float:
+    """Compare the gradients of the last weight, which follow the loss most closely."""
+    last = whole.gradients.shape[1] - 1
+    return abs(float(pair.select(last).norms.mean() - whole.select(last).norms.mean()))
 
 
 def _run_trial(batches: Batches, least_lead: int) -> Probing[Fault | None]:

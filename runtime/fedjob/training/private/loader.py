@@ -20,11 +20,11 @@ from ...privacy.noise import uniform
 from .. import random_state
 from . import fork
 from .coverage import TakenStep
-from .probes import Prober
 from .steps import Batch
 
 if TYPE_CHECKING:
     from .optimizer import PrivateOptimizer
+    from .probes import Prober
     from .steps import Steps
 
 
@@ -54,13 +54,14 @@ class PrivateLoader:
         noise: Noise,
         steps: Steps,
         optimizer: PrivateOptimizer,
+        prober: Prober,
         micro_batches: int,
         options: Mapping[str, Any],
     ) -> None:
         self.dataset, self.batch_size = dataset, noise.batch_size
         self._noise, self._steps, self._optimizer = noise, steps, optimizer
         self._micro_batches, self._options = micro_batches, options
-        self._prober = Prober(steps, optimizer, options)
+        self._prober = prober
 
     def __len__(self) -> int:
         return self._noise.steps_per_round * self._micro_batches

@@ -7,6 +7,7 @@ forks of the script where that is possible, and else as further iterations at th
 from __future__ import annotations
 
 import logging
+import math
 import pickle
 import random
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
@@ -17,7 +18,7 @@ import numpy as np
 import torch
 from torch.utils.data import DataLoader, default_collate
 
-from ...errors import LocalProtocolError
+from ...errors import PrivacyCheckFailed
 from ...model.description import listed
 from .. import random_state
 from . import experiment_in_forks, experiment_in_place, fork
@@ -25,10 +26,11 @@ from .coverage import TakenStep
 from .experiment import Fault, Outcome
 from .observation import Observation, find_lost_gradients
 from .randomness import ConstantRandomness
-from .records import copy_record, list_shapes, rank_by_unusualness
+from .records import copy_record, list_shapes, read_values
 from .schedulers import paused_schedule
 from .sketch import Sketcher
 from .steps import Batch
+from .unusual import describe_values, find_unusual
 
 if TYPE_CHECKING:
     from .optimizer import PrivateOptimizer
@@ -40,7 +42,8 @@ _NUDGE = 0.01  # of each weight in a fork
 _FAULTS = {
     Fault.SIZE: (
         "each record's gradient scales with the size of the batch, so the loss is not the {given} over the records that "
-        "fedjob.private expects. For a {other}, pass loss_reduction={other!r}; do not scale a loss by a fixed batch size"
+        "fedjob.private expects. For a {other}, pass loss_reduction={other!r}. Divide only by the number of "
+        "records in the batch, not by a fixed batch size or a sum of weights"
     ),
     Fault.ORDER: (
         "the model's layers see the records of a batch in different orders, so one record would be clipped as several. "
@@ -75,20 +78,23 @@ _PENALTY = (
 
 
 class Prober:
-    """Probes a script through its loader. options: those of that loader."""
+    """Probes a script through its loader. options: those of that loader. unusual_rows: of its dataset."""
 
-    def __init__(self, steps: Steps, optimizer: PrivateOptimizer, options: Mapping[str, Any]) -> None:
+    def __init__(
+        self, steps: Steps, optimizer: PrivateOptimizer, options: Mapping[str, Any], unusual_rows: Sequence[int]
+    ) -> None:
         self._steps, self._optimizer, self._options = steps, optimizer, options
+        self._unusual_rows = unusual_rows
 
     def run_in_forks(self, step: TakenStep) -> Generator[Any, None, Outcome | None]:
         """Repeat a step in forks; only in these does the generator yield. Returns None if the script fails there.
 
-        Raises LocalProtocolError if the probes show a fault.
+        Raises PrivacyCheckFailed if the probes show a fault.
         """
         with random_state.preserved():
             records = self._choose_records(step)
         sketcher = Sketcher(self._optimizer.params)
-        experiment = experiment_in_forks.examine(size=min(len(step.rows), _MOST_RECORDS))
+        experiment = experiment_in_forks.examine(size=len(records) if len(step.rows) > 1 else 1)
         wanted = next(experiment)
         while True:
             try:
@@ -109,11 +115,11 @@ class Prober:
         return outcome
 
     def run_in_place(self, step: TakenStep) -> Generator[Any, None, Outcome]:
-        """Yield batches of a step's records to the script. Raises LocalProtocolError if they show a fault."""
+        """Yield batches of a step's records to the script. Raises PrivacyCheckFailed if they show a fault."""
         log.info("checking the script with further batches that take no step; its own counters will include them")
         records = self._choose_records(step)
         sketcher = Sketcher(self._optimizer.params)
-        experiment = experiment_in_place.examine(size=min(len(step.rows), _MOST_RECORDS))
+        experiment = experiment_in_place.examine(size=len(records) if len(step.rows) > 1 else 1)
         wanted = next(experiment)
         seen: list[Observation] = []
         with random_state.preserved(), paused_schedule(self._optimizer):
@@ -156,13 +162,17 @@ class Prober:
         self._steps.enter_copy(self._optimizer, open_next)
 
     def _choose_records(self, step: TakenStep) -> list[Any]:
-        """Fetch a step's records once, so that their augmentation stays the same. The most unusual one is last."""
+        """Fetch the records of the probes once, so that their augmentation stays the same. Unusual ones are last."""
         rows = list(step.rows)
         if len(rows) == 1:
             return self._fetch(step.dataset, [(rows[0] + 1) % len(step.dataset), rows[0]])
-        records = self._fetch(step.dataset, rows)
-        unusual = records.pop(rank_by_unusualness(records)[-1])
-        return [*records[: _MOST_RECORDS - 1], unusual]
+        # The size of a Poisson sample varies by its square root, so the script has memory for that many more.
+        added = [row for row in self._unusual_rows if row not in rows][-math.isqrt(len(rows)) :]
+        records = self._fetch(step.dataset, rows + added)
+
+        unusual = find_unusual([describe_values(read_values(record)) for record in records])
+        ordinary = [at for at in range(len(records)) if at not in unusual]
+        return [records[at] for at in (ordinary + unusual)[-_MOST_RECORDS:]]
 
     def _fetch(self, dataset: Any, rows: list[int]) -> list[Any]:
         if not self._options.get("num_workers"):
@@ -216,13 +226,13 @@ class Prober:
         given = self._optimizer.loss_reduction
         if outcome.fault is not None:
             other = "sum" if given == "mean" else "mean"
-            raise LocalProtocolError(_FAULTS[outcome.fault].format(given=given, other=other))
+            raise PrivacyCheckFailed(_FAULTS[outcome.fault].format(given=given, other=other))
 
         names = {weight: name for name, weight in self._optimizer.model.named_parameters()}
         trained = [names[weight] for weight in self._optimizer.params]
         lost, penalized = find_lost_gradients(outcome.whole, outcome.pair, mean=given == "mean")
         if lost:
-            raise LocalProtocolError(_LOST.format(listed([trained[at] for at in lost])))
+            raise PrivacyCheckFailed(_LOST.format(listed([trained[at] for at in lost])))
         if penalized:
             self._steps.warn("PenaltyIgnored", _PENALTY.format(listed([trained[at] for at in penalized])))
 

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import copy
 import dataclasses
-from collections.abc import Iterable, Iterator, Mapping, Sequence, Sized
+from collections.abc import Hashable, Iterable, Iterator, Mapping, Sized
 from typing import Any
 
 import numpy as np
 import torch
 from blake3 import blake3
+
+_LEAST_FEATURES = 4  # with fewer, different people are often equal in all of them
 
 
 def list_values(record: Any) -> Iterator[Any]:
@@ -57,69 +59,59 @@ def list_shapes(record: Any) -> tuple[tuple[int, ...], ...]:
     return tuple(shapes)
 
 
-def rank_by_unusualness(records: Sequence[Any]) -> list[int]:
-    """Return the positions of records, ending with the one whose values or sizes are farthest from the others'."""
-    profiles = [_profile(record) for record in records]
-    width = min(map(len, profiles))
-    table = np.nan_to_num(np.array([profile[:width] for profile in profiles]), nan=1e30, posinf=1e30, neginf=-1e30)
-    deviations = abs(table - np.median(table, axis=0))
-    scores = deviations / (deviations.mean(axis=0) + 1e-30)
-    return list(np.argsort(scores.max(axis=1, initial=0), kind="stable"))
-
-
-def _profile(record: Any) -> list[float]:
-    """Return the size, the least and the greatest number of each value."""
-    numbers: list[float] = []
-    for value in list_values(record):
-        if isinstance(value, torch.Tensor) and value.layout == torch.strided and not value.is_complex():
-            value = value.detach().double().cpu().numpy()
-        array = np.asarray(value) if isinstance(value, np.ndarray | np.generic | int | float) else None
-        if array is not None and array.size and array.dtype.kind in "biuf":
-            numbers += [array.size, float(array.min()), float(array.max())]
-        else:
-            numbers += [len(value) if isinstance(value, str | bytes) else 0, 0, 0]
-    return numbers
-
-
 def copy_record(record: Any) -> Any:
     """Return a deep copy. A row of a large tensor is copied alone, not with the storage that it is a view of."""
     clones = {id(tensor): tensor.detach().clone() for tensor in list_tensors(record)}
     return copy.deepcopy(record, clones)
 
 
-def digest_record(record: Any) -> bytes | None:
-    """Return a digest of a record's content, or None if it has a value whose content is unknown."""
-    digest = blake3()
+def read_values(record: Any) -> list[Any]:
+    """Return `list_values`, with NumPy arrays in place of dense tensors and of NumPy's scalars."""
+    values = []
     for value in list_values(record):
-        content = _read_bytes(value)
-        if content is None:
+        if isinstance(value, torch.Tensor) and value.layout == torch.strided:
+            numpy_lacks_dtype = value.is_floating_point() and value.element_size() < 4
+            values.append((value.float() if numpy_lacks_dtype else value).numpy(force=True))
+        else:
+            values.append(np.asarray(value) if isinstance(value, np.generic) else value)
+    return values
+
+
+def digest_values(values: Iterable[Any]) -> bytes | None:
+    """Return a digest of `read_values`, or None if the content of one is unknown."""
+    digest = blake3()
+    for value in values:
+        if isinstance(value, np.ndarray) and not value.dtype.hasobject:
+            content = value.tobytes()
+        elif value is None or isinstance(value, str | bytes | int | float):
+            content = repr(value).encode()
+        else:
             return None
         digest.update(len(content).to_bytes(8) + content)
     return digest.digest(length=16)
 
 
-def digest_halves(record: Any) -> tuple[bytes, bytes] | None:
-    """Return a digest of each half of a record's largest floating-point array; None without two such numbers."""
-    arrays = [value for value in list_values(record) if _has_floats(value)]
-    features = max(arrays, key=lambda array: array.nbytes, default=None)
-    content = _read_bytes(features) if features is not None else None
-    if features is None or content is None or len(content) < 2 * features.itemsize:
+def digest_halves(values: Iterable[Any]) -> tuple[bytes, bytes] | None:
+    """Return a digest of each half of the largest floating-point array; None if it has too few numbers."""
+    arrays = [value.ravel() for value in values if isinstance(value, np.ndarray) and value.dtype.kind == "f"]
+    features = max(arrays, key=len, default=np.empty(0))
+    if len(features) < _LEAST_FEATURES:
         return None
-    middle = len(content) // features.itemsize // 2 * features.itemsize
-    return blake3(content[:middle]).digest(length=16), blake3(content[middle:]).digest(length=16)
+    first, second = (blake3(half.tobytes()).digest(length=16) for half in np.array_split(features, 2))
+    return first, second
 
 
-def _has_floats(value: Any) -> bool:
-    if isinstance(value, torch.Tensor):
-        return value.is_floating_point()
-    return isinstance(value, np.ndarray) and value.dtype.kind == "f"
+def locate_record(record: Any) -> Hashable:
+    """Return the addresses of a record that has only arrays, else the identity of its container; None for a value.
 
-
-def _read_bytes(value: Any) -> bytes | None:
-    if isinstance(value, torch.Tensor) and value.layout == torch.strided:
-        return value.detach().cpu().flatten().clone().view(torch.uint8).numpy().tobytes()
-    if isinstance(value, np.ndarray | np.generic) and not value.dtype.hasobject:
-        return value.tobytes()
-    if value is None or isinstance(value, str | bytes | int | float):
-        return repr(value).encode()
-    return None
+    A record with other values too may share an array rightly, as a placeholder or a row of a lookup table.
+    """
+    addresses = []
+    for value in list_values(record):
+        if isinstance(value, torch.Tensor) and value.numel():
+            addresses.append(value.data_ptr())
+        elif isinstance(value, np.ndarray) and value.size:
+            addresses.append(value.ctypes.data)
+        else:
+            return id(record) if isinstance(record, dict | list | tuple) else None
+    return tuple(addresses)

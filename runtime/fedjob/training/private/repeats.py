@@ -10,23 +10,20 @@ import copy
 import logging
 import time
 from collections import defaultdict
-from collections.abc import Hashable, Iterator, Mapping
+from collections.abc import Iterator
 from contextlib import suppress
-from dataclasses import dataclass
 from typing import Any
 
 import numpy as np
-import torch
 from numpy.typing import NDArray
-from torch.utils.data import ConcatDataset, DataLoader, Dataset, Subset, get_worker_info
+from torch.utils.data import ConcatDataset, Dataset, Subset
 
 from .. import random_state
-from . import copies
-from .records import digest_halves, digest_record, list_values
+from .records import digest_values, read_values
+from .survey import READING_SECONDS, Survey
 
 Rows = NDArray[np.int64]
 log = logging.getLogger("fedjob")
-_READING_SECONDS = 2.0  # for each of the two checks that run a dataset's own code
 _REPEATS = (
     "private(): dataset repeats records, but epsilon holds only for one that occurs once; instead of oversampling, "
     "weight each record's loss by its class"
@@ -38,31 +35,17 @@ _COPIES = (
 )
 
 
-@dataclass(frozen=True)
-class _Reading:
-    """What the records that were read show. equal: how many have the same values as an earlier one."""
-
-    records: int = 0
-    equal: int = 0
-    are_copied: bool = False
-    shares_memory: bool = False
-
-
-def check(dataset: Any, options: Mapping[str, Any]) -> None:
-    """Raise ValueError if the dataset shows a repeat. options: those of its loader."""
+def check(dataset: Any, survey: Survey) -> None:
+    """Raise ValueError if the dataset shows a repeat."""
     with random_state.preserved():
-        if _repeats_rows(dataset):
+        if survey.shares_memory or _repeats_rows(dataset):
             raise ValueError(_REPEATS)
-        reading = _read_in_worker(dataset, options) if options.get("num_workers") else _read(dataset)
-
-    if reading.shares_memory:
-        raise ValueError(_REPEATS)
-    if reading.are_copied:
+    if survey.are_copied:
         raise ValueError(_COPIES)
-    if reading.equal:
+    if survey.equal:
         log.info(
             "%d of %d records have the same values as another; epsilon holds for different people with equal records, "
-            "but not for duplicates of one record", reading.equal, reading.records,
+            "but not for duplicates of one record", survey.equal, survey.records,
         )  # fmt: skip
 
 
@@ -141,7 +124,7 @@ def _unwrap(dataset: Any, rows: Rows) -> tuple[Any, Rows] | None:
 def _list_requests(dataset: Any, name: str, rows: Rows) -> Rows | None:
     """Return the row of an attribute that a wrapper reads first for each of its own, for as many as time allows."""
     requested = []
-    deadline = time.monotonic() + _READING_SECONDS
+    deadline = time.monotonic() + READING_SECONDS
     # This is the script's code on a stand-in. If it fails there, the wrapper shows nothing.
     with suppress(Exception):
         stand_in = copy.copy(dataset)
@@ -168,65 +151,5 @@ def _find_twins(rows: Rows) -> list[int]:
 def _are_equal(dataset: Any, one: int, other: int) -> bool:
     """Return whether two rows have the same content under the same random augmentation."""
     with random_state.preserved():
-        first = digest_record(dataset[one])
-    return first is not None and first == digest_record(dataset[other])
-
-
-def _read(dataset: Any) -> _Reading:
-    """Read as many records as time allows, in random order."""
-    rows_by_digest: defaultdict[bytes, list[int]] = defaultdict(list)
-    first_rows: dict[tuple[bytes, Hashable], int] = {}
-    deadline = time.monotonic() + _READING_SECONDS
-    for row in map(int, np.random.default_rng(0).permutation(len(dataset))):
-        record = dataset[row]
-        digest = digest_record(record)
-        if digest is None or time.monotonic() > deadline:
-            break
-        rows_by_digest[digest].append(row)
-        address = _locate(record)
-        earlier = first_rows.setdefault((digest, address), row)
-        # Freed memory is reused, so only two records that exist at once can be compared.
-        if address is not None and earlier != row and _locate(dataset[earlier]) == address:
-            return _Reading(shares_memory=True)
-
-    occurrences = [len(rows) for rows in rows_by_digest.values()]
-    are_copied = False
-    if copies.are_frequent(occurrences):
-        halves = [digest_halves(dataset[rows[0]]) for rows in rows_by_digest.values()]
-        are_copied = copies.exclude_chance(halves)
-    return _Reading(records=sum(occurrences), equal=sum(occurrences) - len(occurrences), are_copied=are_copied)
-
-
-def _read_in_worker(dataset: Any, options: Mapping[str, Any]) -> _Reading:
-    """Read in a loader's worker: the dataset may open files on first use, which workers must not inherit."""
-    loader = DataLoader(
-        dataset,
-        batch_sampler=[[0]],
-        collate_fn=_read_dataset_of_worker,
-        num_workers=1,
-        worker_init_fn=options.get("worker_init_fn"),
-    )
-    reading: _Reading = next(iter(loader))
-    return reading
-
-
-def _read_dataset_of_worker(_batch: Any) -> _Reading:
-    worker = get_worker_info()
-    assert worker is not None
-    return _read(worker.dataset)
-
-
-def _locate(record: Any) -> Hashable:
-    """Return the addresses of a record that has only arrays, else the identity of its container; None for a value.
-
-    A record with other values too may share an array rightly, as a placeholder or a row of a lookup table.
-    """
-    addresses = []
-    for value in list_values(record):
-        if isinstance(value, torch.Tensor) and value.numel():
-            addresses.append(value.data_ptr())
-        elif isinstance(value, np.ndarray) and value.size:
-            addresses.append(value.ctypes.data)
-        else:
-            return id(record) if isinstance(record, dict | list | tuple) else None
-    return tuple(addresses)
+        first = digest_values(read_values(dataset[one]))
+    return first is not None and first == digest_values(read_values(dataset[other]))

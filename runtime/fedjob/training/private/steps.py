@@ -16,6 +16,7 @@ from .dataflow import RecordTrace
 from .fork import end_copy
 from .losses import LossWatch, OutsideLeaves
 from .provenance import Provenance
+from .survey import Surveyor
 
 if TYPE_CHECKING:
     from .optimizer import PrivateOptimizer
@@ -63,6 +64,7 @@ class Steps:
     def __init__(self, noise: Noise, warn: Callable[[str, str], None]) -> None:
         self.warn = warn
         self.coverage = Coverage()
+        self.surveyor = Surveyor()
         self._per_round = noise.steps_per_round
         self._allowed = self._taken = self._opened = 0
         self._provenance = Provenance()

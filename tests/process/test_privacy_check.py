@@ -1,0 +1,40 @@
+"""A script that fails a check of `fedjob.private`, as a real process."""
+
+import pytest
+import torch
+from safetensors.torch import save_file
+
+pytestmark = pytest.mark.security
+
+# Only the first process has the fault, so a restart would pass, as a faulty script may by chance.
+SCRIPT = """
+from pathlib import Path
+import torch
+import fedjob
+
+exponent = 1.0 if Path("started").exists() else 0.5
+Path("started").touch()
+model = torch.nn.Linear(4, 1)
+dataset = torch.utils.data.TensorDataset(torch.randn(40, 4), torch.randn(40, 1))
+model, optimizer, loader = fedjob.private(model, torch.optim.SGD(model.parameters(), lr=0.1), dataset)
+while fedjob.receive(into=model):
+    for inputs, targets in loader:
+        (torch.nn.functional.mse_loss(model(inputs), targets) ** exponent).backward()
+        optimizer.step()
+    fedjob.send(fedjob.FLModel(params=model.state_dict()))
+"""
+
+
+def test_a_script_that_fails_a_privacy_check_is_not_restarted(new_job):
+    job = new_job(
+        SCRIPT,
+        [{"name": "clinic", "examples": 40}],
+        workflow={"rounds": 1},
+        model={"initial": {"path": "initial.safetensors"}},
+        privacy={"differential": {"unit": "Record", "epsilon": 3, "batchSize": 40, "stepsPerRound": 1}},
+    )
+    save_file(torch.nn.Linear(4, 1).state_dict(), job / "initial.safetensors")
+    run = job.run(code=1)
+    assert run.site("clinic")["restarts"] == 0
+    assert "not restarted after a failed privacy check" in job.output
+    assert "depends on the other records of its batch" in run.log("clinic")
