@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable
-from typing import ClassVar
 
 
 class FedJobError(Exception):
@@ -13,7 +12,7 @@ class FedJobError(Exception):
     exit_code: of a training script that does not catch the error; tells the script's supervisor the cause.
     """
 
-    exit_code: ClassVar[int] = 1
+    exit_code: int = 1
 
 
 def exit_code_of(work: Callable[[], object]) -> int:
@@ -62,12 +61,6 @@ class ExportError(FedJobError):
 
 class LocalProtocolError(FedJobError):
     """The training script called the client API in the wrong order."""
-
-
-class PrivacyCheckFailed(LocalProtocolError):  # noqa: N818
-    """With the privacy unit Record, a check has shown that the script does not bound the effect of one record."""
-
-    exit_code = 86
 
 
 class RemoteProtocolError(FedJobError):

@@ -10,12 +10,12 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Literal
 
-from ..errors import PrivacyCheckFailed
 from . import FailureRule
 
 # The checks of private training sample batches, so a restarted script might pass them by chance.
+PRIVACY_EXIT_CODE = 86
 PRIVACY_RULE = FailureRule.model_validate(
-    {"name": "privacy-check", "onExitCodes": {"values": [PrivacyCheckFailed.exit_code]}, "action": "FailSite"}
+    {"name": "privacy-check", "onExitCodes": {"values": [PRIVACY_EXIT_CODE]}, "action": "FailSite"}
 )
 
 

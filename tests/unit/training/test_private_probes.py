@@ -133,7 +133,7 @@ def with_one_rare_record(target):
 @pytest.mark.usefixtures("either_way")
 def test_a_fault_that_needs_a_rare_record_is_found_in_any_sample(case):
     compute, target = RARE[case]
-    with pytest.raises(fedjob.PrivacyCheckFailed, match=f"{IN_BATCH}|a sum of weights"):
+    with pytest.raises(LocalProtocolError, match=f"{IN_BATCH}|a sum of weights"):
         Job(privacy=privacy(batchSize=1)).update(train(compute), with_one_rare_record(target))
 
 

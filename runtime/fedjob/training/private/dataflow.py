@@ -17,8 +17,8 @@ from typing import Any
 import torch
 from torch.utils._python_dispatch import TorchDispatchMode
 
-from ...errors import PrivacyCheckFailed
 from .records import list_operands, list_tensors
+from .rejection import reject
 
 aten = torch.ops.aten
 _OVERWRITING = (aten.copy_, aten.fill_, aten.zero_, aten.normal_, aten.uniform_, aten.bernoulli_, aten.random_)
@@ -52,10 +52,10 @@ class RecordTrace(TorchDispatchMode):
         self._mark(list_tensors(records), _Origin(self._batch))
 
     def check(self, gradients: Iterable[torch.Tensor]) -> None:
-        """Raise PrivacyCheckFailed if a gradient derives from another batch than the current one."""
+        """Raise LocalProtocolError if a gradient derives from another batch than the current one."""
         for origin in self._look_up(gradients):
             if origin.batch < self._batch:
-                raise PrivacyCheckFailed(_CARRIED.format(f" (see {origin.place})" if origin.place else ""))
+                raise reject(_CARRIED.format(f" (see {origin.place})" if origin.place else ""))
 
     def __torch_dispatch__(
         self, func: Any, types: Any, args: Sequence[Any] = (), kwargs: Mapping[str, Any] | None = None

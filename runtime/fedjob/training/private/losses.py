@@ -15,7 +15,8 @@ from torch.nn import functional
 from torch.overrides import TorchFunctionMode
 
 from ...client.frozen import checksum
-from ...errors import LocalProtocolError, PrivacyCheckFailed
+from ...errors import LocalProtocolError
+from .rejection import reject
 
 _MARK = "fedjob"  # in the metadata of a node of the autograd graph: why it must not be part of the loss
 _WEIGHTED_MEAN = (
@@ -37,13 +38,13 @@ class OutsideLeaves:
         self._seen: dict[int, tuple[int, tuple[str, int]]] = {}  # id -> version, checksum
 
     def check(self, leaf: torch.Tensor) -> None:
-        """Raise PrivacyCheckFailed if the tensor has changed since an earlier backward pass."""
+        """Raise LocalProtocolError if the tensor has changed since an earlier backward pass."""
         now = leaf._version, checksum(leaf)
         if id(leaf) not in self._seen:
             self._seen[id(leaf)] = now
             weakref.finalize(leaf, self._seen.pop, id(leaf))
         elif now != self._seen[id(leaf)]:
-            raise PrivacyCheckFailed(_LEARNS_OUTSIDE.format(list(leaf.shape)))
+            raise reject(_LEARNS_OUTSIDE.format(list(leaf.shape)))
 
 
 class LossWatch(TorchFunctionMode):

@@ -18,7 +18,6 @@ import numpy as np
 import torch
 from torch.utils.data import DataLoader, default_collate
 
-from ...errors import PrivacyCheckFailed
 from ...model.description import listed
 from .. import random_state
 from . import experiment_in_forks, experiment_in_place, fork
@@ -27,6 +26,7 @@ from .experiment import Fault, Outcome
 from .observation import Observation, find_lost_gradients
 from .randomness import ConstantRandomness
 from .records import copy_record, list_shapes, read_values
+from .rejection import reject
 from .schedulers import paused_schedule
 from .sketch import Sketcher
 from .steps import Batch
@@ -89,7 +89,7 @@ class Prober:
     def run_in_forks(self, step: TakenStep) -> Generator[Any, None, Outcome | None]:
         """Repeat a step in forks; only in these does the generator yield. Returns None if the script fails there.
 
-        Raises PrivacyCheckFailed if the probes show a fault.
+        Raises LocalProtocolError if the probes show a fault.
         """
         with random_state.preserved():
             records = self._choose_records(step)
@@ -115,7 +115,7 @@ class Prober:
         return outcome
 
     def run_in_place(self, step: TakenStep) -> Generator[Any, None, Outcome]:
-        """Yield batches of a step's records to the script. Raises PrivacyCheckFailed if they show a fault."""
+        """Yield batches of a step's records to the script. Raises LocalProtocolError if they show a fault."""
         log.info("checking the script with further batches that take no step; its own counters will include them")
         records = self._choose_records(step)
         sketcher = Sketcher(self._optimizer.params)
@@ -226,13 +226,13 @@ class Prober:
         given = self._optimizer.loss_reduction
         if outcome.fault is not None:
             other = "sum" if given == "mean" else "mean"
-            raise PrivacyCheckFailed(_FAULTS[outcome.fault].format(given=given, other=other))
+            raise reject(_FAULTS[outcome.fault].format(given=given, other=other))
 
         names = {weight: name for name, weight in self._optimizer.model.named_parameters()}
         trained = [names[weight] for weight in self._optimizer.params]
         lost, penalized = find_lost_gradients(outcome.whole, outcome.pair, mean=given == "mean")
         if lost:
-            raise PrivacyCheckFailed(_LOST.format(listed([trained[at] for at in lost])))
+            raise reject(_LOST.format(listed([trained[at] for at in lost])))
         if penalized:
             self._steps.warn("PenaltyIgnored", _PENALTY.format(listed([trained[at] for at in penalized])))
 

@@ -12,10 +12,10 @@ import numpy as np
 import torch
 
 from ...client.frozen import checksum, tensors
-from ...errors import PrivacyCheckFailed
 from ...model.description import listed
 from ...tensors.dtypes import FLOATS
 from ...tensors.tree import Tree, blocks
+from .rejection import reject
 
 Sums = Mapping[str, tuple[str, int]]  # tensor name -> checksum
 
@@ -61,13 +61,13 @@ class Provenance:
         self._trained = set()
 
     def before_step(self, model: Any) -> None:
-        """Raise PrivacyCheckFailed if the module has changed since the round's previous step."""
+        """Raise LocalProtocolError if the module has changed since the round's previous step."""
         now = _sums(model)
         changed = [name for name, found in now.items() if found != self._known.get(name)]
         if self._start is None:
             self._start, self._new = now, [name for name in changed if now[name] not in self._kept]
         elif changed:
-            raise PrivacyCheckFailed(_CHANGED.format(listed(changed)))
+            raise reject(_CHANGED.format(listed(changed)))
         self._model, self._known = model, now
 
     def after_step(self, trained: Iterable[Any]) -> None:
@@ -77,7 +77,7 @@ class Provenance:
         self._trained |= {name for name, each in own.items() if each in stepped}
 
     def check(self, params: Tree, received: Tree) -> None:
-        """Raise PrivacyCheckFailed unless the round began with the received model, and params are its result."""
+        """Raise LocalProtocolError unless the round began with the received model, and params are its result."""
         self.before_step(self._model)
         assert self._start is not None
         own, loaded = tensors(self._model), set[str]()
@@ -90,9 +90,9 @@ class Provenance:
             if name in params.layout.by_name:
                 sent = _tensor(params, name)
                 if not any(_follows(sent, each, before) for each in self._list_sources(name, holders, before)):
-                    raise PrivacyCheckFailed(_NOT_TRAINED.format(name))
+                    raise reject(_NOT_TRAINED.format(name))
         if foreign := [name for name in self._new if name not in loaded]:
-            raise PrivacyCheckFailed(_FOREIGN.format(listed(foreign)))
+            raise reject(_FOREIGN.format(listed(foreign)))
         self._new = []
 
     def _list_sources(self, name: str, holders: Mapping[str, torch.Tensor], before: torch.Tensor) -> list[torch.Tensor]:
