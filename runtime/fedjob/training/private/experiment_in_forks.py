@@ -71,26 +71,41 @@ def _examine_in_separate_forks(choices: list[Batches]) -> Probing:
         whole = replace(whole, draws_tensors=True)
 
     fault = _find_state(after_itself, after_copies, draws_rows=whole.draws_tensors)
-    choices = choose_dropped(choices[0], whole) + choices
     pairs: list[Observation] = []
-    for batches in choices:
-        if fault is not None:
-            break
-        seen = yield [batches.pair]
-        if seen:  # a script may fail on so few records, as when it computes an AUC
-            pairs += seen
-            fault = find_coupling(batches, whole, seen[0], whole, neighbor, slack=0)
-    if fault is None and len(pairs) == len(choices) and selects_records(pairs):
-        fault = Fault.BATCH
+    if fault is None:
+        fault, pairs = yield from _compare_pairs(choices, whole, neighbor)
     contrast = pairs[-1] if pairs else copies
     if fault is None and any(_differ_in_rates(whole, other) for other in (copies, neighbor, contrast)):
         fault = Fault.RATE
 
     if fault is not None:
         control = yield [batch, batch]
-        if len(control) != len(after_itself) or any(map(_differ_at_all, control, after_itself)):
+        if not _repeats(control, after_itself):
             fault = None  # the script draws from the operating system or the clock
     return Outcome(whole, contrast, fault)
+
+
+def _compare_pairs(
+    choices: list[Batches], whole: Observation, neighbor: Observation
+) -> Generator[list[list[int]], list[Observation], tuple[Fault | None, list[Observation]]]:
+    """Run each pair in a fork of its own, until one shows a fault. Return that fault and the observed pairs."""
+    choices = choose_dropped(choices[0], whole) + choices
+    pairs: list[Observation] = []
+    for batches in choices:
+        seen = yield [batches.pair]
+        if not seen:  # a script may fail on so few records, as when it computes an AUC
+            continue
+        pairs += seen
+        if fault := find_coupling(batches, whole, seen[0], whole, neighbor, slack=0):
+            return fault, pairs
+    if len(pairs) == len(choices) and selects_records(pairs):
+        return Fault.BATCH, pairs
+    return None, pairs
+
+
+def _repeats(one: list[Observation], other: list[Observation]) -> bool:
+    """Return whether two forks with the same batches have taken the same steps."""
+    return len(one) == len(other) and not any(map(_differ_at_all, one, other))
 
 
 def _find_state(one: list[Observation], other: list[Observation], *, draws_rows: bool) -> Fault | None:
