@@ -172,7 +172,7 @@ def test_a_study_outlives_its_first_job(binaries: Path, images: Images, tmp_path
         start.unlink()
 
         job = study.failed("scans")
-        said = study.follow("See what a remote script does")
+        said = study.follow("Read a remote site's log")
         assert f"training round {FAILS_IN} at hospital-north" in said
         study.follow("Save the model of a failed job")
         assert study.taken("checkpoint.safetensors") == checkpoint
