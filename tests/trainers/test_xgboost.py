@@ -6,7 +6,9 @@ import pytest
 import xgboost
 
 import fedjob
+from fedjob.api import Privacy
 from harness.boosting import OBJECTIVES, divided, run, table
+from harness.masking import MASKS
 
 NAMES = {"Binary": "binary:logistic", "MultiClass": "multi:softprob", "Regression": "reg:squarederror"}
 
@@ -33,6 +35,22 @@ def test_xgboost_predicts_the_same_from_the_file_and_after_training_on_the_same_
     settings |= {"num_class": 3, "base_score": 0} if objective == "MultiClass" else {}
     pooled = xgboost.train({**settings, "nthread": 1}, binned, 8)
     np.testing.assert_allclose(pooled.predict(binned), model.predict(x), rtol=1e-6, atol=1e-5)
+
+
+@pytest.mark.parametrize(
+    ("harmless", "fraud", "privacy"),
+    [(4, 5, Privacy()), (-901, -900, MASKS), (1.5, 1.51, Privacy()), (1.000001, 1.000002, MASKS)],
+    ids=["upper tail", "lower tail", "between frequent values", "beside a frequent value"],
+)
+def test_rare_values_get_the_predictions_of_xgboost_on_the_pooled_rows(harmless, fraud, privacy):
+    random = np.random.default_rng(0)
+    x, y = random.choice([0.0, 1.0, 2.0], (60_000, 1), p=[0.8, 0.15, 0.05]), random.random(60_000) < 0.3
+    x[:12], y[:12], x[12:24], y[12:24] = harmless, False, fraud, True
+    sites = {site: {"features": x[at::3], "labels": y[at::3]} for at, site in enumerate("abc")}
+    _, returned = run(sites, {"bins": 256, "maxDepth": 4, "learningRate": 0.5}, rounds=3, privacy=privacy)
+    settings = {"objective": "binary:logistic", "max_depth": 4, "eta": 0.5, "nthread": 1}
+    pooled = xgboost.train(settings, xgboost.DMatrix(x, y), 3)
+    np.testing.assert_allclose(returned["a"].predict(x), pooled.inplace_predict(x), atol=1e-5)
 
 
 def test_the_estimator_for_scikit_learn_takes_a_frame_with_the_same_names(tmp_path):

@@ -1,12 +1,14 @@
 """The bins of each feature, from counts of all sites' values in ever smaller intervals.
 
 Float32 values are ordered as 32-bit keys. An interval is a prefix of a key, and each request adds two bits to it. Only
-intervals with many values are divided, so a cut is a round binary number, or a value that many rows share.
+intervals with many values are divided, so a cut is a round binary number, or a value that many rows share. While a
+feature has fewer intervals than bins, "many" is anything above the privacy floor, so rare values get bins of their own.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from typing import NamedTuple
 
 import numpy as np
 
@@ -14,10 +16,22 @@ from ..tensors.tree import Block
 
 LEVELS, PARTS = 16, 4
 FINER = 4  # intervals that may be divided, for each bin
-_FEWEST = 10  # an interval with no more values is not divided
+FEWEST = 10  # the privacy floor: an interval with no more values is not divided
+UNUSED = np.finfo(np.float32).max  # as a cut
 _ZERO = 1 << 31  # its key
 Count = Callable[[int, Sequence[Sequence[int]]], Block]
-"""Takes a level, and the prefixes of each feature; returns the counts [all prefixes, PARTS] of all sites."""
+"""Takes a level, and the prefixes of each feature; returns the counts [sites, all prefixes, PARTS].
+
+With secure aggregation, the sum of all sites counts as one site.
+"""
+
+
+class Intervals(NamedTuple):
+    """The intervals that hold a feature's values, in their order. first, last: keys. counts: [sites, intervals]."""
+
+    first: Block
+    last: Block
+    counts: Block
 
 
 def sorted_keys(column: Block) -> Block:
@@ -34,31 +48,62 @@ def counts(keys: Block, level: int, prefixes: Sequence[int]) -> Block:
     return np.diff(np.searchsorted(keys, np.minimum(edges, 2**32 - 1).astype(np.uint32)))
 
 
-def find_cuts(count: Count, features: int, bins: int) -> Block:
-    """Return float32 [features, bins]: the upper end of each bin; the largest float32 for the last and unused ones."""
-    prefixes, rows = [[0] for _ in range(features)], [0] * features
-    intervals: list[dict[int, int]] = [{} for _ in range(features)]  # lowest key -> number of values
+def find_intervals(count: Count, features: int, bins: int) -> list[Intervals]:
+    """Return the intervals of each feature, from one call of `count` for each level."""
+    prefixes = [np.zeros(1, np.int64) for _ in range(features)]
+    undivided: list[list[Intervals]] = [[] for _ in range(features)]  # of each level
     for level in range(LEVELS):
-        if not any(prefixes):
+        if not any(map(len, prefixes)):
             break
-        counted = iter(count(level, prefixes).tolist())
-        for feature, divided in enumerate(prefixes):
-            parts = {prefix * PARTS + at: n for prefix in divided for at, n in enumerate(next(counted)) if n}
-            rows[feature] = rows[feature] or sum(parts.values())
-            most = max(rows[feature] / (FINER * bins), _FEWEST) if level < LEVELS - 1 else np.inf
-            prefixes[feature] = [prefix for prefix, n in parts.items() if n > most]
-            intervals[feature] |= {prefix * _width(level): n for prefix, n in parts.items() if n <= most}
-    cuts = np.full((features, bins), np.finfo(np.float32).max)
-    for row, found in zip(cuts, intervals, strict=True):
-        keys = _merged(found, bins)[1:] - _ZERO
-        row[: len(keys)] = np.copysign(np.abs(keys).astype(np.uint32).view(np.float32), keys)
+        counted = count(level, [each.tolist() for each in prefixes])
+        starts = np.cumsum([len(each) for each in prefixes])[:-1]
+        for feature, own in enumerate(np.split(counted, starts, axis=1)):
+            parts = (prefixes[feature][:, None] * PARTS + np.arange(PARTS)).ravel()
+            by_site = own.reshape(len(own), len(parts))
+            sizes = by_site.sum(axis=0)
+            divided = (sizes > _most_values(sizes, undivided[feature], bins)) & (level < LEVELS - 1)
+            kept = (sizes > 0) & ~divided
+            first = parts[kept] * _width(level)
+            undivided[feature].append(Intervals(first, first + _width(level) - 1, by_site[:, kept]))
+            prefixes[feature] = parts[divided]
+    return [_joined(levels) for levels in undivided]
+
+
+def _most_values(sizes: Block, undivided: Sequence[Intervals], bins: int) -> float:
+    """Return the most values of an interval that stays whole. sizes: of this level's. undivided: of earlier levels."""
+    intervals = np.count_nonzero(sizes) + sum(len(each.first) for each in undivided)
+    if intervals < bins:
+        return FEWEST
+    rows = int(sizes.sum()) + sum(int(each.counts.sum()) for each in undivided)
+    return max(rows / (FINER * bins), FEWEST)
+
+
+def _joined(levels: Sequence[Intervals]) -> Intervals:
+    first, last, counted = (np.concatenate(each, axis=-1) for each in zip(*levels, strict=True))
+    order = np.argsort(first)
+    return Intervals(first[order], last[order], counted[:, order])
+
+
+def cuts_of(features: Sequence[Intervals], bins: int) -> Block:
+    """Return float32 [features, bins]: the upper end of each bin; the largest float32 for the last and unused ones."""
+    cuts = np.full((len(features), bins), UNUSED)
+    for row, intervals in zip(cuts, features, strict=True):
+        keys = _merged(intervals, bins)[1:]
+        row[: len(keys)] = values_of(keys)
     return cuts
 
 
-def _merged(intervals: dict[int, int], bins: int) -> Block:
+def values_of(keys: Block) -> Block:
+    """Return the float32 of each key; for keys beyond the finite numbers, the nearest of these."""
+    signed = keys - _ZERO
+    magnitudes = np.minimum(np.abs(signed), UNUSED.view(np.uint32)).astype(np.uint32).view(np.float32)
+    values: Block = np.where(signed < 0, -magnitudes, magnitudes)
+    return values
+
+
+def _merged(intervals: Intervals, bins: int) -> Block:
     """Return the lowest key of each bin. The smallest neighbours merge first, so a frequent value keeps its own bin."""
-    keys = np.array(sorted(intervals), np.int64)
-    sizes = np.array([intervals[key] for key in keys.tolist()], np.int64)
+    keys, sizes = intervals.first, intervals.counts.sum(axis=0)
     while len(keys) > bins:
         at = int(np.argmin(sizes[:-1] + sizes[1:]))
         sizes[at] += sizes[at + 1]

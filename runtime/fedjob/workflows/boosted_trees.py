@@ -140,9 +140,10 @@ def _blank(sites: Sites, features: tuple[str, ...], o: BoostedTreesOptions) -> E
 
     def count(level: int, prefixes: Sequence[Sequence[int]]) -> Block:
         request = Request(level=level, prefixes=tuple(map(tuple, prefixes)))
-        return sites.total(COUNT, request, model, (sum(map(len, prefixes)), cuts.PARTS), _are_counts)
+        return sites.total(COUNT, request, model, (sum(map(len, prefixes)), cuts.PARTS), _are_counts)[None]
 
-    return replace(model, base=float(np.float32(base)), cuts=cuts.find_cuts(count, len(features), o.bins))
+    intervals = cuts.find_intervals(count, len(features), o.bins)
+    return replace(model, base=float(np.float32(base)), cuts=cuts.cuts_of(intervals, o.bins))
 
 
 def _totals(sites: Sites, model: Ensemble, *, metrics: bool) -> tuple[dict[str, float], Block]:

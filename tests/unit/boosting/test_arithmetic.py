@@ -24,7 +24,12 @@ def test_a_sum_is_the_same_however_its_terms_are_divided(scale):
 
 def cuts_of(values, bins):
     keys = cuts.sorted_keys(np.asarray(values, np.float32))
-    (found,) = cuts.find_cuts(lambda level, prefixes: cuts.counts(keys, level, prefixes[0]), 1, bins)
+
+    def count(level, prefixes):
+        assert len(prefixes[0]) <= cuts.FINER * bins  # sites reject more
+        return cuts.counts(keys, level, prefixes[0])[None]
+
+    (found,) = cuts.cuts_of(cuts.find_intervals(count, 1, bins), bins)
     assert found[-1] == LARGEST
     return found[found < LARGEST]
 
@@ -49,6 +54,24 @@ def test_frequent_and_rare_values_keep_bins_of_their_own():
     bins = np.searchsorted(cuts_of(values, 8), values.astype(np.float32), "right")
     assert (values[bins == bins[-1]] == 0).all()
     assert 0 < cuts_of([0] * 5000 + [1] * 3, 8).item() <= 1
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_while_a_bin_is_free_no_bin_mixes_more_than_ten_values(seed):
+    random = np.random.default_rng(seed)
+    distinct = random.integers(2, 400)
+    levels = random.choice([0, 1, -50], distinct) + random.standard_normal(distinct) * 10.0 ** random.integers(-6, 3)
+    values = np.repeat(levels, random.choice([1, 6, 11, 40, 5000], distinct)).astype(np.float32)
+    found = cuts_of(values, 256)
+    levels, rows = np.unique(values, return_counts=True)
+    bins = np.searchsorted(found, levels, "right")
+    mixed = np.bincount(bins) > 1
+    assert len(found) == 255 or (np.bincount(bins, rows)[mixed] <= 10).all()
+
+
+def test_ten_values_are_not_told_apart():
+    assert len(cuts_of([0] * 5000 + [4] * 5 + [5] * 5, 256)) == 1
+    assert len(cuts_of([0] * 5000 + [4] * 5 + [5] * 6, 256)) == 2
 
 
 @pytest.mark.parametrize("values", [[np.nan] * 50, [7] * 50])
