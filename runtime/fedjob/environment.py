@@ -20,6 +20,13 @@ MALLOC_ENVIRONMENT: Mapping[str, str] = {
 }
 """The settings of `config.tune_malloc` as environment variables, which also apply to allocations before `init`."""
 
+HASH_SEED_VARIABLE = "PYTHONHASHSEED"
+FIXED_HASH_SEED: Mapping[str, str] = {HASH_SEED_VARIABLE: "0"}
+"""For processes that run the user's code, so that a set of strings has one order at all sites and after a restart.
+
+All others keep Python's random seed, which protects a parser from keys that are chosen to collide.
+"""
+
 # grpcio has no option for a minimum TLS version. This cipher suite disables TLS 1.2, because ECDSA certificates cannot
 # use it; the suites of TLS 1.3 are unaffected. gRPC's C core reads the variable once, on the first import of `grpc`,
 # so it must be set in the environment of the server process.

@@ -119,6 +119,18 @@ def test_forks_give_the_bytes_and_the_surroundings_of_separate_processes(new_job
     assert forked.model == job.run().model
 
 
+@pytest.mark.parametrize(("seed", "different"), [(None, 1), ("random", 6)])
+def test_sites_share_their_hash_seed_whether_forked_or_not(new_job, monkeypatch, seed, different):
+    monkeypatch.delenv("PYTHONHASHSEED", raising=False)
+    trainer = {"command": ["python", "train.py"], "env": [{"name": "PYTHONHASHSEED", "value": seed}] if seed else []}
+    work = "def work(site, _): note(site=site, hash=hash('age'))\n"
+    job = new_job(NOTE + work + LOOP, FEW[:3], trainer=trainer, workflow={"rounds": 1})
+    job.run("--sites", "3")
+    forked = [line["hash"] for line in job.seen("notes")]
+    job.run()
+    assert len({*forked, *(line["hash"] for line in job.seen("notes"))}) == different
+
+
 BUSY = """
 import time
 def work(site, number):

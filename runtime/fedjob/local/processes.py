@@ -25,7 +25,7 @@ from ..api.restart_policy import Budget
 from ..api.result import JobResult
 from ..api.v1alpha1.workflows.peer import PeerWorkflow
 from ..audit import AUDIT_FOLDER
-from ..environment import local_server_environment
+from ..environment import FIXED_HASH_SEED, local_server_environment
 from ..errors import ConfigError, JobFailed, StateError
 from ..jobfile import JobFileError, changes, load, to_yaml
 from ..objects.files import atomic_write, make_folder, sync_folder
@@ -465,6 +465,8 @@ def _server_process(run: Run, scratch: Path) -> Process:
     path = run.keys / "server.json"
     configuration.write(path, config)
     environment = local_server_environment()
+    if config.workflow_code:
+        environment = {**FIXED_HASH_SEED, **environment}
     command = [sys.executable, "-m", "fedjob.server", str(path)]
     return Process(SERVER, command, run.folder, environment, Budget(policy.server_restarts, policy.refill_on_rounds))
 
@@ -509,6 +511,7 @@ def _site_process(run: Run, site: Site, directory: Path) -> Process:
     programs = os.pathsep.join(filter(None, [str(Path(sys.executable).parent), inherited.get("PATH")]))
     environment = {
         **defaults,
+        **FIXED_HASH_SEED,
         **inherited,
         "PATH": programs,
         **configuration.MALLOC_ENVIRONMENT,
@@ -628,7 +631,7 @@ def _initial(run: Run, scratch: Path) -> Path | None:
             made = subprocess.run(
                 command,
                 cwd=scratch,
-                env={**configuration.inherited(), "PYTHONUTF8": "1"},
+                env={**FIXED_HASH_SEED, **configuration.inherited(), "PYTHONUTF8": "1"},
                 capture_output=True,
                 encoding="utf-8",
                 errors="replace",

@@ -128,6 +128,23 @@ def test_installation_variables_reach_scripts_and_initial_model_code_but_not_ser
     assert "HTTPS_PROXY" not in variables(served["spec"]["containers"][0])
 
 
+def test_only_containers_that_run_the_users_code_have_a_fixed_hash_seed() -> None:
+    def seeds(create: Any) -> list[str | None]:
+        pod = create.manifest["spec"]["template"]["spec"]
+        containers = (*pod.get("initContainers", ()), *pod["containers"])
+        return [{v["name"]: v.get("value") for v in each["env"]}.get("PYTHONHASHSEED") for each in containers]
+
+    own = {"files": {"train.py": ""}, "env": [{"name": "PYTHONHASHSEED", "value": "7"}]}
+    custom = {
+        "workflow": {"type": "Custom", "file": "w.py", "rounds": 1},
+        "trainer": {"files": {"train.py": "", "w.py": ""}},
+    }
+    assert seeds(client.job(at(), 1))[-1] == "0"
+    assert seeds(client.job(at(trainer=own), 1))[-1] == "7"
+    assert seeds(server.job(of(model={"initial": {"object": "train:model"}}), 1)) == ["0", None, None]
+    assert seeds(server.job(of(**custom), 1)) == ["0"]
+
+
 def test_the_volume_is_annotated_with_a_custom_user() -> None:
     def notes(pods: JobPods) -> dict[str, str]:
         found: dict[str, str] = server.volume_claim(replace(of(), settings=replace(SETTINGS, job_pods=pods)))[

@@ -9,6 +9,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from ... import config
+from ...environment import HASH_SEED_VARIABLE
 from ...errors import ConfigError
 from ...text.formatting import bytes_text
 from ...text.last_error import TERMINATION_VARIABLE
@@ -145,6 +146,8 @@ def _unforkable(sites: list[Process]) -> str:
     for site in sites:
         if TERMINATION_VARIABLE in site.environment:
             return "spec.trainer.processesPerNode is above 1"
+        if not site.environment[HASH_SEED_VARIABLE].isdecimal():
+            return f"{HASH_SEED_VARIABLE} is not a number, so each site needs a random hash seed of its own"
         found = script.parse(site.command[len(_PYTHON) :]) if site.command[: len(_PYTHON)] == _PYTHON else None
         if found is None or not (found.is_module or (site.directory / found.target).is_file()):
             return "spec.trainer.command is neither `python FILE.py` nor `python -m MODULE`"

@@ -11,9 +11,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from fedjob.api import FederatedJob
+from fedjob.api import Custom, FederatedJob
 from fedjob.api.v1alpha1.workflows.custom import code_in
 from fedjob.config import COMPLETED_ROUNDS_VARIABLE, MALLOC_ENVIRONMENT, Report, ServerConfig, text
+from fedjob.environment import FIXED_HASH_SEED
 from fedjob.security.tls import SERVER_ENVIRONMENT
 
 from .... import names
@@ -293,6 +294,7 @@ def main_container(of: ServerContext) -> dict[str, Any]:
         **container(names.SERVER, of.settings.server_image, command, resources(of, of.settings.server_limits)),
         "env": environment(
             {**SERVER_ENVIRONMENT, **MALLOC_ENVIRONMENT, "GRPC_TRACE": "handshaker", "PYTHONUNBUFFERED": "1"}
+            | dict(FIXED_HASH_SEED if isinstance(of.job.spec.workflow, Custom) else {})
             | base_variables(of.job.spec.server.resources.limits)
             | ({} if of.completed_rounds is None else {COMPLETED_ROUNDS_VARIABLE: str(of.completed_rounds)})
         ),
@@ -313,6 +315,7 @@ def _initial_model(of: ServerContext) -> dict[str, Any]:
     """
     spec, bundle = of.job.spec, of.settings.ca_bundle
     variables = {
+        **FIXED_HASH_SEED,
         "PYTHONDONTWRITEBYTECODE": "1",
         **base_variables(spec.server.resources.limits),
         **of.settings.job_pods.variables,

@@ -29,6 +29,7 @@ from fedjob.config import (
     restrictions,
     text,
 )
+from fedjob.environment import FIXED_HASH_SEED
 from fedjob.policy.budgets import privacy_folder
 from fedjob.policy.limits import accelerators
 from fedjob.policy.script_log import is_sent
@@ -326,6 +327,7 @@ def _container(at: ClientContext, job_name: str, image: str) -> dict[str, Any]:
     command = code.command(trainer.command, trainer.processes_per_node, trainer.nodes, rendezvous)
     variables = {
         **MALLOC_ENVIRONMENT,
+        **FIXED_HASH_SEED,
         "PYTHONUNBUFFERED": "1",
         "PYTHONDONTWRITEBYTECODE": "1",
         **base_variables(trainer.resources.limits),
