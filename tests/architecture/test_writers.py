@@ -10,7 +10,7 @@ from harness.sources import nodes, offenders
 
 WRITERS = {
     "runtime/fedjob/objects/files.py": "forced to disk before it takes its name",
-    "runtime/fedjob/server/final_model.py": "the published model, by `files.sync_file`",
+    "runtime/fedjob/server/final_model.py": "the published model, which `model_files.place` forces to disk",
     "runtime/fedjob/server/script_logs.py": "lines for people to read; a torn one is skipped",
     "runtime/fedjob/server/initial_file.py": "an arriving model: synced and checked by its digest before it takes its name",
     "runtime/fedjob/server/__main__.py": "the termination message, for a process that lives",
@@ -21,7 +21,8 @@ WRITERS = {
     "runtime/fedjob/objects/partial.py": "chunks of an answer: each has a digest, and what is damaged is asked again",
     "runtime/fedjob/objects/page_cache.py": "empty files, for others to overwrite",
     "runtime/fedjob/client/messages.py": "a site's kept state, for a process that is killed",
-    "runtime/fedjob/client/final_model.py": "a site's final model, forced to disk before it takes its name",
+    "runtime/fedjob/objects/model_files.py": "a published model and its twins, forced to disk before it takes its name",
+    "runtime/fedjob/export/source.py": "a temporary copy",
     "runtime/fedjob/client/outputs.py": "the termination message; an earlier model gets another name",
     "runtime/fedjob/cli/cluster/output_files.py": "copies of what a site's claim has",
     "runtime/fedjob/client/first_error.py": "the termination message, for a supervisor that lives",

@@ -22,6 +22,7 @@ import pytest
 from safetensors.numpy import load
 from typer.testing import CliRunner
 
+import fedjob
 from fedjob.cli.commands import app
 from fedjob.export import oci_client
 from fedjob.model.description import Description
@@ -396,6 +397,27 @@ def test_a_registered_model_gets_a_version_for_each_run(run: Path, tmp_path: Pat
 
     os.environ.update(MLFLOW_TRACKING_URI=f"http://{USER}:{PASSWORD}@127.0.0.1:1", MLFLOW_HTTP_REQUEST_MAX_RETRIES="0")
     assert "check MLFLOW_TRACKING_URI" in export(run, "mlflow:digits", code=3)
+
+
+def test_the_best_model_loads_from_mlflow_as_the_final_one_does(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    os.environ["MLFLOW_TRACKING_URI"] = f"sqlite:///{tmp_path}/mlflow.db"
+    (tmp_path / "train.py").write_text(SCRIPT)
+    best = {"best": {"metric": "val/steps", "goal": "Maximize"}}
+    spec = {"workflow": {"rounds": 2}, "trainer": {"command": ["python", "train.py"]}, "sites": [{"name": "a"}]}
+    head = {"apiVersion": "fedjob.dev/v1alpha1", "kind": "FederatedJob", "metadata": {"name": "best"}}
+    reference = export(fedjob.run({**head, "spec": {**spec, "model": best}}).folder, "mlflow:m", "--best")
+    import mlflow
+
+    folder = Path(mlflow.artifacts.download_artifacts(reference, dst_path=str(tmp_path / "got")))
+    assert (folder / "model.safetensors").read_bytes() == (folder / "best.safetensors").read_bytes()
+    for _ in ("as exported", "as fedjob 0.3 exported it"):
+        model = {"w": np.zeros(MODEL_BYTES // 4, np.float32)}
+        fedjob.load(model, folder)
+        assert model["w"][0] == 1
+        (folder / "model.safetensors").unlink(missing_ok=True)
 
 
 def copied(run: Path, tmp_path: Path) -> Path:

@@ -12,11 +12,9 @@ from pathlib import Path
 from ..api.limits import PART_BYTES
 from ..errors import CodecError
 from ..model.description import Description, unpacked
-from ..objects import disk_space
-from ..objects.adapter_files import write_adapter
-from ..objects.files import remove_temporary, sync_file, sync_folder
+from ..objects import disk_space, model_files
+from ..objects.files import remove_temporary
 from ..objects.tensor_file import TensorFile, file_digest, open_tensor_file, write
-from ..objects.xgboost_file import write_xgboost
 from ..telemetry.site_record import MODEL_FILE
 from ..tensors import precision
 from ..tensors.tree import with_layout
@@ -82,11 +80,5 @@ def _converted(master: TensorFile, packed: str, folder: Path) -> TensorFile:
 
 
 def _place(file: TensorFile) -> str:
-    """Give a file its name last, so that the name proves the rest."""
-    folder = file.path.parent
-    sync_file(file.path)
-    write_adapter(file.path, folder)
-    write_xgboost(file.path, (folder / MODEL_FILE).with_suffix(".json"))
-    file.path.rename(folder / MODEL_FILE)
-    sync_folder(folder)
+    model_files.place(file.path, file.path.with_name(MODEL_FILE))
     return file.digest

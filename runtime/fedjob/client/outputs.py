@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, NoReturn
 from ..config import SiteConfig, SiteOutputs, job_namespace
 from ..errors import FedJobError
 from ..model.task_kinds import TRAIN
-from ..objects import disk_space
+from ..objects import disk_space, model_files
 from ..objects.files import atomic_write, remove_temporary
 from ..telemetry import site_record
 from ..telemetry.site_record import MODEL_FILE, REASONS, RECORD_BYTES, RECORD_FILE, SiteRecord
@@ -169,6 +169,7 @@ class Outputs:
         if self._record.model_digest and (folder := self._where.folder):
             with contextlib.suppress(OSError):
                 (folder / MODEL_FILE).rename(folder / _EARLIER_FILE)
+                model_files.remove(folder / MODEL_FILE)  # its twins would pass for those of the final model
         self._record = replace(self._record, model_digest="", reason=reason)
 
     def _saved(self) -> SiteRecord:

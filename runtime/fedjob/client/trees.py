@@ -10,9 +10,9 @@ from ..boosting import objectives
 from ..boosting.ensemble import Ensemble, positional, read_ensemble
 from ..boosting.xgboost_json import to_xgboost
 from ..errors import CodecError, StateError
+from ..objects import model_files
 from ..objects.files import atomic_write
 from ..objects.tensor_file import open_tensor_file
-from ..telemetry.site_record import MODEL_FILE
 from ..tensors.tree import Block
 from .training_table import feature_values, named_columns
 
@@ -59,7 +59,7 @@ class Trees:
 
 def load(path: Path) -> Trees:
     """See `fedjob.load_trees`."""
-    file = path / MODEL_FILE if path.is_dir() else path
+    file = model_files.find(path)
     if file.suffix == ".json":
         raise ValueError(f"{file} is for XGBoost; pass {file.with_suffix('.safetensors')}")
     file.stat()

@@ -13,8 +13,6 @@ from typing import Literal
 from ..api import FederatedJob
 from ..telemetry.records import InitialModel, Metrics, RoundRecord, SiteData, to_json
 
-LINEAGE_FILE = "lineage.json"
-
 
 @dataclass(frozen=True)
 class Job:

@@ -12,10 +12,11 @@ from pathlib import Path
 from typing import Any
 
 from ..errors import ConfigError, ExportError
+from ..telemetry.records import LINEAGE_FILE
 from ..text.sanitize import cut, one_line
 from ..trackers.mlflow_search import all_results
-from .lineage import LINEAGE_FILE, Lineage
-from .source import other_formats
+from .lineage import Lineage
+from .source import named_as_model, other_formats
 
 _DEFAULTS = {
     "MLFLOW_DISABLE_TELEMETRY": "true",  # an export contacts no third party
@@ -101,8 +102,9 @@ def _log(client: Any, run_id: str, model: Path, lineage: Lineage) -> None:
     names = filter(_METRIC_NAME.fullmatch, lineage.metrics)
     client.log_batch(run_id, [Metric(name, lineage.metrics[name], now_ms, lineage.rounds) for name in names])
     client.log_text(run_id, lineage.document(), f"{_FOLDER}/{LINEAGE_FILE}")
-    with other_formats(model) as others:
-        for file in (model, *others):
+    with named_as_model(model) as named, other_formats(model) as others:
+        # The best model also keeps its own name, by which programs for fedjob 0.3 read it.
+        for file in dict.fromkeys((named, model, *others)):
             client.log_artifact(run_id, str(file), _FOLDER)
 
 

@@ -8,7 +8,8 @@ from pathlib import Path
 from typing import Any
 
 from ..errors import ExportError
-from .lineage import LINEAGE_FILE, Lineage
+from ..telemetry.records import LINEAGE_FILE
+from .lineage import Lineage
 from .oci_client import Repository
 from .replies import resolved
 from .source import MODEL_FILE, XGBOOST_FILE, Blocks, other_formats

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import shutil
 import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -103,6 +104,21 @@ def other_formats(model: Path) -> Iterator[list[Path]]:
         except OSError as e:
             raise StateError(f"cannot convert the model in {folder}: {e.strerror}; set TMPDIR") from e
         yield files
+
+
+@contextmanager
+def named_as_model(model: Path) -> Iterator[Path]:
+    """Yield a model's file under the name that it has in every export. Raises OSError."""
+    if model.name == MODEL_FILE:
+        yield model
+        return
+    with tempfile.TemporaryDirectory() as folder:
+        named = Path(folder, MODEL_FILE)
+        try:
+            named.symlink_to(model.resolve())
+        except OSError:  # a file system without links
+            shutil.copyfile(model, named)
+        yield named
 
 
 def _verified(model: Blocks, digest: str) -> Model:

@@ -9,10 +9,8 @@ from pathlib import Path
 
 from ..config import ServerConfig
 from ..model.description import Description
-from ..objects.adapter_files import write_adapter
-from ..objects.files import sync_file, sync_folder
+from ..objects import model_files
 from ..objects.tensor_file import existing_file, file_digest, open_tensor_file, write
-from ..objects.xgboost_file import write_xgboost
 from ..state.description_record import DescriptionRecord
 from ..telemetry.records import FinalModel
 from ..tensors import precision
@@ -52,11 +50,7 @@ def publish(config: ServerConfig, master: Tree, initial: str, name: str = MODEL_
             os.link(kept.path, temporary)  # files of the state are never changed in place
         except OSError:
             shutil.copyfile(kept.path, temporary)
-    sync_file(temporary)
-    write_adapter(temporary, path.parent if path.name == MODEL_FILE else path.with_suffix(""))
-    write_xgboost(temporary, path.with_suffix(".json"))
-    temporary.rename(path)
-    sync_folder(path.parent)
+    model_files.place(temporary, path)
     return FinalModel(kept.digest, path.stat().st_size)
 
 

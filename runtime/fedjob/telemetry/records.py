@@ -30,6 +30,7 @@ METRICS_FILE = "metrics.jsonl"
 STATUS_FILE = "status.json"
 BEST_FILE = "best.safetensors"
 STATISTICS_FILE = "statistics.json"
+LINEAGE_FILE = "lineage.json"  # only in an export
 IMAGES_FILE = "images.json"  # only in the download of a run on a cluster: its images by role
 
 RoundKind = Literal["Train", "Evaluate"]
@@ -209,6 +210,24 @@ class Table:
 
 
 @dataclass(frozen=True)
+class Difference:
+    """A column in which some sites differ grossly from the others. kind: CamelCase. message: a sentence."""
+
+    column: str
+    kind: str
+    sites: tuple[str, ...]
+    message: str = ""
+
+
+@dataclass(frozen=True)
+class Comparison:
+    """The result of comparing the sites' data. skipped: why there was no comparison, as a sentence; else ""."""
+
+    differences: tuple[Difference, ...] = ()
+    skipped: str = ""
+
+
+@dataclass(frozen=True)
 class Details:
     """A round in the terms of its workflow. Mappings are by site; what does not apply is empty.
 
@@ -219,6 +238,8 @@ class Details:
     sites together, for the model with which the round began; they replace means of the same name. curves: of the same
     rows. importance: by feature, its share of a model's total gain.
     tables: results to show at the end of the job; those of the last round that has any count.
+    comparison: of the sites' data, if the round has one. site_metrics: that the server has computed from each site's
+    sums; the history has them in `RoundRecord.sites`.
     """
 
     leader: str = ""
@@ -233,6 +254,8 @@ class Details:
     importance: Mapping[str, float] = field(default_factory=dict)
     curves: Curves | None = None
     tables: tuple[Table, ...] = ()
+    comparison: Comparison | None = None
+    site_metrics: Mapping[str, Metrics] = field(default_factory=dict)
 
 
 @dataclass(frozen=True)
@@ -258,6 +281,7 @@ class RoundRecord:
     time: when the round was recorded, in seconds since the epoch; 0 in records of earlier versions.
     data: of the contributors for which the job named any at that time; None in records of earlier versions.
     job_sites: number of the job's sites at that time, with or without a task; 0 in records of earlier versions.
+    job_sites_digest: of the names and data of those sites; "" in records of earlier versions.
     """
 
     round: int
@@ -279,6 +303,7 @@ class RoundRecord:
     time: float = field(default=0.0, compare=False)
     data: Mapping[str, SiteData] | None = None
     job_sites: int = 0
+    job_sites_digest: str = ""
 
 
 @dataclass(frozen=True)

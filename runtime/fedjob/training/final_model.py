@@ -10,6 +10,7 @@ from typing import Any
 from ..client import adapters, frozen, leaves
 from ..client.target import Target
 from ..model.description import Description, listed
+from ..objects import model_files
 from ..objects.adapter_files import described
 from ..tensors import precision, ties
 from ..tensors.extents import extent_of
@@ -26,8 +27,7 @@ def load(model: Any, path: str | os.PathLike[str], include: Sequence[str] = ()) 
     training script did. include: the job's `spec.model.exchange.include`, if it excludes trained tensors.
     Raises OSError, CodecError if the file is damaged, and ValueError if the model is not the one that the job scored.
     """
-    file = Path(path)
-    file = file / "model.safetensors" if file.is_dir() else file
+    file = model_files.find(Path(path))
     layout, description = described(file)
     target = Target(model, "load()", description.saved)
     _check_names(model, target, layout, file)
