@@ -16,6 +16,7 @@ from ..workflows.aggregation import mean_metrics
 from ..workflows.boosting_tasks import COLUMNS, COUNT, HISTOGRAM, LOSS
 from ..workflows.peers import Message
 from ..workflows.pooled_evaluation import SCORES
+from ..workflows.ranking import Score, SiteScore
 from ..workflows.secure_aggregation import MASK
 from .coordinator import Coordinator
 from .task import TaskKey
@@ -37,6 +38,8 @@ def round_record(
         answers |= results
         records |= theirs
         missing |= {each.site: each for each in absent}
+    for name in records.keys() & job.details.site_metrics.keys():
+        records[name] = replace(records[name], metrics=job.details.site_metrics[name])
     included, wire = last.sizes() if last else (0, 0)
     means = _means(_weighted(job, list(answers.values())))
     return RoundRecord(
@@ -54,7 +57,7 @@ def round_record(
         bytes_wire=wire,
         bytes_int8=last.packed_size() if last and job.limits.int8_diff else 0,
         model_digest=digest,
-        details=job.details,
+        details=replace(job.details, site_metrics={}),
         transfers=_transfers(job),
         job_sites=len(job.clients),
     )
@@ -90,13 +93,15 @@ def _with_uploads(job: Coordinator, site: str, record: SiteRound) -> SiteRound:
     return replace(record, bytes_up=record.bytes_up + size, seconds_up=round(record.seconds_up + seconds, 4))
 
 
-def score_of(job: Coordinator, number: int, model: Tree | None, metric: str) -> tuple[float, int]:
-    """Return a metric of the model with which the open round began, or NaN, and the number of sites behind it."""
+def score_of(job: Coordinator, number: int, model: Tree | None, metric: str) -> Score:
+    """Return a metric of the model with which the open round began; its value is NaN if there is none."""
     if metric in (details := job.details).metrics:
         answered = {site for key in _main_tasks(job, number) for site in job.outcome(key)[0]}
-        return details.metrics[metric], len((details.curves and details.curves.sites) or answered)
+        return Score(details.metrics[metric], tuple(sorted((details.curves and details.curves.sites) or answered)))
     results = scores_of(job, number, model)
-    return _means(results).get(metric, math.nan), sum(metric in each.metrics for each in results)
+    scored = (each for each in results if math.isfinite(each.metrics.get(metric, math.nan)))
+    by_site = {each.sender: SiteScore(each.metrics[metric], each.num_examples) for each in scored}
+    return Score(_means(results).get(metric, math.nan), tuple(sorted(by_site)), by_site)
 
 
 def scores_of(job: Coordinator, number: int, model: Tree | None) -> list[Message]:

@@ -19,44 +19,49 @@ from ..objects.files import atomic_write, make_folder, sync_file
 from ..objects.tensor_file import linked, open_tensor_file
 from ..rounds.coordinator import Coordinator
 from ..rounds.record import score_of
-from ..telemetry.records import BEST_FILE, BestModel, from_json, to_json
+from ..telemetry.records import BEST_FILE, BestModel, RoundRecord, from_json, to_json
 from ..tensors.tree import Tree
 from ..text.formatting import plural
+from ..workflows.ranking import Ranking, Score
+from ..workflows.scored_sites import ScoredSites
 from . import final_model
 
+SITES_CHANGED = "ScoredSitesChanged"
 _RECORD = "best.json"
-
-
-def is_better(rule: Best, value: float, than: BestModel | None) -> bool:
-    """Return whether a score beats the best one so far. Of equal scores, the first stays."""
-    if than is None or math.isnan(value):
-        return not math.isnan(value)
-    return value > than.value if rule.goal == "Maximize" else value < than.value
+_NO_SCORE = Score(math.nan)
 
 
 class BestKeeper:
     """Keeps the model with the best score by a rule. completed: rounds that earlier processes have run."""
 
     def __init__(self, config: ServerConfig, coordinator: Coordinator, rule: Best, completed: int) -> None:
-        self._config, self._job, self._rule, self._folder = config, coordinator, rule, config.state / "best"
-        self._best = self._recorded()
+        self._config, self._job, self.rule, self._folder = config, coordinator, rule, config.state / "best"
+        self._best, self._score = self._recorded()
         self._since = completed if self._best is None else 0  # earlier models are gone
 
-    def _recorded(self) -> BestModel | None:
+    def _recorded(self) -> tuple[BestModel | None, Score]:
         try:
-            best = from_json(BestModel, json.loads((self._folder / _RECORD).read_bytes()))
+            fields = json.loads((self._folder / _RECORD).read_bytes())
+            best = from_json(BestModel, fields)
+            score = from_json(Score, fields.get("score", fields))  # earlier releases recorded only its value
         except (OSError, ValueError):
-            return None
-        return best if (best.metric, best.goal) == (self._rule.metric, self._rule.goal) else None
+            return None, _NO_SCORE
+        return (best, score) if (best.metric, best.goal) == (self.rule.metric, self.rule.goal) else (None, _NO_SCORE)
 
-    def consider(self, rounds: int, scored: Tree | None, model: Callable[[], Tree | None]) -> None:
-        """Keep the model after so many rounds if the open round gives it the best score. Raises OSError.
+    def consider(
+        self, record: RoundRecord, ranking: Ranking, scored: Tree | None, model: Callable[[], Tree | None]
+    ) -> None:
+        """Keep the model with which the open round began if that round gives it the best score. Raises OSError.
 
-        scored: that model, if the server has it. model: returns it, from the sites if they hold it.
+        record: of the open round. ranking: of the rounds before it. scored: that model, if the server has it.
+        model: returns it, from the sites if they hold it.
         """
-        rule = self._rule
-        value, sites = score_of(self._job, rounds, scored, rule.metric)
-        if not is_better(rule, value, self._best):
+        rule, rounds, sites = self.rule, record.round, ranking.sites_in(record)
+        score = score_of(self._job, rounds, scored, rule.metric)
+        if self._is_outdated(score, sites):
+            (self._folder / _RECORD).unlink(missing_ok=True)
+            self._best = None
+        if math.isnan(score.value) or (self._best and not ranking.beats(score, self._score, sites)):
             return
         try:
             tree = model()
@@ -66,16 +71,28 @@ class BestKeeper:
             self._warn(f"no site delivered the model after {plural(rounds, 'round')}, which has the best score so far")
             return
         if tree is not None:
-            self._keep(tree, BestModel(rule.metric, rule.goal, value, rounds, sites))
+            self._keep(tree, BestModel(rule.metric, rule.goal, score.value, rounds, len(score.sites)), score)
 
-    def _keep(self, model: Tree, best: BestModel) -> None:
+    def _is_outdated(self, score: Score, sites: ScoredSites) -> bool:
+        """Return whether the kept model was scored by other sites than those that score now."""
+        if self._best is None:
+            return False
+        if sites.names or math.isnan(score.value):
+            return bool(sites.change) or self._best.rounds < sites.since
+        # Only final evaluations have the metric, one in each attempt, and the history keeps only the last.
+        has_changed = score.sites != self._score.sites if self._score.sites else len(score.sites) != self._best.sites
+        if has_changed:
+            self._job.warn(SITES_CHANGED, "other sites have evaluated the final model, so it replaces the best one")
+        return has_changed
+
+    def _keep(self, model: Tree, best: BestModel, score: Score) -> None:
         make_folder(self._folder)
         file = linked(self._folder / "new", model, self._job.recycled)
         sync_file(file.path)  # cheap: the checkpoint's sync has had a round for it
         file.path.rename(self._folder / file.digest)
         best = replace(best, digest=file.digest)
-        atomic_write(self._folder / _RECORD, json.dumps(to_json(best)).encode())
-        self._best = best
+        atomic_write(self._folder / _RECORD, json.dumps({**to_json(best), "score": to_json(score)}).encode())
+        self._best, self._score = best, score
         for old in [path for path in self._folder.iterdir() if path.name not in (_RECORD, file.digest)]:
             old.unlink()
         if self._since:
@@ -85,7 +102,7 @@ class BestKeeper:
     def publish(self) -> BestModel | None:
         """Write the best model under its public name and describe that file; None if no model was scored."""
         if self._best is None:
-            why = f"no site scored a global model by the metric {self._rule.metric}"
+            why = f"no site scored a global model by the metric {self.rule.metric}"
             remedy = (
                 "pass validation= to train_trees, and name one of the metrics of its objective"
                 if self._config.job.spec.workflow.type == "BoostedTrees"

@@ -16,7 +16,7 @@ from ..api.v1alpha1.workflows.peer import PeerWorkflow
 from ..config import ServerConfig, exchanged
 from ..errors import FedJobError, JobFailed, PeerFailed, StateError
 from ..model.held import MODEL
-from ..objects import page_cache
+from ..objects import model_files, page_cache
 from ..objects.chunks import CHUNK_BYTES
 from ..objects.files import reclaim
 from ..objects.scratch_file import ScratchFile
@@ -62,6 +62,8 @@ from ..workflows import algorithm_for, custom, finite
 from ..workflows.algorithm import AnyAlgorithm, State
 from ..workflows.decentralized import holding
 from ..workflows.early_stopping import maximized_loss, reached, unsent
+from ..workflows.ranking import Ranking
+from ..workflows.scored_sites import SiteList
 from ..workflows.secure_aggregation import Settings, secured
 from . import (
     EXIT_COMPLETE,
@@ -77,7 +79,7 @@ from . import (
     spent_epsilon,
     volume_check,
 )
-from .best_model import BestKeeper
+from .best_model import SITES_CHANGED, BestKeeper
 from .disk_estimate import first_files
 from .statistics_file import statistics_file
 from .status import JobProgress
@@ -104,6 +106,8 @@ def job_run(config: ServerConfig, coordinator: Coordinator) -> JobRun:
     progress = JobProgress(job, config.job.spec.workflow.rounds, spent=spent_epsilon.of_run(config))
     progress.earlier_privacy = attempts.earlier_privacy(config)
     progress.privacy_changes = tuple(attempt_settings.changed_fields(progress.earlier_privacy, config.job.spec))
+    rules = config.job.spec.workflow.stop_when, config.job.spec.best
+    progress.rankings = [Ranking(*each) for each in dict.fromkeys((rule.metric, rule.goal) for rule in rules if rule)]
     counters = ServerCounters()
     files = history_file(config.run / HISTORY_FILE), values_file(config.run / METRICS_FILE)
     statistics = statistics_file(config.run / STATISTICS_FILE)
@@ -240,14 +244,14 @@ def _saved(run: JobRun) -> State | None:
     # A round that was recorded but not yet saved when the process died runs again.
     history = [record for record in read_history(run.config.run / HISTORY_FILE) if record.round < state.round]
     run.progress.recall(history)
-    trained, wanted = len(run.progress.round_metrics), _remaining(workflow, run.progress)[0].rounds
+    trained, wanted = run.progress.trained_rounds, _remaining(workflow, run)[0].rounds
     if trained < min(state.round, wanted):  # the job was complete and evaluated, and now has more rounds
         state = replace(state, round=trained)
     run.coordinator.add_running_seconds(before)
     _sync(run, lambda: None)
     run.coordinator.go_on_from(state.round)
     run.coordinator.recall(history)
-    run.progress.completed_rounds = run.progress.recalled_rounds = min(len(run.progress.round_metrics), workflow.rounds)
+    run.progress.completed_rounds = run.progress.recalled_rounds = min(run.progress.trained_rounds, workflow.rounds)
     return cast(State, state)
 
 
@@ -269,7 +273,7 @@ def drive(run: JobRun, sync: type[checkpoint.BackgroundSync] = checkpoint.Backgr
     if isinstance(state, holding.State):
         state = holding.among(state, run.coordinator.clients)
     background = sync(folder, [run.config.run / HISTORY_FILE], run.coordinator.recycled)
-    workflow, reason = _remaining(spec.workflow.model_copy(update={"quorum": spec.effective_quorum}), run.progress)
+    workflow, reason = _remaining(spec.workflow.model_copy(update={"quorum": spec.effective_quorum}), run)
     if state is None:
         state, spare = _first_state(run, algorithm, background)
     elif state.round < workflow.rounds:
@@ -284,7 +288,7 @@ def drive(run: JobRun, sync: type[checkpoint.BackgroundSync] = checkpoint.Backgr
     best = _best_keeper(run)
     while state.round < workflow.rounds:
         for after in _rounds(run, background, make_room, state, workflow, best):
-            state, (workflow, reason) = after, _remaining(workflow, run.progress)
+            state, (workflow, reason) = after, _remaining(workflow, run)
             if state.round >= workflow.rounds:
                 break
     if algorithm.at_sites:
@@ -360,19 +364,23 @@ def _model_of(run: JobRun, state: State) -> Tree | None:
 
 
 def _publish_best(run: JobRun, keeper: BestKeeper | None) -> None:
-    (run.config.run / BEST_FILE).unlink(missing_ok=True)  # of an earlier attempt
+    model_files.remove(run.config.run / BEST_FILE)  # of an earlier attempt
     if keeper and (best := keeper.publish()):
         run.emit(BestPublished(best))
 
 
-def _remaining(workflow: Workflow, progress: JobProgress) -> tuple[Workflow, str]:
+def _remaining(workflow: Workflow, run: JobRun) -> tuple[Workflow, str]:
     """Return the workflow, and why it stops early ("" if it does not): then it has no more rounds than were trained.
 
-    This depends on the history alone, so that a server that restarts after the last round stops at the same
-    place.
+    This depends on the history and the job alone, so that a server that restarts after the last round stops at the
+    same place.
     """
-    reason = reached(workflow.stop_when, progress.scores(workflow.stop_when))
-    trained = len(progress.round_metrics)
+    if workflow.stop_when is None:
+        return workflow, ""
+    ranking, trained = run.progress.ranking(workflow.stop_when), run.progress.trained_rounds
+    if ranking.sites.listed.differs_from(SiteList.of(_site_data(run))):  # it was resumed with other sites
+        return workflow, ""
+    reason = reached(workflow.stop_when, ranking)
     if reason and trained < workflow.rounds:
         return workflow.model_copy(update={"rounds": trained}), reason
     return workflow, reason
@@ -399,8 +407,9 @@ def _rounds(
             finite.watch(state.model, before.model)
         pool_scores(run.coordinator, before.round, before.model)
         if best:  # while the checkpoint still has the model that this round has scored
-            fetch = partial(_model_of, run, before)
-            run.coordinator.until_space(partial(best.consider, before.round, before.model, fetch))
+            record, fetch = _record(run, before.round, kind, {}, (0, 0), ""), partial(_model_of, run, before)
+            ranking = run.progress.ranking(best.rule)
+            run.coordinator.until_space(partial(best.consider, record, ranking, before.model, fetch))
         tell = cache(partial(_tell, run, state, kind, (began, time.monotonic()), traffic))  # once
         folder, seconds = run.config.state / CHECKPOINT, run.coordinator.running_seconds()
         history = [run.config.run / HISTORY_FILE]
@@ -430,18 +439,36 @@ def _tell(
     began, asked = times
     moved = (run.coordinator.bytes_in - traffic[0], run.coordinator.bytes_out - traffic[1])
     phases = {"train": asked - began, "aggregate": time.monotonic() - asked}
-    record = round_record(run.coordinator, state.round - 1, kind, phases, moved, _digest(state))
-    named = (
-        site for site in run.config.job.spec.sites if (site.data or site.data_version) and site.name in record.sites
-    )
-    record = replace(record, data={site.name: SiteData(site.data, site.data_version) for site in named})
+    record = _record(run, state.round - 1, kind, phases, moved, _digest(state))
     buffer_checks.check_round(run.coordinator, state.model, record)
+    _warn_of_other_sites(run, record)
     run.emit(RoundCompleted(record))
     if record.kind == "Train":
         _look_for_stop_metric(run, record)
         _check_participants(run)
     log.info("%s complete: %d results, %d missing, %.2f s", round_text(record.round, record.kind),
              len(record.contributors), len(record.missing), record.seconds)  # fmt: skip
+
+
+def _record(
+    run: JobRun, number: int, kind: RoundKind, phases: dict[str, float], traffic: tuple[int, int], digest: str
+) -> RoundRecord:
+    """Return the record of the open round, with what the job says about its sites. Arguments: see `round_record`."""
+    record, sites = round_record(run.coordinator, number, kind, phases, traffic, digest), _site_data(run)
+    named = {name: each for name, each in sites.items() if (each.data or each.data_version) and name in record.sites}
+    return replace(record, data=named, job_sites_digest=SiteList.of(sites).digest)
+
+
+def _site_data(run: JobRun) -> dict[str, SiteData]:
+    return {site.name: SiteData(site.data, site.data_version) for site in run.config.job.spec.sites}
+
+
+def _warn_of_other_sites(run: JobRun, record: RoundRecord) -> None:
+    """Warn if a round restarts the comparison of scores, unless that drops only the score of the initial model."""
+    for ranking in run.progress.rankings:
+        if (change := ranking.sites_in(record).change) and record.round > 1:
+            effect = f"earlier values of {ranking.metric} no longer count for the best model or early stopping"
+            run.coordinator.warn(SITES_CHANGED, f"{round_text(record.round)}: {change}; {effect}")
 
 
 def _check_participants(run: JobRun) -> None:

@@ -6,7 +6,7 @@ import time
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
-from ..api import StopWhen
+from ..api import Best, StopWhen
 from ..api.limits import STATUS_CELLS, STATUS_METRICS, STATUS_SITE_METRICS
 from ..model.task_kinds import EVALUATE, SUBMIT
 from ..privacy import attempt_settings
@@ -32,6 +32,7 @@ from ..telemetry.records import (
     Traffic,
     last_rows,
 )
+from ..workflows.ranking import Ranking
 from .participant_sets import ParticipantSets
 from .spent_epsilon import SpentEpsilon
 
@@ -49,7 +50,7 @@ class JobProgress:
     metrics: dict[str, float] = field(default_factory=dict)
     metric_sites: dict[str, int] = field(default_factory=dict)  # number of sites behind each of `metrics`
     round_seconds: list[float] = field(default_factory=list)
-    round_metrics: list[Metrics] = field(default_factory=list)
+    rankings: list[Ranking] = field(default_factory=list)  # by the metrics of `stopWhen` and `model.best`
     bytes_before: tuple[int, int] = (0, 0)  # in and out, by earlier server processes
     sent_before: dict[str, int] = field(default_factory=dict)  # bytes by site, to earlier server processes
     model: FinalModel = field(default_factory=FinalModel)
@@ -104,14 +105,19 @@ class JobProgress:
         if record.kind == "Train":
             self.participant_sets.add(record.round, record.contributors, record.details.weights)
             self.round_seconds.append(record.seconds)
-            self.round_metrics.append(record.metrics)
+            self.rankings = [ranking.after(record) for ranking in self.rankings]
             self.contributors = len(record.contributors)
             self.completed_rounds = record.round + 1
             self.participation = participation.after(self.participation, record)
 
-    def scores(self, rule: StopWhen | None) -> list[float]:
-        """Return the values of the metric that a stop condition watches, one for each round that had it."""
-        return [m[rule.metric] for m in self.round_metrics if rule.metric in m] if rule else []
+    @property
+    def trained_rounds(self) -> int:
+        """Number of training rounds in the history."""
+        return len(self.round_seconds)
+
+    def ranking(self, rule: Best | StopWhen) -> Ranking:
+        """Return the ranking of the training rounds by the metric of one of the job's rules."""
+        return next(each for each in self.rankings if (each.metric, each.goal) == (rule.metric, rule.goal))
 
 
 def status(progress: JobProgress, coordinator: Coordinator) -> Status:

@@ -8,25 +8,21 @@ from collections.abc import Sequence
 
 from ..api import StopWhen
 from ..text.sanitize import one_line
+from .ranking import Ranking
 
 _LOSSES = frozenset({"loss", "logloss", "error", "mse", "rmse", "mae", "perplexity"})
 
 
-def reached(rule: StopWhen | None, values: Sequence[float]) -> str:
-    """Return why the job should stop, or "".
-
-    values: the rule's metric for each completed round that had it, in order.
-    """
-    if rule is None or not values:
+def reached(rule: StopWhen, ranking: Ranking) -> str:
+    """Return why the job should stop, or "". ranking: of the completed rounds, by the rule's metric."""
+    best, last = ranking.best, ranking.last
+    if best is None or last is None:
         return ""
     sign = 1.0 if rule.goal == "Maximize" else -1.0
-    last = values[-1]
     if rule.value is not None and sign * last >= sign * rule.value:
         return f"{rule.metric} is {last:g}, {'at least' if sign > 0 else 'at most'} {rule.value:g}"
-    if rule.patience_rounds is not None:
-        best = max(range(len(values)), key=lambda i: (sign * values[i], -i))
-        if len(values) - 1 - best >= rule.patience_rounds:
-            return f"{rule.metric} has not improved on {values[best]:g} for {rule.patience_rounds} rounds"
+    if rule.patience_rounds is not None and ranking.waited >= rule.patience_rounds:
+        return f"{rule.metric} has not improved on {best.value:g} for {rule.patience_rounds} rounds"
     return ""
 
 

@@ -1,5 +1,7 @@
 """The best model is the one that was scored."""
 
+import json
+
 import numpy as np
 import pytest
 
@@ -10,6 +12,7 @@ from fedjob.errors import StateError
 from fedjob.export.source import read_lineage
 from fedjob.jobfile import JobFileError, validate
 from fedjob.objects.tensor_file import file_digest
+from harness.masking import MASKS
 
 START = {"w": np.zeros(1)}
 PATIENT = StopWhen(metric="loss", goal="Minimize", patience_rounds=3)
@@ -88,6 +91,77 @@ def test_a_run_keeps_it_over_resumes_and_exports_its_lineage(tmp_path, monkeypat
     assert not (run.folder / "best.safetensors").exists()
     with pytest.raises(StateError, match=r"spec\.model\.best"):
         _ = run.best_model
+
+
+def towards(optimum, *, present=range(100), floor=0.0):
+    """Return a site that moves the model towards its optimum in some rounds, and skips the others."""
+
+    def answer(model):
+        if model.current_round not in present:
+            raise testing.Decline("away")
+        w = model.params["w"]
+        metrics = {"loss": (w[0] - optimum) ** 2 + floor}
+        return fedjob.FLModel(params=None if fedjob.is_evaluate() else {"w": w + (optimum - w) / 2}, metrics=metrics)
+
+    return answer
+
+
+def changes(result):
+    return [each.message.partition(";")[0] for each in result.warnings if each.reason == "ScoredSitesChanged"]
+
+
+def test_a_site_that_joins_restarts_the_best_score_and_the_patience_despite_a_killed_server(crash_points):
+    workflow = FedAvg(rounds=9, quorum=1, stop_when=PATIENT)
+    sites = {"a": towards(1), "b": towards(5, present=range(3, 100))}
+    for k in crash_points(range(testing.run(workflow, START, sites).calls)):
+        result = testing.run(workflow, START, sites, faults=testing.Faults(kill_before=frozenset({k})))
+        assert result.rounds == 9
+        assert result.best["w"][0] == 3 - (3 - 0.875) / 2**5
+        assert changes(result) == ["round 4: b joined"]
+
+
+def test_secure_aggregation_has_the_same_rule():
+    sites = {**dict.fromkeys("abc", towards(1)), "d": towards(9, present=range(3, 100))}
+    result = testing.run(FedAvg(rounds=6, quorum=3, stop_when=PATIENT), START, sites, privacy=MASKS)
+    assert result.best["w"][0] == pytest.approx(3 - (3 - 0.875) / 4, abs=1e-3)
+    assert changes(result) == ["round 4: d joined"]
+
+
+def test_a_round_without_the_hard_site_is_not_the_best():
+    workflow = FedAvg(rounds=8, quorum=1, stop_when=PATIENT, options={"evaluate": True})
+    result = testing.run(workflow, START, {"a": towards(1), "b": towards(1, present={0, 1, 3, 4, 6, 7}, floor=9)})
+    assert result.best["w"][0] == 1 - 2**-7
+    assert changes(result) == []
+
+
+@pytest.mark.parametrize(
+    "workflow",
+    [
+        FedAvg(rounds=12, clients_per_round=2, stop_when=PATIENT, options={"evaluate": True}),
+        Cyclic(rounds=6, stop_when=PATIENT, options={"order": "Random", "evaluate": True}),
+    ],
+    ids=["sample", "random cycle"],
+)
+def test_an_easy_sample_does_not_beat_a_better_model(workflow):
+    result = testing.run(workflow, START, {name: towards(1, floor=9 * k) for k, name in enumerate("abcd")})
+    assert (result.rounds, result.best["w"][0]) == (workflow.rounds + 1, result.params["w"][0])
+    assert changes(result) == []
+
+
+@pytest.mark.integration
+def test_a_job_that_has_stopped_early_continues_with_a_new_site(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "train.py").write_text(SCRIPT.replace("- 2", "- {'a': 1, 'b': 6}[fedjob.get_site_name()]"))
+    study = job(20)
+    study["spec"]["workflow"]["stopWhen"] = {"metric": "loss", "goal": "Minimize", "patienceRounds": 2}
+    run = fedjob.run(study)
+    assert (run.best_model["w"][0], run.model["w"][0]) == (1, 4)
+    record = run.folder / "state" / "best" / "best.json"
+    record.write_text(json.dumps({k: v for k, v in json.loads(record.read_text()).items() if k != "score"}))  # as 0.3
+    study["spec"]["sites"] = [{"name": "b"}]
+    run = fedjob.run(study, resume=True)
+    assert (run.best_model["w"][0], run.model["w"][0]) == (6, 9)
+    assert "round 5: b joined, a left" in run.report.read_text()
 
 
 def test_an_evaluation_without_examples_is_weighted_as_the_rounds(crash_points):

@@ -9,17 +9,28 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from fedjob.api import StopWhen
-from fedjob.workflows.early_stopping import reached, unsent
+from fedjob.telemetry.records import RoundRecord, SiteRound
+from fedjob.workflows import early_stopping
+from fedjob.workflows.early_stopping import unsent
+from fedjob.workflows.ranking import Ranking
 
 
 def rule(**fields: Any) -> StopWhen:
     return StopWhen(metric="m", **fields)
 
 
+def reached(when: StopWhen, values: list[float]) -> str:
+    """Return why a job stops whose only site has sent these values."""
+    ranking = Ranking(when.metric, when.goal)
+    for number, value in enumerate(values):
+        sites = {"a": SiteRound(1, {"m": value})}
+        ranking = ranking.after(RoundRecord(number, contributors=("a",), sites=sites, metrics={"m": value}))
+    return early_stopping.reached(when, ranking)
+
+
 @pytest.mark.parametrize(
     ("when", "values", "why"),
     [
-        pytest.param(None, [1.0], "", id="no rule, no end"),
         pytest.param(rule(value=0.9), [], "", id="no value yet"),
         pytest.param(rule(value=0.9), [0.5, 0.89], "", id="not good enough yet"),
         pytest.param(rule(value=0.9), [0.5, 0.9], "m is 0.9, at least 0.9", id="exactly good enough"),
@@ -36,7 +47,7 @@ def rule(**fields: Any) -> StopWhen:
                      id="of two conditions one is enough"),
     ],
 )  # fmt: skip
-def test_a_rule(when: StopWhen | None, values: list[float], why: str) -> None:
+def test_a_rule(when: StopWhen, values: list[float], why: str) -> None:
     assert reached(when, values) == why
 
 
