@@ -54,7 +54,8 @@ class Ranking:
             return self
         sites = self.sites_in(record)
         if self.best is None or sites.change:
-            return Ranking(self.metric, self.goal, sites, score, 0, score.value, score.by_site)
+            last = None if sites.awaits_sites else score.value
+            return Ranking(self.metric, self.goal, sites, score, 0, last, score.by_site)
         # A site that a resumed job has added may need some rounds to connect.
         waited = 0 if sites.listed.differs_from(self.sites.listed) else self.waited
         last = None if _is_passed_over(score, self.best, sites) else score.value
@@ -76,6 +77,8 @@ class Ranking:
         """
         if _is_passed_over(score, best, sites):
             return None
+        if sites.first_complete:  # `best` has only stood in for it
+            return True
         is_better = self._is_better(score.value, best.value)
         if score.sites == best.sites or not best.sites:  # earlier releases did not record them
             return is_better

@@ -51,6 +51,7 @@ class ScoredSites:
     sampled: whether the latest round asked only some of the job's sites. latest: the sites that scored it.
     incomplete: number of rounds in a row that lacked a site. alike: of those, the last ones that had the same sites.
     grace: for how many rounds in a row a site may be missing. departed: sites that have exceeded it.
+    first_complete: whether the latest round has all sites, after a change in a round that lacked one.
     """
 
     names: frozenset[str] = frozenset()
@@ -64,6 +65,7 @@ class ScoredSites:
     alike: int = 0
     grace: int = _GRACE_ROUNDS
     departed: frozenset[str] = frozenset()
+    first_complete: bool = False
 
     @property
     def awaits_sites(self) -> bool:
@@ -72,36 +74,41 @@ class ScoredSites:
 
     def after(self, record: RoundRecord, scored: frozenset[str]) -> ScoredSites:
         """Follow a round in which these sites have sent the metric."""
+        now = replace(self, change="", first_complete=False)
         if record.kind == "Evaluate":  # it asks all sites, and no training follows from which a new one could gain
-            return replace(self, change="", incomplete=self.incomplete + 1 if self._lacks_sites(scored) else 0)
+            return now._count(record.round, scored)
         asked = {*record.contributors, *(each.site for each in record.missing)}
         data = {name: record.data.get(name, SiteData()) for name in scored} if record.data is not None else {}
         sampled = len(asked) != record.job_sites
-        now = replace(self, listed=SiteList.during(record), sampled=sampled, latest=scored, data={**self.data, **data})
+        now = replace(now, listed=SiteList.during(record), sampled=sampled, latest=scored, data={**self.data, **data})
         if not self.names:
             return replace(now, names=scored)
         if sampled and now.listed.differs_from(self.listed):
             return now._restart(record.round, scored, "spec.sites has changed")
         if sampled:
-            return replace(now, names=self.names | scored, change="", incomplete=0, alike=0)
+            return replace(now, names=self.names | scored, incomplete=0, alike=0)
 
-        incomplete = self.incomplete + 1 if now._lacks_sites(scored) else 0
         alike = self.alike + 1 if scored == self.latest else 1
         silent = self.names - scored if alike >= self.grace else frozenset()
         joined, left = scored - self.names, (self.names - asked) | silent
         with_other_data = {name for name in data if self.data.get(name, data[name]) != data[name]}
         if not (change := _describe(joined, left, with_other_data)):
-            return replace(now, change="", incomplete=incomplete, alike=alike)
+            return replace(now, alike=alike)._count(record.round, scored)
         # A site that keeps coming back would otherwise restart the comparison for the whole job.
         grace = 2 * self.grace if joined & self.departed else self.grace
         now = replace(now, grace=grace, departed=self.departed | silent)
         return now._restart(record.round, (self.names | joined) - left, change)
 
-    def _lacks_sites(self, scored: frozenset[str]) -> bool:
-        return not self.sampled and not self.names <= scored
+    def _count(self, number: int, scored: frozenset[str]) -> ScoredSites:
+        """Count a round as complete or incomplete."""
+        if not self.sampled and not self.names <= scored:
+            return replace(self, incomplete=self.incomplete + 1)
+        return replace(self, incomplete=0, first_complete=self.awaits_sites and self.incomplete == number - self.since)
 
     def _restart(self, number: int, names: frozenset[str], change: str) -> ScoredSites:
-        return replace(self, names=names, since=number, change=change, incomplete=0, alike=1)
+        return replace(self, names=names, since=number, change=change, incomplete=0, alike=1)._count(
+            number, self.latest
+        )
 
 
 def _describe(joined: Collection[str], left: Collection[str], with_other_data: Collection[str]) -> str:

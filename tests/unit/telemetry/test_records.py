@@ -105,6 +105,7 @@ def test_a_round_is_written_with_the_documented_names() -> None:
         },
         "transfers": [],
         "jobSites": 0,
+        "jobSitesDigest": "",
         "time": 0.0,
     }
 

@@ -54,6 +54,7 @@ def rounds(text, **options):
         pytest.param("3a 1a 2ab 3ab", 2, 1, {2: "b joined"}, id="late"),
         pytest.param("1ab 2ab 3b/b 4b/b", 2, 1, {2: "a left"}, id="removed"),
         pytest.param("1ab/ab 2ab/ab 3ac/ac", 2, 0, {2: "c joined, b left"}, id="replaced"),
+        pytest.param("1a/a 2b 3ab 4ab", 2, 1, {1: "b joined"}, id="added while another is missing"),
         pytest.param("1ab 2ab 5b 4b 3b 4b", 4, 1, {4: "a left"}, id="lost"),
         pytest.param("3ab 2a 1ab 2a 2a 3ab 4a", 2, 1, {}, id="missing now and then"),
         pytest.param("1ab 1a 1a 1a 2ab 1a 1a 1a 3ab", 4, 1, {3: "b left", 4: "b joined"}, id="missing again"),
