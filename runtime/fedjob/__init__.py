@@ -135,6 +135,7 @@ def partition(
     """Return this site's rows of a dataset that all sites of an experiment share: positions, int64, in random order.
 
     Sites that pass the same arguments get disjoint parts, which cover all rows. It works before `init`, too.
+    A site gets the same share of each class in a training set and a test set; for "label", both need the same classes.
     labels: a list, array, tensor or column with a label or a one-hot vector for each row. For "iid" and "quantity",
     the number of rows is enough.
     method: "iid": equal random parts. "dirichlet": each class is divided in shares from a Dirichlet distribution.
@@ -142,7 +143,7 @@ def partition(
     alpha: of the Dirichlet distribution, default 0.5. With 0.1, the sites differ widely; with 100, hardly.
     classes: for "label", the number of classes at each site; a site has fewer if the classes lack the rows.
     bins: for a continuous target, the number of quantile bins that serve as classes.
-    min_rows: a site with fewer rows gets the rest from the largest site, whatever their classes.
+    min_rows: a site with fewer rows gets the rest from larger sites, of its own classes if they can spare them.
     site: a name, or a position from 0 among the sorted names. sites: their names, or their number.
     seed: of the split. These three default to the job's; outside a job, pass `site` and `sites`, and the seed is 0.
     Raises TypeError or ValueError for invalid arguments, missing labels, or too few rows for the sites.
@@ -171,47 +172,72 @@ def read_table(
     columns: Sequence[str] | None = None,
     *,
     text: Sequence[str] = (),
+    schema: str | os.PathLike[str] | Mapping[str, Any] | None = None,
+    missing: Sequence[str | float] | Mapping[str, Sequence[str | float]] = (),
+    not_missing: Sequence[str] = (),
     decimal: Literal[".", ","] | None = None,
     separator: str | None = None,
     encoding: str | None = None,
+    sheet: str | None = None,
+    header_line: int | None = None,
+    skip_lines: Sequence[int] = (),
+    all_rows: bool = False,
+    max_bytes: int | None = None,
 ) -> "pd.DataFrame":
-    """Return a CSV file as a pandas DataFrame, however a spreadsheet has saved it. Needs the extra `tables`.
+    """Return a CSV file, an Excel workbook or a Parquet file as a pandas DataFrame. Needs the extra `tables`.
 
     Numbers are float64, with NaN where one is missing. It works before `init`, and outside a job.
-    columns: the numeric columns to return, by name and in this order. By default, all columns of the file.
+    columns: the numeric columns to return, by name and in this order. By default, all columns of the file, as text
+    if a cell is not a number. With `schema`, the fields to return.
     text: columns to return as text, such as labels or codes. They follow `columns`.
+    schema: a Frictionless Table Schema, as the path of a JSON or YAML file or as a mapping. It sets the columns,
+    their types and their categories, and the table must satisfy its constraints.
+    missing: more markers for missing values, such as [-999], or those of single columns, such as {"chol": [0]}.
+    not_missing: default markers that are ordinary values in text columns, such as ["NA"] for Namibia.
     decimal: the decimal mark, for a file in which 1,234 or 1.234 is ambiguous.
     separator: the character between cells, if it is not a comma, semicolon, tab or "|".
     encoding: of a file that is not in UTF-8, UTF-16 or Windows-1252, such as "cp1251".
-    Raises OSError if the file cannot be read, and ValueError if a column is missing or a number is in doubt. The
-    message names the site, the line and the column, and quotes no cell.
+    sheet: the name of a workbook's sheet, if several could hold the table.
+    header_line: the number of the header's line, from 1, if it is not detected.
+    skip_lines: the numbers of lines to leave out, such as totals or a second header; -1 is the last row.
+    all_rows: treat every row below the header as data, even if it looks like a total or a note.
+    max_bytes: the size limit of the unpacked file; 2 GiB by default.
+    Raises OSError if the file cannot be read, and ValueError if a column is missing, a number is in doubt or the
+    schema is violated. The message names the site, the column and the line or rule, and quotes no cell.
 
         table = fedjob.read_table("patients.csv", ["age", "bmi"], text=["diagnosis"])
+        table = fedjob.read_table("patients.xlsx", schema="schema.json")
     """
     from pathlib import Path
 
+    from . import table_files
     from .client import site_config
+    from .tables.options import DEFAULT_MAX_BYTES, Options
 
     if isinstance(columns, str) or isinstance(text, str):
         raise TypeError('read_table(): columns and text are lists of names, such as ["age"]')
-    if decimal not in (None, ".", ","):
-        raise ValueError(f'read_table(): decimal is {decimal!r}, expected "." or ","')
-    if separator is not None and (len(separator) != 1 or separator in '"\r\n'):
-        raise ValueError(f'read_table(): separator is {separator!r}, expected one character, such as ";"')
+    if schema is not None and len(text):
+        raise TypeError('read_table(): pass either schema or text; in a schema, text has the type "string"')
     try:
-        from .tables.reading import read
-    except ModuleNotFoundError as e:
-        if e.name != "pandas":
-            raise
-        raise errors.ConfigError(
-            "read_table() needs the package pandas; install fedjob[tables], or add pandas to the requirements of the "
-            "job's image"
-        ) from None
+        options = Options(
+            decimal=decimal,
+            separator=separator,
+            encoding=encoding,
+            missing=missing,
+            not_missing=not_missing,
+            sheet=sheet,
+            header_line=header_line,
+            skip_lines=skip_lines,
+            all_rows=all_rows,
+            max_bytes=DEFAULT_MAX_BYTES if max_bytes is None else max_bytes,
+        )
+    except (TypeError, ValueError) as e:
+        raise type(e)(f"read_table(): {e}") from None
     try:
-        return read(Path(path).expanduser().read_bytes(), columns, text, decimal, separator, encoding)
+        return table_files.read_table(Path(path), columns, text, schema, options)
     except ValueError as e:
         site = f"site {job.site}: " if (job := site_config()) else ""
-        raise ValueError(f"{site}{Path(path).name}: {e}") from None
+        raise ValueError(f"{site}{e}") from None
 
 
 def patch(trainer: Any, *, fresh_optimizer: bool = False) -> None:
@@ -275,7 +301,7 @@ def load(model: Any, path: str | os.PathLike[str], include: Sequence[str] = ()) 
     """Load a job's final model into a torch module, or into nested dicts and lists of tensors, arrays or variables.
 
     model: built as in the training script. JAX arrays and numbers are replaced in their dict or list.
-    path: the run's folder, or the file that `fedjob download` writes.
+    path: the folder of a run or an export, or the file that `fedjob download` writes.
     include: the job's `spec.model.exchange.include`, if it excludes trained tensors; the module keeps its own.
     Raises OSError or CodecError if it cannot be read, and ValueError if the module has other tensors, other frozen
     weights or other settings of its adapter than the job's, or cannot hold the file's values.
@@ -288,7 +314,7 @@ def load(model: Any, path: str | os.PathLike[str], include: Sequence[str] = ()) 
 def load_trees(path: str | os.PathLike[str]) -> "Trees":
     """Return the model of a `BoostedTrees` job, with `predict`, `save`, `features` and `importance`.
 
-    path: its model.safetensors or best.safetensors, or the folder of its run.
+    path: its model.safetensors or best.safetensors, or the folder of its run or its export.
     Raises OSError, and ValueError if the file has no trees.
     """
     from pathlib import Path

@@ -3,14 +3,17 @@
 Every site computes the split by itself, so all must draw the same numbers. NumPy keeps the streams of `RandomState`
 fixed between its versions, but not those of `Generator`.
 
+Each class has a random stream of its own, so that a site gets the same share of it in a training set and a test set.
+
 The skews follow Li et al., "Federated Learning on Non-IID Data Silos: An Experimental Study", ICDE 2022.
 """
 
 from __future__ import annotations
 
 import contextlib
+import hashlib
 import math
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from enum import Enum
 from numbers import Integral, Real
 from typing import Any
@@ -19,9 +22,12 @@ import numpy as np
 from numpy.typing import NDArray
 
 Rows = NDArray[np.int64]
+_Counts = NDArray[np.int64]  # numbers of rows, by class and site
+_Floats = NDArray[np.float64]
 
 _OPTIONS = {"iid": (), "dirichlet": ("alpha", "bins"), "label": ("classes", "bins"), "quantity": ("alpha",)}
 _ALPHA = 0.5
+_GOLDEN_RATIO = (math.sqrt(5) - 1) / 2
 # Whole numbers are taken for a regression target if there are many different ones, and they seldom repeat.
 _MANY_CLASSES = 20
 _FEW_ROWS_PER_CLASS = 3
@@ -55,66 +61,109 @@ def split(labels: Any, method: str, sites: int, seed: int, min_rows: int, **opti
     rows = rng.permutation(count).astype(np.int64)
     alpha = _ALPHA if options["alpha"] is None else _alpha(options["alpha"])
     if method == "iid":
-        parts = np.array_split(rows, sites)
-    elif method == "quantity":
-        parts = _grouped(rows, _dirichlet_owners(rng, count, sites, alpha), sites)
+        return [rng.permutation(part) for part in np.array_split(rows, sites)]
+    if method == "quantity":
+        names, classes = [""], np.zeros(count, np.int64)
     else:
-        classes = _classes(labels, method, options["bins"])[rows]
-        sizes = np.bincount(classes).tolist()
-        if method == "dirichlet":
-            dealt = [_dirichlet_owners(rng, size, sites, alpha) for size in sizes]
-        else:
-            dealt = _label_owners(rng, sizes, sites, _whole("classes", options["classes"], 1))
-        owners = np.empty(count, np.int64)
-        owners[np.argsort(classes, kind="stable")] = np.concatenate(dealt)
-        parts = _grouped(rows, owners, sites)
-    return [rng.permutation(part) for part in _filled(parts, min_rows)]
+        names, classes = _classes(labels, method, options["bins"])
+    sizes, streams = np.bincount(classes).tolist(), _streams(seed, names)
+    if method == "label":
+        counts, claims = _deal_by_label(streams, sizes, sites, _whole("classes", options["classes"], 1))
+    else:
+        counts, claims = _deal_by_dirichlet(streams, sizes, sites, alpha)
+    _fill(counts, claims, min_rows)
+    return [rng.permutation(part) for part in _parts(rows, classes[rows], counts)]
 
 
 # ------------------------------------------------------------------------------------------------------ dealing
 
 
-def _dirichlet_owners(rng: np.random.RandomState, size: int, sites: int, alpha: float) -> Rows:
-    """Return the site of each of `size` rows, with shares from a symmetric Dirichlet distribution."""
-    # Gamma(alpha) as Gamma(alpha + 1) × U^(1 / alpha), in logarithms: for a small alpha, all draws would round to 0.
-    logs = np.log(rng.standard_gamma(alpha + 1, sites)) + np.log1p(-rng.random_sample(sites)) / alpha
-    ends = np.cumsum(np.exp(logs - logs.max()))
-    # A random offset, so that rounding favours no site: it would give all small classes to the same few.
-    places = (np.arange(size) + rng.random_sample()) / size * ends[-1]
-    return np.asarray(np.searchsorted(ends, places), np.int64)
+def _streams(seed: int, names: Sequence[str]) -> Iterator[np.random.RandomState]:
+    """Yield a generator for each class, seeded by its name. It is valid until the next: a new one is 20 times slower."""
+    rng = np.random.RandomState(0)
+    for name in names:
+        digest = hashlib.sha256(f"{seed}/{name}".encode(errors="surrogatepass")).digest()
+        rng.seed(np.frombuffer(digest, "<u4"))
+        yield rng
 
 
-def _label_owners(rng: np.random.RandomState, sizes: list[int], sites: int, classes: int) -> list[Rows]:
-    """Return the site of each row of each class. A site gets `classes` classes, or fewer if they lack the rows."""
+def _deal_by_dirichlet(
+    streams: Iterable[np.random.RandomState], sizes: list[int], sites: int, alpha: float
+) -> tuple[_Counts, _Floats]:
+    """Divide each class in shares from a symmetric Dirichlet distribution; return the counts and the log-shares."""
+    counts, claims = np.empty((len(sizes), sites), np.int64), np.empty((len(sizes), sites))
+    for each, rng in enumerate(streams):
+        # Gamma(alpha) as Gamma(alpha + 1) × U^(1 / alpha), in logarithms: for a small alpha, all draws would round to 0.
+        logs = np.log(rng.standard_gamma(alpha + 1, sites)) + np.log1p(-rng.random_sample(sites)) / alpha
+        logs -= logs.max()
+        ends = np.cumsum(np.exp(logs))
+        # Every prefix of this sequence is evenly spread, so a site with a class in a small set has it in a larger one.
+        # Its start is random, so that rounding favours no site.
+        places = (rng.random_sample() + np.arange(sizes[each]) * _GOLDEN_RATIO) % 1
+        counts[each] = np.bincount(np.searchsorted(ends, places * ends[-1]), minlength=sites)
+        claims[each] = logs - np.log(ends[-1])
+    return counts, claims
+
+
+def _deal_by_label(
+    streams: Iterable[np.random.RandomState], sizes: list[int], sites: int, classes: int
+) -> tuple[_Counts, _Floats]:
+    """Divide each class evenly between its holders; return the counts, and claims that are highest for holders."""
     fewest = math.ceil(len(sizes) / sites)
     if not fewest <= classes <= len(sizes):
         raise ValueError(
             f"partition(): classes is {classes}, expected {fewest} to {len(sizes)}, so that {sites} sites cover the "
             f"{len(sizes)} classes of the labels"
         )
-    dealt: dict[int, Rows] = {}
-    held, places = np.zeros(sites, np.int64), sites * classes
-    for done, each in enumerate(sorted(range(len(sizes)), key=sizes.__getitem__)):  # a small class has few holders
-        count = min(sizes[each], sites, places // (len(sizes) - done))
-        holders = np.lexsort((rng.permutation(sites), held))[:count]
-        held[holders] += 1
-        places -= count
-        dealt[each] = np.resize(holders, sizes[each]).astype(np.int64)
-    return [dealt[each] for each in range(len(sizes))]
+    draws = np.array([rng.random_sample(sites) for rng in streams])
+    holds = _match(draws, classes)
+    claims = draws + holds
+    counts = np.zeros(holds.shape, np.int64)
+    for each, size in enumerate(sizes):
+        holders = np.argsort(-claims[each], kind="stable")[: holds[each].sum()]
+        counts[each] = np.bincount(np.resize(holders, size), minlength=sites)
+    return counts, claims
 
 
-def _grouped(rows: Rows, owners: Rows, sites: int) -> list[Rows]:
-    return np.split(rows[np.argsort(owners, kind="stable")], np.cumsum(np.bincount(owners, minlength=sites))[:-1])
+def _match(draws: _Floats, classes: int) -> NDArray[np.bool_]:
+    """Return whether each class is held by each site: `classes` for each site, and about equally many holders.
+
+    Pairs are taken in the order of their draws, so most of them stay if another class is absent.
+    """
+    count, sites = draws.shape
+    holds = np.zeros(draws.shape, bool)
+    holders, held = [0] * count, [0] * sites
+    pairs = np.argsort(-draws, axis=None, kind="stable").tolist()
+    most_holders = sites * classes // count
+    while min(held) < classes:
+        for pair in pairs:
+            each, site = divmod(pair, sites)
+            if held[site] < classes and holders[each] < most_holders and not holds[each, site]:
+                holds[each, site] = True
+                holders[each] += 1
+                held[site] += 1
+        most_holders += 1
+    return holds
 
 
-def _filled(parts: list[Rows], min_rows: int) -> list[Rows]:
-    """Move rows from the largest parts to those with fewer than `min_rows`. Drawing again might never end."""
-    for site in range(len(parts)):
-        while (lacking := min_rows - len(parts[site])) > 0:
-            largest = max(range(len(parts)), key=lambda each: len(parts[each]))
-            moved, parts[largest] = np.split(parts[largest], [min(lacking, len(parts[largest]) - min_rows)])
-            parts[site] = np.concatenate([parts[site], moved])
-    return parts
+def _fill(counts: _Counts, claims: _Floats, min_rows: int) -> None:
+    """Move rows to the sites with fewer than `min_rows`, of the classes to which each has the highest claim."""
+    totals = counts.sum(axis=0)
+    for site in np.flatnonzero(totals < min_rows):
+        for each in np.argsort(-claims[:, site], kind="stable"):
+            while totals[site] < min_rows and (spare := np.minimum(counts[each], totals - min_rows)).max() > 0:
+                donor = spare.argmax()
+                moved = min(spare[donor], min_rows - totals[site])
+                counts[each, [donor, site]] += -moved, moved
+                totals[[donor, site]] += -moved, moved
+
+
+def _parts(rows: Rows, classes: Rows, counts: _Counts) -> list[Rows]:
+    """Return the rows of each site. classes: of `rows`, in their order."""
+    by_class = rows[np.argsort(classes, kind="stable")]
+    owners = np.repeat(np.tile(np.arange(counts.shape[1]), len(counts)), counts.ravel())
+    by_site = by_class[np.argsort(owners, kind="stable")]
+    return np.split(by_site, np.cumsum(counts.sum(axis=0))[:-1])
 
 
 # ------------------------------------------------------------------------------------------------------- labels
@@ -132,8 +181,8 @@ def _count(labels: Any) -> int:
     raise TypeError(f"partition(): labels is a {type(labels).__name__}, expected a label for each row, or their number")
 
 
-def _classes(labels: Any, method: str, bins: int | None) -> Rows:
-    """Return each row's class, numbered by first appearance: the split does not depend on how labels are encoded."""
+def _classes(labels: Any, method: str, bins: int | None) -> tuple[list[str], Rows]:
+    """Return the sorted names of the classes, and each row's position among them."""
     if isinstance(labels, Integral):
         raise TypeError(f'partition(): labels is the number {labels}, expected a label for each row for "{method}"')
     values = _values(labels)
@@ -155,8 +204,19 @@ def _classes(labels: Any, method: str, bins: int | None) -> Rows:
             f"partition(): the labels look continuous, with {len(distinct)} values in {len(values)} rows; pass "
             "bins=10 to use their deciles as classes, or convert them to strings if they are classes"
         )
-    numbers: dict[Any, int] = {}
-    return np.array([numbers.setdefault(value, len(numbers)) for value in values], np.int64)
+    name_of = {value: _name(value) for value in set(values)}
+    names = sorted(set(name_of.values()))
+    numbers = {name: number for number, name in enumerate(names)}
+    return names, np.array([numbers[name_of[value]] for value in values], np.int64)
+
+
+def _name(label: Any) -> str:
+    """Return a label as text, whatever its type: 1, 1.0, True and "1" name the same class."""
+    if isinstance(label, Enum):
+        return _name(label.value) if isinstance(label.value, int | str) else label.name
+    if isinstance(label, bytes):
+        return label.decode(errors="surrogateescape")
+    return label if isinstance(label, str) else str(int(label))
 
 
 def _values(labels: Any) -> list[Any]:

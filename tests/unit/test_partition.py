@@ -32,7 +32,49 @@ def test_parts_cover_all_rows_once_and_none_is_too_small(method, options, rows, 
 def test_the_splits_are_the_same_in_every_version_of_numpy_and_fedjob():
     found = [fedjob.partition(DIGITS, method, site=3, sites=7, seed=5, **options) for method, options in METHODS]
     assert {each.dtype for each in found} == {np.dtype(np.int64)}
-    assert hashlib.sha256(np.concatenate(found).astype("<i8")).hexdigest()[:16] == "9b6abd18afd4c677"
+    assert hashlib.sha256(np.concatenate(found).astype("<i8")).hexdigest()[:16] == "4ebcb8f3db32a0cc"
+
+
+def shares(labels, method, sites, **options):
+    """Return each site's share of each digit."""
+    counts = np.array([np.bincount(labels[p], minlength=10) for p in parts(labels, method, sites, **options)])
+    return counts / np.maximum(counts.sum(axis=0), 1)
+
+
+def train_and_test(seed):
+    """Return two sets of digits that differ in size, row order and class frequencies."""
+    rng = np.random.default_rng(seed)
+    return rng.choice(10, 20_000, p=np.arange(5, 15) / 95), rng.integers(0, 10, 3000)
+
+
+@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize(("method", "options"), METHODS[1:3])
+def test_a_site_has_the_same_share_of_each_class_in_training_and_test(method, options, seed):
+    train, test = (shares(labels, method, 10, seed=seed, **options) for labels in train_and_test(seed))
+    assert np.abs(train - test).max() < 0.015
+    assert (train[test > 0] > 0).all()
+
+
+def test_a_site_has_the_same_share_of_the_rows_in_training_and_test():
+    train, test = ([len(p) / rows for p in parts(rows, "quantity", 10)] for rows in (20_000, 3000))
+    assert test == pytest.approx(train, abs=0.002)
+
+
+def test_dirichlet_shares_do_not_depend_on_the_other_classes():
+    whole, without_0 = (shares(labels, "dirichlet", 5, alpha=1) for labels in (DIGITS, DIGITS[DIGITS > 0]))
+    assert np.array_equal(whole[:, 1:], without_0[:, 1:])
+
+
+def test_most_sites_keep_their_classes_if_one_class_is_absent():
+    whole, without_0 = (shares(labels, "label", 20, classes=2) > 0 for labels in (DIGITS, DIGITS[DIGITS > 0]))
+    assert without_0[whole][np.nonzero(whole)[1] > 0].mean() > 0.8
+
+
+def test_a_small_site_is_filled_with_its_own_classes():
+    labels = np.repeat([0, 1], [1000, 50])
+    natural, filled = (parts(labels, "dirichlet", 8, alpha=0.3, seed=3, min_rows=least) for least in (1, 20))
+    assert min(map(len, natural)) < min(map(len, filled)) == 20
+    assert all(set(labels[more]) == set(labels[own]) for own, more in zip(natural, filled, strict=True))
 
 
 def test_alpha_sets_the_skew():
@@ -67,7 +109,7 @@ def test_the_form_of_the_labels_does_not_change_the_split():
     import torch
 
     labels = np.random.default_rng(0).integers(0, 2, 60)
-    words, hot = np.array(["yes", "no"])[labels], np.eye(2)[labels]
+    words, hot = np.array(["0", "1"])[labels], np.eye(2)[labels]
     forms = [
         *(labels.tolist(), tuple(labels), labels.astype(bool), labels.astype(np.float16), labels[:, None]),
         *(words, words.tolist(), hot, hot.tolist(), scipy.sparse.csr_matrix(hot), pd.get_dummies(words)),
