@@ -15,7 +15,7 @@ from packaging.utils import canonicalize_name
 ROOT = Path(__file__).parents[2]
 PYPROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())
 LOCKS = sorted((ROOT / "images").glob("**/*.txt"))
-EXTRAS = ("operator", "torch", "privacy", "mlflow", "wandb")
+EXTRAS = ("operator", "torch", "privacy", "tables", "mlflow", "wandb")
 EXAMPLES = ["scikit-learn"]
 PLATFORM = {
     "os_name": "posix", "sys_platform": "linux", "platform_system": "Linux", "platform_machine": "x86_64",

@@ -2,52 +2,64 @@
 
 from __future__ import annotations
 
-import math
 import re
+from contextlib import suppress
 
-MARKS = frozenset(".,")
-# Not "-", which accountants write for zero.
-MISSING = frozenset(
-    {"", "NA", "N/A", "n/a", "#N/A", "#NV", "#N/D", "<NA>", "NaN", "nan", "NULL", "null", "None", "\\N", "?", "."}
-)
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from .source import Floats
+from .strings import get_bytes, may_contain, to_mask
+
+OTHER_MARK = {".": ",", ",": "."}
 LARGEST_WHOLE = 2**53  # float64 rounds larger whole numbers, such as those of accounts
-
-# Excel saves them in its user's language.
-_TRUTH = dict.fromkeys(("true", "wahr", "vrai", "verdadero", "vero"), 1.0)
-_TRUTH |= dict.fromkeys(("false", "falsch", "faux", "falso"), 0.0)
+_COMMA_TO_POINT = bytes.maketrans(b",", b".")
 _SPACERS = " \u00a0\u2009\u202f'’"
-_PLAIN = r"(?:\d+(?:\.\d*)?|\.\d+)(?:[eE][-+]?\d+)?"
-_GROUPED = rf"[1-9]\d{{0,2}}(?P<by>[,{_SPACERS}])(?:\d{{3}}(?P=by))*\d{{3}}"
-_LAKHS = r"[1-9]\d?(?:,\d\d)+,\d{3}"
-_NUMBER = re.compile(rf"[-+−]?(?:{_PLAIN}|(?:{_GROUPED}|{_LAKHS})(?:\.\d+)?)", re.ASCII)
-_SWAP_MARKS = str.maketrans(".,", ",.")
-_TO_PYTHON = str.maketrans("−", "-", "," + _SPACERS)
 
 
-def number(cell: str, decimal: str) -> float:
-    """Return the value of a cell if `decimal` is the decimal mark, and NaN if it then is no number."""
-    if decimal == ",":
-        cell = cell.translate(_SWAP_MARKS)
-    if not _NUMBER.fullmatch(cell):
-        return _TRUTH.get(cell.lower(), math.nan)
-    plain = cell.translate(_TO_PYTHON)
-    value = float(plain)
-    rounded = abs(value) >= LARGEST_WHOLE and plain.lstrip("+-").isdigit()
-    return math.nan if rounded or math.isinf(value) else value
+def _write_pattern(decimal: str) -> str:
+    """Return the grammar of a number, in the syntax that both `re` and Arrow understand."""
+    mark, other = f"[{decimal}]", OTHER_MARK[decimal]
+    plain = rf"(?:\d+(?:{mark}\d*)?|{mark}\d+)(?:[eE][-+]?\d+)?"
+    thousands = "|".join(rf"(?:[{separator}]\d{{3}})+" for separator in other + _SPACERS)
+    grouped = rf"[1-9]\d{{0,2}}(?:{thousands})"
+    lakhs = rf"[1-9]\d?(?:[{other}]\d\d)+[{other}]\d{{3}}"
+    return rf"[-+−]?(?:{plain}|(?:{grouped}|{lakhs})(?:{mark}\d+)?)"
+
+
+_PATTERNS = {decimal: _write_pattern(decimal) for decimal in OTHER_MARK}
+_EITHER = "|".join(_PATTERNS.values())
+_ANY_NUMBER = re.compile(_EITHER, re.ASCII)
 
 
 def is_number(cell: str) -> bool:
     """Return whether a cell is written as a number, with either decimal mark."""
-    return bool(_NUMBER.fullmatch(cell) or _NUMBER.fullmatch(cell.translate(_SWAP_MARKS)))
+    return bool(_ANY_NUMBER.fullmatch(cell))
 
 
-def settled(shown: set[str], separator: str, written: str) -> str | None:
-    """Return the decimal mark for a column whose numbers all look like 1,234 or 1.234; None if it stays ambiguous.
+def parse(cells: pa.Array, decimal: str) -> Floats:
+    """Return the value of each cell if `decimal` is the decimal mark, and NaN if it then is null or no number."""
+    if not may_contain(cells, OTHER_MARK[decimal]):
+        with suppress(pa.ArrowInvalid):
+            return _cast(cells, decimal)
+    is_valid = pc.match_substring_regex(cells, f"^{_PATTERNS[decimal]}$")
+    plain = pc.if_else(is_valid, cells, pa.scalar(None, cells.type))
+    plain = pc.replace_substring(plain, OTHER_MARK[decimal], "")
+    if may_contain(plain, " ") or may_contain(plain, "'") or get_bytes(plain).max(initial=0) > 127:
+        plain = pc.replace_substring_regex(plain, f"[{_SPACERS}]", "")
+        plain = pc.replace_substring(plain, "−", "-")
+    return _cast(plain, decimal)
 
-    shown: the decimal marks of the file's other columns. written: the mark in this column's numbers.
-    """
-    if separator == "," and written == ".":  # the standard form, unless other columns contradict it
-        return None if "," in shown else "."
-    if separator == ";" and written == "," and "." in shown:  # semicolons suggest decimal commas
-        return None
-    return next(iter(shown)) if len(shown) == 1 else None
+
+def _cast(cells: pa.Array, decimal: str) -> Floats:
+    """Convert numbers that have no thousands separators. Raises ArrowInvalid if a cell is something else."""
+    if decimal == "," and may_contain(cells, ","):  # in all cells at once, as their lengths stay the same
+        validity, offsets, content = cells.buffers()
+        content = pa.py_buffer(content.to_pybytes().translate(_COMMA_TO_POINT))
+        cells = pa.Array.from_buffers(cells.type, len(cells), [validity, offsets, content], offset=cells.offset)
+    values: Floats = pc.cast(cells, pa.float64()).to_numpy(zero_copy_only=False) + 0.0  # -0 becomes 0
+    if (large := abs(values) >= LARGEST_WHOLE).any():
+        is_whole = to_mask(pc.match_substring_regex(cells, r"^[-+]?\d+$"))
+        values[np.isinf(values) | (large & is_whole)] = np.nan
+    return values

@@ -9,8 +9,6 @@ import numpy as np
 import pandas as pd
 import pytest
 
-import fedjob
-
 HEAD = "id,größe,amount,y\n"
 ROWS = "1,170.5,1200,0\n2,,34000,1\n3,181.25,-5,1\n4,165,1234567,0\n"
 CLEAN = HEAD + ROWS
@@ -46,6 +44,16 @@ SAME = {
     "booleans": CLEAN.replace(",0\n", ",FALSE\n").replace(",1\n", ",True\n"),
     "German words": CLEAN.replace(",0\n", ",FALSCH\n").replace(",1\n", ",WAHR\n").replace(",,", ",#NV,"),
     "NA": CLEAN.replace(",,", ",#N/A,"),
+    "note": CLEAN + "Source: registry,,,\n",
+    "notes without separators": CLEAN + "\n(4 rows)\nconfidential\n",
+    "signs": CLEAN.replace("1200", "+1200").replace("-5", "−5").replace("165", "165."),
+    "padded quotes": CLEAN.replace(",1200", ', "1200"'),
+    "SPSS": CLEAN.replace(",,", ",#NULL!,"),
+    "SAS": CLEAN.replace(",,", ",.A,"),
+    "PostgreSQL": CLEAN.replace(",0\n", ",f\n").replace(",1\n", ",t\n").replace(",,", ",\\N,"),
+    "row names of R": '"größe","amount","y"\n' + re.sub(r"(?m)^(\d)", r'"\1"', ROWS),
+    "Windows-1250 in an unused column": GERMAN.encode("cp1252").replace(b"\n2", "\nŤažký".encode("cp1250")),
+    "a stray byte in UTF-8": CLEAN.encode().replace(b"\n2", b"\nM\xfcller"),
     "line break in a cell": CLEAN.replace("\n2,", '\n"a, b\nc, d, e",'),
 }
 REFUSED = {
@@ -54,17 +62,17 @@ REFUSED = {
     "two totals": (2 * (CLEAN + "Total,,1,2\n"), "line 6 is labeled as a row of totals"),
     "means": (CLEAN + "Average:,172,3,0\n", "line 6 is labeled as a row of totals or means"),
     "unlabeled total": (CLEAN + ",516.75,1269762,2\n", "line 6 holds the sums"),
-    "note": (CLEAN + "secret,,,\n", "line 6 has only text"),
+    "second header": (HEAD + ",cm,EUR,\n" + ROWS, "line 2 has text above columns of numbers"),
     "short row": (CLEAN + "5,170\n", "line 6 has 2 cells, expected 4"),
     "unquoted thousands": (CLEAN.replace("1200", "1,200"), "line 2 has 5 cells"),
     "rows that widen": (CLEAN + 9 * "1,2,3,4,5,6,7,8,9\n", "line 2 has 4 cells"),
-    "row names of R": (CLEAN.removeprefix("id,"), "header in line 1 names 3 columns"),
+    "a name too few": (CLEAN.removeprefix("id,"), "header in line 1 names 3 columns"),
     "open quote": (CLEAN.replace("\n2", '\n"secret'), "line 3: a quotation mark is not closed"),
     "ditto marks": (CLEAN.replace("\n2", '\n"').replace("\n4", '\n"'), "line 3: a stray quotation mark"),
     "quoted lines": (re.sub("(.+)", r'"\1"', CLEAN), "quotation marks around whole lines"),
     "no header": (ROWS, "add a header"),
     "header sorted into the rows": (ROWS + CLEAN, "line 1 has numbers above the header in line 5"),
-    "second header in another order": (CLEAN + "id,amount,größe,y\n" + ROWS, 'line 6, column "y": found text'),
+    "second header in another order": (CLEAN + "id,amount,größe,y\n" + ROWS, "line 6 repeats the header"),
     "misspelled": (CLEAN.replace("amount", "amuont"), 'no column "amount"; the closest is "amuont"'),
     "same name": (CLEAN.replace("id", "y"), 'columns 1 and 4 are both named "y"'),
     "text": (GERMAN.replace("181,25", "secret"), 'line 4, column "größe": found text'),
@@ -75,28 +83,23 @@ REFUSED = {
     "both marks": (GERMAN.replace("170,5", "170.5"), "has a decimal comma, but line 2 a decimal point"),
     "ambiguous": ("y;größe;amount\n0;170;1.200\n", "can mark decimals or thousands"),
     "ambiguous beside codes": ("icd;y;größe;amount\n250.1;0;170;1.200\n", "can mark decimals or thousands"),
-    "xlsx": (b"PK\x03\x04secret", "an Excel workbook"),
+    "xlsx": (b"PK\x03\x04secret", "not an Excel workbook, or it is truncated"),
     "xls": (b"\xd0\xcf\x11\xe0secret", "an Excel workbook"),
+    "Parquet": (b"PAR1\x15secret", "Parquet file is truncated"),
+    "cut inside a quoted cell": (CLEAN + '5,170,3,"1', "line 6: a quotation mark is not closed"),
     "truncated gzip": (gzip.compress(CLEAN.encode())[:-9], "truncated"),
     "empty": ("\n", "the file is empty"),
     "only a header": (HEAD, "no rows below the header"),
 }
 
 
-@pytest.fixture
-def read(tmp_path):
-    def read(content, *columns, **options):
-        (path := tmp_path / "own.csv").write_bytes(content if isinstance(content, bytes) else content.encode())
-        return fedjob.read_table(path, *columns, **options)
-
-    return read
-
-
+@pytest.mark.usefixtures("block_size")
 @pytest.mark.parametrize("form", SAME)
 def test_a_form_gives_the_clean_table(read, form):
     pd.testing.assert_frame_equal(read(SAME[form], list(EXPECTED)), EXPECTED, check_exact=True)
 
 
+@pytest.mark.usefixtures("block_size")
 @pytest.mark.parametrize("form", REFUSED)
 def test_an_error_names_the_cause_and_quotes_no_cell(read, form):
     content, message = REFUSED[form]
@@ -113,7 +116,8 @@ def test_every_bit_of_a_number_survives(read, style):
 
 
 def test_text_stays_as_written(read):
-    found = read("knee,zip,land,x\nTotal,01067,NA,1\nPartial,1.50,DE,2\nTotal,7,DE,2\n", text=["knee", "zip"])
+    content = "knee,zip,land,x\nTotal,01067,NA,1\nPartial,1.50,DE,2\nTotal,7,DE,2\n"
+    found = read(content, text=["knee", "zip"], not_missing=["NA"])
     assert found.iloc[0].tolist() == ["Total", "01067", "NA", 1]
     assert read("c0\nv0\na;b\n").c0.tolist() == ["v0", "a;b"]
 

@@ -1,0 +1,81 @@
+"""A Parquet file as a source of cells."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import IO
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+import pyarrow.parquet
+
+from .names import name_of, quoted
+from .numbers import LARGEST_WHOLE
+from .options import Options
+from .source import Cells, Column, Floats
+
+_BYTES_PER_CELL = 8
+_DAMAGED = "the Parquet file is truncated or damaged; copy it again"
+
+
+class ParquetFile:
+    """A table with typed columns and no layout. Raises ValueError."""
+
+    unit = "row"
+    separator: str | None = None
+    laid_out = False
+
+    def __init__(self, file: IO[bytes], options: Options) -> None:
+        self._options = options
+        try:
+            self._file = pyarrow.parquet.ParquetFile(file, pre_buffer=False)
+            stored_names = self._file.schema_arrow.names
+        except (pa.ArrowException, OSError):
+            raise ValueError(_DAMAGED) from None
+        # pandas stores an index that has no name as such a column.
+        self._stored_names = [name for name in stored_names if not name.startswith("__index_level_")]
+        self.names = [name_of(name) for name in self._stored_names]
+
+    def read(self, positions: Collection[int]) -> Cells:
+        """Return the cells of these columns. Raises ValueError."""
+        rows = self._file.metadata.num_rows
+        if not rows:
+            raise ValueError("the file has no rows")
+        size = rows * len(positions) * _BYTES_PER_CELL
+        self._options.check_size(size, "the unpacked table")
+        columns = {}
+        for position in positions:
+            chunks = []
+            try:
+                for batch in self._file.iter_batches(columns=[self._stored_names[position]], use_threads=False):
+                    chunks.append(batch[0])
+                    size += max(0, batch.nbytes - len(batch) * _BYTES_PER_CELL)
+                    self._options.check_size(size, "the unpacked table")
+            except (pa.ArrowException, OSError):
+                raise ValueError(_DAMAGED) from None
+            columns[position] = _to_column(pa.chunked_array(chunks), self.names[position])
+        return Cells(columns, np.arange(1, rows + 1))
+
+
+def _to_column(values: pa.ChunkedArray, name: str) -> Column:
+    if pa.types.is_dictionary(values.type):
+        values = values.cast(values.type.value_type)
+    try:
+        text = values.cast(pa.string())
+    except pa.ArrowException:
+        raise ValueError(f"column {quoted(name)} holds neither numbers, text nor dates; leave it out") from None
+    if pa.types.is_timestamp(values.type):  # as pandas writes them to CSV
+        text = pc.replace_substring_regex(text, r"(?: 00:00:00(?:\.0+)?|\.0+)$", "")
+    return Column(pc.utf8_trim_whitespace(text.fill_null("")), _read_stored_numbers(values, text))
+
+
+def _read_stored_numbers(values: pa.ChunkedArray, text: pa.ChunkedArray) -> Floats | None:
+    is_whole = pa.types.is_integer(values.type)
+    if pa.types.is_decimal(values.type):  # through text, which rounds correctly
+        is_whole, values = values.type.scale <= 0, text
+    elif not (is_whole or pa.types.is_floating(values.type)):
+        return None
+    stored = np.array(values.cast(pa.float64(), safe=False).to_numpy(), dtype=np.float64)
+    stored[abs(stored) >= (LARGEST_WHOLE if is_whole else np.inf)] = np.nan  # their text then gives the error
+    return stored

@@ -1,0 +1,74 @@
+"""Which rows below a header are records, as opposed to repeated headers, notes and lines that the caller skips."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterable, Iterator, Set
+
+from .header import Header, Row, count_filled
+from .numbers import is_number
+from .options import Options
+
+
+def resolve_skipped(rows: Iterable[Row], options: Options) -> frozenset[int]:
+    """Return the numbers of the lines to skip. `rows` is consumed only if some count from the end."""
+    skipped = {line for line in options.skip_lines if line > 0}
+    if from_end := [line for line in options.skip_lines if line < 0]:
+        last = deque((line for line, _ in rows), maxlen=-int(min(from_end)))
+        skipped.update(last[line] for line in from_end if -line <= len(last))
+    return frozenset(skipped)
+
+
+def drop_skipped(rows: Iterable[Row], skipped: Set[int], options: Options) -> Iterator[Row]:
+    """Yield the rows that are neither skipped nor above the header that the caller names."""
+    start = options.header_line or 1
+    return (row for row in rows if row[0] >= start and row[0] not in skipped)
+
+
+def is_lone(cells: list[str]) -> bool:
+    """Return whether only the first cell of a row is filled."""
+    return bool(cells[0]) and count_filled(cells) == 1
+
+
+class RecordFilter:
+    """Passes on the rows of a table in their order, and holds back what may be notes below it.
+
+    A note has nothing but a first cell, which is unlike the others of its column. So it has no value to lose.
+    """
+
+    def __init__(self, header: Header, options: Options, unit: str) -> None:
+        self._header, self._unit = header, unit
+        self._header_cells = set(header.cells)
+        self._finds_notes = not options.all_rows and len(header.names) > 1
+        self._first_cells = [cells[0] for _, cells in header.below if cells[0] and not is_lone(cells)]
+        self.held: list[Row] = []
+
+    def take(self, row: Row) -> list[Row]:
+        """Return the rows that are now known to be records. Raises ValueError."""
+        line, cells = row
+        if cells == self._header.cells:  # exports that were joined repeat it
+            return []
+        if cells[0] in self._header_cells and sorted(cells) == sorted(self._header.cells):
+            raise ValueError(
+                f"{self._unit} {line} repeats the header with the columns in another order; give the joined "
+                "tables the same order"
+            )
+        if self._finds_notes and is_lone(cells) and self._is_note(cells[0]):
+            self.held.append(row)
+            return []
+        records, self.held = [*self.held, row], []
+        return records
+
+    def _is_note(self, cell: str) -> bool:
+        above = self._first_cells
+        if not above or is_number(cell):
+            return False
+        if len(self._header.names) == 2 and not all(map(is_number, above)):  # such as a sentence without its label
+            return False
+        if len(cell.split()) > max(len(each.split()) for each in above):
+            return True
+        return not _has_digit(cell) and all(map(_has_digit, above))
+
+
+def _has_digit(cell: str) -> bool:
+    return any(map(str.isdigit, cell))
