@@ -20,6 +20,7 @@ from . import policy as policy_commands
 from .audit import commands as audit_commands
 from .cluster import commands as cluster_commands
 from .cluster import options as cluster_options
+from .data import commands as data_commands
 from .image import commands as image_commands
 from .options import OptionalJobFile, Output, OutputOption, Overrides, choose_job_file
 from .terminal import emit, say, say_error
@@ -28,8 +29,8 @@ EXIT_CODES = """Exit codes: 0 success, 1 the job failed, 2 invalid job file or o
 
 # The help lists commands in the order in which a project needs them. Those not named here follow, as registered.
 _HELP_ORDER = (
-    "new", "validate", "run", "report", "track", "export", "image", "manifest", "sign", "policy", "audit", "bridge",
-    "schema", "digest", "submit", "status", "logs", "get", "download", "suspend", "resume", "cancel",
+    "new", "data", "validate", "run", "report", "track", "export", "image", "manifest", "sign", "policy", "audit",
+    "bridge", "schema", "digest", "submit", "status", "logs", "get", "download", "suspend", "resume", "cancel",
 )  # fmt: skip
 
 
@@ -285,6 +286,7 @@ app.command(epilog=bridge.EXIT_CODES)(bridge.bridge)
 app.command(epilog=export.EXIT_CODES)(export.export)
 cluster_commands.register(app)
 app.command(epilog=sign.EXIT_CODES)(sign.sign)
+app.add_typer(data_commands.app, name="data")
 app.add_typer(image_commands.app, name="image")
 app.add_typer(policy_commands.app, name="policy")
 app.add_typer(audit_commands.app, name="audit")

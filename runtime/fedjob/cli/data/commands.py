@@ -1,0 +1,168 @@
+"""`fedjob data check` and `fedjob data schema`. They read local files only, and contact no hub."""
+
+# ruff: noqa: ARG001 - typer needs a parameter for each option; `_collect_options` reads them from the context
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Any
+
+import typer
+
+from ... import table_files
+from ...errors import ConfigError
+from ...tables.options import Options
+from ...text.formatting import plural
+from ..terminal import emit, say, say_error
+from . import options as file_options
+
+if TYPE_CHECKING:
+    from ...tables.schema import Schema
+    from ...tables.validation import Checked
+
+EXIT_CODES = "Exit codes: 0 success, 1 a violation was found, 2 unreadable file or invalid schema, 130 interrupted."
+_VIOLATED, _INVALID = 1, 2
+_LISTED_ROWS = 100
+
+app = typer.Typer(
+    help="Check a site's tables against the agreed schema, or draft a schema.",
+    no_args_is_help=True,
+    rich_markup_mode="markdown",
+)
+
+
+@app.command(epilog=EXIT_CODES)
+def check(
+    ctx: typer.Context,
+    schema: Annotated[
+        Path, typer.Argument(metavar="SCHEMA", help="Frictionless Table Schema, in JSON or YAML.", show_default=False)
+    ],
+    files: Annotated[
+        list[Path],
+        typer.Argument(metavar="FILE...", help="One site's CSV, Excel or Parquet files.", show_default=False),
+    ],
+    key: Annotated[
+        list[str] | None,
+        typer.Option(
+            metavar="FIELD",
+            help="Field whose values must not occur in two files, such as a patient ID. Repeatable. Default: the "
+            "schema's unique keys.",
+            show_default=False,
+        ),
+    ] = None,
+    list_all: Annotated[
+        bool, typer.Option("--all", help=f"List every row of a violation, instead of the first {_LISTED_ROWS}.")
+    ] = False,
+    missing: file_options.Missing = None,
+    not_missing: file_options.NotMissing = None,
+    decimal: file_options.Decimal = None,
+    separator: file_options.Separator = None,
+    encoding: file_options.Encoding = None,
+    sheet: file_options.Sheet = None,
+    header_line: file_options.HeaderLine = None,
+    skip_lines: file_options.SkipLines = None,
+    all_rows: file_options.AllRows = False,
+    max_bytes: file_options.MaxBytes = None,
+) -> None:
+    """List every violation of a schema, and the keys that occur in more than one file.
+
+    Pass a site's training and test files together to find test rows among the training rows. The output quotes
+    values, so keep it at the site.
+
+    Example: `fedjob data check schema.json patients.csv patients-test.csv`
+    """
+    with _exit_on_error("fedjob data check"):
+        from . import findings
+
+        options = _collect_options(ctx.params)
+        agreed = table_files.load_schema(schema)
+        if unknown := [name for name in key or () if name not in agreed.names]:
+            raise ValueError(f"--key {unknown[0]}: not a field of {schema.name}")
+        most = None if list_all else _LISTED_ROWS
+        paths = list(dict.fromkeys(files))
+        tables: dict[str, Checked] = {}
+        for path in paths:
+            if checked := _check_file(path, agreed, options):
+                tables[str(path)] = checked
+                say("\n".join(findings.describe_table(str(path), checked, most)))
+        keys = [(name,) for name in key] if key else [columns for _, columns in agreed.list_keys()]
+        shared = findings.compare_tables(tables, keys, most)
+    if shared.lines:
+        say("\n".join(shared.lines))
+    if len(tables) < len(paths):
+        raise typer.Exit(_INVALID)
+    if shared.found or any(checked.absent or checked.violations for checked in tables.values()):
+        raise typer.Exit(_VIOLATED)
+
+
+@app.command("schema", epilog=EXIT_CODES)
+def draft(
+    ctx: typer.Context,
+    file: Annotated[Path, typer.Argument(metavar="FILE", help="CSV, Excel or Parquet file.", show_default=False)],
+    missing: file_options.Missing = None,
+    not_missing: file_options.NotMissing = None,
+    decimal: file_options.Decimal = None,
+    separator: file_options.Separator = None,
+    encoding: file_options.Encoding = None,
+    sheet: file_options.Sheet = None,
+    header_line: file_options.HeaderLine = None,
+    skip_lines: file_options.SkipLines = None,
+    all_rows: file_options.AllRows = False,
+    max_bytes: file_options.MaxBytes = None,
+) -> None:
+    """Print a draft of a Frictionless Table Schema for a table.
+
+    The draft's ranges and categories describe this file alone. Edit it before other sites get it.
+
+    Example: `fedjob data schema patients.csv > schema.json`
+    """
+    with _exit_on_error("fedjob data schema"):
+        from ...tables.drafting import draft_schema, write_schema
+
+        options = _collect_options(ctx.params)
+        with table_files.open_table(file) as opened:
+            drafted = draft_schema(opened, options)
+    emit(write_schema(drafted))
+    say_error(
+        f"Drafted {plural(len(drafted['fields']), 'field')} from {file.name}. Before you share the schema, delete the "
+        "fields that the study does not need, and replace this site's ranges and categories with the agreed ones."
+    )
+
+
+def _collect_options(given: dict[str, Any]) -> Options:
+    """Return the options of `file_options`, which both commands have under the names of their fields."""
+    names = (field.name for field in dataclasses.fields(Options))
+    return Options(**{name: given[name] for name in names if given[name] is not None})
+
+
+def _check_file(path: Path, schema: Schema, options: Options) -> Checked | None:
+    """Return a checked table, or None after reporting why it cannot be read."""
+    from ...tables import validation
+
+    try:
+        with table_files.open_table(path) as file:
+            return validation.check(file, schema, options)
+    except (OSError, ValueError) as e:
+        _report(e)
+        return None
+
+
+@contextmanager
+def _exit_on_error(command: str) -> Iterator[None]:
+    try:
+        with table_files.require_packages(command):
+            yield
+    except BrokenPipeError:
+        raise
+    except (ConfigError, OSError, ValueError) as e:
+        _report(e)
+        raise typer.Exit(_INVALID) from None
+
+
+def _report(error: Exception) -> None:
+    if isinstance(error, OSError) and error.filename:
+        say_error(f"{error.filename}: {error.strerror}")
+    else:
+        say_error(file_options.respell_arguments(str(error)))
