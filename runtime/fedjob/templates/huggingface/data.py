@@ -1,6 +1,5 @@
 """The texts of one site: its own table if the job gives it one, else its part of a synthetic dataset."""
 
-import csv
 import os
 import random
 import zlib
@@ -9,6 +8,13 @@ from pathlib import Path
 import fedjob
 
 CLASSES = ["negative", "positive"]  # the same at all sites, whichever classes a site has
+# What every site's table must satisfy.
+SCHEMA = {
+    "fields": [
+        {"name": "text", "type": "string", "missingValues": [""], "constraints": {"required": True}},
+        {"name": "label", "type": "string", "constraints": {"required": True, "enum": CLASSES}},
+    ]
+}
 
 
 def load():
@@ -27,8 +33,8 @@ def load():
 
 def read(path):
     """Read your own data: here a table with the columns "text" and "label"."""
-    with path.open(encoding="utf-8-sig", newline="") as file:
-        return [(row["text"], CLASSES.index(row["label"])) for row in csv.DictReader(file)]
+    rows = fedjob.read_table(path, schema=SCHEMA)
+    return list(zip(rows["text"], rows["label"].cat.codes, strict=True))
 
 
 def simulate():

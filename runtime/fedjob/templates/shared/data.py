@@ -1,6 +1,5 @@
 """The data of one site: its own table if the job gives it one, else its part of a synthetic dataset."""
 
-import csv
 import os
 import zlib
 from pathlib import Path
@@ -12,6 +11,13 @@ import fedjob
 # These define the model, so they are the same at all sites, whichever classes a site has.
 FEATURES = [f"x{i}" for i in range(20)]
 CLASSES = ["0", "1", "2", "3"]
+# What every site's table must satisfy. Add ranges, such as "minimum": 0, to catch other units and codes like -999.
+SCHEMA = {
+    "fields": [
+        *({"name": name, "type": "number", "constraints": {"required": True}} for name in FEATURES),
+        {"name": "label", "type": "string", "constraints": {"required": True, "enum": CLASSES}},
+    ]
+}
 
 
 def load():
@@ -36,13 +42,8 @@ def hold_out(keys):
 
 def read(path):
     """Read your own data: here a table with the columns FEATURES and "label". Scale it alike at all sites."""
-    with path.open(encoding="utf-8-sig", newline="") as file:
-        table = csv.DictReader(file)
-        if missing := [name for name in (*FEATURES, "label") if name not in (table.fieldnames or ())]:
-            raise ValueError(f"{path} has no column {missing[0]}; set FEATURES and CLASSES in data.py")
-        rows = list(table)
-    x = np.array([[row[name] for name in FEATURES] for row in rows], dtype=np.float32)
-    return x, np.array([CLASSES.index(row["label"]) for row in rows])
+    rows = fedjob.read_table(path, schema=SCHEMA)
+    return np.array(rows[FEATURES], np.float32, order="C"), np.array(rows["label"].cat.codes, np.int64)
 
 
 def simulate():

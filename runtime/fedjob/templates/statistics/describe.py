@@ -1,6 +1,5 @@
 """The script of every site: summarize the features that job.yaml names. No row leaves the site."""
 
-import csv
 import os
 from pathlib import Path
 
@@ -10,11 +9,8 @@ import fedjob
 
 
 def read(path):
-    """Read your own data: here a table with a column for each feature. A pandas DataFrame works too."""
-    with path.open(encoding="utf-8-sig", newline="") as file:
-        table = csv.DictReader(file)
-        rows = list(table)
-    return {name: [row[name] for row in rows] for name in table.fieldnames}
+    """Read your own data: here a table with a column for each feature. Add `schema=` to check units and codes."""
+    return fedjob.read_table(path)
 
 
 def simulate():
