@@ -112,7 +112,7 @@ def _count_regular_rows(text: Text, separator: str, first_line: int) -> float:
 
 def _holds_rows(cells: list[str], separator: str) -> bool:
     """Return whether a row spans lines that are each a whole row, as between two ditto marks."""
-    joined = separator.join(cells)
+    joined = separator.join(cell if "\n" in cell or "\r" in cell else "" for cell in cells)
     if len(cells) < 3 or joined.count(separator) < 2 * (len(cells) - 1):
         return False
     return all(line.count(separator) == len(cells) - 1 for line in joined.splitlines() if line)

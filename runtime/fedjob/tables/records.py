@@ -65,9 +65,12 @@ class RecordFilter:
             return False
         if len(self._header.names) == 2 and not all(map(is_number, above)):  # such as a sentence without its label
             return False
-        if len(cell.split()) > max(len(each.split()) for each in above):
-            return True
-        return not _has_digit(cell) and all(map(_has_digit, above))
+        more_words = len(cell.split()) - max(len(each.split()) for each in above)
+        if len(above) >= 3 and all(map(_has_digit, above)):  # IDs or dates
+            return more_words > 0 or not _has_digit(cell)
+        # Names and categories vary in length, so it takes more to tell a note from one.
+        is_punctuated = ":" in cell or not cell[0].isalnum()
+        return more_words >= (1 if is_punctuated else 3)
 
 
 def _has_digit(cell: str) -> bool:

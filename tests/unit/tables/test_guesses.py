@@ -87,6 +87,7 @@ ORDINARY = {
     "one sum by chance": ["A|61|3", "A|50|5", "Total|44|8", "B|70|2"],
     "an unlabeled sum by chance": [f"P{i}|{60 + i}|{i % 2}" for i in range(12)] + ["P12|50|6"],
     "a record without values": ["N-001|61|0", "N-002|55|1", "N-003||"],
+    "a long name without values": ["Ann Lee|61|0", "Bo Wu|55|1", "Maria de la Cruz||"],
     "a comment between records": ["N-001|61|0", "not yet seen||", "N-003|55|1"],
 }
 SUMMARIES = {
