@@ -20,8 +20,9 @@ from ..model.task_kinds import SUMMARIZE, table
 from ..telemetry import coverage
 from ..telemetry.records import Details, FeatureStatistics, Histogram, Missing, Moments
 from ..text.sanitize import one_line
-from . import quantiles, summaries
+from . import quantiles, site_differences, summaries
 from .peers import Message, ServerPeers
+from .profiles import Profile, with_histogram
 from .summaries import Remarks
 
 TASK_KINDS = table(replace(SUMMARIZE, check=summaries.problem))
@@ -60,16 +61,15 @@ def server(peers: ServerPeers, s: State, w: Statistics) -> Iterator[State]:
     o = w.options
     if s.round == 0:
         s = _ask(peers, w, 0)
-        _publish(peers, [_pooled(peers.clients, s, feature.name) for feature in o.features])
+        _publish(peers, [_pooled(peers.clients, s, feature.name) for feature in o.features], s, start(None))
         yield s
     if s.round < w.rounds:
         s = replace(s, features=s.features or [feature.name for feature in o.features])  # earlier releases saved none
         features = [_pooled(peers.clients, s, feature.name) for feature in o.features]
         ranges = [_range(feature, _said(s, feature.name)) for feature in o.features]
         binned = _ask(peers, w, 1, ranges=ranges, bins=o.bins)
-        _publish(
-            peers, [_with_histogram(peers.clients, *pair, binned, o) for pair in zip(features, ranges, strict=True)]
-        )
+        features = [_with_histogram(peers.clients, *pair, binned, o) for pair in zip(features, ranges, strict=True)]
+        _publish(peers, features, s, binned)
         yield replace(s, round=2)
 
 
@@ -175,8 +175,24 @@ def _with_histogram(
     return replace(feature, histogram=histogram, unit=min(units) if len(units) == 1 else feature.unit)
 
 
-def _publish(peers: ServerPeers, features: Sequence[FeatureStatistics]) -> None:
-    """Record the statistics, and warn of the sites that they leave out."""
-    peers.describe(Details(statistics=tuple(features)))
+def _profiles(feature: FeatureStatistics, s: State, binned: State) -> dict[str, Profile]:
+    """Return what the sites have said of a feature. s, binned: the results of the two rounds."""
+    histograms, found = _said(binned, feature.name), {}
+    for site, (_, remarks) in _said(s, feature.name).items():
+        if own := feature.sites.get(site):
+            found[site] = Profile(own.count, own.mean, math.sqrt(own.variance), remarks.missing)
+            if feature.histogram and site in histograms:
+                found[site] = with_histogram(found[site], feature.histogram.edges, histograms[site][0])
+        elif remarks.withheld:
+            rows = max(row[0] for row in s.moments[site])  # as far as its other features show
+            found[site] = Profile(rows) if remarks.withheld == summaries.RARE else Profile(0, missing=rows)
+    return found
+
+
+def _publish(peers: ServerPeers, features: Sequence[FeatureStatistics], s: State, binned: State) -> None:
+    """Record the statistics, and warn of the sites that they leave out or that differ grossly."""
     for note in coverage.notes(features):
         peers.warn("PartialStatistics", note)
+    differences = site_differences.compare_table({each.name: _profiles(each, s, binned) for each in features})
+    comparison = site_differences.publish(peers, differences) if len(s.moments) > 1 else None
+    peers.describe(Details(statistics=tuple(features), comparison=comparison))

@@ -60,6 +60,8 @@ _ORDER = {
         "fedjob.tensors.tree": "Tree in_memory",
         "fedjob.workflows.sampling": "sample",
         "fedjob.workflows.pooled_evaluation": "pooled",
+        "fedjob.workflows.site_differences": "compare compare_table compare_effects publish",
+        "fedjob.workflows.profiles": "Profile from_counts",
         "fedjob.model.task_kinds": "TaskKind table",
         "fedjob.testing": "run Result Script Decline Faults Crash",
         "fedjob.telemetry.records": "Details Missing read_history RoundRecord read_metrics LoggedValue read_status Status",

@@ -20,7 +20,8 @@ MODULES = (
     "fedjob.model.task_kinds", "fedjob.nvflare", "fedjob.nvflare.fedprox", "fedjob.nvflare.rank_zero",
     "fedjob.nvflare.scaffold", "fedjob.split", "fedjob.telemetry.records", "fedjob.tensors.tree", "fedjob.testing",
     "fedjob.tracking", "fedjob.workflows.aggregation", "fedjob.workflows.peers", "fedjob.workflows.sampling",
-    "fedjob.workflows.pooled_evaluation", "fedjob.workflows.trees",
+    "fedjob.workflows.pooled_evaluation", "fedjob.workflows.profiles", "fedjob.workflows.site_differences",
+    "fedjob.workflows.trees",
 )  # fmt: skip
 _PLAIN = (str, int, float, type(None))
 

@@ -102,6 +102,8 @@ def test_a_round_is_written_with_the_documented_names() -> None:
             "importance": {},
             "curves": None,
             "tables": [],
+            "comparison": None,
+            "siteMetrics": {},
         },
         "transfers": [],
         "jobSites": 0,

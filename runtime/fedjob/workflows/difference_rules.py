@@ -1,0 +1,332 @@
+"""The rules by which a site's data differs so grossly from the others' that it probably has an error.  PURE
+
+Sites are expected to differ, so each rule looks for the trace of an error: another unit changes mean and spread by the
+same factor, and a code for missing values adds spread on one side. A difference must be both large and beyond chance.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import replace
+from statistics import median, median_low
+
+import numpy as np
+
+from ..tensors.tree import Block
+from .profiles import Profile
+
+MISSING, CONSTANT, CODES, PLACEHOLDER = "Missing", "Constant", "Codes", "Placeholder"
+LARGER, SMALLER, SHIFTED, WIDER, NARROWER, REVERSED = "Larger", "Smaller", "Shifted", "Wider", "Narrower", "Reversed"
+_FEWEST, _MANY = 10, 30  # values: for any comparison, and for one of shares
+_MOST_CODES = 10
+_ERRORS = 3  # standard errors by which a difference must exceed its threshold
+_CERTAIN = 4.5  # standard errors that chance does not reach, even in thousands of tries
+
+Profiles = Mapping[str, Profile]  # of one column, by site
+Finding = tuple[str, list[str]]  # kind and sites
+
+
+def odd_sites(profiles: Profiles) -> Iterator[Finding]:
+    """Yield the sites that differ in a column, by kind. Once a site is found, later rules leave it out."""
+    left = dict(sorted(profiles.items()))
+    for rule in (_missing, _constant, _codes, _outlying_piles, _placeholders, _mirrored, _far_apart):
+        found = list(rule(left))
+        yield from found
+        named = {site for _, sites in found for site in sites}
+        left = {site: own for site, own in left.items() if site not in named and own.count >= _FEWEST}
+
+
+def opposed_sites(effects: Mapping[str, Block]) -> tuple[list[str], list[str]]:
+    """Return the sites whose z-scores are opposite to those of the largest group, and that group."""
+    z = {site: np.ravel(own) for site, own in sorted(effects.items())}
+    peaks = {site: np.abs(own).max(initial=0) for site, own in z.items()}
+    groups = _groups([site for site in z if peaks[site] >= _CERTAIN], lambda a, b: _cosine(z[a], z[b]) > 0.3)
+    if not groups:
+        return [], []
+    typical = np.sum([z[site] for site in groups[0]], axis=0) / math.sqrt(len(groups[0]))
+    others = [site for site in z if site not in groups[0] and peaks[site] >= _ERRORS + 0.5]
+    return [site for site in others if _cosine(z[site], typical) < -0.7], sorted(groups[0])
+
+
+def is_case_mix(site: str, column: Profiles, unremarkable: Sequence[Profiles]) -> bool:
+    """Return whether a site may differ in a column because it has other people, as in an experiment with label skew.
+
+    An error affects its own column, whereas other people shift many. unremarkable: the columns without a finding for it.
+    """
+    own, others = column[site], _others(site, column)
+    if not own.count or not others:
+        return False
+    if own.deviation == 0 and all(abs(own.mean - other.mean) > 3 * other.deviation for other in others):
+        return False
+    usual = median(abs(other.mean) for other in others)
+    is_tenfold = own.deviation > 0 and not usual / 10 < abs(own.mean) < usual * 10
+    if (is_tenfold and all(map(_is_positive, others))) or own.deviation > 3 * max(other.deviation for other in others):
+        return False
+    shifted = [_is_shifted(each[site], _others(site, each)) for each in unremarkable if site in each]
+    return sum(shifted) >= max(2, len(shifted) / 5)
+
+
+def _others(site: str, column: Profiles) -> list[Profile]:
+    return [own for other, own in column.items() if other != site and own.deviation > 0]
+
+
+def _is_positive(profile: Profile) -> bool:
+    return profile.mean > profile.deviation / 2
+
+
+def _is_shifted(own: Profile, others: Sequence[Profile]) -> bool:
+    """Return whether a site's mean is a standard deviation from that of a typical other site."""
+    return bool(others) and own.deviation >= 0 and median(_gap(own, other) for other in others) >= 1
+
+
+def _missing(profiles: Profiles) -> Iterator[Finding]:
+    """Find sites with rows but hardly any values, where most of the others have values in most rows."""
+    empty = [
+        site for site, own in profiles.items() if own.count < _FEWEST and own.missing >= max(_MANY, 20 * own.count)
+    ]
+    filled = [own.count / (own.count + own.missing) for own in profiles.values() if own.count >= _FEWEST]
+    if filled and (sites := [site for site in empty if median(filled) * profiles[site].missing >= _MANY]):
+        yield MISSING, sites
+
+
+def _constant(profiles: Profiles) -> Iterator[Finding]:
+    """Find sites with a single value, unless some other site has hardly anything else either."""
+    varying = [own for own in profiles.values() if own.deviation > 0 and own.count >= _FEWEST]
+    references = [own for own in varying if own.count >= _MANY] or varying
+    sites = []
+    for site, own in profiles.items():
+        if own.deviation == 0 and references:
+            share = min(_share_unlike(own.mean, other) for other in references)
+            rows = min(own.count, sum(other.count for other in varying))
+            if share >= 0.1 and (1 - share) ** rows < 1e-6:
+                sites.append(site)
+    if sites and not _are_classes([profiles[site].mean for site in sites], varying, profiles):
+        yield CONSTANT, sites
+
+
+def _are_classes(constants: Sequence[float], varying: Sequence[Profile], profiles: Profiles) -> bool:
+    """Return whether constants are the extremes of a code whose shares differ widely anyway, as with label skew."""
+    are_codes = all(value.is_integer() for value in constants) and all(own.deviation < 5 for own in varying)
+    are_usual = all(any(abs(value - own.mean) <= 3 * own.deviation for own in varying) for value in constants)
+    if not (are_codes and are_usual):
+        return False
+    means = [own.mean for own in varying if own.count >= _MANY] or [0]
+    disagree = max(means) - min(means) > max(own.deviation for own in varying)
+    has_near_constant = any(math.isnan(own.deviation) and own.count >= _MANY for own in profiles.values())
+    return disagree or has_near_constant or len(set(constants)) > 1 or len(constants) > len(varying)
+
+
+def _share_unlike(value: float, profile: Profile) -> float:
+    """Return a lower bound on the share of a site's values that differ from one, by Cantelli's inequality."""
+    distance = 0.0 if math.isnan(profile.mean) else (profile.mean - value) ** 2
+    return max(distance / (distance + profile.deviation**2), profile.varied)
+
+
+def _codes(profiles: Profiles) -> Iterator[Finding]:
+    """Find sites whose codes are shifted by one, such as 1 and 2 for 0 and 1."""
+    by_range: dict[tuple[float, float], list[str]] = {}
+    for site, own in profiles.items():
+        if ends := _code_range(own):
+            by_range.setdefault(ends, []).append(site)
+    if by_range:
+        low, high = max(by_range, key=lambda ends: (len(by_range[ends]), -abs(ends[0])))
+        sites = sorted(by_range.get((low - 1, high - 1), []) + by_range.get((low + 1, high + 1), []))
+        has_more_codes = any(own.deviation > 0 and not own.ends and not _is_binary(own) for own in profiles.values())
+        if sites and len(by_range) <= 3 and not has_more_codes:
+            yield CODES, sites
+
+
+def _code_range(profile: Profile) -> tuple[float, float] | None:
+    """Return the lowest and highest value of a column of a few whole numbers, if the lowest is frequent."""
+    if profile.ends:
+        low, high = profile.ends
+        are_frequent = low.share * profile.count >= _FEWEST and high.share > 0
+        are_codes = low.value.is_integer() and high.value.is_integer() and 0 < high.value - low.value < _MOST_CODES
+        return (low.value, high.value) if are_frequent and are_codes else None
+    return (math.floor(profile.mean), math.floor(profile.mean) + 1) if _is_binary(profile) else None
+
+
+def _is_binary(profile: Profile) -> bool:
+    """Return whether a column has the moments of two adjacent whole numbers, as a sample or as a population."""
+    share, variance = profile.mean % 1, profile.deviation**2
+    variances = variance, variance * (1 - 1 / max(profile.count, 1))
+    return variance > 0 and any(math.isclose(each, share * (1 - share), rel_tol=1e-6) for each in variances)
+
+
+def _outlying_piles(profiles: Profiles) -> Iterator[Finding]:
+    """Find sites at which many rows share an extreme value that no other site comes near."""
+    known = {site: own for site, own in profiles.items() if own.ends}
+    piles: dict[tuple[int, float], list[str]] = {}
+    for site, own in known.items():
+        for side, end in enumerate(own.ends or ()):
+            if end.share * own.count >= _FEWEST and 0.005 <= end.share < 1:
+                piles.setdefault((side, end.value), []).append(site)
+    odd: set[str] = set()
+    for (side, value), sites in piles.items():
+        others = [own for own in known.values() if own.ends and own.ends[side].value != value]
+        odd.update(site for site in sites if _is_outlying(known[site], side, others, len(sites)))
+    if odd:
+        yield PLACEHOLDER, sorted(odd)
+
+
+def _is_outlying(profile: Profile, side: int, others: Sequence[Profile], holders: int) -> bool:
+    """Return whether an end of a site's values stands apart. holders: number of sites at which it is frequent."""
+    assert profile.ends is not None
+    value, share, rest = profile.ends[side].value, profile.ends[side].share, profile.ends[1 - side].value
+    ends = [end.value for other in others for end in other.ends or ()]
+    if share * sum(other.count for other in others) < _MANY or min(ends) <= value <= max(ends):
+        return False
+    if (rest > max(ends) and value > max(ends)) or (rest < min(ends) and value < min(ends)):  # all values are outside
+        return False
+    width = max(ends) - min(ends)
+    is_far = width > 0 and not min(ends) - 2 * width <= value <= max(ends) + 2 * width
+    # A count may well start at 1 at some sites, so 0 must be rare among sites, or far below the usual values.
+    is_unusual = holders <= len(others) or all(other.mean > 3 * other.deviation for other in others)
+    return is_far or (value <= 0 and min(ends) >= 0 and width > 0 and is_unusual)
+
+
+def _placeholders(profiles: Profiles) -> Iterator[Finding]:
+    """Find sites whose moments are those of the usual values mixed with 0, or with something lower still."""
+    varying = {site: own for site, own in profiles.items() if own.deviation > 0 and not _is_binary(own)}
+    if len(varying) < 2:
+        return
+    middle = median_low(own.deviation for own in varying.values())
+    usual = next(own for own in varying.values() if own.deviation == middle)
+    codes = {site: _low_code(own, usual) for site, own in varying.items()}
+    if any(own.mean < 2 * own.deviation for site, own in varying.items() if codes[site] is None):  # 0 may be usual
+        codes = {site: code for site, code in codes.items() if code is not None and code < -usual.mean}
+    if sites := [site for site, code in codes.items() if code is not None]:
+        yield PLACEHOLDER, sites
+
+
+def _low_code(own: Profile, usual: Profile) -> float | None:
+    """Return roughly the value whose addition makes the usual column into a site's; None unless it is 0 or lower."""
+    drop, widening = usual.mean - own.mean, own.deviation / usual.deviation
+    if not usual.mean > 0 or math.log(widening / 1.1) < _ERRORS * _spread_error(own, usual):
+        return None
+    if drop >= usual.deviation / 4:
+        distance = (own.deviation**2 - usual.deviation**2 + drop**2) / drop + usual.deviation**2 / usual.mean
+        is_frequent = widening >= 1.5 and drop >= 0.08 * usual.mean and usual.mean >= 2 * usual.deviation
+        if distance >= 0.8 * usual.mean and (is_frequent or widening >= 3):
+            return usual.mean - distance
+    if not own.stray or own.stray.value > 0 or usual.stray or usual.mean < 3 * usual.deviation:
+        return None
+    return 0.0 if own.deviation**2 >= own.stray.share * usual.mean**2 / 2 else None
+
+
+def _mirrored(profiles: Profiles) -> Iterator[Finding]:
+    """Find sites at which one of two codes is as frequent as the other one is at most sites, which agree."""
+    binary = {site: own for site, own in profiles.items() if _is_binary(own) and own.count >= _MANY}
+    shares = {site: own.mean % 1 for site, own in binary.items()}
+    fewer, more = sorted(([s for s in shares if shares[s] < 0.5], [s for s in shares if shares[s] >= 0.5]), key=len)
+    if not 0 < len(fewer) < len(more) or any(own.deviation == 0 for own in profiles.values()):
+        return
+    usual = median(shares[site] for site in more)
+    odds = {site: _log_odds(share if site in more else 1 - share) - _log_odds(usual) for site, share in shares.items()}
+    errors = {site: 1 / math.sqrt(own.count * usual * (1 - usual)) for site, own in binary.items()}
+    if abs(usual - 0.5) >= 0.22 and all(abs(odds[site]) <= 0.2 + 2.5 * errors[site] for site in shares):
+        gap = 2 * abs(_log_odds(usual))
+        if sites := [
+            site for site in fewer if gap >= _CERTAIN * math.hypot(errors[site], min(map(errors.__getitem__, more)))
+        ]:
+            yield REVERSED, sites
+
+
+def _log_odds(share: float) -> float:
+    return math.log(share / (1 - share))
+
+
+def _far_apart(profiles: Profiles) -> Iterator[Finding]:
+    """Find sites that no chain of similar sites joins to the largest group. So a gradual trend is no finding."""
+    varying = {site: own for site, own in profiles.items() if own.deviation > 0 and not _is_nearly_constant(own)}
+    by_size = sorted(varying, key=lambda site: -varying[site].count)
+    groups = _groups(by_size, lambda a, b: not _contrast(varying[a], varying[b], errors=0))
+    if len(groups) < 2:
+        return
+    members = [varying[site] for site in groups[0]]
+    middle = sorted(members, key=lambda own: own.deviation)[len(members) // 2]
+    usual = replace(middle, count=sum(own.count for own in members))
+    found: dict[str, list[str]] = {}
+    for site in sorted(varying.keys() - set(groups[0])):
+        if kind := _contrast(varying[site], usual, errors=_ERRORS):
+            found.setdefault(kind, []).append(site)
+    yield from found.items()
+
+
+def _is_nearly_constant(profile: Profile) -> bool:
+    """Return whether so few values differ from the lowest that their moments are a matter of chance."""
+    return profile.ends is not None and profile.ends[0].share > 0.5 and profile.varied * profile.count < _FEWEST
+
+
+def _contrast(own: Profile, usual: Profile, errors: float) -> str:
+    """Return the kind of a gross difference between two columns, or "". errors: see `_ERRORS`."""
+    if _is_binary(own) and _is_binary(usual) and math.floor(own.mean) == math.floor(usual.mean):
+        return ""
+    if _is_rescaled(own, usual, errors):
+        return LARGER if own.mean / usual.mean > 1 else SMALLER
+    chance = math.exp(errors * _spread_error(own, usual))  # the factor by which it can change a ratio of deviations
+    if _gap(own, usual) >= 5 * math.sqrt(chance):
+        return SHIFTED
+    narrow, wide = sorted((own, usual), key=lambda each: each.deviation)
+    if _is_binary(narrow) and narrow.count >= _MANY and wide.deviation >= 0.6 * chance:  # two codes have at most 0.5
+        return CODES
+    if wide.deviation / narrow.deviation >= _widest(narrow, wide) * chance:
+        return WIDER if wide is own else NARROWER
+    return ""
+
+
+def _is_rescaled(a: Profile, b: Profile, errors: float) -> bool:
+    """Return whether one column is like the other times a factor that real differences hardly reach."""
+    if not a.mean * b.mean > 0 or math.isclose(a.mean, b.mean):
+        return False
+    log_ratio = math.log(a.mean / b.mean)
+    followed = math.log(a.deviation / b.deviation) / log_ratio  # 1 for another unit, 0.5 for a rarer event
+    variation = max(each.deviation / abs(each.mean) for each in (a, b))
+    factor = math.exp(abs(log_ratio))
+    if a.ends and b.ends and a.ends[0].value == b.ends[0].value == 0:  # no unit changes the share of zeros
+        nonzero = (1 - a.ends[0].share) / (1 - b.ends[0].share)
+        factor = math.exp(min(abs(log_ratio), abs(log_ratio - math.log(nonzero))))
+    certain = factor / math.exp(min(errors * variation * math.sqrt(1 / a.count + 1 / b.count), 100))
+    if _gap(a, b) >= 2 and followed >= 0.5 and factor >= 1.8 and certain >= 1.5:
+        return True
+    least = 4 if variation <= 2 else 15  # the mean of a long tail is erratic
+    return followed >= 0.7 and factor >= least and certain >= least / 2
+
+
+def _gap(a: Profile, b: Profile) -> float:
+    """Return the distance between two means, in standard deviations."""
+    return abs(a.mean - b.mean) / math.sqrt((a.deviation**2 + b.deviation**2) / 2)
+
+
+def _widest(narrow: Profile, wide: Profile) -> float:
+    """Return the ratio of standard deviations that the shape of a column explains."""
+    if abs(narrow.mean) >= 2 * narrow.deviation:
+        return 6
+    has_long_tail = abs(narrow.mean) * math.sqrt(narrow.count) > narrow.deviation and wide.mean / narrow.mean > 1
+    return 30 if has_long_tail else 8
+
+
+def _spread_error(a: Profile, b: Profile) -> float:
+    """Return the standard error of the logarithm of a ratio of standard deviations, for normal values."""
+    return math.sqrt(1 / (2 * a.count) + 1 / (2 * b.count))
+
+
+def _cosine(a: Block, b: Block) -> float:
+    """Return how well two vectors of z-scores agree, from -1 to 1, where either is clearly not 0."""
+    clear = np.maximum(np.abs(a), np.abs(b)) >= _ERRORS + 1
+    lengths = np.linalg.norm(a[clear]) * np.linalg.norm(b[clear])
+    return float(a[clear] @ b[clear] / lengths) if lengths else 0.0
+
+
+def _groups(sites: Sequence[str], are_alike: Callable[[str, str], bool]) -> list[list[str]]:
+    """Return the groups that chains of alike sites form: the largest first, and equal ones in the order given."""
+    groups, left = [], list(sites)
+    while left:
+        group = [left.pop(0)]
+        for member in group:  # which grows
+            alike = {site for site in left if are_alike(member, site)}
+            group += [site for site in left if site in alike]
+            left = [site for site in left if site not in alike]
+        groups.append(group)
+    return sorted(groups, key=len, reverse=True)
