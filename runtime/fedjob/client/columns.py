@@ -22,6 +22,7 @@ _DAY = np.timedelta64(1, "D")
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _EXACT = 2**53  # float64 has every integer up to this
 _CONVERT = "convert it, with NaN for missing values"
+_ENCODE = ". For categories that are the same at every site, use pandas.get_dummies"
 
 
 class _Unusable(Exception):  # noqa: N818
@@ -57,12 +58,15 @@ def plain_numbers(column: Any, what: str) -> Block:
 
 
 def _checked(column: Callable[[], Any], what: str) -> tuple[Block, str]:
+    found = None
     try:
-        values, unit = _numbers(_array(column()))
+        values, unit = _numbers(_array(found := column()))
     except _Unusable as e:
         raise ValueError(f"{what} {e}") from None
     except (TypeError, ValueError, ArithmeticError, RuntimeError):
-        raise ValueError(f"{what} is not numeric; {_CONVERT}") from None
+        # Their codes are no substitute: they mean the same only if every site has the same list of categories.
+        is_categorical = hasattr(getattr(found, "dtype", None), "categories")
+        raise ValueError(f"{what} is not numeric; {_CONVERT}{_ENCODE if is_categorical else ''}") from None
     if (np.abs(values) > LARGEST).any():
         raise ValueError(
             f"{what} has values that are infinite or beyond ±{LARGEST:g}; scale them, or replace them with NaN"
