@@ -75,3 +75,25 @@ def test_a_job_resumes_after_a_file_is_corrected_and_with_more_rounds(new_job, m
         started = job.start("--resume", "--set", f"workflow.rounds={rounds}")
         assert started.wait() == 0, started.story()
         assert started.model == run(divided("a", x, y), rounds=rounds)[0].file
+
+
+def test_a_site_that_joins_a_resumed_job_gets_bins_for_its_values(new_job):
+    script = """
+        import numpy as np
+        import fedjob
+        fedjob.init()
+        age = np.tile(np.arange(18, 90) if fedjob.get_site_name() == "a" else np.arange(18), 50)
+        fedjob.train_trees({"age": age}, (age < 6) | (age > 70))
+    """
+    workflow = {"type": "BoostedTrees", "rounds": 1, "options": {"maxDepth": 2, "learningRate": 1}}
+    job = new_job(dedent(script), "a", workflow=workflow)
+    started = job.start()
+    assert started.wait() == 0, started.story()
+    (first,) = fedjob.load_trees(started.folder)._ensemble.trees()
+    started = job.start("--resume", "--set", "workflow.rounds=4", "--set", "sites=[{name: a}, {name: b}]")
+    assert started.wait() == 0, started.story()
+    model = fedjob.load_trees(started.folder)
+    assert model.predict({"age": np.array([5, 6, 70, 71])}).round().tolist() == [1, 0, 0, 1]
+    assert model._ensemble.trees()[0].tolist() == first.tolist()
+    assert "BinsDoNotFit" not in [each["reason"] for each in started.status["warnings"]]
+    assert [list(site["metrics"]) for site in started.status["sites"]] == [["train_loss"]] * 2

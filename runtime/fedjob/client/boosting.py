@@ -88,7 +88,8 @@ class BoostingSite:
         self._masker = SumMasker(config, keyring, len(config.sites)) if keyring else None
         self._lock = threading.Lock()  # a cancelled task may still be at work
         self._asked: set[str] = set()
-        self._cuts: Block | None = None  # of the first model with trees
+        self._cuts: Block | None = None  # of the first model with trees, once the cuts are no longer open
+        self._first_tree: int | None = None  # the round of this process's first histogram
         self.final: Trees | None = None
 
     def answer(self, task: Message) -> Message:
@@ -115,7 +116,9 @@ class BoostingSite:
             return f"{round_text(task.round)}, but this site has accepted {rounds} (spec.workflow.rounds)"
         if request.metrics and self._config.withhold_metrics:
             return "metrics, which this site withholds"
-        if task.kind == COUNT.name and (task.round or not 0 <= request.level < cuts.LEVELS):
+        if task.kind == COUNT.name and (
+            (task.round and not self._are_cuts_open(task)) or not 0 <= request.level < cuts.LEVELS
+        ):
             return "counts beyond those that find the cuts"
         if any(len(each) > cuts.FINER * o.bins for each in request.prefixes):
             return "finer counts than spec.workflow.options.bins needs"
@@ -128,6 +131,10 @@ class BoostingSite:
         self._asked.add(digest)
         return ""
 
+    def _are_cuts_open(self, task: Message) -> bool:
+        """Return whether the server may find new cuts: until this process has helped to grow a tree."""
+        return self._masker is None and self._cuts is None and self._first_tree in (None, task.round)
+
     def _has_model(self, task: Message, digest: str) -> bool:
         """Change to the model of a task; return False if that needs a part which the task lacks."""
         own = self._rows.model
@@ -136,11 +143,11 @@ class BoostingSite:
         if own is not None and (part := task.parts.get(boosting_tasks.LAST_TREES)):
             model = own.with_trees(read_ensemble(part).trees())
             if model.digest == digest:
-                return self._use(model, follows=True)
+                return self._use(task, model, follows=True)
         part = task.parts.get(boosting_tasks.MODEL)
-        return part is not None and self._use(read_ensemble(part), follows=False)
+        return part is not None and self._use(task, read_ensemble(part), follows=False)
 
-    def _use(self, model: Ensemble, *, follows: bool) -> bool:
+    def _use(self, task: Message, model: Ensemble, *, follows: bool) -> bool:
         o = self._options
         if (model.objective, model.outputs) != (o.objective, o.outputs) or model.cuts.shape[1] not in (0, o.bins):
             _refuse(self._config, NOT_ALLOWED, "the server's model has another objective or other bins than the job")
@@ -148,7 +155,8 @@ class BoostingSite:
         if self._cuts is not None and not np.array_equal(self._cuts, model.cuts):
             _refuse(self._config, NOT_ALLOWED, "the server has changed the cuts")
         if {*model.features} == self._rows.training.columns.keys():  # else the server names the difference
-            self._cuts = model.cuts if len(model.sizes) else self._cuts
+            if len(model.sizes) and not self._are_cuts_open(task):
+                self._cuts = model.cuts
             self._rows.use(model, follows=follows)
         return True
 
@@ -159,7 +167,8 @@ class BoostingSite:
             log.info("%s of %d: growing trees", round_text(task.round), self._config.workflow["rounds"])
         introduction = self._masker.introduction() if self._masker else ""
         metrics = not self._config.withhold_metrics
-        told = Columns(tuple(self._rows.training.columns), metrics, metrics and self._rows.validates, introduction)
+        names, validates = tuple(self._rows.training.columns), metrics and self._rows.validates
+        told = Columns(names, metrics, validates, introduction, self._are_cuts_open(task))
         return opaque(to_json(told))
 
     def _sums(self, task: Message, request: Request, digest: str) -> Tree:
@@ -172,6 +181,7 @@ class BoostingSite:
             sums, name = rows.totals(metrics=request.metrics), "loss" if rows.model.cuts.size else "base"
         else:
             sums, name = rows.histograms(request.paths, request.exponents), f"histograms {request.level}"
+            self._first_tree = task.round if self._first_tree is None else self._first_tree
         integers = np.concatenate([np.frombuffer(rows.digest, np.int64, 1), sums.ravel()])
         if self._masker is None:
             return secure_sum.part_of(integers)

@@ -49,6 +49,7 @@ class JobProgress:
     message: str = ""
     metrics: dict[str, float] = field(default_factory=dict)
     metric_sites: dict[str, int] = field(default_factory=dict)  # number of sites behind each of `metrics`
+    site_metrics: dict[str, Metrics] = field(default_factory=dict)  # the newest in the history, by site
     round_seconds: list[float] = field(default_factory=list)
     rankings: list[Ranking] = field(default_factory=list)  # by the metrics of `stopWhen` and `model.best`
     bytes_before: tuple[int, int] = (0, 0)  # in and out, by earlier server processes
@@ -100,6 +101,7 @@ class JobProgress:
             self.spent.add(record)
         self.metrics = dict(record.metrics) or self.metrics
         self.metric_sites = {name: len(s) for name, s in coverage.metric_sites(record).items()} or self.metric_sites
+        self.site_metrics |= {name: site.metrics for name, site in record.sites.items() if site.metrics}
         self.unscored = record.missing if record.kind == "Evaluate" else ()
         self.missing_cells = sum(not cell.metrics for cell in record.details.matrix)
         if record.kind == "Train":
@@ -162,7 +164,7 @@ def status(progress: JobProgress, coordinator: Coordinator) -> Status:
                 total_bytes=s.total_bytes,
                 bytes_sent=progress.sent_before.get(s.name, 0) + s.bytes_sent,
                 examples=s.examples,
-                metrics=_few(s.metrics, progress.metrics),
+                metrics=_few(s.metrics or progress.site_metrics.get(s.name, {}), progress.metrics),
                 message=s.message,
                 rounds=progress.participation.get(s.name, Participation()),
                 contribution=progress.contributions.of(s.name),

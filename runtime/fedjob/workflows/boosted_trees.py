@@ -1,49 +1,55 @@
 """Gradient-boosted trees: each round scores the model on all sites, and adds a tree for each output.
 
-The first round also finds the base and the cuts. `boosting` has the arithmetic, `boosting_tasks` the messages.
+The first round also finds the base, and `boosting_survey` the cuts. `boosting` has the arithmetic, `boosting_tasks` the messages.
 """
 
 from __future__ import annotations
 
 import contextlib
 import difflib
-import math
+import logging
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import islice
-from typing import TypeVar
+from typing import Any, TypeVar
 
 import numpy as np
 
 from ..api.limits import HISTOGRAM_BYTES
 from ..api.v1alpha1.workflows.boosted_trees import BoostedTrees, BoostedTreesOptions
-from ..boosting import cuts, growth
+from ..boosting import growth
 from ..boosting.ensemble import Ensemble, read_ensemble
-from ..boosting.exact_sums import DIGITS, value_of
-from ..boosting.rows import TOTALS, totals_size
 from ..errors import JobFailed
-from ..telemetry import scores
-from ..telemetry.records import Details
+from ..telemetry.records import Comparison, Details, from_json, to_json
 from ..tensors.tree import Block, Tree
-from ..text.formatting import names_text, round_text
-from .boosting_tasks import COUNT, HISTOGRAM, LOSS, BeginAgain, Request, Sites
+from ..text.formatting import round_text
+from . import site_differences
+from .boosting_scores import ask_totals, score
+from .boosting_survey import Findings, Survey, check_bins, find_bins
+from .boosting_tasks import HISTOGRAM, BeginAgain, Request, Sites
 from .peers import ServerPeers
 
+log = logging.getLogger(__name__)
 T = TypeVar("T")
 _SHOWN_FEATURES = 30
 _LEAST_BASE = 1e-5  # XGBoost bounds the base of a classifier
 _SPARE_STARTS = 8  # of a round, beyond one for each site that is lost
+_NOT_COMPARED = "The sites' data is not compared: with secure aggregation, the server sees only sums over all sites."
 
 
 @dataclass(frozen=True)
 class State:
-    """round: number of completed rounds. model: None before the first. checksums: see `Sites`."""
+    """round: number of completed rounds. model: None before the first. checksums: see `Sites`.
+
+    survey: a `Survey` as JSON; empty in checkpoints of earlier releases.
+    """
 
     round: int
     model: Tree | None = None
     checksums: Mapping[str, int] = field(default_factory=dict)
+    survey: Mapping[str, Any] = field(default_factory=dict)
 
 
 def start(_: object) -> State:
@@ -56,8 +62,8 @@ def server(peers: ServerPeers, s: State, w: BoostedTrees, *, masked: bool = Fals
     model = read_ensemble(s.model) if s.model else None
     while s.round < w.rounds:
         sites = Sites(peers, s.round, len(peers.clients) if masked else w.quorum or 1, s.checksums, masked=masked)
-        model = _until_whole(peers, s.round, partial(_boost, peers, sites, model, w.options))
-        yield (s := State(s.round + 1, model.tensors(), sites.checksums))
+        model, survey = _until_whole(peers, s.round, partial(_boost, peers, sites, s, model, w.options))
+        yield (s := State(s.round + 1, model.tensors(), sites.checksums, survey))
     if s.round == w.rounds and model is not None:
         sites = Sites(peers, s.round, 0, s.checksums, masked=masked)  # it cannot fail the job
         _until_whole(peers, s.round, partial(_evaluate, peers, sites, model, len(peers.clients) if masked else 1))
@@ -72,25 +78,64 @@ def _until_whole(peers: ServerPeers, number: int, work: Callable[[], T]) -> T:
     raise JobFailed("DataChanged", f"{round_text(number)} began {starts} times, as sites changed their rows or keys")
 
 
-def _boost(peers: ServerPeers, sites: Sites, model: Ensemble | None, o: BoostedTreesOptions) -> Ensemble:
-    """Return the model with the trees of one more round."""
+def _boost(
+    peers: ServerPeers, sites: Sites, s: State, model: Ensemble | None, o: BoostedTreesOptions
+) -> tuple[Ensemble, Mapping[str, Any]]:
+    """Return the model with the trees of one more round, and the survey of its bins."""
     sites.call_roll(model, final=False)
     features = _features(sites, model)
-    model = model or _blank(sites, features, o)
-    totals, details = _score(peers, sites, model)
-    gradients = totals["residual" if o.objective == "Regression" else "weight"]
-    exponents = growth.exponent_for(gradients), growth.exponent_for(totals["weight"])
-
-    def histograms(paths: Sequence[growth.Path]) -> Block:
-        request = Request(level=len(paths[0].branches), paths=tuple(paths), exponents=exponents)
-        return sites.total(HISTOGRAM, request, model, (len(paths), len(features), o.bins + 1, 2), growth.is_histogram)
-
-    grown = model.with_trees(growth.grow(histograms, model.cuts, exponents, o))
-    peers.describe(details)
+    findings: Findings | None
+    if model is None:
+        blank = _blank(sites, features, o)
+        findings = find_bins(sites, blank, o)
+        model = replace(blank, cuts=findings.cuts)
+        totals = ask_totals(sites, model, metrics=True)
+    else:
+        totals = ask_totals(sites, model, metrics=True)  # which shows whose rows are new
+        findings = _survey_new_rows(peers, sites, s, model, o)
+        model = replace(model, cuts=findings.cuts) if findings else model
+    details = score(peers, sites, totals)
+    grown = _grow(sites, model, totals.exponents(), o)
     if (grown.last_round().sizes == 1).all() and not len(model.sizes):
         why = "no split gains anything; check the labels, or lower minChildWeight or minSplitLoss"
         peers.warn("NoSplit", f"the first tree is a single leaf: {why}")
-    return grown
+    peers.describe(replace(details, comparison=_publish(peers, sites, findings)) if findings else details)
+    return grown, to_json(findings.survey) if findings else s.survey
+
+
+def _survey_new_rows(
+    peers: ServerPeers, sites: Sites, s: State, model: Ensemble, o: BoostedTreesOptions
+) -> Findings | None:
+    """Find the bins again if they lack some rows and every site allows it; else check them against new rows."""
+    if sites.masked:  # sites and rows cannot change
+        return None
+    binned = s.survey.get("checksums", s.checksums)
+    unbinned = [site for site in sites.present if sites.checksums[site] != binned.get(site)]
+    away = (s.checksums.keys() & peers.clients) - sites.present.keys()  # these may insist on the cuts that they have
+    if unbinned and not away and all(told.counts for told in sites.present.values()):
+        return find_bins(sites, model, o)
+    if new := [site for site in unbinned if sites.checksums[site] != s.checksums.get(site)]:
+        return check_bins(sites, model, from_json(Survey, {**s.survey, "checksums": binned}), new, o)
+    return None
+
+
+def _grow(sites: Sites, model: Ensemble, exponents: tuple[int, int], o: BoostedTreesOptions) -> Ensemble:
+    def histograms(paths: Sequence[growth.Path]) -> Block:
+        request = Request(level=len(paths[0].branches), paths=tuple(paths), exponents=exponents)
+        shape = len(paths), len(model.features), o.bins + 1, 2
+        return sites.total(HISTOGRAM, request, model, shape, growth.is_histogram)
+
+    return model.with_trees(growth.grow(histograms, model.cuts, exponents, o))
+
+
+def _publish(peers: ServerPeers, sites: Sites, findings: Findings) -> Comparison | None:
+    """Warn of what a survey has found, and return its record."""
+    if sites.masked:
+        log.info(_NOT_COMPARED)
+        return Comparison(skipped=_NOT_COMPARED)
+    for message in findings.misfits:
+        peers.warn("BinsDoNotFit", message)
+    return None if findings.differences is None else site_differences.publish(peers, findings.differences)
 
 
 def _evaluate(peers: ServerPeers, sites: Sites, model: Ensemble, least_sites: int) -> None:
@@ -98,7 +143,7 @@ def _evaluate(peers: ServerPeers, sites: Sites, model: Ensemble, least_sites: in
     sites.call_roll(model, final=True)
     if len(sites.present) >= least_sites:
         _features(sites, model)
-        details = _score(peers, sites, model)[1]
+        details = score(peers, sites, ask_totals(sites, model, metrics=True))
     peers.describe(replace(details, importance=dict(islice(model.importance().items(), _SHOWN_FEATURES))))
 
 
@@ -124,65 +169,17 @@ def _listed(names: Sequence[str]) -> str:
 
 
 def _blank(sites: Sites, features: tuple[str, ...], o: BoostedTreesOptions) -> Ensemble:
-    """Return a model without trees: the mean of the labels, and the cuts."""
+    """Return a model without trees and cuts: the mean of the labels."""
     if (size := o.outputs * 2 ** (o.max_depth - 1) * len(features) * (o.bins + 1) * 16) > HISTOGRAM_BYTES.value:
         what = f"the histograms of a level may take {size} bytes, expected at most {HISTOGRAM_BYTES.value}"
         raise JobFailed("TooLarge", f"{what}; lower spec.workflow.options.maxDepth or bins, or use fewer columns")
     base = 0.5 if o.objective == "Binary" else 0.0
     model = Ensemble(o.objective, o.outputs, features, base, np.zeros((len(features), 0), np.float32))
-    totals, _ = _totals(sites, model, metrics=False)
+    totals = ask_totals(sites, model, metrics=False).pooled()
     if o.objective != "MultiClass":
         base = totals["label"] / totals["weight"]
     if o.objective == "Binary":
         if not 0 < base < 1:
             raise JobFailed("OneClass", f"every label at {', '.join(sites.present)} is {base:.0f}; both must occur")
         base = min(max(base, _LEAST_BASE), 1 - _LEAST_BASE)
-
-    def count(level: int, prefixes: Sequence[Sequence[int]]) -> Block:
-        request = Request(level=level, prefixes=tuple(map(tuple, prefixes)))
-        return sites.total(COUNT, request, model, (sum(map(len, prefixes)), cuts.PARTS), _are_counts)[None]
-
-    intervals = cuts.find_intervals(count, len(features), o.bins)
-    return replace(model, base=float(np.float32(base)), cuts=cuts.cuts_of(intervals, o.bins))
-
-
-def _totals(sites: Sites, model: Ensemble, *, metrics: bool) -> tuple[dict[str, float], Block]:
-    """Return the `TOTALS` of all sites, and their counts of scores."""
-
-    def named(found: Block) -> dict[str, float]:
-        return {name: value_of(found[at * DIGITS : (at + 1) * DIGITS]) for at, name in enumerate(TOTALS)}
-
-    def is_valid(found: Block) -> bool:
-        unsigned = (value for name, value in named(found).items() if name != "label")
-        return _are_counts(found) and named(found)["weight"] > 0 and min(unsigned) >= 0
-
-    shape = [totals_size(model.objective, metrics=metrics)]
-    found = sites.total(LOSS, Request(metrics=metrics), model, shape, is_valid)
-    return named(found), found[len(TOTALS) * DIGITS :]
-
-
-def _are_counts(found: Block) -> bool:
-    return bool(((found >= 0) & (found < 1 << 40)).all())
-
-
-def _score(peers: ServerPeers, sites: Sites, model: Ensemble) -> tuple[dict[str, float], Details]:
-    """Return the totals of a model, and its metrics on the rows of all sites together."""
-    withholding = [site for site, told in sites.present.items() if not told.metrics]
-    totals, counts = _totals(sites, model, metrics=not withholding)
-    if withholding:  # under masks, a sum over the others could be that of one site
-        if len(withholding) < len(sites.present):
-            peers.warn("MetricsWithheld", f"the job has no metrics, as {', '.join(withholding)} must withhold them")
-        return totals, Details()
-    metrics, rows = {"train_loss": totals["train_loss"] / totals["weight"]}, totals["rows"]
-    if not rows:
-        return totals, Details(metrics=metrics)
-    scored = [site for site, told in sites.present.items() if told.validates]
-    if lacking := sorted(sites.present.keys() - scored):
-        peers.warn(
-            "NoValidationRows", f"only train_loss includes {names_text(lacking)}; pass validation= at every site"
-        )
-    metrics["loss"], error = totals["loss"] / rows, totals["error"] / rows
-    if model.objective == "Regression":
-        return totals, Details(metrics=metrics | {"rmse": math.sqrt(metrics["loss"]), "mae": error})
-    pooled, curves = scores.pooled(counts.reshape(scores.SHAPE), scored) if counts.size else ({}, None)
-    return totals, Details(metrics=pooled | metrics | {"accuracy": 1 - error}, curves=curves)
+    return replace(model, base=float(np.float32(base)))

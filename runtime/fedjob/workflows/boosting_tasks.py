@@ -7,10 +7,11 @@ from __future__ import annotations
 
 import hashlib
 import math
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Annotated
 
+import numpy as np
 from pydantic import Field
 
 from ..api.limits import CARD_BYTES, TREE_FEATURES
@@ -21,7 +22,7 @@ from ..errors import JobFailed
 from ..model.header import Header
 from ..model.task_kinds import TaskKind, table
 from ..privacy.roster import read, to_json
-from ..tensors.tree import Block, Tree
+from ..tensors.tree import Block
 from ..text.formatting import round_text
 from . import secure_sum
 from .encodings import OpaqueBytes, bytes_in, opaque
@@ -61,12 +62,14 @@ class Columns:
     """What a site tells at the start of a round.
 
     metrics: whether it sends any. validates: whether it has validation rows for them. introduction: of its key.
+    counts: whether it counts its values and takes new cuts in this round, as all sites do in the first.
     """
 
     names: Annotated[tuple[Name, ...], Field(min_length=1, max_length=TREE_FEATURES.value)]
     metrics: bool
     validates: bool
     introduction: str
+    counts: bool = False
 
 
 class BeginAgain(Exception):  # noqa: N818 - the remedy
@@ -78,18 +81,26 @@ def digest_of(request: bytes) -> str:
     return hashlib.sha256(request).hexdigest()
 
 
+def are_counts(sums: Block) -> bool:
+    """Return whether these can be numbers of rows."""
+    return bool(((sums >= 0) & (sums < 1 << 40)).all())
+
+
 class Sites:
     """The sites of one round. quorum: the fewest with which it counts.
 
     checksums: of each site's rows, as last seen; under masks only their sum, by "". Each sum begins with one.
+    rows: the number of each present site's training rows; 1 with secure aggregation.
     """
 
     def __init__(
         self, peers: ServerPeers, number: int, quorum: int, checksums: Mapping[str, int], *, masked: bool
     ) -> None:
-        self._peers, self._round, self._quorum, self._masked = peers, number, quorum, masked
+        self._peers, self._round, self._quorum, self.masked = peers, number, quorum, masked
         self.checksums = dict(checksums)
         self.present: dict[str, Columns] = {}
+        self.rows: dict[str, int] = {}
+        self._kept: dict[tuple[str, Request, tuple[str, ...]], dict[str, Block]] = {}  # since the roll call
         self._left_out: set[str] = set()
         self._summed = False  # since the roll call
 
@@ -101,45 +112,77 @@ class Sites:
         columns = OpaqueBytes(TREE_FEATURES.value * 16 * NAME_LENGTH + 2 * CARD_BYTES.value, _check_columns)
         task = Message(COLUMNS.name, self._round, parts, encodings={ANSWER: columns})
         answers = self._ask([site for site in self._peers.clients if site not in self._left_out], task, request, model)
-        self.present = {site: read(Columns, bytes_in(answer)) for site, answer in answers.items()}
-        self._summed = False
+        self.present = {site: read(Columns, bytes_in(each.parts[ANSWER])) for site, each in answers.items()}
+        self.rows = {site: int(each.num_examples) for site, each in answers.items()}
+        self._summed, self._kept = False, {}
 
     def total(
         self, kind: TaskKind, request: Request, model: Ensemble, shape: Sequence[int], is_valid: Callable[[Block], bool]
     ) -> Block:
         """Return the sum of the answers of all present sites. Raises BeginAgain and JobFailed."""
+        sites = tuple(self.present)
+        kept = self._kept.get((kind.name, replace(request, model=model.digest), sites))
+        answers = kept.items() if kept else self._checked(kind, request, model, shape, is_valid, sites)
+        return sum((each for _, each in answers), np.zeros(shape, np.int64))
+
+    def sums(
+        self,
+        kind: TaskKind,
+        request: Request,
+        model: Ensemble,
+        shape: Sequence[int],
+        is_valid: Callable[[Block], bool],
+        of: Sequence[str] = (),
+    ) -> dict[str, Block]:
+        """Return the answers by site, or with secure aggregation their sum by "". They are asked for once.
+
+        of: some present sites; default: all. Raises BeginAgain and JobFailed.
+        """
+        sites = tuple(of or self.present)
+        if (key := (kind.name, replace(request, model=model.digest), sites)) not in self._kept:
+            self._kept[key] = dict(self._checked(kind, request, model, shape, is_valid, sites))
+        return self._kept[key]
+
+    def _checked(
+        self,
+        kind: TaskKind,
+        request: Request,
+        model: Ensemble,
+        shape: Sequence[int],
+        is_valid: Callable[[Block], bool],
+        sites: Sequence[str],
+    ) -> Iterator[tuple[str, Block]]:
+        """Yield the items of `sums`, one in memory at a time."""
         introductions = {site: told.introduction for site, told in self.present.items()}
-        parts = {secure_sum.ROSTER: secure_sum.roster_part(introductions)} if self._masked else {}
+        parts = {secure_sum.ROSTER: secure_sum.roster_part(introductions)} if self.masked else {}
         task = Message(kind.name, self._round, parts, encodings={ANSWER: secure_sum.encoding(1 + math.prod(shape))})
-        answers = self._ask(list(self.present), task, replace(request, model=model.digest), model)
-        if len(answers) < len(self.present):
+        answers = self._ask(sites, task, replace(request, model=model.digest), model)
+        if len(answers) < len(sites):
             raise BeginAgain
-        groups = {"": list(answers.values())} if self._masked else {site: [each] for site, each in answers.items()}
-        total: Block | int = 0
+        groups = {"": sites} if self.masked else {site: [site] for site in answers}
         for site, group in groups.items():
-            found = secure_sum.total(group)
+            found = secure_sum.total([answers[member].parts[ANSWER] for member in group])
             if found is None or not is_valid(found[1:].reshape(shape)):
                 self._refuse(site, f"its answer to {kind.name} is no sum over rows")
             else:
                 self._compare(site, int(found[0]))
-                total += found[1:].reshape(shape)
+                yield site, found[1:].reshape(shape)
         self._summed = True
-        assert not isinstance(total, int)
-        return total
 
-    def _ask(self, sites: Sequence[str], task: Message, request: Request, model: Ensemble | None) -> dict[str, Tree]:
+    def _ask(self, sites: Sequence[str], task: Message, request: Request, model: Ensemble | None) -> dict[str, Message]:
         """Return the answers by site, in name order, and leave the other sites out. Raises BeginAgain, JobFailed."""
-        data, answers = to_json(request), dict[str, Tree]()
+        data, answers = to_json(request), dict[str, Message]()
+        unasked = 0 if task.kind == COLUMNS.name else len(self.present) - len(sites)
         task = replace(task, parts={**task.parts, REQUEST: opaque(data)})
         for _ in range(_TRIES):
-            needed = max(self._quorum - len(answers), len(self._peers.required.intersection(sites)))
+            needed = max(self._quorum - unasked - len(answers), len(self._peers.required.intersection(sites)))
             results = self._peers.ask_all(sites, task, quorum=needed if self._quorum else 0).all()
             for each in self._peers.missing():
                 self._leave_out(each.site, Absence(each.reason, each.message))
-            if any(result.meta.get(ANSWERED) == NEW_KEY for result in results) and self._masked:
+            if any(result.meta.get(ANSWERED) == NEW_KEY for result in results) and self.masked:
                 raise BeginAgain
             done = (each for each in results if each.meta.get(ANSWERED) == digest_of(data) and each.parts)
-            answers |= {result.sender: result.parts[ANSWER] for result in done}
+            answers |= {result.sender: result for result in done}
             if not (sites := sorted({result.sender for result in results} - answers.keys())):
                 break
             task = replace(task, parts={**task.parts, MODEL: model.tensors()}) if model else task

@@ -58,8 +58,8 @@ def test_a_site_that_has_lost_its_record_continues_under_new_masks(monkeypatch):
 def asking(monkeypatch, ask):
     """Let the server ask for something else once it has grown the second tree."""
 
-    def boost(peers, sites, model, options, real=boosted_trees._boost):
-        grown = real(peers, sites, model, options)
+    def boost(peers, sites, state, model, options, real=boosted_trees._boost):
+        grown = real(peers, sites, state, model, options)
         if model is not None:
             ask(sites, model)
         return grown
@@ -103,3 +103,12 @@ def test_sites_refuse_what_the_job_does_not_need(monkeypatch, privacy, ask, refu
     asking(monkeypatch, ask)
     with pytest.raises(fedjob.JobFailed, match=f"got 0 .*{refusal}"):
         run(SITES, privacy=privacy)
+
+
+def test_a_site_that_has_grown_a_tree_does_not_count_its_values_in_the_next_round(monkeypatch):
+    def survey(peers, sites, state, model, options):
+        return boosted_trees.find_bins(sites, model, options)
+
+    monkeypatch.setattr(boosted_trees, "_survey_new_rows", survey)
+    with pytest.raises(fedjob.JobFailed, match=r"got 0 .*counts beyond"):
+        run(SITES)

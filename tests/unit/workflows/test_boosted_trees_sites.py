@@ -1,0 +1,183 @@
+"""Boosted trees on sites that differ: their own metrics, warnings, and sites that arrive after the first tree."""
+
+import itertools
+import logging
+
+import numpy as np
+import pandas as pd
+import pytest
+from sklearn import datasets, metrics
+
+import fedjob
+from fedjob.client.boosting import BoostingSite
+from fedjob.errors import PeerFailed
+from fedjob.testing import Crash, Faults
+from harness.boosting import OBJECTIVES, calm, run
+from harness.masking import MASKS
+
+FINE = {"bins": 64}
+
+
+def patients(seed, rows=500, objective="Binary"):
+    """Return a site's arguments of `train_trees`."""
+    random = np.random.default_rng(seed)
+    age, creatinine = random.integers(18, 90, rows), random.lognormal(0, 0.35, rows).round(2)
+    risk = (age - 54) / 15 + 3 * np.log(creatinine) + random.logistic(size=rows)
+    labels = {"Binary": risk > 0, "MultiClass": np.digitize(risk, [-1, 1]), "Regression": 100 + 8 * risk}[objective]
+    features = pd.DataFrame({"age": age, "creatinine": creatinine})
+    return {"features": features[100:], "labels": labels[100:], "validation": (features[:100], labels[:100])}
+
+
+def hospitals(objective="Binary"):
+    return {site: patients(seed, objective=objective) for seed, site in enumerate("abc")}
+
+
+def changed(own, **columns):
+    return {"features": own["features"].assign(**columns), "labels": own["labels"]}
+
+
+def differences(result):
+    found = (record.details.comparison for record in result.history)
+    return [(each.column, each.kind, each.sites) for one in found if one for each in one.differences]
+
+
+def warned(result, reason):
+    return [each.message for each in result.warnings if each.reason == reason]
+
+
+@pytest.mark.parametrize("objective", OBJECTIVES)
+def test_each_site_has_its_own_metrics_and_similar_sites_no_warning(objective):
+    sites = hospitals(objective)
+    result, returned = run(sites, OBJECTIVES[objective])
+    assert not result.warnings
+    for site, own in sites.items():
+        features, labels = own["validation"]
+        predicted = returned["a"].predict(features)
+        loss = metrics.mean_squared_error if objective == "Regression" else metrics.log_loss
+        expected = {"loss": loss(labels, predicted)}
+        expected |= {"auc": metrics.roc_auc_score(labels, predicted)} if objective == "Binary" else {}
+        found = result.history[-1].sites[site].metrics
+        assert {name: found[name] for name in expected} == pytest.approx(expected, rel=1e-6)
+
+
+def test_a_site_that_withholds_its_metrics_has_none_but_the_others_do(monkeypatch):
+    def init(site, config, *more, real=BoostingSite.__init__):
+        real(site, config.model_copy(update={"withhold_metrics": config.site == "b"}), *more)
+
+    expected, _ = run(hospitals())
+    monkeypatch.setattr(BoostingSite, "__init__", init)
+    result, _ = run(hospitals(), workflow={"quorum": 3})
+    assert result.file == expected.file
+    for record, usual in zip(result.history, expected.history, strict=True):
+        assert (record.metrics, record.sites["b"].metrics) == ({}, {})
+        assert record.sites["a"].metrics == usual.sites["a"].metrics
+
+
+def test_another_unit_is_named_without_any_figure_even_if_the_server_restarts():
+    sites = hospitals()
+    sites["b"] = changed(sites["b"], creatinine=lambda own: own.creatinine * 88.4)
+    result, steps = calm(sites)
+    message = "'creatinine' has much larger values at b, unlike at the other sites; check the unit"
+    assert (warned(result, "SitesDiffer"), differences(result)) == ([message], [("creatinine", "Larger", ("b",))])
+    again, _ = run(sites, faults=Faults(kill_before=frozenset(steps.values())))
+    assert (again.warnings, differences(again)) == (result.warnings, differences(result))
+
+
+@pytest.mark.parametrize(
+    ("options", "rows"),
+    [({}, 300), ({}, 5000), ({"classWeights": [1, 20]}, 300), (OBJECTIVES["MultiClass"], 400)],
+    ids=["small site", "largest site", "class weights", "three classes"],
+)
+def test_reversed_labels_are_named_without_validation_rows(options, rows):
+    objective = options.get("objective", "Binary")
+    own = patients(9, rows, objective)
+    reversed_labels = {"features": own["features"], "labels": own["labels"].max() - own["labels"].astype(int)}
+    result, _ = run(hospitals(objective) | {"c": reversed_labels}, options, rounds=1)
+    assert differences(result) == [("label", "Reversed", ("c",))]
+
+
+def test_labels_in_another_unit_are_named():
+    sites = hospitals("Regression")
+    sites["a"] = sites["a"] | {"labels": sites["a"]["labels"] / 18}
+    assert differences(run(sites, OBJECTIVES["Regression"], rounds=1)[0]) == [("label", "Smaller", ("a",))]
+
+
+def test_with_secure_aggregation_the_job_says_that_it_compares_nothing(caplog):
+    sites = hospitals()
+    sites["b"] = sites["b"] | changed(sites["b"], age=-999)
+    with caplog.at_level(logging.INFO):
+        result, _ = run(sites, privacy=MASKS)
+    assert not result.warnings
+    assert "secure aggregation" in (note := result.history[0].details.comparison.skipped)
+    assert note in caplog.messages
+    assert not any(site.metrics for record in result.history for site in record.sites.values())
+
+
+@pytest.mark.parametrize("split", [{"method": "dirichlet", "alpha": 0.1}, {"method": "label", "classes": 1}])
+def test_label_skew_raises_no_alarm(split):
+    x, y = datasets.load_iris(return_X_y=True)
+    x, y = np.tile(x, (4, 1)), np.tile(y, 4)
+    parts = {site: fedjob.partition(y, site=site, sites=list("abc"), **split) for site in "abc"}
+    sites = {site: {"features": x[rows], "labels": y[rows]} for site, rows in parts.items()}
+    assert not differences(run(sites, OBJECTIVES["MultiClass"], rounds=1)[0])
+
+
+@pytest.fixture
+def arriving_late(monkeypatch):
+    """A function that returns the result of a job whose site d, with these arguments, misses the first round."""
+
+    def answer(site, task, real=BoostingSite.answer):
+        if (site._config.site, task.round) == ("d", 0):
+            raise PeerFailed("d", "Declined", "not ready")
+        return real(site, task)
+
+    monkeypatch.setattr(BoostingSite, "answer", answer)
+    return lambda own: run(hospitals() | {"d": own}, FINE, rounds=3)[0]
+
+
+def test_a_late_site_like_the_others_gets_no_warning(arriving_late):
+    result = arriving_late(patients(9, 3000))
+    assert ([len(record.contributors) for record in result.history], result.warnings) == ([3, 4, 4, 4], ())
+
+
+@pytest.mark.parametrize(
+    "age",
+    [lambda own: own.age % 18, lambda own: own.age.mask(own.index % 10 == 0, 120), lambda own: 50 + own.age / 100],
+    ids=["all outside", "one value outside", "within one bin"],
+)
+def test_a_late_site_whose_values_the_bins_cannot_tell_apart_is_named(arriving_late, age):
+    (message,) = warned(arriving_late(changed(patients(9), age=age)), "BinsDoNotFit")
+    assert message.startswith("the bins of 'age' were found without the rows of d,")
+
+
+def test_a_late_site_is_compared_with_the_earlier_ones(arriving_late):
+    own = patients(9)
+    own = {"features": own["features"].assign(creatinine=own["features"].creatinine * 88.4), "labels": ~own["labels"]}
+    assert differences(arriving_late(own)) == [("label", "Reversed", ("d",)), ("creatinine", "Larger", ("d",))]
+
+
+def test_a_late_site_of_an_earlier_release_takes_part_unchecked(arriving_late, monkeypatch):
+    monkeypatch.setattr(BoostingSite, "_are_cuts_open", lambda *_: False)
+    result = arriving_late(patients(9))
+    assert result.history[-1].contributors == tuple("abcd")
+    assert ["without the rows of d, and may not" in each for each in warned(result, "BinsDoNotFit")] == [True]
+
+
+def test_the_bins_are_found_again_if_the_only_site_restarts_with_other_rows():
+    adults, starts = patients(0), itertools.count()
+    children = changed(adults, age=lambda own: own.age % 18)
+    step = calm({"a": adults}, options=FINE, rounds=3)[1][1]
+    sites = {"a": lambda: children if next(starts) else adults}
+    result, _ = run(sites, FINE, rounds=3, faults=Faults(crashes={step: Crash("a")}))
+    assert result.params["cuts"].tolist() == run({"a": children}, FINE)[0].params["cuts"].tolist()
+    assert not warned(result, "BinsDoNotFit")
+
+
+def test_categories_that_are_numbers_count_as_their_values_whatever_their_order():
+    own = patients(0)
+    categorical = changed(own, age=lambda frame: pd.Categorical(frame.age, categories=range(100, 0, -1)))
+    result, returned = run({"a": categorical})
+    assert result.file == run({"a": own})[0].file
+    assert (returned["a"].predict(categorical["features"]) == returned["a"].predict(own["features"])).all()
+    with pytest.raises(ValueError, match=r"'age' is not numeric; .*get_dummies"):
+        returned["a"].predict(own["features"].assign(age=pd.Categorical(["old"] * 400)))

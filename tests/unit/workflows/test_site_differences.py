@@ -1,0 +1,246 @@
+"""Planted faults are named with their site, and real differences between sites raise no alarm."""
+
+import json
+
+import numpy as np
+import pandas as pd
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+from sklearn import datasets
+
+import fedjob
+from fedjob import api, testing
+from fedjob.boosting import cuts
+from fedjob.client.statistics import Summarizer
+from fedjob.telemetry.records import to_json
+from fedjob.workflows import boosting_differences, site_differences, summaries
+from fedjob.workflows.profiles import Profile, from_counts, with_histogram
+
+# A site's values, from a generator, their number, and how unusual the site's patients are, in standard deviations.
+COLUMNS = {
+    "age": lambda r, n, z: r.normal(60 + 5 * z, 12 * r.lognormal(0, 0.15), n).round(),
+    "cholesterol": lambda r, n, z: r.lognormal(5.4 + 0.05 * z, 0.2, n).round(),
+    "weight": lambda r, n, z: r.lognormal(4.35 + 0.05 * z, 0.2, n).round(1),
+    "creatinine": lambda r, n, z: r.lognormal(0.15 * z, 0.35, n).round(2),
+    "crp": lambda r, n, z: r.lognormal(2 + 0.3 * z, 1.1, n).round(1),
+    "days": lambda r, n, z: np.ceil(r.exponential(400 * np.exp(0.25 * z), n)),
+    "percent": lambda r, n, z: 100 * r.beta(4 * np.exp(0.2 * z), 4, n),
+    "smoker": lambda r, n, z: 1.0 * (r.random(n) < 1 / (1 + np.exp(1 - 0.4 * z))),
+    "died": lambda r, n, _: 1.0 * (r.random(n) < 0.2),
+    "rare": lambda r, n, z: 1.0 * (r.random(n) < 0.01 * np.exp(z)),
+    "cost": lambda r, n, z: r.lognormal(6 + 0.3 * z, 2, n),
+    "claims": lambda r, n, z: (r.random(n) < 0.05 * np.exp(0.5 * z)) * r.lognormal(5, 1, n),
+    "visits": lambda r, n, z: 1.0 * r.poisson(2 * np.exp(0.3 * z), n),
+    "change": lambda r, n, z: r.standard_t(3, n) + 0.4 * z,
+}
+
+
+def every(step, code):
+    return lambda values: np.where(np.arange(len(values)) % step, values, code)
+
+
+FAULTS = {
+    "mmol/L for mg/dL": ("cholesterol", lambda x: x / 38.67, "Smaller"),
+    "umol/L for mg/dL": ("creatinine", lambda x: x * 88.4, "Larger"),
+    "months for days": ("days", lambda x: x / 30.4, "Smaller"),
+    "pounds for kg": ("weight", lambda x: x * 2.205, "Larger"),
+    "fraction for percent": ("percent", lambda x: x / 100, "Smaller"),
+    "an offset": ("age", lambda x: x + 1900, "Shifted"),
+    "labels 1 and 2": ("smoker", lambda x: x + 1, "Codes"),
+    "reversed labels": ("died", lambda x: 1 - x, "Reversed"),
+    "-999": ("age", every(20, -999), "Placeholder"),
+    "-999 in a skewed column": ("crp", every(20, -999), "Placeholder"),
+    "0 for missing": ("cholesterol", every(5, 0), "Placeholder"),
+    "constant": ("age", every(1, 60), "Constant"),
+    "constant code": ("smoker", every(1, 0), "Constant"),
+    "no values": ("age", every(1, np.nan), "Missing"),
+}
+
+
+def draw(column, sizes, seed=0):
+    random = np.random.default_rng(seed)
+    return {f"s{at}": COLUMNS[column](random, int(size), random.normal()) for at, size in enumerate(sizes)}
+
+
+def statistics(tables, rounds=2):
+    """Return the result of federated statistics. tables: by site."""
+    features = [{"name": name} for name in next(iter(tables.values()))]
+    job = api.Statistics.model_validate({"rounds": rounds, "options": {"features": features}})
+    clients = {site: Summarizer(job.model_dump(by_alias=True), own) for site, own in tables.items()}
+    return testing.run(job, {}, clients)
+
+
+def from_summaries(columns):
+    """Return the differences that the summaries of federated statistics show."""
+    pooled = np.concatenate(list(columns.values()))
+    edges, profiles = np.nanmean(pooled) + np.nanstd(pooled) * np.linspace(-3, 3, 17), {}
+    for site, column in columns.items():
+        values = column[~np.isnan(column)]
+        profiles[site] = Profile(len(values), missing=len(column) - len(values))
+        if summaries.moments(values, 10)[0]:
+            moments = Profile(len(values), values.mean(), values.std(ddof=1))
+            profiles[site] = with_histogram(moments, edges, summaries.histogram(values, edges, 10))
+    return site_differences.compare("x", profiles)
+
+
+def from_intervals(columns):
+    """Return the differences that the counts of boosted trees show, beside a column without missing values."""
+    keys = [[cuts.sorted_keys(np.float32(each)) for each in (own, np.ones(len(own)))] for own in columns.values()]
+
+    def count(level, prefixes):
+        return np.array(
+            [
+                np.concatenate([cuts.counts(each, level, of) for each, of in zip(own, prefixes, strict=True)])
+                for own in keys
+            ]
+        )
+
+    profiles = boosting_differences.profiles_of(cuts.find_intervals(count, 2, 256), list(columns))
+    return boosting_differences.in_features(["x", "ones"], profiles, {})
+
+
+SOURCES = pytest.mark.parametrize("find", [from_summaries, from_intervals])
+
+
+@SOURCES
+@pytest.mark.parametrize("fault", FAULTS)
+@pytest.mark.parametrize(
+    ("sizes", "odd"),
+    [((300, 900, 900), ("s0",)), ((5000, 300, 400), ("s0",)), ((400, 700, 300, 2000, 500), ("s1", "s3"))],
+    ids=["the smallest site", "the largest site", "two of five"],
+)
+def test_a_planted_fault_is_named_with_its_sites(find, fault, sizes, odd):
+    column, spoil, kind = FAULTS[fault]
+    columns = {site: spoil(own) if site in odd else own for site, own in draw(column, sizes).items()}
+    assert [(each.kind, each.sites) for each in find(columns)] == [(kind, odd)]
+
+
+@SOURCES
+@pytest.mark.parametrize("fault", [name for name in FAULTS if name != "reversed labels"])
+def test_of_two_sites_both_are_named(find, fault):
+    column, spoil, _ = FAULTS[fault]
+    columns = draw(column, (500, 400))
+    (found,) = find(columns | {"s0": spoil(columns["s0"])})
+    assert "at s0" in found.message
+    assert "at s1" in found.message
+
+
+@SOURCES
+@pytest.mark.parametrize("seeds", [5, pytest.param(200, marks=[pytest.mark.nightly, pytest.mark.timeout(600)])])
+@pytest.mark.parametrize(("fewest", "most", "tolerated"), [(10, 40, 0.01), (30, 3000, 0.003)])
+def test_sites_with_other_patients_raise_hardly_any_alarm(find, seeds, fewest, most, tolerated):
+    alarms = []
+    for seed in range(seeds):
+        sizes = np.exp(np.random.default_rng(seed).uniform(np.log(fewest), np.log(most), (2, 3, 5, 10, 20)[seed % 5]))
+        alarms += [bool(find(draw(column, sizes, seed))) for column in COLUMNS]
+    assert np.mean(alarms) <= tolerated
+
+
+@SOURCES
+def test_banks_that_divide_their_customers_by_credit_limit_raise_no_alarm(find):
+    random = np.random.default_rng(0)
+    limits = np.sort(np.ceil(random.gamma(1.7, 10, 20_000))) * 10_000
+    for column in (limits, limits * random.lognormal(-4, 1.5, len(limits))):
+        assert not find(dict(zip("abcd", np.split(column, [8000, 14_000, 18_000]), strict=True)))
+
+
+def test_the_moments_of_the_credit_example_raise_no_alarm():
+    limit = [(50_821, 24_884), (158_671, 33_555), (276_840, 43_152), (441_867, 69_897)]
+    paid = [(2762, 11_014), (5242, 12_471), (8380, 26_274), (15_676, 53_188)]
+    for moments in (limit, paid):
+        profiles = {bank: Profile(5000, *own) for bank, own in zip("abcd", moments, strict=True)}
+        assert not site_differences.compare("x", profiles)
+
+
+def test_a_tiny_site_does_not_hide_a_fault():
+    columns = draw("weight", (500, 500, 500, 10))
+    assert [each.sites for each in from_summaries(columns | {"s0": columns["s0"] * 2.205})] == [("s0",)]
+
+
+MOMENTS = st.tuples(
+    st.sampled_from([0, 3, 10, 500, 2**53]),
+    st.floats(-1e18, 1e18) | st.sampled_from([0.0, 0.3, 1.0, 1.3]),
+    st.floats(0, 1e18) | st.sampled_from([0.0, 0.21**0.5, np.nan]),
+    st.sampled_from([0, 500]),
+)
+CELLS = st.lists(
+    st.tuples(
+        st.floats(width=32, allow_nan=False, allow_infinity=False) | st.integers(0, 3),
+        st.integers(0, 10**6),
+        st.booleans(),
+    ),
+    min_size=1,
+    max_size=4,
+)
+PROFILES = MOMENTS.map(lambda own: Profile(*own)) | CELLS.map(
+    lambda cells: from_counts(*np.transpose(cells)[:2], exact=[cell[2] for cell in cells])
+)
+
+
+@given(st.lists(st.dictionaries(st.sampled_from("abcde"), PROFILES), max_size=3))
+def test_law_no_figures_of_a_site_make_the_comparison_fail(columns):
+    for each in site_differences.compare_table({str(at): own for at, own in enumerate(columns)}):
+        assert set(each.sites) <= columns[int(each.column)].keys()
+
+
+def hospitals():
+    return {
+        site: pd.DataFrame({name: draw(name, (400, 600, 500))[site] for name in COLUMNS}) for site in ("s0", "s1", "s2")
+    }
+
+
+@pytest.mark.parametrize("rounds", [1, 2])
+def test_statistics_warn_once_with_site_and_column(rounds):
+    tables = hospitals()
+    assert "SitesDiffer" not in [each.reason for each in statistics(tables, rounds).warnings]
+    own = tables["s1"]
+    tables["s1"] = own.assign(
+        age=every(20, -999)(own.age), cholesterol=own.cholesterol / 38.67, weight=np.nan, died=own.died + 1
+    )
+    result = statistics(tables, rounds)
+    found = result.history[-1].details.comparison.differences
+    assert [(each.column, each.kind, each.sites) for each in found] == [
+        ("age", "Placeholder", ("s1",)),
+        ("cholesterol", "Smaller", ("s1",)),
+        ("weight", "Missing", ("s1",)),
+        ("died", "Codes", ("s1",)),
+    ]
+    warned = [each.message for each in result.warnings if each.reason == "SitesDiffer"]
+    assert warned == [each.message for each in found]
+    assert warned[1] == "'cholesterol' has much smaller values at s1, unlike at the other sites; check the unit"
+
+
+def test_sites_with_one_class_each_raise_no_alarm_but_another_unit_still_does():
+    iris = datasets.load_iris(as_frame=True).frame
+    tables = {
+        f"s{at}": iris.iloc[fedjob.partition(iris.target, "label", classes=1, site=at, sites=3)] for at in range(3)
+    }
+    assert not statistics(tables).history[-1].details.comparison.differences
+    tables["s1"] = tables["s1"].assign(**{"petal length (cm)": lambda own: own["petal length (cm)"] / 100})
+    (found,) = statistics(tables).history[-1].details.comparison.differences
+    assert (found.column, found.sites) == ("petal length (cm)", ("s1",))
+
+
+def test_a_site_below_its_minimum_count_is_not_compared():
+    columns = draw("age", (400, 400, 9))
+    result = statistics({site: {"x": own * (12 if site == "s2" else 1)} for site, own in columns.items()})
+    assert [each.reason for each in result.warnings] == ["PartialStatistics"]
+
+
+def test_many_differences_give_few_warnings():
+    columns = draw("age", (100, 100, 100))
+    tables = {site: {f"x{at}": own * (12 if site == "s2" else 1) for at in range(64)} for site, own in columns.items()}
+    result = statistics(tables)
+    assert len(result.history[-1].details.comparison.differences) == 64
+    assert len(result.warnings) == 6
+    assert result.warnings[-1].message.startswith("59 more differences at s2, in 'x5', 'x6'")
+    json.dumps(to_json(result.history[-1]), allow_nan=False)
+
+
+def test_categories_that_are_numbers_count_as_their_values_and_text_is_rejected():
+    grades = pd.Categorical([2, 4, None, 4] * 10, categories=[8, 4, 2])
+    (feature,) = statistics({"a": {"x": pd.Series(grades)}}, rounds=1).history[-1].details.statistics
+    assert (feature.overall.count, feature.overall.mean) == (30, pytest.approx(10 / 3))
+    with pytest.raises(ValueError, match=r"is not numeric; .*get_dummies"):
+        statistics({"a": {"x": pd.Series(grades.rename_categories(["low", "mid", "high"]))}})
