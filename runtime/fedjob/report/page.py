@@ -12,6 +12,7 @@ from fedjob.report.layout import Section, fill, in_rows, write
 from fedjob.report.matrix import matrix_charts
 from fedjob.report.plots import LINED_SITES, Chart
 from fedjob.report.privacy_plots import epsilon_charts
+from fedjob.report.site_differences import grid
 from fedjob.report.statistics import histogram, statistics_charts
 from fedjob.report.summary import Outcome, SiteOutcome, read_outcome, short_message
 from fedjob.report.tables import cells
@@ -61,6 +62,7 @@ def render(outcome: Outcome, job_file: str = "") -> str:
         tiles=_tiles(outcome),
         means=_means_text(outcome),
         tables=[(table, cells(table, REPORT_ROWS.value)) for table in outcome.tables],
+        grid=grid(outcome),
         most_rows=REPORT_ROWS.value,
         sections=_sections(outcome),
         rounds=[_round_row(record) for record in outcome.records],
@@ -152,7 +154,7 @@ def _sections(outcome: Outcome) -> list[Section]:
     scored = scored if sum(bool(record.metrics) for record in outcome.records) > 1 else ""  # else there are only bars
     sections = [
         Section("Cross-site evaluation", "", in_rows(matrix_charts(outcome.matrix))),
-        Section("Statistics", "", in_rows(list(statistics_charts(outcome.statistics)))),
+        Section("Statistics", "", in_rows(list(statistics_charts(outcome.statistics, list(outcome.differences))))),
         *_model_sections(outcome),
         Section("Scores", scored + _left_out(outcome.metric_names, HISTORY_FILE), in_rows(score_charts(outcome))),
         Section("Logged values", _left_out(outcome.logged_keys, METRICS_FILE), in_rows(logged_charts(outcome))),

@@ -4,20 +4,20 @@ import math
 from collections.abc import Iterator, Sequence
 from itertools import pairwise
 
-from fedjob.report.plots import Chart, escaped
+from fedjob.report.plots import Chart, Key, Trace, escaped
 from fedjob.telemetry import coverage
-from fedjob.telemetry.records import FeatureStatistics, Histogram
+from fedjob.telemetry.records import Difference, FeatureStatistics, Histogram
 from fedjob.text.formatting import count_text, metric_text
 
-_SITES = 16  # in the chart of a feature: those with the most values
+_SITES = 16  # in the chart of a feature: those that differ, then those with the most values
 
 
-def statistics_charts(features: Sequence[FeatureStatistics]) -> Iterator[Chart]:
+def statistics_charts(features: Sequence[FeatureStatistics], differences: Sequence[Difference] = ()) -> Iterator[Chart]:
     """Yield the histogram of each feature, if it has one, and its mean at each site."""
     for feature in features:
         if feature.histogram is not None:
             yield histogram(feature, feature.histogram)
-        yield _by_site(feature)
+        yield _by_site(feature, {site for each in differences if each.column == feature.name for site in each.sites})
 
 
 def histogram(feature: FeatureStatistics, h: Histogram) -> Chart:
@@ -53,8 +53,8 @@ def quantile_text(h: Histogram, level: str) -> str:
     return "unknown"
 
 
-def _by_site(feature: FeatureStatistics) -> Chart:
-    rows = dict(sorted(feature.sites.items(), key=lambda each: -each[1].count)[:_SITES])
+def _by_site(feature: FeatureStatistics, odd: set[str]) -> Chart:
+    rows = dict(sorted(feature.sites.items(), key=lambda each: (each[0] not in odd, -each[1].count))[:_SITES])
     rows |= {coverage.sites_text(feature): feature.overall} if feature.overall else {}
     means = {
         "type": "scatter",
@@ -66,9 +66,16 @@ def _by_site(feature: FeatureStatistics) -> Chart:
         "marker": {"color": "--blue", "size": 9},
         "hovertemplate": "%{y}: mean %{x} of %{customdata} values<extra></extra>",
     }
-    note = "mean ± standard deviation"
-    note += f"; the {_SITES} largest of {len(feature.sites)} sites" if len(feature.sites) > _SITES else ""
+    traces: list[Trace] = [means]
+    keys: tuple[Key, ...] = ()
+    if marked := [site for site in rows if site in odd]:
+        where = {"x": [rows[site].mean for site in marked], "y": [escaped(site) for site in marked]}
+        marker = {"color": "--vermillion", "symbol": "diamond", "size": 14}
+        traces.append({"type": "scatter", "mode": "markers", "marker": marker, "hoverinfo": "skip", **where})
+        keys = (Key("◆", "--vermillion", "differs grossly from the other sites"),)
+    note, which = "mean ± standard deviation", f"{_SITES}" if marked else f"the {_SITES} largest"
+    note += f"; {which} of {len(feature.sites)} sites" if len(feature.sites) > _SITES else ""
     note += f"; at least {count_text(feature.missing_at_least)} rows have no value" if feature.missing_at_least else ""
     note += f"; {coverage.without(lacks)}" if (lacks := coverage.left_out(feature)) else ""
     layout = {"yaxis": {"type": "category", "autorange": "reversed", "automargin": True, "showgrid": False}}
-    return Chart(f"{title(feature)} by site", note, (), {"data": [means], "layout": layout})
+    return Chart(f"{title(feature)} by site", note, keys, {"data": traces, "layout": layout})

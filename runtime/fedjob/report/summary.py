@@ -14,7 +14,9 @@ from fedjob.telemetry.records import (
     METRICS_FILE,
     STATUS_FILE,
     Cell,
+    Comparison,
     Contribution,
+    Difference,
     FeatureStatistics,
     JobRef,
     LoggedValue,
@@ -141,6 +143,20 @@ class Outcome:
     def tables(self) -> tuple[Table, ...]:
         """The newest tables that the workflow has published, if any."""
         return next((record.details.tables for record in reversed(self.rounds) if record.details.tables), ())
+
+    @property
+    def differences(self) -> Mapping[Difference, int]:
+        """The gross differences between the sites' data, each with the first round that has found it."""
+        found: dict[Difference, int] = {}
+        for record in self.rounds:
+            for difference in record.details.comparison.differences if record.details.comparison else ():
+                found.setdefault(difference, record.round)
+        return found
+
+    @property
+    def comparison(self) -> Comparison | None:
+        """The newest comparison of the sites' data, if any."""
+        return next((each.details.comparison for each in reversed(self.rounds) if each.details.comparison), None)
 
     @property
     def total_rounds(self) -> int:

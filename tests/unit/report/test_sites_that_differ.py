@@ -1,0 +1,42 @@
+"""The report on sites that differ."""
+
+from dataclasses import replace
+
+from fedjob.report.page import render
+from fedjob.report.site_differences import grid
+from fedjob.report.statistics import statistics_charts
+from fedjob.report.summary import read_outcome
+from fedjob.telemetry.records import Comparison, Details, Difference, FeatureStatistics, Moments
+from harness.reports import write_run
+
+
+def outcome_with(folder, *comparisons):
+    """Return a run of three sites whose first rounds have these comparisons."""
+    outcome = read_outcome(write_run(folder / "run-01", rounds=len(comparisons)))
+    pairs = zip(outcome.rounds, comparisons, strict=True)
+    return replace(outcome, rounds=tuple(replace(each, details=Details(comparison=own)) for each, own in pairs))
+
+
+def test_the_table_has_the_differences_of_all_rounds(tmp_path):
+    first, second, third = (site.name for site in outcome_with(tmp_path / "names", None).sites)
+    unit = Difference("<chol>", "Smaller", (third,), "check the unit")
+    label = Difference("label", "Reversed", (second,), "check the codes")
+    outcome = outcome_with(tmp_path, Comparison((unit,)), None, Comparison((unit, label)))
+    assert grid(outcome).rows == {second: ["", "reversed"], third: ["much smaller", ""], first: ["", ""]}
+    page = render(outcome)
+    assert "<th>&lt;chol&gt;</th>" in page
+    assert (page.count("Round 1: check the unit"), page.count("Round 3: check the")) == (1, 1)
+
+
+def test_the_report_tells_no_difference_from_no_comparison(tmp_path):
+    assert "no gross difference" in render(outcome_with(tmp_path / "a", Comparison()))
+    skipped = render(outcome_with(tmp_path / "b", Comparison(skipped="The check is off.")))
+    assert "The check is off." in skipped
+    assert "no gross difference" not in skipped + render(outcome_with(tmp_path / "c", None))
+
+
+def test_a_small_site_that_differs_is_marked_in_the_chart_of_many():
+    sites = {f"s{at}": Moments(100 + at, 220, 900) for at in range(30)} | {"odd": Moments(20, 5.7, 1)}
+    (chart,) = statistics_charts([FeatureStatistics("chol", sites=sites)], [Difference("chol", "Smaller", ("odd",))])
+    means, marked = chart.figure["data"]
+    assert (means["y"][0], marked["x"], marked["y"]) == ("odd", [5.7], ["odd"])
