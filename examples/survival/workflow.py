@@ -15,7 +15,9 @@ from fedjob import JobFailed
 from fedjob.model.task_kinds import SUMMARIZE, table
 from fedjob.telemetry.records import Details, Table
 from fedjob.tensors.tree import Tree, in_memory
+from fedjob.workflows import site_differences
 from fedjob.workflows.peers import Message
+from fedjob.workflows.profiles import Profile, from_counts
 
 TASK_KINDS = table(SUMMARIZE)  # a task for the script, whose result is its meta
 Z = NormalDist().inv_cdf(0.975)
@@ -58,12 +60,13 @@ def start(_):
 
 def server(peers, state, workflow, options):
     for t in range(state.round, workflow.rounds):
-        peers.describe(Details(tables=(tables := analyze(peers, t, options))))
+        tables, comparison = analyze(peers, t, options)
+        peers.describe(Details(tables=tables, comparison=comparison))
         yield State(t + 1, in_memory({"coefficients": np.array(tables[0].columns["coef"])}))
 
 
 def analyze(peers, t, options):
-    """Return the tables of the results, the Cox model first."""
+    """Return the tables of the results, the Cox model first, and the comparison of the sites."""
     settings, digests = options.model_dump(), {}
 
     def ask(**question):
@@ -77,14 +80,22 @@ def analyze(peers, t, options):
         return answers
 
     def derivatives(beta):
-        answers = ask(beta=beta.tolist()).values()
-        return [sum(np.array(answer[name]) for answer in answers) for name in ("likelihood", "score", "information")]
+        return summed(ask(beta=beta.tolist()))
 
     sites = ask()
     check(peers, sites, options)
-    beta, covariance = fit(derivatives, options)
+    at_zero = ask(beta=[0.0] * len(options.covariates))
+    comparison = site_differences.publish(peers, list(differences(sites, at_zero, options)))
+    beta, covariance = fit(derivatives, summed(at_zero), options)
     patients = {name: [site[name] for site in sites.values()] for name in ("patients", "events", "incomplete")}
-    return cox(beta, covariance, options), *curves(sites, options), Table("Patients", patients, rows=tuple(sites))
+    tables = cox(beta, covariance, options), *curves(sites, options), Table("Patients", patients, rows=tuple(sites))
+    return tables, comparison
+
+
+def summed(answers):
+    """Return the log likelihood, its gradient and the information of all sites together."""
+    names = "likelihood", "score", "information"
+    return [sum(np.array(answer[name]) for answer in answers.values()) for name in names]
 
 
 def check(peers, sites, options):
@@ -105,10 +116,37 @@ def check(peers, sites, options):
         peers.warn("CoarseCurves", f"the curves have fewer than 3 times; is interval in the unit of {options.time}?")
 
 
-def fit(derivatives, options):
-    """Return the coefficients and their covariance, by Newton's method with step halving."""
+def differences(sites, at_zero, options):
+    """Yield the columns in which a site differs grossly. at_zero: each site's derivatives at coefficients of 0."""
+    times = {name: time_profile(site["counts"], options.interval) for name, site in sites.items()}
+    yield from site_differences.compare(options.time, times)
+    events = {name: binary_profile(site["events"], site["patients"]) for name, site in sites.items()}
+    yield from site_differences.compare(options.event, {name: own for name, own in events.items() if own.deviation})
+    for at, covariate in enumerate(options.covariates):
+        profiles, effects = {}, {}
+        for name, answer in at_zero.items():
+            # The information is the sum, over the events, of the covariate's variance among the patients at risk.
+            if (count := sites[name]["events"]) and (information := answer["information"][at][at]) >= 0:
+                variance = information / count  # of a covariate of 0 and 1, at most the share of the rarer value
+                profiles[name] = Profile(count, deviation=sqrt(variance), varied=min(variance, 0.25))
+                effects[name] = np.array([answer["score"][at] / sqrt(information) if information else 0])
+        yield from site_differences.compare(covariate, profiles) or site_differences.compare_effects(covariate, effects)
+
+
+def time_profile(counts, interval):
+    """Return the profile of a site's times. Those of an interval count as spread over it."""
+    when, died, left = np.array([row for group in counts for row in group], dtype=float).T
+    return from_counts([*(when - 0.75 * interval), *(when - 0.25 * interval)], np.tile(died + left, 2) / 2)
+
+
+def binary_profile(ones, count):
+    return Profile(count, ones / count, sqrt(ones * (count - ones)) / count)
+
+
+def fit(derivatives, at_zero, options):
+    """Return the coefficients and their covariance, by Newton's method with step halving from 0."""
     beta = np.zeros(len(options.covariates))
-    likelihood, score, information = derivatives(beta)
+    likelihood, score, information = at_zero
     scale = np.sqrt(information.diagonal())
     if constant := [name for name, spread in zip(options.covariates, scale, strict=True) if not spread]:
         raise JobFailed("ConstantCovariate", f"{', '.join(constant)}: does not vary within any site; remove it")

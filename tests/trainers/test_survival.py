@@ -74,6 +74,7 @@ def test_all_institutions_give_the_results_of_the_pooled_rows(run, interval):
     result = run(LUNG, interval=interval, min_patients=2)
     assert_cox(tables(result), LUNG)
     assert_curves(tables(result), LUNG, interval)
+    assert not result.history[-1].details.comparison.differences
     assert result.params["coefficients"].tolist() == tables(result)["Cox model"].coef.tolist()
 
 
@@ -97,6 +98,25 @@ def test_units_offsets_codes_and_the_order_of_columns_change_nothing(run):
     plain = tables(run(THREE))
     np.testing.assert_allclose(found["Cox model"].iloc[:, :2].mul([1e9, 1, 1], axis=0), plain["Cox model"].iloc[:, :2])
     np.testing.assert_allclose(found["Kaplan-Meier, arm = f"].eval("time = time * 100"), plain["Kaplan-Meier, sex = 2"])
+
+
+@pytest.mark.parametrize(
+    ("column", "factor", "kind"),
+    [("time", 1 / 30.4, "Smaller"), ("time", 1 / 365, "Smaller"), ("time", 24, "Larger"), ("age", 365, "Wider")],
+)
+def test_a_site_with_another_unit_is_named(run, column, factor, kind):
+    result = run(THREE.assign(**{column: THREE[column] * np.where(THREE.inst == 12, factor, 1)}))
+    (found,) = result.history[-1].details.comparison.differences
+    assert (found.column, found.kind, found.sites) == (column, kind, ("inst-12",))
+    assert found.message in [each.message for each in result.warnings if each.reason == "SitesDiffer"]
+
+
+def test_a_reversed_covariate_is_named(run):
+    random = np.random.default_rng(0)
+    rows = pd.DataFrame({"site": np.repeat(list("abc"), 200), "sex": random.integers(1, 3, 600), "status": 1})
+    rows["time"] = random.exponential(np.where((rows.sex == 1) == (rows.site == "b"), 900, 300))
+    (found,) = run(rows, covariates=["sex"]).history[-1].details.comparison.differences
+    assert (found.column, found.kind, found.sites) == ("sex", "Reversed", ("b",))
 
 
 def test_likely_mistakes_are_warned_of(run):
