@@ -107,7 +107,7 @@ def _constant(profiles: Profiles) -> Iterator[Finding]:
 
 def _are_classes(constants: Sequence[float], varying: Sequence[Profile], profiles: Profiles) -> bool:
     """Return whether constants are the extremes of a code whose shares differ widely anyway, as with label skew."""
-    are_codes = all(value.is_integer() for value in constants) and all(own.deviation < 5 for own in varying)
+    are_codes = all(value % 1 == 0 for value in constants) and all(own.deviation < 5 for own in varying)
     are_usual = all(any(abs(value - own.mean) <= 3 * own.deviation for own in varying) for value in constants)
     if not (are_codes and are_usual):
         return False
@@ -141,9 +141,9 @@ def _code_range(profile: Profile) -> tuple[float, float] | None:
     """Return the lowest and highest value of a column of a few whole numbers, if the lowest is frequent."""
     if profile.ends:
         low, high = profile.ends
-        are_frequent = low.share * profile.count >= _FEWEST and high.share > 0
-        are_codes = low.value.is_integer() and high.value.is_integer() and 0 < high.value - low.value < _MOST_CODES
-        return (low.value, high.value) if are_frequent and are_codes else None
+        are_known = low.share * profile.count >= _FEWEST and high.share > 0
+        are_codes = low.value % 1 == high.value % 1 == 0 and 0 < high.value - low.value < _MOST_CODES
+        return (low.value, high.value) if are_known and are_codes else None
     return (math.floor(profile.mean), math.floor(profile.mean) + 1) if _is_binary(profile) else None
 
 
@@ -219,18 +219,20 @@ def _mirrored(profiles: Profiles) -> Iterator[Finding]:
     """Find sites at which one of two codes is as frequent as the other one is at most sites, which agree."""
     binary = {site: own for site, own in profiles.items() if _is_binary(own) and own.count >= _MANY}
     shares = {site: own.mean % 1 for site, own in binary.items()}
-    fewer, more = sorted(([s for s in shares if shares[s] < 0.5], [s for s in shares if shares[s] >= 0.5]), key=len)
+    rare = [site for site, share in shares.items() if share < 0.5]
+    fewer, more = sorted((rare, [site for site in shares if site not in rare]), key=len)
     if not 0 < len(fewer) < len(more) or any(own.deviation == 0 for own in profiles.values()):
         return
     usual = median(shares[site] for site in more)
-    odds = {site: _log_odds(share if site in more else 1 - share) - _log_odds(usual) for site, share in shares.items()}
-    errors = {site: 1 / math.sqrt(own.count * usual * (1 - usual)) for site, own in binary.items()}
-    if abs(usual - 0.5) >= 0.22 and all(abs(odds[site]) <= 0.2 + 2.5 * errors[site] for site in shares):
-        gap = 2 * abs(_log_odds(usual))
-        if sites := [
-            site for site in fewer if gap >= _CERTAIN * math.hypot(errors[site], min(map(errors.__getitem__, more)))
-        ]:
-            yield REVERSED, sites
+    if min(usual, 1 - usual) > 0.28:  # real sites have shares of both a third and two thirds
+        return
+    errors = {site: 1 / math.sqrt(own.count * usual * (1 - usual)) for site, own in binary.items()}  # of log-odds
+    corrected = shares | {site: 1 - shares[site] for site in fewer}
+    if any(abs(_log_odds(corrected[site]) - _log_odds(usual)) > 0.2 + 2.5 * errors[site] for site in shares):
+        return
+    gap, usual_error = 2 * abs(_log_odds(usual)), min(errors[site] for site in more)
+    if sites := [site for site in fewer if gap >= _CERTAIN * math.hypot(errors[site], usual_error)]:
+        yield REVERSED, sites
 
 
 def _log_odds(share: float) -> float:

@@ -153,6 +153,11 @@ def test_the_moments_of_the_credit_example_raise_no_alarm():
         assert not site_differences.compare("x", profiles)
 
 
+def test_moments_may_be_integers():
+    (found,) = site_differences.compare("x", {"a": Profile(90, 0, 0), "b": Profile(300, 246, 52)})
+    assert (found.kind, found.sites) == ("Constant", ("a",))
+
+
 def test_a_tiny_site_does_not_hide_a_fault():
     columns = draw("weight", (500, 500, 500, 10))
     assert [each.sites for each in from_summaries(columns | {"s0": columns["s0"] * 2.205})] == [("s0",)]
