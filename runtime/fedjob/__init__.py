@@ -208,33 +208,15 @@ def read_table(
         table = fedjob.read_table("patients.csv", ["age", "bmi"], text=["diagnosis"])
         table = fedjob.read_table("patients.xlsx", schema="schema.json")
     """
-    from pathlib import Path
-
     from . import table_files
     from .client import site_config
-    from .tables.options import DEFAULT_MAX_BYTES, Options
 
-    if isinstance(columns, str) or isinstance(text, str):
-        raise TypeError('read_table(): columns and text are lists of names, such as ["age"]')
-    if schema is not None and len(text):
-        raise TypeError('read_table(): pass either schema or text; in a schema, text has the type "string"')
+    layout = {"sheet": sheet, "header_line": header_line, "skip_lines": skip_lines, "all_rows": all_rows}
+    cells = {"missing": missing, "not_missing": not_missing, "decimal": decimal}
+    dialect = {"separator": separator, "encoding": encoding, "max_bytes": max_bytes}
+    options = table_files.check_arguments(columns, text, schema, layout | cells | dialect)
     try:
-        options = Options(
-            decimal=decimal,
-            separator=separator,
-            encoding=encoding,
-            missing=missing,
-            not_missing=not_missing,
-            sheet=sheet,
-            header_line=header_line,
-            skip_lines=skip_lines,
-            all_rows=all_rows,
-            max_bytes=DEFAULT_MAX_BYTES if max_bytes is None else max_bytes,
-        )
-    except (TypeError, ValueError) as e:
-        raise type(e)(f"read_table(): {e}") from None
-    try:
-        return table_files.read_table(Path(path), columns, text, schema, options)
+        return table_files.read_table(path, columns, text, schema, options)
     except ValueError as e:
         site = f"site {job.site}: " if (job := site_config()) else ""
         raise ValueError(f"{site}{e}") from None

@@ -20,8 +20,20 @@ _PACKAGES = {"pandas": "pandas", "pyarrow": "pyarrow", "python_calamine": "pytho
 _MOST_SCHEMA_BYTES = 16 * 2**20
 
 
+def check_arguments(columns: object, text: Sequence[str], schema: object, others: Mapping[str, Any]) -> Options:
+    """Return the options of a call of `fedjob.read_table`. Raises TypeError or ValueError for a wrong argument."""
+    if isinstance(columns, str) or isinstance(text, str):
+        raise TypeError('read_table(): columns and text are lists of names, such as ["age"]')
+    if schema is not None and len(text):
+        raise TypeError('read_table(): pass either schema or text; in a schema, text has the type "string"')
+    try:
+        return Options.from_arguments(others)
+    except (TypeError, ValueError) as e:
+        raise type(e)(f"read_table(): {e}") from None
+
+
 def read_table(
-    path: Path,
+    path: str | os.PathLike[str],
     columns: Sequence[str] | None,
     text: Sequence[str],
     schema: str | os.PathLike[str] | Mapping[str, Any] | None,
@@ -32,7 +44,7 @@ def read_table(
         if schema is None:
             from .tables import reading
 
-            with open_table(path) as file:
+            with open_table(Path(path)) as file:
                 return reading.read(file, columns, text, options)
 
         from .tables import validation
@@ -40,7 +52,7 @@ def read_table(
         agreed = load_schema(schema)
         if unknown := [name for name in (() if columns is None else columns) if name not in agreed.names]:
             raise ValueError(f'columns names "{unknown[0]}", which is not a field of the schema')
-        with open_table(path) as file:
+        with open_table(Path(path)) as file:
             return validation.read(file, agreed, columns, options)
 
 

@@ -8,12 +8,14 @@ from __future__ import annotations
 
 import csv
 from collections.abc import Sequence
+from contextlib import suppress
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.csv
 
+from .decoding import Text
 from .records import is_lone
 from .strings import find, get_bytes
 
@@ -25,20 +27,25 @@ class BlockParser:
     """
 
     def __init__(
-        self, separator: str, width: int, positions: Sequence[int], header: Sequence[str], spare: Sequence[int]
+        self,
+        text: Text,
+        separator: str,
+        width: int,
+        positions: Sequence[int],
+        header: Sequence[str],
+        spare: Sequence[int],
     ) -> None:
-        self._separator, self._positions, self._spare = separator, positions, spare
+        self._text, self._separator, self._positions, self._spare = text, separator, positions, spare
         self._header = {*header, ""}
         self._names = [str(position) for position in range(width)]
         included = [str(position) for position in {*positions, *spare}]
         self._conversion = pyarrow.csv.ConvertOptions(
-            include_columns=included, column_types=dict.fromkeys(included, pa.string()), check_utf8=False
+            include_columns=included, column_types=dict.fromkeys(included, pa.binary())
         )
 
-    def parse(self, block: str) -> list[pa.Array] | None:
+    def parse(self, content: bytes) -> list[pa.Array] | None:
         """Return the cells of the wanted columns without padding, or None unless every line is an ordinary record."""
-        content = block.encode()
-        if not self._separator.isascii() or self._has_padded_quote(content) or not self._ends_with_record(block):
+        if not self._separator.isascii() or self._has_padded_quote(content) or not self._ends_with_record(content):
             return None
         try:
             table = pyarrow.csv.read_csv(
@@ -51,9 +58,9 @@ class BlockParser:
             return None
         if table.num_rows != _count_lines(content):  # a line is blank, or a cell has a line break
             return None
-        if not all(find(_trim(table, position), [""]).all() for position in self._spare):
+        if not all(find(self._decode(table, position), [""]).all() for position in self._spare):
             return None
-        columns = [_trim(table, position) for position in self._positions]
+        columns = [self._decode(table, position) for position in self._positions]
         return None if self._may_have_blank_row_or_header(columns) else columns
 
     def _has_padded_quote(self, content: bytes) -> bool:
@@ -63,10 +70,10 @@ class BlockParser:
         characters = np.frombuffer(content, np.uint8)
         return bool(((characters[:-1] == ord(" ")) & (characters[1:] == ord('"'))).any())
 
-    def _ends_with_record(self, block: str) -> bool:
+    def _ends_with_record(self, content: bytes) -> bool:
         """Return whether the last line is a whole row, and not a note."""
-        start = block.rfind("\n", 0, -1) + 1
-        last = block[start:].rstrip("\r\n").rpartition("\r")[2]
+        start = content.rfind(b"\n", 0, -1) + 1
+        last = self._text.decode(content[start:].rstrip(b"\r\n").rpartition(b"\r")[2])
         try:
             cells = next(csv.reader([last], delimiter=self._separator, strict=True))
         except csv.Error:
@@ -81,16 +88,21 @@ class BlockParser:
                 return False
         return True
 
-
-def _trim(table: pa.Table, position: int) -> pa.Array:
-    [cells] = table[str(position)].chunks  # Arrow's block size covers the whole block
-    characters = get_bytes(cells).view(np.int8)  # signed, so non-ASCII bytes are negative
-    return pc.utf8_trim_whitespace(cells) if characters.min(initial=127) <= ord(" ") else cells
+    def _decode(self, table: pa.Table, position: int) -> pa.Array:
+        """Return a column's cells as strings without padding."""
+        [cells] = table[str(position)].chunks  # Arrow's block size covers the whole block
+        content = get_bytes(cells)
+        if content.max(initial=0) < 128:
+            strings = cells.view(pa.string())
+            return pc.utf8_trim_whitespace(strings) if content.min(initial=127) <= ord(" ") else strings
+        if self._text.encoding == "utf-8":
+            with suppress(pa.ArrowInvalid):
+                return pc.utf8_trim_whitespace(cells.cast(pa.string()))
+        encoded = cells.dictionary_encode()
+        distinct = [self._text.decode(cell).strip() for cell in encoded.dictionary.to_pylist()]
+        return pa.array(distinct, pa.string()).take(encoded.indices)
 
 
 def _count_lines(content: bytes) -> int:
-    characters = np.frombuffer(content, np.uint8)
-    ends = characters == ord("\n")
-    if b"\r" in content:
-        ends[:-1] |= (characters[:-1] == ord("\r")) & ~ends[1:]
-    return int(np.count_nonzero(ends[:-1])) + 1
+    end = ord("\n") if b"\n" in content else ord("\r")
+    return int(np.count_nonzero(np.frombuffer(content, np.uint8)[:-1] == end)) + 1

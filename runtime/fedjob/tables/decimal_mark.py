@@ -1,13 +1,13 @@
 """Whether 1.234 and 1,234 have decimals or thousands.
 
-Most columns answer this themselves: 24.2 or 1.234,5 can be read in only one way. For the others, only the separator
-and columns that the caller declares numeric count. Any other column may hold codes that merely look like numbers,
+Most columns answer this themselves: 24.2 or 1.234,5 can be read in only one way. For the others, only the file's
+dialect and columns that the caller declares numeric count. Any other column may hold codes that merely look like numbers,
 such as the ticked answers 1,3 or the time 8.30.
 """
 
 from __future__ import annotations
 
-from collections.abc import Set
+from collections.abc import Iterable, Set
 from dataclasses import dataclass
 
 import numpy as np
@@ -52,17 +52,33 @@ def examine(cells: pa.ChunkedArray) -> Evidence:
     return Evidence(None, frozenset(doubtful), first, _looks_grouped(cells, min(doubtful)))
 
 
-def decide(evidence: Evidence, separator: str | None, declared: Set[str]) -> str | None:
+def show_only_commas(cells: Iterable[str]) -> bool:
+    """Return whether some cells have a decimal comma, and none a point. Ascending pairs may be ticked answers."""
+    found = False
+    for cell in cells:
+        marks = numbers.list_fitting_marks(cell)
+        if marks == ["."]:
+            return False
+        whole, _, decimals = cell.partition(",")
+        may_be_answers = whole.isdigit() and decimals.isdigit() and float(whole) < float(decimals)
+        found |= marks == [","] and not may_be_answers
+    return found
+
+
+def decide(evidence: Evidence, separator: str | None, declared: Set[str], has_decimal_commas: bool) -> str | None:
     """Return a column's decimal mark, or None if it is ambiguous.
 
     declared: the marks that the schema states, and that the columns which the caller declares numeric show.
+    has_decimal_commas: see `Source`. It settles 1,234, but never makes thousands of 1.234.
     """
     if evidence.shown or not evidence.doubtful:
         return evidence.shown or "."
     candidates = set(declared)
     if separator == "," and "." in evidence.doubtful:  # the standard form of CSV
         candidates.add(".")
-    if separator == ";" and "," in evidence.doubtful and candidates:  # semicolons suggest decimal commas
+    if (
+        separator == ";" and "," in evidence.doubtful and (candidates or has_decimal_commas)
+    ):  # semicolons suggest decimal commas
         candidates.add(",")
     if len(candidates) != 1 or len(evidence.doubtful) != 1:
         return None

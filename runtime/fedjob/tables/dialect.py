@@ -5,40 +5,38 @@ from __future__ import annotations
 import csv
 import re
 from collections import deque
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from contextlib import suppress
 from itertools import islice
 
 from .decoding import Text
 from .header import SAMPLE_ROWS, Row, find_usual
+from .options import Options
 
 _SEPARATORS = "\t;|,"  # the comma is last, because numbers contain it too
-_DECLARATION = re.compile(r'"?sep=([^"\r\n])"?[,;\t]*(?=[\r\n])', re.IGNORECASE)
-_LINE = re.compile(r"[^\r\n]*(?:\r\n?|\n)|[^\r\n]+")
+_DECLARATION = re.compile(rb'"?sep=([^"\r\n][\x80-\xbf]*)"?[,;\t]*(?=[\r\n])', re.IGNORECASE)
+_LINE = re.compile(rb"[^\r\n]*(?:\r\n?|\n)|[^\r\n]+")
 
 
-def read_blocks(text: Text) -> Iterator[str]:
-    """Yield the text in blocks of whole lines. Excel's line `sep=;` becomes an empty one."""
-    blocks = text.read_blocks()
-    first = next(blocks, "")
-    declared = _DECLARATION.match(first)
-    yield first[declared.end() :] if declared else first
-    yield from blocks
-
-
-def detect_separator(text: Text, first_line: int) -> str:
-    """Return the separator that the file declares, or else the one that fits most rows from `first_line` on."""
-    if declared := _DECLARATION.match(next(text.read_blocks(), "")):
-        return declared[1]
-    return max(_SEPARATORS, key=lambda separator: _count_regular_rows(text, separator, first_line))
+def detect_separator(text: Text, options: Options) -> str:
+    """Return the separator that the file declares, or else the one that fits most of the first rows."""
+    if declared := _DECLARATION.match(next(text.read_blocks(), b"")):
+        return text.decode(declared[1])[0]
+    return max(_SEPARATORS, key=lambda separator: _count_regular_rows(text, separator, options))
 
 
 class Lines:
-    """The lines of a text, to be taken one by one or a block at a time. number: that of the next line."""
+    """The lines of a text, to be taken one by one or a block at a time. number: that of the next line.
 
-    def __init__(self, blocks: Iterable[str]) -> None:
-        self._blocks = iter(blocks)
-        self._block, self._position = "", 0
+    Excel's first line `sep=;` counts as an empty one. So do the lines that the caller skips, which may be invalid CSV.
+    """
+
+    def __init__(self, text: Text, options: Options) -> None:
+        self._skipped = frozenset(options.skip_lines)
+        self._decode, self._blocks = text.decode, text.read_blocks()
+        self._block = next(self._blocks, b"")
+        declared = _DECLARATION.match(self._block)
+        self._position = declared.end() if declared else 0
         self.number = 1
 
     def __iter__(self) -> Lines:
@@ -49,14 +47,14 @@ class Lines:
             self._block, self._position = next(self._blocks), 0
         self._position = found.end()
         self.number += 1
-        return found[0]
+        return "\n" if self.number - 1 in self._skipped else self._decode(found[0])
 
     @property
     def between_blocks(self) -> bool:
         """Whether the current block is used up."""
         return self._position == len(self._block)
 
-    def peek_block(self) -> str | None:
+    def peek_block(self) -> bytes | None:
         """Return the rest of the current block, or else the next block; None at the end of the text."""
         while self.between_blocks:
             if (block := next(self._blocks, None)) is None:
@@ -86,10 +84,10 @@ def parse_rows(lines: Lines, separator: str) -> Iterator[Row]:
         ) from None
 
 
-def read_rows(text: Text, separator: str, first_line: int) -> Iterator[Row]:
-    """Yield the rows from `first_line` on that are not empty. The lines above it need not be valid CSV."""
-    lines = Lines(read_blocks(text))
-    skip_to(lines, first_line)
+def read_rows(text: Text, separator: str, options: Options) -> Iterator[Row]:
+    """Yield the rows from `header_line` on that are not empty. The lines above it need not be valid CSV."""
+    lines = Lines(text, options)
+    skip_to(lines, options.header_line or 1)
     return (row for row in parse_rows(lines, separator) if any(row[1]))
 
 
@@ -98,11 +96,11 @@ def skip_to(lines: Lines, number: int) -> None:
     deque(islice(lines, number - lines.number), maxlen=0)
 
 
-def _count_regular_rows(text: Text, separator: str, first_line: int) -> float:
+def _count_regular_rows(text: Text, separator: str, options: Options) -> float:
     """Return how many of the first rows this separator divides into the same number of cells."""
     widths = []
     with suppress(ValueError):
-        for _, cells in islice(read_rows(text, separator, first_line), SAMPLE_ROWS):
+        for _, cells in islice(read_rows(text, separator, options), SAMPLE_ROWS):
             widths.append(len(cells))
     usual = find_usual(widths)
     if usual > 1:

@@ -6,7 +6,7 @@ import math
 import re
 from collections.abc import Iterable
 from dataclasses import dataclass
-from string import ascii_uppercase
+from string import ascii_letters
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -17,7 +17,7 @@ from .strings import find, hide, to_mask
 # Not "-", which accountants write for zero.
 DEFAULT = frozenset(
     {"NA", "N/A", "n/a", "#N/A", "#NV", "#N/D", "<NA>", "NaN", "nan", "NULL", "null", "#NULL!", "\\N", "?", "."}
-    | {f".{letter}" for letter in f"{ascii_uppercase}_"}  # SAS
+    | {f".{letter}" for letter in f"{ascii_letters}_"}  # SAS and Stata
 )
 # Python's marker is also an ordinary category, as of complications.
 NONE = "None"

@@ -29,13 +29,18 @@ def _write_pattern(decimal: str) -> str:
 
 
 _PATTERNS = {decimal: _write_pattern(decimal) for decimal in OTHER_MARK}
-_EITHER = "|".join(_PATTERNS.values())
-_ANY_NUMBER = re.compile(_EITHER, re.ASCII)
+_WITH_POINT, _WITH_COMMA = _PATTERNS.values()
+_NUMBERS = {".": re.compile(_WITH_POINT, re.ASCII), ",": re.compile(_WITH_COMMA, re.ASCII)}
+
+
+def list_fitting_marks(cell: str) -> list[str]:
+    """Return the decimal marks with which a cell is a number."""
+    return [mark for mark, number in _NUMBERS.items() if number.fullmatch(cell)]
 
 
 def is_number(cell: str) -> bool:
     """Return whether a cell is written as a number, with either decimal mark."""
-    return bool(_ANY_NUMBER.fullmatch(cell))
+    return bool(list_fitting_marks(cell))
 
 
 def parse(cells: pa.Array, decimal: str) -> Floats:

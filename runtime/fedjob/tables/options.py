@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, fields
 from numbers import Integral, Real
+from typing import Any
 
-DEFAULT_MAX_BYTES = 2 * 2**30
+from ..text.formatting import bytes_text
 
 Marker = str | float
 Missing = Marker | Sequence[Marker] | Mapping[str, Marker | Sequence[Marker]]
@@ -25,7 +26,13 @@ class Options:
     header_line: int | None = None
     skip_lines: Sequence[int] = ()
     all_rows: bool = False
-    max_bytes: int = DEFAULT_MAX_BYTES
+    max_bytes: int = 2 * 2**30
+
+    @classmethod
+    def from_arguments(cls, arguments: Mapping[str, Any]) -> Options:
+        """Return the options among some arguments, with the default for each that is None."""
+        names = (field.name for field in fields(cls))
+        return cls(**{name: arguments[name] for name in names if arguments[name] is not None})
 
     def __post_init__(self) -> None:
         if self.decimal not in (None, ".", ","):
@@ -64,7 +71,7 @@ class Options:
         limit = self.max_bytes if most is None else most
         if size > limit:
             raise ValueError(
-                f"{what} exceeds the size limit of {limit / 2**20:,g} MiB; export fewer rows or columns, or "
+                f"{what} exceeds the size limit of {bytes_text(limit)}; export fewer rows or columns, or "
                 "raise max_bytes= if this machine has the memory"
             )
 

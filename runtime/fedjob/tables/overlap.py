@@ -17,6 +17,9 @@ def find_shared(
     Missing values equal each other, but a key that is missing entirely equals none.
     """
     keys = pd.concat([first[list(key)], second[list(key)]], ignore_index=True)
+    for name in keys.columns[keys.dtypes.map(pd.api.types.is_string_dtype)]:
+        # pandas writes the ID 1040 as 1040.0 if its column has a missing value.
+        keys[name] = keys[name].astype("string").str.replace(r"^(\d+)[.,]0$", r"\1", regex=True)
     groups = keys.groupby(list(key), dropna=False, sort=False, observed=True).ngroup().to_numpy()
     _, earliest = np.unique(groups, return_index=True)
     twins = earliest[groups[len(first) :]]

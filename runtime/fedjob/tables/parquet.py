@@ -25,11 +25,12 @@ class ParquetFile:
     unit = "row"
     separator: str | None = None
     laid_out = False
+    has_decimal_commas = False
 
     def __init__(self, file: IO[bytes], options: Options) -> None:
         self._options = options
         try:
-            self._file = pyarrow.parquet.ParquetFile(file, pre_buffer=False)
+            self._file = pyarrow.parquet.ParquetFile(file, pre_buffer=False, coerce_int96_timestamp_unit="us")
             stored_names = self._file.schema_arrow.names
         except (pa.ArrowException, OSError):
             raise ValueError(_DAMAGED) from None
@@ -62,20 +63,35 @@ def _to_column(values: pa.ChunkedArray, name: str) -> Column:
     if pa.types.is_dictionary(values.type):
         values = values.cast(values.type.value_type)
     try:
-        text = values.cast(pa.string())
+        text = _write_cells(values)
     except pa.ArrowException:
-        raise ValueError(f"column {quoted(name)} holds neither numbers, text nor dates; leave it out") from None
-    if pa.types.is_timestamp(values.type):  # as pandas writes them to CSV
-        text = pc.replace_substring_regex(text, r"(?: 00:00:00(?:\.0+)?|\.0+)$", "")
+        raise ValueError(
+            f"column {quoted(name)} holds neither numbers, text nor dates; leave it out, or export it as text"
+        ) from None
     return Column(pc.utf8_trim_whitespace(text.fill_null("")), _read_stored_numbers(values, text))
 
 
+def _write_cells(values: pa.ChunkedArray) -> pa.ChunkedArray:
+    """Return the values as a CSV file would have them. Raises ArrowException for a type that has no such form."""
+    if isinstance(values.type, pa.UuidType):
+        return pa.chunked_array([[value and str(value) for value in values.to_pylist()]], pa.string())
+    if isinstance(values.type, pa.BaseExtensionType):  # such as pandas' periods, which are stored as ordinals
+        raise pa.ArrowNotImplementedError
+    text = values.cast(pa.string())
+    if pa.types.is_timestamp(values.type):
+        return pc.replace_substring_regex(text, r"(?: 00:00:00(?:\.0+)?|\.0+)$", "")
+    if pa.types.is_duration(values.type):  # without its unit, it would pass for a number
+        return pc.binary_join_element_wise(text, values.type.unit, " ")
+    return text
+
+
 def _read_stored_numbers(values: pa.ChunkedArray, text: pa.ChunkedArray) -> Floats | None:
-    is_whole = pa.types.is_integer(values.type)
-    if pa.types.is_decimal(values.type):  # through text, which rounds correctly
-        is_whole, values = values.type.scale <= 0, text
-    elif not (is_whole or pa.types.is_floating(values.type)):
+    kind = values.type
+    if not (pa.types.is_integer(kind) or pa.types.is_floating(kind) or pa.types.is_decimal(kind)):
         return None
-    stored = np.array(values.cast(pa.float64(), safe=False).to_numpy(), dtype=np.float64)
-    stored[abs(stored) >= (LARGEST_WHOLE if is_whole else np.inf)] = np.nan  # their text then gives the error
+    # Through text, a decimal is rounded correctly, and the float32 0.3 does not exceed a maximum of 0.3.
+    exact = values if pa.types.is_float64(kind) else text
+    stored = np.array(exact.cast(pa.float64()).to_numpy(), dtype=np.float64)
+    too_large = np.inf if pa.types.is_floating(kind) else LARGEST_WHOLE
+    stored[abs(stored) >= too_large] = np.nan  # their text then gives the error
     return stored

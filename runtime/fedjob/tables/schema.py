@@ -8,6 +8,7 @@ from __future__ import annotations
 import datetime
 import difflib
 import json
+import re
 from collections import Counter
 from typing import Annotated, Any, Literal, Self
 
@@ -58,7 +59,7 @@ class _Descriptor(BaseModel):
         for key in self.model_extra or ():
             if key in map(to_camel, Constraints.model_fields):
                 raise ValueError(f'"{key}" belongs in the "constraints" of a field')
-            if close := difflib.get_close_matches(key, own, n=1, cutoff=0.8):
+            if close := difflib.get_close_matches(key[:1].lower() + key[1:], own, n=1, cutoff=0.8):
                 raise ValueError(f'unknown property {quoted(key)}; did you mean "{close[0]}"?')
         return self
 
@@ -141,7 +142,10 @@ class Field(_Descriptor):
         self.format = self.format.removeprefix("fmt:")
         if "%" not in self.format:  # "any" would have to guess whether 01/02 is in January
             raise ValueError(f'the format {quoted(self.format)} is not supported; state one such as "%d.%m.%Y"')
-        parse_dates(pd.Index(["0"]), self.type, self.format)  # raises ValueError for an unknown directive
+        try:
+            parse_dates(pd.Index(["0"]), self.type, self.format)
+        except (ValueError, re.error):
+            raise ValueError(f"the format {quoted(self.format)} has an unknown or repeated directive") from None
 
     def _require_type(self, rule: str, types: tuple[str, ...]) -> None:
         if self.type not in types:

@@ -43,12 +43,14 @@ class Source(Protocol):
 
     unit: what `Cells.lines` counts, "line" or "row". separator: the character between cells, if the file is text.
     laid_out: people may have added titles, totals and notes.
+    has_decimal_commas: the file has the dialect of continental spreadsheets, with semicolons and decimal commas.
     """
 
     names: list[str]
     unit: str
     separator: str | None
     laid_out: bool
+    has_decimal_commas: bool
 
     def read(self, positions: Collection[int]) -> Cells:
         """Return the cells of these columns, and perhaps of others. Raises ValueError."""

@@ -7,6 +7,7 @@ each cell.
 from __future__ import annotations
 
 from collections.abc import Collection
+from functools import lru_cache
 
 import numpy as np
 import pyarrow as pa
@@ -46,14 +47,17 @@ def find(cells: pa.Array | pa.ChunkedArray, words: Collection[str]) -> Mask:
     content = get_bytes(cells)
     lowest, highest = int(content.min(initial=255)), int(content.max(initial=0))
     shortest = pc.min(pc.binary_length(cells)).as_py() or 0
-    possible = [
-        word
-        for word in map(str.encode, words)
-        if len(word) >= shortest and max(word, default=0) <= highest and min(word, default=255) >= lowest
-    ]
+    possible = _list_possible(frozenset(words), shortest, lowest, highest)
     if not possible:
         return np.zeros(len(cells), np.bool_)
     return to_mask(pc.is_in(cells, pa.array(possible, cells.type)))
+
+
+@lru_cache(maxsize=256)
+def _list_possible(words: frozenset[str], shortest: int, lowest: int, highest: int) -> list[bytes]:
+    """Return the words that are long enough, and have only bytes in this range."""
+    encoded = map(str.encode, words)
+    return [word for word in encoded if len(word) >= shortest and all(lowest <= byte <= highest for byte in word)]
 
 
 def hide(cells: pa.ChunkedArray, hidden: Mask) -> pa.ChunkedArray:

@@ -90,7 +90,8 @@ class Table:
 
     def read_numbers(self, name: str, cells: NumberCells, declared: Set[str]) -> Numbers:
         """Return a column's numbers. declared: see `decimal_mark.decide`. Raises ValueError if they are ambiguous."""
-        decimal = self.options.decimal or decimal_mark.decide(cells.evidence, self.separator, declared)
+        detected = decimal_mark.decide(cells.evidence, self.separator, declared, self._source.has_decimal_commas)
+        decimal = self.options.decimal or detected
         if decimal is None:
             raise ValueError(
                 f'{self.locate(cells.evidence.first, name)}: "{min(cells.evidence.doubtful)}" before three digits can '

@@ -76,7 +76,7 @@ def _find_labels(table: Table) -> Iterator[tuple[int, Mask]]:
 
 def _is_foreign(rows: Rows, others: pa.ChunkedArray, length: int) -> bool:
     """Return whether a word cannot be a category of its column, because the other cells are IDs, dates or names."""
-    if len(others) < 2:
+    if len(others) < 3:
         return False
     if pc.all(pc.match_substring_regex(others, r"\d")).as_py():
         return True

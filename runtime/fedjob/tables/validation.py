@@ -27,7 +27,7 @@ from .strings import to_mask
 from .table import Table
 
 _MOST_SUMMARIZED = 5
-_BOUNDS = {  # the attribute of the constraint, the comparison that violates it, and how to say that
+BOUNDS = {  # the attribute of the constraint, the comparison that violates it, and how to say that
     "minimum": ("minimum", operator.lt, "below the minimum"),
     "maximum": ("maximum", operator.gt, "above the maximum"),
     "exclusiveMinimum": ("exclusive_minimum", operator.le, "not above the exclusive minimum"),
@@ -127,7 +127,7 @@ def _apply_rules(field: Field, typed: Typed, *, is_key: bool) -> Iterator[tuple[
         yield "type", _describe_type(field), typed.wrong
     if rules.required or is_key:
         yield "required" if rules.required else "primaryKey", "missing", ~present & ~typed.wrong
-    for rule, (attribute, violates, problem) in _BOUNDS.items():
+    for rule, (attribute, violates, problem) in BOUNDS.items():
         if (bound := getattr(rules, attribute)) is not None:
             yield rule, f"{problem} {_show(bound)}", violates(values, bound).to_numpy()
     for rule, allowed in (("enum", rules.enum), ("categories", field.categories)):

@@ -7,6 +7,7 @@ import math
 import zipfile
 import zlib
 from collections.abc import Collection, Iterator, Sequence
+from dataclasses import replace
 from itertools import islice
 from typing import IO, Any
 from xml.etree.ElementTree import ParseError
@@ -16,7 +17,7 @@ import pyarrow as pa
 import python_calamine as calamine
 
 from . import xlsx
-from .header import SAMPLE_ROWS, Row, find_header, reject_second_header
+from .header import SAMPLE_ROWS, Header, Row, find_header, reject_second_header
 from .names import key_of, quoted
 from .numbers import LARGEST_WHOLE
 from .options import Options
@@ -34,6 +35,7 @@ class Workbook:
     unit = "row"
     separator: str | None = None
     laid_out = True
+    has_decimal_commas = False
 
     def __init__(self, file: IO[bytes], wanted: Sequence[str], options: Options, *, zipped: bool) -> None:
         self._options = options
@@ -54,17 +56,20 @@ class Workbook:
             grid = [values[margin:] for values in grid]
             sample = [(line, cells[margin:]) for line, cells in sample if any(cells[margin:])]
             self._header = find_header(sample, wanted, options, self.unit)
-        self._grid, self._skipped = grid, skipped
+        self._grid, self._skipped, self._wanted = grid, skipped, wanted
+        self._header = _name_remaining_columns(self._header)
         self.names = self._header.names
 
     def read(self, positions: Collection[int]) -> Cells:
         """Return the cells of these columns. Raises ValueError."""
         reject_second_header(self._header, positions, self._options, self.unit)
-        records = RecordFilter(self._header, self._options, self.unit)
+        records = RecordFilter(self._header, self._wanted, self._options, self.unit)
         lines = []
-        for row in _list_rows(self._grid):
-            if row[0] > self._header.line and row[0] not in self._skipped and any(row[1][: len(self.names)]):
-                lines += [line for line, _ in records.take(row)]
+        for line, values in enumerate(self._grid[self._header.line :], self._header.line + 1):
+            if line not in self._skipped:
+                cells = list(map(_write_cell, values[: len(self.names)]))
+                padding = [""] * (len(values) - len(cells))  # remarks beside the table are not part of it
+                lines += [number for number, _ in records.take((line, cells + padding))]
         if not lines:
             raise ValueError(f"no rows below the header in row {self._header.line}")
         columns = {position: self._read_column(position, lines) for position in positions}
@@ -86,6 +91,7 @@ class _Sheets:
 
     def __init__(self, file: IO[bytes], options: Options, *, zipped: bool) -> None:
         self._package = xlsx.Package(file, options) if zipped else None
+        self._keeps_totals = options.all_rows
         file.seek(0)
         self._workbook = calamine.CalamineWorkbook.from_filelike(file)
         sheets = [sheet for sheet in self._workbook.sheets_metadata if sheet.typ == calamine.SheetTypeEnum.WorkSheet]
@@ -100,10 +106,13 @@ class _Sheets:
         for (row, column), error in errors.items():
             if row < len(grid) and column < width:
                 grid[row][column] = error
-        # A cell that is merged with those below it holds the value of each of these rows.
+        if self._package and not self._keeps_totals:
+            for line in self._package.find_totals(name):
+                grid[line - 1 : line] = [[""] * width]
+        # A cell that is merged with those below it holds for each of these rows, unless nothing else is in the row.
         for (top, left), (bottom, right) in sheet.merged_cell_ranges or ():
-            if left == right < width:
-                for values in grid[top + 1 : bottom + 1]:
+            for values in grid[top + 1 : bottom + 1]:
+                if left == right < width and values.count("") < width:
                     values[left] = grid[top][left]
         return grid
 
@@ -128,6 +137,16 @@ def _choose_sheet(sheets: _Sheets, wanted: Sequence[str], chosen: str | None) ->
     if ties > 1:
         raise ValueError(f"{ties} sheets of the workbook could hold the table; pass sheet= with the name of one")
     return best
+
+
+def _name_remaining_columns(header: Header) -> Header:
+    """Return the header with a name for each further column that most rows fill, unlike remarks beside the table."""
+    names = list(header.names)
+    for position in range(len(names), len(header.cells)):
+        if 2 * sum(bool(cells[position]) for _, cells in header.below) <= len(header.below):
+            break
+        names.append(f"Unnamed: {position}")
+    return replace(header, names=names)
 
 
 def _list_rows(grid: Grid) -> Iterator[Row]:

@@ -1,6 +1,7 @@
 """`fedjob data check` and `fedjob data schema`."""
 
 import json
+import re
 from pathlib import Path
 
 import frictionless
@@ -91,7 +92,9 @@ def test_every_planted_fault_is_listed_with_its_lines(patients):
 
 def test_long_lists_are_cut_unless_all_is_asked_for(patients):
     patients.assign(chol=patients.chol / 38.67).to_csv("train.csv", index=False)
-    assert "and 50 more; --all" in run("check", "schema.json", "train.csv").output
+    *_, listed, rest = run("check", "schema.json", "train.csv").output.splitlines()
+    assert re.fullmatch(r'    "3\.\d+" to "14\.\d+": lines 2-101', listed)
+    assert "and 50 more; --all" in rest
     assert "line 151" in run("check", "schema.json", "train.csv", "--all").output
 
 
@@ -101,6 +104,11 @@ def test_a_key_other_than_the_schemas_is_compared_across_formats(patients):
     done = run("check", "schema.json", "train.csv", "test.parquet", "--key", "chol")
     assert done.exit_code == 1
     assert "train.csv line 2, test.parquet row 1" in done.output
+
+
+def test_an_id_that_pandas_wrote_as_a_float_is_found_in_both_files(patients):
+    patients[:1].astype({"id": float}).to_csv("test.csv", index=False)
+    assert '"0.0": train.csv line 2, test.csv line 2' in run("check", "schema.json", "train.csv", "test.csv").output
 
 
 def test_without_a_key_identical_rows_are_counted(patients):

@@ -3,6 +3,8 @@
 import datetime
 import decimal
 import io
+import re
+import uuid
 import zipfile
 
 import openpyxl
@@ -94,6 +96,43 @@ def test_a_merged_cell_holds_for_its_rows(read):
     assert read(content).id.tolist() == [7, 7, 8]
 
 
+def test_a_record_that_is_merged_over_two_rows_is_one_record(read):
+    def merge(sheet):
+        sheet.merge_cells("A2:A3")
+        sheet.merge_cells("B2:B3")
+
+    assert read(write_workbook(merge, data=[["id", "x"], [7, 1], [], [8, 3]])).id.tolist() == [7, 8]
+
+
+def test_a_merged_header_of_two_rows_is_named(read):
+    content = write_workbook(data=[["id", "vitals"], [None, "sbp", "bmi"], [1, 120, 22], [2, 130, 25]])
+    with pytest.raises(ValueError, match="row 2 has text above columns of numbers"):
+        read(content)
+
+
+def test_the_zero_that_a_library_stores_for_a_formula_is_not_its_result(read):
+    written = zipfile.ZipFile(io.BytesIO(write_workbook(data=[["a", "b"], [1, "=A2*2"]])))
+
+    def store_zero(calculated):
+        with zipfile.ZipFile(content := io.BytesIO(), "w") as archive:
+            for name in written.namelist():
+                part = re.sub(rb"</f><v ?/>|</f><v></v>", b"</f><v>0</v>", written.read(name))
+                archive.writestr(name, part.replace(b'fullCalcOnLoad="1"', b"") if calculated else part)
+        return content.getvalue()
+
+    assert read(store_zero(calculated=True)).b[0] == 0
+    with pytest.raises(ValueError, match="a formula has no saved result"):
+        read(store_zero(calculated=False))
+
+
+def test_the_total_row_of_an_excel_table_is_left_out(read):
+    def add_table(sheet):
+        sheet.add_table(openpyxl.worksheet.table.Table(displayName="T", ref="A1:B4", totalsRowCount=1))
+
+    content = write_workbook(add_table, data=[["age", "n"], [61, 5], [44, 7], [52.5, 2]])
+    assert (read(content).age.tolist(), len(read(content, all_rows=True))) == ([61, 44], 3)
+
+
 def test_a_total_in_a_workbook_names_its_row(read):
     with pytest.raises(ValueError, match="row 5 is labeled as a row of totals"):
         read(write_workbook(data=[*ROWS, ["Total", 2.04]]))
@@ -124,3 +163,14 @@ def test_types_of_parquet(read):
     for name, message in (("account", "too large"), ("nested", "neither numbers"), ("infinite", "found text")):
         with pytest.raises(ValueError, match=f'column "{name}".* {message}'):
             read(content, [name])
+
+
+def test_parquet_types_that_would_mislead_as_stored(read):
+    columns = {
+        "id": pa.array([uuid.UUID(int=1).bytes], pa.uuid()),
+        "small": pa.array([0.3], pa.float32()),
+        "stay": pa.array([86400], pa.duration("s")),
+        "end": pa.array([datetime.datetime.fromisoformat("9999-12-31")]),
+    }
+    pq.write_table(pa.table(columns), content := io.BytesIO(), use_deprecated_int96_timestamps=True)
+    assert read(content.getvalue()).iloc[0].tolist() == [str(uuid.UUID(int=1)), 0.3, "86400 s", "9999-12-31"]

@@ -37,6 +37,13 @@ def test_columns_that_are_declared_numeric_share_their_decimal_mark(read, other,
     assert read(lines("bmi|x", f"{other}|1.015", separator="\t"), ["bmi", "x"]).x[0] == value
 
 
+@pytest.mark.parametrize("columns", [None, ["x"]])
+def test_semicolons_with_decimal_commas_settle_a_comma_but_never_a_point(read, columns):
+    assert read("a;x\n235,6;234,289\n", columns).x[0] == 234.289
+    with pytest.raises(ValueError, match=AMBIGUOUS):
+        read("a;x\n235,6;1.015\n", columns)
+
+
 @pytest.mark.parametrize("separator", ",;")
 def test_numbers_that_look_grouped_are_not_read_as_decimals(read, separator):
     with pytest.raises(ValueError, match=AMBIGUOUS):
@@ -132,6 +139,21 @@ def test_an_error_names_the_line_after_blank_lines_and_line_breaks(read):
         read(content, ["x"])
 
 
+def test_a_last_word_in_a_wanted_column_is_not_taken_for_a_note(read):
+    content = "crp,age,y\n1,61,0\n2,55,1\n3,70,0\nnot measured,,\n"
+    with pytest.raises(ValueError, match='line 5, column "crp": found text'):
+        read(content, ["crp", "age"])
+    assert read(content, ["age"], text=["crp"]).crp[3] == "not measured"
+
+
+def test_a_skipped_line_may_have_an_open_quote(read):
+    assert read('"title\nx,y\n1,2\n"oops,3\n4,5\n', skip_lines=[1, 4]).x.tolist() == [1, 4]
+
+
+def test_one_wanted_name_finds_the_header_below_a_wide_title(read):
+    assert read("Export,Ward A,March\nid,age,y\n1,61,0\n", ["age"]).age.tolist() == [61]
+
+
 def test_text_that_the_encoding_garbles_is_rejected(read):
     content = "name;x\nŤažký;1\n".encode("cp1250")
     with pytest.raises(ValueError, match=r'line 2, column "name": .* encoding='):
@@ -142,10 +164,10 @@ def test_text_that_the_encoding_garbles_is_rejected(read):
 def test_the_size_limit_holds_before_a_file_is_read(read, tmp_path):
     (path := tmp_path / "large.csv").touch()
     os.truncate(path, 2**40)
-    with pytest.raises(ValueError, match=r"large.csv: the file exceeds the size limit of 2,048 MiB; .* max_bytes="):
+    with pytest.raises(ValueError, match=r"large.csv: the file exceeds the size limit of 2.00 GiB; .* max_bytes="):
         fedjob.read_table(path)
     packed = gzip.compress(b"x\n" + 2**20 * b"1\n")
-    with pytest.raises(ValueError, match="the unpacked file exceeds the size limit of 1 MiB"):
+    with pytest.raises(ValueError, match="the unpacked file exceeds the size limit of 1"):
         read(packed, max_bytes=2**20)
     assert len(read(packed, max_bytes=2**22)) == 2**20
 

@@ -32,7 +32,8 @@ def draw_table(draw):
         smallest = draw.choice([1, -largest])
         values = [round(draw.uniform(smallest, largest), decimals) + 0.0 for _ in range(rows)]
         numbers[name] = decimals, [None if row and draw.random() < 0.1 else value for row, value in enumerate(values)]
-    return numbers, [None if draw.random() < 0.1 else draw.choice(WORDS) for _ in range(rows)]
+    # A row without any value is a blank line.
+    return numbers, [None if value and draw.random() < 0.1 else draw.choice(WORDS) for value in numbers["b"][1]]
 
 
 def arrange(draw, columns):

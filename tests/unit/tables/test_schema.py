@@ -183,6 +183,8 @@ def test_a_schema_file_is_read_as_people_save_it(read, tmp_path, name, content):
         (one_field(constraints={"enum": [True, False]}), "put it in quotation marks"),
         (one_field(constraints={"pattern": "("}), '"pattern"'),
         (one_field(type="date", format="any"), 'the format "any" is not supported'),
+        (one_field(type="datetime", format="%Y-%m-%d %H:%m"), "unknown or repeated directive"),
+        (one_field(Type="number"), 'did you mean "type"'),
         (one_field(type="number", bareNumber=False), "bareNumber"),
         (one_field() | {"primarykey": "x"}, 'did you mean "primaryKey"'),
         (one_field() | {"primaryKey": "y"}, 'names "y", which is not a field'),

@@ -3,7 +3,6 @@
 # ruff: noqa: ARG001 - typer needs a parameter for each option; `_collect_options` reads them from the context
 from __future__ import annotations
 
-import dataclasses
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -32,29 +31,33 @@ app = typer.Typer(
     rich_markup_mode="markdown",
 )
 
+SchemaFile = Annotated[
+    Path, typer.Argument(metavar="SCHEMA", help="Frictionless Table Schema, in JSON or YAML.", show_default=False)
+]
+DataFiles = Annotated[
+    list[Path], typer.Argument(metavar="FILE...", help="One site's CSV, Excel or Parquet files.", show_default=False)
+]
+Keys = Annotated[
+    list[str] | None,
+    typer.Option(
+        metavar="FIELD",
+        help="Field whose values must not occur in two files, such as a patient ID. Repeatable. Default: the "
+        "schema's unique keys.",
+        show_default=False,
+    ),
+]
+ListAll = Annotated[
+    bool, typer.Option("--all", help=f"List every row of a violation, instead of the first {_LISTED_ROWS}.")
+]
+
 
 @app.command(epilog=EXIT_CODES)
 def check(
     ctx: typer.Context,
-    schema: Annotated[
-        Path, typer.Argument(metavar="SCHEMA", help="Frictionless Table Schema, in JSON or YAML.", show_default=False)
-    ],
-    files: Annotated[
-        list[Path],
-        typer.Argument(metavar="FILE...", help="One site's CSV, Excel or Parquet files.", show_default=False),
-    ],
-    key: Annotated[
-        list[str] | None,
-        typer.Option(
-            metavar="FIELD",
-            help="Field whose values must not occur in two files, such as a patient ID. Repeatable. Default: the "
-            "schema's unique keys.",
-            show_default=False,
-        ),
-    ] = None,
-    list_all: Annotated[
-        bool, typer.Option("--all", help=f"List every row of a violation, instead of the first {_LISTED_ROWS}.")
-    ] = False,
+    schema: SchemaFile,
+    files: DataFiles,
+    key: Keys = None,
+    list_all: ListAll = False,
     missing: file_options.Missing = None,
     not_missing: file_options.NotMissing = None,
     decimal: file_options.Decimal = None,
@@ -133,8 +136,8 @@ def draft(
 
 def _collect_options(given: dict[str, Any]) -> Options:
     """Return the options of `file_options`, which both commands have under the names of their fields."""
-    names = (field.name for field in dataclasses.fields(Options))
-    return Options(**{name: given[name] for name in names if given[name] is not None})
+    separator = "\t" if given["separator"] == "\\t" else given["separator"]
+    return Options.from_arguments(given | {"separator": separator})
 
 
 def _check_file(path: Path, schema: Schema, options: Options) -> Checked | None:

@@ -11,8 +11,10 @@ from numpy.typing import NDArray
 
 from ...tables.names import quoted
 from ...tables.overlap import find_shared
-from ...tables.validation import Checked, Violation, name_columns
+from ...tables.validation import BOUNDS, Checked, Violation, name_columns
 from ...text.formatting import plural
+
+_MOST_VALUES = 10
 
 Rows = NDArray[np.intp]
 
@@ -75,6 +77,11 @@ def _describe_violation(checked: Checked, violation: Violation, most: int | None
     lines_by_value: dict[str, list[int]] = {}
     for cells, row in zip(_quote_cells(checked, violation.columns, rows[:most]), rows, strict=False):
         lines_by_value.setdefault(cells, []).append(int(table.lines[row]))
+    if most is not None and violation.rule in BOUNDS and len(lines_by_value) > _MOST_VALUES:
+        # A range reveals another unit at a glance.
+        values = checked.frame[violation.columns[0]].to_numpy()[rows]
+        lowest, highest = _quote_cells(checked, violation.columns, rows[[values.argmin(), values.argmax()]])
+        lines_by_value = {f"{lowest} to {highest}": table.lines[rows[:most]].tolist()}
     for cells, lines in lines_by_value.items():
         yield f"    {cells}: {_list_lines(table.unit, lines)}"
     yield from _mention_rest(rows, most)

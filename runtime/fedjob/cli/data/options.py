@@ -18,7 +18,7 @@ def _declare(metavar: str, description: str) -> object:
 
 
 Decimal = Annotated[str | None, _declare("MARK", "Decimal mark of ambiguous numbers: `.` or `,`.")]
-Separator = Annotated[str | None, _declare("CHARACTER", "Character between cells.")]
+Separator = Annotated[str | None, _declare("CHARACTER", "Character between cells; `\\t` for a tab.")]
 Encoding = Annotated[str | None, _declare("NAME", "Character encoding, such as cp1250.")]
 Missing = Annotated[list[str] | None, _declare("MARKER", "Another marker for missing values. Repeatable.")]
 NotMissing = Annotated[list[str] | None, _declare("MARKER", "A default marker that is a value in text. Repeatable.")]
