@@ -5,7 +5,7 @@ spec:
   workflow:
     type: Statistics
     rounds: 2
-    options: # MEASUREMENTS of data.py
+    options: # the fields of schema.json that have the type number
       features: [{name: age}, {name: trestbps}, {name: chol}, {name: thalach}, {name: oldpeak}]
   trainer:
     command: [python, describe.py]

@@ -25,17 +25,21 @@ def pooled_scale(site, train):
                 f'statistics.json has no pooled mean of "{name}"; see the features and warnings of its job'
             )
         own = statistics[name]["sites"].get(site, {"mean": np.nan})
-        if site not in statistics[name]["leftOut"] and not np.isclose(own["mean"], train[name].mean()):
+        left_out = [entry["site"] for entry in statistics[name]["leftOut"]]  # as it has too few values
+        if site not in left_out and not np.isclose(own["mean"], train[name].mean()):
             raise ValueError(f'statistics.json describes other values of "{name}" than {site} has; {remedy}')
         scale[name] = overall["mean"], overall["variance"] ** 0.5
     return scale
 
 
 def inputs(rows, scale):
-    """Return standardized measurements, and -1 or 1 for each code of a category but its first."""
+    """Return standardized measurements, and -1 or 1 for each code of a category but its first.
+
+    A missing measurement gets the mean, which is 0 after standardizing.
+    """
     x = {name: (rows[name] - mean) / (deviation or 1) for name, (mean, deviation) in scale.items()}
     x |= {key: 2.0 * (rows[name] == code) - 1 for key, (name, code) in INDICATORS.items()}
-    return pd.DataFrame(x).assign(intercept=1.0)
+    return pd.DataFrame(x).fillna(0.0).assign(intercept=1.0)
 
 
 def initial():

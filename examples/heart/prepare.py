@@ -41,10 +41,12 @@ def write(folder, copies=None, seed=43):
     for site, content in contents.items():
         raw = pd.read_csv(io.BytesIO(content), names=[*COLUMNS, *OFTEN_MISSING, "num"], na_values="?")
         rows = raw[COLUMNS].assign(disease=(raw.num > 0).astype(int)).dropna()
+        # Two hospitals wrote 0 where they had no measurement. FLamby keeps those patients, and so do we.
+        rows[["trestbps", "chol"]] = rows[["trestbps", "chol"]].where(rows[["trestbps", "chol"]] != 0)
         strata = rows.disease if rows.disease.value_counts().min() > 2 else None  # Switzerland has one healthy patient
         train, test = train_test_split(rows, train_size=0.66, random_state=seed, stratify=strata)
-        train.to_csv(folder / f"{site}.csv", index=False)
-        test.to_csv(folder / f"{site}-test.csv", index=False)
+        train.to_csv(folder / f"{site}.csv", index_label="id")
+        test.to_csv(folder / f"{site}-test.csv", index_label="id")
 
 
 if __name__ == "__main__":

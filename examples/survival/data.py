@@ -29,12 +29,14 @@ def columns(options):
 
 
 def load(site, options):
-    """Return the site's table, and whether it is the sample. The data set is a CSV file, or a folder with data.csv."""
+    """Return the site's table, and whether it is the sample. The data set is a table's file, or a folder with data.csv."""
     if given := os.environ.get("FEDJOB_DATA"):
+        path = Path(given, "data.csv") if Path(given).is_dir() else given
+        if options.schema_file:
+            return fedjob.read_table(path, columns(options), schema=options.schema_file), False
         codes = {options.event: [options.event_value, options.censored_value], options.group: options.levels}
         text = [name for name, values in codes.items() if any(isinstance(value, str) for value in values)]
-        path = Path(given, "data.csv") if Path(given).is_dir() else given
-        return fedjob.read_table(path, columns=columns(options), text=text), False
+        return fedjob.read_table(path, columns(options), text=text), False
     try:
         from lifelines.datasets import load_lung
     except ImportError:

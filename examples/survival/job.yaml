@@ -14,6 +14,7 @@ spec:
       covariates: [age, sex, ph.ecog]
       group: sex # a curve for each of its levels
       levels: [1, 2]
+      schema_file: schema.json # the ranges and codes that each site's own table must have
       interval: 30 # times leave a site rounded up to a multiple of this, in the unit of the column
   trainer:
     command: [python, analyze.py]

@@ -35,6 +35,7 @@ class Options(BaseModel):
     levels: list[float | str] = []
     interval: float = Field(ge=0, allow_inf_nan=False)  # no default, as it has a unit; 0 sends exact times
     min_patients: int = Field(default=10, ge=1)  # a site with fewer sends nothing
+    schema_file: str | None = None  # a Table Schema that the sites' own tables must satisfy
     max_steps: int = Field(default=50, ge=1)
 
     @model_validator(mode="after")

@@ -202,6 +202,17 @@ def test_a_site_lost_between_steps_is_awaited_and_must_return_with_its_rows(run)
     assert failed.value.reason == "QuorumNotMet"
 
 
+def test_own_tables_are_checked_against_the_schema(run, tmp_path, monkeypatch):
+    monkeypatch.setenv("FEDJOB_DATA", str(path := tmp_path / "own.csv"))
+    load = importlib.import_module("data").load
+    rows = LUNG.assign(site="all")
+    rows.to_csv(path)
+    assert_cox(tables(run(rows, load=load)), rows)
+    rows.assign(age=[-999, *rows.age[1:]]).to_csv(path)
+    with pytest.raises(fedjob.JobFailed, match='column "age" violates minimum'):
+        run(rows, load=load)
+
+
 @pytest.mark.nightly
 def test_the_job_as_it_is_and_its_picture(tmp_path):
     done = fedjob.run(EXAMPLE / "job.yaml", runs=tmp_path)
@@ -222,4 +233,5 @@ def test_own_tables_as_spreadsheets_save_them(tmp_path):
         rows[rows.site == site].to_csv(path, index=False, encoding="utf-8-sig", **style)
     sites = [{"name": site, "data": site} for site in files]
     changes = {"sites": sites, "workflow.customOptions.group": "arm", "workflow.customOptions.levels": ["m", "f"]}
+    changes["workflow.customOptions.schema_file"] = None
     assert_cox(fedjob.run(EXAMPLE / "job.yaml", set=changes, data=files, runs=tmp_path / "runs").tables, rows)

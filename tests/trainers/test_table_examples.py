@@ -16,9 +16,11 @@ from pathlib import Path
 import numpy as np
 import pandas as pd
 import pytest
+from typer.testing import CliRunner
 
 import fedjob
 from fedjob import jobfile, testing
+from fedjob.cli.commands import app
 from harness.sources import ROOT
 
 REAL = ROOT.parent / "shared" / "data"  # without it, the tests generate tables and leave out the READMEs' figures
@@ -32,6 +34,8 @@ def publish_credit(prepare, folder, real):
     else:
         table = pd.DataFrame(np.random.default_rng(0).integers(9, size=(600, 25)))
         table[24] = table[6] + table[24] / 3 > 6
+        table[0], table[1], table[5] = table.index, 10_000 * (1 + table[1]), 20 + table[5]
+        table[2], table[3], table[4] = 1 + table[2] % 2, table[3] % 7, table[4] % 4
     header = ["ID", *(f"X{i}" for i in range(1, 24)), "Y"]
     table.astype(int).to_csv(path := folder / "data.csv", index=False, header=header, lineterminator="\r\n")
     if not real:
@@ -45,8 +49,9 @@ def publish_heart(prepare, folder, real):
     random = np.random.default_rng(0)
     for site, (name, _) in prepare.FILES.items():
         table = pd.DataFrame(random.integers(2, size=(90, 14)))
-        table[[0, 3, 4, 7, 9]] = random.normal(100, 20, (90, 5)).round(1)
-        table[2], table[11], table[13] = table[2] + 1, "?", 2 * (table[0] > 100)
+        table[[0, 3, 4, 7, 9]] = random.normal([55, 130, 240, 140, 1], [8, 15, 30, 20, 1], (90, 5)).round(1)
+        table[2], table[11], table[13] = table[2] + 1, "?", 2 * (table[0] > 55)
+        table.loc[: 90 if site == "switzerland" else 4, 4] = 0  # not measured
         table.to_csv(folder / name, index=False, header=False)
         prepare.FILES[site] = name, hashlib.sha256((folder / name).read_bytes()).hexdigest()
     return folder
@@ -92,7 +97,8 @@ class Example:
 
 @pytest.fixture
 def example(name, tmp_path, monkeypatch):
-    folder = shutil.copytree(ROOT / "examples" / name, tmp_path / name, ignore=shutil.ignore_patterns("runs", "*.json"))
+    leftovers = shutil.ignore_patterns("runs", "statistics.json")
+    folder = shutil.copytree(ROOT / "examples" / name, tmp_path / name, ignore=leftovers)
     monkeypatch.chdir(folder)
     monkeypatch.syspath_prepend(folder)
     monkeypatch.setenv("FEDJOB_DATA", str(tmp_path / "tables"))
@@ -138,7 +144,7 @@ def test_a_file_from_a_spreadsheet_gives_the_same_model(example):
     assert clean.history[-1].metrics["auc"] > 0.75
 
     path = example.tables / f"{example.spec.sites[1].name}.csv"
-    rows = fedjob.read_table(path)
+    rows = fedjob.read_table(path, text=["id"])
     saved = rows.assign(name="Müller").iloc[:, ::-1].rename(columns=str.upper).to_csv(sep=";", decimal=",")
     path.write_text(f"Export März\n\n{saved};;\n", encoding="cp1252", newline="\r\n")
     assert example.run_in_memory().file == clean.file
@@ -149,7 +155,7 @@ def test_a_file_from_a_spreadsheet_gives_the_same_model(example):
             example.run_in_memory()
 
 
-@pytest.mark.parametrize(("name", "column"), [("heart", "chol"), ("credit", "limit"), ("fraud", "amount")])
+@pytest.mark.parametrize(("name", "column"), [("heart", "age"), ("credit", "limit"), ("fraud", "amount")])
 def test_a_wrong_file_names_site_and_column(example, name, column):
     assert all(site.required for site in example.spec.sites)
     example.write_small()
@@ -158,17 +164,50 @@ def test_a_wrong_file_names_site_and_column(example, name, column):
     first_job = partial(example.run_in_memory, "describe" if name == "heart" else "train")
     for wrong, message in (
         (rows.drop(columns=column), f'site {site}: {site}.csv: no column "{column}"'),
-        (rows.assign(**{column: None}), f'{site}.csv: the column "{column}" has'),
+        (rows.assign(**{column: None}), f'{site}.csv: .*"{column}" (has no values|violates required)'),
+        (rows.assign(**{column: [-999, *rows[column][1:]]}), f'{site}.csv: column "{column}" violates minimum'),
+        (pd.concat([rows, rows[:1]]), f'{site}.csv: column "id" violates primaryKey'),
         (rows.assign(**{label: rows[label] + 1}), f'{site}.csv: .*"{label}"'),
         (rows.assign(**{label: rows[label][1:]}), f'{site}.csv: .*"{label}"'),
-        (rows.assign(**{label: rows[label].map({0: "no", 1: "yes"})}), f'{site}.csv: .*"{label}".*yes and no'),
+        (rows.assign(**{label: rows[label].map({0: "no", 1: "yes"})}), f'{site}.csv: .*"{label}" violates type'),
     ):
         wrong.to_csv(path)
         with pytest.raises(ValueError, match=message):
             first_job()
+    rows.to_csv(path)
+    rows[:20].to_csv(example.tables / f"{site}-test.csv")
+    with pytest.raises(ValueError, match=f'{site}-test.csv and {site}.csv share values of "id"'):
+        first_job()
     path.unlink()
     with pytest.raises(FileNotFoundError, match=f"not a folder with {site}.csv"):
         first_job()
+
+
+@pytest.mark.parametrize("name", ["heart"])
+def test_a_cholesterol_of_zero_is_missing(example):
+    example.prepare.write(example.tables, example.publish(REAL.exists()))
+    tables = [
+        fedjob.read_table(example.tables / f"{site.name}.csv", schema="schema.json") for site in example.spec.sites
+    ]
+    chol = pd.concat(tables).chol
+    assert chol.isna().any()
+    if REAL.exists():
+        assert (chol.isna().sum(), chol.count(), round(chol.mean())) == (52, 434, 246)
+    tables[0].assign(chol=0).to_csv(path := example.tables / "zeros.csv")
+    with pytest.raises(ValueError, match='column "chol" violates minimum'):
+        fedjob.read_table(path, schema="schema.json")
+
+
+@pytest.mark.parametrize("name", LABELS)
+def test_the_check_of_an_examples_own_files_raises_no_alarm(example, name):
+    if name != "fraud" and REAL.exists():
+        example.prepare.write(example.tables, example.publish(real=True))
+    else:
+        example.write_small()
+    for site in example.spec.sites:
+        files = map(str, example.tables.glob(f"{site.name}*.csv"))
+        done = CliRunner().invoke(app, ["data", "check", "schema.json", *files])
+        assert (done.exit_code, "no violations" in done.output) == (0, True), done.output
 
 
 @pytest.mark.parametrize("name", ["fraud"])
