@@ -23,6 +23,7 @@ class Settings:
     round_trip_seconds: of every emulated link.
     exchanges: params/dtype of each job of `traffic`.
     tree_rows, tree_rounds: the two numbers of rows on which boosted trees are trained, and the number of trees.
+    table_rows: of the CSV files that `tables` reads.
 
     `run.py --help` describes the other fields.
     """
@@ -63,6 +64,7 @@ class Settings:
     simulated_rounds: int = 10
     tree_rows: tuple[int, int] = (100_000, 1_000_000)
     tree_rounds: int = 100
+    table_rows: int = 1_000_000
 
 
 @dataclass(frozen=True)

@@ -200,6 +200,17 @@ def _boosted_trees(result: dict[str, Any]) -> str:
     return _table([f"{detail['rounds']} trees, 30 features", *head], rows)
 
 
+def _tables(result: dict[str, Any]) -> str:
+    if not (detail := result.get("tables", {}).get("detail")):
+        return _ABSENT
+    rows = []
+    for file in detail["files"]:
+        costs = [f"{seconds:.2f} s, {file['mib'][reader]:.0f} MiB" for reader, seconds in file["seconds"].items()]
+        rows.append([file["dialect"], *costs, _ranged(file["cpu_ratio"], 1), _ranged(file["schema_ratio"], 2)])
+    head = ["pandas", "`read_table`", "With a schema", "CPU / pandas (range)", "CPU with / without a schema (range)"]
+    return _table([f"{detail['rows']:,} rows", *head], rows)
+
+
 def _transfer(result: dict[str, Any]) -> str:
     detail = result["transfer"]["detail"]
     rates = detail["gib_per_second"]
@@ -285,7 +296,7 @@ _BLOCKS: dict[str, Callable[[dict[str, Any]], str]] = {
     "large-object": _large_object, "memory": _memory, "secure-sums": _secure_sums, "masked-jobs": _masked_jobs,
     "simulation": _simulation, "boosted-trees": _boosted_trees, "profile": _profile, "startup": _startup,
     "first-rounds": partial(_runs, "round"), "far-round": partial(_runs, "far-round"), "high-latency": _high_latency,
-    "gateway": _gateway, "disk": _disk,
+    "gateway": _gateway, "disk": _disk, "tables": _tables,
 }  # fmt: skip
 
 

@@ -33,6 +33,7 @@ import many_sites
 import memory
 import plot
 import profile_round
+import read_tables
 import scaling
 import secure_aggregation
 import simulation
@@ -69,6 +70,7 @@ MEASURES: dict[str, Callable[[Settings], Figure]] = {
     "secure-aggregation": secure_aggregation.measure,
     "simulation": simulation.measure,
     "boosted-trees": boosted_trees.measure,
+    "tables": read_tables.measure,
     "profile": profile_round.measure,
 }
 FORMER_NAMES = {
@@ -82,7 +84,7 @@ SMOKE = Settings(
     links=("resets",), round_trip_seconds=0.004, gateway_job=(16 * MIB, 2), remote_job=(4 * MIB, 3),
     far_job=(16 * MIB, 1),
     exchanges=(traffic.INT8,), example_seeds=0, masked_values=1_000_000, simulated_sites=4, simulated_rounds=2,
-    tree_rows=(1000, 4000), tree_rounds=2,
+    tree_rows=(1000, 4000), tree_rounds=2, table_rows=1000,
 )  # fmt: skip
 
 
