@@ -128,7 +128,7 @@ def omissions(source: Source, image: str | None = None) -> Iterator[str]:
     if lists and not (image or trainer.image):
         yield (
             f"{path}: the packages of {' and '.join(lists)} are not installed, and the default image has only fedjob, "
-            f"PyTorch and NumPy; build an image: {_image_build(path)}"
+            f"PyTorch, NumPy and pandas; build an image: {_image_build(path)}"
         )
 
 
