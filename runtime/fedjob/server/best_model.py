@@ -43,7 +43,8 @@ class BestKeeper:
         try:
             fields = json.loads((self._folder / _RECORD).read_bytes())
             best = from_json(BestModel, fields)
-            score = from_json(Score, fields.get("score", fields))  # earlier releases recorded only its value
+            # Earlier releases recorded only its value.
+            score = from_json(Score, fields["score"]) if "score" in fields else Score(best.value)
         except (OSError, ValueError):
             return None, _NO_SCORE
         return (best, score) if (best.metric, best.goal) == (self.rule.metric, self.rule.goal) else (None, _NO_SCORE)

@@ -81,6 +81,10 @@ def test_a_run_keeps_it_over_resumes_and_exports_its_lineage(tmp_path, monkeypat
     (tmp_path / "train.py").write_text(SCRIPT)
     by_loss = {"metric": "loss", "goal": "Minimize"}
     assert fedjob.run(job(4, best=by_loss)).best_model["w"][0] == 2
+    record = next(tmp_path.glob("runs/*/state/best/best.json"))
+    fields = json.loads(record.read_bytes())
+    del fields["score"]  # as 0.3.0 wrote it
+    record.write_text(json.dumps(fields))
     run = fedjob.run(job(6, best=by_loss), resume=True)
     assert (run.best_model["w"][0], run.model["w"][0]) == (2, 6)
     lineage = read_lineage(run.folder, lambda *_: None, best=True)
