@@ -239,7 +239,8 @@ class Details:
     rows. importance: by feature, its share of a model's total gain.
     tables: results to show at the end of the job; those of the last round that has any count.
     comparison: of the sites' data, if the round has one. site_metrics: that the server has computed from each site's
-    sums; the history has them in `RoundRecord.sites`.
+    sums; the history has them in `RoundRecord.sites`. changed_rows: sites whose rows differ from those of their last
+    round, if the workflow can tell.
     """
 
     leader: str = ""
@@ -256,6 +257,7 @@ class Details:
     tables: tuple[Table, ...] = ()
     comparison: Comparison | None = None
     site_metrics: Mapping[str, Metrics] = field(default_factory=dict)
+    changed_rows: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True)

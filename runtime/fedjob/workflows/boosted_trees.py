@@ -94,7 +94,8 @@ def _boost(
         totals = ask_totals(sites, model, metrics=True)  # which shows whose rows are new
         findings = _survey_new_rows(peers, sites, s, model, o)
         model = replace(model, cuts=findings.cuts) if findings else model
-    details = score(peers, sites, totals)
+    changed = [site for site, checksum in s.checksums.items() if sites.checksums[site] != checksum]
+    details = replace(score(peers, sites, totals), changed_rows=tuple(sorted(changed)))
     grown = _grow(sites, model, totals.exponents(), o)
     if (grown.last_round().sizes == 1).all() and not len(model.sizes):
         why = "no split gains anything; check the labels, or lower minChildWeight or minSplitLoss"

@@ -92,6 +92,7 @@ class ScoredSites:
         silent = self.names - scored if alike >= self.grace else frozenset()
         joined, left = scored - self.names, (self.names - asked) | silent
         with_other_data = {name for name in data if self.data.get(name, data[name]) != data[name]}
+        with_other_data.update(record.details.changed_rows)
         if not (change := _describe(joined, left, with_other_data)):
             return replace(now, alike=alike)._count(record.round, scored)
         # A site that keeps coming back would otherwise restart the comparison for the whole job.

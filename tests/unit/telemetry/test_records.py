@@ -104,6 +104,7 @@ def test_a_round_is_written_with_the_documented_names() -> None:
             "tables": [],
             "comparison": None,
             "siteMetrics": {},
+            "changedRows": [],
         },
         "transfers": [],
         "jobSites": 0,

@@ -97,6 +97,13 @@ def test_a_tree_begins_again_if_the_rows_of_a_site_change():
     assert ["the rows of b" in each.message for each in result.warnings if each.reason == "DataChanged"] == [True]
 
 
+def test_the_round_in_which_rows_change_names_the_site():
+    result, _ = run(changing(), faults=within_tree(1, Crash("b")))
+    assert [(each.round, each.details.changed_rows) for each in result.history if each.details.changed_rows] == [
+        (1, ("b",))
+    ]
+
+
 @pytest.mark.parametrize("keeps_files", [True, False])
 def test_under_masks_changed_rows_fail_the_job(keeps_files):
     with pytest.raises(fedjob.JobFailed, match=r"rows (of a site )?have changed"):

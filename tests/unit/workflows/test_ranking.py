@@ -73,6 +73,7 @@ def test_a_round_that_lacks_a_site_cannot_reach_the_target():
 def test_other_data_at_a_site_is_a_change():
     first, second = rounds("1ab 2ab")
     assert follow([first, replace(second, data={"b": SiteData("cohort", "v2")})])[1:] == (1, {1: "b changed data"})
+    assert follow([first, replace(second, details=Details(changed_rows=("b",)))])[1:] == (1, {1: "b changed data"})
 
 
 @pytest.mark.parametrize(
