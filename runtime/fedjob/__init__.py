@@ -126,7 +126,7 @@ def partition(
     *,
     alpha: float | None = None,
     classes: int | None = None,
-    bins: int | None = None,
+    bins: int | Sequence[float] | None = None,
     min_rows: int = 1,
     site: int | str | None = None,
     sites: int | Sequence[str] | None = None,
@@ -142,7 +142,8 @@ def partition(
     "label": each site has a few classes. "quantity": random parts whose sizes follow a Dirichlet distribution.
     alpha: of the Dirichlet distribution, default 0.5. With 0.1, the sites differ widely; with 100, hardly.
     classes: for "label", the number of classes at each site; a site has fewer if the classes lack the rows.
-    bins: for a continuous target, the number of quantile bins that serve as classes.
+    bins: for a continuous target, the number of quantile bins that serve as classes, or the edges between bins, such
+    as [2, 5, 10]. Quantiles differ between a training and a test set; edges do not.
     min_rows: a site with fewer rows gets the rest from larger sites, of its own classes if they can spare them.
     site: a name, or a position from 0 among the sorted names. sites: their names, or their number.
     seed: of the split. These three default to the job's; outside a job, pass `site` and `sites`, and the seed is 0.

@@ -181,7 +181,7 @@ def _count(labels: Any) -> int:
     raise TypeError(f"partition(): labels is a {type(labels).__name__}, expected a label for each row, or their number")
 
 
-def _classes(labels: Any, method: str, bins: int | None) -> tuple[list[str], Rows]:
+def _classes(labels: Any, method: str, bins: int | Iterable[float] | None) -> tuple[list[str], Rows]:
     """Return the sorted names of the classes, and each row's position among them."""
     if isinstance(labels, Integral):
         raise TypeError(f'partition(): labels is the number {labels}, expected a label for each row for "{method}"')
@@ -197,8 +197,7 @@ def _classes(labels: Any, method: str, bins: int | None) -> tuple[list[str], Row
     if bins is not None:
         if not numeric:
             raise ValueError("partition(): bins needs labels that are numbers; omit it for classes")
-        ranks = np.searchsorted(np.sort(values), values)  # equal values share a bin
-        values = (ranks * min(_whole("bins", bins, 2), len(values)) // len(values)).tolist()
+        values = _assign_bins(values, bins)
     elif numeric and _continuous(distinct, len(values)):
         raise ValueError(
             f"partition(): the labels look continuous, with {len(distinct)} values in {len(values)} rows; pass "
@@ -208,6 +207,20 @@ def _classes(labels: Any, method: str, bins: int | None) -> tuple[list[str], Row
     names = sorted(set(name_of.values()))
     numbers = {name: number for number, name in enumerate(names)}
     return names, np.array([numbers[name_of[value]] for value in values], np.int64)
+
+
+def _assign_bins(values: list[Any], bins: int | Iterable[float]) -> list[Any]:
+    """Return the class of each value of a continuous target. bins: a number of quantile bins, or their inner edges."""
+    if isinstance(bins, Iterable):
+        edges = list(bins)
+        if not edges or not all(isinstance(edge, Real) for edge in edges) or not (np.diff(edges) > 0).all():
+            raise ValueError(f"partition(): bins is {bins!r:.60}, expected a number of bins, or ascending edges")
+        return list(np.searchsorted(edges, values, side="right").tolist())
+    count = _whole("bins", bins, 2)
+    if len(set(values)) <= count:  # by their ranks, one more row could give tied values another class
+        return [repr(float(value) + 0.0) for value in values]
+    ranks = np.searchsorted(np.sort(values), values)  # equal values share a bin
+    return list((ranks * count // len(values)).tolist())
 
 
 def _name(label: Any) -> str:

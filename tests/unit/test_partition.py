@@ -200,3 +200,18 @@ def test_site_sites_and_seed_default_to_those_of_the_job_before_init(tmp_path, m
     assert np.array_equal(fedjob.partition(100), parts(100, "iid", 3, seed=7)[1])
     assert np.array_equal(fedjob.partition(100, sites=10), parts(100, "iid", 10, seed=7)[1])
     assert np.array_equal(fedjob.partition(100, site="c", seed=0), parts(100, "iid", 3)[2])
+
+
+@pytest.mark.parametrize(
+    ("train", "test", "bins"),
+    [
+        (np.repeat([1, 2, 3, 4, 5], 200), np.repeat([1, 2, 3, 4, 5], [49, 50, 50, 50, 51]), 10),
+        (np.repeat(range(12), 100), np.repeat(range(12), range(20, 56, 3)), [2, 4, 6, 8, 10]),
+    ],
+    ids=["few values", "edges"],
+)
+def test_a_target_with_ties_gives_a_site_the_same_values_in_both_parts(train, test, bins):
+    for site in range(5):
+        held = [set(y[fedjob.partition(y, "label", classes=2, bins=bins, site=site, sites=5)]) for y in (train, test)]
+        assert held[0] == held[1]
+        assert len(held[0]) == (2 if bins == 10 else 4)
