@@ -29,7 +29,7 @@ EXIT_CODES = """Exit codes: 0 success, 1 the job failed, 2 invalid job file or o
 
 # The help lists commands in the order in which a project needs them. Those not named here follow, as registered.
 _HELP_ORDER = (
-    "new", "data", "validate", "run", "report", "track", "export", "image", "manifest", "sign", "policy", "audit",
+    "new", "validate", "run", "report", "data", "track", "export", "image", "manifest", "sign", "policy", "audit",
     "bridge", "schema", "digest", "submit", "status", "logs", "get", "download", "suspend", "resume", "cancel",
 )  # fmt: skip
 

@@ -90,6 +90,17 @@ def test_every_planted_fault_is_listed_with_its_lines(patients):
     ]
 
 
+def test_json_has_every_row(patients):
+    patients.assign(ill=patients.ill + 1, id=[150, *patients.id[1:]]).to_csv("train.csv", index=False)
+    done = run("check", "schema.json", "train.csv", "test.csv", "-o", "json")
+    found = json.loads(done.stdout)
+    [labels] = found["files"][0]["violations"]
+    assert (done.exit_code, labels["rule"], labels["lines"]) == (1, "enum", list(range(3, 152, 2)))
+    assert found["sharedKeys"] == [
+        {"files": ["train.csv", "test.csv"], "columns": ["id"], "lines": [[2], [2]], "values": [["150"]]}
+    ]
+
+
 def test_long_lists_are_cut_unless_all_is_asked_for(patients):
     patients.assign(chol=patients.chol / 38.67).to_csv("train.csv", index=False)
     *_, listed, rest = run("check", "schema.json", "train.csv").output.splitlines()

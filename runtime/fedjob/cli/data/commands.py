@@ -3,6 +3,7 @@
 # ruff: noqa: ARG001 - typer needs a parameter for each option; `_collect_options` reads them from the context
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -14,6 +15,7 @@ from ... import table_files
 from ...errors import ConfigError
 from ...tables.options import Options
 from ...text.formatting import plural
+from ..options import Output, OutputOption
 from ..terminal import emit, say, say_error
 from . import options as file_options
 
@@ -58,6 +60,7 @@ def check(
     files: DataFiles,
     key: Keys = None,
     list_all: ListAll = False,
+    output: Annotated[Output, OutputOption] = "table",
     missing: file_options.Missing = None,
     not_missing: file_options.NotMissing = None,
     decimal: file_options.Decimal = None,
@@ -83,20 +86,23 @@ def check(
         agreed = table_files.load_schema(schema)
         if unknown := [name for name in key or () if name not in agreed.names]:
             raise ValueError(f"--key {unknown[0]}: not a field of {schema.name}")
-        most = None if list_all else _LISTED_ROWS
         paths = list(dict.fromkeys(files))
-        tables: dict[str, Checked] = {}
-        for path in paths:
-            if checked := _check_file(path, agreed, options):
-                tables[str(path)] = checked
-                say("\n".join(findings.describe_table(str(path), checked, most)))
+        tables = {str(path): checked for path in paths if (checked := _check_file(path, agreed, options))}
         keys = [(name,) for name in key] if key else [columns for _, columns in agreed.list_keys()]
-        shared = findings.compare_tables(tables, keys, most)
-    if shared.lines:
-        say("\n".join(shared.lines))
+        overlaps = list(findings.find_overlaps(tables, keys))
+
+    if output == "json":
+        emit(json.dumps(findings.to_document(tables, overlaps)) + "\n")
+    else:
+        most = None if list_all else _LISTED_ROWS
+        for name, checked in tables.items():
+            say("\n".join(findings.describe_table(name, checked, most)))
+        for overlap in overlaps:
+            say("\n".join(findings.describe_overlap(overlap, most)))
     if len(tables) < len(paths):
         raise typer.Exit(_INVALID)
-    if shared.found or any(checked.absent or checked.violations for checked in tables.values()):
+    is_broken = any(checked.absent or checked.violations for checked in tables.values())
+    if is_broken or any(overlap.is_violation for overlap in overlaps):
         raise typer.Exit(_VIOLATED)
 
 

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from itertools import combinations, groupby
+from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
@@ -19,12 +20,33 @@ _MOST_VALUES = 10
 Rows = NDArray[np.intp]
 
 
-@dataclass
-class Comparison:
-    """What several tables share. found: a key occurs in two of them."""
+@dataclass(frozen=True)
+class Overlap:
+    """The rows of one file whose key is also in an earlier file, where `twins` has it.
 
-    lines: list[str] = field(default_factory=list)
-    found: bool = False
+    key: empty if whole rows were compared, which may be identical by chance.
+    """
+
+    names: tuple[str, str]
+    tables: tuple[Checked, Checked]
+    key: tuple[str, ...]
+    twins: Rows
+    rows: Rows
+
+    @property
+    def is_violation(self) -> bool:
+        """Whether the files share a record."""
+        return bool(self.key) and len(self.rows) > 0
+
+
+def find_overlaps(tables: Mapping[str, Checked], keys: Sequence[tuple[str, ...]]) -> Iterator[Overlap]:
+    """Compare each pair of tables by each key that both have, or without keys by all fields."""
+    for (first_name, first), (second_name, second) in combinations(tables.items(), 2):
+        for key in keys or [()]:
+            columns = key or (*first.positions, *first.absent)
+            if {*columns}.isdisjoint([*first.absent, *second.absent]):
+                rows, twins = find_shared(first.frame, second.frame, columns)
+                yield Overlap((first_name, second_name), (first, second), key, twins, rows)
 
 
 def describe_table(name: str, checked: Checked, most: int | None) -> Iterator[str]:
@@ -41,33 +63,41 @@ def describe_table(name: str, checked: Checked, most: int | None) -> Iterator[st
         yield from _describe_violation(checked, violation, most)
 
 
-def compare_tables(tables: Mapping[str, Checked], keys: Sequence[tuple[str, ...]], most: int | None) -> Comparison:
-    """Return the keys that occur in two tables. Without keys, whole rows are compared, which proves nothing."""
-    comparison = Comparison()
-    for (first_name, first), (second_name, second) in combinations(tables.items(), 2):
-        pair = f"{first_name} and {second_name}"
-        if not keys and not first.absent and not second.absent:
-            rows, _ = find_shared(first.frame, second.frame, list(first.frame))
-            comparison.lines.append(
-                f"{pair}: {_count(len(rows), 'identical row')}; to find shared records, give the schema a primaryKey "
-                "or pass --key"
-            )
-        for key in keys:
-            if not {*key}.isdisjoint([*first.absent, *second.absent]):
-                continue
-            rows, twins = find_shared(first.frame, second.frame, key)
-            if not len(rows):
-                comparison.lines.append(f"{pair}: no value of {name_columns(key)} is in both files")
-                continue
-            comparison.found = True
-            shared = len(np.unique(twins))
-            verb = "is" if shared == 1 else "are"
-            comparison.lines.append(f"{pair}: {_count(shared, 'value')} of {name_columns(key)} {verb} in both files")
-            for cells, row, twin in zip(_quote_cells(second, key, rows[:most]), rows, twins, strict=False):
-                places = f"{first_name} {first.table.locate(twin)}, {second_name} {second.table.locate(row)}"
-                comparison.lines.append(f"    {cells}: {places}")
-            comparison.lines += _mention_rest(rows, most)
-    return comparison
+def describe_overlap(overlap: Overlap, most: int | None) -> Iterator[str]:
+    """Yield the lines about two files. most: how many rows to list; None for all."""
+    (first_name, second_name), (first, second), rows = overlap.names, overlap.tables, overlap.rows
+    pair = f"{first_name} and {second_name}"
+    if not overlap.key:
+        remedy = "to find shared records, give the schema a primaryKey or pass --key"
+        yield f"{pair}: {_count(len(rows), 'identical row')}; {remedy}"
+        return
+    shared = len(np.unique(overlap.twins))
+    values = _count(shared, "value") if shared else "no value"
+    yield f"{pair}: {values} of {name_columns(overlap.key)} {'are' if shared > 1 else 'is'} in both files"
+    for cells, twin, row in zip(_quote_cells(second, overlap.key, rows[:most]), overlap.twins, rows, strict=False):
+        yield f"    {cells}: {first_name} {first.table.locate(twin)}, {second_name} {second.table.locate(row)}"
+    yield from _mention_rest(rows, most)
+
+
+def to_document(tables: Mapping[str, Checked], overlaps: Sequence[Overlap]) -> dict[str, Any]:
+    """Return all findings for `-o json`."""
+    files = []
+    for name, checked in tables.items():
+        violations = [
+            {"columns": each.columns, "rule": each.rule, "problem": each.problem}
+            | {"lines": checked.table.lines[each.rows].tolist(), "values": _get_cells(checked, each.columns, each.rows)}
+            for each in checked.violations
+        ]
+        rows = len(checked.table.lines)
+        files.append({"file": name, "rows": rows, "missingColumns": list(checked.absent), "violations": violations})
+    shared = []
+    for each in overlaps:
+        if each.is_violation:
+            first, second = each.tables
+            lines = [first.table.lines[each.twins].tolist(), second.table.lines[each.rows].tolist()]
+            values = _get_cells(second, each.key, each.rows)
+            shared.append({"files": each.names, "columns": each.key, "lines": lines, "values": values})
+    return {"files": files, "sharedKeys": shared}
 
 
 def _describe_violation(checked: Checked, violation: Violation, most: int | None) -> Iterator[str]:
@@ -87,10 +117,15 @@ def _describe_violation(checked: Checked, violation: Violation, most: int | None
     yield from _mention_rest(rows, most)
 
 
-def _quote_cells(checked: Checked, columns: Sequence[str], rows: Rows) -> list[str]:
+def _get_cells(checked: Checked, columns: Sequence[str], rows: Rows) -> list[tuple[str, ...]]:
     """Return the cells of each row as the file has them."""
     cells = [checked.table.get_column(checked.positions[name]).text.take(rows).to_pylist() for name in columns]
-    return [" + ".join(quoted(cell) if cell else "empty" for cell in row) for row in zip(*cells, strict=True)]
+    return list(zip(*cells, strict=True))
+
+
+def _quote_cells(checked: Checked, columns: Sequence[str], rows: Rows) -> list[str]:
+    cells = _get_cells(checked, columns, rows)
+    return [" + ".join(quoted(cell) if cell else "empty" for cell in row) for row in cells]
 
 
 def _list_lines(unit: str, lines: Sequence[int]) -> str:
