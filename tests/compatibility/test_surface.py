@@ -73,6 +73,8 @@ def test_whatever_the_docs_import_exists_and_is_public():
     # examples/privacy plays the server that keeps its uploads, for which there is no public interface.
     found.remove(("fedjob.client.connection", ("ServerConnection",)))
     for name, wanted in found:
+        if wanted and all(f"{name}.{each}" in python_api.MODULES for each in wanted):  # public modules of a package
+            continue
         assert name in python_api.MODULES
         offered = python_api.exported(importlib.import_module(name))
         assert [each for each in wanted if each not in offered and f"{name}.{each}" not in python_api.MODULES] == []

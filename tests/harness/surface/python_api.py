@@ -6,6 +6,7 @@ import dataclasses
 import enum
 import importlib
 import inspect
+import math
 import warnings
 from collections.abc import Iterator
 from types import ModuleType
@@ -82,4 +83,5 @@ def _signature(path: str, function: Any) -> Iterator[Entry]:
     for position, p in enumerate(named):
         facts = {} if p.kind is p.KEYWORD_ONLY else {"position": position}
         if p.name != "self":
-            yield f"{path}({p.name})", facts | ({"default": p.default} if isinstance(p.default, _PLAIN) else {})
+            is_plain = isinstance(p.default, _PLAIN) and p.default is not math.nan  # NaN would never equal itself
+            yield f"{path}({p.name})", facts | ({"default": p.default} if is_plain else {})

@@ -12,12 +12,10 @@ import fedjob
 FEATURES = [f"x{i}" for i in range(20)]
 CLASSES = ["0", "1", "2", "3"]
 # What every site's table must satisfy. Add ranges, such as "minimum": 0, to catch other units and codes like -999.
-SCHEMA = {
-    "fields": [
-        *({"name": name, "type": "number", "constraints": {"required": True}} for name in FEATURES),
-        {"name": "label", "type": "string", "constraints": {"required": True, "enum": CLASSES}},
-    ]
-}
+FIELDS = [
+    *({"name": name, "type": "number", "constraints": {"required": True}} for name in FEATURES),
+    {"name": "label", "type": "string", "constraints": {"required": True, "enum": CLASSES}},
+]
 
 
 def load():
@@ -42,7 +40,7 @@ def hold_out(keys):
 
 def read(path):
     """Read your own data: here a table with the columns FEATURES and "label". Scale it alike at all sites."""
-    rows = fedjob.read_table(path, schema=SCHEMA)
+    rows = fedjob.read_table(path, schema={"fields": FIELDS})
     return np.array(rows[FEATURES], np.float32, order="C"), np.array(rows["label"].cat.codes, np.int64)
 
 
