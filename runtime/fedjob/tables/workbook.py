@@ -40,14 +40,16 @@ class Workbook:
     def __init__(self, file: IO[bytes], wanted: Sequence[str], options: Options, *, zipped: bool) -> None:
         self._options = options
         try:
-            grid = _choose_sheet(_Sheets(file, options, zipped=zipped), wanted, options.sheet)
+            sheets = _Sheets(file, options, zipped=zipped)
+            name, grid = _choose_sheet(sheets, wanted, options.sheet)
+            totals = [] if options.all_rows or not grid else sheets.find_totals(name)
         except calamine.PasswordError:
             raise ValueError("the file is an Excel workbook with a password; save it without one") from None
         except _DAMAGE:
             raise ValueError(
                 "the file is not an Excel workbook, or it is truncated or damaged; save it again"
             ) from None
-        skipped = resolve_skipped(_list_rows(grid), options)
+        skipped = resolve_skipped(_list_rows(grid), options).union(totals)
         sample = list(islice(drop_skipped(_list_rows(grid), skipped, options), SAMPLE_ROWS))
         self._header = find_header(sample, wanted, options, self.unit)
         # Tables often begin some columns from the edge of the sheet.
@@ -91,12 +93,14 @@ class _Sheets:
 
     def __init__(self, file: IO[bytes], options: Options, *, zipped: bool) -> None:
         self._package = xlsx.Package(file, options) if zipped else None
-        self._keeps_totals = options.all_rows
         file.seek(0)
         self._workbook = calamine.CalamineWorkbook.from_filelike(file)
         sheets = [sheet for sheet in self._workbook.sheets_metadata if sheet.typ == calamine.SheetTypeEnum.WorkSheet]
         self.names = [sheet.name for sheet in sheets]
         self.visible = [sheet.name for sheet in sheets if sheet.visible == calamine.SheetVisibleEnum.Visible]
+
+    def find_totals(self, name: str) -> list[int]:
+        return self._package.find_totals(name) if self._package else []
 
     def load(self, name: str) -> Grid:
         errors = self._package.inspect(name) if self._package else {}
@@ -106,9 +110,6 @@ class _Sheets:
         for (row, column), error in errors.items():
             if row < len(grid) and column < width:
                 grid[row][column] = error
-        if self._package and not self._keeps_totals:
-            for line in self._package.find_totals(name):
-                grid[line - 1 : line] = [[""] * width]
         # A cell that is merged with those below it holds for each of these rows, unless nothing else is in the row.
         for (top, left), (bottom, right) in sheet.merged_cell_ranges or ():
             for values in grid[top + 1 : bottom + 1]:
@@ -117,14 +118,14 @@ class _Sheets:
         return grid
 
 
-def _choose_sheet(sheets: _Sheets, wanted: Sequence[str], chosen: str | None) -> Grid:
+def _choose_sheet(sheets: _Sheets, wanted: Sequence[str], chosen: str | None) -> tuple[str, Grid]:
     """Return the named sheet, or else the only visible one that has data, or the only one with the wanted columns."""
     if chosen is not None:
         matches = [name for name in sheets.names if key_of(name) == key_of(chosen)]
         if not matches:
             raise ValueError(f"no sheet {quoted(chosen)} among the workbook's {len(sheets.names)}")
-        return sheets.load(matches[0])
-    best: Grid = []
+        return matches[0], sheets.load(matches[0])
+    best: tuple[str, Grid] = "", []
     best_score, ties = -1, 0
     for name in sheets.visible:
         grid = sheets.load(name)
@@ -132,7 +133,7 @@ def _choose_sheet(sheets: _Sheets, wanted: Sequence[str], chosen: str | None) ->
             continue
         score = max(len(set(map(key_of, wanted)).intersection(map(key_of, cells))) for _, cells in sample)
         if score > best_score:
-            best, best_score, ties = grid, score, 0
+            best, best_score, ties = (name, grid), score, 0
         ties += score == best_score
     if ties > 1:
         raise ValueError(f"{ties} sheets of the workbook could hold the table; pass sheet= with the name of one")

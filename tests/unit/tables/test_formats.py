@@ -131,6 +131,7 @@ def test_the_total_row_of_an_excel_table_is_left_out(read):
 
     content = write_workbook(add_table, data=[["age", "n"], [61, 5], [44, 7], [52.5, 2]])
     assert (read(content).age.tolist(), len(read(content, all_rows=True))) == ([61, 44], 3)
+    assert read(content, skip_lines=[-1]).age.tolist() == [61, 44]
 
 
 def test_a_total_in_a_workbook_names_its_row(read):
