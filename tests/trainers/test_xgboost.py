@@ -53,6 +53,17 @@ def test_rare_values_get_the_predictions_of_xgboost_on_the_pooled_rows(harmless,
     np.testing.assert_allclose(returned["a"].predict(x), pooled.inplace_predict(x), atol=1e-5)
 
 
+def test_a_rare_value_beyond_more_distinct_values_than_bins_gets_the_prediction_of_xgboost():
+    random = np.random.default_rng(0)
+    x, y = random.exponential(size=(100_000, 1)).round(2), random.random(100_000) < 0.1
+    x[:100], y[:100] = 999, True
+    sites = {site: {"features": x[at::3], "labels": y[at::3]} for at, site in enumerate("abc")}
+    _, returned = run(sites, {"bins": 256, "maxDepth": 4, "learningRate": 0.5}, rounds=4)
+    settings = {"objective": "binary:logistic", "max_depth": 4, "eta": 0.5, "nthread": 1}
+    pooled = xgboost.train(settings, xgboost.DMatrix(x, y), 4)
+    np.testing.assert_allclose(returned["a"].predict(x[:1]), pooled.inplace_predict(x[:1]), atol=1e-4)
+
+
 def test_the_estimator_for_scikit_learn_takes_a_frame_with_the_same_names(tmp_path):
     x, y, _ = table()
     frame = pd.DataFrame(x, columns=["Größe (cm)", 'a "b"', "収入", "c\\d/e"])

@@ -3,6 +3,7 @@
 Float32 values are ordered as 32-bit keys. An interval is a prefix of a key, and each request adds two bits to it. Only
 intervals with many values are divided, so a cut is a round binary number, or a value that many rows share. While a
 feature has fewer intervals than bins, "many" is anything above the privacy floor, so rare values get bins of their own.
+If there are more intervals than bins, the smallest neighbours merge, but not across a wide gap.
 """
 
 from __future__ import annotations
@@ -18,6 +19,8 @@ LEVELS, PARTS = 16, 4
 FINER = 4  # intervals that may be divided, for each bin
 FEWEST = 10  # the privacy floor: an interval with no more values is not divided
 UNUSED = np.finfo(np.float32).max  # as a cut
+_GAP_STEPS = 8  # a gap is wider than this many usual steps from one interval to the next
+_BINS_PER_GAP = 4  # so gaps take at most a quarter of the bins
 _ZERO = 1 << 31  # its key
 Count = Callable[[int, Sequence[Sequence[int]]], Block]
 """Takes a level, and the prefixes of each feature; returns the counts [sites, all prefixes, PARTS].
@@ -104,11 +107,33 @@ def values_of(keys: Block) -> Block:
 def _merged(intervals: Intervals, bins: int) -> Block:
     """Return the lowest key of each bin. The smallest neighbours merge first, so a frequent value keeps its own bin."""
     keys, sizes = intervals.first, intervals.counts.sum(axis=0)
+    if len(keys) <= bins:
+        return keys
+    follows_gap = _gaps(intervals, bins // _BINS_PER_GAP)
     while len(keys) > bins:
-        at = int(np.argmin(sizes[:-1] + sizes[1:]))
+        at = int(np.argmin(np.where(follows_gap[1:], np.inf, sizes[:-1] + sizes[1:])))
         sizes[at] += sizes[at + 1]
-        keys, sizes = np.delete(keys, at + 1), np.delete(sizes, at + 1)
+        keys, sizes, follows_gap = (np.delete(each, at + 1) for each in (keys, sizes, follows_gap))
     return keys
+
+
+def _gaps(intervals: Intervals, most: int) -> Block:
+    """Return for each interval whether one of the widest gaps precedes it. Each group of values exceeds the floor."""
+    low, high = (values_of(keys).astype(np.float64) for keys in (intervals.first, intervals.last))
+    below = np.append(0, intervals.counts.sum(axis=0).cumsum())  # the values before each interval, and all
+    widths = low[1:] - high[:-1]
+    # A thin tail has gaps by chance, but these are narrower than the range of the nearest values on either side.
+    before = np.maximum(np.searchsorted(below, below[1:-1] - FEWEST) - 1, 0)
+    after = np.minimum(np.searchsorted(below, below[1:-1] + FEWEST, "right"), len(low)) - 1
+    nearest_range = np.minimum(high[:-1] - low[before], high[after] - low[1:])
+    wide = np.flatnonzero(widths > np.maximum(nearest_range, _GAP_STEPS * np.median(np.diff(low))))
+    follows_gap = np.zeros(len(low), bool)
+    borders = [0, below[-1]]  # of the groups, as numbers of values below them
+    for at in wide[np.argsort(-widths[wide], kind="stable")] + 1:
+        if follows_gap.sum() < most and all(abs(below[at] - border) > FEWEST for border in borders):
+            follows_gap[at] = True
+            borders.append(below[at])
+    return follows_gap
 
 
 def _width(level: int) -> int:

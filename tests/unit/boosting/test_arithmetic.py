@@ -69,6 +69,22 @@ def test_while_a_bin_is_free_no_bin_mixes_more_than_ten_values(seed):
     assert len(found) == 255 or (np.bincount(bins, rows)[mixed] <= 10).all()
 
 
+@pytest.mark.parametrize("bins", [64, 256])
+@pytest.mark.parametrize("rare", [[999], [-999], [50], [-30, 40, 60, 500, 999]], ids=str)
+def test_eleven_values_beyond_a_gap_keep_a_bin_although_none_is_free(rare, bins):
+    random = np.random.default_rng(0)
+    usual = np.append(random.exponential(size=50_000).round(2), random.normal(120, 3, 50_000))
+    found = cuts_of(np.append(usual, np.repeat(rare, 11)), bins)
+    own = set(np.searchsorted(found, rare, "right"))
+    assert (len(found), len(own)) == (bins - 1, len(rare))
+    assert own.isdisjoint(np.searchsorted(found, usual, "right"))
+
+
+def test_gaps_leave_most_bins_to_the_frequent_values():
+    values = np.append(np.random.default_rng(0).random(50_000), np.repeat(np.arange(1, 100) * 10, 11))
+    assert (cuts_of(values, 64) <= 1).sum() >= 45
+
+
 def test_ten_values_are_not_told_apart():
     assert len(cuts_of([0] * 5000 + [4] * 5 + [5] * 5, 256)) == 1
     assert len(cuts_of([0] * 5000 + [4] * 5 + [5] * 6, 256)) == 2
