@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping, Sequence
+from itertools import combinations
 
 import numpy as np
 
@@ -107,12 +108,16 @@ def _ranges(rows: Block) -> Block:
 
 
 def _z_scores(rows: Block) -> Block:
-    """Return the adjusted residuals of each feature's table of classes by ranges. rows: [classes, features, ranges]."""
-    total = np.maximum(rows.sum(axis=(0, 2), keepdims=True), 1e-9)
-    of_class, of_range = rows.sum(axis=2, keepdims=True) / total, rows.sum(axis=0, keepdims=True) / total
+    """Return how much more frequent each class is in the higher of each two ranges. rows: [classes, features, ranges].
+
+    One range against all others would not do: it can be the highest of one site, and the lowest of another.
+    """
+    lower, higher = (rows[..., list(side)] for side in zip(*combinations(range(_RANGES), 2), strict=True))
+    total = np.maximum((lower + higher).sum(axis=0), 1e-9)
+    of_class, of_range = (lower + higher) / total, higher.sum(axis=0) / total
     expected = total * of_class * of_range
     variance = expected * (1 - of_class) * (1 - of_range)
-    return np.where(variance >= 1, (rows - expected) / np.sqrt(np.maximum(variance, 1)), 0)
+    return np.where(variance >= 1, (higher - expected) / np.sqrt(np.maximum(variance, 1)), 0)
 
 
 def in_targets(labels: Mapping[str, Profile]) -> list[Difference]:

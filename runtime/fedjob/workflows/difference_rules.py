@@ -22,6 +22,8 @@ _FEWEST, _MANY = 10, 30  # values: for any comparison, and for one of shares
 _MOST_CODES = 10
 _ERRORS = 3  # standard errors by which a difference must exceed its threshold
 _CERTAIN = 4.5  # standard errors that chance does not reach, even in thousands of tries
+_LEANING = 1  # standard errors by which a site counts for one of two opposite sides
+_WIDENED = 2  # ratio of standard deviations, where a code has turned a positive mean into a negative one
 
 Profiles = Mapping[str, Profile]  # of one column, by site
 Finding = tuple[str, list[str]]  # kind and sites
@@ -30,7 +32,7 @@ Finding = tuple[str, list[str]]  # kind and sites
 def odd_sites(profiles: Profiles) -> Iterator[Finding]:
     """Yield the sites that differ in a column, by kind. Once a site is found, later rules leave it out."""
     left = dict(sorted(profiles.items()))
-    for rule in (_missing, _constant, _codes, _outlying_piles, _placeholders, _mirrored, _far_apart):
+    for rule in (_missing, _constant, _codes, _outlying_piles, _placeholders, _negative, _mirrored, _far_apart):
         found = list(rule(left))
         yield from found
         named = {site for _, sites in found for site in sites}
@@ -38,7 +40,7 @@ def odd_sites(profiles: Profiles) -> Iterator[Finding]:
 
 
 def opposed_sites(effects: Mapping[str, Block]) -> tuple[list[str], list[str]]:
-    """Return the sites whose z-scores are opposite to those of the largest group, and that group."""
+    """Return two sides whose z-scores are opposite, or no sites. The first is smaller, unless there is no majority."""
     z = {site: np.ravel(own) for site, own in sorted(effects.items())}
     peaks = {site: np.abs(own).max(initial=0) for site, own in z.items()}
     groups = _groups([site for site in z if peaks[site] >= _CERTAIN], lambda a, b: _cosine(z[a], z[b]) > 0.3)
@@ -46,7 +48,19 @@ def opposed_sites(effects: Mapping[str, Block]) -> tuple[list[str], list[str]]:
         return [], []
     typical = np.sum([z[site] for site in groups[0]], axis=0) / math.sqrt(len(groups[0]))
     others = [site for site in z if site not in groups[0] and peaks[site] >= _ERRORS + 0.5]
-    return [site for site in others if _cosine(z[site], typical) < -0.7], sorted(groups[0])
+    opposed = [site for site in others if _cosine(z[site], typical) < -0.7]
+    if not opposed:
+        return [], []
+    # A large site is the clearest even if it is wrong, so sites too small to be certain also have a vote.
+    undecided = [site for site in z if site not in groups[0] + opposed]
+    leaning = {site: z[site] @ typical / np.linalg.norm(typical) for site in undecided}
+    votes_for = groups[0] + [site for site in undecided if leaning[site] >= _LEANING]
+    votes_against = opposed + [site for site in undecided if leaning[site] <= -_LEANING]
+    if len(votes_against) < len(votes_for):
+        return opposed, sorted(votes_for)
+    if len(votes_for) < len(votes_against):
+        return sorted(groups[0]), sorted(votes_against)
+    return sorted(votes_against), sorted(votes_for)
 
 
 def is_case_mix(site: str, column: Profiles, unremarkable: Sequence[Profiles]) -> bool:
@@ -208,11 +222,31 @@ def _low_code(own: Profile, usual: Profile) -> float | None:
     if drop >= usual.deviation / 4:
         distance = (own.deviation**2 - usual.deviation**2 + drop**2) / drop + usual.deviation**2 / usual.mean
         is_frequent = widening >= 1.5 and drop >= 0.08 * usual.mean and usual.mean >= 2 * usual.deviation
-        if distance >= 0.8 * usual.mean and (is_frequent or widening >= 3):
+        turns_negative = own.mean < 0 and drop >= usual.deviation and widening >= _WIDENED
+        if distance >= 0.8 * usual.mean and (is_frequent or turns_negative or widening >= 3):
             return usual.mean - distance
     if not own.stray or own.stray.value > 0 or usual.stray or usual.mean < 3 * usual.deviation:
         return None
     return 0.0 if own.deviation**2 >= own.stray.share * usual.mean**2 / 2 else None
+
+
+def _negative(profiles: Profiles) -> Iterator[Finding]:
+    """Find sites with a minority of negative values, where every other site has hardly any."""
+    signed = {site: own for site, own in profiles.items() if own.least_negative}
+    others = [own for site, own in profiles.items() if site not in signed and own.deviation > 0]
+    if any(own.most_negative is None for own in others):
+        return
+    sites = []
+    for site, own in signed.items():
+        share = own.least_negative / own.count
+        expected = share * sum(other.count for other in others)
+        possible = sum(other.most_negative or 0 for other in others)
+        # A group far below the rest is no tail, so it need not be more frequent than the others could hide.
+        least = _MANY if own.stray else max(_MANY, possible + _CERTAIN * math.sqrt(expected))
+        if share < 0.5 and expected >= least:
+            sites.append(site)
+    if sites and len(sites) == len(signed):
+        yield PLACEHOLDER, sites
 
 
 def _mirrored(profiles: Profiles) -> Iterator[Finding]:

@@ -30,7 +30,8 @@ class Profile:
     NaN if too few differ to tell.
     missing: number of further rows, which have no value. varied: a lower bound on the share of the values that differ
     from the most frequent one. ends: the lowest and the highest value, if known. stray: the lower bound of a group of
-    values that a gap parts from all others, with their share.
+    values that a gap parts from all others, with their share. least_negative, most_negative: bounds on the number of
+    values below 0.
     """
 
     count: int
@@ -40,6 +41,8 @@ class Profile:
     varied: float = 0.0
     ends: tuple[End, End] | None = None
     stray: End | None = None
+    least_negative: int = 0
+    most_negative: int | None = None
 
     def __post_init__(self) -> None:
         """Replace moments so small that their squares and ratios would leave the range of a float."""
@@ -85,4 +88,6 @@ def with_histogram(profile: Profile, edges: ArrayLike, row: Sequence[float]) -> 
     ):
         value = np.asarray(edges)[lowest - 1] if lowest else -math.inf
         stray = End(float(value), cells[lowest] / sum(row))
-    return replace(profile, varied=1 - max(row) / sum(row), stray=stray)
+    varied = max(profile.varied, 1 - max(cells) / sum(row))  # no suppressed cell is fuller than one that is shown
+    cells_below_zero = np.searchsorted(np.asarray(edges), 0)
+    return replace(profile, varied=varied, stray=stray, least_negative=int(sum(cells[:cells_below_zero])))

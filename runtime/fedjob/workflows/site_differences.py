@@ -61,10 +61,17 @@ def compare_table(columns: Mapping[str, Mapping[str, Profile]]) -> list[Differen
 def compare_effects(column: str, effects: Mapping[str, Block]) -> list[Difference]:
     """Return the sites at which a column is related to other columns in the opposite way.
 
-    effects: by site, an array with the z-scores of the same associations.
+    effects: by site, an array with the z-scores of the same associations. Without a majority, both sides are named.
     """
     opposed, usual = rules.opposed_sites(effects)
-    return [_difference(column, rules.REVERSED, opposed, usual)] if opposed else []
+    if not opposed:
+        return []
+    if len(opposed) < len(usual):
+        return [_difference(column, rules.REVERSED, opposed, usual)]
+    problem, remedy = _PROBLEMS[rules.REVERSED]
+    one, other = (names_text(side, _MOST_NAMES) for side in sorted((opposed, usual)))
+    message = f"{column!r} {problem} either at {one} or at {other}; {remedy}"
+    return [Difference(column, rules.REVERSED, tuple(sorted(opposed + usual)), message)]
 
 
 def publish(peers: ServerPeers, differences: Sequence[Difference]) -> Comparison:

@@ -61,7 +61,7 @@ def server(peers: ServerPeers, s: State, w: Statistics) -> Iterator[State]:
     o = w.options
     if s.round == 0:
         s = _ask(peers, w, 0)
-        _publish(peers, [_pooled(peers.clients, s, feature.name) for feature in o.features], s, start(None))
+        _publish(peers, [_pooled(peers.clients, s, feature.name) for feature in o.features], s, start(None), o)
         yield s
     if s.round < w.rounds:
         s = replace(s, features=s.features or [feature.name for feature in o.features])  # earlier releases saved none
@@ -69,7 +69,7 @@ def server(peers: ServerPeers, s: State, w: Statistics) -> Iterator[State]:
         ranges = [_range(feature, _said(s, feature.name)) for feature in o.features]
         binned = _ask(peers, w, 1, ranges=ranges, bins=o.bins)
         features = [_with_histogram(peers.clients, *pair, binned, o) for pair in zip(features, ranges, strict=True)]
-        _publish(peers, features, s, binned)
+        _publish(peers, features, s, binned, o)
         yield replace(s, round=2)
 
 
@@ -175,24 +175,31 @@ def _with_histogram(
     return replace(feature, histogram=histogram, unit=min(units) if len(units) == 1 else feature.unit)
 
 
-def _profiles(feature: FeatureStatistics, s: State, binned: State) -> dict[str, Profile]:
+def _profiles(feature: FeatureStatistics, s: State, binned: State, min_count: int) -> dict[str, Profile]:
     """Return what the sites have said of a feature. s, binned: the results of the two rounds."""
     histograms, found = _said(binned, feature.name), {}
     for site, (_, remarks) in _said(s, feature.name).items():
         if own := feature.sites.get(site):
-            found[site] = Profile(own.count, own.mean, math.sqrt(own.variance), remarks.missing)
+            varied = min_count / own.count if own.variance else 0  # with fewer, the site withholds its moments
+            found[site] = Profile(own.count, own.mean, math.sqrt(own.variance), remarks.missing, varied)
             if feature.histogram and site in histograms:
-                found[site] = with_histogram(found[site], feature.histogram.edges, histograms[site][0])
+                row, of_row = histograms[site]
+                found[site] = with_histogram(found[site], feature.histogram.edges, row)
+                if summaries.NOT_NEGATIVE in of_row.traits:
+                    found[site] = replace(found[site], most_negative=min_count - 1)
         elif remarks.withheld:
             rows = max(row[0] for row in s.moments[site])  # as far as its other features show
             found[site] = Profile(rows) if remarks.withheld == summaries.RARE else Profile(0, missing=rows)
     return found
 
 
-def _publish(peers: ServerPeers, features: Sequence[FeatureStatistics], s: State, binned: State) -> None:
+def _publish(
+    peers: ServerPeers, features: Sequence[FeatureStatistics], s: State, binned: State, o: StatisticsOptions
+) -> None:
     """Record the statistics, and warn of the sites that they leave out or that differ grossly."""
     for note in coverage.notes(features):
         peers.warn("PartialStatistics", note)
-    differences = site_differences.compare_table({each.name: _profiles(each, s, binned) for each in features})
+    columns = {each.name: _profiles(each, s, binned, o.min_count) for each in features}
+    differences = site_differences.compare_table(columns)
     comparison = site_differences.publish(peers, differences) if len(s.moments) > 1 else None
     peers.describe(Details(statistics=tuple(features), comparison=comparison))

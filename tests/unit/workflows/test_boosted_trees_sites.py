@@ -96,6 +96,25 @@ def test_reversed_labels_are_named_without_validation_rows(options, rows):
     assert differences(result) == [("label", "Reversed", ("c",))]
 
 
+@pytest.mark.parametrize("starts", [(332, 387), (294, 331, 368, 405)], ids=["three sites", "five sites"])
+def test_reversed_labels_of_the_only_large_site_are_not_blamed_on_the_others(starts):
+    x, target = datasets.load_diabetes(return_X_y=True)
+    first, *others = np.split(np.random.RandomState(0).permutation(len(x)), starts)
+    sites = {f"s{at}": {"features": x[rows], "labels": target[rows] > 140} for at, rows in enumerate(others)}
+    sites["large"] = {"features": x[first], "labels": target[first] <= 140}
+    assert differences(run(sites, FINE, rounds=1)[0]) == [("label", "Reversed", ("large",))]
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_sites_with_a_third_each_of_the_only_feature_raise_no_alarm(seed):
+    random = np.random.default_rng(seed)
+    x = np.sort(random.normal(size=1000))
+    y = x + random.normal(size=len(x)) > 0
+    thirds = zip("abc", np.array_split(x[:, None], 3), np.array_split(y, 3), strict=True)
+    sites = {site: {"features": features, "labels": labels} for site, features, labels in thirds}
+    assert not differences(run(sites, {"bins": 256}, rounds=1)[0])
+
+
 def test_labels_in_another_unit_are_named():
     sites = hospitals("Regression")
     sites["a"] = sites["a"] | {"labels": sites["a"]["labels"] / 18}

@@ -216,6 +216,50 @@ def test_statistics_warn_once_with_site_and_column(rounds):
     assert warned[1] == "'cholesterol' has much smaller values at s1, unlike at the other sites; check the unit"
 
 
+def named_by_statistics(columns, rounds=2):
+    result = statistics({site: {"x": own} for site, own in columns.items()}, rounds)
+    return [(each.kind, each.sites) for each in result.history[-1].details.comparison.differences]
+
+
+@pytest.mark.parametrize(("rows", "step", "rounds"), [(400, 20, 2), (3000, 20, 2), (300, 3, 2), (300, 3, 1)])
+def test_a_negative_code_is_named_in_a_column_whose_long_tail_is_as_wide(rows, step, rounds):
+    random = np.random.default_rng(0)
+    columns = {site: random.gamma(0.3, 370, rows).round() for site in "abc"}
+    assert not named_by_statistics(columns, rounds)
+    columns["a"] = every(step, -999)(columns["a"])
+    assert named_by_statistics(columns, rounds) == [("Placeholder", ("a",))]
+
+
+def test_negative_values_that_small_sites_have_too_few_of_to_tell_raise_no_alarm():
+    random = np.random.default_rng(0)
+    sizes = {"big": 5000} | dict.fromkeys("abcdefghij", 40)
+    assert not named_by_statistics({site: random.normal(1.2, 1, rows) for site, rows in sizes.items()})
+
+
+@pytest.mark.parametrize("rounds", [1, 2])
+def test_a_constant_near_the_mean_of_smaller_sites_is_named(rounds):
+    bmi = datasets.load_diabetes(as_frame=True, scaled=False).frame.bmi.sample(frac=1, random_state=0)
+    columns = {"a": np.full(331, 25.0), "b": bmi.iloc[331:386], "c": bmi.iloc[386:]}
+    assert named_by_statistics(columns, rounds) == [("Constant", ("a",))]
+
+
+@pytest.mark.parametrize(
+    ("z", "sites", "where"),
+    [
+        ([-12, 4, 4], "a", "at a, unlike at the other sites"),
+        ([-12, 4, 2, 2, 0], "a", "at a, unlike at the other sites"),
+        ([12, -5, 2], "b", "at b, unlike at the other sites"),
+        ([-12, 4], "ab", "either at a or at b"),
+        ([-12, 5, 5, -2, 0], "abcd", "either at a, d or at b, c"),
+    ],
+)
+def test_of_opposite_effects_the_minority_is_named_or_else_both_sides(z, sites, where):
+    effects = {site: np.array([own]) for site, own in zip("abcde", z, strict=False)}
+    (found,) = site_differences.compare_effects("x", effects)
+    assert found.sites == tuple(sites)
+    assert found.message == f"'x' appears to be reversed {where}; check what each code means"
+
+
 def test_sites_with_one_class_each_raise_no_alarm_but_another_unit_still_does():
     iris = datasets.load_iris(as_frame=True).frame
     tables = {
