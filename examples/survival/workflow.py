@@ -4,7 +4,7 @@ With a stratum for each site, the log partial likelihood is the sum of the sites
 gives the fit of the pooled rows.
 """
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from math import erfc, sqrt
 from statistics import NormalDist
 
@@ -21,6 +21,7 @@ from fedjob.workflows.profiles import Profile, from_counts
 
 TASK_KINDS = table(SUMMARIZE)  # a task for the script, whose result is its meta
 Z = NormalDist().inv_cdf(0.975)
+CLEAR_MARGIN = 0.1  # from one half, beyond which a site's share of events shows which code is the frequent one
 
 
 class Options(BaseModel):
@@ -28,8 +29,8 @@ class Options(BaseModel):
 
     time: str
     event: str
-    event_value: float | str = 1
-    censored_value: float | str = 0
+    event_value: float | str = 1.0
+    censored_value: float | str = 0.0
     covariates: list[str] = Field(min_length=1, max_length=40)  # their information matrix must fit a result's meta
     group: str | None = None
     levels: list[float | str] = []
@@ -122,7 +123,9 @@ def differences(sites, at_zero, options):
     times = {name: time_profile(site["counts"], options.interval) for name, site in sites.items()}
     yield from site_differences.compare(options.time, times)
     events = {name: binary_profile(site["events"], site["patients"]) for name, site in sites.items()}
-    yield from site_differences.compare(options.event, {name: own for name, own in events.items() if own.deviation})
+    in_events = site_differences.compare(options.event, {name: own for name, own in events.items() if own.deviation})
+    yield from in_events
+    miscoded = {name for each in in_events for name in each.sites}  # whose covariates all seem to act otherwise
     for at, covariate in enumerate(options.covariates):
         profiles, effects = {}, {}
         for name, answer in at_zero.items():
@@ -131,7 +134,19 @@ def differences(sites, at_zero, options):
                 variance = information / count  # of a covariate of 0 and 1, at most the share of the rarer value
                 profiles[name] = Profile(count, deviation=sqrt(variance), varied=min(variance, 0.25))
                 effects[name] = np.array([answer["score"][at] / sqrt(information) if information else 0])
-        yield from site_differences.compare(covariate, profiles) or site_differences.compare_effects(covariate, effects)
+        effects = {name: own for name, own in effects.items() if name not in miscoded}
+        in_spread = site_differences.compare(covariate, profiles)
+        yield from in_spread or opposite_effects(covariate, effects, events, options)
+
+
+def opposite_effects(covariate, effects, events, options):
+    """Return where a covariate acts in the opposite way. Reversed event codes can have the same result."""
+    found = site_differences.compare_effects(covariate, effects)
+    shares = [own.mean for own in events.values()]
+    if max(shares) < 0.5 - CLEAR_MARGIN or min(shares) > 0.5 + CLEAR_MARGIN:  # so the event codes agree
+        return found
+    column = f"{options.event} or {covariate}"
+    return [replace(each, column=column, message=f"{options.event!r} or {each.message}") for each in found]
 
 
 def time_profile(counts, interval):

@@ -119,6 +119,18 @@ def test_a_reversed_covariate_is_named(run):
     assert (found.column, found.kind, found.sites) == ("sex", "Reversed", ("b",))
 
 
+@pytest.mark.parametrize(("censoring", "column"), [(0, "status or age"), (-1.8, "status")])
+def test_reversed_event_codes_are_not_blamed_on_a_covariate(run, censoring, column):
+    random = np.random.default_rng(0)
+    rows = pd.DataFrame({"site": np.repeat(list("abc"), 400), "sex": 1, "age": random.normal(60, 10, 1200)})
+    risk = (rows.age - 60) / 20
+    death, leaving = random.exponential(500 * np.exp(-risk)), random.exponential(500 * np.exp(risk + censoring))
+    rows = rows.assign(time=np.minimum(death, leaving), status=1 * ((death < leaving) != (rows.site == "b")))
+    (found,) = run(rows, covariates=["age"]).history[-1].details.comparison.differences
+    assert (found.column, found.kind, found.sites) == (column, "Reversed", ("b",))
+    assert found.message.startswith("'status' ")
+
+
 def test_likely_mistakes_are_warned_of(run):
     rows = THREE.assign(age=THREE.age.mask((THREE.inst == 1) & (THREE.age > 70)), time=THREE.time / 365)
     rows = rows.assign(status=rows.status.where(rows.inst != 12, 1))
