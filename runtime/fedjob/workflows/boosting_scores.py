@@ -64,7 +64,8 @@ def score(peers: ServerPeers, sites: Sites, totals: Totals) -> Details:
     )
     if withholding := [site for site, told in sites.present.items() if not told.metrics]:
         if len(withholding) < len(sites.present):
-            peers.warn("MetricsWithheld", f"the job has no metrics, as {', '.join(withholding)} must withhold them")
+            names = ", ".join(withholding)
+            peers.warn("MetricsWithheld", f"the job has no pooled metrics, as {names} must withhold metrics")
         return Details(site_metrics=own)
     validating = [site for site, told in sites.present.items() if told.validates]
     if validating and (lacking := sorted(sites.present.keys() - validating)):
