@@ -31,6 +31,19 @@ def test_a_pod_of_the_runtime_image_runs_where_pod_security_is_restricted(
     assert output("hello").startswith("65532 2.0 /opt/venv/")
 
 
+def test_the_runtime_image_reads_tables_by_a_schema(pod, output, images):
+    code = """
+import os, fedjob, pandas, python_calamine
+os.chdir("/dev/shm")  # the rest is read-only
+pandas.DataFrame({"x": [1.5]}).to_csv("t.csv", sep=";", decimal=",")
+pandas.DataFrame({"x": [2.5]}).to_parquet("t.parquet")
+schema = {"fields": [{"name": "x", "type": "number"}]}
+print(*(fedjob.read_table(name, schema=schema).x[0] for name in ("t.csv", "t.parquet")))
+"""
+    pod("hello", images.runtime, "python", "-c", code)
+    assert output("hello") == "1.5 2.5\n"
+
+
 def test_the_operators_image_has_no_torch_and_no_pip(
     pod: Callable[..., Any], output: Callable[[str], str], images: Images
 ) -> None:
