@@ -100,13 +100,11 @@ def _find_by_names(sample: list[Row], wanted: Sequence[str], unit: str) -> int:
         return i
     usual = find_usual(count_filled(cells) for _, cells in sample)  # a title fills few cells of its row
     wide = [i for i, (_, cells) in enumerate(sample) if 2 * count_filled(cells) > usual]
-    for i in wide:  # a single name is weak evidence, so it counts only until the numbers begin
-        cells = sample[i][1]
-        if keys and keys.issubset(map(key_of, cells)):
-            return i
-        if any(map(is_number, cells)):
-            break
-    return wide[0]
+    data = next((i for i in wide if any(map(is_number, sample[i][1]))), len(sample))
+    # A single name is weak evidence, so it counts only above the data. A narrow header is one with unnamed columns.
+    candidates = [i for i in wide if i < data] or range(data)[-1:]
+    named = (i for i in candidates if keys and keys.issubset(map(key_of, sample[i][1])))
+    return next(named, wide[0])
 
 
 def _require_names(row: Row, wanted: Sequence[str], unit: str) -> None:

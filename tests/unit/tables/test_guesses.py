@@ -152,6 +152,7 @@ def test_a_skipped_line_may_have_an_open_quote(read):
 
 def test_one_wanted_name_finds_the_header_below_a_wide_title(read):
     assert read("Export,Ward A,March\nid,age,y\n1,61,0\n", ["age"]).age.tolist() == [61]
+    assert read(";age\n0;61,5\n", ["age"]).age.tolist() == [61.5]  # one column and pandas' index
 
 
 def test_text_that_the_encoding_garbles_is_rejected(read):
