@@ -34,7 +34,7 @@ def reject_labeled_totals(table: Table, categories: Collection[int]) -> None:
         cells = table.get_column(position).text
         others = cells.filter(pa.array(~is_label & ~find(cells, [""])))
         for label in pc.unique(cells.filter(pa.array(is_label))).to_pylist():
-            rows = np.flatnonzero(is_label & find(cells, [label]))
+            rows = np.flatnonzero(find(cells, [label]))  # one ordinary row makes the word a category
             if position not in categories and _is_foreign(rows, others, len(cells)):
                 is_summary = True
             elif (np.diff(rows) == 1).any():  # no summary follows itself
