@@ -5,6 +5,7 @@ A label alone proves nothing: "Total" and "Subtotal" are also kinds of surgery. 
 
 from __future__ import annotations
 
+import re
 import warnings
 from collections.abc import Collection, Iterator, Sequence
 
@@ -17,10 +18,12 @@ from .source import Floats, Mask
 from .strings import find, may_match, to_mask
 from .table import Table
 
-_WORD = (
-    r"(?i:(?:grand |sub-?)?total[es]?(?: général)?|totaal|sum|summ[ae]|somme|gesamt(?:summe|ergebnis)?|zwischensumme"
-    r"|итого|合計|合计|overall|mean|average|avg|median|mittelwert|durchschnitt|moyenne|promedio)"
+_SUM_WORD = (
+    r"(?:grand |sub-?)?total[es]?(?: général)?|totaal|sum|summ[ae]|somme|gesamt(?:summe|ergebnis)?|zwischensumme"
+    r"|итого|合計|合计"
 )
+_MEAN_WORD = "overall|mean|average|avg|median|mittelwert|durchschnitt|moyenne|promedio"
+_WORD = f"(?i:{_SUM_WORD}|{_MEAN_WORD})"
 _LABEL = rf"^{_WORD}(?: \d{{4}}| ?\(.*\))?[ :]*$"
 _LABEL_COLUMNS = 4  # a label is the first filled cell of its row, in one of this many columns
 _REMEDY = "delete it or pass skip_lines=[{line}], or pass all_rows=True if it is data"
@@ -40,7 +43,8 @@ def reject_labeled_totals(table: Table, categories: Collection[int]) -> None:
             elif (np.diff(rows) == 1).any():  # no summary follows itself
                 is_summary = False
             else:
-                is_summary = all(_summarizes_a_group(table, row, is_label) for row in rows.tolist())
+                says_mean = bool(re.match(_MEAN_WORD, label, re.IGNORECASE))
+                is_summary = all(_summarizes_a_group(table, row, is_label, says_mean) for row in rows.tolist())
             if is_summary:
                 remedy = _REMEDY.format(line=table.lines[rows[0]])
                 raise ValueError(f"{table.locate(rows[0])} is labeled as a row of totals or means; {remedy}")
@@ -84,25 +88,29 @@ def _is_foreign(rows: Rows, others: pa.ChunkedArray, length: int) -> bool:
     return ends_the_table and len(others) >= 5 and len(pc.unique(others)) == len(others)
 
 
-def _summarizes_a_group(table: Table, row: int, is_label: Mask) -> bool:
+def _summarizes_a_group(table: Table, row: int, is_label: Mask, says_mean: bool) -> bool:
     """Return whether a row summarizes all unlabeled rows, or those up to the nearest label above or below it."""
     labeled = np.flatnonzero(is_label)
     above = labeled[labeled < row].max(initial=-1)
     below = labeled[labeled > row].min(initial=len(is_label))
     groups = (np.arange(above + 1, row), np.arange(row + 1, below), np.flatnonzero(~is_label))
     filled = [values for values in table.all_numbers if not np.isnan(values[row])]
-    return any(len(group) >= 2 and _summarizes(filled, row, group) for group in groups)
+    return any(len(group) >= 2 and _summarizes(filled, row, group, says_mean) for group in groups)
 
 
-def _summarizes(columns: list[Floats], row: int, group: Rows) -> bool:
+def _summarizes(columns: list[Floats], row: int, group: Rows, says_mean: bool) -> bool:
     """Return whether most numbers of a row are sums or means of the group, and chance cannot explain it."""
-    matches = telling = 0
+    matches = 0
+    has_sum = has_mean = False
     for values in columns:
         value, terms = values[row], values[group]
         is_mean = _is_mean(value, terms)
         matches += is_mean or _is_sum(value, terms)
-        telling += _is_telling_sum(value, terms, least=2) or (is_mean and value not in terms and value % 1 != 0)
-    return 2 * matches > len(columns) and telling > 0
+        has_sum |= _is_telling_sum(value, terms, least=2)
+        has_mean |= is_mean and value not in terms and value % 1 != 0
+    if has_sum or (has_mean and says_mean):
+        return 2 * matches > len(columns)
+    return has_mean and matches == len(columns)  # a "Total" of means alone must fit throughout
 
 
 def _is_sum(value: float, terms: Floats) -> bool:
