@@ -47,13 +47,16 @@ class Markers:
         return text
 
 
-def collect(markers: Iterable[Marker], ordinary: Iterable[str] = ()) -> Markers:
-    """Return the markers of a column. ordinary: words that are values there."""
+def collect(markers: Iterable[Marker]) -> Markers:
+    """Return the markers of a column. One that is written as a number also matches by value."""
     words: set[str] = set()
     numbers: list[float] = []
     for marker in markers:
         if isinstance(marker, str):
-            words.add(marker.strip())
-        if _PLAIN_NUMBER.fullmatch(marker.strip()) if isinstance(marker, str) else math.isfinite(marker):
+            word = marker.strip()
+            words.add(word)
+            if _PLAIN_NUMBER.fullmatch(word):
+                numbers.append(float(word))
+        elif math.isfinite(marker):
             numbers.append(float(marker))
-    return Markers(frozenset(words.difference(ordinary)), tuple(numbers))
+    return Markers(frozenset(words), tuple(numbers))

@@ -75,9 +75,9 @@ class Table:
                 if name not in names:
                     raise ValueError(f"no column {quoted(str(name))}, which missing= names, among those to read")
 
-    def collect_markers(self, name: str, given: Iterable[Marker], ordinary: Iterable[str] = ()) -> Markers:
-        """Return a column's markers: these and the caller's. ordinary: words that are values in this column."""
-        return markers.collect([*given, *self.options.list_markers(name)], ordinary)
+    def collect_markers(self, name: str, given: Iterable[Marker]) -> Markers:
+        """Return a column's markers: these and the caller's."""
+        return markers.collect([*given, *self.options.list_markers(name)])
 
     def list_text_markers(self, numeric: Iterable[tuple[int, Floats]]) -> frozenset[str]:
         """Return the file's markers for text. numeric: the position and the values of each column of numbers."""

@@ -15,6 +15,7 @@ from .peers import ServerPeers
 from .profiles import Profile
 
 _REASON = "SitesDiffer"
+_CHECK_SPREAD = "check the unit, and look for outliers and codes for missing values"
 _PROBLEMS = {
     rules.MISSING: ("has no values, or almost none,", "check how the table was exported"),
     rules.CONSTANT: ("is constant", "check whether the value stands for missing ones"),
@@ -26,11 +27,8 @@ _PROBLEMS = {
     rules.LARGER: ("has much larger values", "check the unit"),
     rules.SMALLER: ("has much smaller values", "check the unit"),
     rules.SHIFTED: ("has values in another range", "check the unit and the codes"),
-    rules.WIDER: ("has a much wider spread", "check the unit, and look for outliers and codes for missing values"),
-    rules.NARROWER: (
-        "has a much narrower spread",
-        "check the unit, and look for outliers and codes for missing values",
-    ),
+    rules.WIDER: ("has a much wider spread", _CHECK_SPREAD),
+    rules.NARROWER: ("has a much narrower spread", _CHECK_SPREAD),
     rules.REVERSED: ("appears to be reversed", "check what each code means"),
 }
 _MOST_WARNINGS = 5  # of one comparison; a further one names the remaining columns
