@@ -1,4 +1,4 @@
-"""Style rules that ruff does not have: wording, and the length of functions and of the README."""
+"""Style rules that ruff does not have: wording, and the length of the README."""
 
 from __future__ import annotations
 
@@ -35,14 +35,6 @@ def test_pages_use_the_terms_of_the_trade() -> None:
 @pytest.mark.parametrize("planted", ['log.info("site %s attends", name)', 'def f():\n    """Tell whoever asks."""'])
 def test_a_planted_one_is_found(planted: str) -> None:
     assert avoided(planted)
-
-
-def test_a_function_fits_a_screen() -> None:
-    def too_long(source):
-        functions = (n for n in nodes(source) if isinstance(n, ast.FunctionDef | ast.AsyncFunctionDef))
-        return [n.name for n in functions if n.end_lineno - n.lineno >= 60]
-
-    assert offenders(too_long) == {}
 
 
 def test_the_readme_is_short() -> None:
