@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from fedjob.workflows import WORKFLOWS
+from fedjob.algorithms import WORKFLOWS
 from harness import combinations
 
 PAGE = Path(__file__).parents[2] / "docs/reference/combinations.md"

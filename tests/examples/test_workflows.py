@@ -8,7 +8,7 @@ import pytest
 import yaml
 
 import fedjob
-from fedjob.workflows import WORKFLOWS
+from fedjob.algorithms import WORKFLOWS
 
 FOLDER = Path(__file__).parents[2] / "examples" / "workflows"
 JOBS = {path.stem: yaml.safe_load(path.read_text("utf-8"))["spec"] for path in sorted(FOLDER.glob("*.yaml"))}

@@ -15,12 +15,12 @@ import numpy as np
 import pytest
 
 from fedjob import jobfile
+from fedjob.algorithms import WORKFLOWS
 from fedjob.objects.tensor_file import read_values, write_values
 from fedjob.server.disk_estimate import needed_bytes, sites_bytes
 from fedjob.state.checkpoint import size_of
 from fedjob.tensors.precision import master_form
 from fedjob.tensors.tree import in_memory
-from fedjob.workflows import WORKFLOWS
 
 if TYPE_CHECKING:
     from conftest import Job

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from ..algorithms import WORKFLOWS
 from ..config import SiteConfig
-from ..workflows import WORKFLOWS
 
 _CALLS = {"Split": "received.cut", "Statistics": "fedjob.send_statistics", "BoostedTrees": "fedjob.train_trees"}
 

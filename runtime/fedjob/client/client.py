@@ -665,7 +665,7 @@ class Client:
 
     def _start_workflow(self, connection: Gate) -> None:
         """Start what the workflow does at a site beside the script, if anything."""
-        from ..workflows import algorithm_for
+        from ..algorithms import algorithm_for
 
         algorithm = algorithm_for(self.config.workflow, self.config.workflow_code)
         self._kinds = for_script(algorithm.task_kinds)

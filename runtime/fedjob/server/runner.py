@@ -9,6 +9,7 @@ from dataclasses import dataclass, replace
 from functools import cache, partial
 from typing import cast
 
+from ..algorithms import algorithm_for
 from ..api import Custom, JobSpec, Workflow
 from ..api.misfit import with_initial_model
 from ..api.result import JobResult
@@ -58,7 +59,7 @@ from ..tensors import scratch
 from ..tensors.tree import LazyTree, Tree
 from ..text.absences import grouped
 from ..text.formatting import plural, round_text
-from ..workflows import algorithm_for, custom, finite
+from ..workflows import custom, finite
 from ..workflows.algorithm import AnyAlgorithm, State
 from ..workflows.decentralized import holding
 from ..workflows.early_stopping import maximized_loss, reached, unsent

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+from ..algorithms import WORKFLOWS
 from ..model.task_kinds import TRAIN
-from ..workflows import WORKFLOWS
 
 
 def refusal(workflow: Mapping[str, Any]) -> str:

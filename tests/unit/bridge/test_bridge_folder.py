@@ -9,13 +9,13 @@ import numpy as np
 import pytest
 from safetensors.numpy import load_file, save, save_file
 
+from fedjob.algorithms import WORKFLOWS
 from fedjob.bridge import reading, result
 from fedjob.bridge.errors import BridgeError, IncompleteError
 from fedjob.bridge.folder import SiteFolder
 from fedjob.bridge.main import main
 from fedjob.bridge.support import workflow_need
 from fedjob.client.scores import TaskScores
-from fedjob.workflows import WORKFLOWS
 
 MODEL = {"w": np.arange(6, dtype="f4").reshape(2, 3), "n": np.array(7)}
 

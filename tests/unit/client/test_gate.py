@@ -13,6 +13,7 @@ from pydantic import ValidationError
 
 import fedjob
 from fedjob import FLModel, JobFailed, testing
+from fedjob.algorithms import WORKFLOWS
 from fedjob.api import Custom, Exchange, JobSpec
 from fedjob.api.limits import REPEATED_UPDATES
 from fedjob.api.v1alpha1.privacy import AVERAGING
@@ -24,7 +25,6 @@ from fedjob.security.sealing import Untrusted
 from fedjob.simulation.site import Site
 from fedjob.tensors.safetensors import flatten
 from fedjob.wire import wire_pb2 as wire
-from fedjob.workflows import WORKFLOWS
 from harness.quadratics import workflow
 
 pytestmark = pytest.mark.security

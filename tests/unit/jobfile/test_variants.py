@@ -5,12 +5,12 @@ from typing import Any
 
 import pytest
 
+from fedjob.algorithms import WORKFLOWS
 from fedjob.api import FederatedJob
 from fedjob.api.v1alpha1.policy import DEFAULT_WORKFLOWS
 from fedjob.jobfile import JobFileError, load, parse_override
 from fedjob.jobfile.schema import WORKFLOW, allowed, find
 from fedjob.jobfile.variants import ONLY_IN, VARIANTS, merged
-from fedjob.workflows import WORKFLOWS
 
 CUSTOM = "type=Custom file=a.py"
 

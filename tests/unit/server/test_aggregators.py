@@ -10,6 +10,7 @@ import numpy as np
 import pytest
 
 from fedjob import api
+from fedjob.algorithms import WORKFLOWS
 from fedjob.api.limits import SMALL_MESSAGE_BYTES
 from fedjob.api.v1alpha1.job import AVERAGING
 from fedjob.errors import JobFailed
@@ -25,7 +26,6 @@ from fedjob.server.aggregators.spool import _bare
 from fedjob.server.aggregators.sums import unrounded
 from fedjob.tensors.tree import in_memory
 from fedjob.wire import wire_pb2 as wire
-from fedjob.workflows import WORKFLOWS
 
 
 def spec(sites: str, aggregators: int, **workflow: Any) -> api.JobSpec:

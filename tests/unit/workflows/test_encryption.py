@@ -10,6 +10,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 
 import fedjob
 from fedjob import FLModel, JobFailed, testing
+from fedjob.algorithms import WORKFLOWS
 from fedjob.api import Exchange, FedAvg, Gossip, PeerCrossSiteEvaluation, PeerCyclic, Swarm
 from fedjob.api.limits import ANSWER_TEXT
 from fedjob.api.v1alpha1.privacy import PeerKey
@@ -25,7 +26,6 @@ from fedjob.security import cards
 from fedjob.security.sealing import RECORD_BYTES
 from fedjob.simulation.script import SimulatedClient
 from fedjob.tensors.tree import in_memory, with_layout
-from fedjob.workflows import WORKFLOWS
 from fedjob.workflows.decentralized import holding, leader
 from fedjob.workflows.decentralized.holding import by_site
 from fedjob.workflows.peers import Message

@@ -13,10 +13,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from fedjob import FLModel, JobFailed, testing
+from fedjob.algorithms import WORKFLOWS
 from fedjob.api import FedAvg, FedAvgOptions
 from fedjob.api.v1alpha1.workflows.gossip import Gossip, GossipOptions
 from fedjob.testing import Crash, Faults
-from fedjob.workflows import WORKFLOWS
 from fedjob.workflows.decentralized import gossip, holding
 from harness.drifting import START, THREE, Network, declines, pulls
 

@@ -12,6 +12,7 @@ import numpy as np
 import pytest
 
 from fedjob import FLModel, JobFailed, testing
+from fedjob.algorithms import WORKFLOWS
 from fedjob.api import Workflow
 from fedjob.api.limits import NAME, SENTENCE
 from fedjob.client.peers.site_peers import SitePeers
@@ -19,7 +20,6 @@ from fedjob.model.held import MODEL, Held
 from fedjob.rounds.coordinator import Coordinator
 from fedjob.server import runner
 from fedjob.tensors.tree import in_memory
-from fedjob.workflows import WORKFLOWS
 from fedjob.workflows.decentralized import gossip, holding, leader
 from fedjob.workflows.peers import Handler, Message
 from harness.drifting import declines

@@ -11,9 +11,9 @@ import numpy as np
 import pytest
 
 from fedjob import FLModel, LocalProtocolError, ParamsType
+from fedjob.algorithms import WORKFLOWS
 from fedjob.api import Exchange, Filter
 from fedjob.testing import Client, Crash, Faults, Result, run
-from fedjob.workflows import WORKFLOWS
 from harness.quadratics import error, pushing, workflow
 
 INT8, DIFF = Exchange(params="Int8Diff"), Exchange(params="Diff")

@@ -14,6 +14,7 @@ from sklearn.metrics import average_precision_score, roc_auc_score
 
 import fedjob
 from fedjob import FLModel, testing
+from fedjob.algorithms import WORKFLOWS
 from fedjob.api import Custom, FedAvg, Privacy
 from fedjob.client.outbound.masked_scores import MaskedScores
 from fedjob.client.outbound.secure_sum import SumMasker
@@ -23,7 +24,7 @@ from fedjob.model.score_counts import packed, unpacked
 from fedjob.privacy import masks
 from fedjob.security.sealing import derived
 from fedjob.simulation.site import Site
-from fedjob.workflows import WORKFLOWS, pooled_evaluation, secure_sum
+from fedjob.workflows import pooled_evaluation, secure_sum
 from fedjob.workflows.encodings import bytes_in
 from harness.masking import MASKS
 from harness.quadratics import workflow

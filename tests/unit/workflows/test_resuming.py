@@ -7,9 +7,9 @@ from types import SimpleNamespace
 
 import pytest
 
+from fedjob.algorithms import WORKFLOWS
 from fedjob.model.held import MODEL, Held
 from fedjob.tensors.tree import in_memory
-from fedjob.workflows import WORKFLOWS
 from fedjob.workflows.decentralized import holding
 from harness.quadratics import START, workflow
 

@@ -13,6 +13,7 @@ import numpy as np
 import pytest
 
 from fedjob import FLModel, JobFailed, LocalProtocolError, testing
+from fedjob.algorithms import WORKFLOWS
 from fedjob.api import Exchange, JobSpec
 from fedjob.api.limits import TASKS_OF_A_SITE
 from fedjob.api.v1alpha1.workflows.split import Split
@@ -27,7 +28,6 @@ from fedjob.tensors.safetensors import flatten
 from fedjob.tensors.tree import in_memory
 from fedjob.testing import Crash, Faults
 from fedjob.wire.wire_pb2 import Downward, Packet
-from fedjob.workflows import WORKFLOWS
 from fedjob.workflows.decentralized import holding, split
 
 RNG, LR = np.random.default_rng(0), np.float32(0.02)

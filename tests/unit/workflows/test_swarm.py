@@ -11,6 +11,7 @@ import pytest
 from pydantic import ValidationError
 
 from fedjob import FLModel, JobFailed, testing
+from fedjob.algorithms import WORKFLOWS
 from fedjob.api import Exchange, FedAvg, FedAvgOptions
 from fedjob.api.v1alpha1.workflows.cyclic import PeerCyclic
 from fedjob.api.v1alpha1.workflows.peer import MAX_PEERS
@@ -20,7 +21,6 @@ from fedjob.rounds.coordinator import Coordinator
 from fedjob.server import runner
 from fedjob.tensors.tree import in_memory
 from fedjob.testing import Crash, Faults
-from fedjob.workflows import WORKFLOWS
 from fedjob.workflows.decentralized import holding, leader
 from fedjob.workflows.sampling import rank
 from harness.drifting import START, THREE, Network, pulls

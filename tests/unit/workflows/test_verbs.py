@@ -12,6 +12,7 @@ import numpy as np
 import pytest
 
 from fedjob import FLModel, JobFailed, ReceiveTimeout, testing
+from fedjob.algorithms import WORKFLOWS
 from fedjob.api import Exchange
 from fedjob.api.limits import TASKS_OF_A_SITE
 from fedjob.client.connection import ServerConnection
@@ -24,7 +25,7 @@ from fedjob.rounds.task_files import TaskFiles
 from fedjob.security import certificates
 from fedjob.security.sealing import Route, seal, unseal
 from fedjob.tensors.tree import in_memory
-from fedjob.workflows import WORKFLOWS, custom
+from fedjob.workflows import custom
 from fedjob.workflows.algorithm import Algorithm
 from fedjob.workflows.peers import Message, Offer, Peers, SitePeers, Train
 from fedjob.workflows.trees import array

@@ -12,6 +12,7 @@ from typing import Any
 
 import numpy as np
 
+from ...algorithms import WORKFLOWS
 from ...config import SiteConfig
 from ...errors import LocalProtocolError, RemoteProtocolError
 from ...model import FLModel
@@ -23,7 +24,6 @@ from ...tensors.dtypes import FLOATS, numpy_dtype
 from ...tensors.precision import master_dtype
 from ...tensors.tree import Block, Tree, blocks, in_memory
 from ...wire import wire_pb2 as wire
-from ...workflows import WORKFLOWS
 from ...workflows.updates import SINCE, STATE_LOST, STEPS, TOTAL_RATE
 from . import kept_state
 

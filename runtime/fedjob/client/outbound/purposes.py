@@ -8,8 +8,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from enum import StrEnum
 
+from ...algorithms import WORKFLOWS
 from ...model.task_kinds import EVALUATE, FOR_SCRIPTS, OFFER, SUBMIT, SUMMARIZE, TRAIN, TaskKind
-from ...workflows import WORKFLOWS, boosting_tasks, secure_aggregation
+from ...workflows import boosting_tasks, secure_aggregation
 from ...workflows.decentralized.holding import COLLECT, RELAY
 from ...workflows.pooled_evaluation import SCORES
 from ...workflows.secure_aggregation import MASK, OPEN

@@ -19,6 +19,7 @@ from pathlib import Path
 if __name__ == "__main__":
     gc.disable()  # during the imports, see `imports`
 
+from ...algorithms import WORKFLOWS
 from ...config import ServerConfig, read_server, tune_malloc
 from ...model.task_kinds import OFFER
 from ...objects.files import make_folder
@@ -28,7 +29,6 @@ from ...security.spiffe import Identity, spiffe
 from ...telemetry import logs
 from ...wire import server
 from ...wire.calls import OpenCalls
-from ...workflows import WORKFLOWS
 from .. import EXIT_INTERRUPTED, EXIT_SOFTWARE
 from . import sums
 from .service import AggregatorService
