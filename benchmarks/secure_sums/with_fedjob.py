@@ -9,7 +9,7 @@ import numpy as np
 from turns import Tensors, serve
 
 from fedjob.objects.chunks import CHUNK_BYTES
-from fedjob.privacy import dither, fixed_point, masks
+from fedjob.secure_aggregation import dither, fixed_point, masks
 from fedjob.tensors.tree import Tree, blocks, from_reader, in_memory, to_encoder
 
 SITES = int(sys.argv[1])

@@ -18,7 +18,8 @@ from pydantic import TypeAdapter
 
 from fedjob import FLModel, testing
 from fedjob.api import AnyWorkflow, Exchange
-from fedjob.privacy import dither, fixed_point, masks, noise
+from fedjob.privacy import noise
+from fedjob.secure_aggregation import dither, fixed_point, masks
 from fedjob.tensors.tree import Tree, blocks, in_memory
 
 DTYPES = (np.float64, np.float32, np.float16, ml_dtypes.bfloat16)

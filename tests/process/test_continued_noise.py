@@ -15,7 +15,7 @@ pytestmark = pytest.mark.nightly
 SCRIPT = """
 import os, pathlib, time
 import fedjob
-from fedjob.client.outbound.masking import Masker
+from fedjob.secure_aggregation.site.masking import Masker
 
 def dying(self, task, opened=Masker._open):
     if (site, task.round) == ("b", 1) and os.path.exists("broken"):

@@ -214,7 +214,7 @@ def validate(job: OptionalJobFile = None) -> None:
     parsed = _load(job)
     _note_unused(parsed)
     if parsed.spec.privacy.masks:
-        from ..server import participant_sets
+        from ..secure_aggregation.server import participant_sets
 
         if risk := participant_sets.subtraction_warning(parsed.spec, participant_sets.ParticipantSets()):
             say_error(f"warning: {participant_sets.REASON}: {risk}")

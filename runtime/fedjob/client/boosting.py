@@ -14,14 +14,15 @@ from ..boosting.ensemble import Ensemble, read_ensemble
 from ..boosting.rows import Rows
 from ..config import SiteConfig
 from ..errors import LocalProtocolError, PeerFailed
-from ..privacy.roster import read, to_json
+from ..secure_aggregation import secure_sum
+from ..secure_aggregation.roster import read, to_json
+from ..secure_aggregation.site.secure_sum import NewKey, SumMasker
 from ..tensors.tree import Block, Tree
 from ..text.formatting import round_text
-from ..workflows import boosting_tasks, secure_sum
+from ..workflows import boosting_tasks
 from ..workflows.boosting_tasks import ANSWER, ANSWERED, COLUMNS, COUNT, LOSS, NEW_KEY, Columns, Request
 from ..workflows.encodings import bytes_in, opaque
 from ..workflows.peers import Handler, Message
-from .outbound.secure_sum import NewKey, SumMasker
 from .outbound.withheld import NOT_ALLOWED
 from .peers.keyring import Keyring
 from .training_table import read_rows

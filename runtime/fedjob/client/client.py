@@ -25,6 +25,7 @@ from . import first_error, fused
 
 if TYPE_CHECKING:
     from ..config import Ranks, SiteConfig
+    from ..secure_aggregation.site.masking import Masker
     from ..security.cert_watcher import Renewal
     from ..security.certificates import Credentials
     from ..tensors.safetensors import Encoder, Layout
@@ -37,7 +38,6 @@ if TYPE_CHECKING:
     from .module_buffers import Unknown
     from .module_watch import ModuleWatch
     from .outbound.gate import Gate
-    from .outbound.masking import Masker
     from .outbound.noised_updates import NoisedUpdates
     from .outbound.private_training import PrivateTraining
     from .outputs import Outputs
@@ -188,7 +188,7 @@ class Client:
         if self._mail is not None:
             self._mail.through_gate = self._connection.submit
         if self.config.masking is not None and self.config.workflow["type"] != "BoostedTrees":  # masks its own sums
-            from .outbound.masking import Masker
+            from ..secure_aggregation.site.masking import Masker
 
             assert self._keyring is not None
             assert key is not None

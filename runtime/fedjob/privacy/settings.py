@@ -7,8 +7,9 @@ from collections.abc import Iterable
 from typing import Any
 
 from ..api import Privacy, Workflow
-from ..api.v1alpha1.privacy import DEFAULT_BATCH_SIZE, collusion
-from ..config import Charged, Masking, Noise
+from ..api.v1alpha1.privacy import DEFAULT_BATCH_SIZE
+from ..config import Charged, Noise
+from ..secure_aggregation.settings import masking_of
 from ..text.formatting import plural
 from .accounting import Mechanism, calibrated, epsilon
 
@@ -22,14 +23,6 @@ def protections(
         "masking": masking_of(privacy, workflow, sites),
         "noise": noise and noise.model_copy(update={"charged": charged}),
     }
-
-
-def masking_of(privacy: Privacy, workflow: Workflow, sites: int) -> Masking | None:
-    """Return the bounds of secure aggregation, None without it."""
-    if not privacy.masks:
-        return None
-    found = collusion(privacy, workflow, sites)
-    return Masking(threshold=found.threshold, least_sites=found.least_sites)
 
 
 def noise_of(privacy: Privacy, rounds: int, examples: int | None) -> Noise | None:

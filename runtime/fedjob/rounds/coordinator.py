@@ -28,6 +28,7 @@ from ..model.task_kinds import FOR_SCRIPTS, OFFER, TRAIN, TaskKind
 from ..objects import disk_space
 from ..objects.files import reclaim, recycle
 from ..objects.partial import PartialUpload
+from ..secure_aggregation.tasks import OPEN
 from ..state import journal
 from ..state.description_record import DescriptionRecord
 from ..state.job_record import JobRecord
@@ -39,7 +40,6 @@ from ..wire import wire_pb2 as wire
 from ..workflows import fedavg
 from ..workflows.boosting_tasks import COLUMNS
 from ..workflows.peers import Buffer, Buffering, Close, Message
-from ..workflows.secure_aggregation import OPEN
 from . import events, site_tasks
 from .answers import Answers
 from .clock import Clock, Stopwatch

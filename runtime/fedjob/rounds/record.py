@@ -8,6 +8,8 @@ from dataclasses import replace
 
 from ..model.task_kinds import EVALUATE
 from ..objects.tensor_file import existing_file
+from ..secure_aggregation.server.scores import pool_masked_scores
+from ..secure_aggregation.tasks import MASK, SCORES
 from ..telemetry import scores
 from ..telemetry.records import Missing, RoundKind, RoundRecord, SiteRound, Transfer
 from ..tensors.tree import Tree
@@ -15,9 +17,7 @@ from ..workflows import pooled_evaluation
 from ..workflows.aggregation import mean_metrics
 from ..workflows.boosting_tasks import COLUMNS, COUNT, HISTOGRAM, LOSS
 from ..workflows.peers import Message
-from ..workflows.pooled_evaluation import SCORES
 from ..workflows.ranking import Score, SiteScore
-from ..workflows.secure_aggregation import MASK
 from .coordinator import Coordinator
 from .task import TaskKey
 
@@ -71,7 +71,8 @@ def pool_scores(job: Coordinator, number: int, model: Tree | None) -> None:
         return
     results = scores_of(job, number, model)
     if any(result.scores for result in results):
-        found = pooled_evaluation.of_round(job, results, masked=job.kinds.get(SCORES.name) is SCORES)
+        pool = pool_masked_scores if job.kinds.get(SCORES.name) is SCORES else None
+        found = pooled_evaluation.of_round(job, results, pool)
         job.describe(replace(job.details, metrics={**found.metrics, **job.details.metrics}, curves=found.curves))
     elif not job.in_flight.outcome:
         why = "its scores are of other models than the one with which it began"

@@ -25,11 +25,11 @@ from ..objects import disk_space
 from ..objects.chunks import whole_digest
 from ..objects.partial import PartialUpload, journal_entry
 from ..objects.tensor_file import TensorFile, existing_file, write
+from ..secure_aggregation.tasks import MASK
 from ..tensors.tree import Tree, from_bytes
 from ..wire import wire_pb2 as wire
 from ..workflows.boosting_tasks import COLUMNS
 from ..workflows.decentralized.lockstep import ROLL_CALL
-from ..workflows.secure_aggregation import MASK
 from ..workflows.validation import notice
 from . import site_tasks
 from .coordinator import Coordinator, Push

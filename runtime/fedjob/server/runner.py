@@ -23,10 +23,12 @@ from ..objects.files import reclaim
 from ..objects.scratch_file import ScratchFile
 from ..objects.tensor_file import existing_file
 from ..privacy import attempt_settings
-from ..privacy.settings import masking_of
 from ..rounds.coordinator import Coordinator, Interrupted
 from ..rounds.limits import Limits
 from ..rounds.record import pool_scores, round_record
+from ..secure_aggregation.server import participant_sets
+from ..secure_aggregation.server.summing import Settings, secured
+from ..secure_aggregation.settings import masking_of
 from ..state import attempts, checkpoint, opened_round
 from ..telemetry import participation
 from ..telemetry.conditions import STOP_METRIC
@@ -65,7 +67,6 @@ from ..workflows.decentralized import holding
 from ..workflows.early_stopping import maximized_loss, reached, unsent
 from ..workflows.ranking import Ranking
 from ..workflows.scored_sites import SiteList
-from ..workflows.secure_aggregation import Settings, secured
 from . import (
     EXIT_COMPLETE,
     EXIT_FAILED,
@@ -76,7 +77,6 @@ from . import (
     earlier_rounds,
     final_model,
     initial_model,
-    participant_sets,
     spent_epsilon,
     volume_check,
 )

@@ -11,6 +11,7 @@ from ..api.limits import STATUS_CELLS, STATUS_METRICS, STATUS_SITE_METRICS
 from ..model.task_kinds import EVALUATE, SUBMIT
 from ..privacy import attempt_settings
 from ..rounds.coordinator import Coordinator
+from ..secure_aggregation.server.participant_sets import ParticipantSets
 from ..telemetry import coverage, participation
 from ..telemetry.contribution import Contributions
 from ..telemetry.events import BestPublished, Event, JobEnded, ModelPublished, RoundCompleted, RoundsStarted
@@ -33,7 +34,6 @@ from ..telemetry.records import (
     last_rows,
 )
 from ..workflows.ranking import Ranking
-from .participant_sets import ParticipantSets
 from .spent_epsilon import SpentEpsilon
 
 

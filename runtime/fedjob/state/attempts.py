@@ -20,7 +20,8 @@ from ..jobfile import site_state
 from ..jobfile.changes import Change, Repeats, changes, repeated
 from ..objects.files import atomic_write, remove_temporary
 from ..privacy import attempt_settings
-from ..privacy.settings import masking_of
+from ..secure_aggregation.settings import masking_of
+from ..secure_aggregation.tasks import OPEN, SECOND_SUM
 from ..telemetry.records import HISTORY_FILE, STATISTICS_FILE, STATUS_FILE, read_history
 from ..text.formatting import round_text
 from . import opened_round
@@ -184,8 +185,6 @@ def _is_being_opened(config: ServerConfig, folders: list[Path], last: Attempt | 
     Raises JobFailed if its roster would change, as the sites would refuse that. With noise, the server discards
     such a round instead.
     """
-    from ..workflows.secure_aggregation import OPEN, SECOND_SUM  # loads numpy, which `fedjob run` does without
-
     records = []
     for folder in folders[-1:]:
         with contextlib.suppress(StateError), contextlib.closing(Journal(folder)) as journal:

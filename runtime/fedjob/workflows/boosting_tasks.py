@@ -21,10 +21,10 @@ from ..boosting.growth import Path
 from ..errors import JobFailed
 from ..model.header import Header
 from ..model.task_kinds import TaskKind, table
-from ..privacy.roster import read, to_json
+from ..secure_aggregation import secure_sum
+from ..secure_aggregation.roster import read, to_json
 from ..tensors.tree import Block
 from ..text.formatting import round_text
-from . import secure_sum
 from .encodings import OpaqueBytes, bytes_in, opaque
 from .peers import Message, ServerPeers
 

@@ -57,8 +57,10 @@ from fedjob.objects.chunks import ChunkTable
 from fedjob.objects.tensor_file import TensorFile
 from fedjob.policy import budgets, signing, tokens
 from fedjob.policy.checks import problems
-from fedjob.privacy import roster, spending
-from fedjob.privacy.fixed_point import Scale
+from fedjob.privacy import spending
+from fedjob.secure_aggregation import roster
+from fedjob.secure_aggregation.fixed_point import Scale
+from fedjob.secure_aggregation.server.summing import read_shares
 from fedjob.security import cards, certificates
 from fedjob.security.sealing import Route, Untrusted, seal, unseal
 from fedjob.sidecar.config import credential
@@ -74,7 +76,6 @@ from fedjob.trackers.source import Tail
 from fedjob.wire import wire_pb2 as wire
 from fedjob.wire.frames import read_chunk, read_frame
 from fedjob.workflows.decentralized import origin
-from fedjob.workflows.secure_aggregation import read_shares
 from fedjob_operator import destinations
 from fedjob_operator.controllers.audit import news, segments
 from fedjob_operator.controllers.audit.news import News

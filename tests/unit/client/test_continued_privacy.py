@@ -15,11 +15,11 @@ from fedjob.client.peers.identity import OwnKey
 from fedjob.config import Charged, ServerConfig
 from fedjob.jobfile import validate
 from fedjob.privacy.settings import noise_of
+from fedjob.secure_aggregation.server.summing import _Sum
 from fedjob.security import cards
 from fedjob.state import attempts, opened_round
 from fedjob.state.journal import Journal
 from fedjob.testing import Crash
-from fedjob.workflows.secure_aggregation import _Sum
 from harness.kubernetes.cluster import private_job
 from harness.masking import MASKS, MODEL, Observer, clients
 from harness.noised import echo, privacy, spending, tapped

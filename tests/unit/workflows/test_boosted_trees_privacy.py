@@ -9,8 +9,9 @@ import pytest
 import fedjob
 from fedjob.api import Privacy
 from fedjob.boosting.growth import Branch, Path
-from fedjob.client.outbound.secure_sum import SumMasker
-from fedjob.workflows import boosted_trees, secure_sum
+from fedjob.secure_aggregation import secure_sum
+from fedjob.secure_aggregation.site.secure_sum import SumMasker
+from fedjob.workflows import boosted_trees
 from fedjob.workflows.boosting_tasks import COUNT, HISTOGRAM, LOSS, Request, Sites
 from harness.boosting import divided, run, table
 from harness.masking import MASKS

@@ -16,15 +16,15 @@ import fedjob
 from fedjob import FLModel, testing
 from fedjob.algorithms import WORKFLOWS
 from fedjob.api import Custom, FedAvg, Privacy
-from fedjob.client.outbound.masked_scores import MaskedScores
-from fedjob.client.outbound.secure_sum import SumMasker
 from fedjob.client.scores import TaskScores
 from fedjob.errors import LocalProtocolError
 from fedjob.model.score_counts import packed, unpacked
-from fedjob.privacy import masks
+from fedjob.secure_aggregation import masks, secure_sum
+from fedjob.secure_aggregation.server import scores as masked_scores
+from fedjob.secure_aggregation.site.masked_scores import MaskedScores
+from fedjob.secure_aggregation.site.secure_sum import SumMasker
 from fedjob.security.sealing import derived
 from fedjob.simulation.site import Site
-from fedjob.workflows import pooled_evaluation, secure_sum
 from fedjob.workflows.encodings import bytes_in
 from harness.masking import MASKS
 from harness.quadratics import workflow
@@ -191,7 +191,7 @@ def test_sites_refuse_a_sum_without_one_of_them(sent, monkeypatch):
 
 @pytest.mark.security
 def test_a_new_pod_with_other_scores_reuses_no_mask_and_gets_the_server_no_second_sum(sent, monkeypatch):
-    keep, pool, kept, repeated = MaskedScores.keep, pooled_evaluation._under_masks, {}, []
+    keep, pool, kept, repeated = MaskedScores.keep, masked_scores.pool_masked_scores, {}, []
 
     def remembered(self, number, counts):
         kept[self._site] = self, counts
@@ -209,7 +209,7 @@ def test_a_new_pod_with_other_scores_reuses_no_mask_and_gets_the_server_no_secon
         return first
 
     monkeypatch.setattr(MaskedScores, "keep", remembered)
-    monkeypatch.setattr(pooled_evaluation, "_under_masks", twice)
+    monkeypatch.setattr("fedjob.rounds.record.pool_masked_scores", twice)
     run(FedAvg(rounds=1), privacy=MASKS)
     *first, again = sent[1]
     assert len(first) == 4

@@ -12,14 +12,16 @@ import pytest
 import fedjob
 from fedjob import FLModel, testing
 from fedjob.api import Exchange, FedAvg, FedAvgM, FedOpt, FedProx, Filter, Privacy
-from fedjob.client.outbound.frozen_updates import FrozenUpdates
-from fedjob.client.outbound.masking import Masker
 from fedjob.client.peers.identity import OwnKey
 from fedjob.client.peers.site_peers import SitePeers
 from fedjob.errors import JobFailed
-from fedjob.privacy import fixed_point
-from fedjob.privacy.double_masking import Participant
-from fedjob.privacy.roster import read, to_json
+from fedjob.secure_aggregation import fixed_point
+from fedjob.secure_aggregation.double_masking import Participant
+from fedjob.secure_aggregation.roster import read, to_json
+from fedjob.secure_aggregation.server.summing import _Sum
+from fedjob.secure_aggregation.site.frozen_updates import FrozenUpdates
+from fedjob.secure_aggregation.site.masking import Masker
+from fedjob.secure_aggregation.tasks import OPEN
 from fedjob.security import cards
 from fedjob.simulation.network import Network
 from fedjob.simulation.server import MortalCoordinator
@@ -27,10 +29,8 @@ from fedjob.simulation.site import Site
 from fedjob.tensors.tree import from_encoder, to_encoder
 from fedjob.testing import Crash, Faults
 from fedjob.wire.status import Gone
-from fedjob.workflows import secure_aggregation
 from fedjob.workflows.encodings import bytes_in, opaque
 from fedjob.workflows.peers import Message
-from fedjob.workflows.secure_aggregation import _Sum
 from harness.masking import MASKS, MODEL, Observer, assert_plain_mean, clients, update
 
 FIVE = FedAvg(rounds=2, quorum=3)
@@ -481,7 +481,7 @@ class Done(Exception):  # noqa: N818
 def open_at(self, roster, uploads, sites):
     sealed = {site: read(dict[str, str], bytes_in(upload.parts["shares"])) for site, upload in uploads.items()}
     parts = {"roster": opaque(to_json(roster)), "sealed": opaque(to_json(sealed))}
-    return self._ask(list(sites), Message(secure_aggregation.OPEN.name, roster.round, parts), 0)
+    return self._ask(list(sites), Message(OPEN.name, roster.round, parts), 0)
 
 
 @pytest.mark.security

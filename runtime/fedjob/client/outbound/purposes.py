@@ -10,10 +10,10 @@ from enum import StrEnum
 
 from ...algorithms import WORKFLOWS
 from ...model.task_kinds import EVALUATE, FOR_SCRIPTS, OFFER, SUBMIT, SUMMARIZE, TRAIN, TaskKind
-from ...workflows import boosting_tasks, secure_aggregation
+from ...secure_aggregation.tasks import MASK, OPEN, SCORES
+from ...secure_aggregation.tasks import task_kinds as masked_kinds
+from ...workflows import boosting_tasks
 from ...workflows.decentralized.holding import COLLECT, RELAY
-from ...workflows.pooled_evaluation import SCORES
-from ...workflows.secure_aggregation import MASK, OPEN
 
 CUSTOM = "Custom"
 
@@ -67,7 +67,7 @@ def task_kinds(workflow: str, *, masks: bool = False) -> Mapping[str, TaskKind]:
     kinds = WORKFLOWS[workflow].task_kinds
     if kinds is boosting_tasks.TASK_KINDS:
         return kinds
-    kinds = secure_aggregation.task_kinds(kinds) if masks else kinds
+    kinds = masked_kinds(kinds) if masks else kinds
     return kinds if SUMMARIZE.name in kinds else {OFFER.name: OFFER, **kinds}
 
 

@@ -1,6 +1,6 @@
 """Secure aggregation at a site: it stores each update, masks it for a roster, and helps to open one sum a round.
 
-The site checks each roster against its own configuration. `workflows.secure_aggregation` is the server's side.
+The site checks each roster against its own configuration. `secure_aggregation.server.summing` is the server's side.
 """
 
 from __future__ import annotations
@@ -10,14 +10,15 @@ import logging
 from collections.abc import Sequence
 from typing import NoReturn
 
+from ...client.messages import base_path, declined
+from ...client.outbound import withheld
+from ...client.peers.identity import OwnKey
+from ...client.peers.keyring import Keyring
+from ...client.peers.site_peers import Line, SitePeers
 from ...config import SiteConfig
 from ...errors import PeerFailed, StateError
 from ...model.task_kinds import TRAIN
 from ...objects.tensor_file import TensorFile, open_tensor_file
-from ...privacy import fixed_point
-from ...privacy.dither import dithered
-from ...privacy.double_masking import Participant
-from ...privacy.roster import Frozen, Roster, objection, objection_to_mask, read, to_json
 from ...security.sealing import derived
 from ...tensors import ties
 from ...tensors.dtypes import FLOATS
@@ -26,26 +27,13 @@ from ...tensors.tree import Tree, from_encoder, to_encoder
 from ...wire import wire_pb2 as wire
 from ...workflows.encodings import bytes_in, opaque
 from ...workflows.peers import Message
-from ...workflows.pooled_evaluation import SCORES
 from ...workflows.sampling import sample
-from ...workflows.secure_aggregation import (
-    DIGEST,
-    FROZEN,
-    INTRODUCTIONS,
-    MASK,
-    MASKED,
-    NEW_KEY,
-    OPEN,
-    ROSTER,
-    SEALED,
-    SHARES,
-    shares_part,
-)
-from ..messages import base_path, declined
-from ..peers.identity import OwnKey
-from ..peers.keyring import Keyring
-from ..peers.site_peers import Line, SitePeers
-from . import withheld
+from .. import fixed_point
+from ..dither import dithered
+from ..double_masking import Participant
+from ..roster import Frozen, Roster, objection, objection_to_mask, read, to_json
+from ..server.summing import shares_part
+from ..tasks import DIGEST, FROZEN, INTRODUCTIONS, MASK, MASKED, NEW_KEY, OPEN, ROSTER, SCORES, SEALED, SHARES
 from .frozen_updates import FrozenUpdates, NotFinite
 from .masked_scores import MaskedScores
 

@@ -8,15 +8,15 @@ import secrets
 from dataclasses import dataclass
 from pathlib import Path
 
+from ...client.outbound.folder_lock import locked
 from ...errors import StateError
 from ...objects.files import atomic_write, make_folder
 from ...objects.tensor_file import TensorFile, open_tensor_file, write
-from ...privacy.fixed_point import exponent_of, magnitude_of
-from ...privacy.roster import Frozen, Roster, read, to_json
 from ...tensors.dtypes import FLOATS
 from ...tensors.safetensors import TensorSpec
 from ...tensors.tree import Block, LazyTree, Tree
-from .folder_lock import locked
+from ..fixed_point import exponent_of, magnitude_of
+from ..roster import Frozen, Roster, read, to_json
 
 _OPENED = "opened.json"
 log = logging.getLogger("fedjob")

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import contextlib
 
+from ...client.peers.keyring import Keyring
 from ...config import SiteConfig
 from ...errors import PeerFailed
 from ...model.score_counts import MASKED, unpacked
 from ...objects.files import atomic_write, make_folder
 from ...workflows.peers import Message
-from ...workflows.pooled_evaluation import COUNTS, SCORES
-from ..peers.keyring import Keyring
+from ..tasks import COUNTS, SCORES
 from .secure_sum import NewKey, SumMasker
 
 

@@ -1,4 +1,4 @@
-"""A site's part in a secure sum of integers. `workflows.secure_sum` is the server's side."""
+"""A site's part in a secure sum of integers. `secure_aggregation.secure_sum` is the server's side."""
 
 from __future__ import annotations
 
@@ -10,18 +10,18 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from typing import NoReturn
 
+from ...client.outbound.folder_lock import locked
+from ...client.peers.keyring import Keyring
 from ...config import SiteConfig
 from ...errors import PeerFailed
 from ...objects.files import atomic_write
-from ...privacy import masks
-from ...privacy.roster import read, to_json
 from ...security.sealing import derived
 from ...tensors.tree import Block, Tree
 from ...workflows.encodings import bytes_in
 from ...workflows.peers import Message
-from ...workflows.secure_sum import ROSTER, part_of
-from ..peers.keyring import Keyring
-from .folder_lock import locked
+from .. import masks
+from ..roster import read, to_json
+from ..secure_sum import ROSTER, part_of
 
 _FOLDER, _RECORD = "masking", "sums.json"
 _NONCE = "nonce"  # in an introduction; earlier releases ignore it

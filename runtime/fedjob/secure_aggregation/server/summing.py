@@ -15,51 +15,49 @@ from typing import Any, cast
 
 import numpy as np
 
-from ..api import Workflow
-from ..api.limits import CARD_BYTES, MASK_RETRIES
-from ..api.result import Absence
-from ..config import Masking
-from ..errors import JobFailed
-from ..model.header import Header
-from ..model.task_kinds import TRAIN, TaskKind, table
-from ..privacy import double_masking, fixed_point, masks
-from ..privacy.dither import DITHERED
-from ..privacy.fixed_point import Scale
-from ..privacy.roster import Frozen, Member, Roster, read, shares, to_json
-from ..telemetry.records import Details
-from ..tensors import model_buffers, scratch
-from ..tensors.dtypes import FLOATS
-from ..tensors.precision import first_beyond, wire_form
-from ..tensors.safetensors import Layout, TensorSpec
-from ..tensors.tree import Block, LazyTree, Tree
-from ..text.absences import grouped
-from ..text.formatting import round_text
-from .aggregation import WEIGHTINGS, Summed, stepped
-from .algorithm import AnyAlgorithm
-from .encodings import MaskedIntegers, OpaqueBytes, bytes_in, opaque
-from .peers import Answers, Close, Message, ServerPeers
-from .pooled_evaluation import SCORES
-
-ROSTER, INTRODUCTIONS, SEALED = "roster", "introductions", "sealed"  # parts of tasks
-FROZEN, MASKED, SHARES = "frozen", "masked", "shares"  # parts of results
-DIGEST = "roster"  # in the meta of a result: the roster that it is for. A site that has lost its update omits it
-NEW_KEY = "NewKey"  # in its place: the site no longer has the key with which it has masked
-MASK = TaskKind("Mask", returns=(MASKED, SHARES))
-OPEN = TaskKind("Open", returns=(SHARES,), aside=True)
-SECOND_SUM = (
-    "A new job from the checkpoint repeats the round: if its sites differ, the difference of the two sums can reveal "
-    "their updates"
+from ...api import Workflow
+from ...api.limits import CARD_BYTES, MASK_RETRIES
+from ...api.result import Absence
+from ...config import Masking
+from ...errors import JobFailed
+from ...model.header import Header
+from ...model.task_kinds import TRAIN
+from ...telemetry.records import Details
+from ...tensors import model_buffers, scratch
+from ...tensors.dtypes import FLOATS
+from ...tensors.precision import first_beyond, wire_form
+from ...tensors.safetensors import Layout, TensorSpec
+from ...tensors.tree import Block, LazyTree, Tree
+from ...text.absences import grouped
+from ...text.formatting import round_text
+from ...workflows.aggregation import WEIGHTINGS, Summed, stepped
+from ...workflows.algorithm import AnyAlgorithm
+from ...workflows.encodings import MaskedIntegers, OpaqueBytes, bytes_in, opaque
+from ...workflows.peers import Answers, Close, Message, ServerPeers
+from .. import double_masking, fixed_point, masks
+from ..dither import DITHERED
+from ..fixed_point import Scale
+from ..roster import Frozen, Member, Roster, read, shares, to_json
+from ..tasks import (
+    DIGEST,
+    FROZEN,
+    INTRODUCTIONS,
+    MASK,
+    MASKED,
+    NEW_KEY,
+    OPEN,
+    ROSTER,
+    SEALED,
+    SECOND_SUM,
+    SHARES,
+    task_kinds,
 )
+
 _SHARES_BYTES = 1 << 14
 _COARSE = (
     "updates have 16 bits or fewer and unequal weights, so the server may be able to take their secure sum apart; set "
     "spec.workflow.options.weighting to Uniform, or train and exchange float32"
 )
-
-
-def task_kinds(kinds: Mapping[str, TaskKind]) -> dict[str, TaskKind]:
-    """Return the kinds of a workflow under secure aggregation: no result may have weights."""
-    return {**kinds, **table(replace(kinds[TRAIN.name], returns=(FROZEN,), needs=(FROZEN,)), MASK, OPEN, SCORES)}
 
 
 @dataclass(frozen=True)

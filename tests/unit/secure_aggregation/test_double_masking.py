@@ -9,10 +9,10 @@ import pytest
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 
 from fedjob.config import Masking
-from fedjob.privacy import masks
-from fedjob.privacy.double_masking import Participant, self_seeds
-from fedjob.privacy.fixed_point import Scale
-from fedjob.privacy.roster import Frozen, Member, Roster, objection, objection_to_mask, read, shares, to_json
+from fedjob.secure_aggregation import masks
+from fedjob.secure_aggregation.double_masking import Participant, self_seeds
+from fedjob.secure_aggregation.fixed_point import Scale
+from fedjob.secure_aggregation.roster import Frozen, Member, Roster, objection, objection_to_mask, read, shares, to_json
 from fedjob.security import cards
 from fedjob.security.sealing import Untrusted
 from fedjob.tensors.tree import in_memory

@@ -1,7 +1,7 @@
 """The exact sum of integers over a roster that cannot change, at the server. See decision 33.  PURE
 
 Each pair of sites has a mask that one adds and the other subtracts, modulo 2⁶⁴. No sum opens without every member, and
-no site answers for a second roster. So, unlike `secure_aggregation`, it needs no self masks and only one task.
+no site answers for a second roster. So, unlike `server.summing`, it needs no self masks and only one task.
 """
 
 from __future__ import annotations
@@ -10,9 +10,9 @@ from collections.abc import Mapping, Sequence
 
 import numpy as np
 
-from ..privacy.roster import to_json
 from ..tensors.tree import Block, Tree, in_memory
-from .encodings import MaskedIntegers, opaque
+from ..workflows.encodings import MaskedIntegers, opaque
+from .roster import to_json
 
 ROSTER = "roster"  # the part of a task
 _TENSOR = "integers"

@@ -1,0 +1,1 @@
+"""The server's part in secure aggregation: it forms rosters, and opens their sums."""

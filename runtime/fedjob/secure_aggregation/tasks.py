@@ -1,0 +1,34 @@
+"""The tasks of secure aggregation, and the names of their parts.  PURE"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+
+from ..model.task_kinds import TRAIN, TaskKind, table
+
+# Parts of tasks
+ROSTER = "roster"
+INTRODUCTIONS = "introductions"
+SEALED = "sealed"
+
+# Parts of results
+FROZEN = "frozen"
+MASKED = "masked"
+SHARES = "shares"
+COUNTS = "counts"
+
+DIGEST = "roster"  # in the meta of a result: the roster that it is for. A site that has lost its update omits it
+NEW_KEY = "NewKey"  # in its place: the site no longer has the key with which it has masked
+MASK = TaskKind("Mask", returns=(MASKED, SHARES))
+OPEN = TaskKind("Open", returns=(SHARES,), aside=True)
+SCORES = TaskKind("Scores", returns=(COUNTS,), needs=(COUNTS,), aside=True)
+SECOND_SUM = (
+    "A new job from the checkpoint repeats the round: if its sites differ, the difference of the two sums can reveal "
+    "their updates"
+)
+
+
+def task_kinds(kinds: Mapping[str, TaskKind]) -> dict[str, TaskKind]:
+    """Return the kinds of a workflow under secure aggregation: no result may have weights."""
+    return {**kinds, **table(replace(kinds[TRAIN.name], returns=(FROZEN,), needs=(FROZEN,)), MASK, OPEN, SCORES)}
