@@ -275,7 +275,7 @@ def private(
 
         model, optimizer, loader = fedjob.private(model, optimizer, dataset)
     """
-    from .training.private import private
+    from .differential_privacy.training import private
 
     return private(model, optimizer, dataset, loss_reduction, batch_size, micro_batches, loader_options)
 

@@ -20,7 +20,7 @@ STARTERS = {
     "runtime/fedjob/local/pool/forks.py": "the fork server, which ends when its socket closes",
     "runtime/fedjob/local/pool/fork_server.py": "sites, whose subreaper it is",
     "runtime/fedjob/local/pool/preload.py": "a fork that exits at once",
-    "runtime/fedjob/training/private/fork.py": "a copy of the script, which is waited for and dies with it",
+    "runtime/fedjob/differential_privacy/training/fork.py": "a copy of the script, which is waited for and dies with it",
     "runtime/fedjob/sidecar/supervisor.py": "senders, which it kills, and which end with its container",
     "runtime/fedjob/local/processes.py": "the first model's code, which is waited for and has a deadline",
 }

@@ -18,7 +18,7 @@ from pydantic import TypeAdapter
 
 from fedjob import FLModel, testing
 from fedjob.api import AnyWorkflow, Exchange
-from fedjob.privacy import noise
+from fedjob.differential_privacy import noise
 from fedjob.secure_aggregation import dither, fixed_point, masks
 from fedjob.tensors.tree import Tree, blocks, in_memory
 

@@ -13,9 +13,9 @@ import safetensors.numpy
 
 from fedjob import FLModel, testing
 from fedjob.api import Privacy
-from fedjob.client.outbound.noised_updates import FOLDER, RECORD
 from fedjob.config import SiteConfig
-from fedjob.privacy.spending import Spending, decoded
+from fedjob.differential_privacy.site.noised_updates import FOLDER, RECORD
+from fedjob.differential_privacy.spending import Spending, decoded
 from fedjob.simulation.site import Site
 from fedjob.wire import wire_pb2 as wire
 

@@ -6,8 +6,8 @@ import re
 
 import pytest
 
-from fedjob.privacy.accounting import epsilon
-from fedjob.privacy.spending import decoded
+from fedjob.differential_privacy.accounting import epsilon
+from fedjob.differential_privacy.spending import decoded
 
 pytestmark = pytest.mark.nightly
 

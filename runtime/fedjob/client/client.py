@@ -25,6 +25,8 @@ from . import first_error, fused
 
 if TYPE_CHECKING:
     from ..config import Ranks, SiteConfig
+    from ..differential_privacy.site.noised_updates import NoisedUpdates
+    from ..differential_privacy.site.private_training import PrivateTraining
     from ..secure_aggregation.site.masking import Masker
     from ..security.cert_watcher import Renewal
     from ..security.certificates import Credentials
@@ -38,8 +40,6 @@ if TYPE_CHECKING:
     from .module_buffers import Unknown
     from .module_watch import ModuleWatch
     from .outbound.gate import Gate
-    from .outbound.noised_updates import NoisedUpdates
-    from .outbound.private_training import PrivateTraining
     from .outputs import Outputs
     from .peers.holder import Holder
     from .peers.identity import OwnKey
@@ -174,7 +174,7 @@ class Client:
         from .outbound.gate import Gate
 
         if self.config.noise is not None:
-            from .outbound.noised_updates import NoisedUpdates
+            from ..differential_privacy.site.noised_updates import NoisedUpdates
 
             self._noised = NoisedUpdates(self.config, self.warn)
         if key is not None:
@@ -414,7 +414,7 @@ class Client:
 
     def _watch_training(self, task: Task, params: Any, layout: Layout) -> None:
         """Prepare the checks that the result of a training task has what the script has trained."""
-        from .outbound.noised_updates import model_digest
+        from ..differential_privacy.site.noised_updates import model_digest
         from .unchanged import UnchangedUpdates
 
         if self.config.workflow["type"] in _FREE_FORM:
@@ -530,7 +530,7 @@ class Client:
         return announce if self._noised else self.module_watch.described(task, announce), parts
 
     def _frozen_result(self, task: Task) -> tuple[Announce, list[Encoder]] | None:
-        from .outbound.noised_results import leaving
+        from ..differential_privacy.site.noised_results import leaving
 
         assert self._noised is not None
         return leaving(task, *frozen, self.config) if (frozen := self._noised.frozen(task)) else None

@@ -12,6 +12,9 @@ from typing import Any, BinaryIO, Protocol
 from .. import __version__
 from ..api.limits import SENTENCE
 from ..config import SiteConfig
+from ..differential_privacy.site import noised_results
+from ..differential_privacy.site.noised_updates import NoisedUpdates, model_digest
+from ..differential_privacy.site.private_training import PrivateTraining
 from ..errors import CodecError, LocalProtocolError
 from ..filters import passed, stages
 from ..filters.integers import UnchangedIntegers
@@ -34,9 +37,7 @@ from ..workflows.validation import mismatch
 from . import module_buffers
 from .connection import JobOver, Take
 from .download_cache import DownloadCache
-from .outbound import kept_state, local_rule, noised_results, quantization
-from .outbound.noised_updates import NoisedUpdates, model_digest
-from .outbound.private_training import PrivateTraining
+from .outbound import kept_state, local_rule, quantization
 from .outbound.withheld import NO_MODEL, NO_OFFER, NO_OPTIMIZER
 
 Forms = MutableMapping[str, Mapping[str, str]]

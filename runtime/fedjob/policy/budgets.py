@@ -24,10 +24,10 @@ from fedjob.api import PolicySpec, SiteJobSpec
 from fedjob.api.v1alpha1.budget import PrivacyBudget
 from fedjob.api.v1alpha1.fields import Part
 from fedjob.config import Charged, restrictions
+from fedjob.differential_privacy import accounting
+from fedjob.differential_privacy.settings import mechanism, noise_of
 from fedjob.policy.approval import assignment_digest
 from fedjob.policy.verdict import Objection
-from fedjob.privacy import accounting
-from fedjob.privacy.settings import mechanism, noise_of
 from fedjob.text.formatting import plural
 
 

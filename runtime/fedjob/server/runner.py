@@ -15,6 +15,7 @@ from ..api.misfit import with_initial_model
 from ..api.result import JobResult
 from ..api.v1alpha1.workflows.peer import PeerWorkflow
 from ..config import ServerConfig, exchanged
+from ..differential_privacy.server import spent_epsilon
 from ..errors import FedJobError, JobFailed, PeerFailed, StateError
 from ..model.held import MODEL
 from ..objects import model_files, page_cache
@@ -77,7 +78,6 @@ from . import (
     earlier_rounds,
     final_model,
     initial_model,
-    spent_epsilon,
     volume_check,
 )
 from .best_model import SITES_CHANGED, BestKeeper

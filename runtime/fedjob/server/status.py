@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 
 from ..api import Best, StopWhen
 from ..api.limits import STATUS_CELLS, STATUS_METRICS, STATUS_SITE_METRICS
+from ..differential_privacy.server.spent_epsilon import SpentEpsilon
 from ..model.task_kinds import EVALUATE, SUBMIT
 from ..privacy import attempt_settings
 from ..rounds.coordinator import Coordinator
@@ -34,7 +35,6 @@ from ..telemetry.records import (
     last_rows,
 )
 from ..workflows.ranking import Ranking
-from .spent_epsilon import SpentEpsilon
 
 
 @dataclass

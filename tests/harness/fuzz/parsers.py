@@ -37,6 +37,7 @@ from fedjob.client.peers.identity import OwnKey, verified
 from fedjob.client.script_log.lines import Lines
 from fedjob.client.script_log.masks import Masks
 from fedjob.config import Masking, ServerConfig, SiteConfig, read_server, read_site
+from fedjob.differential_privacy import spending
 from fedjob.errors import (
     CodecError,
     ConfigError,
@@ -57,7 +58,6 @@ from fedjob.objects.chunks import ChunkTable
 from fedjob.objects.tensor_file import TensorFile
 from fedjob.policy import budgets, signing, tokens
 from fedjob.policy.checks import problems
-from fedjob.privacy import spending
 from fedjob.secure_aggregation import roster
 from fedjob.secure_aggregation.fixed_point import Scale
 from fedjob.secure_aggregation.server.summing import read_shares

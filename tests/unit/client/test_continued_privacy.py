@@ -13,8 +13,8 @@ from fedjob import FLModel, JobFailed, testing
 from fedjob.api import FedAvg
 from fedjob.client.peers.identity import OwnKey
 from fedjob.config import Charged, ServerConfig
+from fedjob.differential_privacy.settings import noise_of
 from fedjob.jobfile import validate
-from fedjob.privacy.settings import noise_of
 from fedjob.secure_aggregation.server.summing import _Sum
 from fedjob.security import cards
 from fedjob.state import attempts, opened_round

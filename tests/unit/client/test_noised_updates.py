@@ -13,11 +13,11 @@ from fedjob import FLModel, JobFailed, testing
 from fedjob.api import Exchange, FedAvg
 from fedjob.api.v1alpha1.privacy import NOISED
 from fedjob.client.outbound import kept_state, withheld
+from fedjob.differential_privacy.settings import noise_of
+from fedjob.differential_privacy.spending import Spending
 from fedjob.errors import LocalProtocolError, StateError
 from fedjob.model.header import Header
 from fedjob.model.task_kinds import DESCRIBE
-from fedjob.privacy.settings import noise_of
-from fedjob.privacy.spending import Spending
 from fedjob.testing import Crash, Faults, Script
 from fedjob.wire import wire_pb2
 from harness import quadratics

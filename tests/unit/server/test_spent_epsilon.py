@@ -13,13 +13,13 @@ from fedjob import JobFailed, testing
 from fedjob.api import FedAvg, ModelSpec
 from fedjob.api.v1alpha1.status import Progress
 from fedjob.cli.cluster import views
-from fedjob.privacy.accounting import Mechanism, epsilon
-from fedjob.privacy.settings import mechanism, noise_of
+from fedjob.differential_privacy.accounting import Mechanism, epsilon
+from fedjob.differential_privacy.server.spent_epsilon import SpentEpsilon
+from fedjob.differential_privacy.settings import mechanism, noise_of
 from fedjob.report.page import render
 from fedjob.report.privacy_plots import epsilon_charts
 from fedjob.report.summary import Outcome, SiteOutcome
 from fedjob.server import runner
-from fedjob.server.spent_epsilon import SpentEpsilon
 from fedjob.server.status import status
 from fedjob.state import attempt_rounds, checkpoint
 from fedjob.telemetry.events import JobEnded

@@ -7,7 +7,7 @@ import pytest
 @pytest.fixture
 def fixed_noise(monkeypatch):
     """Make all noise one standard deviation, so that two runs can be compared."""
-    monkeypatch.setattr("fedjob.privacy.noise.gaussian", np.ones)
+    monkeypatch.setattr("fedjob.differential_privacy.noise.gaussian", np.ones)
 
 
 @pytest.fixture
@@ -25,15 +25,15 @@ def repeatable(monkeypatch):
         np.random.seed(seed)
         random.seed(seed)
 
-    monkeypatch.setattr("fedjob.privacy.noise.gaussian", np.zeros)
-    monkeypatch.setattr("fedjob.training.private.loader.uniform", rng.random)
-    monkeypatch.setattr("fedjob.training.private.loader._reseed", reseed)
+    monkeypatch.setattr("fedjob.differential_privacy.noise.gaussian", np.zeros)
+    monkeypatch.setattr("fedjob.differential_privacy.training.loader.uniform", rng.random)
+    monkeypatch.setattr("fedjob.differential_privacy.training.loader._reseed", reseed)
 
 
 @pytest.fixture
 def in_place(monkeypatch):
     """Probe as on an accelerator, where no fork is possible."""
-    monkeypatch.setattr("fedjob.training.private.fork.is_possible", lambda _: False)
+    monkeypatch.setattr("fedjob.differential_privacy.training.fork.is_possible", lambda _: False)
 
 
 @pytest.fixture(params=["in forks", "in place"])

@@ -535,7 +535,7 @@ def test_a_script_sees_nothing_of_the_probes_in_forks(tmp_path, caplog):
 
 
 def test_a_script_that_hangs_in_a_fork_is_probed_in_place(monkeypatch):
-    monkeypatch.setattr("fedjob.training.private.fork._IDLE_SECONDS", 0.1)
+    monkeypatch.setattr("fedjob.differential_privacy.training.fork._IDLE_SECONDS", 0.1)
     with ThreadPoolExecutor(1) as threads:
         threads.submit(int).result()
         loss = with_loss(lambda out, y: functional.cross_entropy(out, y) ** threads.submit(float, 0.5).result())

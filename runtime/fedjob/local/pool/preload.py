@@ -29,7 +29,7 @@ _LATER = {
         "fedjob.client.temporaries",
         "fedjob.client.unchanged",
     ),
-    "fedjob.client.outbound.noised_updates": ("fedjob.client.outbound.noised_results",),
+    "fedjob.differential_privacy.site.noised_updates": ("fedjob.differential_privacy.site.noised_results",),
 }
 _FORK_SAFE_THREADS = ("jemalloc_bg_thd",)  # of pyarrow's allocator, which handles forks
 # Packages that remember a folder on import, but keep no data of a site there.

@@ -14,7 +14,7 @@ import numpy as np
 from safetensors.numpy import load_file
 
 from fedjob.audit import ENTRIES_KEY
-from fedjob.privacy.spending import decoded
+from fedjob.differential_privacy.spending import decoded
 from fedjob.telemetry.records import STATUS_FILE
 from fedjob_operator import names
 from harness.kubernetes.kube import until

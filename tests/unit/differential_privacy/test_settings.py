@@ -6,8 +6,9 @@ import pytest
 
 from fedjob.api import FedAvg, Privacy
 from fedjob.config import Masking, Noise
-from fedjob.privacy.accounting import epsilon
-from fedjob.privacy.settings import mechanism, protections
+from fedjob.differential_privacy.accounting import epsilon
+from fedjob.differential_privacy.settings import mechanism
+from fedjob.privacy.settings import protections
 
 
 def noise(examples, **differential) -> Noise:

@@ -19,7 +19,7 @@ import torch
 from torch.utils.data import DataLoader, default_collate
 
 from ...model.description import listed
-from .. import random_state
+from ...training import random_state
 from . import experiment_in_forks, experiment_in_place, fork
 from .coverage import TakenStep
 from .experiment import Fault, Outcome

@@ -12,10 +12,11 @@ from typing import Any
 
 import numpy as np
 
+from ...client.outbound import kept_state, local_rule, quantization
+from ...client.outbound.withheld import NO_OPTIMIZER
 from ...config import Noise, SiteConfig
 from ...errors import LocalProtocolError
 from ...filters import passed, stages
-from ...filters.noise import ReceivedForm, SiteNoise
 from ...filters.stage import Update
 from ...model import MetaKey, ParamsType
 from ...model.header import Header
@@ -26,9 +27,8 @@ from ...tensors.tree import Block, LazyTree, Tree, from_encoder, to_encoder
 from ...wire import wire_pb2 as wire
 from ...workflows.updates import STEPS
 from ...workflows.validation import mismatch
-from . import kept_state, local_rule, quantization
+from .noise_stage import ReceivedForm, SiteNoise
 from .private_training import MISSING, PrivateTraining
-from .withheld import NO_OPTIMIZER
 
 _COUNTS = (MetaKey.NUM_EXAMPLES, MetaKey.NUM_STEPS_CURRENT_ROUND)
 

@@ -16,8 +16,8 @@ from numpy.typing import NDArray
 from torch.utils.data import DataLoader
 
 from ...config import Noise
-from ...privacy.noise import uniform
-from .. import random_state
+from ...training import random_state
+from ..noise import uniform
 from . import fork
 from .coverage import TakenStep
 from .steps import Batch
