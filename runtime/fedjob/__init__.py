@@ -66,7 +66,7 @@ if TYPE_CHECKING:
     import pandas as pd
     from numpy.typing import NDArray
 
-    from .client.trees import Trees
+    from .boosted_trees.site.trees import Trees
     from .notebook import ComparedRuns, CompleteRun, RunOrFolder
 
 __all__ = [
@@ -302,7 +302,7 @@ def load_trees(path: str | os.PathLike[str]) -> "Trees":
     """
     from pathlib import Path
 
-    from .client import trees
+    from .boosted_trees.site import trees
 
     return trees.load(Path(path))
 

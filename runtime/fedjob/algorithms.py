@@ -5,9 +5,9 @@ from functools import partial
 from typing import Any
 
 from .api import Custom
+from .boosted_trees import tasks as boosting_tasks
+from .boosted_trees.server import algorithm as boosted_trees
 from .workflows import (
-    boosted_trees,
-    boosting_tasks,
     centered_clipping,
     cross_site,
     custom,

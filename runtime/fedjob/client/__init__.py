@@ -30,8 +30,8 @@ from . import first_error, signals
 from .client import Client, check_offer, checked, error_text
 
 if TYPE_CHECKING:
+    from ..boosted_trees.site.trees import Trees
     from ..config import SiteConfig
-    from .trees import Trees
 
 __all__ = [
     "AnalyticsDataType",
@@ -220,7 +220,7 @@ def train_trees(
 
         model = fedjob.train_trees(train[columns], train["default"], validation=(test[columns], test["default"]))
     """
-    from .boosting import take_part
+    from ..boosted_trees.site.trainer import take_part
 
     return take_part(joined(), features, labels, weights, validation)
 

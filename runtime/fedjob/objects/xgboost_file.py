@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from ..boosting.ensemble import ABOUT, read_ensemble
-from ..boosting.xgboost_json import to_xgboost
+from ..boosted_trees.ensemble import ABOUT, read_ensemble
+from ..boosted_trees.xgboost_json import to_xgboost
 from ..errors import CodecError, StateError
 from .adapter_files import described
 from .files import atomic_write

@@ -21,6 +21,7 @@ from typing import TypeVar, cast
 
 from ..api.endings import unreachable
 from ..api.result import Absence, JobResult
+from ..boosted_trees.tasks import COLUMNS
 from ..errors import JobFailed, PeerFailed
 from ..model.header import Header
 from ..model.receipt import Receipt
@@ -38,7 +39,6 @@ from ..telemetry.conditions import Conditions
 from ..telemetry.records import Details, Missing, RoundRecord, SiteRound
 from ..wire import wire_pb2 as wire
 from ..workflows import fedavg
-from ..workflows.boosting_tasks import COLUMNS
 from ..workflows.peers import Buffer, Buffering, Close, Message
 from . import events, site_tasks
 from .answers import Answers

@@ -6,6 +6,7 @@ import math
 from collections import Counter
 from dataclasses import replace
 
+from ..boosted_trees.tasks import COLUMNS, COUNT, HISTOGRAM, LOSS
 from ..model.task_kinds import EVALUATE
 from ..objects.tensor_file import existing_file
 from ..secure_aggregation.server.scores import pool_masked_scores
@@ -15,7 +16,6 @@ from ..telemetry.records import Missing, RoundKind, RoundRecord, SiteRound, Tran
 from ..tensors.tree import Tree
 from ..workflows import pooled_evaluation
 from ..workflows.aggregation import mean_metrics
-from ..workflows.boosting_tasks import COLUMNS, COUNT, HISTOGRAM, LOSS
 from ..workflows.peers import Message
 from ..workflows.ranking import Score, SiteScore
 from .coordinator import Coordinator

@@ -16,6 +16,7 @@ from typing import cast
 
 from ..api.limits import INLINE_BYTES, OPEN_UPLOADS
 from ..api.result import Absence
+from ..boosted_trees.tasks import COLUMNS
 from ..errors import CodecError, TransportError
 from ..model.description import unpacked
 from ..model.header import Header
@@ -28,7 +29,6 @@ from ..objects.tensor_file import TensorFile, existing_file, write
 from ..secure_aggregation.tasks import MASK
 from ..tensors.tree import Tree, from_bytes
 from ..wire import wire_pb2 as wire
-from ..workflows.boosting_tasks import COLUMNS
 from ..workflows.decentralized.lockstep import ROLL_CALL
 from ..workflows.validation import notice
 from . import site_tasks

@@ -13,6 +13,7 @@ from typing import Any
 
 from ..api.limits import INLINE_BYTES, OFFER_HEADER_BYTES, SENTENCE
 from ..api.result import Absence
+from ..boosted_trees.tasks import COLUMNS
 from ..errors import CodecError, JobFailed, OutOfRange, StateError
 from ..model import ParamsType
 from ..model.header import Header, read_header
@@ -27,7 +28,6 @@ from ..tensors.tree import LazyTree, Tree, from_bytes, with_layout
 from ..text.sanitize import one_line
 from ..wire import wire_pb2 as wire
 from ..workflows.aggregation import stepped
-from ..workflows.boosting_tasks import COLUMNS
 from ..workflows.encodings import Encoding
 from ..workflows.peers import Message
 from ..workflows.pooled_evaluation import pooled

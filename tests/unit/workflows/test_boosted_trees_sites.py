@@ -9,7 +9,7 @@ import pytest
 from sklearn import datasets, metrics
 
 import fedjob
-from fedjob.client.boosting import BoostingSite
+from fedjob.boosted_trees.site.trainer import BoostingSite
 from fedjob.errors import PeerFailed
 from fedjob.testing import Crash, Faults
 from harness.boosting import OBJECTIVES, calm, run

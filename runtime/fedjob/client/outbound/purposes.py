@@ -9,10 +9,10 @@ from collections.abc import Mapping
 from enum import StrEnum
 
 from ...algorithms import WORKFLOWS
+from ...boosted_trees import tasks as boosting_tasks
 from ...model.task_kinds import EVALUATE, FOR_SCRIPTS, OFFER, SUBMIT, SUMMARIZE, TRAIN, TaskKind
 from ...secure_aggregation.tasks import MASK, OPEN, SCORES
 from ...secure_aggregation.tasks import task_kinds as masked_kinds
-from ...workflows import boosting_tasks
 from ...workflows.decentralized.holding import COLLECT, RELAY
 
 CUSTOM = "Custom"

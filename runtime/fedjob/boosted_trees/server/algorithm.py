@@ -1,6 +1,6 @@
 """Gradient-boosted trees: each round scores the model on all sites, and adds a tree for each output.
 
-The first round also finds the base, and `boosting_survey` the cuts. `boosting` has the arithmetic, `boosting_tasks` the messages.
+The first round also finds the base, and `survey` the cuts. The parent package has the arithmetic and the tasks.
 """
 
 from __future__ import annotations
@@ -17,19 +17,19 @@ from typing import Any, TypeVar
 
 import numpy as np
 
-from ..api.limits import HISTOGRAM_BYTES
-from ..api.v1alpha1.workflows.boosted_trees import BoostedTrees, BoostedTreesOptions
-from ..boosting import growth
-from ..boosting.ensemble import Ensemble, read_ensemble
-from ..errors import JobFailed
-from ..telemetry.records import Comparison, Details, from_json, to_json
-from ..tensors.tree import Block, Tree
-from ..text.formatting import round_text
-from . import site_differences
-from .boosting_scores import ask_totals, score
-from .boosting_survey import Findings, Survey, check_bins, find_bins
-from .boosting_tasks import HISTOGRAM, BeginAgain, Request, Sites
-from .peers import ServerPeers
+from ...api.limits import HISTOGRAM_BYTES
+from ...api.v1alpha1.workflows.boosted_trees import BoostedTrees, BoostedTreesOptions
+from ...errors import JobFailed
+from ...telemetry.records import Comparison, Details, from_json, to_json
+from ...tensors.tree import Block, Tree
+from ...text.formatting import round_text
+from ...workflows import site_differences
+from ...workflows.peers import ServerPeers
+from .. import growth
+from ..ensemble import Ensemble, read_ensemble
+from ..tasks import HISTOGRAM, BeginAgain, Request, Sites
+from .scores import ask_totals, score
+from .survey import Findings, Survey, check_bins, find_bins
 
 log = logging.getLogger(__name__)
 T = TypeVar("T")

@@ -12,17 +12,17 @@ from itertools import chain
 
 import numpy as np
 
-from ..api.v1alpha1.workflows.boosted_trees import BoostedTreesOptions
-from ..boosting import bin_fit, cuts, growth
-from ..boosting.bin_fit import Span
-from ..boosting.ensemble import Ensemble
-from ..telemetry.records import Difference
-from ..tensors.tree import Block
-from ..text.formatting import names_text
-from . import boosting_differences
-from .boosting_scores import ask_totals
-from .boosting_tasks import COUNT, HISTOGRAM, Request, Sites, are_counts
-from .profiles import Profile
+from ...api.v1alpha1.workflows.boosted_trees import BoostedTreesOptions
+from ...telemetry.records import Difference
+from ...tensors.tree import Block
+from ...text.formatting import names_text
+from ...workflows.profiles import Profile
+from .. import bin_fit, cuts, growth
+from ..bin_fit import Span
+from ..ensemble import Ensemble
+from ..tasks import COUNT, HISTOGRAM, Request, Sites, are_counts
+from . import differences
+from .scores import ask_totals
 
 log = logging.getLogger(__name__)
 _KEPT_SITES = 8  # the largest, whose profiles are in each checkpoint
@@ -60,7 +60,7 @@ def find_bins(sites: Sites, model: Ensemble, o: BoostedTreesOptions) -> Findings
         return Findings(found, Survey())
     if len(model.sizes):
         log.info("found the bins again, from the rows of %s", names_text(names))
-    profiles = boosting_differences.profiles_of(intervals, names)
+    profiles = differences.profiles_of(intervals, names)
     largest = sorted(names, key=lambda site: -sites.rows[site])[:_KEPT_SITES]
     checksums = {site: sites.checksums[site] for site in names}
     survey = Survey(checksums, tuple(map(bin_fit.span_of, intervals)), {site: profiles[site] for site in largest})
@@ -74,7 +74,7 @@ def check_bins(sites: Sites, model: Ensemble, survey: Survey, new: Sequence[str]
     misfits: dict[str, list[str]] = {}  # site -> features
     for site in (site for site in new if site not in unchecked):
         intervals = _count(sites, model, o.bins, [site])
-        profiles |= boosting_differences.profiles_of(intervals, [site])
+        profiles |= differences.profiles_of(intervals, [site])
         features = zip(model.features, model.cuts, survey.spans or [None] * len(intervals), intervals, strict=True)
         if names := [repr(name) for name, bins, span, own in features if not bin_fit.fits(bins, span, own)]:
             misfits[site] = names
@@ -114,14 +114,14 @@ def _compare(
         for site in totals.scored:
             own, gradient = totals.of(site), sums[site][0, 0, :, 0].sum() * units[0]
             means = float(gradient / own["weight"]), own["train_loss"] / own["weight"]
-            labels[site] = boosting_differences.label_profile(sites.rows[site], model.base, *means)
-        in_labels = boosting_differences.in_targets(labels)
-        return in_labels + boosting_differences.in_features(model.features, profiles, {})
+            labels[site] = differences.label_profile(sites.rows[site], model.base, *means)
+        in_labels = differences.in_targets(labels)
+        return in_labels + differences.in_features(model.features, profiles, {})
     predicted = model.base if o.objective == "Binary" else 1 / o.outputs
     classes = {
-        site: boosting_differences.class_rows(own * units, predicted, o.class_weights, sites.rows[site])
+        site: differences.class_rows(own * units, predicted, o.class_weights, sites.rows[site])
         for site, own in sums.items()
         if own[..., 1].any()
     }
-    in_labels = boosting_differences.in_classes(classes)
-    return in_labels + boosting_differences.in_features(model.features, profiles, classes)
+    in_labels = differences.in_classes(classes)
+    return in_labels + differences.in_features(model.features, profiles, classes)

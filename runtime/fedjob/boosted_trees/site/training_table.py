@@ -7,13 +7,13 @@ from typing import Any
 
 import numpy as np
 
-from ..api.limits import TREE_FEATURES
-from ..api.v1alpha1.workflows.boosted_trees import BoostedTreesOptions
-from ..boosting.ensemble import positional
-from ..boosting.rows import Table
-from ..tensors.tree import Block
-from ..workflows.boosting_tasks import NAME_LENGTH
-from . import columns
+from ...api.limits import TREE_FEATURES
+from ...api.v1alpha1.workflows.boosted_trees import BoostedTreesOptions
+from ...client import columns
+from ...tensors.tree import Block
+from ..ensemble import positional
+from ..rows import Table
+from ..tasks import NAME_LENGTH
 
 _NAME = re.compile(rf"[^\x00-\x1f\x7f-\x9f\ud800-\udfff]{{1,{NAME_LENGTH}}}")
 

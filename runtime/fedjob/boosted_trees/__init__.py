@@ -1,4 +1,6 @@
-"""Gradient-boosted trees from integer histograms, without a network.  PURE
+"""Gradient-boosted trees from integer histograms.
+
+The modules here hold the arithmetic and the tasks, and do no I/O. `site` sums its rows, and `server` grows the trees.
 
 Theory of operation
 -------------------

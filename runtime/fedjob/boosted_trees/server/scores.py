@@ -6,17 +6,17 @@ import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from ..api.v1alpha1.workflows.boosted_trees import Objective
-from ..boosting import growth
-from ..boosting.ensemble import Ensemble
-from ..boosting.exact_sums import DIGITS, value_of
-from ..boosting.rows import TOTALS, totals_size
-from ..telemetry import scores
-from ..telemetry.records import Details
-from ..tensors.tree import Block
-from ..text.formatting import names_text
-from .boosting_tasks import LOSS, Request, Sites, are_counts
-from .peers import ServerPeers
+from ...api.v1alpha1.workflows.boosted_trees import Objective
+from ...telemetry import scores
+from ...telemetry.records import Details
+from ...tensors.tree import Block
+from ...text.formatting import names_text
+from ...workflows.peers import ServerPeers
+from .. import growth
+from ..ensemble import Ensemble
+from ..exact_sums import DIGITS, value_of
+from ..rows import TOTALS, totals_size
+from ..tasks import LOSS, Request, Sites, are_counts
 
 _NAMED = len(TOTALS) * DIGITS  # integers before the counts of scores
 

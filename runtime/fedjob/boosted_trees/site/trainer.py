@@ -8,28 +8,27 @@ from typing import TYPE_CHECKING, Any, NoReturn
 
 import numpy as np
 
-from ..api.v1alpha1.workflows.boosted_trees import BoostedTreesOptions
-from ..boosting import cuts
-from ..boosting.ensemble import Ensemble, read_ensemble
-from ..boosting.rows import Rows
-from ..config import SiteConfig
-from ..errors import LocalProtocolError, PeerFailed
-from ..secure_aggregation import secure_sum
-from ..secure_aggregation.roster import read, to_json
-from ..secure_aggregation.site.secure_sum import NewKey, SumMasker
-from ..tensors.tree import Block, Tree
-from ..text.formatting import round_text
-from ..workflows import boosting_tasks
-from ..workflows.boosting_tasks import ANSWER, ANSWERED, COLUMNS, COUNT, LOSS, NEW_KEY, Columns, Request
-from ..workflows.encodings import bytes_in, opaque
-from ..workflows.peers import Handler, Message
-from .outbound.withheld import NOT_ALLOWED
-from .peers.keyring import Keyring
+from ...api.v1alpha1.workflows.boosted_trees import BoostedTreesOptions
+from ...client.outbound.withheld import NOT_ALLOWED
+from ...client.peers.keyring import Keyring
+from ...config import SiteConfig
+from ...errors import LocalProtocolError, PeerFailed
+from ...secure_aggregation import secure_sum
+from ...secure_aggregation.roster import read, to_json
+from ...secure_aggregation.site.secure_sum import NewKey, SumMasker
+from ...tensors.tree import Block, Tree
+from ...text.formatting import round_text
+from ...workflows.encodings import bytes_in, opaque
+from ...workflows.peers import Handler, Message
+from .. import cuts, tasks
+from ..ensemble import Ensemble, read_ensemble
+from ..rows import Rows
+from ..tasks import ANSWER, ANSWERED, COLUMNS, COUNT, LOSS, NEW_KEY, Columns, Request
 from .training_table import read_rows
 from .trees import Trees
 
 if TYPE_CHECKING:
-    from .client import Client
+    from ...client.client import Client
 
 _CALL = "train_trees(): "
 _REPEATS = 3  # times the requests that the job needs: a tree begins again when a site is lost
@@ -71,7 +70,7 @@ def _rows(features: Any, labels: Any, weights: Any, validation: Any, o: BoostedT
 
 def _serve(client: Client, handler: Handler) -> None:
     """Answer the server until the job is complete."""
-    for kind in boosting_tasks.TASK_KINDS:
+    for kind in tasks.TASK_KINDS:
         client.serve(kind, handler, if_gone={ANSWERED: ""})
     while client.receive() is not None:
         client.skip("boosted trees have no such task")
@@ -95,8 +94,8 @@ class BoostingSite:
 
     def answer(self, task: Message) -> Message:
         """Return the result of a task. Raises PeerFailed if the job does not allow it, ValueError if it is damaged."""
-        data = bytes_in(task.parts[boosting_tasks.REQUEST])
-        request, digest = read(Request, data), boosting_tasks.digest_of(data)
+        data = bytes_in(task.parts[tasks.REQUEST])
+        request, digest = read(Request, data), tasks.digest_of(data)
         with self._lock:
             if why := self._objection(task, request, digest):
                 _refuse(self._config, NOT_ALLOWED, f"the server asks for {why}")
@@ -141,11 +140,11 @@ class BoostingSite:
         own = self._rows.model
         if not digest or (own is not None and own.digest == digest):
             return True
-        if own is not None and (part := task.parts.get(boosting_tasks.LAST_TREES)):
+        if own is not None and (part := task.parts.get(tasks.LAST_TREES)):
             model = own.with_trees(read_ensemble(part).trees())
             if model.digest == digest:
                 return self._use(task, model, follows=True)
-        part = task.parts.get(boosting_tasks.MODEL)
+        part = task.parts.get(tasks.MODEL)
         return part is not None and self._use(task, read_ensemble(part), follows=False)
 
     def _use(self, task: Message, model: Ensemble, *, follows: bool) -> bool:

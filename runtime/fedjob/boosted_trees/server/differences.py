@@ -8,12 +8,12 @@ from itertools import combinations
 
 import numpy as np
 
-from ..boosting.cuts import Intervals, values_of
-from ..telemetry.records import Difference
-from ..tensors.tree import Block
-from . import site_differences
-from .difference_rules import MISSING, NARROWER, WIDER
-from .profiles import Profile, from_counts
+from ...telemetry.records import Difference
+from ...tensors.tree import Block
+from ...workflows import site_differences
+from ...workflows.difference_rules import MISSING, NARROWER, WIDER
+from ...workflows.profiles import Profile, from_counts
+from ..cuts import Intervals, values_of
 
 LABEL = "label"  # the server does not know the name of that column
 _RANGES = 4  # of a feature's values, in which the labels are compared

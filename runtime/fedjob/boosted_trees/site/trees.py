@@ -6,14 +6,14 @@ import os
 from pathlib import Path
 from typing import Any
 
-from ..boosting import objectives
-from ..boosting.ensemble import Ensemble, positional, read_ensemble
-from ..boosting.xgboost_json import to_xgboost
-from ..errors import CodecError, StateError
-from ..objects import model_files
-from ..objects.files import atomic_write
-from ..objects.tensor_file import open_tensor_file
-from ..tensors.tree import Block
+from ...errors import CodecError, StateError
+from ...objects import model_files
+from ...objects.files import atomic_write
+from ...objects.tensor_file import open_tensor_file
+from ...tensors.tree import Block
+from .. import objectives
+from ..ensemble import Ensemble, positional, read_ensemble
+from ..xgboost_json import to_xgboost
 from .training_table import feature_values, named_columns
 
 

@@ -16,8 +16,6 @@ from pydantic import Field
 
 from ..api.limits import CARD_BYTES, TREE_FEATURES
 from ..api.result import Absence
-from ..boosting.ensemble import Ensemble
-from ..boosting.growth import Path
 from ..errors import JobFailed
 from ..model.header import Header
 from ..model.task_kinds import TaskKind, table
@@ -25,8 +23,10 @@ from ..secure_aggregation import secure_sum
 from ..secure_aggregation.roster import read, to_json
 from ..tensors.tree import Block
 from ..text.formatting import round_text
-from .encodings import OpaqueBytes, bytes_in, opaque
-from .peers import Message, ServerPeers
+from ..workflows.encodings import OpaqueBytes, bytes_in, opaque
+from ..workflows.peers import Message, ServerPeers
+from .ensemble import Ensemble
+from .growth import Path
 
 REQUEST, LAST_TREES, MODEL = "request", "last_trees", "model"  # parts of tasks
 ANSWER = "answer"  # the part of a result
