@@ -43,7 +43,7 @@ fedjob bounds every size, count, rate and waiting time that another party can in
 or a site may want to change are fields: see the [job reference](job.md) and the
 [resource reference](resources.md). This page lists the fixed ones.
 
-Generated from `runtime/fedjob/api/limits.py` by `python -m fedjob.jobfile.reference limits`; do not edit.
+Generated from `runtime/fedjob/api/limits` by `python -m fedjob.jobfile.reference limits`; do not edit.
 """
 _TABLE_HEAD = "| Field | Value | Default | Description |\n|---|---|---|---|\n"
 _SECTIONS: tuple[tuple[str, str, type[BaseModel], str], ...] = (

@@ -15,8 +15,8 @@ def test_the_page_is_up_to_date() -> None:
 
 
 def test_every_limit_is_used() -> None:
-    table = ROOT / "runtime/fedjob/api/limits.py"
-    sources = [f for room in ("runtime", "operator") for f in (ROOT / room).rglob("*.py") if f != table]
+    table = ROOT / "runtime/fedjob/api/limits"
+    sources = [f for room in ("runtime", "operator") for f in (ROOT / room).rglob("*.py") if f.parent != table]
     code = "\n".join(f.read_text(encoding="utf-8") for f in sources)
     names = [name for name, value in vars(limits).items() if isinstance(value, limits.Limit)]
     assert names

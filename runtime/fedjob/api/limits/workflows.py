@@ -1,0 +1,57 @@
+"""Limits of split learning and boosted trees."""
+
+from typing import Final
+
+from .limit import Limit
+
+_SPLIT: Final = "Batches of split learning"
+BATCH_BYTES: Final = Limit(
+    _SPLIT,
+    "Tensors of one call across the cut, or of its reply",
+    1 << 30,
+    "bytes",
+    "Both sites hold them in memory",
+    "The script gets an error before anything is sent; the top leaves out a site that sends more",
+)
+PACKET_BYTES: Final = Limit(
+    _SPLIT,
+    "Data in a packet",
+    256 << 10,
+    "bytes",
+    "A relayed packet shares the control stream with tasks",
+    "A batch takes several packets",
+)
+WINDOW_PACKETS: Final = Limit(
+    _SPLIT,
+    "Packets that a site sends before the receiver asks for more",
+    8,
+    "packets",
+    "The top holds as many of each bottom that awaits its turn",
+    "The sender waits",
+)
+QUEUED_PACKETS: Final = Limit(
+    _SPLIT,
+    "Packets that wait for a control stream, or for a script, per site",
+    32,
+    "packets",
+    "A site that does not read must not fill the memory of the server or of another site",
+    "Packets are dropped; the receiver asks for them again",
+)
+
+_TREES: Final = "Boosted trees"
+TREE_FEATURES: Final = Limit(
+    _TREES,
+    "Columns of a table",
+    4096,
+    "columns",
+    "Each has a histogram in every node",
+    "`train_trees` raises ValueError",
+)
+HISTOGRAM_BYTES: Final = Limit(
+    _TREES,
+    "Histograms of one level: 16 bytes × classes × 2^(maxDepth - 1) × columns × (bins + 1)",
+    256 << 20,
+    "bytes",
+    "The server holds those of two levels in memory",
+    "The job fails before its first tree (`TooLarge`)",
+)
