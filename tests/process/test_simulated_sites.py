@@ -275,7 +275,7 @@ def test_a_run_that_cannot_fit_in_memory_is_refused_before_its_first_round(new_j
 FILLED = """
 import os, sys
 from fedjob.cli.main import main
-from fedjob.local.pool import machine
+from fedjob.local import machine
 real = machine.available_bytes
 machine.available_bytes = lambda: 1 << 20 if os.path.exists("full") else real()
 sys.argv = ["fedjob", "run", "job.yaml", "--sites", "3"]

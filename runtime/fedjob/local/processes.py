@@ -129,7 +129,7 @@ class Run:
         spec = self.job.spec
         if not self.pooled or spec.workflow.type == "Split":
             return len(spec.sites)
-        from .pool import machine
+        from . import machine  # loads psutil
 
         own = {variable.name: variable.value for variable in spec.trainer.env}
         threads = own.get("OMP_NUM_THREADS") or configuration.inherited().get("OMP_NUM_THREADS", "")

@@ -26,7 +26,7 @@ from ..telemetry.records import STATUS_FILE, Status, write_status
 from ..text.last_error import TERMINATION_VARIABLE
 from . import disk_check, subreaper
 from .log_tail import last_error_of
-from .pool.memory_need import NoMemory
+from .memory_need import NoMemory
 from .processes import SERVER, SPOOLS, Process, Run, prepared, usable
 
 if TYPE_CHECKING:

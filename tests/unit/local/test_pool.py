@@ -5,8 +5,9 @@ import logging
 import pytest
 
 from fedjob.jobfile import JobFileError, loads, parse_override
-from fedjob.local.pool import machine, script
-from fedjob.local.pool.memory_need import MemoryNeed
+from fedjob.local import machine
+from fedjob.local.memory_need import MemoryNeed
+from fedjob.local.pool import script
 from fedjob.local.pool.repeats import Repeats
 from fedjob.local.pool.turns import Turns
 

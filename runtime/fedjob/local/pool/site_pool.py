@@ -13,12 +13,12 @@ from ...environment import HASH_SEED_VARIABLE
 from ...errors import ConfigError
 from ...text.formatting import bytes_text
 from ...text.last_error import TERMINATION_VARIABLE
-from .. import subreaper
+from .. import machine, subreaper
+from ..memory_need import MemoryNeed, NoMemory
 from ..processes import TURNS, Process, Run
-from . import machine, script
+from . import script
 from .fork_server import Request
 from .forks import Fork, Forks
-from .memory_need import MemoryNeed, NoMemory
 from .repeats import Repeats
 from .turn_server import TurnServer
 

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 
 from ...client.turn import ASKS, REQUESTS
-from .machine import Activity
+from ..machine import Activity
 from .turns import Turns
 
 _CHECK_SECONDS = 0.25
