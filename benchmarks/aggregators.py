@@ -17,7 +17,8 @@ from processes import MeasureError, await_port, contained, start, tail
 from usage import watched
 
 from fedjob import api, jobfile
-from fedjob.local import processes as local
+from fedjob.local import preparation
+from fedjob.local.run import Run
 from fedjob.telemetry.records import HISTORY_FILE, read_history
 
 _ROUNDS = 3  # the first waits for connections, and is not measured
@@ -39,8 +40,8 @@ def measure(settings: Settings) -> Figure:
 
 
 def _run(folder: Path, size: int, sites: int, aggregators: int) -> dict[str, Any]:
-    run = local.Run(_job(sites, aggregators), emptied(folder) / "run", folder, {})
-    with local.prepared(run, resume=False), contained(), watched(_role, 0.1) as usage:
+    run = Run(_job(sites, aggregators), emptied(folder) / "run", folder, {})
+    with preparation.prepared(run, resume=False), contained(), watched(_role, 0.1) as usage:
         server = _start(run, size)
         begin, end = _reached(run, server, 1), _reached(run, server, _ROUNDS)
     rounds = read_history(run.folder / HISTORY_FILE)[1:]
@@ -68,7 +69,7 @@ def _job(sites: int, aggregators: int) -> api.FederatedJob:
     )
 
 
-def _start(run: local.Run, size: int) -> subprocess.Popen[bytes]:
+def _start(run: Run, size: int) -> subprocess.Popen[bytes]:
     """Start the server and the aggregators as `fedjob run` would, then the sites; return the server."""
     logs = run.folder / "logs"
     server, *_ = (
@@ -85,7 +86,7 @@ def _start(run: local.Run, size: int) -> subprocess.Popen[bytes]:
     return server
 
 
-def _reached(run: local.Run, server: subprocess.Popen[bytes], rounds: int) -> float:
+def _reached(run: Run, server: subprocess.Popen[bytes], rounds: int) -> float:
     """Wait until the history has this many rounds; return the time. Raises MeasureError."""
     history, until = run.folder / HISTORY_FILE, time.monotonic() + _PATIENCE_SECONDS
     while not history.exists() or history.read_bytes().count(b"\n") < rounds:

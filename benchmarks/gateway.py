@@ -25,7 +25,9 @@ from processes import await_port, contained, start
 from usage import watched
 
 from fedjob import config, jobfile
-from fedjob.local import processes as local
+from fedjob.local import preparation
+from fedjob.local.process import SERVER
+from fedjob.local.run import Run
 from fedjob.security import certificates
 
 _CONFIG = ROOT / "charts/fedjob/files/gateway.cfg"
@@ -78,24 +80,24 @@ def _round(settings: Settings, folder: Path, size: int, sites: int) -> dict[str,
 def _running(folder: Path, job: ours.Job) -> Iterator[ours.Running]:
     """Start the gateway, and the processes of a job as `fedjob run` would."""
     with marks(emptied(folder)) as seen:
-        run = local.Run(jobfile.load(ours.write(folder, job, seen)), folder / "run", folder, {}, in_place=True)
-        with local.prepared(run, resume=False), contained(), _gateway(folder), watched(_role, 0.1) as usage:
+        run = Run(jobfile.load(ours.write(folder, job, seen)), folder / "run", folder, {}, in_place=True)
+        with preparation.prepared(run, resume=False), contained(), _gateway(folder), watched(_role, 0.1) as usage:
             _readdress(run)
             began = time.monotonic()
             started = {
                 name: start(p.command, folder / f"{name}.log", cwd=p.directory, env=p.environment)
                 for name, p in run.processes.items()
             }
-            yield ours.Running(job, started[local.SERVER], folder / "server.log", began, seen, usage)
+            yield ours.Running(job, started[SERVER], folder / "server.log", began, seen, usage)
 
 
-def _readdress(run: local.Run) -> None:
+def _readdress(run: Run) -> None:
     """Put the server behind the gateway. Its new name needs a new certificate, and thus a new authority."""
     now, lifetime = datetime.now(UTC), timedelta(days=1)
     authority = certificates.create_authority(run.uid, now=now, lifetime=lifetime)
     for name in run.processes:
         path = run.keys / f"{name}.json"
-        if name == local.SERVER:
+        if name == SERVER:
             keys = certificates.issue(authority, authority.server(), now=now, lifetime=lifetime, dns_names=[_NAME])
             changes = {"listen": f"{_SERVER}:{_PORT}"}
             config.write(path, config.read_server(path).model_copy(update=changes))
@@ -104,7 +106,7 @@ def _readdress(run: local.Run) -> None:
             changes = {"server": f"{_GATEWAY}:{_PORT}", "server_name": _NAME}
             config.write(path, config.read_site(path).model_copy(update=changes))
         shutil.rmtree(run.keys / name)
-        local.write_keys(keys, run.keys / name)
+        preparation.write_keys(keys, run.keys / name)
 
 
 @contextlib.contextmanager

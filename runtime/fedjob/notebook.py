@@ -19,7 +19,8 @@ from .cli.screen import console
 from .errors import JobFailed
 from .export.source import best_of
 from .jobfile import Override, load, validate
-from .local import processes, run_folder, supervisor
+from .local import preparation, run_folder, supervisor
+from .local.run import Run
 from .model import values
 from .objects.tensor_file import read_values
 from .report import comparison_page
@@ -170,10 +171,10 @@ def run(
     else:
         parsed, source = load(job, overrides, sites), Path(job).resolve().parent
     admitting = for_run(policies, parsed)
-    with processes.usable(f"runs {runs}"):
+    with preparation.usable(f"runs {runs}"):
         shown = (run_folder.latest if resume else run_folder.claim)(Path(runs).expanduser(), parsed.metadata.name)
         folder, paths = shown.resolve(), {name: Path(path).expanduser() for name, path in data.items()}
-    this = processes.Run(parsed, folder, source, paths, in_place=in_place, policies=admitting, pooled=sites is not None)
+    this = Run(parsed, folder, source, paths, in_place=in_place, policies=admitting, pooled=sites is not None)
     screen = console()
     if screen.is_jupyter:  # it has no cursor to move, and rich's live view there needs ipywidgets
         screen = console(force_jupyter=False, force_terminal=False)
@@ -206,7 +207,7 @@ def _write_report(folder: Path) -> None:
         log.warning("cannot write report.html: %s", e)
 
 
-def _failure(this: processes.Run) -> JobFailed:
+def _failure(this: Run) -> JobFailed:
     status = this.status() or this.first_status()
     error = JobFailed(status.reason or status.state, status.message)
     error.add_note(f"logs: {this.folder / 'logs'}")

@@ -26,7 +26,9 @@ from fedjob import api, config, jobfile
 from fedjob.client import messages
 from fedjob.client.connection import ServerConnection
 from fedjob.errors import ReceiveTimeout
-from fedjob.local import processes
+from fedjob.local import preparation
+from fedjob.local.process import AGGREGATOR, SERVER
+from fedjob.local.run import Run
 from fedjob.model import FLModel
 from fedjob.security import certificates
 from fedjob.telemetry.records import read_history
@@ -53,7 +55,7 @@ def live_processes(mark: str) -> dict[int, str]:
         if "/fedjob/local/subreaper.py" in command:
             site = "subreaper"  # it has the script's environment
         if "fedjob.server.aggregators" in command:
-            site = processes.AGGREGATOR + words[-1]
+            site = AGGREGATOR + words[-1]
         found[pid] = site or ("server" if "fedjob.server" in command else "runner")
     return found
 
@@ -329,13 +331,13 @@ class Puppet:
 class Hosted(Started):
     """A server without a runner."""
 
-    def __init__(self, job: Job, run: processes.Run, **environment: str) -> None:
+    def __init__(self, job: Job, run: Run, **environment: str) -> None:
         self.run = run
         self.puppets: list[Puppet] = []
         super().__init__(job, self._serve(job, environment), run.folder)
 
     def _serve(self, job: Job, environment: Mapping[str, str]) -> subprocess.Popen[bytes]:
-        server = self.run.processes[processes.SERVER]
+        server = self.run.processes[SERVER]
         variables = {**server.environment, MARK: job.mark, **environment}
         with (self.run.folder / "logs" / "server.log").open("ab") as log:
             return subprocess.Popen(server.command, cwd=server.directory, env=variables, stdout=log, stderr=log)
@@ -385,13 +387,13 @@ def host(tmp_path: Path) -> Iterator[Callable[..., Hosted]]:
 
         def start(
             sites: Any,
-            prepare: Callable[[processes.Run], None] | None = None,
+            prepare: Callable[[Run], None] | None = None,
             environment: Mapping[str, str] | None = None,
             **spec: Any,
         ) -> Hosted:
             job = make_job(tmp_path / spec.pop("folder", "hosted"), spec.pop("script", ""), sites, **spec)
-            run = processes.Run(jobfile.load(job / "job.yaml"), job / "runs" / "job-01", job.folder, {})
-            stack.enter_context(processes.prepared(run, resume=False))
+            run = Run(jobfile.load(job / "job.yaml"), job / "runs" / "job-01", job.folder, {})
+            stack.enter_context(preparation.prepared(run, resume=False))
             if prepare is not None:
                 prepare(run)
             (job / "output").touch()

@@ -17,7 +17,8 @@ import pytest
 
 from fedjob import client, config
 from fedjob.errors import IdentityError, NotAdmitted
-from fedjob.local import processes
+from fedjob.local.process import SERVER
+from fedjob.local.run import Run
 from fedjob.model import FLModel
 from fedjob.security import certificates, spiffe
 
@@ -30,13 +31,13 @@ NOW = datetime.now(UTC)
 HOUR = timedelta(hours=1)
 
 
-def authority_of(run: processes.Run) -> certificates.Authority:
+def authority_of(run: Run) -> certificates.Authority:
     """Replace the run's CA, whose key no test can get, with a new one; all processes get certificates from it."""
     authority = certificates.create_authority(run.uid, now=NOW, lifetime=HOUR)
     server = certificates.issue(
         authority, authority.server(), now=NOW, lifetime=HOUR, dns_names=["localhost"], ip_addresses=["127.0.0.1"]
     )
-    certificates.write(server, run.keys / processes.SERVER)
+    certificates.write(server, run.keys / SERVER)
     for site in run.job.spec.sites:
         certificates.write(issue(authority, site.name), run.keys / site.name)
     return authority
@@ -107,12 +108,12 @@ def test_an_expired_certificate_is_refused_on_both_sides(
     until(lambda: _matches("connection from .* refused: its certificate has expired", run.log("server")))
 
 
-def authority_with_an_expired_site(run: processes.Run) -> None:
+def authority_with_an_expired_site(run: Run) -> None:
     """Site b's certificate is from the job's CA, but no longer valid."""
     begun = NOW - 24 * HOUR
     authority = certificates.create_authority(run.uid, now=begun, lifetime=48 * HOUR)
     server = certificates.issue(authority, authority.server(), now=begun, lifetime=48 * HOUR, dns_names=["localhost"])
-    certificates.write(server, run.keys / processes.SERVER)
+    certificates.write(server, run.keys / SERVER)
     certificates.write(issue(authority, "b", begun), run.keys / "b")
 
 
@@ -180,8 +181,8 @@ def site_settings(folder: Path, credentials: certificates.Credentials) -> Path:
 def test_a_server_with_a_wrong_certificate_says_so_and_does_not_start(
     wrong: Callable[[certificates.Credentials], certificates.Credentials], words: str, host: Callable[..., Hosted]
 ) -> None:
-    def spoil(run: processes.Run) -> None:
-        certificates.write(wrong(certificates.read(run.keys / processes.SERVER)), run.keys / processes.SERVER)
+    def spoil(run: Run) -> None:
+        certificates.write(wrong(certificates.read(run.keys / SERVER)), run.keys / SERVER)
 
     run = host("a", prepare=spoil, workflow={"rounds": 1})
     assert run.wait() == 2
@@ -194,17 +195,17 @@ def test_a_server_that_starts_with_a_certificate_that_is_over_waits_for_a_renewe
     begun = NOW - 24 * HOUR
     authority: list[certificates.Authority] = []
 
-    def age(run: processes.Run) -> None:
+    def age(run: Run) -> None:
         authority.append(certificates.create_authority(run.uid, now=begun, lifetime=48 * HOUR))
         old = certificates.issue(authority[0], authority[0].server(), now=begun, lifetime=HOUR, dns_names=["localhost"])
-        certificates.write(old, run.keys / processes.SERVER)
+        certificates.write(old, run.keys / SERVER)
         certificates.write(issue(authority[0], "a"), run.keys / "a")
 
     run = host("a", prepare=age, workflow={"rounds": 1})
     until(lambda: [c["type"] for c in run.status.get("conditions", ())] == ["CertificateExpired"])
     puppet = run.puppet("a")
     fresh = certificates.issue(authority[0], authority[0].server(), now=NOW, lifetime=HOUR, dns_names=["localhost"])
-    certificates.write(fresh, run.run.keys / processes.SERVER)
+    certificates.write(fresh, run.run.keys / SERVER)
     puppet.offer({"w": np.zeros(2, np.float32)})
     task = puppet.task("Train")
     until(lambda: not run.status["conditions"])

@@ -19,7 +19,9 @@ from rich.console import Console
 from fedjob import config
 from fedjob.api.result import JobResult
 from fedjob.cli.live import watch
-from fedjob.local import processes, supervisor
+from fedjob.local import supervisor
+from fedjob.local.process import SERVER
+from fedjob.local.run import Run
 from fedjob.state.job_record import JobRecord
 from fedjob.telemetry.records import STATUS_FILE, Progress, Status, write_status
 
@@ -43,12 +45,12 @@ for name in ("status.json", "report.html"):
 """
 
 
-def conclude(run: processes.Run, end: JobResult) -> None:
+def conclude(run: Run, end: JobResult) -> None:
     """Write the job's result, as the server does before any site learns of it."""
     JobRecord(run.folder / "state", 1).conclude(end, run.job.model_dump_json())
 
 
-def without_server(host: Callable[..., Hosted]) -> processes.Run:
+def without_server(host: Callable[..., Hosted]) -> Run:
     """Return a run whose server has just died."""
     hosted = host("a", workflow={"rounds": 1})
     hosted.popen.kill()
@@ -96,7 +98,7 @@ def test_the_servers_exit_code_ends_the_job_only_with_a_conclusion_on_disk(
     host: Callable[..., Hosted],
 ) -> None:
     run = without_server(host)
-    server = run.processes[processes.SERVER]
+    server = run.processes[SERVER]
     exits: queue.SimpleQueue[Any] = queue.SimpleQueue()
     for code in (0, 1):
         assert supervisor._server_ended(run, exits, server, code) is None
@@ -110,7 +112,7 @@ def test_the_servers_exit_code_ends_the_job_only_with_a_conclusion_on_disk(
 def test_a_server_that_rejects_its_configuration_says_why(host: Callable[..., Hosted]) -> None:
     run = without_server(host)
     (run.folder / "logs" / "server.log").write_text("ConfigError: server.json: not a configuration\n")
-    server = run.processes[processes.SERVER]
+    server = run.processes[SERVER]
     assert supervisor._server_ended(run, queue.SimpleQueue(), server, 2) == 2
     status = run.status()
     assert status is not None

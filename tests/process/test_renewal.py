@@ -18,7 +18,8 @@ import pytest
 
 from fedjob import config
 from fedjob.errors import ServerLost
-from fedjob.local import processes
+from fedjob.local.process import SERVER
+from fedjob.local.run import Run
 from fedjob.objects.tensor_file import file_digest
 from fedjob.security import certificates
 from fedjob.text.last_error import last_error
@@ -86,7 +87,7 @@ def lines(port: int, loop: asyncio.AbstractEventLoop) -> Iterator[dict[str, Line
 class Federation:
     """A server and scripts as processes, whose certificates the test renews as the kubelet would."""
 
-    run: processes.Run
+    run: Run
     authority: certificates.Authority
     lines: dict[str, Line] = field(default_factory=dict)
     loop: asyncio.AbstractEventLoop = field(default_factory=asyncio.new_event_loop)
@@ -95,9 +96,9 @@ class Federation:
     def renew(self, signs: certificates.Authority, *trusts: certificates.Authority, life: timedelta = HOUR) -> None:
         """Issue new certificates for all, the server first."""
         now, bundle = datetime.now(UTC), b"".join(map(_pem, trusts))
-        for name in (processes.SERVER, *SITES):
-            role = signs.server() if name == processes.SERVER else signs.site(name)
-            addresses = {"dns_names": ["localhost"]} if name == processes.SERVER else {}
+        for name in (SERVER, *SITES):
+            role = signs.server() if name == SERVER else signs.site(name)
+            addresses = {"dns_names": ["localhost"]} if name == SERVER else {}
             made = certificates.issue(signs, role, now=now, lifetime=life, **addresses)
             mount(replace(made, ca_pem=bundle), self.run.keys / name)
 
@@ -126,7 +127,7 @@ def _pem(authority: certificates.Authority) -> bytes:
     return certificates.issue(authority, authority.site("x"), now=datetime.now(UTC), lifetime=HOUR).ca_pem
 
 
-def _authority(run: processes.Run) -> certificates.Authority:
+def _authority(run: Run) -> certificates.Authority:
     return certificates.create_authority(run.uid, now=datetime.now(UTC), lifetime=HOUR)
 
 
@@ -138,7 +139,7 @@ def federate(host: Callable[..., Hosted]) -> Iterator[Callable[..., tuple[Hosted
         def start(life: timedelta = HOUR, held: tuple[str, ...] = (), **spec: Any) -> tuple[Hosted, Federation]:
             made: list[Federation] = []
 
-            def prepare(run: processes.Run) -> None:
+            def prepare(run: Run) -> None:
                 for name in held:
                     (run.source / name).touch()
                 made.append(Federation(run, _authority(run)))

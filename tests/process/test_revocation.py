@@ -23,7 +23,7 @@ from fedjob.client import messages
 from fedjob.client.client import Client
 from fedjob.client.peers.peer_link import PeerLink
 from fedjob.errors import NotAdmitted, TransportError
-from fedjob.local import processes
+from fedjob.local.process import AGGREGATOR, SERVER
 from fedjob.model.held import Held
 from fedjob.objects.chunks import CHUNK_BYTES, Chunk, Range, digest
 from fedjob.security import certificates
@@ -55,7 +55,7 @@ class Hub(HTTPServer):
         self._stack.callback(self.shutdown)
         report = config.Report(url=f"https://127.0.0.1:{self.server_port}/", server_name="localhost")
         config.write(run.keys / "server.json", settings.model_copy(update={"report": report}))
-        run.processes[processes.SERVER].command = [sys.executable, "-c", OFTEN, str(run.keys / "server.json")]
+        run.processes[SERVER].command = [sys.executable, "-c", OFTEN, str(run.keys / "server.json")]
 
 
 class _Reply(BaseHTTPRequestHandler):
@@ -87,7 +87,7 @@ def start_aggregators(hosted, stack):
     started = [
         stack.enter_context(subprocess.Popen(process.command, env=process.environment))
         for name, process in hosted.run.processes.items()
-        if name.startswith(processes.AGGREGATOR)
+        if name.startswith(AGGREGATOR)
     ]
     for popen in started:
         stack.callback(popen.kill)

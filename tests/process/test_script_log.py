@@ -18,7 +18,7 @@ from safetensors.numpy import load
 from fedjob import config
 from fedjob.api import limits
 from fedjob.audit import chain
-from fedjob.local import processes
+from fedjob.local.process import AGGREGATOR
 from fedjob.security import certificates
 from fedjob.telemetry.script_log import SCRIPT_LOGS_FILE, Record, records
 from fedjob.wire import wire_pb2 as wire
@@ -166,7 +166,7 @@ def test_a_job_with_an_earlier_release_trains_without_a_log(
 @pytest.mark.nightly
 def test_all_ranks_of_a_site_are_heard_through_an_aggregator(host: Callable[..., Hosted]) -> None:
     hosted = host(["a", "b"], workflow={"rounds": 1}, server={"aggregators": 1})
-    aggregator = hosted.run.processes[f"{processes.AGGREGATOR}0"]
+    aggregator = hosted.run.processes[f"{AGGREGATOR}0"]
     script = "import os, time, tqdm\nfor _ in tqdm.trange(10**5): pass\nos.write(1, f'rank {os.environ[\"RANK\"]}\\n'.encode())"
     torchrun = [sys.executable, "-m", "torch.distributed.run", "--nproc-per-node=2", "--standalone", "train.py"]
     with subprocess.Popen(aggregator.command, cwd=aggregator.directory, env=aggregator.environment) as between:

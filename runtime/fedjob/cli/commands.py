@@ -164,7 +164,8 @@ def run(
 
     Resume after Ctrl-C or a crash: `fedjob run examples/mnist/job.yaml --resume`
     """
-    from ..local import processes, run_folder
+    from ..local import preparation, run_folder
+    from ..local.run import Run
     from .run import run_and_show
 
     _heed_endings()
@@ -175,9 +176,9 @@ def run(
     where = _data(data or [], parsed)
     try:
         policies = policy_commands.for_run(policy or [], parsed)
-        with processes.usable(f"--runs {runs}"):
+        with preparation.usable(f"--runs {runs}"):
             folder = (run_folder.latest if resume else run_folder.claim)(_expanded(Path(runs)), parsed.metadata.name)
-            this = processes.Run(parsed, folder.resolve(), job.resolve().parent, where, metrics, in_place, policies)
+            this = Run(parsed, folder.resolve(), job.resolve().parent, where, metrics, in_place, policies)
             this.pooled, this.standby = sites is not None, ctx.obj
     except (FedJobError, JobFileError) as e:
         _refuse(str(e))

@@ -12,7 +12,8 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from ..errors import FedJobError
-from ..local import processes, supervisor
+from ..local import supervisor
+from ..local.run import Run
 from ..report.page import build
 from ..report.results import results
 from ..report.summary import read_outcome
@@ -35,7 +36,7 @@ def resume_command(arguments: Sequence[str]) -> str:
     return shlex.join(["fedjob", *(word for word in arguments if word != "--resume"), "--resume"])
 
 
-def run_and_show(this: processes.Run, output: Output, *, resume: bool) -> int:
+def run_and_show(this: Run, output: Output, *, resume: bool) -> int:
     """Run a job, show its progress and print its results. Returns the exit code."""
     with Companion(this.job, this.folder, say_error) as trackers:
         this.on_prepared = trackers.start
@@ -44,7 +45,7 @@ def run_and_show(this: processes.Run, output: Output, *, resume: bool) -> int:
     return code
 
 
-def _run_and_show(this: processes.Run, output: Output, *, resume: bool) -> int:
+def _run_and_show(this: Run, output: Output, *, resume: bool) -> int:
     again = resume_command(sys.argv[1:])
     logs.as_text(logging.WARNING, "%(message)s")
     folder = Path(os.path.relpath(this.folder))
@@ -72,7 +73,7 @@ def _run_and_show(this: processes.Run, output: Output, *, resume: bool) -> int:
     return code
 
 
-def _conclude(this: processes.Run, folder: Path, code: int, output: Output, again: str) -> None:
+def _conclude(this: Run, folder: Path, code: int, output: Output, again: str) -> None:
     """Write the report and print the results. A full disk or a closed stdout does not change the exit code."""
     page = None
     try:

@@ -1,4 +1,4 @@
-"""Supervisor of a local run: starts, restarts and stops the processes that `local` defines."""
+"""Supervisor of a local run: starts, restarts and stops the processes that `preparation` defines."""
 
 from __future__ import annotations
 
@@ -15,7 +15,6 @@ import threading
 import time
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from ..api import FailureRule, endings
 from ..api.restart_policy import End, decide, delay_seconds
@@ -27,10 +26,9 @@ from ..text.last_error import TERMINATION_VARIABLE
 from . import disk_check, subreaper
 from .log_tail import last_error_of
 from .memory_need import NoMemory
-from .processes import SERVER, SPOOLS, Process, Run, prepared, usable
-
-if TYPE_CHECKING:
-    from .pool.forks import Fork
+from .preparation import SPOOLS, prepared, usable
+from .process import SERVER, Process, Started
+from .run import Run
 
 _SERVER_REFUSES, _SERVER_STOPPED = 2, 143  # exit codes after which the server is not restarted
 _NO_ROOM = {errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.EAGAIN, errno.ENOSPC, errno.EDQUOT}  # transient
@@ -94,7 +92,14 @@ def _start_pool(run: Run, exits: Exits) -> bool:
     from .pool.site_pool import SitePool
 
     with usable("TMPDIR"):
-        run.pool = SitePool(run, lambda site: exits.put((site, None)))
+        run.pool = SitePool(
+            [process for process in run.processes.values() if not process.serves],
+            turn_to_start=lambda site: exits.put((site, None)),
+            at_once=run.at_once,
+            start_deadline_seconds=run.job.spec.start_deadline_seconds,
+            keys=run.keys,
+            logs=run.folder / "logs",
+        )
     failed = run.pool.start_all(lambda site: _start(run, site, exits))
     for site in failed:
         assert site.started is not None
@@ -332,7 +337,7 @@ def _start(run: Run, process: Process, exits: Exits) -> None:
     threading.Thread(target=_await_end, args=(run, process, started, exits), daemon=True).start()
 
 
-def _await_end(run: Run, process: Process, started: subprocess.Popen[bytes] | Fork, exits: Exits) -> None:
+def _await_end(run: Run, process: Process, started: Started, exits: Exits) -> None:
     """Wait for the exit, kill what remains of the process group, and report the exit code."""
     code = started.wait()
     with contextlib.suppress(ProcessLookupError):
@@ -341,7 +346,7 @@ def _await_end(run: Run, process: Process, started: subprocess.Popen[bytes] | Fo
     exits.put((process, code))
 
 
-def _preloaded(run: Run, process: Process) -> subprocess.Popen[bytes] | Fork | None:
+def _preloaded(run: Run, process: Process) -> Started | None:
     """Start a process from one that has loaded its code already; None if there is none."""
     log_path = _log_path(run, process.name)
     if run.standby and process.name == SERVER:

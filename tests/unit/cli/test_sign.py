@@ -17,7 +17,7 @@ from fedjob.api import PolicySpec, SiteJobSpec
 from fedjob.cli.cluster import manifest
 from fedjob.cli.commands import app
 from fedjob.jobfile import parse_override, validate
-from fedjob.local.processes import Run
+from fedjob.local.run import Run
 from fedjob.policy import signing
 from fedjob.policy.decision import decide
 from fedjob_operator.controllers.federatedjob.manifests import server, site_job

@@ -15,7 +15,7 @@ from ...text.formatting import bytes_text
 from ...text.last_error import TERMINATION_VARIABLE
 from .. import machine, subreaper
 from ..memory_need import MemoryNeed, NoMemory
-from ..processes import TURNS, Process, Run
+from ..process import TURNS, Process, Started
 from . import script
 from .fork_server import Request
 from .forks import Fork, Forks
@@ -32,23 +32,40 @@ _MOST_MEASURED = 4  # sites, if the first ones suggest that the run does not fit
 
 
 class SitePool:
-    """Starts the sites of a run. turn_to_start: called, in any thread, with each site that is to be started now."""
+    """Starts the sites of a run.
 
-    def __init__(self, run: Run, turn_to_start: Callable[[Process], None]) -> None:
-        self._run = run
-        self._sites = [process for process in run.processes.values() if not process.serves]
+    turn_to_start: called, in any thread, with each site that is to be started now.
+    at_once: the number of sites that work at the same time.
+    keys: the run's temporary folder. logs: the folder of its log files.
+    """
+
+    def __init__(
+        self,
+        sites: list[Process],
+        *,
+        turn_to_start: Callable[[Process], None],
+        at_once: int,
+        start_deadline_seconds: int,
+        keys: Path,
+        logs: Path,
+    ) -> None:
+        self._sites = sites
+        self._by_name = {site.name: site for site in sites}
+        self._start_deadline_seconds = start_deadline_seconds
+        self._import_log = keys / "imports.jsonl"
+        self._fork_server_log = logs / "fork_server.log"
         self._unforked = _unforkable(self._sites)
         self._forks: Forks | None = None
         self._turn_to_start: Callable[[Process], None] = turn_to_start
         self._is_measuring, self._told = True, False
-        self.turns = TurnServer(run.keys / TURNS, [site.name for site in self._sites], run.at_once, self._granted)
+        self.turns = TurnServer(keys / TURNS, list(self._by_name), at_once, self._granted)
         self._reserve_bytes = min(machine.available_bytes() // 20, _RESERVE_BYTES)
         self._repeats = Repeats()
         log.addFilter(self._repeats)
 
     def _granted(self, site: str) -> None:
         if not self._is_measuring:
-            self._turn_to_start(self._run.processes[site])
+            self._turn_to_start(self._by_name[site])
 
     def start_all(self, launch: Callable[[Process], None]) -> list[Process]:
         """Start the first sites one by one to measure them, then queue the others.
@@ -79,7 +96,7 @@ class SitePool:
         """Start a site; return its private memory once it waits."""
         self.turns.ask_to_start(site.name)
         launch(site)
-        self.turns.await_idle(site.name, self._run.job.spec.start_deadline_seconds)
+        self.turns.await_idle(site.name, self._start_deadline_seconds)
         return machine.private_bytes(site.started.pid) if site.started else 0
 
     def _has_failed(self, site: Process) -> bool:
@@ -96,14 +113,14 @@ class SitePool:
             why = f"stopped, as only {bytes_text(left)} of memory is left"
             raise ConfigError(f"--sites {len(self._sites)}: {why}; use fewer sites, or free memory and add --resume")
 
-    def fork(self, site: Process, output: Path) -> Fork | None:
+    def fork(self, site: Process, output: Path) -> Started | None:
         """Start a site as a fork; None if it needs an ordinary process."""
         if len(self._sites) < _LEAST_FORKED:
             return None
         if not self._unforked:
             own = {name: value for name, value in site.environment.items() if name.startswith(config.OWN_PREFIX)}
             request = Request(site.name, site.command[len(_PYTHON) :], str(site.directory), own, str(output))
-            found = self._server(site).start(request, self._run.job.spec.start_deadline_seconds)
+            found = self._server(site).start(request, self._start_deadline_seconds)
             if isinstance(found, Fork):
                 return found
             self._unforked = found
@@ -115,8 +132,7 @@ class SitePool:
     def _server(self, site: Process) -> Forks:
         if self._forks is None or self._forks.is_gone:
             self._close_forks()
-            files = self._run.keys / "imports.jsonl", self._run.folder / "logs" / "fork_server.log"
-            self._forks = Forks(site.directory, _HUGE_PAGES | _common(site), *files)
+            self._forks = Forks(site.directory, _HUGE_PAGES | _common(site), self._import_log, self._fork_server_log)
         return self._forks
 
     def close(self) -> None:

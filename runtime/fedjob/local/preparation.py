@@ -1,4 +1,4 @@
-"""Local run of a job: the run folder, and the configuration of its server and training scripts."""
+"""Preparation of a local run: its folder, its keys, and the configuration of each of its processes."""
 
 from __future__ import annotations
 
@@ -12,17 +12,14 @@ import subprocess
 import sys
 import tempfile
 import uuid
-from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass, field, replace
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
-from functools import cached_property
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from .. import config as configuration
 from ..api import EnvVar, FederatedJob, Site, Trainer
 from ..api.restart_policy import Budget
-from ..api.result import JobResult
 from ..api.v1alpha1.workflows.peer import PeerWorkflow
 from ..audit import AUDIT_FOLDER
 from ..environment import FIXED_HASH_SEED, local_server_environment
@@ -35,167 +32,21 @@ from ..security.certificates import Credentials
 from ..state import attempts, formats
 from ..state.job_record import JobRecord
 from ..telemetry.records import (
-    HISTORY_FILE,
     METRICS_FILE,
-    STATUS_FILE,
-    JobRef,
-    Progress,
-    SiteStatus,
-    Status,
-    read_history,
-    read_status,
 )
 from ..telemetry.site_record import SCRIPT_FOLDER
 from ..text.last_error import TERMINATION_VARIABLE
 from . import policies, run_folder, site_folder, subreaper
-from .final_notice import FinalNotices
-from .policies import PolicyFile
 from .ports import ADDRESS, reserve_port
+from .process import AGGREGATOR, SERVER, TURNS, Process
+from .run import Run
 from .run_folder import JOB_FILE, take_lock
 
-if TYPE_CHECKING:
-    from .pool.forks import Fork
-    from .pool.site_pool import SitePool
-    from .standby import Standby
-
-SERVER = "server"
-AGGREGATOR = "aggregator."  # and its number; no site has a dot in its name
 SITES = "sites"
 SPOOLS = Path("state", "aggregators")
 TARGETS_FILE = "targets.json"
-TURNS = "turns.pipes"  # in the folder of the keys
 _KEYS_PREFIX = "fedjob-"
-_AT_WORK = frozenset({"Waiting", "Downloading", "Training", "Uploading"})
 log = logging.getLogger("fedjob.local")
-
-
-@dataclass
-class Process:
-    """A process of the job, started from `command`, `directory` and `environment`. started: None while not running."""
-
-    name: str
-    command: list[str]
-    directory: Path
-    environment: Mapping[str, str]
-    budget: Budget
-    started: subprocess.Popen[bytes] | Fork | None = None
-    restarts: int = 0
-    due: float | None = None  # monotonic time of the next restart
-    given_up: str = ""  # why it is not restarted
-    final: bool = False  # whether the server has been told that this site will not return
-    said: int = 0  # offset of this process's output in its log, which earlier runs have started
-    withholds_words: bool = False  # the server and the status learn its exit code, but not its error
-
-    @property
-    def serves(self) -> bool:
-        """Whether it is the server or an aggregator, and no site's script."""
-        return self.name == SERVER or self.name.startswith(AGGREGATOR)
-
-
-@dataclass
-class Run:
-    """A job in its run folder. folder: files for users; its subfolder `state` holds what the server needs to resume."""
-
-    job: FederatedJob
-    folder: Path
-    source: Path
-    data: Mapping[str, Path]
-    watched: bool = False  # whether the processes serve metrics at the addresses in TARGETS_FILE
-    in_place: bool = False  # whether scripts run in the job file's folder, and not each in a copy
-    policies: Mapping[str, PolicyFile] = field(default_factory=dict)  # by site
-    pooled: bool = False  # whether the sites share memory and take turns, as with --sites
-    quorum_of_one: bool = False  # whether the run began when the default quorum was 1
-    on_prepared: Callable[[], None] = lambda: None  # called once the run holds its folder
-    uid: str = ""
-    attempt: int = 1
-    keys: Path = Path()
-    port: int = 0
-    aggregators: list[str] = field(default_factory=list)  # host:port of each
-    metrics: dict[str, str] = field(default_factory=dict)  # process -> host:port
-    processes: dict[str, Process] = field(default_factory=dict)
-    pool: SitePool | None = None  # while a pooled run has processes
-    standby: Standby | None = None  # becomes the first server
-    notices: FinalNotices = field(default_factory=FinalNotices)
-    over: bool = False  # whether the server has ended for good, so that its status is final
-    no_room: str = ""  # why nothing can be written to the run's disk; "" if it can
-    unwritten: str = ""  # a file that could not be written, and why
-
-    def __post_init__(self) -> None:
-        self.job = self.job.anonymous()  # people share run folders and reports
-
-    @cached_property
-    def at_once(self) -> int:
-        """Number of sites that work at the same time. Those of split learning wait for each other in every batch."""
-        spec = self.job.spec
-        if not self.pooled or spec.workflow.type == "Split":
-            return len(spec.sites)
-        from . import machine  # loads psutil
-
-        own = {variable.name: variable.value for variable in spec.trainer.env}
-        threads = own.get("OMP_NUM_THREADS") or configuration.inherited().get("OMP_NUM_THREADS", "")
-        each = spec.trainer.processes_per_node * (int(threads) if threads.isdecimal() else 1)
-        return min(max(machine.cores() // max(each, 1), 1), len(spec.sites))
-
-    @property
-    def slowdown(self) -> int:
-        """Factor of all deadlines, so that no site misses one because it waits for its turn."""
-        return -(-len(self.job.spec.sites) // self.at_once)
-
-    @property
-    def longest_seconds(self) -> int:
-        """Time after which the job's deadlines have passed."""
-        return (self.job.spec.start_deadline_seconds + self.job.spec.active_deadline_seconds) * self.slowdown
-
-    def address_for(self, site: str) -> str:
-        """Return host:port to which a site connects: its aggregator, or the server."""
-        return self.aggregators[self.job.spec.aggregator_of[site]] if self.aggregators else f"{ADDRESS}:{self.port}"
-
-    def result(self) -> JobResult | None:
-        """Return how the job ended, None while it runs."""
-        try:
-            return JobRecord(self.folder / "state", self.attempt).result(self.job.untracked().model_dump_json())
-        except (StateError, OSError):
-            return None
-
-    def completed_rounds(self) -> int:
-        """Return the number of completed rounds. The history has each before the next begins; the status is later.
-
-        Raises ValueError for a damaged history.
-        """
-        return sum(record.kind == "Train" for record in read_history(self.folder / HISTORY_FILE))
-
-    def first_status(self) -> Status:
-        """Return the status to report if the server never wrote one."""
-        job = JobRef(self.job.metadata.name, self.uid, self.attempt)
-        sites = tuple(SiteStatus(site.name) for site in self.job.spec.sites)
-        return Status(job, progress=Progress(total_rounds=self.job.spec.workflow.rounds), sites=sites)
-
-    def status(self) -> Status | None:
-        """Return the server's status with what only the runner knows: restarts, and why sites are not restarted.
-
-        None until the server of this attempt has written one. Once the server has ended, the job's end is added if the
-        status lacks it; before that, the server may still write its last rounds and refusals.
-        """
-        try:
-            status = read_status(self.folder / STATUS_FILE)
-        except (OSError, ValueError):
-            return None
-        if status is None or not self.processes or status.job.attempt != self.attempt:
-            return None
-        if self.over and not status.ended and (end := self.result()):
-            status = replace(status, state=end.state, reason=end.reason, message=end.message)
-        known = {p.name: p for p in list(self.processes.values())}
-        sites = tuple(
-            replace(
-                s,
-                state="Absent" if known[s.name].final and s.state in _AT_WORK and not status.ended else s.state,
-                restarts=known[s.name].restarts,
-                message=s.message or known[s.name].given_up,
-            )  # after its final end, a site only seems active because the runner connects to report that end
-            for s in status.sites
-            if s.name in known
-        )
-        return replace(status, sites=sites)
 
 
 @contextlib.contextmanager
