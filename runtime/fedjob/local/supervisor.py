@@ -173,12 +173,12 @@ def _start_again(run: Run, process: Process, exits: Exits, *, has_turn: bool = F
     elif process.serves or run.pool is None or has_turn:
         _start(run, process, exits)
     else:
-        run.pool.turns.ask_to_start(process.name)
+        run.pool.ask_to_start(process)
 
 
 def _leave_turn(run: Run, process: Process) -> None:
     if run.pool is not None:
-        run.pool.turns.ended(process.name)
+        run.pool.note_end(process)
 
 
 def _ended_late(run: Run, process: Process, code: int, end: JobResult) -> None:
@@ -333,7 +333,7 @@ def _start(run: Run, process: Process, exits: Exits) -> None:
         raise ConfigError(f"{process.name}: cannot start {process.command[0]!r}: {e.strerror}") from e
     process.started = started
     if run.pool is not None and not process.serves:
-        run.pool.turns.started(process.name, started.pid)
+        run.pool.note_start(process, started.pid)
     threading.Thread(target=_await_end, args=(run, process, started, exits), daemon=True).start()
 
 

@@ -1,4 +1,14 @@
-"""The sites of a run with `--sites`: when each starts, and whether it is forked."""
+"""The sites of a run with `--sites`: when each starts, and whether it is forked.
+
+`SitePool` is the only interface of this package, which inspects the user's program: it records the imports of the
+first site, replays them in a fork server, and forks the other sites from that server.
+
+The pool concludes only that a fork would behave like a new process, and uses this only to save memory and time. If it
+finds a reason to doubt that, `SitePool.fork` logs the reason once and returns None, and the site starts as an ordinary
+process.
+
+Do not extend the inspection. A script or library that it cannot handle belongs in an ordinary process.
+"""
 
 from __future__ import annotations
 
@@ -21,6 +31,8 @@ from .fork_server import Request
 from .forks import Fork, Forks
 from .repeats import Repeats
 from .turn_server import TurnServer
+
+__all__ = ["SitePool"]
 
 log = logging.getLogger("fedjob.local")
 _PYTHON = [*subreaper.COMMAND, sys.executable]
@@ -58,7 +70,7 @@ class SitePool:
         self._forks: Forks | None = None
         self._turn_to_start: Callable[[Process], None] = turn_to_start
         self._is_measuring, self._told = True, False
-        self.turns = TurnServer(keys / TURNS, list(self._by_name), at_once, self._granted)
+        self._turns = TurnServer(keys / TURNS, list(self._by_name), at_once, self._granted)
         self._reserve_bytes = min(machine.available_bytes() // 20, _RESERVE_BYTES)
         self._repeats = Repeats()
         log.addFilter(self._repeats)
@@ -88,22 +100,22 @@ class SitePool:
             log.warning("%s", need.warning)
         self._is_measuring = False
         for site in waiting:
-            self.turns.ask_to_start(site.name)
-        self.turns.admit_tasks()
+            self._turns.ask_to_start(site.name)
+        self._turns.admit_tasks()
         return []
 
     def _start_alone(self, site: Process, launch: Callable[[Process], None]) -> int:
         """Start a site; return its private memory once it waits."""
-        self.turns.ask_to_start(site.name)
+        self._turns.ask_to_start(site.name)
         launch(site)
-        self.turns.await_idle(site.name, self._start_deadline_seconds)
+        self._turns.await_idle(site.name, self._start_deadline_seconds)
         return machine.private_bytes(site.started.pid) if site.started else 0
 
     def _has_failed(self, site: Process) -> bool:
-        return site.name not in self.turns.model_bytes and site.started is not None and bool(site.started.poll())
+        return site.name not in self._turns.model_bytes and site.started is not None and bool(site.started.poll())
 
     def _need(self, sizes: list[int], left: int) -> MemoryNeed:
-        model = max(self.turns.model_bytes.copy().values(), default=0)
+        model = max(self._turns.model_bytes.copy().values(), default=0)
         count = len(self._sites)
         return MemoryNeed(count, count - left, int(statistics.mean(sizes)), model, machine.available_bytes())
 
@@ -112,6 +124,18 @@ class SitePool:
         if len(self._sites) >= _LEAST_FORKED and (left := machine.available_bytes()) < self._reserve_bytes:
             why = f"stopped, as only {bytes_text(left)} of memory is left"
             raise ConfigError(f"--sites {len(self._sites)}: {why}; use fewer sites, or free memory and add --resume")
+
+    def ask_to_start(self, site: Process) -> None:
+        """Queue the start of a site. `turn_to_start` is called when it has its turn."""
+        self._turns.ask_to_start(site.name)
+
+    def note_start(self, site: Process, pid: int) -> None:
+        """Record the process of a site, whose activity decides how long it keeps its turn."""
+        self._turns.started(site.name, pid)
+
+    def note_end(self, site: Process) -> None:
+        """Record that a site has no process, and pass its turn on."""
+        self._turns.ended(site.name)
 
     def fork(self, site: Process, output: Path) -> Started | None:
         """Start a site as a fork; None if it needs an ordinary process."""
@@ -138,7 +162,7 @@ class SitePool:
     def close(self) -> None:
         """End the fork server and the turns, after the sites."""
         self._close_forks()
-        self.turns.close()
+        self._turns.close()
         log.removeFilter(self._repeats)
 
     def _close_forks(self) -> None:
