@@ -14,13 +14,12 @@ from typing import Any
 
 import numpy as np
 import torch
-import torch.distributed as dist
 
 from .. import client as api
 from ..errors import LocalProtocolError
 from ..model import FLModel, MetaKey
 from ..model.description import listed
-from . import placement, random_state, weights
+from . import placement, weights
 from .proximal import ProximalTerm
 from .workflows import refusal
 
@@ -196,16 +195,6 @@ class ModelExchange:
             return None
         optimizers = [_unpacked(each[_PACKED]) if _PACKED in each else each for each in keep["optimizers"]]
         return {"optimizers": optimizers, **_unpacked(keep["other"])}
-
-
-def random_states() -> list[dict[str, Any]]:
-    """Return the state of the random number generators of each rank of the site."""
-    own = random_state.read()
-    if not dist.is_initialized() or dist.get_world_size() == 1:
-        return [own]
-    found: list[Any] = [None] * dist.get_world_size()
-    dist.all_gather_object(found, own)
-    return found
 
 
 def _plain(state: Any) -> Any:
