@@ -32,7 +32,10 @@ REQUEST, LAST_TREES, MODEL = "request", "last_trees", "model"  # parts of tasks
 ANSWER = "answer"  # the part of a result
 ANSWERED = "request"  # in its meta: the digest of the request that it answers, "" if it needs the model, or NEW_KEY
 NEW_KEY = "NewKey"
-COLUMNS, COUNT, LOSS, HISTOGRAM = (TaskKind(name, (ANSWER,)) for name in ("Columns", "Count", "Loss", "Histogram"))
+COLUMNS = TaskKind("Columns", returns=(ANSWER,), stands_for_round=True)
+COUNT = TaskKind("Count", returns=(ANSWER,), adds_upload=True)
+LOSS = TaskKind("Loss", returns=(ANSWER,), adds_upload=True)
+HISTOGRAM = TaskKind("Histogram", returns=(ANSWER,), adds_upload=True)
 TASK_KINDS = table(COLUMNS, COUNT, LOSS, HISTOGRAM)
 NAME_LENGTH = 128
 _TRIES = 4  # of a request at a site, each of which may meet a new process

@@ -40,6 +40,12 @@ class TaskKind:
     not change in the status. copies: its result is the very file that the task names.
     script_name: what `get_task_name` returns; the names that scripts written for NVFLARE expect.
     check: takes the meta of a task and of its result; returns why the result is refused, or "".
+    stands_for_round: in a workflow without updates, a result is the site's contribution to the round. It states the
+    site's examples, where 1 means unknown.
+    adds_upload: the history adds the upload of a result to that of the site's contribution to the round.
+    keeps_metrics: a result does not replace the site's metrics in the status.
+    ignores_required: the task may close without the results of required sites.
+    follows_round: it is sent after the round's own tasks, and does not decide who has contributed to the round.
     """
 
     name: str
@@ -57,6 +63,11 @@ class TaskKind:
     script_name: str = ""
     reports: tuple[str, ...] = ()
     check: Callable[[Mapping[str, Any], Mapping[str, Any]], str] | None = None
+    stands_for_round: bool = False
+    adds_upload: bool = False
+    keeps_metrics: bool = False
+    ignores_required: bool = False
+    follows_round: bool = False
 
     @property
     def trains(self) -> bool:

@@ -21,7 +21,6 @@ from typing import TypeVar, cast
 
 from ..api.endings import unreachable
 from ..api.result import Absence, JobResult
-from ..boosted_trees.tasks import COLUMNS
 from ..errors import JobFailed, PeerFailed
 from ..model.header import Header
 from ..model.receipt import Receipt
@@ -29,7 +28,6 @@ from ..model.task_kinds import FOR_SCRIPTS, OFFER, TRAIN, TaskKind
 from ..objects import disk_space
 from ..objects.files import reclaim, recycle
 from ..objects.partial import PartialUpload
-from ..secure_aggregation.tasks import OPEN
 from ..state import journal
 from ..state.description_record import DescriptionRecord
 from ..state.job_record import JobRecord
@@ -232,7 +230,7 @@ class Coordinator:
     def ask_all(self, to: Sequence[str], task: Message, *, quorum: int = 1, close: Close = "Deadline") -> Answers:
         """See `Peers.ask_all`."""
         limits = self.limits
-        required = frozenset() if self.kinds[task.kind] is OPEN else self.required  # their uploads count already
+        required = frozenset() if self.kinds[task.kind].ignores_required else self.required
         rule = Rule(quorum, limits.round_seconds, close, required, limits.wait_seconds)
         return Answers(self, self.begin(task, frozenset(to), rule))
 
@@ -243,7 +241,7 @@ class Coordinator:
     def refuse(self, site: str, why: Absence) -> None:
         """See `ServerPeers.refuse`. It needs no journal: a restarted workflow finds the same reason."""
         with self.changed:
-            roll_calls = [key for key, files in self.files.items() if files.kind is COLUMNS]  # stand for their round
+            roll_calls = [key for key, files in self.files.items() if files.kind.stands_for_round]
             updates = [key for key, files in self.files.items() if files.kind.update and site in files.results]
             for key in (keys := roll_calls or [updates[-1]]):
                 self.discard(key, site, why)

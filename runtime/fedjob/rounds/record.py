@@ -6,11 +6,8 @@ import math
 from collections import Counter
 from dataclasses import replace
 
-from ..boosted_trees.tasks import COLUMNS, COUNT, HISTOGRAM, LOSS
 from ..model.task_kinds import EVALUATE
 from ..objects.tensor_file import existing_file
-from ..secure_aggregation.server.scores import pool_masked_scores
-from ..secure_aggregation.tasks import MASK, SCORES
 from ..telemetry import scores
 from ..telemetry.records import Missing, RoundKind, RoundRecord, SiteRound, Transfer
 from ..tensors.tree import Tree
@@ -63,15 +60,17 @@ def round_record(
     )
 
 
-def pool_scores(job: Coordinator, number: int, model: Tree | None) -> None:
-    """Describe the open round with the pooled evaluation of the model with which it began, if sites have added scores."""
+def pool_scores(job: Coordinator, number: int, model: Tree | None, pool: pooled_evaluation.Pool | None) -> None:
+    """Describe the open round with the pooled evaluation of the model with which it began, if sites have added scores.
+
+    pool: see `Algorithm.pool_scores`.
+    """
     with job.changed:
         scored = any(result.scores for files in job.files.values() for result in files.results.values())
     if job.details.curves or not scored:
         return
     results = scores_of(job, number, model)
     if any(result.scores for result in results):
-        pool = pool_masked_scores if job.kinds.get(SCORES.name) is SCORES else None
         found = pooled_evaluation.of_round(job, results, pool)
         job.describe(replace(job.details, metrics={**found.metrics, **job.details.metrics}, curves=found.curves))
     elif not job.in_flight.outcome:
@@ -87,8 +86,8 @@ def _means(results: list[Message]) -> dict[str, float]:
 
 
 def _with_uploads(job: Coordinator, site: str, record: SiteRound) -> SiteRound:
-    """Return a site's record with its masked uploads, or its sums for a tree."""
-    further = (files for files in job.files.values() if files.kind in (MASK, SCORES, COUNT, LOSS, HISTOGRAM))
+    """Return a site's record with its further uploads in the round; see `TaskKind.adds_upload`."""
+    further = (files for files in job.files.values() if files.kind.adds_upload)
     uploads = [files.records[site] for files in further if site in files.records]
     size, seconds = sum(each.bytes_up for each in uploads), sum(each.seconds_up for each in uploads)
     return replace(record, bytes_up=record.bytes_up + size, seconds_up=round(record.seconds_up + seconds, 4))
@@ -138,10 +137,10 @@ def _main_tasks(job: Coordinator, number: int) -> list[TaskKey]:
     """Return the server's tasks that the round is about: those for updates, or else those like the last one."""
     with job.changed:
         own = [key for key in job.machine.tasks if key.round == number and not key.sender]
-    own = [key for key in own if job.kinds[key.kind] is not SCORES]
+    own = [key for key in own if not job.kinds[key.kind].follows_round]
     if job.details.matrix:  # its other tasks are about the models of sites
         return own[-1:]
-    main = [key for key in own if job.kinds[key.kind].update or job.kinds[key.kind] is COLUMNS]
+    main = [key for key in own if job.kinds[key.kind].update or job.kinds[key.kind].stands_for_round]
     return main or [key for key in own if key.kind == own[-1].kind]
 
 

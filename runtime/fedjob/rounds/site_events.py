@@ -16,7 +16,6 @@ from typing import cast
 
 from ..api.limits import INLINE_BYTES, OPEN_UPLOADS
 from ..api.result import Absence
-from ..boosted_trees.tasks import COLUMNS
 from ..errors import CodecError, TransportError
 from ..model.description import unpacked
 from ..model.header import Header
@@ -26,7 +25,6 @@ from ..objects import disk_space
 from ..objects.chunks import whole_digest
 from ..objects.partial import PartialUpload, journal_entry
 from ..objects.tensor_file import TensorFile, existing_file, write
-from ..secure_aggregation.tasks import MASK
 from ..tensors.tree import Tree, from_bytes
 from ..wire import wire_pb2 as wire
 from ..workflows.decentralized.lockstep import ROLL_CALL
@@ -339,10 +337,10 @@ class SiteEvents:
         if state is not None and state.waits_for(name):
             if header.description and (refusal := self._describe(header.description)):
                 return self._decide(Result(name, task.key, refusal=refusal))
-            if not task.kind.aside and task.kind is not MASK:
+            if not (task.kind.aside or task.kind.keeps_metrics):
                 site.metrics = header.metrics
             # Other results do not count its data.
-            if task.kind.trains or task.kind.name == SUMMARIZE.name or task.kind is COLUMNS:
+            if task.kind.trains or task.kind.name == SUMMARIZE.name or task.kind.stands_for_round:
                 site.examples = examples_of(task.kind, header)
             task.take(name, header, parts, entries, site.round_record(self._job.now()))
             site.bytes_down = site.bytes_up = 0

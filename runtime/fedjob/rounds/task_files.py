@@ -13,7 +13,6 @@ from typing import Any
 
 from ..api.limits import INLINE_BYTES, OFFER_HEADER_BYTES, SENTENCE
 from ..api.result import Absence
-from ..boosted_trees.tasks import COLUMNS
 from ..errors import CodecError, JobFailed, OutOfRange, StateError
 from ..model import ParamsType
 from ..model.header import Header, read_header
@@ -327,8 +326,8 @@ def _expanded(parts: Mapping[str, Tree]) -> dict[str, Tree]:
 
 
 def examples_of(kind: TaskKind, header: Header) -> float:
-    """Return the examples of a result for the records; 0 if unknown, as when boosted trees under masks state 1."""
-    return 0.0 if kind is COLUMNS and header.num_examples == 1 else header.num_examples
+    """Return the examples of a result for the records; 0 if unknown; see `TaskKind.stands_for_round`."""
+    return 0.0 if kind.stands_for_round and header.num_examples == 1 else header.num_examples
 
 
 def wire_key(key: TaskKey) -> wire.Key:

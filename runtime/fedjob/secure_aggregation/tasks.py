@@ -20,9 +20,9 @@ COUNTS = "counts"
 
 DIGEST = "roster"  # in the meta of a result: the roster that it is for. A site that has lost its update omits it
 NEW_KEY = "NewKey"  # in its place: the site no longer has the key with which it has masked
-MASK = TaskKind("Mask", returns=(MASKED, SHARES))
-OPEN = TaskKind("Open", returns=(SHARES,), aside=True)
-SCORES = TaskKind("Scores", returns=(COUNTS,), needs=(COUNTS,), aside=True)
+MASK = TaskKind("Mask", returns=(MASKED, SHARES), adds_upload=True, keeps_metrics=True)
+OPEN = TaskKind("Open", returns=(SHARES,), aside=True, ignores_required=True)  # their uploads count already
+SCORES = TaskKind("Scores", returns=(COUNTS,), needs=(COUNTS,), aside=True, adds_upload=True, follows_round=True)
 SECOND_SUM = (
     "A new job from the checkpoint repeats the round: if its sites differ, the difference of the two sums can reveal "
     "their updates"

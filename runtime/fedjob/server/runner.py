@@ -400,13 +400,14 @@ def _rounds(
     In this order, a kill in between loses no line of the history.
     """
     began, traffic = time.monotonic(), (run.coordinator.bytes_in, run.coordinator.bytes_out)
-    for state in algorithm_of(run.config).server(run.coordinator, before, workflow):
+    algorithm = algorithm_of(run.config)
+    for state in algorithm.server(run.coordinator, before, workflow):
         kind: RoundKind = "Train" if state.round <= workflow.rounds else "Evaluate"
         if workflow.starts_from_model and not isinstance(
             workflow, Custom
         ):  # which has the same check, with the place in its file
             finite.watch(state.model, before.model)
-        pool_scores(run.coordinator, before.round, before.model)
+        pool_scores(run.coordinator, before.round, before.model, algorithm.pool_scores)
         if best:  # while the checkpoint still has the model that this round has scored
             record, fetch = _record(run, before.round, kind, {}, (0, 0), ""), partial(_model_of, run, before)
             ranking = run.progress.ranking(best.rule)

@@ -11,6 +11,7 @@ from ..model.correction import LocalRule
 from ..model.task_kinds import TaskKind
 from ..tensors.tree import Tree
 from .peers import Holdings, ServerPeers, SitePeers
+from .pooled_evaluation import Pool
 
 
 class State(Protocol):
@@ -53,6 +54,7 @@ class Algorithm(Generic[S, W]):
     local_rule: takes the workflow's options; returns how local training changes.
     masked: replaces `server` under secure aggregation, if it asks for masked sums itself.
     client: starts what it does at a site beside the script.
+    pool_scores: returns the pooled metrics of a round whose results do not hold their counts of scores themselves.
     """
 
     state: type[S]
@@ -64,6 +66,7 @@ class Algorithm(Generic[S, W]):
     client: Callable[[SitePeers], None] | None = None
     at_sites: AtSites[S, W] | None = None
     masked: Callable[[ServerPeers, S, W], Iterator[S]] | None = None
+    pool_scores: Pool | None = None
 
 
 AnyAlgorithm = Algorithm[Any, Any]

@@ -209,7 +209,7 @@ def test_a_new_pod_with_other_scores_reuses_no_mask_and_gets_the_server_no_secon
         return first
 
     monkeypatch.setattr(MaskedScores, "keep", remembered)
-    monkeypatch.setattr("fedjob.rounds.record.pool_masked_scores", twice)
+    monkeypatch.setattr("fedjob.secure_aggregation.server.summing.pool_masked_scores", twice)
     run(FedAvg(rounds=1), privacy=MASKS)
     *first, again = sent[1]
     assert len(first) == 4

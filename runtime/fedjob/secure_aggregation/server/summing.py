@@ -52,6 +52,7 @@ from ..tasks import (
     SHARES,
     task_kinds,
 )
+from .scores import pool_masked_scores
 
 _SHARES_BYTES = 1 << 14
 _COARSE = (
@@ -82,7 +83,9 @@ def secured(algorithm: AnyAlgorithm, settings: Settings) -> AnyAlgorithm:
         by = WEIGHTINGS[workflow.model_dump()["options"]["weighting"]]
         return algorithm.server(cast(ServerPeers, _SummingPeers(peers, settings, by)), state, workflow)
 
-    return replace(algorithm, server=server, task_kinds=task_kinds(algorithm.task_kinds))
+    return replace(
+        algorithm, server=server, task_kinds=task_kinds(algorithm.task_kinds), pool_scores=pool_masked_scores
+    )
 
 
 @dataclass(frozen=True)
