@@ -256,7 +256,7 @@ class Coordinator:
 
     def sync(self) -> None:
         """See `ServerPeers.sync`."""
-        self.until_space(self.journals[self.round].sync)
+        self.retry_while_disk_full(self.journals[self.round].sync)
 
     def team(self) -> Team:
         """See `ServerPeers.team`."""
@@ -288,7 +288,9 @@ class Coordinator:
     def journal(self, number: int) -> Journal:
         """Return the journal of a round; open it if necessary."""
         if number not in self.journals:
-            self.journals[number] = self.until_space(partial(Journal, self.folder / f"round-{number:06d}", self.now))
+            self.journals[number] = self.retry_while_disk_full(
+                partial(Journal, self.folder / f"round-{number:06d}", self.now)
+            )
         return self.journals[number]
 
     def begin(self, task: Message, sites: frozenset[str], rule: Rule | None) -> TaskKey:
@@ -299,8 +301,10 @@ class Coordinator:
             key = TaskKey(task.kind, task.round, len(before))
         book = self.journal(task.round)
         exact = not self.older
-        parts = self.until_space(partial(sent_parts, task, key, book.folder, self.limits, self.recycled, exact))
-        packed = self.until_space(partial(packed_parts, parts, key, book.folder, self.recycled))
+        parts = self.retry_while_disk_full(
+            partial(sent_parts, task, key, book.folder, self.limits, self.recycled, exact)
+        )
+        packed = self.retry_while_disk_full(partial(packed_parts, parts, key, book.folder, self.recycled))
         header = Header(task.num_examples, task.metrics, task.meta, held=task.held)
         header = header.described(self.described.packed if task.kind in FOR_SCRIPTS else "")
         text = header.to_json() if header != Header() else ""
@@ -312,9 +316,9 @@ class Coordinator:
         sent = list(site_tasks.saved(book, key))
         with self.changed:
             self.files[key], self.opens = files, False
-            self.until_space(partial(self.handle, Begin(state, book.elapsed_seconds())))
+            self.retry_while_disk_full(partial(self.handle, Begin(state, book.elapsed_seconds())))
             for each in sent:
-                self.until_space(partial(site_tasks.send, self, *each))
+                self.retry_while_disk_full(partial(site_tasks.send, self, *each))
         return key
 
     def collect(self, key: TaskKey) -> bool:  # noqa: ARG002 - without aggregators, they are here
@@ -335,7 +339,7 @@ class Coordinator:
     def leave(self, keys: Iterable[TaskKey]) -> None:
         """Cancel what is open of these tasks. After an interruption, the next server process continues them."""
         for key in [key for key in keys if key in self.machine.tasks] if not self._stop else ():
-            self.until_space(partial(self.handle, Cancel(key)))
+            self.retry_while_disk_full(partial(self.handle, Cancel(key)))
 
     def finish_round(self) -> None:
         """Delete the round's results, once the state after it is on disk. Call this between rounds only."""
@@ -347,7 +351,7 @@ class Coordinator:
             for number in sorted(self.journals.keys() - staying):
                 book = self.journals.pop(number)
                 book.close()
-                journal.put_by(book.folder)
+                journal.archive_closed_round(book.folder)
                 recycle(book.folder.iterdir(), self.recycled)
                 book.folder.rmdir()
             self.conditions.has_room(*self.clients)
@@ -369,7 +373,7 @@ class Coordinator:
             for folder in sorted(set(self.folder.glob("round-*")) - set(staying.values())):
                 found = int(folder.name.partition("-")[2])
                 if found < number:  # its results are in the state
-                    journal.put_by(folder)
+                    journal.archive_closed_round(folder)
                     self.machine.accepted = journal.accepted(self.folder)
                 if found != number:  # a later round, whose initial state was lost in a power cut
                     shutil.rmtree(folder)
@@ -452,7 +456,7 @@ class Coordinator:
             self._stop = True
             self.changed.notify_all()
 
-    def until_space(self, work: Callable[[], T]) -> T:
+    def retry_while_disk_full(self, work: Callable[[], T]) -> T:
         """Return what `work` returns; retry while the disk is full. Raises Interrupted, or JobFailed at a deadline."""
         while True:
             try:
@@ -480,7 +484,7 @@ class Coordinator:
         """Let tasks close as they are due, until `ready` returns a value. It is called with the lock. Raises as `wait`."""
         with self.changed:
             while True:
-                due = self.until_space(partial(self.handle, None))
+                due = self.retry_while_disk_full(partial(self.handle, None))
                 if (found := ready()) is not None:
                     return found
                 assert isinstance(due, Wait)

@@ -89,7 +89,9 @@ class InFlight:
         """Drop the tasks and files of sites that are no longer in flight; return the rounds that stay open."""
         job, staying = self._job, frozenset(key.round for key in self._tasks.values())
         if self._models:
-            job.until_space(partial(job.handle, None))  # entries that a full disk has delayed need their journals
+            job.retry_while_disk_full(
+                partial(job.handle, None)
+            )  # entries that a full disk has delayed need their journals
             job.leave([key for key in job.machine.tasks if key.round not in staying])
         for key, site in self._settled:
             if key.round in staying:
@@ -108,7 +110,9 @@ class InFlight:
         job = self._job
         book = job.journal(number)
         if number not in self._models:  # the checkpoint gives up its own file after this round
-            self._models[number] = job.until_space(partial(linked, book.folder / _MODEL_FILE, model, job.recycled))
+            self._models[number] = job.retry_while_disk_full(
+                partial(linked, book.folder / _MODEL_FILE, model, job.recycled)
+            )
         key = TaskKey(TRAIN.name, number, sum("model" in entry for entry in book.records))
         self._settled += [(self._tasks[site], site) for site in sites if site in self._tasks]
         self._tasks |= dict.fromkeys(sites, key)
@@ -121,8 +125,8 @@ class InFlight:
         else:
             folder = job.journal(key.round).folder
             exact = not job.older
-            parts = job.until_space(partial(sent_parts, task, key, folder, job.limits, job.recycled, exact))
-            packed = job.until_space(partial(packed_parts, parts, key, folder, job.recycled))
+            parts = job.retry_while_disk_full(partial(sent_parts, task, key, folder, job.limits, job.recycled, exact))
+            packed = job.retry_while_disk_full(partial(packed_parts, parts, key, folder, job.recycled))
         sizes = tuple((name, part.size, part.digest) for name, part in parts.items())
         state = TaskState(key, frozenset(sites), Rule(0, job.limits.round_seconds), sizes, arrivals={})
         kind = job.kinds[key.kind]
@@ -133,7 +137,7 @@ class InFlight:
         facts = {"sites": sorted(state.sites), "model": self._models[number].digest}
         with job.changed:
             job.files[state.key] = files
-            job.until_space(partial(job.handle, Begin(state, job.journal(number).elapsed_seconds(), facts)))
+            job.retry_while_disk_full(partial(job.handle, Begin(state, job.journal(number).elapsed_seconds(), facts)))
 
     def _wait(self, ranked: Sequence[str], number: int, rule: Buffering) -> list[str]:
         """Wait until the buffer is full and return no sites, or return further sites without which it cannot fill."""

@@ -46,7 +46,7 @@ class Team:
         with self._job.changed:
             for task in self._tasks.values():
                 task.rule = Rule(0, 0.0, close="Quorum")
-            self._job.until_space(partial(self._job.handle, None))
+            self._job.retry_while_disk_full(partial(self._job.handle, None))
             return {site: task.out[site] for site, task in self._tasks.items() if task.out}
 
     def discard(self, reasons: Mapping[str, Absence], otherwise: Absence) -> None:

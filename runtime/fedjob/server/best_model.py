@@ -117,7 +117,7 @@ class BestKeeper:
             self._warn(f"the best model is lost: {e}")
             return None
         write = partial(final_model.publish, self._config, master, self._job.record.initial_model, BEST_FILE)
-        file = self._job.until_space(write)
+        file = self._job.retry_while_disk_full(write)
         return replace(self._best, digest=file.digest, size=file.size)
 
     def _warn(self, message: str) -> None:

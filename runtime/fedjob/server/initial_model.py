@@ -42,7 +42,7 @@ def verified(config: ServerConfig, coordinator: Coordinator) -> TensorFile | Non
         initial = open_tensor_file(config.initial, asked.digest)
     except StateError as e:
         raise JobFailed("InitialModelInvalid", f"spec.model.initial: {origin.source}: {e}") from e
-    coordinator.until_space(partial(coordinator.record.begin_from, replace(origin, digest=initial.digest)))
+    coordinator.retry_while_disk_full(partial(coordinator.record.begin_from, replace(origin, digest=initial.digest)))
     return initial
 
 

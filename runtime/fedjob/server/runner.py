@@ -151,7 +151,7 @@ def conclude(run: JobRun) -> int:
     try:
         end = run.coordinator.record.result(job)
         if end is None:
-            with scratch.using(partial(ScratchFile, run.config.state, run.coordinator.until_space)):
+            with scratch.using(partial(ScratchFile, run.config.state, run.coordinator.retry_while_disk_full)):
                 end = with_initial_model(_end(run), run.config.job.spec, run.progress.completed_rounds)
             _conclude_on_disk(run.coordinator, job, end)
         else:
@@ -189,7 +189,7 @@ def _conclude_on_disk(coordinator: Coordinator, job: str, end: JobResult) -> Non
     A disk that stays full until the job's deadline does not change the result.
     """
     try:
-        coordinator.until_space(partial(coordinator.record.conclude, end, job))
+        coordinator.retry_while_disk_full(partial(coordinator.record.conclude, end, job))
     except JobFailed as e:
         log.error("cannot write the job's result: %s", e)
 
@@ -236,7 +236,7 @@ def _saved(run: JobRun) -> State | None:
     workflow = run.config.job.spec.workflow
     folder, kind = run.config.state / CHECKPOINT, algorithm_of(run.config).state
     told = {r.round for r in read_history(run.config.run / HISTORY_FILE)}
-    saved = run.coordinator.until_space(
+    saved = run.coordinator.retry_while_disk_full(
         partial(checkpoint.load, folder, kind, lambda state: told.issuperset(range(state.round)))
     )
     if saved is None:
@@ -270,7 +270,7 @@ def drive(run: JobRun, sync: type[checkpoint.BackgroundSync] = checkpoint.Backgr
         run.coordinator.warn("PrivacyChanged", message)
     _check_participants(run)
     if spent := run.progress.spent:
-        run.coordinator.until_space(partial(spent.go_on_from, state.round if state else 0, run.config.state))
+        run.coordinator.retry_while_disk_full(partial(spent.go_on_from, state.round if state else 0, run.config.state))
     if isinstance(state, holding.State):
         state = holding.among(state, run.coordinator.clients)
     background = sync(folder, [run.config.run / HISTORY_FILE], run.coordinator.recycled)
@@ -298,7 +298,7 @@ def drive(run: JobRun, sync: type[checkpoint.BackgroundSync] = checkpoint.Backgr
     reclaim(run.coordinator.recycled.glob("*"))  # the final model takes their place
     if state.model is not None:
         publish = partial(final_model.publish, run.config, state.model, run.coordinator.record.initial_model)
-        run.emit(ModelPublished(run.coordinator.until_space(publish)))
+        run.emit(ModelPublished(run.coordinator.retry_while_disk_full(publish)))
     unscored = _evaluate(_rounds(run, background, make_room, state, workflow, best), run.progress)
     _publish_best(run, best)
     delivery.spread(run.config, run.coordinator, state)
@@ -322,7 +322,7 @@ def _first_state(run: JobRun, algorithm: AnyAlgorithm, background: checkpoint.Ba
     initial = initial_model.choose(config, job, file) if spec.workflow.starts_from_model else None
     state = algorithm.start(initial)
     spare = volume_check.check(config, job, state)
-    job.until_space(partial(checkpoint.save, config.state / CHECKPOINT, state, job.running_seconds()))
+    job.retry_while_disk_full(partial(checkpoint.save, config.state / CHECKPOINT, state, job.running_seconds()))
     _sync(run, background.saved)
     if isinstance(initial, LazyTree) and initial.stored:
         initial_model.drop_offers(job)
@@ -350,7 +350,7 @@ def _sync(run: JobRun, later: Callable[[], None]) -> None:
         return later()
     history = [path for path in [config.run / HISTORY_FILE] if path.exists()]
     now = partial(checkpoint.make_durable, config.state / CHECKPOINT, history, run.coordinator.recycled)
-    return run.coordinator.until_space(now)
+    return run.coordinator.retry_while_disk_full(now)
 
 
 def _best_keeper(run: JobRun) -> BestKeeper | None:
@@ -411,12 +411,12 @@ def _rounds(
         if best:  # while the checkpoint still has the model that this round has scored
             record, fetch = _record(run, before.round, kind, {}, (0, 0), ""), partial(_model_of, run, before)
             ranking = run.progress.ranking(best.rule)
-            run.coordinator.until_space(partial(best.consider, record, ranking, before.model, fetch))
+            run.coordinator.retry_while_disk_full(partial(best.consider, record, ranking, before.model, fetch))
         tell = cache(partial(_tell, run, state, kind, (began, time.monotonic()), traffic))  # once
         folder, seconds = run.config.state / CHECKPOINT, run.coordinator.running_seconds()
         history = [run.config.run / HISTORY_FILE]
-        run.coordinator.until_space(make_room)
-        run.coordinator.until_space(
+        run.coordinator.retry_while_disk_full(make_room)
+        run.coordinator.retry_while_disk_full(
             partial(checkpoint.save, folder, state, seconds, tell, run.coordinator.recycled, history)
         )
         _sync(run, background.saved)

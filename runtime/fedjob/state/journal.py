@@ -100,7 +100,7 @@ class Journal:
         os.close(self._fd)
 
 
-def put_by(folder: Path) -> None:
+def archive_closed_round(folder: Path) -> None:
     """Move the journal of a closed round out of its folder, in place of the previous one."""
     with contextlib.suppress(FileNotFoundError):
         (folder / _FILE).rename(folder.with_name(_CLOSED_FILE))

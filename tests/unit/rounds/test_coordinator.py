@@ -244,13 +244,13 @@ def test_a_full_disk_is_tried_again_each_second(tmp_path: Path) -> None:
             raise OSError(errno.ENOSPC, "full")
         return "done"
 
-    assert coordinator.until_space(write) == "done"
+    assert coordinator.retry_while_disk_full(write) == "done"
     assert clock.at == 3.0
     assert tries[0] == "()"
     assert "the server" in tries[3]
     assert not coordinator.conditions.now()
     with pytest.raises(FileNotFoundError):  # no other error goes away by itself
-        coordinator.until_space((tmp_path / "none").read_bytes)
+        coordinator.retry_while_disk_full((tmp_path / "none").read_bytes)
 
 
 def test_a_new_server_knows_which_sites_have_departed_and_which_are_back(tmp_path: Path) -> None:

@@ -16,7 +16,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from fedjob.errors import StateError
-from fedjob.state.journal import Journal, accepted, forget, put_by
+from fedjob.state.journal import Journal, accepted, archive_closed_round, forget
 from harness import proc
 
 EVENTS: list[dict[str, Any]] = [
@@ -200,9 +200,9 @@ def test_what_a_closed_round_had_accepted_is_known_until_it_is_forgotten(tmp_pat
     journal.append("accepted", ask=["Evaluate", 1], site="b", upload="z")
     journal.close()
     assert accepted(tmp_path) == frozenset(), "the round is still open"
-    put_by(folder)
+    archive_closed_round(folder)
     assert list(folder.iterdir()) == []
-    put_by(folder)  # once more, after a kill
+    archive_closed_round(folder)  # once more, after a kill
     assert accepted(tmp_path) == {("Train", 0, "a", "x"), ("Evaluate", 1, "b", "z")}
     forget(tmp_path)
     assert accepted(tmp_path) == frozenset()

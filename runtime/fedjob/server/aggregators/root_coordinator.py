@@ -114,7 +114,7 @@ class RootCoordinator(Coordinator):
         try:
             parts = {name: self._part(key, name, stored) for name in files.kind.returns if _agree(key, name, stored)}
         except _Incomplete as e:
-            self.until_space(partial(self.handle, Lost(key, e.args)))
+            self.retry_while_disk_full(partial(self.handle, Lost(key, e.args)))
             return False
         finally:
             self.offered = {}
@@ -134,7 +134,7 @@ class RootCoordinator(Coordinator):
             return like
         if name == "params" and self.limits.params_type == ParamsType.DIFF:
             save = partial(write, self.journals[key.round].folder / "weights", like, self.recycled)
-            order = partial(order, weights=self._offer(existing_file(like) or self.until_space(save)))
+            order = partial(order, weights=self._offer(existing_file(like) or self.retry_while_disk_full(save)))
         return aggregation.Summed(with_layout(self._sum(order, terms), like.layout))
 
     def _parallel(self, order: Callable[..., wire.Order], terms: Sequence[wire.Term]) -> Tree:
