@@ -37,37 +37,16 @@ def of_round(config: SiteConfig, kind: str, number: int, updates: int) -> str:
 
 
 def of_content(config: SiteConfig, purpose: Purpose, announce: wire.Announce, parts: Mapping[str, Layout]) -> str:
-    """Return why a result, or a task for other sites, may not leave; "" if it may."""
+    """Return why a result, or a task for other sites, may not leave; "" if it may. The first objection counts."""
     if purpose == Purpose.CUSTOM_MESSAGE:
         return _of_custom_message(config, parts, announce.header)
-    if purpose == Purpose.STATISTICS and config.withhold_metrics:
-        return f"{_WITHHOLDS}, and so its statistics"
-    if purpose == Purpose.MASKED_SCORES and config.withhold_metrics:
-        return f"{_WITHHOLDS}, and so its scores"
-    if purpose == Purpose.HISTOGRAMS and config.filters:
-        return "histograms would bypass spec.model.exchange.filters"
-    known = task_kinds(config.workflow["type"], masks=config.masking is not None)[announce.key.kind]
-    if config.masking and _OPTIMIZER in parts:
-        return f"{_OPTIMIZER} would bypass secure aggregation; {_KEEP}"
-    if config.masking and ADDED in parts:
-        return "tensors that are not in the global model would bypass secure aggregation; exchange them from the start"
-    allowed = known.sends if announce.HasField("rule") else known.returns
-    if _OPTIMIZER in parts and _OPTIMIZER not in allowed:
-        return f"this workflow does not average {_OPTIMIZER}; {_KEEP}"
-    if parts.keys() - allowed:
-        return f"{known.name} has no such part in the workflow {config.workflow['type']}"
-    if config.filters and _OPTIMIZER in parts:
-        return f"{_OPTIMIZER} would bypass spec.model.exchange.filters; {_KEEP}"
-    if config.min_sites > 1 and _OPTIMIZER in parts:
-        return f"no mean combines the integers and texts of {_OPTIMIZER}, as limits.exchange.minSites requires; {_KEEP}"
-    if config.filters and ADDED in parts:
-        return "tensors that are not in the global model would bypass spec.model.exchange.filters"
-    if _OPTIMIZER in parts and untraced(parts[_OPTIMIZER], parts.get("params", Layout(())), config.include):
-        return (
-            f"{_OPTIMIZER} may hold the state of tensors that spec.model.exchange.include leaves out; send only that "
-            f"of exchanged tensors, under their names, or {_KEEP}"
-        )
-    return ""
+    return (
+        _of_purpose(config, purpose)
+        or _of_unmasked_parts(config, parts)
+        or _of_unexpected_parts(config, announce, parts)
+        or _of_unprotected_parts(config, parts)
+        or _of_excluded_state(config, parts)
+    )
 
 
 def _of_custom_message(config: SiteConfig, parts: Mapping[str, Layout], header: str) -> str:
@@ -77,3 +56,62 @@ def _of_custom_message(config: SiteConfig, parts: Mapping[str, Layout], header: 
     if config.withhold_metrics and (withheld.field(header, "metrics") or withheld.field(header, "meta")):
         return f"{_WITHHOLDS}, so the workflow's client may send neither metrics nor meta"
     return ""
+
+
+def _of_purpose(config: SiteConfig, purpose: Purpose) -> str:
+    """Refuse a message that consists of what the site withholds or filters."""
+    if purpose == Purpose.STATISTICS and config.withhold_metrics:
+        return f"{_WITHHOLDS}, and so its statistics"
+    if purpose == Purpose.MASKED_SCORES and config.withhold_metrics:
+        return f"{_WITHHOLDS}, and so its scores"
+    if purpose == Purpose.HISTOGRAMS and config.filters:
+        return "histograms would bypass spec.model.exchange.filters"
+    return ""
+
+
+def _of_unmasked_parts(config: SiteConfig, parts: Mapping[str, Layout]) -> str:
+    """Refuse the parts that secure aggregation does not mask."""
+    if not config.masking:
+        return ""
+    if _OPTIMIZER in parts:
+        return f"{_OPTIMIZER} would bypass secure aggregation; {_KEEP}"
+    if ADDED in parts:
+        return "tensors that are not in the global model would bypass secure aggregation; exchange them from the start"
+    return ""
+
+
+def _of_unexpected_parts(config: SiteConfig, announce: wire.Announce, parts: Mapping[str, Layout]) -> str:
+    """Refuse the parts that the workflow does not declare for this kind of task."""
+    workflow = config.workflow["type"]
+    kind = task_kinds(workflow, masks=config.masking is not None)[announce.key.kind]
+    declared = kind.sends if announce.HasField("rule") else kind.returns
+    unexpected = parts.keys() - declared
+    if _OPTIMIZER in unexpected:
+        return f"this workflow does not average {_OPTIMIZER}; {_KEEP}"
+    if unexpected:
+        return f"{kind.name} has no such part in the workflow {workflow}"
+    return ""
+
+
+def _of_unprotected_parts(config: SiteConfig, parts: Mapping[str, Layout]) -> str:
+    """Refuse the parts that the site's filters, or its minimum of sites in a mean, would not protect."""
+    if config.filters and _OPTIMIZER in parts:
+        return f"{_OPTIMIZER} would bypass spec.model.exchange.filters; {_KEEP}"
+    if config.min_sites > 1 and _OPTIMIZER in parts:
+        return f"no mean combines the integers and texts of {_OPTIMIZER}, as limits.exchange.minSites requires; {_KEEP}"
+    if config.filters and ADDED in parts:
+        return "tensors that are not in the global model would bypass spec.model.exchange.filters"
+    return ""
+
+
+def _of_excluded_state(config: SiteConfig, parts: Mapping[str, Layout]) -> str:
+    """Refuse optimizer state that may belong to tensors which the job does not exchange."""
+    if _OPTIMIZER not in parts:
+        return ""
+    params = parts.get("params", Layout(()))
+    if not untraced(parts[_OPTIMIZER], params, config.include):
+        return ""
+    return (
+        f"{_OPTIMIZER} may hold the state of tensors that spec.model.exchange.include leaves out; send only that "
+        f"of exchanged tensors, under their names, or {_KEEP}"
+    )
