@@ -13,7 +13,7 @@ from typing import Literal
 
 import numpy as np
 
-from fedjob.api import Workflow
+from fedjob.api import Custom, Workflow
 from fedjob.model.task_kinds import TRAIN, TaskKind, table
 from fedjob.tensors.tree import Tree, in_memory
 from fedjob.workflows.aggregation import combine, mean
@@ -28,6 +28,8 @@ TASK_KINDS = table(replace(TRAIN, within=("Lead", "Mix")), LEAD, MIX, SHARE, HIN
 
 class Toy(Workflow):
     """A job with the toy workflow. Sites take it for a user's own, so they encrypt their messages."""
+
+    traits = Custom.traits
 
     type: Literal["Custom"] = "Custom"
     file: str = "toy.py"

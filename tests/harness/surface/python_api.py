@@ -14,6 +14,8 @@ from typing import Any
 
 from pydantic import BaseModel
 
+from fedjob.api import Workflow
+
 from .snapshot import Entry
 
 MODULES = (
@@ -25,6 +27,7 @@ MODULES = (
     "fedjob.workflows.trees",
 )  # fmt: skip
 _PLAIN = (str, int, float, type(None))
+_INTERNAL_OF_WORKFLOWS = {"traits"}  # what a workflow tells the rest of fedjob
 
 
 def entries() -> Iterator[Entry]:
@@ -69,6 +72,8 @@ def _class(path: str, kind: type) -> Iterator[Entry]:
     else:
         yield from _signature(path, kind)
         members |= {field.name for field in dataclasses.fields(kind)} if dataclasses.is_dataclass(kind) else set()
+    if issubclass(kind, Workflow):
+        members -= _INTERNAL_OF_WORKFLOWS
     if issubclass(kind, BaseException):
         yield from ((f"{path} is a {base.__name__}", {}) for base in kind.__mro__[1:-2])
     for name in sorted(name for name in members if not name.startswith("_")):

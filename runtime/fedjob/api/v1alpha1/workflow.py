@@ -1,5 +1,6 @@
 """What all workflows have in common. `workflows` has each with its options."""
 
+import inspect
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, ClassVar, Final, Literal, get_args
 
@@ -7,6 +8,7 @@ from pydantic import Field, GetCoreSchemaHandler, GetPydanticSchema, SerializerF
 from pydantic_core import CoreSchema, core_schema
 
 from fedjob.api.v1alpha1.fields import MAX_ROUND_SECONDS, Broken, MetricName, Part
+from fedjob.api.v1alpha1.traits import Traits
 
 DEFAULT_TYPE: Final = "FedAvg"
 
@@ -36,9 +38,13 @@ class StopWhen(Part):
 class Workflow(Part):
     """Fields common to all workflows: the number of rounds, and when a round counts. Subclasses fix `type`."""
 
+    traits: ClassVar[Traits]
+    """What the rest of fedjob needs to know; not a public interface. Every class that fixes `type` declares its own."""
+
+    # Public copies of three traits. A subclass gets its values from `traits`, and fedjob itself reads only those.
     has_model: ClassVar[bool] = True
-    starts_from_model: ClassVar[bool] = True  # whether it has an initial model, and exchanges its tensors
-    waits_for_required: ClassVar[bool] = True  # whether a job may have required sites
+    starts_from_model: ClassVar[bool] = True
+    waits_for_required: ClassVar[bool] = True
 
     type: str = Field(description="Algorithm of the workflow.")
     rounds: int = Field(ge=1, le=100_000, description="Number of rounds.")
@@ -83,6 +89,18 @@ class Workflow(Part):
     stop_when: StopWhen | None = Field(
         default=None, description="Condition for completing the job before its last round. Default: none."
     )
+
+    @classmethod
+    def __pydantic_init_subclass__(cls, **kwargs: Any) -> None:
+        """Raise TypeError if a class fixes `type` without traits of its own."""
+        super().__pydantic_init_subclass__(**kwargs)
+        if "type" not in inspect.get_annotations(cls):  # a base of several workflows, such as PeerWorkflow
+            return
+        if not isinstance(vars(cls).get("traits"), Traits):
+            raise TypeError(f"the workflow {cls.__name__} has no traits of its own; add traits = Traits(...) to it")
+        cls.has_model = cls.traits.has_model
+        cls.starts_from_model = cls.traits.starts_from_model
+        cls.waits_for_required = cls.traits.waits_for_required
 
     def broken_site_rules(self, sites: Sequence[str]) -> Iterable[Broken]:  # noqa: ARG002
         """Yield the broken rules between the options and the job's sites; paths start at the workflow."""
@@ -138,7 +156,7 @@ def broken_round_rules(workflow: Workflow, sites: int, required: int) -> Iterato
     """
     quorum, asked = workflow.quorum, workflow.clients_per_round
     least = least_results(workflow, sites, required)
-    if required and not workflow.waits_for_required:
+    if required and not workflow.traits.waits_for_required:
         yield Broken(("type",), workflow.type, "a workflow that waits for required sites, or no required site")
     if quorum is not None and quorum > sites:
         yield Broken(("quorum",), quorum, f"at most {sites}, the number of sites")

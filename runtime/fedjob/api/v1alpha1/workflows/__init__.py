@@ -1,11 +1,13 @@
-"""Workflows that a job can run, each with typed options. `fedjob.workflows` has their algorithms.
+"""Workflows that a job can run, each with its options and traits. `fedjob.workflows` has their algorithms.
 
 Errors of job files, the JSON schema, the reference and the CustomResourceDefinitions follow from this table.
 """
 
-from typing import Annotated
+from collections.abc import Callable, Mapping
+from typing import Annotated, Final, get_args
 
-from ..workflow import BY_TYPE
+from ..traits import UNKNOWN_WORKFLOW, Traits
+from ..workflow import BY_TYPE, DEFAULT_TYPE, Workflow
 from .boosted_trees import BoostedTrees
 from .centered_clipping import CenteredClipping
 from .cross_site import CrossSiteEvaluation, PeerCrossSiteEvaluation
@@ -58,3 +60,29 @@ AnyWorkflow = Annotated[
     | Custom,
     BY_TYPE,
 ]  # fmt: skip
+
+CLASSES: Final[Mapping[str, type[Workflow]]] = {
+    each.model_fields["type"].default: each for each in get_args(get_args(AnyWorkflow)[0])
+}
+"""The class of each `spec.workflow.type`, in the order of the union."""
+
+# Messages and CEL rules list workflows in this order, and any others after them. A new workflow needs no entry.
+_LISTED_FIRST: Final = (
+    FedAvg, FedProx, FedAvgM, FedOpt, FedBuff, FedDyn, Ditto, Cyclic, CrossSiteEvaluation, Median, TrimmedMean, Krum,
+    RFA, CenteredClipping, NormClipping, Swarm, Gossip, PeerCyclic, Split, PeerCrossSiteEvaluation,
+)  # fmt: skip
+
+
+def traits_of(workflow_type: str | None) -> Traits:
+    """Return the traits for a `spec.workflow.type`, where the workflow is a plain dict; else use `workflow.traits`.
+
+    None, for a workflow that omits its type, stands for the default. An unknown type gets `UNKNOWN_WORKFLOW`.
+    """
+    known = CLASSES.get(DEFAULT_TYPE if workflow_type is None else workflow_type)
+    return UNKNOWN_WORKFLOW if known is None else known.traits
+
+
+def types_where(holds: Callable[[Traits], bool]) -> tuple[str, ...]:
+    """Return the types of the workflows whose traits meet a condition, in the order in which messages list them."""
+    ordered = dict.fromkeys((*_LISTED_FIRST, *CLASSES.values()))
+    return tuple(each.model_fields["type"].default for each in ordered if holds(each.traits))

@@ -1,11 +1,12 @@
-"""Options of gradient-boosted trees. Their names and meanings are XGBoost's."""
+"""Options and traits of gradient-boosted trees. Their names and meanings are XGBoost's."""
 
 from collections.abc import Iterator
-from typing import Annotated, ClassVar, Literal
+from typing import Annotated, Literal
 
 from pydantic import Field
 
 from fedjob.api.v1alpha1.fields import Broken, Part
+from fedjob.api.v1alpha1.traits import Aggregation, Correction, Model, Schedule, Sends, Step, Traits
 from fedjob.api.v1alpha1.workflow import Workflow
 
 Objective = Literal["Binary", "MultiClass", "Regression"]
@@ -58,7 +59,17 @@ class BoostedTreesOptions(Part):
 class BoostedTrees(Workflow):
     """Gradient-boosted trees from the sums of the sites' histograms: Chen and Guestrin, 2016."""
 
-    starts_from_model: ClassVar[bool] = False
+    traits = Traits(
+        model=Model.BUILT_AT_SERVER,
+        schedule=Schedule.SYNCHRONOUS,
+        sites_send=Sends.HISTOGRAMS,
+        aggregation=Aggregation.OWN_SUMS,
+        step=Step.NO_WEIGHTS,
+        correction=Correction.NONE,
+        accepts_new_tensors=False,
+        reveals_one_site=None,
+        encrypted_variant=None,
+    )
 
     type: Literal["BoostedTrees"] = Field(default="BoostedTrees", description="Algorithm of the workflow.")
     options: BoostedTreesOptions = Field(default_factory=BoostedTreesOptions, description="Options of the workflow.")

@@ -1,9 +1,10 @@
-"""Options of CenteredClipping."""
+"""Options and traits of CenteredClipping."""
 
 from typing import Literal
 
 from pydantic import Field
 
+from fedjob.api.v1alpha1.traits import Aggregation, Correction, Model, Schedule, Sends, Step, Traits
 from fedjob.api.v1alpha1.workflow import Workflow
 from fedjob.api.v1alpha1.workflows.shared import BufferOptions
 
@@ -19,6 +20,18 @@ class CenteredClippingOptions(BufferOptions):
 
 class CenteredClipping(Workflow):
     """Updates clipped around the previous step: Karimireddy et al., 2021."""
+
+    traits = Traits(
+        model=Model.AT_SERVER,
+        schedule=Schedule.SYNCHRONOUS,
+        sites_send=Sends.UPDATE,
+        aggregation=Aggregation.OTHER,
+        step=Step.MOMENTUM,
+        correction=Correction.NONE,
+        accepts_new_tensors=False,
+        reveals_one_site="takes the median of buffers, which can be one site's values",
+        encrypted_variant=None,
+    )
 
     type: Literal["CenteredClipping"] = Field(default="CenteredClipping", description="Algorithm of the workflow.")
     options: CenteredClippingOptions = Field(

@@ -1,4 +1,4 @@
-"""Options of cross-site evaluation."""
+"""Options and traits of cross-site evaluation."""
 
 from collections.abc import Iterator, Sequence
 from typing import Literal
@@ -7,6 +7,7 @@ from pydantic import Field
 
 from fedjob.api.limits import MATRIX_SITES
 from fedjob.api.v1alpha1.fields import Broken
+from fedjob.api.v1alpha1.traits import HANDS_ON_RESULTS, Aggregation, Correction, Model, Schedule, Sends, Step, Traits
 from fedjob.api.v1alpha1.workflow import Workflow
 from fedjob.api.v1alpha1.workflows.fedavg import FedAvgOptions
 from fedjob.api.v1alpha1.workflows.peer import PeerWorkflow
@@ -25,6 +26,18 @@ class CrossSiteOptions(FedAvgOptions):
 
 class CrossSiteEvaluation(Workflow):
     """Rounds of FedAvg, if any; then every site scores the model of every site."""
+
+    traits = Traits(
+        model=Model.AT_SERVER,
+        schedule=Schedule.SYNCHRONOUS,
+        sites_send=Sends.OWN_MODELS,
+        aggregation=Aggregation.MEAN,
+        step=Step.REPLACE,
+        correction=Correction.NONE,
+        accepts_new_tensors=False,
+        reveals_one_site=HANDS_ON_RESULTS,
+        encrypted_variant="PeerCrossSiteEvaluation",
+    )
 
     type: Literal["CrossSiteEvaluation"] = Field(
         default="CrossSiteEvaluation", description="Algorithm of the workflow."
@@ -52,6 +65,18 @@ class PeerCrossSiteOptions(SwarmOptions):
 
 class PeerCrossSiteEvaluation(PeerWorkflow):
     """Rounds of Swarm, if any; then every site scores the model of every site. The server gets only the scores."""
+
+    traits = Traits(
+        model=Model.AT_SITES,
+        schedule=Schedule.SYNCHRONOUS,
+        sites_send=Sends.OWN_MODELS,
+        aggregation=Aggregation.MEAN,
+        step=Step.REPLACE,
+        correction=Correction.NONE,
+        accepts_new_tensors=False,
+        reveals_one_site=HANDS_ON_RESULTS,
+        encrypted_variant=None,
+    )
 
     type: Literal["PeerCrossSiteEvaluation"] = Field(
         default="PeerCrossSiteEvaluation", description="Algorithm of the workflow."

@@ -1,4 +1,4 @@
-"""Options of a user's own workflow."""
+"""Options and traits of a user's own workflow."""
 
 import json
 from collections.abc import Iterator, Mapping
@@ -7,6 +7,7 @@ from typing import Annotated, Literal
 from pydantic import Field, JsonValue, WithJsonSchema
 
 from fedjob.api.v1alpha1.fields import Broken, FileName
+from fedjob.api.v1alpha1.traits import Aggregation, Correction, Model, Schedule, Sends, Step, Traits
 from fedjob.api.v1alpha1.workflow import Options, Workflow
 
 MAX_OPTIONS = 64
@@ -21,6 +22,18 @@ FreeForm = Annotated[
 
 class Custom(Workflow):
     """A workflow or an aggregator of your own, in a Python file."""
+
+    traits = Traits(
+        model=Model.AT_SERVER,
+        schedule=Schedule.SYNCHRONOUS,
+        sites_send=Sends.USER_DEFINED,
+        aggregation=Aggregation.OTHER,
+        step=Step.COMPUTED,
+        correction=Correction.NONE,
+        accepts_new_tensors=False,
+        reveals_one_site="can send anything to other sites",
+        encrypted_variant=None,
+    )
 
     type: Literal["Custom"] = Field(default="Custom", description="Algorithm of the workflow.")
     file: FileName = Field(description="Python file of the workflow, among the files of the trainer.")

@@ -1,4 +1,4 @@
-"""Options of Cyclic and PeerCyclic."""
+"""Options and traits of Cyclic and PeerCyclic."""
 
 from collections.abc import Iterator
 from typing import Literal
@@ -6,6 +6,7 @@ from typing import Literal
 from pydantic import Field
 
 from fedjob.api.v1alpha1.fields import Broken
+from fedjob.api.v1alpha1.traits import HANDS_ON_RESULTS, Aggregation, Correction, Model, Schedule, Sends, Step, Traits
 from fedjob.api.v1alpha1.workflow import Options, Workflow
 
 from .peer import PeerOptions, PeerWorkflow
@@ -34,6 +35,18 @@ class InTurn(Workflow):
 class Cyclic(InTurn):
     """Cyclic weight transfer: Chang et al., 2018."""
 
+    traits = Traits(
+        model=Model.AT_SERVER,
+        schedule=Schedule.IN_TURN,
+        sites_send=Sends.UPDATE,
+        aggregation=Aggregation.OTHER,
+        step=Step.REPLACE,
+        correction=Correction.NONE,
+        accepts_new_tensors=False,
+        reveals_one_site=HANDS_ON_RESULTS,
+        encrypted_variant="PeerCyclic",
+    )
+
     type: Literal["Cyclic"] = Field(
         default="Cyclic", description="Algorithm of the workflow. Cyclic: sites train in turn."
     )
@@ -42,6 +55,18 @@ class Cyclic(InTurn):
 
 class PeerCyclic(InTurn, PeerWorkflow):
     """Cyclic weight transfer from site to site: Chang et al., 2018."""
+
+    traits = Traits(
+        model=Model.AT_SITES,
+        schedule=Schedule.IN_TURN,
+        sites_send=Sends.UPDATE,
+        aggregation=Aggregation.OTHER,
+        step=Step.REPLACE,
+        correction=Correction.NONE,
+        accepts_new_tensors=False,
+        reveals_one_site=HANDS_ON_RESULTS,
+        encrypted_variant=None,
+    )
 
     type: Literal["PeerCyclic"] = Field(
         default="PeerCyclic", description="Algorithm of the workflow. PeerCyclic: sites pass the model on themselves."

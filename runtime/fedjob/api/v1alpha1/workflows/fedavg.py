@@ -1,9 +1,10 @@
-"""Options of FedAvg."""
+"""Options and traits of FedAvg."""
 
 from typing import Literal
 
 from pydantic import Field
 
+from fedjob.api.v1alpha1.traits import Aggregation, Correction, Model, Schedule, Sends, Step, Traits
 from fedjob.api.v1alpha1.workflow import Options, Workflow
 
 
@@ -19,6 +20,18 @@ class FedAvgOptions(Options):
 
 class FedAvg(Workflow):
     """Federated averaging: McMahan et al., 2017."""
+
+    traits = Traits(
+        model=Model.AT_SERVER,
+        schedule=Schedule.SYNCHRONOUS,
+        sites_send=Sends.UPDATE,
+        aggregation=Aggregation.SUM,
+        step=Step.REPLACE,
+        correction=Correction.NONE,
+        accepts_new_tensors=True,
+        reveals_one_site=None,
+        encrypted_variant=None,
+    )
 
     type: Literal["FedAvg"] = Field(
         default="FedAvg", description="Algorithm of the workflow. FedAvg: federated averaging."

@@ -1,9 +1,10 @@
-"""Options of FedAvgM."""
+"""Options and traits of FedAvgM."""
 
 from typing import Literal
 
 from pydantic import Field
 
+from fedjob.api.v1alpha1.traits import Aggregation, Correction, Model, Schedule, Sends, Step, Traits
 from fedjob.api.v1alpha1.workflow import Workflow
 from fedjob.api.v1alpha1.workflows.shared import BufferOptions, WeightingOptions
 
@@ -17,6 +18,18 @@ class FedAvgMOptions(WeightingOptions, BufferOptions):
 
 class FedAvgM(Workflow):
     """FedAvg with momentum at the server: Hsu et al., 2019."""
+
+    traits = Traits(
+        model=Model.AT_SERVER,
+        schedule=Schedule.SYNCHRONOUS,
+        sites_send=Sends.UPDATE,
+        aggregation=Aggregation.SUM,
+        step=Step.MOMENTUM,
+        correction=Correction.NONE,
+        accepts_new_tensors=False,
+        reveals_one_site=None,
+        encrypted_variant=None,
+    )
 
     type: Literal["FedAvgM"] = Field(default="FedAvgM", description="Algorithm of the workflow.")
     options: FedAvgMOptions = Field(default_factory=FedAvgMOptions, description="Options of the workflow.")

@@ -1,11 +1,12 @@
-"""Options of FedBuff."""
+"""Options and traits of FedBuff."""
 
 from collections.abc import Iterator
-from typing import ClassVar, Literal
+from typing import Literal
 
 from pydantic import Field
 
 from fedjob.api.v1alpha1.fields import Broken
+from fedjob.api.v1alpha1.traits import Aggregation, Correction, Model, Schedule, Sends, Step, Traits
 from fedjob.api.v1alpha1.workflow import Workflow
 from fedjob.api.v1alpha1.workflows.shared import BufferOptions
 
@@ -29,7 +30,17 @@ class FedBuffOptions(BufferOptions):
 class FedBuff(Workflow):
     """Asynchronous rounds, each of the first `quorum` updates: Nguyen et al., 2022."""
 
-    waits_for_required: ClassVar[bool] = False
+    traits = Traits(
+        model=Model.AT_SERVER,
+        schedule=Schedule.ASYNCHRONOUS,
+        sites_send=Sends.UPDATE,
+        aggregation=Aggregation.MEAN,
+        step=Step.COMPUTED,
+        correction=Correction.NONE,
+        accepts_new_tensors=False,
+        reveals_one_site=None,
+        encrypted_variant=None,
+    )
 
     type: Literal["FedBuff"] = Field(default="FedBuff", description="Algorithm of the workflow.")
     options: FedBuffOptions = Field(default_factory=FedBuffOptions, description="Options of the workflow.")

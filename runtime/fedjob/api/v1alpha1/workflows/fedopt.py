@@ -1,9 +1,10 @@
-"""Options of FedOpt."""
+"""Options and traits of FedOpt."""
 
 from typing import Literal
 
 from pydantic import Field
 
+from fedjob.api.v1alpha1.traits import Aggregation, Correction, Model, Schedule, Sends, Step, Traits
 from fedjob.api.v1alpha1.workflow import Workflow
 from fedjob.api.v1alpha1.workflows.shared import BufferOptions, WeightingOptions
 
@@ -26,6 +27,18 @@ class FedOptOptions(WeightingOptions, BufferOptions):
 
 class FedOpt(Workflow):
     """Adam, Yogi or Adagrad at the server: Reddi et al., 2021."""
+
+    traits = Traits(
+        model=Model.AT_SERVER,
+        schedule=Schedule.SYNCHRONOUS,
+        sites_send=Sends.UPDATE,
+        aggregation=Aggregation.SUM,
+        step=Step.MOMENTUM,
+        correction=Correction.NONE,
+        accepts_new_tensors=False,
+        reveals_one_site=None,
+        encrypted_variant=None,
+    )
 
     type: Literal["FedOpt"] = Field(default="FedOpt", description="Algorithm of the workflow.")
     options: FedOptOptions = Field(default_factory=FedOptOptions, description="Options of the workflow.")

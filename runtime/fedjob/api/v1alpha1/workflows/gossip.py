@@ -1,8 +1,10 @@
-"""Options of Gossip."""
+"""Options and traits of Gossip."""
 
 from typing import Literal
 
 from pydantic import Field
+
+from fedjob.api.v1alpha1.traits import HANDS_ON_RESULTS, Aggregation, Correction, Model, Schedule, Sends, Step, Traits
 
 from .peer import PeerOptions, PeerWorkflow
 
@@ -17,6 +19,18 @@ class GossipOptions(PeerOptions):
 
 class Gossip(PeerWorkflow):
     """Gossip by push-sum: Kempe et al., 2003; Assran et al., 2019."""
+
+    traits = Traits(
+        model=Model.AT_SITES,
+        schedule=Schedule.SEPARATE_MODELS,
+        sites_send=Sends.UPDATE,
+        aggregation=Aggregation.OTHER,
+        step=Step.REPLACE,
+        correction=Correction.NONE,
+        accepts_new_tensors=False,
+        reveals_one_site=HANDS_ON_RESULTS,
+        encrypted_variant=None,
+    )
 
     type: Literal["Gossip"] = Field(
         default="Gossip", description="Algorithm of the workflow. Gossip: sites average with a few others."

@@ -1,4 +1,4 @@
-"""Options of Krum."""
+"""Options and traits of Krum."""
 
 from collections.abc import Iterator, Sequence
 from typing import Literal
@@ -6,6 +6,7 @@ from typing import Literal
 from pydantic import Field
 
 from fedjob.api.v1alpha1.fields import Broken
+from fedjob.api.v1alpha1.traits import Aggregation, Correction, Model, Schedule, Sends, Step, Traits
 from fedjob.api.v1alpha1.workflow import Options, Workflow
 from fedjob.api.v1alpha1.workflows.shared import too_few_results
 
@@ -25,6 +26,18 @@ class KrumOptions(Options):
 
 class Krum(Workflow):
     """The updates that are closest to their neighbours: Blanchard et al., 2017."""
+
+    traits = Traits(
+        model=Model.AT_SERVER,
+        schedule=Schedule.SYNCHRONOUS,
+        sites_send=Sends.UPDATE,
+        aggregation=Aggregation.OTHER,
+        step=Step.COMPUTED,
+        correction=Correction.NONE,
+        accepts_new_tensors=False,
+        reveals_one_site=None,  # see `fewest_sites_in_aggregate`
+        encrypted_variant=None,
+    )
 
     type: Literal["Krum"] = Field(default="Krum", description="Algorithm of the workflow.")
     options: KrumOptions = Field(default_factory=KrumOptions, description="Options of the workflow.")

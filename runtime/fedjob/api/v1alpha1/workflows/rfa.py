@@ -1,9 +1,10 @@
-"""Options of RFA."""
+"""Options and traits of RFA."""
 
 from typing import Literal
 
 from pydantic import Field
 
+from fedjob.api.v1alpha1.traits import Aggregation, Correction, Model, Schedule, Sends, Step, Traits
 from fedjob.api.v1alpha1.workflow import Options, Workflow
 
 
@@ -21,6 +22,18 @@ class RFAOptions(Options):
 
 class RFA(Workflow):
     """The geometric median of the updates: Pillutla et al., 2022."""
+
+    traits = Traits(
+        model=Model.AT_SERVER,
+        schedule=Schedule.SYNCHRONOUS,
+        sites_send=Sends.UPDATE,
+        aggregation=Aggregation.OTHER,
+        step=Step.COMPUTED,
+        correction=Correction.NONE,
+        accepts_new_tensors=False,
+        reveals_one_site="can return one site's update",
+        encrypted_variant=None,
+    )
 
     type: Literal["RFA"] = Field(default="RFA", description="Algorithm of the workflow.")
     options: RFAOptions = Field(default_factory=RFAOptions, description="Options of the workflow.")

@@ -1,4 +1,4 @@
-"""Options of Split."""
+"""Options and traits of Split."""
 
 from collections.abc import Iterator, Sequence
 from typing import Literal
@@ -6,6 +6,7 @@ from typing import Literal
 from pydantic import Field
 
 from fedjob.api.v1alpha1.fields import MAX_ROUND_SECONDS, Broken, DnsLabel, TensorPattern
+from fedjob.api.v1alpha1.traits import HANDS_ON_RESULTS, Aggregation, Correction, Model, Schedule, Sends, Step, Traits
 
 from .fedavg import FedAvgOptions
 from .peer import PeerOptions, PeerWorkflow
@@ -42,6 +43,18 @@ class SplitOptions(PeerOptions, FedAvgOptions):
 
 class Split(PeerWorkflow):
     """Split learning: Gupta and Raskar, 2018. SplitFed: Thapa et al., 2022."""
+
+    traits = Traits(
+        model=Model.AT_SITES,
+        schedule=Schedule.LOCKSTEP,
+        sites_send=Sends.ACTIVATIONS,
+        aggregation=Aggregation.OTHER,
+        step=Step.REPLACE,
+        correction=Correction.NONE,
+        accepts_new_tensors=False,
+        reveals_one_site=HANDS_ON_RESULTS,
+        encrypted_variant=None,
+    )
 
     type: Literal["Split"] = Field(
         default="Split", description="Algorithm of the workflow. Split: one site trains the top of the network."

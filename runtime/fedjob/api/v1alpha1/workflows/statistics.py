@@ -1,11 +1,12 @@
-"""Options of federated statistics."""
+"""Options and traits of federated statistics."""
 
 from collections.abc import Iterator
-from typing import Annotated, ClassVar, Literal
+from typing import Annotated, Literal
 
 from pydantic import Field
 
 from fedjob.api.v1alpha1.fields import Broken, Part, repeated
+from fedjob.api.v1alpha1.traits import Aggregation, Correction, Model, Schedule, Sends, Step, Traits
 from fedjob.api.v1alpha1.workflow import Workflow
 
 LARGEST = 1e18  # of the magnitude of a value, so that no sum of squares overflows
@@ -58,8 +59,17 @@ class StatisticsOptions(Part):
 class Statistics(Workflow):
     """Counts, means, variances, histograms and quantiles of the sites' data, without a model."""
 
-    has_model: ClassVar[bool] = False
-    starts_from_model: ClassVar[bool] = False
+    traits = Traits(
+        model=Model.NONE,
+        schedule=Schedule.SYNCHRONOUS,
+        sites_send=Sends.STATISTICS,
+        aggregation=Aggregation.OTHER,
+        step=Step.NO_WEIGHTS,
+        correction=Correction.NONE,
+        accepts_new_tensors=False,
+        reveals_one_site=None,  # see `fewest_sites_in_aggregate`
+        encrypted_variant=None,
+    )
 
     type: Literal["Statistics"] = Field(default="Statistics", description="Algorithm of the workflow.")
     rounds: int = Field(ge=1, le=2, description="1: counts, means and variances. 2: also histograms and quantiles.")

@@ -1,4 +1,4 @@
-"""Options of TrimmedMean."""
+"""Options and traits of TrimmedMean."""
 
 from collections.abc import Iterator, Sequence
 from typing import Literal
@@ -6,6 +6,7 @@ from typing import Literal
 from pydantic import Field
 
 from fedjob.api.v1alpha1.fields import Broken
+from fedjob.api.v1alpha1.traits import Aggregation, Correction, Model, Schedule, Sends, Step, Traits
 from fedjob.api.v1alpha1.workflow import Workflow
 from fedjob.api.v1alpha1.workflows.shared import DriftOptions, too_few_results
 
@@ -18,6 +19,18 @@ class TrimmedMeanOptions(DriftOptions):
 
 class TrimmedMean(Workflow):
     """The mean of each element without its extremes: Yin et al., 2018."""
+
+    traits = Traits(
+        model=Model.AT_SERVER,
+        schedule=Schedule.SYNCHRONOUS,
+        sites_send=Sends.UPDATE,
+        aggregation=Aggregation.OTHER,
+        step=Step.REPLACE,
+        correction=Correction.NONE,
+        accepts_new_tensors=False,
+        reveals_one_site=None,  # see `fewest_sites_in_aggregate`
+        encrypted_variant=None,
+    )
 
     type: Literal["TrimmedMean"] = Field(default="TrimmedMean", description="Algorithm of the workflow.")
     options: TrimmedMeanOptions = Field(default_factory=TrimmedMeanOptions, description="Options of the workflow.")
