@@ -61,11 +61,17 @@ def settle(
 
 
 def transitions(
-    before: Iterable[Mapping[str, Any]], after: Sequence[Mapping[str, Any]], good: frozenset[str], quiet: frozenset[str]
+    before: Iterable[Mapping[str, Any]],
+    after: Sequence[Mapping[str, Any]],
+    good: frozenset[str],
+    quiet: frozenset[str],
+    *,
+    ended: bool = False,
 ) -> tuple[Event, ...]:
     """Return an event for each condition whose status or reason changed, except for derived conditions.
 
     good: types for which False is normal, such as Degraded and Failed. quiet: reasons without an event.
+    ended: whether the job has ended, so that a remedy must not promise how it goes on.
     """
     known = {condition["type"]: (condition["status"], condition["reason"]) for condition in before}
     events = []
@@ -77,7 +83,7 @@ def transitions(
             continue
         if kind in good and condition["status"] == FALSE:
             continue
-        todo = remedy(kind, reason)
+        todo = remedy(kind, reason, ended=ended)
         warning = bool(todo) or condition["status"] == (TRUE if kind in good else FALSE)
         message = condition["message"] or f"{kind} is {condition['status']}"
         events.append(Event(reason, message, True, todo, kind) if warning else Event(reason, message))

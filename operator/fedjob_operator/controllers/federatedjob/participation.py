@@ -11,7 +11,6 @@ from dataclasses import dataclass
 from fedjob.api.v1alpha1.reasons import site_remedy
 from fedjob.telemetry.records import Participation
 from fedjob.text.formatting import names_text, plural
-from fedjob.text.promises import without_promises
 
 from ...resources.observed import Raw
 from ..common.conditions import FALSE, TRUE, State
@@ -73,7 +72,7 @@ def text(absent: Sequence[Absence], *, over: bool = False) -> str:
     clauses = []
     for reason, those in by_reason.items():
         said = ": ".join(filter(None, (reason, those[0].message[:_MESSAGE_CHARACTERS])))
-        remedy = without_promises(site_remedy(reason)) if over else site_remedy(reason)
+        remedy = site_remedy(reason, ended=over)
         remedy = "" if " → " in said else remedy  # the site has added that of the cause
         named = names_text([each.site for each in those], _MOST_NAMED)
         clauses.append(f"{named}: {said}" + (f" → {remedy.rstrip('.')}" if remedy else ""))

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from datetime import datetime
 from typing import Any
 
 from fedjob.api import FederatedJob
 from fedjob.api.v1alpha1.reasons import REMOVED
 from fedjob.text.formatting import seconds_text
-from fedjob.text.promises import without_promises
 
 from ... import names
 from ...resources.observed import Observed, Raw, Site, stamp
@@ -81,9 +80,8 @@ def compose(facts: StatusInput) -> Plan:
         status |= continuation.last_report(before, facts.memory)
     others = [condition for condition in conditions if condition["type"] != "Degraded"]
     news = obstacles.news(before.get("sites") or (), status.get("sites") or ()) if facts.memory.verdict is None else ()
-    events = (*transitions(known, others, _BAD_WHEN_TRUE, _QUIET), *news, *_absentees(facts))
-    if facts.memory.verdict is not None:
-        events = tuple(replace(event, remedy=without_promises(event.remedy)) for event in events)
+    changes = transitions(known, others, _BAD_WHEN_TRUE, _QUIET, ended=facts.memory.verdict is not None)
+    events = (*changes, *news, *_absentees(facts))
     return Plan(status=status, events=events)
 
 

@@ -15,10 +15,20 @@ from typing import Final
 
 @dataclass(frozen=True)
 class Reason:
-    """The meaning of a condition's reason, and its remedy: "" if nothing needs to be done."""
+    """The meaning of a condition's reason, and what to do about it.
+
+    action: what a person should do; "" if nothing. promise: how the job goes on, which is untrue once it has ended.
+    """
 
     meaning: str
-    remedy: str = ""
+    action: str = ""
+    promise: str = ""
+
+    def remedy(self, *, ended: bool = False) -> str:
+        """Return the action, followed by the promise unless the job has ended."""
+        if ended or not self.promise:
+            return self.action
+        return f"{self.action} {self.promise}"
 
 
 @dataclass(frozen=True)
@@ -70,7 +80,8 @@ _PODS: Final = {
     "ImagePull": Reason(
         "The image cannot be pulled; the message is from the kubelet.",
         "Check the image name in spec.trainer.image, and that the nodes can reach its registry or a mirror "
-        "(spec.pods.imageMirrors of the SitePolicy). The pull is retried automatically.",
+        "(spec.pods.imageMirrors of the SitePolicy).",
+        promise="The pull is retried automatically.",
     ),
     "ImageNotFound": Reason(
         "The image does not exist in its registry.",
@@ -87,7 +98,8 @@ _PODS: Final = {
     ),
     "ConfigMissing": Reason(
         "A Secret or ConfigMap that the pod's environment references does not exist, or lacks the key.",
-        "Create what the message names in the pod's namespace. The pod then starts automatically.",
+        "Create what the message names in the pod's namespace.",
+        promise="The pod then starts automatically.",
     ),
     "ContainerError": Reason("The kubelet cannot start the container.", "See the message from the kubelet."),
     "Unschedulable": Reason(
@@ -107,20 +119,21 @@ _PODS: Final = {
     ),
     "VolumeNotFound": Reason(
         "The PersistentVolumeClaim that the pod mounts does not exist.",
-        "Create the PersistentVolumeClaim that the message names, or correct spec.data of the SitePolicy. The "
-        "pod then starts automatically.",
+        "Create the PersistentVolumeClaim that the message names, or correct spec.data of the SitePolicy.",
+        promise="The pod then starts automatically.",
     ),
     "VolumeNotBound": Reason(
         "The PersistentVolumeClaim that the pod mounts is not bound: its StorageClass is missing, or its provisioner "
         "is missing, fails or is slow.",
         "Install or repair the provisioner of the claim's StorageClass, or create the StorageClass or a default one. "
-        "A new job can name another for its server in spec.server.storage.storageClassName. The pod starts "
-        "automatically once the claim is bound.",
+        "A new job can name another for its server in spec.server.storage.storageClassName.",
+        promise="The pod starts automatically once the claim is bound.",
     ),
     "MountFailed": Reason(
         "A volume of the pod cannot be mounted: a ConfigMap or its key is missing (for the volume ca-bundle: "
         "the one in caBundle), or the storage fails.",
-        "See the message from the kubelet. The pod starts automatically once the cause is fixed.",
+        "See the message from the kubelet.",
+        promise="The pod starts automatically once the cause is fixed.",
     ),
     "NodeLost": Reason(
         "The pod's node does not respond. No replacement starts while this pod may still be running.",
@@ -169,8 +182,8 @@ JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
             ),
             "SiteForbidden": Reason(
                 "The operator has no access to a site's namespace, because its Role is missing there.",
-                "Install fedjob-site in that namespace with rbac.grant; the message is from the API server. "
-                "The job then starts automatically.",
+                "Install fedjob-site in that namespace with rbac.grant; the message is from the API server.",
+                promise="The job then starts automatically.",
             ),
             "SiteUninstalled": _UNINSTALLED,
             "NoGateway": Reason(
@@ -201,7 +214,8 @@ JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
             ),
             "NotResumable": Reason(
                 "spec.resumeAfterAttempt asks to continue the failed job, but it would fail again at once.",
-                "Follow the message. The job then resumes automatically.",
+                "Follow the message.",
+                promise="The job then resumes automatically.",
             ),
             "NameConflict": Reason(
                 "An object that the job needs already exists and has another owner.",
@@ -228,7 +242,8 @@ JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
             ),
             "WaitingForJob": Reason(
                 "The job of spec.model.initial.fromJob is not complete yet. No deadline runs.",
-                "Wait for that job. This one then starts automatically.",
+                "Wait for that job.",
+                promise="This one then starts automatically.",
             ),
             "CopyingModel": Reason("A pod copies the model of spec.model.initial.fromJob to the server's volume."),
             "CopyFailed": Reason(
@@ -261,7 +276,8 @@ JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
             "NoSiteYet": Reason(
                 "The server has no pod, because no site can join: each waits in a queue, for approval or for "
                 "another cause. The server's volume is kept.",
-                "See status.sites for what each site waits for. The server then starts automatically.",
+                "See status.sites for what each site waits for.",
+                promise="The server then starts automatically.",
             ),
             "Pending": Reason("The server's pod is starting."),
             **_PODS,
@@ -310,7 +326,8 @@ JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
             "AllSites": Reason("No site is missing from the rounds."),
             "SiteAbsent": Reason(
                 "A site is not running, has never connected, or misses rounds.",
-                "Follow the message. The site then takes part from the next round on.",
+                "Follow the message.",
+                promise="The site then takes part from the next round on.",
             ),
             "SiteFailed": Reason(
                 "A site's script has no restarts left, or a rule of spec.failurePolicy has ended it.",
@@ -825,17 +842,26 @@ FAILURES: Final = frozenset(JOB_CONDITIONS["Failed"].reasons) - {"NotFinished", 
 SUCCESSES: Final = frozenset(JOB_CONDITIONS["Complete"].reasons) - {"NotFinished", "Failed"}
 
 
-def remedy(kind: str, reason: str) -> str:
-    """Return what to do about a reason of a condition of any resource; "" if nothing, or if the reason is unknown."""
-    tables = (JOB_CONDITIONS, SITE_JOB_CONDITIONS, SITE_CONDITIONS, POLICY_CONDITIONS)
-    found = (table[kind].reasons[reason].remedy for table in tables if kind in table and reason in table[kind].reasons)
-    return next(found, "")
+def remedy(kind: str, reason: str, *, ended: bool = False) -> str:
+    """Return what to do about a reason of a condition of any resource; "" if nothing, or if the reason is unknown.
+
+    ended: whether the job has ended.
+    """
+    for table in (JOB_CONDITIONS, SITE_JOB_CONDITIONS, SITE_CONDITIONS, POLICY_CONDITIONS):
+        if kind in table and reason in table[kind].reasons:
+            return table[kind].reasons[reason].remedy(ended=ended)
+    return ""
 
 
-def site_remedy(reason: str) -> str:
-    """Return what to do about a reason in status.sites; "" if nothing, or if the reason is from a newer version."""
-    tables = (SITE_REASONS, *(condition.reasons for condition in SITE_JOB_CONDITIONS.values()))
-    return next((table[reason].remedy for table in tables if reason in table and table[reason].remedy), "")
+def site_remedy(reason: str, *, ended: bool = False) -> str:
+    """Return what to do about a reason in status.sites; "" if nothing, or if the reason is from a newer version.
+
+    ended: whether the job has ended.
+    """
+    for table in (SITE_REASONS, *(condition.reasons for condition in SITE_JOB_CONDITIONS.values())):
+        if reason in table and table[reason].action:
+            return table[reason].remedy(ended=ended)
+    return ""
 
 
 def tables() -> str:
@@ -856,5 +882,5 @@ def tables() -> str:
 
 
 def _table(title: str, found: Condition) -> str:
-    rows = (f"| `{name}` | {reason.meaning} | {reason.remedy} |" for name, reason in found.reasons.items())
+    rows = (f"| `{name}` | {reason.meaning} | {reason.remedy()} |" for name, reason in found.reasons.items())
     return "\n".join((f"**{title}**: {found.meaning}\n", "| Reason | Meaning | What to do |\n|---|---|---|", *rows, ""))

@@ -18,7 +18,6 @@ from ...api.v1alpha1.reasons import DERIVED, JOB_CONDITIONS, SITE_JOB_CONDITIONS
 from ...telemetry import contribution, privacy
 from ...telemetry.records import Contribution, InitialModel, PrivacyStatus, from_json
 from ...text.formatting import bytes_text, count_text, plural, seconds_text, warning_text
-from ...text.promises import without_promises
 from ...text.sanitize import one_line
 
 Raw = Mapping[str, Any]
@@ -63,7 +62,7 @@ def obstacles(job: Raw) -> list[Obstacle]:
             continue
         if reason == "WaitingForSites" and not _ready(job):
             continue  # sites cannot connect before the server is ready
-        todo = _still(job, remedy(kind, reason))
+        todo = remedy(kind, reason, ended=_has_ended(job))
         found.append(Obstacle(kind, reason, one_line(condition.get("message") or ""), todo))
     said = {obstacle.message for obstacle in found}
     for told in _progress(job).get("conditions") or ():  # conditions that the job's server reports
@@ -73,15 +72,14 @@ def obstacles(job: Raw) -> list[Obstacle]:
     return found
 
 
-def remedy(kind: str, reason: str, conditions: Mapping[str, Condition] = JOB_CONDITIONS) -> str:
+def remedy(kind: str, reason: str, conditions: Mapping[str, Condition] = JOB_CONDITIONS, *, ended: bool = False) -> str:
     """Return the remedy for a condition's reason; "" if there is none or a newer version added the reason."""
     found = conditions[kind].reasons.get(reason) if kind in conditions else None
-    return found.remedy if found else ""
+    return found.remedy(ended=ended) if found else ""
 
 
-def _still(job: Raw, todo: str) -> str:
-    """Return what still holds of a remedy: nothing of a job that has ended will start."""
-    return without_promises(todo) if (job.get("status") or {}).get("state") in ("Complete", "Failed") else todo
+def _has_ended(job: Raw) -> bool:
+    return (job.get("status") or {}).get("state") in ("Complete", "Failed")
 
 
 def _ready(job: Raw) -> bool:
@@ -264,14 +262,15 @@ def _site_remedies(job: Raw, sites: Sequence[Raw]) -> list[Text]:
     return [
         Text(f"  → {', '.join(names[:4])}{' …' if len(names) > 4 else ''}: {text}", style="cyan")
         for reason, names in troubled.items()
-        if (text := _still(job, _site_remedy(reason)))
+        if (text := _site_remedy(reason, ended=_has_ended(job)))
     ]
 
 
-def _site_remedy(reason: str) -> str:
+def _site_remedy(reason: str, *, ended: bool) -> str:
     """Return the remedy for a reason of a SiteJob, or for one that the hub gives a site."""
-    of_hub = SITE_REASONS[reason].remedy if reason in SITE_REASONS else ""
-    return next(filter(None, (remedy(kind, reason, SITE_JOB_CONDITIONS) for kind in SITE_JOB_CONDITIONS)), of_hub)
+    of_hub = SITE_REASONS[reason].remedy(ended=ended) if reason in SITE_REASONS else ""
+    of_site = (remedy(kind, reason, SITE_JOB_CONDITIONS, ended=ended) for kind in SITE_JOB_CONDITIONS)
+    return next(filter(None, of_site), of_hub)
 
 
 def _standing(site: Raw) -> str:

@@ -10,9 +10,8 @@ from datetime import timedelta
 import pytest
 
 from fedjob.api.restart_policy import Budget
-from fedjob.api.v1alpha1.reasons import JOB_CONDITIONS, SITE_JOB_CONDITIONS, SITE_REASONS
+from fedjob.api.v1alpha1.reasons import JOB_CONDITIONS, SITE_JOB_CONDITIONS, SITE_REASONS, Reason
 from fedjob.cli.cluster.views import obstacles
-from fedjob.text.promises import without_promises
 from fedjob_operator import names
 from fedjob_operator.controllers.common.run import Limits, run_failure
 from fedjob_operator.names import CLIENT, SERVER
@@ -120,10 +119,15 @@ def test_a_second_site_keeps_its_cause(world, second):
 
 def test_no_remedy_promises_a_start_after_the_end():
     tables = (SITE_REASONS, *(c.reasons for c in (*JOB_CONDITIONS.values(), *SITE_JOB_CONDITIONS.values())))
-    for remedy in {reason.remedy for table in tables for reason in table.values() if reason.remedy}:
-        left = without_promises(remedy)
-        assert left
-        assert not PROMISE.search(left), left
+    for reason in (reason for table in tables for reason in table.values()):
+        assert reason.action or not reason.promise
+        assert not PROMISE.search(reason.remedy(ended=True)), reason
+
+
+def test_a_promise_is_left_out_after_the_end_whatever_its_words():
+    reason = Reason("The pod waits.", "Fix it. It is not fixed automatically.", promise="All will be well.")
+    assert reason.remedy() == f"{reason.action} {reason.promise}"
+    assert reason.remedy(ended=True) == reason.action
 
 
 @pytest.mark.parametrize("waits_for", ["a site", "the server", "a script"])

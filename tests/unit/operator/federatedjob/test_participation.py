@@ -83,7 +83,7 @@ def test_a_blocked_site_is_absent_but_a_starting_one_is_not() -> None:
 
 def test_the_message_has_a_clause_with_remedy_per_reason() -> None:
     found = [Absence("b", "NoPolicy", "no SitePolicy"), Absence("c", "RoundsMissed", "m"), Absence("d", "NoPolicy", "")]
-    remedy = SITE_REASONS["RoundsMissed"].remedy.rstrip(".")
+    remedy = SITE_REASONS["RoundsMissed"].remedy().rstrip(".")
     said = "b, d: NoPolicy: no SitePolicy → Create a SitePolicy named default in the site's namespace"
     assert text(found) == f"{said}; c: RoundsMissed: m → {remedy}"
 

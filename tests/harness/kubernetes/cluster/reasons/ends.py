@@ -154,7 +154,7 @@ _SITES = (
             Told("SiteJob", "Finished", "JobFailedByRule"), "an exit code that a rule is about",
             ("bad-data", "exit code 42"), 42, **_rule("FailJob"),
         ),
-        state="Failed", todo=JOB_CONDITIONS["Failed"].reasons["FailedByRule"].remedy,
+        state="Failed", todo=JOB_CONDITIONS["Failed"].reasons["FailedByRule"].remedy(),
     ),
     Case(
         Told("FederatedJob", "Degraded", "SiteRefused"), "one of two sites refuses the job",

@@ -91,7 +91,7 @@ def listen(case: Case, cluster: Cluster, history: History, began: float) -> dict
 
 def _wanted(case: Case) -> dict[str, tuple[str, ...]]:
     """Return the texts that each command must show. The column of `kubectl get` has room for one word."""
-    told, remedy = case.told, case.todo or REASONS[case.told].remedy
+    told, remedy = case.told, case.todo or REASONS[case.told].remedy()
     everything = (told.reason, *case.named, *filter(None, [remedy]))
     if case.teller[0] != FEDERATED_JOB:
         return {"describe": everything}
