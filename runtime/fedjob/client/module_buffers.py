@@ -14,6 +14,7 @@ from typing import Any
 
 import numpy as np
 
+from ..api.v1alpha1.workflows import traits_of
 from ..config import SiteConfig
 from ..tensors import model_buffers, torch_module
 from ..tensors.dtypes import FLOATS
@@ -21,9 +22,6 @@ from ..tensors.precision import KEEP
 from ..tensors.safetensors import Encoder, flatten
 from ..tensors.tree import blocks, from_encoder
 from .leaves import leaves
-
-# Workflows that treat all tensors alike.
-_PLAIN = ("FedAvg", "FedProx", "Ditto", "Median", "TrimmedMean", "Cyclic", "PeerCyclic", "Swarm", "Gossip", "Split")
 
 
 def marked(offer: Encoder, model: Any) -> Encoder:
@@ -51,7 +49,8 @@ class Unknown:
 
     def changed(self, params: Any, known: Container[str], sent: Container[str], config: SiteConfig) -> list[str]:
         """Return those that differ from the previous update, once. known: the job's buffers. sent: names."""
-        if config.workflow["type"] in _PLAIN and config.wire_dtype == KEEP and not config.filters:
+        travels_unchanged = config.wire_dtype == KEEP and not config.filters
+        if travels_unchanged and traits_of(config.workflow["type"]).treats_tensors_alike:
             return []
         suspects = names(params) if self._sums is None else self._sums
         chosen = {name for name in suspects if name in sent and name not in known}

@@ -20,7 +20,6 @@ from pathlib import Path
 from .. import config as configuration
 from ..api import EnvVar, FederatedJob, Site, Trainer
 from ..api.restart_policy import Budget
-from ..api.v1alpha1.workflows.peer import PeerWorkflow
 from ..audit import AUDIT_FOLDER
 from ..environment import FIXED_HASH_SEED, local_server_environment
 from ..errors import ConfigError, JobFailed, StateError
@@ -350,7 +349,7 @@ def _site_process(run: Run, site: Site, directory: Path) -> Process:
         tls=run.keys / site.name,
         work=run.folder / "state" / "sites" / site.name,
         server_lost_seconds=policy.server_lost_seconds,
-        peer_port=0 if isinstance(spec.workflow, PeerWorkflow) else None,
+        peer_port=0 if spec.workflow.traits.models_stay_at_sites else None,
         metrics=run.metrics.get(site.name),
     )
     path = run.keys / f"{site.name}.json"

@@ -70,7 +70,7 @@ class Run:
     def at_once(self) -> int:
         """Number of sites that work at the same time. Those of split learning wait for each other in every batch."""
         spec = self.job.spec
-        if not self.pooled or spec.workflow.type == "Split":
+        if not self.pooled or spec.workflow.traits.runs_in_lockstep:
             return len(spec.sites)
         from . import machine  # loads psutil
 
