@@ -39,7 +39,7 @@ def of_limits(policy: PolicySpec, decision: Decision, spec: SiteJobSpec) -> Iter
         if field.endswith(".scriptLog") and value == "Send":
             yield _of_the_log(f"{field}: {value}", script_log.overridden_by(policy, spec.privacy))
             continue
-        own = [each for each in left if f"({field}" in each.message]
+        own = [each for each in left if each.field == field]
         left = [each for each in left if each not in own]
         subject = f"{field}: {value}"
         if own:

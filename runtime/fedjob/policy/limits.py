@@ -20,7 +20,7 @@ from fedjob.api.v1alpha1.site_job import AssignedTrainer
 from fedjob.api.v1alpha1.workflows.peer import PeerOptions, PeerWorkflow
 from fedjob.policy.aggregates import fewest_sites
 from fedjob.policy.allow_list import covers, taint
-from fedjob.policy.verdict import Objection, unlisted
+from fedjob.policy.verdict import Objection, by_limit, unlisted
 
 
 def objections(policy: PolicySpec, assignment: SiteJobSpec) -> Iterator[Objection]:
@@ -53,7 +53,7 @@ def objections(policy: PolicySpec, assignment: SiteJobSpec) -> Iterator[Objectio
     for field, listed in _lists(policy, "tolerations"):
         for toleration in asked.tolerations:
             if not any(covers(entry, toleration) for entry in listed):
-                yield Objection(f"scheduling.tolerations: {taint(toleration)} is not allowed ({field})")
+                yield by_limit(field, f"scheduling.tolerations: {taint(toleration)} is not allowed")
 
 
 def sections(policy: PolicySpec) -> dict[str, Limits]:
@@ -74,12 +74,12 @@ def _lists(policy: PolicySpec, attribute: str) -> list[tuple[str, tuple[Any, ...
 def _exchange(most: ExchangeLimits, assignment: SiteJobSpec, name: str) -> Iterator[Objection]:
     rounds = assignment.workflow.rounds
     if most.max_rounds is not None and rounds > most.max_rounds:
-        yield Objection(f"workflow.rounds: {rounds} exceeds {most.max_rounds} ({name}.exchange.maxRounds)")
+        yield by_limit(f"{name}.exchange.maxRounds", f"workflow.rounds: {rounds} exceeds {most.max_rounds}")
     norm = min((math.hypot(each.clip, each.buffer_clip or 0) for each in assignment.exchange.filters), default=None)
     if most.max_norm is not None and (norm is None or norm > most.max_norm):
         clipped = "not clipped" if norm is None else f"clipped to {norm:g}"
-        yield Objection(
-            f"exchange.filters: updates are {clipped}, allowed is {most.max_norm:g} ({name}.exchange.maxNorm)"
+        yield by_limit(
+            f"{name}.exchange.maxNorm", f"exchange.filters: updates are {clipped}, allowed is {most.max_norm:g}"
         )
 
 
@@ -87,21 +87,23 @@ def _privacy(most: ExchangeLimits, assignment: SiteJobSpec, name: str) -> Iterat
     workflow = assignment.workflow
     fewest, cause = fewest_sites(workflow, len(set(assignment.sites)), assignment.privacy)
     if fewest < most.min_sites:
-        yield Objection(f"{cause}, expected an aggregate of at least {most.min_sites} sites ({name}.exchange.minSites)")
+        yield by_limit(
+            f"{name}.exchange.minSites", f"{cause}, expected an aggregate of at least {most.min_sites} sites"
+        )
     if most.peer_encryption == "Required" and (instead := THROUGH_THE_SERVER.get(workflow.type)):
         why = f"the server of {workflow.type} reads the models that it hands on, use {instead}"
-        yield Objection(f"workflow.type: {why} ({name}.exchange.peerEncryption)")
+        yield by_limit(f"{name}.exchange.peerEncryption", f"workflow.type: {why}")
     if most.secure_aggregation == "Required" and not assignment.privacy.masks:
-        yield Objection(f"privacy.secureAggregation: None, expected Masks ({name}.exchange.secureAggregation)")
+        yield by_limit(f"{name}.exchange.secureAggregation", "privacy.secureAggregation: None, expected Masks")
     if most.metrics == "Withhold" and (why := needs_metrics(workflow)):
-        yield Objection(f"{why.removeprefix('spec.')}, but this site sends no metrics ({name}.exchange.metrics)")
+        yield by_limit(f"{name}.exchange.metrics", f"{why.removeprefix('spec.')}, but this site sends no metrics")
 
 
 def _unpinned(policy: PolicySpec, assignment: SiteJobSpec) -> Iterator[Objection]:
     pinned = {key.site for key in policy.peers.keys}
     others = sorted(set(assignment.sites) - pinned - {assignment.site})
     if pinned and others and has_keys(assignment.workflow, assignment.privacy):
-        yield Objection(f"sites: no key is pinned for {', '.join(others)} (peers.keys)")
+        yield by_limit("peers.keys", f"sites: no key is pinned for {', '.join(others)}")
 
 
 def _holding(policy: PolicySpec, options: PeerOptions) -> Iterator[Objection]:
@@ -119,9 +121,11 @@ def _amounts(most_of: Mapping[str, str], trainer: AssignedTrainer, field: str) -
         asked = trainer.resources.limits.get(name)
         if asked is None:
             if "/" not in name:
-                yield Objection(f"trainer.resources.limits: {name} is required, at most {most} ({field}.pod.maxPerJob)")
+                yield by_limit(
+                    f"{field}.pod.maxPerJob", f"trainer.resources.limits: {name} is required, at most {most}"
+                )
         elif number(asked) * trainer.nodes > number(most):
-            yield Objection(f"{name}: {asked} on {trainer.nodes} nodes exceeds {most} ({field}.pod.maxPerJob)")
+            yield by_limit(f"{field}.pod.maxPerJob", f"{name}: {asked} on {trainer.nodes} nodes exceeds {most}")
 
 
 def accelerators(trainer: AssignedTrainer) -> list[str]:

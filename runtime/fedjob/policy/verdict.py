@@ -15,10 +15,20 @@ class Verdict(NamedTuple):
 
 
 class Objection(NamedTuple):
-    """One reason against an assignment. message: what the hub may be told. detail: what stays at the site."""
+    """One reason against an assignment.
+
+    message: what the hub may be told. detail: what stays at the site. field: the policy's setting that objects, if
+    `fedjob policy check` reports on that setting.
+    """
 
     message: str
     detail: str = ""
+    field: str = ""
+
+
+def by_limit(field: str, what: str) -> Objection:
+    """Return the objection of one of the policy's limits. what: how the assignment violates it."""
+    return Objection(f"{what} ({field})", field=field)
 
 
 def unlisted(
@@ -32,6 +42,6 @@ def unlisted(
         return
     entries = ", ".join(listed) or "none"
     if public or not listed:
-        yield Objection(f"{what} {value} is not allowed ({field}: {entries})")
+        yield Objection(f"{what} {value} is not allowed ({field}: {entries})", field=field)
     else:
-        yield Objection(f"{what} {value} is not allowed ({field})", f"allowed: {entries}")
+        yield Objection(f"{what} {value} is not allowed ({field})", f"allowed: {entries}", field)
