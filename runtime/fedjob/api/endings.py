@@ -4,7 +4,7 @@
 |---|---|---|
 | ends with exit code 0 after the job has ended | none | none |
 | ends with exit code 0 before that | `ended_early` | the site has departed: a restart would end in the same way |
-| raises, ends with another exit code, or is killed | `exited` | it is restarted until its restart budget is used up |
+| raises, ends with another exit code, or is killed | `Exit` | it is restarted until its restart budget is used up |
 | matches a rule of `failurePolicy` | `for_good`, with the rule | as the rule says |
 | fails a check of `fedjob.private` | `for_good` | the site fails |
 | runs but sends nothing | that of the round that closes without it | it gets a task in the next round |
@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import signal
 from collections.abc import Collection, Mapping
+from dataclasses import dataclass
 
 from ..text.absences import grouped
 from ..text.formatting import plural
@@ -22,7 +23,7 @@ from .restart_policy import PRIVACY_RULE
 
 SCRIPT_ENDED = "ScriptEnded"  # reason for exit code 0 before the job's end
 _LOOP = "receive and send in `while fedjob.is_running()`"
-_UNCAUGHT = "exit code 1: "  # any uncaught exception in Python, whose message says more
+_UNCAUGHT = 1  # the exit code after any uncaught exception in Python
 
 
 def ended_early(rounds: int, *, joined: bool) -> str:
@@ -37,16 +38,43 @@ def ended_early(rounds: int, *, joined: bool) -> str:
     return f"the script ended without training: call fedjob.init(), then {_LOOP}"
 
 
-def exited(code: int, said: str) -> str:
-    """Return how a process ended. code: 128 plus the number for a signal. said: its error, which a signal prevents."""
-    if code > 128 and code - 128 in set(signal.Signals):
-        return f"signal {signal.Signals(code - 128).name}"
-    return f"exit code {code}" + (f": {said}" if said else "")
+@dataclass(frozen=True)
+class Exit:
+    """How a process ended. code: 128 plus the number for a signal. said: its last error, if it wrote one."""
+
+    code: int
+    said: str = ""
+
+    @property
+    def status(self) -> str:
+        """The signal or the exit code, which tells nothing of a site's data."""
+        if self._is_signal:
+            return f"signal {signal.Signals(self.code - 128).name}"
+        return f"exit code {self.code}"
+
+    @property
+    def error(self) -> str:
+        """The error that ended the process. A signal leaves no time to write one."""
+        return "" if self._is_signal else self.said
+
+    @property
+    def cause(self) -> str:
+        """The shortest account: an uncaught exception says more than its exit code."""
+        if self.code == _UNCAUGHT and self.error:
+            return self.error
+        return str(self)
+
+    @property
+    def _is_signal(self) -> bool:
+        return self.code > 128 and self.code - 128 in set(signal.Signals)
+
+    def __str__(self) -> str:
+        return f"{self.status}: {self.error}" if self.error else self.status
 
 
-def for_good(how: str, fate: str) -> str:
-    """Return how a script ended that is not restarted. how: from `exited`. fate: why it is not restarted."""
-    return f"{how.removeprefix(_UNCAUGHT)} ({fate})"
+def for_good(cause: str, fate: str) -> str:
+    """Return how a script ended that is not restarted. cause: as `Exit.cause`. fate: why it is not restarted."""
+    return f"{cause} ({fate})"
 
 
 def spent(restarts: int) -> str:

@@ -184,8 +184,10 @@ def _leave_turn(run: Run, process: Process) -> None:
 def _ended_late(run: Run, process: Process, code: int, end: JobResult) -> None:
     """Log the error of a script that failed after the job completed. It does not change the result."""
     if code != 0 and end.state == "Complete":
-        how, colon, said = _how(run, process, code).partition(": ")
-        told = f"ended with {how} after the job completed{colon}{said}"
+        how = _how(run, process, code)
+        told = f"ended with {how.status} after the job completed"
+        if how.error:
+            told += f": {how.error}"
         log.warning("%s %s; see %s", process.name, told, _log_path(run, process.name))
 
 
@@ -259,10 +261,10 @@ def _by_rule(run: Run, process: Process, code: int, rule: FailureRule) -> int | 
     return 0 if end.state == "Complete" else 1
 
 
-def _last_death(run: Run, process: Process, how: str, fate: str) -> str:
+def _last_death(run: Run, process: Process, how: endings.Exit, fate: str) -> str:
     """Log the last end of a process, with its log file; return the cause for status and history."""
     log.warning("%s ended with %s (%s); see %s", process.name, how, fate, os.path.relpath(_log_path(run, process.name)))
-    return endings.for_good(how.partition(": ")[0] if process.withholds_words else how, fate)
+    return endings.for_good(how.status if process.withholds_words else how.cause, fate)
 
 
 def _say_final(run: Run, site: Process, reason: str, message: str = "") -> None:
@@ -375,14 +377,14 @@ def _last_signal(process: Process) -> signal.Signals:
     return subreaper.END_NOW if held and isinstance(process.started, subprocess.Popen) else signal.SIGKILL
 
 
-def _how(run: Run, process: Process, code: int) -> str:
-    """Return how a process ended, as `endings.exited`, with a hint if Python did not find a file."""
+def _how(run: Run, process: Process, code: int) -> endings.Exit:
+    """Return how a process ended, with a hint if Python did not find a file."""
     first_error = process.environment.get(TERMINATION_VARIABLE)
     said = (first_error and last_error_of(Path(first_error))) or last_error_of(
         _log_path(run, process.name), process.said
     )
     hint = f"; {_OWN_FOLDERS}" if _OUTSIDE.search(said) and not run.in_place else ""
-    return endings.exited(code if code >= 0 else 128 - code, said + hint)
+    return endings.Exit(code if code >= 0 else 128 - code, said + hint)
 
 
 def _log_path(run: Run, name: str) -> Path:

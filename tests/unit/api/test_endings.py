@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from fedjob.api.endings import SCRIPT_ENDED, exited, unreachable
+from fedjob.api.endings import SCRIPT_ENDED, Exit, unreachable
 from fedjob.api.result import Absence, JobResult
 from fedjob.errors import JobFailed
 from fedjob.rounds.coordinator import Coordinator
@@ -95,9 +95,15 @@ def test_a_job_that_waits_for_its_quorum_does_not_fail(tmp_path: Path) -> None:
 
 
 def test_a_process_killed_by_a_signal_has_no_error_message() -> None:
-    assert exited(128 + signal.SIGSEGV, "epoch 3") == "signal SIGSEGV"
-    assert exited(3, "no data") == "exit code 3: no data"
-    assert exited(255, "") == "exit code 255"
+    assert str(Exit(128 + signal.SIGSEGV, "epoch 3")) == "signal SIGSEGV"
+    assert str(Exit(3, "no data")) == "exit code 3: no data"
+    assert str(Exit(255)) == "exit code 255"
+
+
+def test_only_an_uncaught_exception_stands_for_its_exit_code() -> None:
+    assert Exit(1, "KeyError: 'x'").cause == "KeyError: 'x'"
+    assert Exit(1).cause == "exit code 1"
+    assert Exit(3, "no data").cause == "exit code 3: no data"
 
 
 def test_a_quorum_is_reachable_while_enough_sites_remain() -> None:

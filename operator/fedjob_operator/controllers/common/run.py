@@ -8,7 +8,7 @@ from datetime import datetime, timedelta
 from typing import Final, Literal
 
 from fedjob.api import FailureRule
-from fedjob.api.endings import by_rule, exited, for_good
+from fedjob.api.endings import Exit, by_rule, for_good
 from fedjob.api.restart_policy import Budget, Decision, End, decide, delay_seconds
 from fedjob.api.v1alpha1.reasons import remedy
 from fedjob.text.last_error import names_a_cause
@@ -211,7 +211,7 @@ def _failure_message(job: BatchJob, pod: Pod | None, limits: Limits) -> tuple[st
         told = f"pod {pod.name} {how}" + (f": {words}" if words else "")
         return told, told, "Restarting"
     told = f"pod {pod.name} ended with exit code {pod.exit_code}" + (f": {words}" if words else "")
-    return told, exited(pod.exit_code, words), "Restarting"
+    return told, Exit(pod.exit_code, words).cause, "Restarting"
 
 
 def _eviction(words: str, limits: Limits) -> str:
