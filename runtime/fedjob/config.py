@@ -28,7 +28,8 @@ from pydantic_core import ErrorDetails
 
 from . import __version__
 from .api import Exchange, FederatedJob, Filter, PolicySpec, Privacy, Workflow
-from .api.v1alpha1.privacy import ENCRYPTED, PeerKey, has_keys
+from .api.v1alpha1.privacy import PeerKey, has_keys
+from .api.v1alpha1.workflows import traits_of
 from .environment import MALLOC_BYTES
 from .environment import MALLOC_ENVIRONMENT as MALLOC_ENVIRONMENT
 from .environment import OWN_PREFIX as OWN_PREFIX
@@ -198,7 +199,7 @@ class SiteConfig(_Config):
     @property
     def has_keys(self) -> bool:
         """Whether this site agrees on keys with the others."""
-        return self.workflow["type"] in ENCRYPTED or self.masking is not None
+        return traits_of(self.workflow["type"]).sites_exchange_messages or self.masking is not None
 
     @property
     def only_noised(self) -> bool:

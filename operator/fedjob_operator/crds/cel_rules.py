@@ -12,9 +12,10 @@ from dataclasses import dataclass
 from typing import Final
 
 from fedjob.api import Differential, FederatedJob, FederatedSite, Privacy
-from fedjob.api.v1alpha1.job import AVERAGING, REPLACING, Trainer
+from fedjob.api.v1alpha1.job import Trainer
 from fedjob.api.v1alpha1.names import CHILD_PREFIX, OWN_SECRETS
-from fedjob.api.v1alpha1.privacy import ENCRYPTED, FEWEST_MASKED, MASKED, MOST_MASKED, NOISED, SCORING
+from fedjob.api.v1alpha1.privacy import FEWEST_MASKED, MOST_MASKED
+from fedjob.api.v1alpha1.workflow_lists import AVERAGING, ENCRYPTED, MASKED, NOISED, REPLACING, SCORING, UNSCORED
 from fedjob.api.v1alpha1.workflows.boosted_trees import LOSSES
 from fedjob.jobfile.changes import OF_SUMS, OF_TREES
 
@@ -437,10 +438,10 @@ JOB: Final[Mapping[str, tuple[Rule, ...]]] = {
             "server.aggregators: must be 0 with workflow.options.drift, which reads each update",
         ),
         Rule(
-            f"!{present('self', 'model.best')} || !(self.workflow.type in ['Gossip', 'Split'])"
+            f"!{present('self', 'model.best')} || !(self.workflow.type in {list(UNSCORED)})"
             f" && (!{present('self', 'workflow.options.publish')} || self.workflow.options.publish)",
-            "model.best: must not be set for Gossip and Split, which score no global model in their rounds, or with "
-            "workflow.options.publish false",
+            f"model.best: must not be set for {' and '.join(UNSCORED)}, which score no global model in their rounds, "
+            "or with workflow.options.publish false",
         ),
         Rule(
             f"self.?privacy.?peerEncryption.orValue('') != 'Required' || self.workflow.type in {list(ENCRYPTED)}"

@@ -15,7 +15,7 @@ from pydantic.alias_generators import to_camel
 from fedjob.api import PolicySpec, SiteJobSpec
 from fedjob.api.quantity import number
 from fedjob.api.v1alpha1.policy import ExchangeLimits, Limits
-from fedjob.api.v1alpha1.privacy import THROUGH_THE_SERVER, has_keys, needs_metrics
+from fedjob.api.v1alpha1.privacy import has_keys, needs_metrics
 from fedjob.api.v1alpha1.site_job import AssignedTrainer
 from fedjob.api.v1alpha1.workflows.peer import PeerOptions, PeerWorkflow
 from fedjob.policy.aggregates import fewest_sites
@@ -90,7 +90,7 @@ def _privacy(most: ExchangeLimits, assignment: SiteJobSpec, name: str) -> Iterat
         yield by_limit(
             f"{name}.exchange.minSites", f"{cause}, expected an aggregate of at least {most.min_sites} sites"
         )
-    if most.peer_encryption == "Required" and (instead := THROUGH_THE_SERVER.get(workflow.type)):
+    if most.peer_encryption == "Required" and (instead := workflow.traits.encrypted_variant):
         why = f"the server of {workflow.type} reads the models that it hands on, use {instead}"
         yield by_limit(f"{name}.exchange.peerEncryption", f"workflow.type: {why}")
     if most.secure_aggregation == "Required" and not assignment.privacy.masks:

@@ -6,7 +6,6 @@ Not included: `optimizer_params`, further tasks of a Custom workflow, and masked
 from __future__ import annotations
 
 from ..api import JobSpec
-from ..api.v1alpha1.job import REPLACING
 from ..api.v1alpha1.workflow import least_results
 from ..api.v1alpha1.workflows.fedbuff import FedBuff
 from ..api.v1alpha1.workflows.peer import PeerWorkflow
@@ -74,7 +73,7 @@ def _round_bytes(spec: JobSpec, model: Tree, wire: int, task: int) -> int:
         return aggregators * _SUM_BYTES * _numbers(model) + (update if spec.server.summation == "InOrder" else 0)
     further = 0
     if spec.privacy.masks:  # the opened sum; a server optimizer still holds that of the previous round
-        further = update * (1 if workflow.type in REPLACING else 2)
+        further = update * (1 if workflow.traits.server_replaces_model else 2)
     elif workflow.type == "SCAFFOLD":  # the first control variate, which no checkpoint has
         further = model.layout.size
     elif workflow.type == "Cyclic":  # a task for each site

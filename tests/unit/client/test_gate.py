@@ -16,7 +16,7 @@ from fedjob import FLModel, JobFailed, testing
 from fedjob.algorithms import WORKFLOWS
 from fedjob.api import Custom, Exchange, JobSpec
 from fedjob.api.limits import REPEATED_UPDATES
-from fedjob.api.v1alpha1.privacy import AVERAGING
+from fedjob.api.v1alpha1.workflow_lists import AVERAGING
 from fedjob.client.outbound import gate, withheld
 from fedjob.client.outbound.purposes import Purpose, purposes
 from fedjob.errors import AuditUnwritable, LocalProtocolError, PeerFailed

@@ -11,7 +11,7 @@ import pytest
 import fedjob
 from fedjob import FLModel, JobFailed, testing
 from fedjob.api import Exchange, FedAvg
-from fedjob.api.v1alpha1.privacy import NOISED
+from fedjob.api.v1alpha1.workflow_lists import NOISED
 from fedjob.client.outbound import kept_state, withheld
 from fedjob.differential_privacy.settings import noise_of
 from fedjob.differential_privacy.spending import Spending

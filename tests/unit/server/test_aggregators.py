@@ -12,7 +12,7 @@ import pytest
 from fedjob import api
 from fedjob.algorithms import WORKFLOWS
 from fedjob.api.limits import SMALL_MESSAGE_BYTES
-from fedjob.api.v1alpha1.job import AVERAGING
+from fedjob.api.v1alpha1.workflow_lists import AVERAGING
 from fedjob.errors import JobFailed
 from fedjob.jobfile import JobFileError, validate
 from fedjob.model.header import Header, read_header

@@ -11,7 +11,7 @@ import pytest
 from pydantic import ValidationError
 
 from fedjob import FLModel, api, testing
-from fedjob.api.v1alpha1.job import REPLACING
+from fedjob.api.v1alpha1.workflow_lists import REPLACING
 from fedjob.jobfile.changes import changes
 
 

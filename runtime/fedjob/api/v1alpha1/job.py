@@ -43,7 +43,6 @@ from fedjob.api.v1alpha1.fields import (
 )
 from fedjob.api.v1alpha1.metadata import ObjectMetadata
 from fedjob.api.v1alpha1.names import CHILD_PREFIX, is_own
-from fedjob.api.v1alpha1.privacy import AVERAGING as AVERAGING
 from fedjob.api.v1alpha1.privacy import (
     Privacy,
     broken_mask_rules,
@@ -54,6 +53,7 @@ from fedjob.api.v1alpha1.privacy import (
 from fedjob.api.v1alpha1.submitter import Token, Username
 from fedjob.api.v1alpha1.tracking import Tracker, broken_tracking_rules
 from fedjob.api.v1alpha1.workflow import broken_round_rules
+from fedjob.api.v1alpha1.workflow_lists import AVERAGING, REPLACING, UNSCORED
 from fedjob.api.v1alpha1.workflows import AnyWorkflow
 from fedjob.api.v1alpha1.workflows.peer import PeerWorkflow
 
@@ -392,10 +392,6 @@ class Best(Part):
         "sites, weighted by examples, decides."
     )
     goal: Literal["Minimize", "Maximize"] = Field(description="Whether a lower or a higher value is better.")
-
-
-REPLACING = ("FedAvg", "FedProx", "Ditto", "Cyclic", "CrossSiteEvaluation", "Median", "TrimmedMean")
-"""Workflows whose server replaces its model with the sites' weights, and adds no step to it."""
 
 
 class ModelSpec(Part):
@@ -743,7 +739,7 @@ class JobSpec(Part):
     def _scores_global_model(self) -> bool:
         """Whether each round scores one global model that the server may have."""
         withheld = isinstance(self.workflow, PeerWorkflow) and not self.workflow.options.publish
-        return self.workflow.has_model and self.workflow.type not in ("Gossip", "Split") and not withheld
+        return self.workflow.traits.scores_global_model and not withheld
 
     @property
     def aggregator_of(self) -> dict[str, int]:
@@ -757,7 +753,7 @@ class JobSpec(Part):
     def _broken_rules(self) -> Iterator[Broken]:
         if (count := self.server.aggregators) > len(self.sites):
             yield Broken(("server", "aggregators"), count, f"at most {len(self.sites)}, the number of sites")
-        elif count and self.workflow.type not in AVERAGING:
+        elif count and not self.workflow.traits.needs_only_sum:
             why = f"aggregators pass on only a mean, which suffices for {', '.join(AVERAGING)}"
             yield Broken(("server", "aggregators"), count, f"0 for {self.workflow.type}; {why}")
         elif count and self.workflow.model_dump()["options"].get("drift"):
@@ -766,14 +762,14 @@ class JobSpec(Part):
             yield Broken(("server", "aggregators"), count, "0 with secure aggregation: they read single updates")
         yield from repeated([site.name for site in self.sites], ("sites",), "site")
         yield from broken_tracking_rules(self.trackers)
-        if not self.workflow.has_model and self.model != type(self.model)():
+        if not self.workflow.traits.has_model and self.model != type(self.model)():
             yield Broken(("model",), "a model", f"no value: the workflow {self.workflow.type} has none")
-        elif not self.workflow.starts_from_model and self.model.initial is not None:
+        elif not self.workflow.traits.starts_from_model and self.model.initial is not None:
             yield Broken(("model", "initial"), "a model", f"no value: {self.workflow.type} starts without a model")
-        elif not self.workflow.starts_from_model and self.model.exchange != type(self.model.exchange)():
+        elif not self.workflow.traits.starts_from_model and self.model.exchange != type(self.model.exchange)():
             yield Broken(("model", "exchange"), "settings", f"no value: {self.workflow.type} exchanges no weights")
         elif self.model.best and not self._scores_global_model:
-            why = "Gossip and Split score no global model in their rounds, and publish: false keeps it at the sites"
+            why = f"{' and '.join(UNSCORED)} score no global model in their rounds, and publish: false keeps it at the sites"
             yield Broken(("model", "best"), self.model.best.metric, f"no value in this workflow: {why}")
         yield from self._broken_master_rules()
         of_rounds = broken_round_rules(self.workflow, len(self.sites), len(self.required_sites))
@@ -783,16 +779,20 @@ class JobSpec(Part):
         yield from broken_mask_rules(self.privacy, self.workflow, len(self.sites), self.model.exchange.params)
         examples = [site.examples for site in self.sites]
         yield from broken_noise_rules(self.privacy, self.workflow, examples, has_initial=self.model.initial is not None)
-        if self.workflow.type == "Split":
+        if self.workflow.traits.exchanges_activations:
             if filters := [each.model_dump(exclude_none=True) for each in self.model.exchange.filters]:
-                yield Broken(("model", "exchange", "filters"), filters, "none; Split's activations would bypass them")
+                yield Broken(
+                    ("model", "exchange", "filters"),
+                    filters,
+                    f"none; {self.workflow.type}'s activations would bypass them",
+                )
             for name, count in (("nodes", self.trainer.nodes), ("processesPerNode", self.trainer.processes_per_node)):
                 if count != 1:
-                    yield Broken(("trainer", name), count, "1; in Split, a site has one process")
+                    yield Broken(("trainer", name), count, f"1; in {self.workflow.type}, a site has one process")
 
     def _broken_master_rules(self) -> Iterator[Broken]:
         needing = {
-            self.workflow.type: self.workflow.type not in REPLACING,
+            self.workflow.type: not self.workflow.traits.server_replaces_model,
             f"exchange.params: {self.model.exchange.params}": self.model.exchange.params != "Full",
             "secure aggregation": self.privacy.masks,
             "differential privacy": self.privacy.differential is not None,

@@ -1,39 +1,17 @@
 """What a job keeps from its server, and the keys by which a site knows the others."""
 
 from collections.abc import Iterator, Sequence
-from typing import Final, Literal, NamedTuple
+from typing import Literal, NamedTuple
 
 from pydantic import Field
 
 from fedjob.api.v1alpha1.fields import Broken, DnsLabel, Part, Sha256
-from fedjob.api.v1alpha1.workflow import Workflow, least_results
+from fedjob.api.v1alpha1.workflow import DEFAULT_ENCRYPTED_TYPE, Workflow, least_results
+from fedjob.api.v1alpha1.workflow_lists import MASKED, NOISED
 
 PeerEncryption = Literal["Preferred", "Required"]
 Metrics = Literal["Send", "Withhold"]
 
-ENCRYPTED = ("Swarm", "Gossip", "PeerCyclic", "Split", "PeerCrossSiteEvaluation", "Custom")
-"""Workflows whose sites send each other messages that the server cannot read."""
-THROUGH_THE_SERVER = {"Cyclic": "PeerCyclic", "CrossSiteEvaluation": "PeerCrossSiteEvaluation"}
-"""Workflows whose server reads one site's model and hands it to another, each with its encrypted form."""
-SCORING = ("CrossSiteEvaluation", "PeerCrossSiteEvaluation", "Statistics")
-"""Workflows whose purpose is what the sites measure."""
-AVERAGING: Final = ("FedAvg", "FedProx", "FedAvgM", "FedOpt")
-"""Workflows that read only the mean of the updates."""
-MASKED: Final = (*AVERAGING, "BoostedTrees")
-"""Workflows that read only sums over the sites."""
-NOISED = (
-    *AVERAGING, "FedBuff", "FedDyn", "Ditto", "Cyclic", "Median", "TrimmedMean", "Krum", "RFA", "CenteredClipping",
-    "NormClipping", "Swarm", "Gossip", "PeerCyclic",
-)  # fmt: skip
-"""Workflows in which a site sends nothing but one update a round, so that noise covers all of it."""
-_BESIDE_THE_UPDATE = {
-    "SCAFFOLD": "the sum of their learning rates",
-    "FedNova": "the sum of their learning rates",
-    "Split": "activations and gradients",
-    "Statistics": "statistics",
-    "BoostedTrees": "histograms",
-    "Custom": "whatever its code asks for",
-}
 FEWEST_MASKED, MOST_MASKED = 3, 32  # sites in a secure sum
 DEFAULT_BATCH_SIZE = 64
 
@@ -161,7 +139,7 @@ def collusion(privacy: Privacy, workflow: Workflow, sites: int) -> Collusion:
 def least_updates(privacy: Privacy, workflow: Workflow, sites: int, required: int) -> int:
     """Return `least_results`, but by default no fewer than a secure sum needs."""
     least = least_results(workflow, sites, required)
-    if privacy.masks and workflow.type == "BoostedTrees":
+    if privacy.masks and workflow.traits.masks_own_sums:
         return sites
     if privacy.masks and workflow.quorum is None:
         return max(least, collusion(privacy, workflow, sites).least_sites)
@@ -170,7 +148,7 @@ def least_updates(privacy: Privacy, workflow: Workflow, sites: int, required: in
 
 def has_keys(workflow: Workflow, privacy: Privacy) -> bool:
     """Return whether the sites of a job agree on keys with each other."""
-    return workflow.type in ENCRYPTED or privacy.masks
+    return workflow.traits.sites_exchange_messages or privacy.masks
 
 
 def protections_of(privacy: Privacy) -> str:
@@ -181,7 +159,7 @@ def protections_of(privacy: Privacy) -> str:
 
 def needs_metrics(workflow: Workflow) -> str:
     """Return why a workflow cannot run at a site that withholds its metrics, with the field; "" if it can."""
-    if workflow.type in SCORING:
+    if workflow.traits.needs_metrics:
         return f"spec.workflow.type is {workflow.type}, whose result is what the sites measure"
     return "spec.workflow.stopWhen reads a metric of the sites" if workflow.stop_when else ""
 
@@ -193,7 +171,7 @@ def broken_privacy_rules(privacy: Privacy, workflow: Workflow, *, keeps_best: bo
         outside = ", which is outside epsilon" if privacy.differential else ""
         yield Broken(("privacy", "metrics"), privacy.metrics, f"Send{outside}; {why}")
     if privacy.peer_encryption == "Required" and not has_keys(workflow, privacy):
-        instead = THROUGH_THE_SERVER.get(workflow.type, "Swarm")
+        instead = workflow.traits.encrypted_variant or DEFAULT_ENCRYPTED_TYPE
         why = f"the server of {workflow.type} reads what each site sends; use {instead}"
         yield Broken(("privacy", "peerEncryption"), "Required", f"Preferred; {why}")
 
@@ -207,7 +185,7 @@ def broken_mask_rules(privacy: Privacy, workflow: Workflow, sites: int, params: 
         return
     sampled, needs = workflow.clients_per_round or sites, collusion(privacy, workflow, sites)
     where = ("workflow", "clientsPerRound") if workflow.clients_per_round else ("sites",)
-    if workflow.type not in MASKED:
+    if not workflow.traits.allows_masks:
         why = f"it reads single updates; a sum alone suffices for {', '.join(MASKED)}"
         yield Broken(field, "Masks", f"None for the workflow {workflow.type}: {why}")
     elif workflow.model_dump()["options"].get("drift"):
@@ -217,13 +195,13 @@ def broken_mask_rules(privacy: Privacy, workflow: Workflow, sites: int, params: 
         yield Broken(where, sampled, f"at least {FEWEST_MASKED} sites a round with secure aggregation: {why}")
     elif sampled > MOST_MASKED:
         why = "each site makes a mask for every other"
-        why += "; sample with workflow.clientsPerRound" if workflow.type in AVERAGING else ""
+        why += "; sample with workflow.clientsPerRound" if workflow.traits.needs_only_sum else ""
         yield Broken(where, sampled, f"at most {MOST_MASKED} sites a round with secure aggregation: {why}")
     elif sampled < needs.least_sites:
         allowed = f"at most {sampled - 2}: two of the {sampled} sites of a round must be honest"
         yield Broken(("privacy", "colludingSites"), needs.colluding_sites, allowed)
-    elif workflow.type == "BoostedTrees" and workflow.quorum not in (None, sites):
-        why = "a sum without one site would reveal its histograms by subtraction"
+    elif workflow.traits.masks_own_sums and workflow.quorum not in (None, sites):
+        why = f"a sum without one site would reveal its {workflow.traits.sites_send.value} by subtraction"
         yield Broken(("workflow", "quorum"), workflow.quorum, f"{sites}, all sites, with secure aggregation: {why}")
     elif workflow.quorum is not None and workflow.quorum < needs.least_sites:
         why = f"the fewest of {sampled} sites whose secure sum withstands {needs.colluding_sites} colluding sites"
@@ -244,9 +222,9 @@ def broken_noise_rules(
         for at in stated[:1]:
             yield Broken(("sites", at, "examples"), examples[at], "a value only with privacy.differential")
         return
-    if workflow.type not in NOISED:
-        beside = _BESIDE_THE_UPDATE.get(workflow.type, "their scores and their own models")
-        why = f"its sites send {beside}, which no noise covers; use one of {', '.join(NOISED)}"
+    if not workflow.traits.allows_noise:
+        sent = workflow.traits.sites_send.value
+        why = f"its sites send {sent}, which no noise covers; use one of {', '.join(NOISED)}"
         yield Broken(("privacy", "differential"), asked.unit, f"no value for the workflow {workflow.type}: {why}")
     elif not has_initial:
         why = "a model that a site offers could depend on its data"

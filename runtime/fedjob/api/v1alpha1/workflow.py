@@ -11,6 +11,7 @@ from fedjob.api.v1alpha1.fields import MAX_ROUND_SECONDS, Broken, MetricName, Pa
 from fedjob.api.v1alpha1.traits import Traits
 
 DEFAULT_TYPE: Final = "FedAvg"
+DEFAULT_ENCRYPTED_TYPE: Final = "Swarm"  # suggested to a job that must keep its models from the server
 
 
 class StopWhen(Part):

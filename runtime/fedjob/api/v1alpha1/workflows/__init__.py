@@ -67,7 +67,7 @@ CLASSES: Final[Mapping[str, type[Workflow]]] = {
 """The class of each `spec.workflow.type`, in the order of the union."""
 
 # Messages and CEL rules list workflows in this order, and any others after them. A new workflow needs no entry.
-_LISTED_FIRST: Final = (
+_LISTED_FIRST: Final[tuple[type[Workflow], ...]] = (
     FedAvg, FedProx, FedAvgM, FedOpt, FedBuff, FedDyn, Ditto, Cyclic, CrossSiteEvaluation, Median, TrimmedMean, Krum,
     RFA, CenteredClipping, NormClipping, Swarm, Gossip, PeerCyclic, Split, PeerCrossSiteEvaluation,
 )  # fmt: skip
