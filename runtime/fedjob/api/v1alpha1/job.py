@@ -751,54 +751,90 @@ class JobSpec(Part):
         return {name: at * count // len(names) for at, name in enumerate(names)} if count else {}
 
     def _broken_rules(self) -> Iterator[Broken]:
-        if (count := self.server.aggregators) > len(self.sites):
-            yield Broken(("server", "aggregators"), count, f"at most {len(self.sites)}, the number of sites")
-        elif count and not self.workflow.traits.needs_only_sum:
-            why = f"aggregators pass on only a mean, which suffices for {', '.join(AVERAGING)}"
-            yield Broken(("server", "aggregators"), count, f"0 for {self.workflow.type}; {why}")
-        elif count and self.workflow.model_dump()["options"].get("drift"):
-            yield Broken(("server", "aggregators"), count, "0 with workflow.options.drift, which reads each update")
-        elif count and self.privacy.masks:
-            yield Broken(("server", "aggregators"), count, "0 with secure aggregation: they read single updates")
+        yield from self._broken_aggregator_rules()
         yield from repeated([site.name for site in self.sites], ("sites",), "site")
         yield from broken_tracking_rules(self.trackers)
-        if not self.workflow.traits.has_model and self.model != type(self.model)():
-            yield Broken(("model",), "a model", f"no value: the workflow {self.workflow.type} has none")
-        elif not self.workflow.traits.starts_from_model and self.model.initial is not None:
-            yield Broken(("model", "initial"), "a model", f"no value: {self.workflow.type} starts without a model")
-        elif not self.workflow.traits.starts_from_model and self.model.exchange != type(self.model.exchange)():
-            yield Broken(("model", "exchange"), "settings", f"no value: {self.workflow.type} exchanges no weights")
-        elif self.model.best and not self._scores_global_model:
-            why = f"{' and '.join(UNSCORED)} score no global model in their rounds, and publish: false keeps it at the sites"
-            yield Broken(("model", "best"), self.model.best.metric, f"no value in this workflow: {why}")
+        yield from self._broken_model_rules()
         yield from self._broken_master_rules()
-        of_rounds = broken_round_rules(self.workflow, len(self.sites), len(self.required_sites))
-        for rule in (*of_rounds, *self.workflow.broken_site_rules([site.name for site in self.sites])):
-            yield Broken(("workflow", *rule.path), rule.given, rule.allowed)
-        yield from broken_privacy_rules(self.privacy, self.workflow, keeps_best=self.model.best is not None)
-        yield from broken_mask_rules(self.privacy, self.workflow, len(self.sites), self.model.exchange.params)
-        examples = [site.examples for site in self.sites]
-        yield from broken_noise_rules(self.privacy, self.workflow, examples, has_initial=self.model.initial is not None)
-        if self.workflow.traits.exchanges_activations:
-            if filters := [each.model_dump(exclude_none=True) for each in self.model.exchange.filters]:
-                yield Broken(
-                    ("model", "exchange", "filters"),
-                    filters,
-                    f"none; {self.workflow.type}'s activations would bypass them",
-                )
-            for name, count in (("nodes", self.trainer.nodes), ("processesPerNode", self.trainer.processes_per_node)):
-                if count != 1:
-                    yield Broken(("trainer", name), count, f"1; in {self.workflow.type}, a site has one process")
+        yield from self._broken_workflow_rules()
+        yield from self._broken_privacy_rules()
+        yield from self._broken_activation_rules()
+
+    def _broken_aggregator_rules(self) -> Iterator[Broken]:
+        """Yield the first reason why the job cannot have its aggregators."""
+        field = ("server", "aggregators")
+        count = self.server.aggregators
+        if not count:
+            return
+        if count > len(self.sites):
+            yield Broken(field, count, f"at most {len(self.sites)}, the number of sites")
+        elif not self.workflow.traits.needs_only_sum:
+            why = f"aggregators pass on only a mean, which suffices for {', '.join(AVERAGING)}"
+            yield Broken(field, count, f"0 for {self.workflow.type}; {why}")
+        elif self.workflow.model_dump()["options"].get("drift"):
+            yield Broken(field, count, "0 with workflow.options.drift, which reads each update")
+        elif self.privacy.masks:
+            yield Broken(field, count, "0 with secure aggregation: they read single updates")
+
+    def _broken_model_rules(self) -> Iterator[Broken]:
+        """Yield the first setting of the model that the workflow has no use for."""
+        name = self.workflow.type
+        traits = self.workflow.traits
+        if not traits.has_model and self.model != ModelSpec():
+            yield Broken(("model",), "a model", f"no value: the workflow {name} has none")
+        elif not traits.starts_from_model and self.model.initial is not None:
+            yield Broken(("model", "initial"), "a model", f"no value: {name} starts without a model")
+        elif not traits.starts_from_model and self.model.exchange != Exchange():
+            yield Broken(("model", "exchange"), "settings", f"no value: {name} exchanges no weights")
+        elif self.model.best and not self._scores_global_model:
+            unscored = " and ".join(UNSCORED)
+            why = f"{unscored} score no global model in their rounds, and publish: false keeps it at the sites"
+            yield Broken(("model", "best"), self.model.best.metric, f"no value in this workflow: {why}")
 
     def _broken_master_rules(self) -> Iterator[Broken]:
-        needing = {
-            self.workflow.type: not self.workflow.traits.server_replaces_model,
-            f"exchange.params: {self.model.exchange.params}": self.model.exchange.params != "Full",
-            "secure aggregation": self.privacy.masks,
-            "differential privacy": self.privacy.differential is not None,
-        }
-        if not self.model.has_master_weights and (found := [what for what, needs in needing.items() if needs]):
-            yield Broken(("model", "masterWeights"), False, f"true with {found[0]}: small steps would be rounded away")
+        """Yield a broken rule if the job turns off master weights that it needs."""
+        if self.model.has_master_weights:
+            return
+        if setting := self._setting_with_small_steps():
+            yield Broken(("model", "masterWeights"), False, f"true with {setting}: small steps would be rounded away")
+
+    def _setting_with_small_steps(self) -> str:
+        """Return the first setting with which the server adds steps to its model, for a message; "" if none."""
+        if not self.workflow.traits.server_replaces_model:
+            return self.workflow.type
+        if self.model.exchange.params != "Full":
+            return f"exchange.params: {self.model.exchange.params}"
+        if self.privacy.masks:
+            return "secure aggregation"
+        if self.privacy.differential is not None:
+            return "differential privacy"
+        return ""
+
+    def _broken_workflow_rules(self) -> Iterator[Broken]:
+        """Yield the broken rules between the workflow and the sites."""
+        of_rounds = broken_round_rules(self.workflow, len(self.sites), len(self.required_sites))
+        of_options = self.workflow.broken_site_rules([site.name for site in self.sites])
+        for rule in (*of_rounds, *of_options):
+            yield Broken(("workflow", *rule.path), rule.given, rule.allowed)
+
+    def _broken_privacy_rules(self) -> Iterator[Broken]:
+        """Yield the broken rules of withheld metrics, encryption, secure aggregation and differential privacy."""
+        examples = [site.examples for site in self.sites]
+        yield from broken_privacy_rules(self.privacy, self.workflow, keeps_best=self.model.best is not None)
+        yield from broken_mask_rules(self.privacy, self.workflow, len(self.sites), self.model.exchange.params)
+        yield from broken_noise_rules(self.privacy, self.workflow, examples, has_initial=self.model.initial is not None)
+
+    def _broken_activation_rules(self) -> Iterator[Broken]:
+        """Yield the settings that do not work while the sites exchange activations."""
+        if not self.workflow.traits.exchanges_activations:
+            return
+        name = self.workflow.type
+        if self.model.exchange.filters:
+            filters = [each.model_dump(exclude_none=True) for each in self.model.exchange.filters]
+            yield Broken(("model", "exchange", "filters"), filters, f"none; {name}'s activations would bypass them")
+        for field, count in (("nodes", self.trainer.nodes), ("processesPerNode", self.trainer.processes_per_node)):
+            if count != 1:
+                yield Broken(("trainer", field), count, f"1; in {name}, a site has one process")
 
 
 class FederatedJob(Part):
