@@ -40,7 +40,7 @@ def unmasked_initial_model(policy: PolicySpec, job: JobSpec) -> str:
 
     The job is not refused: most offered models are random or zero, and nothing tells them from a fitted one.
     """
-    if not job.privacy.masks or job.model.initial is not None or not job.workflow.starts_from_model:
+    if not job.privacy.masks or job.model.initial is not None or not job.workflow.traits.starts_from_model:
         return ""
     for name, limits in sections(policy).items():
         if limits.exchange.secure_aggregation == "Required":

@@ -27,7 +27,8 @@ MODULES = (
     "fedjob.workflows.trees",
 )  # fmt: skip
 _PLAIN = (str, int, float, type(None))
-_INTERNAL_OF_WORKFLOWS = {"traits"}  # what a workflow tells the rest of fedjob
+# What a workflow tells the rest of fedjob.
+_INTERNAL_OF_WORKFLOWS = {"traits", "fewest_sites_in_aggregate"}
 
 
 def entries() -> Iterator[Entry]:

@@ -2,7 +2,7 @@
 
 import inspect
 from collections.abc import Iterable, Iterator, Sequence
-from typing import Any, ClassVar, Final, Literal, get_args
+from typing import Any, ClassVar, Final, Literal, NamedTuple, get_args
 
 from pydantic import Field, GetCoreSchemaHandler, GetPydanticSchema, SerializerFunctionWrapHandler, model_serializer
 from pydantic_core import CoreSchema, core_schema
@@ -34,6 +34,13 @@ class StopWhen(Part):
     def _broken_rules(self) -> Iterator[Broken]:
         if self.value is None and self.patience_rounds is None:
             yield Broken(("value",), None, "value, patienceRounds or both")
+
+
+class FewestSites(NamedTuple):
+    """A lower bound on a number of sites. cause: what sets the bound, for a message; it starts with the job's field."""
+
+    sites: int
+    cause: str
 
 
 class Workflow(Part):
@@ -106,6 +113,15 @@ class Workflow(Part):
     def broken_site_rules(self, sites: Sequence[str]) -> Iterable[Broken]:  # noqa: ARG002
         """Yield the broken rules between the options and the job's sites; paths start at the workflow."""
         return ()
+
+    # The methods below refine the traits where the answer depends on options. They are not a public interface.
+
+    def fewest_sites_in_aggregate(self, results: FewestSites, sites: int) -> FewestSites:  # noqa: ARG002
+        """Return the fewest sites behind anything that a site receives. Asked only if `reveals_one_site` is None.
+
+        Override it if an aggregate can leave out results. results: the fewest of a round. sites: of the job.
+        """
+        return results
 
     @model_serializer(mode="wrap")
     def _with_type(self, dump: SerializerFunctionWrapHandler) -> dict[str, Any]:

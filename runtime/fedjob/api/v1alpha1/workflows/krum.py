@@ -7,8 +7,8 @@ from pydantic import Field
 
 from fedjob.api.v1alpha1.fields import Broken
 from fedjob.api.v1alpha1.traits import Aggregation, Correction, Model, Schedule, Sends, Step, Traits
-from fedjob.api.v1alpha1.workflow import Options, Workflow
-from fedjob.api.v1alpha1.workflows.shared import too_few_results
+from fedjob.api.v1alpha1.workflow import FewestSites, Options, Workflow
+from fedjob.api.v1alpha1.workflows.shared import left_after_trimming, too_few_results
 
 
 class KrumOptions(Options):
@@ -50,3 +50,11 @@ class Krum(Workflow):
     def broken_site_rules(self, sites: Sequence[str]) -> Iterator[Broken]:
         """See `Workflow.broken_site_rules`."""
         yield from too_few_results(self, sites, self.options.attackers, self.fewest_updates)
+
+    def fewest_sites_in_aggregate(self, results: FewestSites, sites: int) -> FewestSites:
+        """See `Workflow.fewest_sites_in_aggregate`."""
+        updates = max(results.sites, min(self.fewest_updates, sites))
+        in_buffers = left_after_trimming(updates, self.options.attackers)  # Krum takes their trimmed mean
+        if self.options.select <= in_buffers.sites:
+            return FewestSites(self.options.select, f"workflow.options.select: Krum averages {self.options.select}")
+        return in_buffers

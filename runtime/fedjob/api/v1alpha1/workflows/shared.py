@@ -6,7 +6,7 @@ from typing import Literal
 from pydantic import Field
 
 from fedjob.api.v1alpha1.fields import Broken, TensorPattern
-from fedjob.api.v1alpha1.workflow import Options, Workflow, least_results
+from fedjob.api.v1alpha1.workflow import FewestSites, Options, Workflow, least_results
 
 
 class DriftOptions(Options):
@@ -48,3 +48,9 @@ def too_few_results(workflow: Workflow, sites: Sequence[str], attackers: int, le
         yield Broken(("options", "attackers"), attackers, allowed)
     elif least_results(workflow, len(sites), 0) < least:
         yield Broken(("quorum",), workflow.quorum, f"at least {least}, because options.attackers is {attackers}")
+
+
+def left_after_trimming(results: int, attackers: int) -> FewestSites:
+    """Return how many of a round's results are left once `attackers` values are dropped at each end."""
+    left = max(results - 2 * attackers, 1)
+    return FewestSites(left, f"workflow.quorum: trimming leaves {left} of {results} updates")

@@ -7,7 +7,7 @@ from pydantic import Field
 
 from fedjob.api.v1alpha1.fields import Broken, Part, repeated
 from fedjob.api.v1alpha1.traits import Aggregation, Correction, Model, Schedule, Sends, Step, Traits
-from fedjob.api.v1alpha1.workflow import Workflow
+from fedjob.api.v1alpha1.workflow import FewestSites, Workflow
 
 LARGEST = 1e18  # of the magnitude of a value, so that no sum of squares overflows
 ColumnName = Annotated[
@@ -80,3 +80,11 @@ class Statistics(Workflow):
             yield Broken(("clientsPerRound",), self.clients_per_round, "0: statistics are of all sites")
         if self.stop_when is not None:
             yield Broken(("stopWhen",), self.stop_when.metric, "no value: statistics have no metrics")
+
+    def fewest_sites_in_aggregate(self, results: FewestSites, sites: int) -> FewestSites:  # noqa: ARG002
+        """See `Workflow.fewest_sites_in_aggregate`."""
+        sends_range = self.rounds > 1 and any(feature.low is None for feature in self.options.features)
+        if sends_range:
+            cause = "workflow.options.features: without low and high, sites get a range that can be one site's"
+            return FewestSites(1, cause)
+        return results

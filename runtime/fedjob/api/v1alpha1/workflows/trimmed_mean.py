@@ -7,8 +7,8 @@ from pydantic import Field
 
 from fedjob.api.v1alpha1.fields import Broken
 from fedjob.api.v1alpha1.traits import Aggregation, Correction, Model, Schedule, Sends, Step, Traits
-from fedjob.api.v1alpha1.workflow import Workflow
-from fedjob.api.v1alpha1.workflows.shared import DriftOptions, too_few_results
+from fedjob.api.v1alpha1.workflow import FewestSites, Workflow
+from fedjob.api.v1alpha1.workflows.shared import DriftOptions, left_after_trimming, too_few_results
 
 
 class TrimmedMeanOptions(DriftOptions):
@@ -43,3 +43,8 @@ class TrimmedMean(Workflow):
     def broken_site_rules(self, sites: Sequence[str]) -> Iterator[Broken]:
         """See `Workflow.broken_site_rules`."""
         yield from too_few_results(self, sites, self.options.attackers, self.fewest_updates)
+
+    def fewest_sites_in_aggregate(self, results: FewestSites, sites: int) -> FewestSites:
+        """See `Workflow.fewest_sites_in_aggregate`."""
+        updates = max(results.sites, min(self.fewest_updates, sites))
+        return left_after_trimming(updates, self.options.attackers)
