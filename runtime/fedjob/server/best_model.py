@@ -13,6 +13,7 @@ from dataclasses import replace
 from functools import partial
 
 from ..api import Best
+from ..api.v1alpha1.traits import Sends
 from ..config import ServerConfig
 from ..errors import JobFailed, StateError
 from ..objects.files import atomic_write, make_folder, sync_file
@@ -106,7 +107,7 @@ class BestKeeper:
             why = f"no site scored a global model by the metric {self.rule.metric}"
             remedy = (
                 "pass validation= to train_trees, and name one of the metrics of its objective"
-                if self._config.job.spec.workflow.type == "BoostedTrees"
+                if self._config.job.spec.workflow.traits.sites_send is Sends.HISTOGRAMS
                 else "send it with each result, in FLModel(metrics=…), from a site whose policy does not withhold metrics"
             )
             self._job.warn("NoBestModel", f"{why}; {remedy}")

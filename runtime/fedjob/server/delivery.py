@@ -68,11 +68,13 @@ def prepare(config: ServerConfig, job: Coordinator, master: Tree | None) -> None
 
 
 def _stays_at_sites(config: ServerConfig) -> bool:
-    """Return whether sites hold what they get. In Split that is their half: the top could invert activations."""
+    """Return whether sites hold what they get. Of a cut network that is their half: the top could invert activations."""
     workflow = config.job.spec.workflow
     if not isinstance(workflow, PeerWorkflow):
         return False
-    return isinstance(workflow, Split) or not (workflow.options.publish and (config.run / MODEL_FILE).exists())
+    if workflow.traits.exchanges_activations:
+        return True
+    return not (workflow.options.publish and (config.run / MODEL_FILE).exists())
 
 
 def _exchanged(config: ServerConfig, job: Coordinator, master: Tree | None) -> TensorFile:

@@ -6,9 +6,8 @@ Not included: `optimizer_params`, further tasks of a Custom workflow, and masked
 from __future__ import annotations
 
 from ..api import JobSpec
+from ..api.v1alpha1.traits import Correction, Schedule
 from ..api.v1alpha1.workflow import least_results
-from ..api.v1alpha1.workflows.fedbuff import FedBuff
-from ..api.v1alpha1.workflows.peer import PeerWorkflow
 from ..config import exchanged
 from ..tensors import int8, model_buffers
 from ..tensors.precision import own_size, wire_form
@@ -16,13 +15,12 @@ from ..tensors.ties import download_size
 from ..tensors.tree import Tree
 
 _MASKED_BYTES, _SUM_BYTES = 4, 8  # of a number in a masked update, and in an aggregator's sum
-_STATEFUL = ("SCAFFOLD", "FedDyn")  # their sites keep a correction of the model's size
 _KEPT_STATES = 3  # the two that `kept_state` retains, and the next
 
 
 def first_files(spec: JobSpec, model: Tree | None) -> list[int]:
     """Return the sizes of the files that the server writes once the sites have trained: updates, and the next model."""
-    if model is None or isinstance(spec.workflow, PeerWorkflow):
+    if model is None or spec.workflow.traits.models_stay_at_sites:
         return []
     return [_update_bytes(spec, model)] * (0 if spec.server.aggregators else _sampled(spec)) + [model.layout.size]
 
@@ -39,7 +37,7 @@ def needed_bytes(spec: JobSpec, model: Tree, state_bytes: int, initial_bytes: in
     in_rounds = 2 * state_bytes + task + packed + _round_bytes(spec, model, form.layout.size, task)
     published = max(own_size(model.layout), initial_bytes)
     at_end = state_bytes + task + published * (2 if spec.best else 1)
-    if spec.workflow.type == "CrossSiteEvaluation":  # each site's model, as a result and as a task
+    if spec.workflow.traits.scores_models_of_sites:  # each site's model, as a result and as a task
         at_end += task + 2 * len(spec.sites) * form.layout.size
     return max(in_rounds, at_end) + (model.layout.size if spec.best else 0)
 
@@ -47,7 +45,8 @@ def needed_bytes(spec: JobSpec, model: Tree, state_bytes: int, initial_bytes: in
 def sites_bytes(spec: JobSpec, model: Tree) -> int:
     """Return the peak of the files of all sites and aggregators, without what the scripts themselves keep."""
     wire, update = wire_form(model, spec.model.exchange.dtype).layout.size, _update_bytes(spec, model)
-    params, stateful = spec.model.exchange.params, spec.workflow.type in _STATEFUL
+    params = spec.model.exchange.params
+    stateful = spec.workflow.traits.sites_keep_correction
     differs = exchanged(spec.model.exchange, spec.privacy)["params_type"] == "DIFF"
     site = wire if differs or stateful else 0  # the received model
     if stateful:
@@ -74,11 +73,11 @@ def _round_bytes(spec: JobSpec, model: Tree, wire: int, task: int) -> int:
     further = 0
     if spec.privacy.masks:  # the opened sum; a server optimizer still holds that of the previous round
         further = update * (1 if workflow.traits.server_replaces_model else 2)
-    elif workflow.type == "SCAFFOLD":  # the first control variate, which no checkpoint has
+    elif workflow.traits.correction is Correction.KEPT_AND_SENT:  # the server's first one, which no checkpoint has
         further = model.layout.size
-    elif workflow.type == "Cyclic":  # a task for each site
+    elif workflow.traits.schedule is Schedule.IN_TURN:  # a task for each site
         further = (sites - 1) * (wire + (model.layout.size if task and spec.model.exchange.params != "Full" else 0))
-    elif isinstance(workflow, FedBuff):  # the older models on which sites still train
+    elif workflow.traits.is_asynchronous:  # the older models on which sites still train
         further = max(sites - least_results(workflow, len(spec.sites), 0), 0) * (model.layout.size + task)
     return sites * update + further
 

@@ -9,7 +9,6 @@ from functools import partial
 from pathlib import Path, PurePath
 
 from ..api.v1alpha1.names import INITIAL_FILE
-from ..api.v1alpha1.workflows.peer import PeerWorkflow
 from ..client.adapters import replaced
 from ..config import ServerConfig
 from ..errors import JobFailed, PeerFailed, StateError
@@ -92,7 +91,7 @@ def _not_at_sites(config: ServerConfig, coordinator: Coordinator, initial: Tenso
     model = with_layout(initial, replace(initial.layout, description="")) if initial.layout.description else initial
     held = own.frozen.keys() & initial.layout.by_name
     coordinator.described.complete(Description({n: d for n, d in own.frozen.items() if n not in held}, own.adapter))
-    if not held or isinstance(config.job.spec.workflow, PeerWorkflow):
+    if not held or config.job.spec.workflow.traits.models_stay_at_sites:
         return model
     try:
         coordinator.ask_all(coordinator.clients, replace(Offer(), meta={DESCRIBE: True}), close="Quorum").all()

@@ -9,8 +9,6 @@ import math
 
 import numpy as np
 
-from ..api import Custom
-from ..api.v1alpha1.workflows.peer import PeerWorkflow
 from ..config import ServerConfig
 from ..objects import disk_space
 from ..rounds.coordinator import Coordinator
@@ -30,7 +28,7 @@ _MARGIN = 1.1  # for the file system's own blocks, the history and logs
 def check(config: ServerConfig, job: Coordinator, state: State) -> int:
     """Warn if the rounds from this state need more space than there is; return the bytes to spare."""
     spec, room = config.job.spec, disk_space.room(config.state)
-    if state.model is None or isinstance(spec.workflow, PeerWorkflow):
+    if state.model is None or spec.workflow.traits.models_stay_at_sites:
         return room
     needed = needed_bytes(spec, state.model, checkpoint.size_of(state), _initial_bytes(config))
     needed += _sites_bytes(config, state.model)
@@ -42,13 +40,14 @@ def check(config: ServerConfig, job: Coordinator, state: State) -> int:
 def check_offer(config: ServerConfig, job: Coordinator, algorithm: AnyAlgorithm, size_bytes: int) -> None:
     """Warn if even the initial model finds no room. Its dtypes are unknown until it arrives."""
     spec, needs = config.job.spec, []
-    if isinstance(spec.workflow, PeerWorkflow):
+    if spec.workflow.traits.models_stay_at_sites:
         return
     for dtype in ("F32", "BF16"):
         layout = Layout((TensorSpec("model", dtype, (size_bytes // ITEM_BYTES[dtype],), 0, size_bytes),))
         offered = LazyTree(layout, lambda _, start, stop: np.zeros(stop - start))
         model = master_form(offered, widens=spec.model.has_master_weights)
-        state = model.layout.size if isinstance(spec.workflow, Custom) else checkpoint.size_of(algorithm.start(model))
+        runs_user_code = spec.workflow.traits.runs_user_code  # which must not be started with a placeholder
+        state = model.layout.size if runs_user_code else checkpoint.size_of(algorithm.start(model))
         needs.append(needed_bytes(spec, model, state) + _sites_bytes(config, model))
     wide, narrow = map(bytes_text, needs)
     text = wide if wide == narrow else f"{wide} for a float32 model or {narrow} for a 16-bit one"

@@ -101,7 +101,8 @@ class SpentEpsilon:
         rounds = self._rounds.get(site, set()) | opened
         completed = max(rounds, default=self._completed) if removed and not attempts.unknown else self._completed
         joined = min(attempts.joined.get(site, 0), completed, *rounds)
-        count, asynchronous = len(rounds) + attempts.unknown, workflow.type == "FedBuff"
+        count = len(rounds) + attempts.unknown
+        asynchronous = workflow.traits.is_asynchronous
         return most_trainings(count, completed - joined, workflow.rounds - joined, asynchronous=asynchronous)
 
 
@@ -121,7 +122,7 @@ def of_run(config: ServerConfig) -> SpentEpsilon:
 
 
 def _unmasked(spec: JobSpec) -> Iterator[str]:
-    if spec.workflow.starts_from_model and spec.model.initial is None:
+    if spec.workflow.traits.starts_from_model and spec.model.initial is None:
         yield "the initial model, which one site has provided"
 
 
