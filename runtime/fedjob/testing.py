@@ -28,8 +28,9 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from .api import Custom, Exchange, FederatedJob, JobSpec, Metadata, ModelSpec, Privacy, Workflow
+from .api import Exchange, FederatedJob, JobSpec, Metadata, ModelSpec, Privacy, Workflow
 from .api import Site as JobSite
+from .api.v1alpha1.workflows.custom import file_of
 from .config import ServerConfig, SiteConfig, exchanged, restrictions
 from .model import FLModel
 from .objects.tensor_file import open_tensor_file, read_values, write, write_values
@@ -155,11 +156,13 @@ def _server_config(
     listed = tuple(JobSite.model_construct(name=s, required=s in required, examples=declared.get(s)) for s in sites)
     of_model = ModelSpec.model_construct(exchange=exchange)
     spec = JobSpec.model_construct(workflow=workflow, sites=listed, model=of_model, privacy=privacy)
+    has_initial = model is not None and workflow.traits.starts_from_model
+    workflow_file = file_of(workflow)
     return ServerConfig.model_construct(
         job=FederatedJob.model_construct(metadata=Metadata(name="test"), spec=spec),
         uid="test", attempt=1, trust_domain="test", listen="", tls=top, run=top, state=top,
-        initial=write_values(top / "initial", model).path if model is not None and workflow.starts_from_model else None,
-        workflow_code=Path(workflow.file).read_text(encoding="utf-8") if isinstance(workflow, Custom) else "",
+        initial=write_values(top / "initial", model).path if has_initial else None,
+        workflow_code=Path(workflow_file).read_text(encoding="utf-8") if workflow_file else "",
     )  # fmt: skip
 
 

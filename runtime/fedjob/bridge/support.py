@@ -3,9 +3,15 @@
 from __future__ import annotations
 
 from ..algorithms import WORKFLOWS
+from ..api.v1alpha1.traits import Sends
+from ..api.v1alpha1.workflows import traits_of
 from ..config import SiteConfig
 
-_CALLS = {"Split": "received.cut", "Statistics": "fedjob.send_statistics", "BoostedTrees": "fedjob.train_trees"}
+_CALLS = {
+    Sends.ACTIVATIONS: "received.cut",
+    Sends.STATISTICS: "fedjob.send_statistics",
+    Sends.HISTOGRAMS: "fedjob.train_trees",
+}
 
 
 def refusal(config: SiteConfig, processes: int) -> str:
@@ -27,10 +33,11 @@ def refusal(config: SiteConfig, processes: int) -> str:
 
 def workflow_need(name: str) -> str:
     """Return what a workflow needs of a script besides training and evaluation; "" if nothing."""
-    if name in _CALLS:
-        return f"calls of {_CALLS[name]}"
+    traits = traits_of(name)
+    if traits.sites_send in _CALLS:
+        return f"calls of {_CALLS[traits.sites_send]}"
     if (algorithm := WORKFLOWS.get(name)) is None:  # Custom: each task is checked when it comes
         return ""
     if algorithm.local_rule:
         return "the client's correction in each training step"
-    return "each site's own model" if name.endswith("CrossSiteEvaluation") else ""
+    return "each site's own model" if traits.scores_models_of_sites else ""

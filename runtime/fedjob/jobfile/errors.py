@@ -11,6 +11,7 @@ from pydantic_core import ErrorDetails
 
 from fedjob.api.v1alpha1.fields import RULES_BROKEN, Broken
 from fedjob.api.v1alpha1.job import FederatedJob
+from fedjob.api.v1alpha1.workflows import types_where
 from fedjob.jobfile.quoting import advise_quotes
 from fedjob.jobfile.schema import (
     WORKFLOW,
@@ -205,10 +206,16 @@ def _unknown_type(given: object) -> str:
 
 def _foreign(location: FieldPath) -> str:
     """Return the message for a field that belongs to other types of workflow, or "". location: with the type."""
-    if location[:-1] == (*WORKFLOW, "Custom", "options"):
+    if _is_option_of_user_code(location):
         return "unknown field; the options of your own workflow go in spec.workflow.customOptions"
     owners = (find(as_written(location)) or {}).get(ONLY_IN)
     return f"belongs to {either(owners)}, but the type is {location[len(WORKFLOW)]}" if owners else ""
+
+
+def _is_option_of_user_code(location: FieldPath) -> bool:
+    """Return whether a field is in the options of the user's own workflow. location: with the type."""
+    user_defined = types_where(lambda traits: traits.runs_user_code)
+    return any(location[:-1] == (*WORKFLOW, name, "options") for name in user_defined)
 
 
 def unknown_field(path: FieldPath, model: type[BaseModel] = FederatedJob) -> str:

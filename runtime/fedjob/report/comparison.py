@@ -8,6 +8,8 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 
 from fedjob.api import FederatedJob
+from fedjob.api.v1alpha1.traits import Schedule
+from fedjob.api.v1alpha1.workflows import traits_of
 from fedjob.report import series
 from fedjob.report.differences import Difference, differences
 from fedjob.report.scripts import ChangedFile, changed_files
@@ -18,13 +20,12 @@ from fedjob.text.formatting import count_text, metric_text, names_text, plural, 
 
 _SETTINGS = 3  # with more differences, none explains a curve by itself
 _SETTING_CHARACTERS = 24
-# Workflows in whose rounds the sites do not all receive the same global model.
+# What a site scores under the schedules in which the sites do not all receive the same global model.
 _RECEIVED = {
-    "Cyclic": "the model of the site before",
-    "PeerCyclic": "the model of the site before",
-    "FedBuff": "the model that it last received, which may be stale",
-    "Gossip": "its own model",
-    "Split": "the network as the site before left it",
+    Schedule.IN_TURN: "the model of the site before",
+    Schedule.ASYNCHRONOUS: "the model that it last received, which may be stale",
+    Schedule.SEPARATE_MODELS: "its own model",
+    Schedule.LOCKSTEP: "the network as the site before left it",
 }
 
 
@@ -199,8 +200,8 @@ class Comparison:
             yield f"The last scores are from different stages of training, as in {told}.{hint}"
         types = self._groups(lambda run: run.job.spec.workflow.type if run.job and run.scores else None)
         for name, own in types.items() if len(types) > 1 else ():
-            if name in _RECEIVED:
-                yield f"In the rounds of {name}, a site scores {_RECEIVED[name]}: {names_text(own)}."
+            if received := _RECEIVED.get(traits_of(str(name)).schedule):
+                yield f"In the rounds of {name}, a site scores {received}: {names_text(own)}."
 
     def _unlike_data(self) -> Iterator[str]:
         if len(self._groups(lambda run: frozenset(site.name for site in run.outcome.sites) or None)) > 1:

@@ -46,7 +46,7 @@ def check_offer(config: ServerConfig, job: Coordinator, algorithm: AnyAlgorithm,
         layout = Layout((TensorSpec("model", dtype, (size_bytes // ITEM_BYTES[dtype],), 0, size_bytes),))
         offered = LazyTree(layout, lambda _, start, stop: np.zeros(stop - start))
         model = master_form(offered, widens=spec.model.has_master_weights)
-        runs_user_code = spec.workflow.traits.runs_user_code  # which must not be started with a placeholder
+        runs_user_code = spec.workflow.traits.runs_user_code  # an estimate should not run it
         state = model.layout.size if runs_user_code else checkpoint.size_of(algorithm.start(model))
         needs.append(needed_bytes(spec, model, state) + _sites_bytes(config, model))
     wide, narrow = map(bytes_text, needs)

@@ -61,7 +61,8 @@ def epsilon_of(job: FederatedJob | None, status: Status) -> Epsilon | None:
     privacy = status.privacy if status.privacy and status.privacy.unit else None
     if (budget := privacy or (job.spec.privacy.differential if job else None)) is None:
         return None
-    uncounted, asynchronous = uncounted_sites(status.warnings), job is None or job.spec.workflow.type == "FedBuff"
+    uncounted = uncounted_sites(status.warnings)
+    asynchronous = job is None or job.spec.workflow.traits.is_asynchronous
 
     def bound(site: str, rounds: int, completed: int) -> float:
         if privacy is None or site not in privacy.sites or site in uncounted or status.warnings_left_out:

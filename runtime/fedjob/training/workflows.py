@@ -6,7 +6,8 @@ from collections.abc import Mapping
 from typing import Any
 
 from ..algorithms import WORKFLOWS
-from ..model.task_kinds import TRAIN
+from ..api.v1alpha1.traits import Sends
+from ..api.v1alpha1.workflows import traits_of
 
 
 def refusal(workflow: Mapping[str, Any]) -> str:
@@ -14,11 +15,12 @@ def refusal(workflow: Mapping[str, Any]) -> str:
     name = workflow["type"]
     if (algorithm := WORKFLOWS.get(name)) is None:  # the user's own
         return ""
-    if name == "BoostedTrees":
+    sent = traits_of(name).sites_send
+    if sent is Sends.HISTOGRAMS:
         return f"the workflow {name} trains no neural network; call fedjob.train_trees"
-    if TRAIN.name not in algorithm.task_kinds:
+    if sent is Sends.STATISTICS:
         return f"the workflow {name} trains no model; call fedjob.send_statistics"
-    if algorithm.at_sites and algorithm.at_sites.split:
+    if sent is Sends.ACTIVATIONS:
         return f"the workflow {name} exchanges activations in each step; write the training loop with fedjob.split"
     rule = algorithm.local_rule(workflow["options"]) if algorithm.local_rule else None
     if rule is not None and (rule.needs_rate or rule.personal or rule.next_state is not None):

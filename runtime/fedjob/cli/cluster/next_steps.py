@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from datetime import datetime, timedelta
 
+from ...api.v1alpha1.workflows import traits_of
 from ...text.formatting import seconds_text
 from .jobs import Raw, condition, publishes, verdict
 from .runner import program
@@ -18,7 +19,7 @@ def has_checkpoint(job: Raw) -> bool:
     """Return whether the job's volume has the model of a completed round, as far as its status tells."""
     rounds = ((job.get("status") or {}).get("progress") or {}).get("completedRounds")
     kept = condition(job, "VolumeReady").get("status") != "False"
-    return bool(rounds) and kept and publishes(job) and job["spec"]["workflow"].get("type") != "Statistics"
+    return bool(rounds) and kept and publishes(job) and traits_of(job["spec"]["workflow"].get("type")).has_model
 
 
 def lines(job: Raw) -> list[str]:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import Any
 
-from ...api.v1alpha1.workflows.peer import PeerWorkflow
 from ...jobfile import JobFileError, site_state
 from ...jobfile.changes import Change
 from ...jobfile.changes import changes as differences
@@ -84,7 +83,7 @@ async def _tell(cluster: Connection, before: Raw, job: Raw, *, from_start: bool 
     total = job["spec"]["workflow"]["rounds"]
     place = f"at round {done + 1} of {total}" if done < total else "after its last round"
     say(f"{name} resumed {place}; watch it with: {call('status', job)} -w")
-    if _has_failed(before) and done and isinstance(stored(job).spec.workflow, PeerWorkflow):
+    if _has_failed(before) and done and stored(job).spec.workflow.traits.models_stay_at_sites:
         say("its model is at the sites: it continues only if one has kept it on its pods.stateClaim", err=True)
     return job
 
@@ -163,7 +162,7 @@ def mind_site_state(before: Raw, after: Raw) -> None:
         was, now = stored(before).spec, stored(after).spec
     except JobFileError:  # the file mends it
         return
-    if not _completed(before) or not was.workflow.has_model:
+    if not _completed(before) or not was.workflow.traits.has_model:
         return
     failed = _has_failed(before)
     lost = site_state.losses(was, now, recreated=failed and was.clean_pod_policy == "All")

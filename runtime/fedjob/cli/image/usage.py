@@ -10,8 +10,9 @@ from typing import Any
 
 import yaml
 
-from ...api import Custom, FederatedJob
+from ...api import FederatedJob
 from ...api.v1alpha1.policy import DEFAULT_WORKFLOWS
+from ...api.v1alpha1.workflows.custom import file_of
 from .install import APP
 
 
@@ -52,9 +53,10 @@ def submit_options(job: FederatedJob, trainer: dict[str, Any]) -> list[str]:
     """Return the options with which `submit` runs the unchanged job file with the image."""
     values = {name: value if isinstance(value, str) else json.dumps(value) for name, value in trainer.items()}
     options = [word for name, value in values.items() for word in ("--set", f"trainer.{name}={value}")]
-    workflow = job.spec.workflow
-    unsent = isinstance(workflow, Custom) and workflow.file not in job.spec.trainer.files
-    return [*options, "--files", workflow.file] if isinstance(workflow, Custom) and unsent else options
+    workflow_file = file_of(job.spec.workflow)
+    if workflow_file and workflow_file not in job.spec.trainer.files:
+        return [*options, "--files", workflow_file]
+    return options
 
 
 def text(path: str, trainer: dict[str, Any], policy_rule: dict[str, Any], submit: Sequence[str]) -> str:
@@ -68,7 +70,7 @@ def text(path: str, trainer: dict[str, Any], policy_rule: dict[str, Any], submit
 
 
 def _has_inline_code(job: FederatedJob) -> bool:
-    return bool(job.spec.trainer.files) or isinstance(job.spec.workflow, Custom)
+    return bool(job.spec.trainer.files) or job.spec.workflow.traits.runs_user_code
 
 
 class _Dumper(yaml.SafeDumper):

@@ -51,6 +51,11 @@ class Custom(Workflow):
             yield Broken(("customOptions",), f"{size} bytes", f"at most {MAX_OPTIONS_BYTES} bytes as JSON")
 
 
+def file_of(workflow: Workflow) -> str:
+    """Return the name of a Custom workflow's file; "" for a built-in workflow."""
+    return workflow.file if isinstance(workflow, Custom) else ""
+
+
 def code_in(files: Mapping[str, str], workflow: Workflow) -> str:
     """Return the text of a Custom workflow's file among a trainer's files; "" if there is none."""
     return files.get(workflow.file, "") if isinstance(workflow, Custom) else ""
