@@ -16,8 +16,7 @@ from fedjob.api.v1alpha1.job import Trainer
 from fedjob.api.v1alpha1.names import CHILD_PREFIX, OWN_SECRETS
 from fedjob.api.v1alpha1.privacy import FEWEST_MASKED, MOST_MASKED
 from fedjob.api.v1alpha1.workflow_lists import AVERAGING, ENCRYPTED, MASKED, NOISED, REPLACING, SCORING, UNSCORED
-from fedjob.api.v1alpha1.workflows.boosted_trees import LOSSES
-from fedjob.jobfile.changes import OF_SUMS, OF_TREES
+from fedjob.api.v1alpha1.workflows.boosted_trees import LOSSES, OF_SUMS, OF_TREES
 
 from .unchanged import unchanged
 

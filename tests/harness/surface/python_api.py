@@ -28,7 +28,7 @@ MODULES = (
 )  # fmt: skip
 _PLAIN = (str, int, float, type(None))
 # What a workflow tells the rest of fedjob.
-_INTERNAL_OF_WORKFLOWS = {"traits", "fewest_sites_in_aggregate"}
+_INTERNAL_OF_WORKFLOWS = {"traits", "fewest_sites_in_aggregate", "why_field_is_fixed", "note_on_change"}
 
 
 def entries() -> Iterator[Entry]:

@@ -123,6 +123,20 @@ class Workflow(Part):
         """
         return results
 
+    def why_field_is_fixed(self, field: str, *, masked: bool) -> str:  # noqa: ARG002
+        """Return why a run of this workflow cannot continue once a field has changed; "" if it can.
+
+        field: a path within the job's spec; "sites" if one joins or leaves. masked: the job has secure aggregation.
+        """
+        return ""
+
+    def note_on_change(self, field: str) -> str:  # noqa: ARG002
+        """Return a clause on what becomes of the saved state when a field changes; "" if there is nothing to say.
+
+        field: a path within the job's spec.
+        """
+        return ""
+
     @model_serializer(mode="wrap")
     def _with_type(self, dump: SerializerFunctionWrapHandler) -> dict[str, Any]:
         """Keep `type` in a dump without defaults, which would otherwise be read back as the default workflow."""

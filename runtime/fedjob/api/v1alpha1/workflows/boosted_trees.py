@@ -12,6 +12,10 @@ from fedjob.api.v1alpha1.workflow import Workflow
 Objective = Literal["Binary", "MultiClass", "Regression"]
 MOST_CLASSES = 64
 LOSSES = ("loss", "train_loss", "rmse", "mae")  # the metrics of which lower values are better
+OF_TREES = tuple(f"workflow.options.{name}" for name in ("objective", "classes", "bins"))
+"""The fields that the model depends on."""
+OF_SUMS = tuple(f"workflow.options.{name}" for name in ("regLambda", "minChildWeight", "minSplitLoss", "classWeights"))
+"""The options that decide which sums a round asks for, or their values. maxDepth only decides how many."""
 
 
 class BoostedTreesOptions(Part):
@@ -83,3 +87,13 @@ class BoostedTrees(Workflow):
             yield Broken(("close",), self.close, "Deadline: all levels of a tree need the same sites")
         if self.max_examples is not None:
             yield Broken(("maxExamples",), self.max_examples, "no value: histograms are summed without weights")
+
+    def why_field_is_fixed(self, field: str, *, masked: bool) -> str:
+        """Refuse a change that does not fit the trees so far, or that the sites would refuse under masks."""
+        if field in OF_TREES:
+            return "all trees of a model need the same"
+        if masked and field == "sites":
+            return "with secure aggregation, a sum over other sites would reveal a site's histograms by subtraction"
+        if masked and field in (*OF_SUMS, "privacy.metrics"):
+            return "with secure aggregation, a site answers each sum of a round once, and this would change the sums"
+        return ""

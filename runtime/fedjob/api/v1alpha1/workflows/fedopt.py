@@ -42,3 +42,7 @@ class FedOpt(Workflow):
 
     type: Literal["FedOpt"] = Field(default="FedOpt", description="Algorithm of the workflow.")
     options: FedOptOptions = Field(default_factory=FedOptOptions, description="Options of the workflow.")
+
+    def note_on_change(self, field: str) -> str:
+        """See `Workflow.note_on_change`."""
+        return "starting with the moments of the former" if field == "workflow.options.optimizer" else ""
