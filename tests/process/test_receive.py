@@ -52,8 +52,14 @@ def looks(client, model):
     return model["w"][0]
 
 
+def deletes(client, model):
+    loop(client, model)
+    del model
+
+
 @pytest.mark.parametrize(
-    ("script", "evaluate", "warned"), [(looks, False, ["NotFinalModel"]), (looks, True, []), (loop, False, [])]
+    ("script", "evaluate", "warned"),
+    [(looks, False, ["NotFinalModel"]), (looks, True, []), (loop, False, []), (deletes, False, [])],
 )
 def test_only_a_script_that_uses_a_local_model_after_its_loop_is_told(host, script, evaluate, warned):
     server = host(["a"], workflow={"rounds": 2, "options": {"evaluate": evaluate}})
