@@ -84,8 +84,8 @@ class _Rounds:
 
     def follow(self, coordinator: Coordinator, event: Event) -> None:
         if isinstance(event, RoundCompleted):
-            for task in (task for task in coordinator.machine.tasks if not task.sender):
-                self.missing[task] = {m.site: m for m in coordinator.outcome(task)[2]}
+            for task in (task for task in coordinator.tasks.all_keys() if not task.sender):
+                self.missing[task] = {m.site: m for m in coordinator.tasks.outcome(task).missing}
             timeless = replace(event.record, time=0.0, seconds=0.0, phases={})
             self.history.append(replace(timeless, bytes_in=0, bytes_out=0, model_digest=""))
 

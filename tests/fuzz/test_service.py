@@ -20,8 +20,9 @@ from fedjob.errors import TransportError
 from fedjob.model.header import Header
 from fedjob.objects.chunks import Chunk, ChunkTable, digest
 from fedjob.objects.tensor_file import write_values
-from fedjob.rounds.coordinator import Coordinator, Interrupted
+from fedjob.rounds.coordinator import Coordinator
 from fedjob.rounds.limits import Limits
+from fedjob.rounds.monitor import Interrupted
 from fedjob.rounds.site_events import SiteEvents
 from fedjob.security.spiffe import TRUST_DOMAIN, Identity, spiffe
 from fedjob.server.servicer import JobService
@@ -176,7 +177,7 @@ def test_any_control_stream_logs_a_short_line_and_does_not_affect_other_sites(li
 
     with job() as this:
         asyncio.run(all_of(this))
-        left = this.coordinator.machine.sites["b"].message
+        left = this.coordinator.dispatcher.sites.snapshot_of("b").message
         assert left.isprintable()
         assert len(left) <= MOST_CHARACTERS
         assert "a" in this.closed()

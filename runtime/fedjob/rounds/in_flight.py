@@ -19,26 +19,27 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from ..api.result import Absence
 from ..errors import JobFailed, StateError
 from ..model.task_kinds import TRAIN
 from ..objects.files import recycle
 from ..objects.tensor_file import TensorFile, linked, open_tensor_file
-from ..telemetry.records import Missing, SiteRound
+from ..telemetry.records import Missing
 from ..tensors.tree import Tree
 from ..text.absences import grouped
 from ..text.formatting import round_text
 from ..workflows.peers import Buffer, Buffering, Message, Train
+from .dispatcher import Dispatcher
 from .events import Begin
-from .membership import absences, silence
+from .membership import silence
 from .quorum import Rule
+from .round_folders import round_number
+from .server_tasks import ServerTasks, WrittenParts
 from .task import TaskKey, TaskState, restore
-from .task_files import TaskFiles, packed_parts, sent_parts, stem
-
-if TYPE_CHECKING:
-    from .coordinator import Coordinator
+from .task_files import TaskFiles, part_sizes, stem
+from .task_table import Outcome
+from .upload_table import UploadTable
 
 _MODEL_FILE = "in-flight.safetensors"
 _SETTLED = Absence("PastRound", "no longer in flight")
@@ -46,129 +47,148 @@ log = logging.getLogger(__name__)
 
 
 class InFlight:
-    """The sites in flight of a coordinator. Only the workflow's thread uses it.
+    """The sites in flight of a job. Only the workflow's thread uses it.
 
-    outcome: of the open round once its buffer is full, as `Coordinator.outcome` has it for a task.
+    outcome: of the open round, once its buffer is full.
     """
 
-    def __init__(self, job: Coordinator) -> None:
-        self._job = job
+    def __init__(self, dispatcher: Dispatcher, server_tasks: ServerTasks, uploads: UploadTable) -> None:
+        self._dispatcher = dispatcher
+        self._folders = dispatcher.folders
+        self._table = dispatcher.tasks
+        self._sites = dispatcher.sites
+        self._server_tasks = server_tasks
+        self._uploads = uploads
         self._tasks: dict[str, TaskKey] = {}  # by site
         self._models: dict[int, TensorFile] = {}  # by round
         self._settled: list[tuple[TaskKey, str]] = []  # with their sites; their files go when the round is on disk
         self._restored = False
-        self.outcome: tuple[dict[str, Message], dict[str, SiteRound], list[Missing]] | None = None
+        self.outcome: Outcome | None = None
 
     def folders(self) -> dict[int, Path]:
         """Return the folders of the rounds on disk that may have sites in flight."""
-        found = (path.parent for path in self._job.folder.glob(f"round-*/{_MODEL_FILE}"))
-        return {int(folder.name.partition("-")[2]): folder for folder in found}
+        found = (path.parent for path in self._folders.root.glob(f"round-*/{_MODEL_FILE}"))
+        return {round_number(folder): folder for folder in found}
 
     def fill(self, ranked: Sequence[str], task: Message, in_flight: Mapping[str, int], rule: Buffering) -> Buffer:
         """See `ServerPeers.fill_buffer`."""
-        job, number, model = self._job, task.round, task.parts["params"]
+        number = task.round
+        model = task.parts["params"]
         if not self._restored:
             self._restore(number, in_flight)
         if number not in self._models:
-            lost = self._lost()
+            lost = self._sites.lost()
             idle = sorted((site for site in ranked if site not in self._tasks), key=lambda site: site in lost)
             self._ask(idle[: max(rule.concurrency - len(self._tasks), 1)], number, model)
-        with job.eager():
-            while substitutes := self._wait(ranked, number, rule):
+        with self._dispatcher.waking_for_each_result():
+            while substitutes := self._dispatcher.wait_until(partial(self._check_buffer, ranked, number, rule)):
                 self._ask(substitutes, number, model)
-        with job.changed:
+        with self._dispatcher.transaction():
             return self._take(number, rule)
 
-    def cancel(self, number: int) -> None:
-        """See `ServerPeers.cancel_in_flight`."""
+    def abandon_sites(self) -> None:
+        """Give up all sites in flight. The next `release` cancels their tasks."""
         self._tasks = {}
-        self._job.finish_round()
-        self._forget_others(number)
 
     def release(self) -> frozenset[int]:
         """Drop the tasks and files of sites that are no longer in flight; return the rounds that stay open."""
-        job, staying = self._job, frozenset(key.round for key in self._tasks.values())
+        staying = frozenset(key.round for key in self._tasks.values())
         if self._models:
-            job.retry_while_disk_full(
-                partial(job.handle, None)
-            )  # entries that a full disk has delayed need their journals
-            job.leave([key for key in job.machine.tasks if key.round not in staying])
+            self._dispatcher.handle_with_retries(None)  # entries that a full disk has delayed need their journals
+            self._dispatcher.cancel([key for key in self._table.all_keys() if key.round not in staying])
         for key, site in self._settled:
             if key.round in staying:
-                job.files[key].results.pop(site, None)
-                folder, upload = job.journals[key.round].folder, job.uploads.get((site, stem(key, site)))
-                if upload is not None and upload.folder == folder:
-                    upload.close()  # else it could write to a file that is reused
-                recycle(folder.glob(f"{stem(key, site)}.*"), job.recycled)
+                self._recycle_result(key, site)
         self._models = {number: model for number, model in self._models.items() if number in staying}
-        self._settled, self.outcome = [], None
+        self._settled = []
+        self.outcome = None
         return staying
+
+    def _recycle_result(self, key: TaskKey, site: str) -> None:
+        self._table.drop_result(key, site)
+        folder = self._folders.folder(key.round)
+        self._uploads.stop_writing(site, stem(key, site), folder)  # else it could write to a file that is reused
+        recycle(folder.glob(f"{stem(key, site)}.*"), self._folders.recycled)
 
     # ------------------------------------------------------------------------------------------------------ a round
 
     def _ask(self, sites: Sequence[str], number: int, model: Tree) -> None:
-        job = self._job
-        book = job.journal(number)
+        journal = self._folders.open_journal(number)
         if number not in self._models:  # the checkpoint gives up its own file after this round
-            self._models[number] = job.retry_while_disk_full(
-                partial(linked, book.folder / _MODEL_FILE, model, job.recycled)
-            )
-        key = TaskKey(TRAIN.name, number, sum("model" in entry for entry in book.records))
+            link = partial(linked, journal.folder / _MODEL_FILE, model, self._folders.recycled)
+            self._models[number] = self._folders.retry_while_disk_full(link)
+        key = TaskKey(TRAIN.name, number, sum("model" in entry for entry in journal.records))
         self._settled += [(self._tasks[site], site) for site in sites if site in self._tasks]
         self._tasks |= dict.fromkeys(sites, key)
         self._begin(*self._prepared(key, sites))
 
     def _prepared(self, key: TaskKey, sites: Sequence[str]) -> tuple[TaskState, TaskFiles]:
-        job, task = self._job, Train(round=key.round, params=self._models[key.round])
-        if first := job.files.get(key._replace(number=0)):
-            parts, packed, exact = first.parts, first.packed, first.exact_buffers
+        dispatcher = self._dispatcher
+        task = Train(round=key.round, params=self._models[key.round])
+        if first := self._table.find_files(key._replace(number=0)):
+            written = WrittenParts(first.parts, first.packed, first.exact_buffers)
         else:
-            folder = job.journal(key.round).folder
-            exact = not job.older
-            parts = job.retry_while_disk_full(partial(sent_parts, task, key, folder, job.limits, job.recycled, exact))
-            packed = job.retry_while_disk_full(partial(packed_parts, parts, key, folder, job.recycled))
-        sizes = tuple((name, part.size, part.digest) for name, part in parts.items())
-        state = TaskState(key, frozenset(sites), Rule(0, job.limits.round_seconds), sizes, arrivals={})
-        kind = job.kinds[key.kind]
-        return state, TaskFiles(key, kind, parts, task.parts, job.attempt, exact_buffers=exact, packed=packed)
+            written = self._server_tasks.write_parts(task, key)
+        rule = Rule(0, dispatcher.limits.round_seconds)
+        state = TaskState(key, frozenset(sites), rule, part_sizes(written.parts), arrivals={})
+        files = TaskFiles(
+            key=key,
+            kind=dispatcher.kinds[key.kind],
+            parts=written.parts,
+            masters=task.parts,
+            attempt=dispatcher.attempt,
+            exact_buffers=written.exact_buffers,
+            packed=written.packed,
+        )
+        return state, files
 
     def _begin(self, state: TaskState, files: TaskFiles) -> None:
-        job, number = self._job, state.key.round
+        number = state.key.round
         facts = {"sites": sorted(state.sites), "model": self._models[number].digest}
-        with job.changed:
-            job.files[state.key] = files
-            job.retry_while_disk_full(partial(job.handle, Begin(state, job.journal(number).elapsed_seconds(), facts)))
+        with self._dispatcher.transaction():
+            self._table.add(files)
+            elapsed_seconds = self._folders.open_journal(number).elapsed_seconds()
+            self._dispatcher.handle_with_retries(Begin(state, elapsed_seconds, facts))
 
-    def _wait(self, ranked: Sequence[str], number: int, rule: Buffering) -> list[str]:
-        """Wait until the buffer is full and return no sites, or return further sites without which it cannot fill."""
-        job, limits = self._job, self._job.limits
+    def _check_buffer(self, ranked: Sequence[str], number: int, rule: Buffering) -> list[str] | None:
+        """Return no sites if the buffer is full, further sites if it cannot fill without them, or None to wait.
 
-        def ready() -> list[str] | None:
-            if len(arrived := self._arrived()) >= rule.size:
-                for site in arrived[: rule.size]:
-                    job.machine.tasks[self._tasks[site]].taken.add(site)
-                return []
-            absent = self._absent()
-            if (expected := len(self._tasks) - len(absent)) < rule.size:
-                lost, in_time = self._lost(), job.round_seconds() < limits.round_seconds + limits.wait_seconds
-                # A site gets a model twice only if it was lost, so that one that declines ends the search.
-                again = {
-                    site
-                    for site, why in absent.items()
-                    if self._tasks[site].round < number or (why.reason == "PeerLost" and in_time)
-                }
-                if free := [s for s in ranked if (s in again or s not in self._tasks) and s not in lost]:
-                    return free[: rule.concurrency - expected]
-                if not (lost and limits.wait_seconds and in_time):
-                    job.check_reach(rule.size)
-                    raise _not_met(number, rule.size, expected, lost | absent)
+        Raises JobFailed if it cannot fill at all.
+        """
+        arrived = self._arrived()
+        if len(arrived) >= rule.size:
+            for site in arrived[: rule.size]:
+                self._table.mark_taken(self._tasks[site], site)
+            return []
+        absent = self._absent()
+        expected = len(self._tasks) - len(absent)
+        if expected >= rule.size:
             return None
+        limits = self._dispatcher.limits
+        lost = self._sites.lost()
+        in_time = self._table.round_seconds() < limits.round_seconds + limits.wait_seconds
+        if free := [site for site in self._askable(ranked, number, absent, in_time=in_time) if site not in lost]:
+            return free[: rule.concurrency - expected]
+        if lost and limits.wait_seconds and in_time:
+            return None
+        self._sites.check_quorum_reachable(rule.size)
+        raise _not_met(number, rule.size, expected, lost | absent)
 
-        return job.wait_until(ready)
+    def _askable(
+        self, ranked: Sequence[str], number: int, absent: Mapping[str, Absence], *, in_time: bool
+    ) -> list[str]:
+        """Return the sites that may get the model of this round: idle ones, and some that will return no result."""
+        # A site gets a model twice only if it was lost, so that one that declines ends the search.
+        again = {
+            site
+            for site, why in absent.items()
+            if self._tasks[site].round < number or (why.reason == "PeerLost" and in_time)
+        }
+        return [site for site in ranked if site in again or site not in self._tasks]
 
     def _take(self, number: int, rule: Buffering) -> Buffer:
         """Close a round: take the first results, and give up the sites that have none or would be too stale."""
-        files, absent = self._job.files, self._absent()
+        absent = self._absent()
         taken = {site: self._tasks.pop(site) for site in self._arrived()[: rule.size]}
         for site, key in self._tasks.items():
             if number - key.round >= rule.max_staleness:
@@ -176,79 +196,74 @@ class InFlight:
                 absent.setdefault(site, Absence("TooStale", why))
         self._settled += [(key, site) for site, key in taken.items()]
         self._settled += [(self._tasks.pop(site), site) for site in absent]
-        results = {site: files[key].results[site] for site, key in sorted(taken.items())}
-        records = {site: files[key].records[site] for site, key in taken.items()}
-        self.outcome = results, records, [Missing(site, why.reason, why.message) for site, why in absent.items()]
+        self.outcome = Outcome(
+            results={site: self._table.files(key).results[site] for site, key in sorted(taken.items())},
+            records={site: self._table.files(key).records[site] for site, key in taken.items()},
+            missing=[Missing(site, why.reason, why.message) for site, why in absent.items()],
+        )
         in_flight = {site: key.round for site, key in self._tasks.items()}
-        return Buffer(list(results.values()), dict(self._models), in_flight)
+        return Buffer(list(self.outcome.results.values()), dict(self._models), in_flight)
 
     def _arrived(self) -> list[str]:
         """Return the sites in flight whose results wait, in order of arrival."""
-        found = ((site, self._job.machine.tasks[key].arrivals or {}) for site, key in self._tasks.items())
+        found = ((site, self._table.state(key).arrivals or {}) for site, key in self._tasks.items())
         return [site for _, site in sorted((arrivals[site], site) for site, arrivals in found if site in arrivals)]
 
     def _absent(self) -> dict[str, Absence]:
         """Return the sites in flight that will return no result, and why."""
-        machine = self._job.machine
-        return {
-            site: task.out.get(site) or Absence("DeadlineExceeded", silence(machine.sites[site]))
-            for site, key in self._tasks.items()
-            if not ((task := machine.tasks[key]).waits_for(site) or site in task.answered)
-        }
-
-    def _lost(self) -> dict[str, Absence]:
-        job = self._job
-        with job.changed:
-            away = [site for site in job.machine.sites.values() if site.stream is None]
-            departed, lost = absences(away, job.now(), job.limits.site_lost_seconds)
-        return departed | lost
+        absent = {}
+        for site, key in self._tasks.items():
+            task = self._table.state(key)
+            if not (task.waits_for(site) or site in task.answered):
+                absent[site] = task.out.get(site) or Absence("DeadlineExceeded", silence(self._sites.snapshot_of(site)))
+        return absent
 
     # ---------------------------------------------------------------------------------------------------- a restart
 
     def _restore(self, number: int, in_flight: Mapping[str, int]) -> None:
         """Resume the tasks that an earlier process has sent: those in flight before this round, and those of it."""
-        job = self._job
         rounds = sorted({number, *in_flight.values()} & self.folders().keys())
         asked = {key: sites for each in rounds for key, sites in self._asked(each)}
         for key, sites in asked.items():
             self._tasks |= {site: key for site in sites if key.round in (number, in_flight.get(site))}
         resumed = [self._resumed(key, sites) for key, sites in asked.items()]
-        with job.changed:  # all at once: a new result must be numbered after every earlier one
+        with self._dispatcher.transaction():  # all at once: a new result must be numbered after every earlier one
             for each in resumed:
                 self._begin(*each)
-        self._forget_others(number)
+        self.delete_other_rounds(number)
         self._restored = True
 
     def _asked(self, number: int) -> Iterator[tuple[TaskKey, list[str]]]:
         """Open the model of a round, and yield its tasks with their sites; none if the model is damaged."""
-        book = self._job.journal(number)
-        entries = [entry for entry in book.records if "model" in entry]
+        journal = self._folders.open_journal(number)
+        entries = [entry for entry in journal.records if "model" in entry]
         try:
             if entries:
-                self._models[number] = open_tensor_file(book.folder / _MODEL_FILE, entries[0]["model"])
+                self._models[number] = open_tensor_file(journal.folder / _MODEL_FILE, entries[0]["model"])
         except StateError as e:
             log.warning("lost the model of %s: %s; its sites get the newest one", round_text(number), e)
             return
         for entry in entries:
-            yield TaskKey(TRAIN.name, number, entry["ask"][1]), [s for s in entry["sites"] if s in self._job.clients]
+            yield TaskKey(TRAIN.name, number, entry["ask"][1]), [s for s in entry["sites"] if s in self._sites.names]
 
     def _resumed(self, key: TaskKey, sites: Sequence[str]) -> tuple[TaskState, TaskFiles]:
-        (state, files), book = self._prepared(key, sites), self._job.journal(key.round)
+        state, files = self._prepared(key, sites)
+        journal = self._folders.open_journal(key.round)
         settled = {site for site in sites if self._tasks.get(site) != key}
         self._settled += [(key, site) for site in settled]
-        files.restore(book, without=settled)
-        restore(state, book.records, {*files.results, *settled})
+        files.restore(journal, without=settled)
+        restore(state, journal.records, {*files.results, *settled})
         out = dict.fromkeys(settled - state.answered.keys(), _SETTLED) | state.out
         return replace(state, out=out, taken=settled), files
 
-    def _forget_others(self, number: int) -> None:
-        """Delete the rounds that an earlier process has left and that are not in flight."""
-        job = self._job
-        with job.changed:
+    def delete_other_rounds(self, number: int) -> None:
+        """Delete the rounds that an earlier process has left and that are not in flight. number: of the next round."""
+        with self._dispatcher.transaction():
+            open_rounds = self._folders.open_rounds()
             for found, folder in self.folders().items():
-                if found not in job.journals:
+                if found not in open_rounds:
                     shutil.rmtree(folder)
-            job.machine.finish(number - 1, job.journals.keys())
+            self._table.mark_saved(number - 1, open_rounds)
 
 
 def _not_met(number: int, size: int, expected: int, absent: Mapping[str, Absence]) -> JobFailed:

@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 
 from ..api.limits import CARD_BYTES
 from ..model.task_kinds import FOR_SCRIPTS, TaskKind
 from ..state.warnings import Warnings
 from ..telemetry.warnings import NOT_ENCRYPTED
 from ..wire import wire_pb2 as wire
+from .site_table import Push
 
-Push = Callable[[wire.Downward], None]
 _NO_CARD = (
     "the site runs an earlier release, so the server can read its messages to and from other sites; upgrade its image"
 )

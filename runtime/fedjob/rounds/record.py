@@ -27,11 +27,12 @@ def round_record(
     phases: seconds. traffic: bytes in and out. digest: of the new model.
     """
     tasks = _main_tasks(job, number)
-    last = job.files[tasks[-1]] if tasks else None
+    last = job.tasks.files(tasks[-1]) if tasks else None
     answers: dict[str, Message] = {}
     records: dict[str, SiteRound] = {}
     missing: dict[str, Missing] = {}
-    for results, theirs, absent in [job.in_flight.outcome] if job.in_flight.outcome else map(job.outcome, tasks):
+    outcomes = [job.buffer_outcome] if job.buffer_outcome else [job.tasks.outcome(key) for key in tasks]
+    for results, theirs, absent in outcomes:
         answers |= results
         records |= theirs
         missing |= {each.site: each for each in absent}
@@ -65,15 +66,13 @@ def pool_scores(job: Coordinator, number: int, model: Tree | None, pool: pooled_
 
     pool: see `Algorithm.pool_scores`.
     """
-    with job.changed:
-        scored = any(result.scores for files in job.files.values() for result in files.results.values())
-    if job.details.curves or not scored:
+    if job.details.curves or not job.tasks.has_scores():
         return
     results = scores_of(job, number, model)
     if any(result.scores for result in results):
         found = pooled_evaluation.of_round(job, results, pool)
         job.describe(replace(job.details, metrics={**found.metrics, **job.details.metrics}, curves=found.curves))
-    elif not job.in_flight.outcome:
+    elif not job.buffer_outcome:
         why = "its scores are of other models than the one with which it began"
         job.warn(pooled_evaluation.NOT_POOLED, f"a round has no pooled metrics: {why}")
 
@@ -87,7 +86,7 @@ def _means(results: list[Message]) -> dict[str, float]:
 
 def _with_uploads(job: Coordinator, site: str, record: SiteRound) -> SiteRound:
     """Return a site's record with its further uploads in the round; see `TaskKind.adds_upload`."""
-    further = (files for files in job.files.values() if files.kind.adds_upload)
+    further = (files for files in job.tasks.all_files() if files.kind.adds_upload)
     uploads = [files.records[site] for files in further if site in files.records]
     size, seconds = sum(each.bytes_up for each in uploads), sum(each.seconds_up for each in uploads)
     return replace(record, bytes_up=record.bytes_up + size, seconds_up=round(record.seconds_up + seconds, 4))
@@ -96,7 +95,7 @@ def _with_uploads(job: Coordinator, site: str, record: SiteRound) -> SiteRound:
 def score_of(job: Coordinator, number: int, model: Tree | None, metric: str) -> Score:
     """Return a metric of the model with which the open round began; its value is NaN if there is none."""
     if metric in (details := job.details).metrics:
-        answered = {site for key in _main_tasks(job, number) for site in job.outcome(key)[0]}
+        answered = {site for key in _main_tasks(job, number) for site in job.tasks.outcome(key).results}
         return Score(details.metrics[metric], tuple(sorted((details.curves and details.curves.sites) or answered)))
     results = scores_of(job, number, model)
     scored = (each for each in results if math.isfinite(each.metrics.get(metric, math.nan)))
@@ -109,12 +108,12 @@ def scores_of(job: Coordinator, number: int, model: Tree | None) -> list[Message
 
     Others have scored an older model, or the one that the site before them has trained.
     """
-    if job.in_flight.outcome:
-        return [result for _, result in sorted(job.in_flight.outcome[0].items()) if result.round == number]
+    if job.buffer_outcome:
+        return [result for _, result in sorted(job.buffer_outcome.results.items()) if result.round == number]
     tasks = _main_tasks(job, number)
     if not any(kind.holds for kind in job.kinds.values()):
-        tasks = [key for key in tasks if _same(job.files[key].masters.get("params"), model)]
-    results = {site: result for key in tasks for site, result in job.outcome(key)[0].items()}
+        tasks = [key for key in tasks if _same(job.tasks.files(key).masters.get("params"), model)]
+    results = {site: result for key in tasks for site, result in job.tasks.outcome(key).results.items()}
     return _weighted(job, [results[site] for site in job.details.order[:1] or sorted(results) if site in results])
 
 
@@ -135,8 +134,7 @@ def _same(sent: Tree | None, model: Tree | None) -> bool:
 
 def _main_tasks(job: Coordinator, number: int) -> list[TaskKey]:
     """Return the server's tasks that the round is about: those for updates, or else those like the last one."""
-    with job.changed:
-        own = [key for key in job.machine.tasks if key.round == number and not key.sender]
+    own = [key for key in job.tasks.all_keys() if key.round == number and not key.sender]
     own = [key for key in own if not job.kinds[key.kind].follows_round]
     if job.details.matrix:  # its other tasks are about the models of sites
         return own[-1:]
@@ -149,7 +147,7 @@ def _transfers(job: Coordinator) -> tuple[Transfer, ...]:
     if not any(kind.holds for kind in job.kinds.values()):
         return ()
     sizes = Counter[tuple[str, str, bool]]()
-    with job.changed:
-        for each in (each for files in job.files.values() for each in files.transfers if each.sender in job.clients):
+    with job.dispatcher.transaction():
+        for each in (each for files in job.tasks.all_files() for each in files.transfers if each.sender in job.clients):
             sizes[each.sender, each.receiver, each.relayed] += each.bytes
     return tuple(Transfer(sender, to, size, relayed) for (sender, to, relayed), size in sorted(sizes.items()))

@@ -85,6 +85,10 @@ class TaskState:
         if self.arrivals is not None:
             self.arrivals.pop(site, None)
 
+    def expire(self) -> None:
+        """Let the task close, with the results that it has, when the machine next decides about it."""
+        self.rule = Rule(0, 0.0, close="Quorum")
+
     def reopen(self, lost: Collection[str], since: float) -> None:
         """Wait again for the sites whose results are lost, or that were left out."""
         self.out = {site: why for site, why in self.out.items() if site not in lost}

@@ -321,6 +321,11 @@ def packed_parts(
     return {"params": write(folder / f"task.{key.kind}.{key.number}.params.packed", packed, recycled)}
 
 
+def part_sizes(parts: Mapping[str, TensorFile]) -> tuple[tuple[str, int, str], ...]:
+    """Return the parts of a task as `TaskState` has them."""
+    return tuple((name, part.size, part.digest) for name, part in parts.items())
+
+
 def _expanded(parts: Mapping[str, Tree]) -> dict[str, Tree]:
     return {name: ties.expanded(part) for name, part in parts.items()}
 

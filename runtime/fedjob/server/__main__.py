@@ -27,7 +27,6 @@ from ..errors import FedJobError, IdentityError, JobFailed, TransportError
 from ..model.task_kinds import FOR_SCRIPTS, TaskKind
 from ..objects.files import make_folder
 from ..rounds.coordinator import Coordinator
-from ..rounds.events import Revoke
 from ..rounds.site_events import SiteEvents
 from ..security import certificates, spiffe
 from ..security.cert_watcher import CertWatcher
@@ -158,7 +157,7 @@ def _with_tracking(now: Status) -> Status:
 
 def _refuse_revoked(run: JobRun, calls: OpenCalls) -> None:
     identity = partial(spiffe.Identity, run.config.trust_domain, run.config.uid)
-    calls.revoke(spiffe.spiffe(identity(site)) for site in run.coordinator.machine.revoked)
+    calls.revoke(spiffe.spiffe(identity(site)) for site in run.coordinator.revoked)
 
 
 def _heed(run: JobRun, calls: OpenCalls, answer: hub_reporter.HubReply) -> None:
@@ -166,7 +165,7 @@ def _heed(run: JobRun, calls: OpenCalls, answer: hub_reporter.HubReply) -> None:
     coordinator = run.coordinator
     if answer.revoked is not None:
         with contextlib.suppress(OSError):  # a full disk delays only the record
-            coordinator.handle(Revoke(answer.revoked))
+            coordinator.revoke(answer.revoked)
         _refuse_revoked(run, calls)
     coordinator.pausing |= answer.pause
     coordinator.hold(held=answer.waiting)

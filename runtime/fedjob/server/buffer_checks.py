@@ -47,9 +47,8 @@ def marked(model: Tree, spec: JobSpec, job: Coordinator) -> Tree:
 def check_round(job: Coordinator, model: Tree | None, record: RoundRecord) -> None:
     """Warn of clips and of older sites. Raises JobFailed if the model has lost a variance that all sites had."""
     _warn_of_clips(job, record)
-    with job.changed:
-        older = sorted(job.older)
-        updates = [update for files in job.files.values() if files.kind.trains for update in files.results.values()]
+    older = job.older_sites()
+    updates = job.tasks.results_of(lambda kind: kind.trains)
     if model is None or not (updates := [update for update in updates if "params" in update.parts]):
         return
     buffers, variances = model_buffers.floats(model.layout), model_buffers.variances(model.layout)

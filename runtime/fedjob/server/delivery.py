@@ -12,8 +12,7 @@ from ..errors import CodecError, FedJobError, StateError
 from ..model.held import MODEL, Held
 from ..objects.tensor_file import TensorFile, open_tensor_file, write
 from ..rounds.coordinator import Coordinator
-from ..rounds.deliveries import Offer
-from ..rounds.membership import JOB_OVER, Member
+from ..rounds.deliveries import ABSENT, Offer
 from ..telemetry.site_record import REASONS
 from ..tensors import precision
 from ..tensors.tree import Tree, with_layout
@@ -25,8 +24,7 @@ from .final_model import MODEL_FILE
 
 log = logging.getLogger("fedjob.server")
 _EXCHANGED_FILE = "delivered.safetensors"
-_ABSENT = "Absent"
-_WHY = {**REASONS, _ABSENT: "the site was not connected (spec.failurePolicy.siteLostSeconds)"}
+_WHY = {**REASONS, ABSENT: "the site was not connected (spec.failurePolicy.siteLostSeconds)"}
 
 
 def spread(config: ServerConfig, job: Coordinator, state: State) -> None:
@@ -37,8 +35,7 @@ def spread(config: ServerConfig, job: Coordinator, state: State) -> None:
     held = {(workflow.options.top if name == TOP and isinstance(workflow, Split) else name): file
             for name, file in state.held.items()}  # fmt: skip
     job.deliveries.hold(held if MODEL in held else {})
-    with job.changed:
-        wanting = sorted(job.deliveries.wanting) if MODEL in held else []
+    wanting = job.deliveries.waiting_sites() if MODEL in held else []
     files: dict[str, Held] = {site: held.get(site) or held[MODEL] for site in wanting}
     number = workflow.rounds + 2  # beyond every checkpoint, so that no restart replays it: other sites may ask then
     try:
@@ -56,7 +53,7 @@ def prepare(config: ServerConfig, job: Coordinator, master: Tree | None) -> None
         offer = Offer(held=held, description=job.described.packed, reason="" if held else "Unavailable")
     elif not (config.run / MODEL_FILE).exists():
         offer = Offer(reason="NoModel")
-    elif not job.deliveries.wanting:
+    elif not job.deliveries.waiting_sites():
         return
     else:
         try:
@@ -91,29 +88,12 @@ def _exchanged(config: ServerConfig, job: Coordinator, master: Tree | None) -> T
 
 def await_sites(config: ServerConfig, job: Coordinator) -> None:
     """Wait until each site has the model, or is given up; warn of those. Call it after the sites are told of the end."""
-    deliveries, limits = job.deliveries, job.limits
-    until = job.now() + config.job.spec.delivery_seconds * limits.slowdown
-    with job.changed:
-        if deliveries.wanting and not deliveries.offer.reason:
-            log.info("delivering the final model to %d sites", len(deliveries.wanting))
-        while deliveries.wanting and not (deliveries.offer.reason or job.stopping):
-            sites = [job.machine.sites[name] for name in deliveries.wanting]
-            due = {site.name: min(_absent_at(site, limits.site_lost_seconds), until) for site in sites}
-            for site in (site for site in sites if due[site.name] <= job.now()):
-                deliveries.settle(site.name, "" if site.revoked else "TimedOut" if site.stream else _ABSENT)
-            job.changed.wait(max(min(due.values()) - job.now(), 0.0))
-        if deliveries.offer.reason == "Unavailable":
-            deliveries.failed |= dict.fromkeys(deliveries.wanting, "Unavailable")
-        deliveries.offer = Offer(reason=deliveries.offer.reason or "Late") if not job.stopping else deliveries.offer
-        failed = sorted(deliveries.failed.items())
-    for name, reason in failed:
+    deadline = job.now() + config.job.spec.delivery_seconds * job.limits.slowdown
+    waiting = job.deliveries.waiting_sites()
+    if waiting and not job.deliveries.offer.reason:
+        log.info("delivering the final model to %d sites", len(waiting))
+    failed = job.deliveries.await_sites(deadline, job.limits.site_lost_seconds)
+    for name, reason in sorted(failed.items()):
         why = _WHY.get(reason, _WHY["Unavailable"])
         job.warnings.set("ModelNotDelivered", f"the site did not get the final model: {why}", name)
     (config.state / _EXCHANGED_FILE).unlink(missing_ok=True)
-
-
-def _absent_at(site: Member, lost_seconds: float) -> float:
-    """Return when a site counts as absent."""
-    if site.stream is not None:
-        return float("inf")
-    return site.gone_since + (0.0 if site.left and site.left != JOB_OVER else lost_seconds)

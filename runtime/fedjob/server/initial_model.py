@@ -79,8 +79,7 @@ def choose(config: ServerConfig, coordinator: Coordinator, initial: TensorFile |
 
 def drop_offers(coordinator: Coordinator) -> None:
     """Delete the offered models. Call this once the first checkpoint has the initial model."""
-    with coordinator.changed:
-        offers = [each for files in coordinator.files.values() if files.kind.once for each in files.results.values()]
+    offers = coordinator.tasks.results_of(lambda kind: kind.once)
     reclaim(file.path for offer in offers if (file := existing_file(offer.parts.get("params"))))
 
 

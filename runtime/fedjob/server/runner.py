@@ -24,8 +24,9 @@ from ..objects.files import reclaim
 from ..objects.scratch_file import ScratchFile
 from ..objects.tensor_file import existing_file
 from ..privacy import attempt_settings
-from ..rounds.coordinator import Coordinator, Interrupted
+from ..rounds.coordinator import Coordinator
 from ..rounds.limits import Limits
+from ..rounds.monitor import Interrupted
 from ..rounds.record import pool_scores, round_record
 from ..secure_aggregation.server import participant_sets
 from ..secure_aggregation.server.summing import Settings, secured
@@ -250,8 +251,8 @@ def _saved(run: JobRun) -> State | None:
         state = replace(state, round=trained)
     run.coordinator.add_running_seconds(before)
     _sync(run, lambda: None)
-    run.coordinator.go_on_from(state.round)
-    run.coordinator.recall(history)
+    run.coordinator.resume_from(state.round)
+    run.coordinator.restore_contributions(history)
     run.progress.completed_rounds = run.progress.recalled_rounds = min(run.progress.trained_rounds, workflow.rounds)
     return cast(State, state)
 

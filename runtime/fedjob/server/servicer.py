@@ -12,8 +12,8 @@ from .. import __version__
 from ..api.limits import DRAIN_SECONDS, FLUSH_SECONDS, QUEUED_CARDS, QUEUED_PACKETS
 from ..errors import TransportError
 from ..objects.windows import Windows
-from ..rounds.coordinator import Push
 from ..rounds.site_events import SiteEvents
+from ..rounds.site_table import Push
 from ..rounds.task_files import task_key
 from ..telemetry.events import ChunksReceived, ChunksSent, Emit
 from ..text.sanitize import one_line

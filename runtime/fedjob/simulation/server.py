@@ -7,7 +7,6 @@ from pathlib import Path
 from typing import Any
 
 from ..rounds.coordinator import Coordinator
-from ..rounds.events import Effect
 from ..state import checkpoint
 from .faults import Killed
 from .network import Network
@@ -18,24 +17,20 @@ class MortalCoordinator(Coordinator):
 
     def __init__(self, network: Network, *args: Any, **kwargs: Any) -> None:
         self._network = network
-        super().__init__(*args, clock=network, **kwargs)
+        super().__init__(*args, clock=network, before_effect=self._step, **kwargs)
 
-    def carry_out(self, effect: Effect) -> None:
-        """See `Coordinator.carry_out`."""
+    def _step(self) -> None:
         try:
             self._network.step()
         except Killed:
             self.interrupt()  # it does nothing more
             raise
-        super().carry_out(effect)
 
     def close(self) -> None:
         """Close its files, as the end of a process does."""
         self.warnings.save()
-        for book in self.journals.values():
-            book.close()
-        for upload in self.uploads.values():
-            upload.close()
+        self._folders.close()
+        self.uploads.close_outside(())
 
 
 class NoSync(checkpoint.BackgroundSync):

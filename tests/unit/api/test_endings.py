@@ -44,7 +44,7 @@ def joined(of: Coordinator, site: str) -> None:
 def test_a_script_that_ended_early_gets_a_next_step(init: bool, rounds: int, says: str, tmp_path: Path) -> None:
     """Rounds of an earlier server process count."""
     server = coordinator(tmp_path)
-    server.recall([RoundRecord(number, contributors=("a",)) for number in range(rounds)])
+    server.restore_contributions([RoundRecord(number, contributors=("a",)) for number in range(rounds)])
     if init:
         joined(server, "a")
     SiteEvents(server).gone("a", SCRIPT_ENDED, "")

@@ -6,7 +6,6 @@ import contextlib
 import errno
 import gc
 import threading
-import time
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
@@ -17,17 +16,19 @@ from fedjob.api.result import Absence, JobResult
 from fedjob.errors import JobFailed, PeerFailed
 from fedjob.model.receipt import Receipt
 from fedjob.rounds.clock import Clock
-from fedjob.rounds.coordinator import Coordinator, Interrupted, Limits
-from fedjob.rounds.events import Begin, Cancel, Result
+from fedjob.rounds.coordinator import Coordinator
+from fedjob.rounds.events import Cancel, Result
+from fedjob.rounds.limits import Limits
+from fedjob.rounds.machine import Machine
 from fedjob.rounds.membership import Member, absences, silence
-from fedjob.rounds.quorum import Rule
+from fedjob.rounds.monitor import Interrupted
 from fedjob.rounds.site_events import SiteEvents
-from fedjob.rounds.task import TaskKey, TaskState
+from fedjob.rounds.task import TaskKey
 from fedjob.state.journal import Journal
 from fedjob.telemetry.records import RoundRecord
 from fedjob.tensors.tree import in_memory
 from fedjob.wire import wire_pb2 as wire
-from fedjob.workflows.peers import Message, Offer
+from fedjob.workflows.peers import Answers, Message, Offer
 
 FIRST, SECOND = ["Offer", 0], ["Offer", 1]
 LOST_SECONDS = 300.0
@@ -80,19 +81,20 @@ def connect(coordinator: Coordinator, site: str) -> Callable[[], None]:
 def lost(coordinator: Coordinator, seconds: float) -> set[str]:
     """Return the sites that a round continues without, so many seconds from now."""
     away = [site for site in coordinator.sites() if site.stream is None]
-    return set(absences(away, time.monotonic() + seconds, LOST_SECONDS)[1])
+    return set(absences(away, coordinator.now() + seconds, LOST_SECONDS)[1])
 
 
 @pytest.mark.parametrize("stays", [True, False])
 def test_an_outage_of_all_sites_is_no_sites_own_and_the_first_that_is_back_does_not_close_the_round_alone(
     stays: bool, tmp_path: Path
 ) -> None:
-    coordinator = Coordinator("abc", frozenset(), Limits(6000.0, 0.0, LOST_SECONDS, 600.0, 6000.0), tmp_path)
+    clock = Minutes()
+    limits = Limits(6000.0, 0.0, LOST_SECONDS, 600.0, 6000.0)
+    coordinator = Coordinator("abc", frozenset(), limits, tmp_path, clock=clock)
     cuts = [connect(coordinator, site) for site in "abc"]
     for cut in cuts[int(stays) :]:
         cut()
-    for site in coordinator.machine.sites.values():
-        site.gone_since -= 1000.0  # so long ago
+    clock.at += 1000.0
     away = {"b", "c"} if stays else {"a", "b", "c"}
     assert lost(coordinator, 0.0) == away
     connect(coordinator, "b")
@@ -115,7 +117,7 @@ def test_a_site_that_gives_no_answer_is_named_with_what_its_script_said_last(tmp
     SiteEvents(coordinator).connect("a", 1, push)
     with pytest.raises(PeerFailed, match=r"^a: PeerLost: KeyError: 'test_loader' \(no result when the round closed\)$"):
         coordinator.ask("a", Offer())
-    (missing,) = coordinator.outcome(TaskKey("Offer", 0))[2]
+    (missing,) = coordinator.missing()
     assert (missing.reason, missing.message) == (
         "DeadlineExceeded",
         "KeyError: 'test_loader' (no result when the round closed)",
@@ -130,10 +132,9 @@ def test_a_site_that_is_lost_is_named_with_what_its_script_said_last() -> None:
     assert absences([site], 9.0, 5.0)[1] == {"a": why}
 
 
-def open_round(coordinator: Coordinator, number: int) -> None:
-    """Send both sites a training task."""
-    coordinator.journals[number] = Journal(coordinator.folder / f"round-{number:06d}")
-    coordinator.handle(Begin(TaskState(TaskKey("Train", number), frozenset("ab"), Rule(2, 90.0))))
+def open_round(coordinator: Coordinator, number: int) -> Answers:
+    """Send both sites a training task, which is open as long as the caller keeps the answers."""
+    return coordinator.ask_all(["a", "b"], Message("Train", number), quorum=2)
 
 
 @pytest.mark.parametrize("process", ["same", "next", "one after a kill between the state and the end of the round"])
@@ -141,14 +142,14 @@ def test_an_answer_whose_verdict_was_lost_is_accepted_again_when_its_round_is_ov
     tmp_path: Path, process: str
 ) -> None:
     coordinator = begun(tmp_path)
-    open_round(coordinator, 0)
-    coordinator.handle(Result("a", TaskKey("Train", 0), "sent"))
+    first = open_round(coordinator, 0)
+    coordinator.dispatcher.handle(Result("a", TaskKey("Train", 0), "sent"))
     if process != "one after a kill between the state and the end of the round":
         coordinator.finish_round()
     if process != "same":
         coordinator = begun(tmp_path)
-        coordinator.go_on_from(1)
-    open_round(coordinator, 1)
+        coordinator.resume_from(1)
+    second = open_round(coordinator, 1)
 
     def verdict(site: str, upload: str, kind: str = "Train", number: int = 0) -> str:
         announced = wire.Announce(key=wire.Key(kind=kind, round=number, ask=0), attempt=1, upload=upload)
@@ -159,6 +160,7 @@ def test_an_answer_whose_verdict_was_lost_is_accepted_again_when_its_round_is_ov
     assert verdict("a", "sent") == "accepted: True"
     assert verdict("a", "another") == verdict("b", "sent") == verdict("a", "sent", "Evaluate") == "PastRound"
     assert [path.name for path in tmp_path.glob("round-*")] == ["round-000001"]
+    del first, second
 
 
 def test_a_site_leaves_as_it_has_heard_of_the_end_and_is_not_lost() -> None:
@@ -270,13 +272,13 @@ def test_a_quorum_out_of_reach_fails_the_job_unless_it_waits_for_sites(
     coordinator = timed(tmp_path, Minutes(), wait_seconds=wait)
     SiteEvents(coordinator).gone("b", "Evicted", "full")
     with pytest.raises(JobFailed, match="b") if fails else contextlib.nullcontext():
-        coordinator.check_reach(2)
-    coordinator.check_reach(1)
+        coordinator.dispatcher.sites.check_quorum_reachable(2)
+    coordinator.dispatcher.sites.check_quorum_reachable(1)
 
 
 def test_only_updates_count_as_contributions(tmp_path: Path) -> None:
     coordinator = begun(tmp_path)
-    coordinator.recall(
+    coordinator.restore_contributions(
         [RoundRecord(0, "Train", contributors=("a", "z")), RoundRecord(1, "Evaluate", contributors=("b",))]
     )
     assert [(site.rounds, site.counted) for site in coordinator.sites()] == [({0}, 1), (set(), 0)]
@@ -331,7 +333,7 @@ def test_a_site_downloads_a_task_that_has_parts_and_works_on_one_without(tmp_pat
         coordinator = Coordinator(["bonn"], frozenset(), Limits(*[60.0] * 5), tmp_path / kind)
         connect(coordinator, "bonn")
         coordinator.send("bonn", Message(kind, 0, parts))
-        assert coordinator.machine.tasks[TaskKey(kind, 0)].sites == {"bonn"}
+        assert coordinator.tasks.state(TaskKey(kind, 0)).sites == {"bonn"}
         coordinator.ask_all(["bonn"], Message(kind, 0, parts))
         assert coordinator.sites()[0].state == state
 
@@ -344,7 +346,7 @@ def test_large_tasks_overwrite_the_files_of_closed_rounds(tmp_path: Path) -> Non
     old.write_bytes(bytes(2 << 20))
     inode = old.stat().st_ino
     coordinator.send("a", Message("Train", 0, {"params": in_memory({"w": np.ones(300_000)})}))
-    assert coordinator.files[TaskKey("Train", 0)].parts["params"].path.stat().st_ino == inode
+    assert coordinator.tasks.files(TaskKey("Train", 0)).parts["params"].path.stat().st_ino == inode
 
 
 def test_an_event_during_a_decision_waits_for_its_end(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -352,14 +354,14 @@ def test_an_event_during_a_decision_waits_for_its_end(tmp_path: Path, monkeypatc
     coordinator, heard = begun(tmp_path), list[wire.Downward]()
     SiteEvents(coordinator).connect("a", 1, heard.append)
     answers, key = coordinator.ask_all(["a", "b"], Offer()), TaskKey("Offer", 0)
-    decide = coordinator.machine._result
+    decide = Machine._result
 
-    def collected(event: Result, now: float) -> None:
-        assert coordinator.handle(Cancel(key)) is None
-        decide(event, now)
+    def collected(machine: Machine, event: Result, now: float) -> None:
+        assert coordinator.dispatcher.handle(Cancel(key)) is None
+        decide(machine, event, now)
 
-    monkeypatch.setattr(coordinator.machine, "_result", collected)
-    assert coordinator.handle(Result("b", key, "sent")) == Receipt(True)
+    monkeypatch.setattr(Machine, "_result", collected)
+    assert coordinator.dispatcher.handle(Result("b", key, "sent")) == Receipt(True)
     assert [event.WhichOneof("event") for event in heard] == ["task", "cancel"]
     del answers
 
@@ -370,8 +372,8 @@ def test_a_workflow_that_leaves_its_loop_ends_the_task_at_once(tmp_path: Path) -
     gc.disable()
     try:
         answers = coordinator.ask_all(["a", "b"], Offer())
-        assert not coordinator.machine.tasks[TaskKey("Offer", 0)].closed
+        assert not coordinator.tasks.state(TaskKey("Offer", 0)).closed
         del answers
-        assert coordinator.machine.tasks[TaskKey("Offer", 0)].closed
+        assert coordinator.tasks.state(TaskKey("Offer", 0)).closed
     finally:
         gc.enable()

@@ -16,6 +16,7 @@ from fedjob.model.header import Header
 from fedjob.rounds.clock import Clock
 from fedjob.rounds.coordinator import Coordinator
 from fedjob.rounds.limits import Limits
+from fedjob.rounds.round_folders import round_number
 from fedjob.rounds.site_events import SiteEvents
 from fedjob.simulation.site import uploaded
 from fedjob.tensors.safetensors import flatten
@@ -36,7 +37,7 @@ class _Server(Clock):
         self.script: list[Callable[[], object]] = []
         self.tasks: dict[str, wire.Key] = {}
         self.job = Coordinator("abcd", frozenset(), Limits(100.0, wait, 5.0, 600.0, 6000.0), folder, clock=self)
-        self.job.go_on_from(number)
+        self.job.resume_from(number)
         for site in sites:
             self.connect(site)
 
@@ -104,7 +105,7 @@ def test_the_disk_holds_only_models_and_results_in_flight(tmp_path: Path) -> Non
     server = _Server(tmp_path)
     for site in "abc" * 4:
         server.round(site, max_staleness=3)
-        assert server.job.in_flight.folders().keys() == set(server.in_flight.values())
+        assert {round_number(folder) for folder in tmp_path.glob("round-*")} == set(server.in_flight.values())
         assert min(server.in_flight.values()) >= server.number - 3
         assert not list(tmp_path.glob("round-*/Train.*"))
         assert len(list(tmp_path.glob("recycled/*"))) <= 4

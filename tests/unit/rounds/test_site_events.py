@@ -21,11 +21,12 @@ from fedjob.model.receipt import Receipt
 from fedjob.objects.chunks import CHUNK_BYTES, Chunk, digest, whole_digest
 from fedjob.objects.tensor_file import write_values
 from fedjob.rounds.clock import Clock
-from fedjob.rounds.coordinator import Coordinator, Interrupted
+from fedjob.rounds.coordinator import Coordinator
 from fedjob.rounds.limits import Limits
+from fedjob.rounds.monitor import Interrupted
 from fedjob.rounds.quorum import Rule
 from fedjob.rounds.site_events import SiteEvents
-from fedjob.rounds.site_tasks import saved
+from fedjob.rounds.site_tasks import read_saved_tasks
 from fedjob.rounds.task import TaskKey
 from fedjob.rounds.task_files import Upload, task_key
 from fedjob.tensors.safetensors import flatten
@@ -49,8 +50,9 @@ class Job:
         self.sites = SiteEvents(self.coordinator)
         self.told: dict[str, list[wire.Downward]] = {"a": [], "b": []}
         self.error: BaseException | None = None
-        for site, heard in self.told.items():
-            self.sites.connect(site, 1, heard.append)
+        self.streams = {site: heard.append for site, heard in self.told.items()}
+        for site, stream in self.streams.items():
+            self.sites.connect(site, 1, stream)
         params = write_values(folder / "model", model)
         task = Train(round=0, params=params) if kind == "Train" else Message(kind, 0, {"params": params})
         answers = self.coordinator.ask_all(["a", "b"], task)
@@ -161,12 +163,12 @@ def test_a_task_can_be_given_up_once(job: Job) -> None:
     sent = note(key=key, parts={"params": MODEL}, rule=wire.Rule(sites=["b"], quorum=1))
     assert job.sites.deliver("a", sent)
     assert job.sites.deliver("a", note(1))
-    before = len(job.coordinator.journals[0].records)
+    before = len(job.coordinator.dispatcher.folders.journal(0).records)
     for _ in range(3):
         job.sites.forgo("a", task_key(key))
         job.sites.forgo("a", task_key(note(1).key))
         job.sites.forgo("b", task_key(key))
-    assert len(job.coordinator.journals[0].records) == before + 1
+    assert len(job.coordinator.dispatcher.folders.journal(0).records) == before + 1
 
 
 def test_metadata_that_would_grow_on_its_way_is_refused(job: Job) -> None:
@@ -182,21 +184,21 @@ def test_a_task_closes_while_its_sender_has_time_left(tmp_path: Path) -> None:
     now[0] = 20.0
     key = wire.Key(kind="Train", sender=wire.Sender(site="a", kind="Mix"))
     assert job.sites.deliver("a", note(key=key, parts={"params": MODEL}, rule=wire.Rule(sites=["b"], quorum=1)))
-    assert job.coordinator.machine.tasks[task_key(key)].rule == Rule(1, 0.9 * 40.0, "Deadline")
+    assert job.coordinator.tasks.state(task_key(key)).rule == Rule(1, 0.9 * 40.0, "Deadline")
     job.stop()
 
 
 def test_a_restarted_server_sends_again_what_is_intact(job: Job, caplog: pytest.LogCaptureFixture) -> None:
     for number in (0, 1):
         assert job.sites.deliver("a", note(number, parts={"number": {"n": np.full(2, number)}}))
-    book, parent = job.coordinator.journals[0], TaskKey("Mix", 0)
+    book, parent = job.coordinator.dispatcher.folders.journal(0), TaskKey("Mix", 0)
     keys = [task_key(note(number).key) for number in (0, 1)]
-    assert [key for key, _, _ in saved(book, parent)] == keys
-    path = job.coordinator.files[keys[1]].parts["number"].path
+    assert [key for key, _, _ in read_saved_tasks(book, parent)] == keys
+    path = job.coordinator.tasks.files(keys[1]).parts["number"].path
     path.write_bytes(path.read_bytes()[:-1] + b"x")
-    assert [(key, list(parts)) for key, _, parts in saved(book, parent)] == [(keys[0], ["number"])]
+    assert [(key, list(parts)) for key, _, parts in read_saved_tasks(book, parent)] == [(keys[0], ["number"])]
     assert caplog.messages[0].startswith(f"lost a task of site a: {path}: altered")
-    assert not list(saved(book, TaskKey("Mix", 0, 1)))
+    assert not list(read_saved_tasks(book, TaskKey("Mix", 0, 1)))
 
 
 @pytest.mark.parametrize(
@@ -262,16 +264,18 @@ def sealed(job: Job, upload: Upload) -> Receipt:
 
 def test_an_upload_is_counted_validated_and_accepted_once(training: Job) -> None:
     announce, data = result(training)
-    site = training.coordinator.machine.sites["a"]
     training.sites.sent("a", 10, 30, 10)
+    site, _ = training.coordinator.sites()
     assert (site.state, site.done_bytes, site.total_bytes) == ("Downloading", 10, 30)
     training.sites.sent("a", 30, 30, 20)
     upload = uploaded(training, announce, data)
+    site, _ = training.coordinator.sites()
     assert (site.state, site.done_bytes, site.total_bytes) == ("Uploading", len(data), len(data))
     assert sealed(training, upload) == Receipt(True)
     assert (training.coordinator.bytes_out, training.coordinator.bytes_in) == (30, len(data))
+    site, _ = training.coordinator.sites()
     assert (site.bytes_down, site.bytes_up, site.examples, site.metrics) == (0, 0, 5.0, {"loss": 2})
-    records = training.coordinator.files[TaskKey("Train", 0)].records
+    records = training.coordinator.tasks.files(TaskKey("Train", 0)).records
     assert (records["a"].bytes_down, records["a"].bytes_up) == (30, len(data))
     assert training.sites.begin("a", announce) == Receipt(True)  # the receipt was lost
     announce.upload = "2" * 32
@@ -301,7 +305,7 @@ def test_a_result_is_validated_once_at_a_time(training: Job, monkeypatch: pytest
     monkeypatch.setattr(Upload, "judge", judged)
     assert sealed(training, upload)
     assert said == ["the previous upload of this result is still being validated; retry"]
-    assert not training.coordinator.judged
+    training.coordinator.uploads.check_not_validating("Train.0.a")
 
 
 def test_an_upload_waits_for_disk_space(training: Job, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -329,6 +333,6 @@ def test_an_upload_waits_for_disk_space(training: Job, monkeypatch: pytest.Monke
 
 
 def test_the_hub_says_why_a_site_is_gone(training: Job) -> None:
-    training.coordinator.machine.sites["b"].disconnect(0.0)
+    training.sites.disconnect("b", training.streams["b"])
     training.sites.gone("b", "Evicted", "the node is full")
-    assert training.coordinator.machine.sites["b"].left == Absence("Evicted", "the node is full")
+    assert training.coordinator.sites()[1].left == Absence("Evicted", "the node is full")

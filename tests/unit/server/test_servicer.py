@@ -63,7 +63,7 @@ def test_a_download_ends_when_its_file_is_reused_for_another_site(tmp_path: Path
 def test_chunks_from_the_page_cache_are_checked_too(tmp_path: Path) -> None:
     coordinator = Coordinator("a", frozenset(), Limits(*[60.0] * 5), tmp_path, kinds=table(TRAIN, TaskKind("Hint")))
     coordinator.send("a", Message("Hint", 0, {"x": in_memory({"w": np.arange(700_000, dtype=np.float32)})}))
-    part = next(iter(coordinator.files.values())).parts["x"]
+    part = coordinator.tasks.all_files()[0].parts["x"]
     service = JobService(SiteEvents(coordinator), "uid", TRUST_DOMAIN, lambda _: None)
 
     async def fetched() -> list[bytes]:
@@ -82,7 +82,7 @@ def test_chunks_from_the_page_cache_are_checked_too(tmp_path: Path) -> None:
 def test_only_whole_chunks_are_read_since_each_is_checked(stop: int, tmp_path: Path) -> None:
     coordinator = Coordinator("a", frozenset(), Limits(*[60.0] * 5), tmp_path, kinds=table(TRAIN, TaskKind("Hint")))
     coordinator.send("a", Message("Hint", 0, {"x": in_memory({"w": np.zeros(700_000, np.float32)})}))
-    part = next(iter(coordinator.files.values())).parts["x"]
+    part = coordinator.tasks.all_files()[0].parts["x"]
     service = JobService(SiteEvents(coordinator), "uid", TRUST_DOMAIN, lambda _: None)
 
     async def fetched() -> list[bytes]:

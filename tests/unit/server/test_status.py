@@ -8,14 +8,15 @@ from pathlib import Path
 import pytest
 
 from fedjob.api.result import Absence
+from fedjob.rounds.clock import Clock
 from fedjob.rounds.coordinator import Coordinator
 from fedjob.rounds.limits import Limits
 from fedjob.rounds.membership import JOB_OVER
-from fedjob.rounds.task import TaskKey
 from fedjob.server.status import JobProgress, status
 from fedjob.state.job_record import JobRecord
 from fedjob.telemetry.events import RoundCompleted
 from fedjob.telemetry.records import Condition, Evaluation, FinalModel, JobRef, RoundRecord, to_json
+from fedjob.workflows.peers import Message
 
 
 def test_a_condition_is_in_the_status_from_when_it_is_set_until_it_is_cleared(tmp_path: Path) -> None:
@@ -73,12 +74,12 @@ def test_the_final_evaluation_is_in_the_status_once_it_ends(tmp_path: Path) -> N
     assert status(progress, coordinator).progress.completed_rounds == 1
 
 
-class _Clocked(Coordinator):
-    """A coordinator whose round has run for so long."""
+class _StoppedClock(Clock):
+    """A clock that a test sets."""
 
     seconds = 0.0
 
-    def round_seconds(self) -> float:
+    def now(self) -> float:
         return self.seconds
 
 
@@ -96,7 +97,9 @@ class _Clocked(Coordinator):
 def test_the_eta_is_of_the_rounds_that_are_left(
     tmp_path: Path, completed: int, at: int, elapsed: float, model: FinalModel, eta: float | None
 ) -> None:
-    coordinator = _Clocked("a", frozenset(), Limits(1.0, 0.0, 1.0, 1.0, 1.0), tmp_path)
-    coordinator.seconds, coordinator.machine.newest = elapsed, TaskKey("Train", at)
+    clock = _StoppedClock()
+    coordinator = Coordinator("a", frozenset(), Limits(1.0, 0.0, 1.0, 1.0, 1.0), tmp_path, clock=clock)
+    coordinator.ask_all(["a"], Message("Train", at))
+    clock.seconds = elapsed
     progress = JobProgress(JobRef("digits"), 4, completed, "Running", round_seconds=[10.0] * completed, model=model)
     assert status(progress, coordinator).progress.eta_seconds == eta

@@ -135,7 +135,7 @@ def test_both_directions_use_several_connections_of_a_proxy_and_survive_their_fa
     armed = [job.line.arm(fault) for fault in faults]
     job.receive()
     assert job.line.made > 8
-    wait_until(lambda: job.coordinator.machine.sites["a"].state == "Training")
+    wait_until(lambda: job.coordinator.sites()[0].state == "Training")
     job.send()
     assert all(each.struck.is_set() for each in armed)
 
@@ -206,7 +206,8 @@ def test_chunk_calls_reach_only_the_callers_own_upload_and_are_bounded(job):
     ):
         with pytest.raises(grpc.RpcError, match=error):
             list(job.call(site, name)(iter([message]), metadata=named))
-    assert [partial.held for partial in job.coordinator.uploads.values()] == [0]
+    assert list(job.coordinator.uploads.unwritten_bytes()) == ["a"]
+    assert job.coordinator.bytes_in == 0
 
     puts = [job.call("a", "PutChunk") for _ in range(8)]
     calls = [puts[i % 8](job.kept_open(), metadata=named) for i in range(CHUNK_CALLS.value + 3)]

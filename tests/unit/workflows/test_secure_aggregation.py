@@ -15,6 +15,7 @@ from fedjob.api import Exchange, FedAvg, FedAvgM, FedOpt, FedProx, Filter, Priva
 from fedjob.client.peers.identity import OwnKey
 from fedjob.client.peers.site_peers import SitePeers
 from fedjob.errors import JobFailed
+from fedjob.rounds.dispatcher import Dispatcher
 from fedjob.secure_aggregation import fixed_point
 from fedjob.secure_aggregation.double_masking import Participant
 from fedjob.secure_aggregation.roster import read, to_json
@@ -24,7 +25,6 @@ from fedjob.secure_aggregation.site.masking import Masker
 from fedjob.secure_aggregation.tasks import OPEN
 from fedjob.security import cards
 from fedjob.simulation.network import Network
-from fedjob.simulation.server import MortalCoordinator
 from fedjob.simulation.site import Site
 from fedjob.tensors.tree import from_encoder, to_encoder
 from fedjob.testing import Crash, Faults
@@ -370,11 +370,11 @@ def test_masks_that_are_switched_on_or_off_in_a_round_make_the_sites_train_again
     def killed(self, effect):
         carry_out(self, effect)
         if effect.__class__.__name__ == "Journal" and effect.event == "closed" and not kills:
-            kills.append(self.interrupt())
+            kills.append(self._monitor.interrupt())
             raise testing.Killed
 
-    carry_out, kills = MortalCoordinator.carry_out, []
-    monkeypatch.setattr(MortalCoordinator, "carry_out", killed)
+    carry_out, kills = Dispatcher._carry_out, []
+    monkeypatch.setattr(Dispatcher, "_carry_out", killed)
     monkeypatch.setattr(testing, "_serve", served)
     result = run(FedAvg(rounds=1), "abc", privacy=before, exchange=Exchange(params="Diff"))
     assert_plain_mean(result)

@@ -17,7 +17,7 @@ class RootEvents(SiteEvents):
     def answer(self, question: wire.Item) -> wire.Answer:
         """Return the answer to a question about a site; see wire.proto."""
         try:
-            with self._job.changed:
+            with self._dispatcher.transaction():
                 if question.HasField("download"):
                     return self._download(question.site, question.download)
                 if question.HasField("announced"):
@@ -28,10 +28,10 @@ class RootEvents(SiteEvents):
 
     def arrived(self, name: str, moved: wire.Moved) -> None:
         """Count bytes of a result, unless its task is over."""
-        with self._job.changed:
-            task = self._job.machine.tasks.get(self._job.last_task())
-            if task is not None and task.waits_for(name):
-                self._count(name, task.key, moved.size, moved.done, moved.total)
+        with self._dispatcher.transaction():
+            key = self._tasks.newest
+            if self._tasks.waits_for(key, name):
+                self._count(name, key, moved.size, moved.done, moved.total)
 
     def _download(self, name: str, digest: str) -> wire.Answer:
         file = self.object(name, digest)
@@ -40,7 +40,7 @@ class RootEvents(SiteEvents):
     def _announced(self, name: str, announce: wire.Announce) -> wire.Answer:
         if isinstance(receipt := self._expected(name, announce), Receipt):
             return _verdict(receipt)
-        sent = self._job.files[task_key(announce.key)].parts
+        sent = self._tasks.files(task_key(announce.key)).parts
         return wire.Answer(parts=[wire.Part(name=n, size=file.size, digest=file.digest) for n, file in sent.items()])
 
     def _stored(self, name: str, stored: wire.Stored) -> Receipt:
@@ -51,7 +51,7 @@ class RootEvents(SiteEvents):
             return self._decide(Result(name, key, refusal=Absence(stored.refusal.reason, stored.refusal.message)))
         described = zip(announce.parts, stored.shapes, strict=True)
         entries = {part.name: {"digest": part.digest, "shapes": shapes} for part, shapes in described}
-        return self._take(name, self._job.files[key], announce.upload, header, {}, entries)
+        return self._take(name, self._tasks.files(key), announce.upload, header, {}, entries)
 
 
 def _verdict(receipt: Receipt) -> wire.Answer:

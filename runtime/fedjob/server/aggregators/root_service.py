@@ -126,10 +126,7 @@ class RootService:
     async def fetch(self, peer: str | None, wanted: wire.Wanted) -> AsyncIterator[bytes]:
         """Send an object of a task or of an order."""
         self._admit(peer)
-        with self._job.changed:
-            sent = {part.digest: part for files in self._job.files.values() for part in files.downloads}
-            sent |= {final.digest: final} if (final := self._job.deliveries.offer.file) else {}
-        file = sent.get(wanted.digest) or self._job.offered.get(wanted.digest)
+        file = self._job.find_object(wanted.digest)
         if file is None:
             raise NotThere(f"no open task has an object {wanted.digest[:12]}")
         for at in range(wanted.start, wanted.stop, CHUNK_BYTES):
@@ -139,11 +136,13 @@ class RootService:
         """Receive the file of an order: its announcement, then all its chunks."""
         self._admit(peer)
         first = await anext(frames, None)
-        with self._job.changed:
-            if not isinstance(first, wire.Frame) or first.announce.upload not in self._job.pending:
-                return
-            folder, part = self._job.journals[self._job.round].folder, first.announce.parts[0]
+        if not isinstance(first, wire.Frame):
+            return
         id_ = first.announce.upload
+        folder = self._job.find_order_folder(id_)
+        if folder is None:
+            return
+        part = first.announce.parts[0]
         with closing(PartialUpload(folder, uuid.uuid4().hex, id_, [("sum", part.size)], self._job.recycled)) as file:
             await asyncio.to_thread(file.resume)
             async for piece in frames:
