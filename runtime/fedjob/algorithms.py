@@ -1,10 +1,14 @@
-"""The table of algorithms: `spec.workflow.type` → what the server and the sites run."""
+"""The table of algorithms: `spec.workflow.type` → what the server and the sites run.
+
+Every workflow in `api.v1alpha1.workflows` has a line here, except Custom, whose algorithm is the user's file.
+"""
 
 from collections.abc import Mapping
 from functools import partial
 from typing import Any
 
 from .api import Custom
+from .api.v1alpha1.workflows import traits_of
 from .boosted_trees import tasks as boosting_tasks
 from .boosted_trees.server import algorithm as boosted_trees
 from .workflows import (
@@ -28,63 +32,41 @@ from .workflows import (
     statistics,
     trimmed_mean,
 )
-from .workflows.algorithm import Algorithm, AnyAlgorithm, AtSites
-from .workflows.decentralized import gossip, holding, peer_cross_site, peer_cyclic, split, swarm
+from .workflows.algorithm import Algorithm, AnyAlgorithm, AtSites, from_module
+from .workflows.decentralized import gossip, peer_cross_site, peer_cyclic, split, swarm
 
 WORKFLOWS: dict[str, AnyAlgorithm] = {
-    "FedAvg": Algorithm(fedavg.State, fedavg.start, fedavg.server, fedavg.TASK_KINDS, summed=True),
-    "FedBuff": Algorithm(fedbuff.State, fedbuff.start, fedbuff.server, fedbuff.TASK_KINDS),
-    "CrossSiteEvaluation": Algorithm(cross_site.State, cross_site.start, cross_site.server, cross_site.TASK_KINDS),
-    "Cyclic": Algorithm(fedavg.State, cyclic.start, cyclic.server, cyclic.TASK_KINDS),
-    "PeerCyclic": Algorithm(
-        holding.State,
-        peer_cyclic.start,
-        peer_cyclic.server,
-        peer_cyclic.TASK_KINDS,
-        at_sites=AtSites(peer_cyclic.holder, peer_cyclic.gather),
+    # Averaging
+    "FedAvg": from_module(fedavg),
+    "FedAvgM": from_module(fedavgm),
+    "FedOpt": from_module(fedopt),
+    "FedBuff": from_module(fedbuff),
+    # Averaging, with a change to local training
+    "FedProx": from_module(fedprox, local_rule=fedprox.local_rule),
+    "SCAFFOLD": from_module(scaffold, local_rule=scaffold.local_rule),
+    "FedNova": from_module(fednova, local_rule=fednova.local_rule),
+    "FedDyn": from_module(feddyn, local_rule=feddyn.local_rule),
+    "Ditto": from_module(ditto, local_rule=ditto.local_rule),
+    # Robust aggregation
+    "Median": from_module(median),
+    "TrimmedMean": from_module(trimmed_mean),
+    "Krum": from_module(krum),
+    "RFA": from_module(rfa),
+    "CenteredClipping": from_module(centered_clipping),
+    "NormClipping": from_module(norm_clipping),
+    # Models that the server hands from site to site
+    "Cyclic": from_module(cyclic),
+    "CrossSiteEvaluation": from_module(cross_site),
+    # Models that stay at the sites
+    "Swarm": from_module(swarm, at_sites=AtSites(swarm.holder, swarm.gather)),
+    "Gossip": from_module(gossip, at_sites=AtSites(gossip.holder, gossip.gather)),
+    "Split": from_module(split, at_sites=AtSites(split.holder, split.gather, split=True)),
+    "PeerCyclic": from_module(peer_cyclic, at_sites=AtSites(peer_cyclic.holder, peer_cyclic.gather)),
+    "PeerCrossSiteEvaluation": from_module(
+        peer_cross_site, at_sites=AtSites(peer_cross_site.holder, peer_cross_site.gather)
     ),
-    "PeerCrossSiteEvaluation": Algorithm(
-        holding.State,
-        peer_cross_site.start,
-        peer_cross_site.server,
-        peer_cross_site.TASK_KINDS,
-        at_sites=AtSites(peer_cross_site.holder, peer_cross_site.gather),
-    ),
-    "Swarm": Algorithm(
-        holding.State, swarm.start, swarm.server, swarm.TASK_KINDS, at_sites=AtSites(swarm.holder, swarm.gather)
-    ),
-    "Gossip": Algorithm(
-        holding.State, gossip.start, gossip.server, gossip.TASK_KINDS, at_sites=AtSites(gossip.holder, gossip.gather)
-    ),
-    "Split": Algorithm(
-        holding.State,
-        split.start,
-        split.server,
-        split.TASK_KINDS,
-        at_sites=AtSites(split.holder, split.gather, split=True),
-    ),
-    "FedProx": Algorithm(
-        fedprox.State, fedprox.start, fedprox.server, fedprox.TASK_KINDS, summed=True, local_rule=fedprox.local_rule
-    ),
-    "FedOpt": Algorithm(fedopt.State, fedopt.start, fedopt.server, fedopt.TASK_KINDS, summed=True),
-    "FedAvgM": Algorithm(fedavgm.State, fedavgm.start, fedavgm.server, fedavgm.TASK_KINDS, summed=True),
-    "SCAFFOLD": Algorithm(
-        scaffold.State, scaffold.start, scaffold.server, scaffold.TASK_KINDS, local_rule=scaffold.local_rule
-    ),
-    "FedNova": Algorithm(
-        fednova.State, fednova.start, fednova.server, fednova.TASK_KINDS, local_rule=fednova.local_rule
-    ),
-    "FedDyn": Algorithm(feddyn.State, feddyn.start, feddyn.server, feddyn.TASK_KINDS, local_rule=feddyn.local_rule),
-    "Ditto": Algorithm(ditto.State, ditto.start, ditto.server, ditto.TASK_KINDS, local_rule=ditto.local_rule),
-    "Median": Algorithm(median.State, median.start, median.server, median.TASK_KINDS),
-    "TrimmedMean": Algorithm(trimmed_mean.State, trimmed_mean.start, trimmed_mean.server, trimmed_mean.TASK_KINDS),
-    "Krum": Algorithm(krum.State, krum.start, krum.server, krum.TASK_KINDS),
-    "RFA": Algorithm(rfa.State, rfa.start, rfa.server, rfa.TASK_KINDS),
-    "CenteredClipping": Algorithm(
-        centered_clipping.State, centered_clipping.start, centered_clipping.server, centered_clipping.TASK_KINDS
-    ),
-    "NormClipping": Algorithm(norm_clipping.State, norm_clipping.start, norm_clipping.server, norm_clipping.TASK_KINDS),
-    "Statistics": Algorithm(statistics.State, statistics.start, statistics.server, statistics.TASK_KINDS),
+    # No neural network
+    "Statistics": from_module(statistics),
     "BoostedTrees": Algorithm(
         boosted_trees.State,
         boosted_trees.start,
@@ -101,7 +83,10 @@ def algorithm_for(workflow: Mapping[str, Any], code: str) -> AnyAlgorithm:
     workflow: as in a job file, with its type. code: the text of a Custom workflow's file.
     Raises JobFailed if that file or its options are invalid.
     """
-    if workflow["type"] == "Custom":
+    name = workflow["type"]
+    if traits_of(name).runs_user_code:
         own = custom.UserWorkflow(Custom.model_validate(workflow), code)
         return Algorithm(own.State, own.start, own.server, own.TASK_KINDS, client=own.client)
-    return WORKFLOWS[workflow["type"]]
+    if name not in WORKFLOWS:
+        raise KeyError(f"the workflow {name} has no algorithm in fedjob.algorithms.WORKFLOWS")
+    return WORKFLOWS[name]

@@ -2,7 +2,9 @@
 
 from pathlib import Path
 
-from fedjob.algorithms import WORKFLOWS
+import pytest
+
+from fedjob.api.v1alpha1.workflows import CLASSES
 from harness import combinations
 
 PAGE = Path(__file__).parents[2] / "docs/reference/combinations.md"
@@ -14,6 +16,16 @@ def test_the_page_is_current():
     )
 
 
-def test_jobs_may_have_aggregators_if_their_algorithm_needs_only_a_sum():
-    allowed = {name for name in WORKFLOWS if combinations.accepts(name, combinations.SETTINGS["Aggregators"])}
-    assert allowed == {name for name, algorithm in WORKFLOWS.items() if algorithm.summed}
+@pytest.mark.parametrize(
+    ("setting", "trait"),
+    [
+        ("`Diff`", "starts_from_model"),
+        ("Aggregators", "needs_only_sum"),
+        ("Best model", "scores_global_model"),
+        ("Secure aggregation", "allows_masks"),
+        ("Differential privacy", "allows_noise"),
+    ],
+)
+def test_a_workflow_accepts_a_setting_if_it_has_the_trait(setting, trait):
+    accepting = {name for name in CLASSES if combinations.accepts(name, combinations.SETTINGS[setting])}
+    assert accepting == {name for name, kind in CLASSES.items() if getattr(kind.traits, trait)}

@@ -1,13 +1,11 @@
 """Prints docs/reference/combinations.md, from the checks with which fedjob refuses a job or a trainer."""
 
 import sys
-from typing import get_args
 
-from fedjob.api import AnyWorkflow
+from fedjob.api.v1alpha1.workflows import CLASSES
 from fedjob.jobfile import JobFileError, validate
 from fedjob.training.workflows import refusal
 
-NAMES = [kind.model_fields["type"].default for kind in get_args(get_args(AnyWorkflow)[0])]
 NEEDED = {
     "Custom": {"file": "flow.py"},
     "Krum": {"quorum": 5},
@@ -67,7 +65,7 @@ def accepts(name, settings):
 
 def markdown():
     rows = [["Workflow", "Lightning, Hugging Face", *SETTINGS], ["---"] * (len(SETTINGS) + 2)]
-    for name in NAMES:
+    for name in CLASSES:
         patched = not refusal(job(name).spec.workflow.model_dump(by_alias=True))
         cells = [patched, *(accepts(name, settings) for settings in SETTINGS.values())]
         rows.append([name, *("yes" if cell else "-" for cell in cells)])

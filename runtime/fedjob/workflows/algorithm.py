@@ -1,4 +1,4 @@
-"""What the server and the sites know of a workflow's algorithm."""
+"""What the server and the sites know of a workflow's algorithm. Its traits are in `api.v1alpha1.workflows`."""
 
 from __future__ import annotations
 
@@ -28,6 +28,7 @@ class State(Protocol):
 
 S = TypeVar("S", bound=State)
 W = TypeVar("W", bound=Workflow)
+W_contra = TypeVar("W_contra", bound=Workflow, contravariant=True)
 
 
 @dataclass(frozen=True)
@@ -50,7 +51,7 @@ class Algorithm(Generic[S, W]):
     start: returns the state before the first round. It takes the initial model: a Tree, a `Held` if the model stays at
     the site that offers it, or None if the workflow has none.
     server: yields the state after each remaining round, and after the final evaluation if there is one.
-    task_kinds: that it sends, by name. summed: it needs only the weighted sum of the updates, as of aggregators or masks.
+    task_kinds: that it sends, by name.
     local_rule: takes the workflow's options; returns how local training changes.
     masked: replaces `server` under secure aggregation, if it asks for masked sums itself.
     client: starts what it does at a site beside the script.
@@ -61,7 +62,6 @@ class Algorithm(Generic[S, W]):
     start: Callable[[Any], S]
     server: Callable[[ServerPeers, S, W], Iterator[S]]
     task_kinds: Mapping[str, TaskKind]
-    summed: bool = False
     local_rule: Callable[[Mapping[str, Any]], LocalRule] | None = None
     client: Callable[[SitePeers], None] | None = None
     at_sites: AtSites[S, W] | None = None
@@ -70,3 +70,35 @@ class Algorithm(Generic[S, W]):
 
 
 AnyAlgorithm = Algorithm[Any, Any]
+
+
+class AlgorithmModule(Protocol[S, W_contra]):
+    """The four names that the module of a built-in algorithm defines. `Algorithm` describes them."""
+
+    @property
+    def State(self) -> type[S]:  # noqa: N802
+        """See `Algorithm.state`."""
+
+    @property
+    def TASK_KINDS(self) -> Mapping[str, TaskKind]:  # noqa: N802
+        """See `Algorithm.task_kinds`."""
+
+    @property
+    def start(self) -> Callable[[Any], S]:
+        """See `Algorithm.start`."""
+
+    @property
+    def server(self) -> Callable[[ServerPeers, S, W_contra], Iterator[S]]:
+        """See `Algorithm.server`."""
+
+
+def from_module(
+    module: AlgorithmModule[S, W],
+    *,
+    local_rule: Callable[[Mapping[str, Any]], LocalRule] | None = None,
+    at_sites: AtSites[S, W] | None = None,
+) -> Algorithm[S, W]:
+    """Return the algorithm that a module defines. See `Algorithm` for the other arguments."""
+    return Algorithm(
+        module.State, module.start, module.server, module.TASK_KINDS, local_rule=local_rule, at_sites=at_sites
+    )

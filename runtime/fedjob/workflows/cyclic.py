@@ -12,11 +12,12 @@ from ..model.task_kinds import EVALUATE, TRAIN, table
 from ..telemetry.records import Details
 from . import fedavg
 from .evaluation import final_evaluation
-from .fedavg import State
 from .peers import ServerPeers, Train
 from .sampling import rank, sample
 
-TASK_KINDS, start = table(TRAIN, EVALUATE), fedavg.start
+State = fedavg.State
+start = fedavg.start
+TASK_KINDS = table(TRAIN, EVALUATE)
 
 
 def server(peers: ServerPeers, s: State, w: Cyclic) -> Iterator[State]:

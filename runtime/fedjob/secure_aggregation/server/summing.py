@@ -77,9 +77,9 @@ class Settings:
 
 def secured(algorithm: AnyAlgorithm, settings: Settings) -> AnyAlgorithm:
     """Return an algorithm that gets the mean of each round's updates by secure aggregation."""
-    assert algorithm.summed
 
     def server(peers: ServerPeers, state: Any, workflow: Workflow) -> Iterator[Any]:
+        assert workflow.traits.needs_only_sum
         by = WEIGHTINGS[workflow.model_dump()["options"]["weighting"]]
         return algorithm.server(cast(ServerPeers, _SummingPeers(peers, settings, by)), state, workflow)
 

@@ -23,9 +23,10 @@ from ..peers import Holdings, Message, ServerPeers, SitePeers
 from ..sampling import rank, sample
 from ..validation import check_parts
 from . import holding, leader
-from .holding import State, ask_each, by_site, replicated
+from .holding import ask_each, by_site, replicated
 
 MIX = TaskKind("Mix", holds=True, aside=True)
+State = holding.State
 TASK_KINDS, start = holding.task_kinds(leader.LEAD, MIX), holding.start
 Mass = Mapping[str, float]
 

@@ -15,8 +15,9 @@ from ...telemetry.records import Details
 from .. import cross_site
 from ..peers import Message, ServerPeers
 from . import holding, leader, swarm
-from .holding import State, replicated
+from .holding import replicated
 
+State = holding.State
 TASK_KINDS = holding.task_kinds(leader.LEAD, replace(SUBMIT, returns=(), needs=(), holds=True))
 start, holder = holding.start, leader.holder
 

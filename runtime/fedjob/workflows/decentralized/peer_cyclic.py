@@ -13,8 +13,9 @@ from ...telemetry.records import Details
 from ..cyclic import order, turns
 from ..peers import Message, ServerPeers
 from . import holding, leader
-from .holding import State, by_site, replicated
+from .holding import by_site, replicated
 
+State = holding.State
 TASK_KINDS = holding.task_kinds(leader.LEAD)
 start, gather, holder = holding.start, holding.gather, leader.holder
 

@@ -21,11 +21,12 @@ from ...tensors import halves
 from .. import aggregation
 from ..peers import Holdings, Message, ServerPeers, SitePeers
 from . import holding, leader
-from .holding import State, ask_first, replicated
+from .holding import ask_first, replicated
 from .lockstep import FINISHED, ROLL_CALL, Aborted, Term, in_terms
 
 TOP = "^"  # no site has this name
 HALVE = TaskKind("Halve", holds=True, aside=True)  # cut the initial model
+State = holding.State
 TASK_KINDS, start = holding.task_kinds(leader.LEAD, HALVE, ROLL_CALL, FINISHED), holding.start
 Halves = Mapping[str, Held]
 

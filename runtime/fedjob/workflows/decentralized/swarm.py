@@ -21,8 +21,9 @@ from .. import aggregation
 from ..peers import Message, ServerPeers
 from ..sampling import rank, sample
 from . import holding, leader
-from .holding import State, by_site, replicated
+from .holding import by_site, replicated
 
+State = holding.State
 TASK_KINDS = holding.task_kinds(leader.LEAD)
 start, gather, holder = holding.start, holding.gather, leader.holder
 Averaging = Swarm | PeerCrossSiteEvaluation
