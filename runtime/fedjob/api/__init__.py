@@ -39,6 +39,7 @@ from fedjob.api.v1alpha1.site_job import SiteJob, SiteJobSpec, SiteJobStatus
 from fedjob.api.v1alpha1.status import JobStatus
 from fedjob.api.v1alpha1.tracking import Tracker
 from fedjob.api.v1alpha1.workflow import StopWhen, Workflow
+from fedjob.api.v1alpha1.workflows import CLASSES as _CLASSES
 from fedjob.api.v1alpha1.workflows import AnyWorkflow
 from fedjob.api.v1alpha1.workflows.boosted_trees import BoostedTrees
 from fedjob.api.v1alpha1.workflows.centered_clipping import CenteredClipping
@@ -135,6 +136,10 @@ __all__ = [
     "can_be_job",
 ]
 
+# Every workflow of the union is public here. Naming it above is optional, and shows it to type checkers as well.
+_UNLISTED = {kind.__name__: kind for kind in _CLASSES.values() if kind.__name__ not in __all__}
+globals().update(_UNLISTED)
+
 if not TYPE_CHECKING:  # else type checkers would accept any name
-    __all__ += deprecated.names_in(__name__)
+    __all__ += [*_UNLISTED, *deprecated.names_in(__name__)]
     __getattr__ = deprecated.forwarding(__name__)

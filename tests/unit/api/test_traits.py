@@ -6,6 +6,7 @@ from typing import Literal
 
 import pytest
 
+from fedjob import api
 from fedjob.api import FedAvg, Statistics, Workflow
 from fedjob.api.v1alpha1.traits import UNKNOWN_WORKFLOW, Traits
 from fedjob.api.v1alpha1.workflows import CLASSES, traits_of, types_where
@@ -109,3 +110,9 @@ def test_an_unknown_type_has_a_model_and_promises_nothing():
     assert traits is UNKNOWN_WORKFLOW
     assert [trait for trait in HOLDS_FOR if getattr(traits, trait)] == ["reveals_one_site"]
     assert all(getattr(traits, trait) for trait in FAILS_FOR)
+
+
+def test_every_workflow_is_public_in_the_api():
+    for kind in CLASSES.values():
+        assert getattr(api, kind.__name__) is kind
+        assert api.__all__.count(kind.__name__) == 1

@@ -1,6 +1,9 @@
 """Workflows that a job can run, each with its options and traits. `fedjob.workflows` has their algorithms.
 
 Errors of job files, the JSON schema, the reference and the CustomResourceDefinitions follow from this table.
+
+A new workflow needs a module here, a place in `AnyWorkflow`, a module in `fedjob.workflows`, and a line in
+`fedjob.algorithms`. A site runs it only if its policy names it, unless it is added to `policy.DEFAULT_WORKFLOWS`.
 """
 
 from collections.abc import Callable, Mapping
