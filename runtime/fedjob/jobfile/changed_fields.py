@@ -58,11 +58,6 @@ class Versions:
         return is_empty and any(other.startswith((f"{field}[", f"{field}.")) for other in differing)
 
 
-def is_member(field: str, of: str) -> bool:
-    """Return whether a field is a member of the list `of`."""
-    return field.startswith(f"{of}[") and field.endswith("]")
-
-
 def show_value(value: object) -> str:
     """Return a value for people, shortened to fit a line."""
     text = "present" if value == {} else str(value)
@@ -78,7 +73,8 @@ def _show_field(field: str, values: Mapping[str, Any]) -> str:
 
 
 def _member_names(of: str, values: Mapping[str, Any]) -> list[str]:
-    return [field.removeprefix(f"{of}[").removesuffix("]") for field in values if is_member(field, of)]
+    members = (field for field in values if field.startswith(f"{of}[") and field.endswith("]"))
+    return [field.removeprefix(f"{of}[").removesuffix("]") for field in members]
 
 
 def _flatten(job: FederatedJob) -> dict[str, Any]:

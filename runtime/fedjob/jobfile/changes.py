@@ -10,7 +10,7 @@ from typing import Literal
 from ..api import FederatedJob, JobSpec, Workflow
 from ..api.v1alpha1.privacy import collusion
 from . import added_rounds
-from .changed_fields import Versions, is_member, show_value
+from .changed_fields import Versions, show_value
 
 _ROUNDS = "spec.workflow.rounds"
 _SITES = "spec.sites"
@@ -99,7 +99,7 @@ def _describe(field: str, versions: Versions, completed_rounds: int) -> Change:
         return _refuse(change, "the model of this run was made with the former; restore it")
     if field == "spec.workflow.options.buffers":
         return replace(change, effect="adds buffers from now on; tensors that are buffers stay so")
-    if is_member(field, _SITES) and field.count("[") == 1:
+    if _is_site(field):
         joins = field in versions.new
         effect = "takes part from now on" if joins else "takes no part any more; completed rounds keep its share"
         return replace(change, effect=effect)
@@ -165,7 +165,7 @@ def _check_against_workflow(change: Change, before: JobSpec, after: JobSpec) -> 
     if change.field == _METRICS and withholding_stays:  # only a default is written out or omitted
         return change
     masked = before.privacy.masks and after.privacy.masks
-    field = _SITES if is_member(change.field, _SITES) else change.field
+    field = _SITES if _is_site(change.field) else change.field
     why = after.workflow.why_field_is_fixed(field.removeprefix("spec."), masked=masked)
     return _refuse(change, why) if why else change
 
@@ -189,7 +189,7 @@ def _mark_repeated_round(change: Change, spec: JobSpec) -> Change:
         return change
     if change.field == _ROUNDS:  # a script's schedule may depend on it; with noise, a site would send the same update
         return change if spec.privacy.differential else replace(change, repeats="OpenRound")
-    if is_member(change.field, _SITES) or _changes_tasks(change.field, spec.workflow) or _CODE.match(change.field):
+    if _is_site(change.field) or _changes_tasks(change.field, spec.workflow) or _CODE.match(change.field):
         return replace(change, effect=f"{change.effect}; an unfinished round starts again", repeats="OpenRound")
     return change
 
@@ -203,11 +203,16 @@ def _changes_tasks(field: str, workflow: Workflow) -> bool:
 
 def _add_effect_on_state(change: Change, workflow: Workflow) -> Change:
     """Add what a change does to the state that the workflow has saved."""
-    if workflow.traits.sites_keep_correction and is_member(change.field, _SITES):
+    if workflow.traits.sites_keep_correction and _is_site(change.field):
         return replace(change, effect=f"{change.effect}; the corrections of all sites start again from zero")
     if note := workflow.note_on_change(change.field.removeprefix("spec.")):
         return replace(change, effect=f"{change.effect}, {note}")
     return change
+
+
+def _is_site(field: str) -> bool:
+    """Return whether a field is a whole site, which joins or leaves. A site's variables end with a bracket too."""
+    return re.fullmatch(r"spec\.sites\[[^]]+\]", field) is not None
 
 
 def _refuse(change: Change, why: str) -> Change:

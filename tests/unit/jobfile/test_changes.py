@@ -175,3 +175,14 @@ def test_added_sites_do_not_lower_the_colluders_that_masks_withstand() -> None:
         "spec.privacy.colludingSites: 1 -> 0: the masks would withstand no colluding site; set spec.workflow.quorum "
         "to 4 or more"
     ]
+
+
+@pytest.mark.parametrize("kind", ["SCAFFOLD", "BoostedTrees"])
+def test_a_new_variable_of_a_site_is_not_taken_for_another_site(kind):
+    text = JOB.replace("rounds: 4", f"type: {kind}, rounds: 4").replace("{name: b}", "{name: b}, {name: c}")
+    if kind == "BoostedTrees":
+        text += "  privacy: {secureAggregation: Masks}"
+    with_variable = text.replace("{name: b}", "{name: b, env: [{name: THREADS, value: two}]}")
+    (change,) = changes(loads(text), loads(with_variable), 2)
+    assert (change.field, change.refused, change.repeats) == ("spec.sites[b].env[THREADS]", False, "OpenRound")
+    assert "corrections" not in change.effect
