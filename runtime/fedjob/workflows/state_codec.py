@@ -27,6 +27,9 @@ _DEPTH = 100
 _SEQUENCES = {kind.__name__: kind for kind in (list, tuple, set, frozenset)}
 _MAPPINGS = {kind.__name__: kind for kind in (dict, OrderedDict, Counter)}
 _LIBRARIES = ("builtins", "collections", "fedjob", "numpy")
+_PLAIN_DTYPE_KINDS = "biufcmMSU"  # numbers, times and text, which their bytes and `dtype.str` describe completely
+
+_PackPart = Callable[..., Any]  # packs a part of a value, given the part and optionally its place, such as "[3]"
 
 
 class NotStorable(ValueError):  # noqa: N818
@@ -53,48 +56,69 @@ class Packer:
         self._seen[id(value)] = len(self._seen), value
         return packed
 
-    def _packed(self, value: Any, place: str, part: Callable[..., Any]) -> list[Any]:
-        def items(values: Iterable[Any]) -> list[Any]:
-            return [part(each, f"[{at}]") for at, each in enumerate(values)]
-
-        def pairs(values: Mapping[Any, Any]) -> list[Any]:
-            return [[part(key), part(each, f"[{key!r}]")] for key, each in values.items()]
-
-        kind = type(value)
-        if not isinstance(value, type) and hasattr(value, "layout") and hasattr(value, "read"):
+    def _packed(self, value: Any, place: str, pack_part: _PackPart) -> list[Any]:
+        """Return a value as a list that begins with its kind. The first packer that knows its type decides."""
+        if _is_tree(value):
             self.trees.append(value)
             return ["tree", len(self.trees) - 1]
+        for pack_if_known in (self._pack_container, self._pack_data, self._pack_by_name):
+            packed = pack_if_known(value, pack_part)
+            if packed is not None:
+                return packed
+        raise NotStorable(f"{place} is a {type(value).__name__}, which a checkpoint cannot hold")
+
+    def _pack_container(self, value: Any, pack_part: _PackPart) -> list[Any] | None:
+        """Pack a container of the standard library, but no subclass of one. Return None for any other value."""
+        kind = type(value)
         if kind in _SEQUENCES.values():
-            return [kind.__name__, items(value)]
+            return [kind.__name__, _pack_items(value, pack_part)]
         if kind in _MAPPINGS.values():
-            return [kind.__name__, pairs(value)]
+            return [kind.__name__, _pack_pairs(value, pack_part)]
+        if kind is deque:
+            return ["deque", _pack_items(value, pack_part), value.maxlen]
         if kind is defaultdict:
             factory = value.default_factory
-            named = factory is None or self._name(factory)
-            return ["defaultdict", bool(named), part(factory if named else factory()), pairs(value)]
-        if kind is deque:
-            return ["deque", items(value), value.maxlen]
-        if kind in (range, complex, Fraction):
-            parts = {range: ("start", "stop", "step"), complex: ("real", "imag")}.get(
-                kind, ("numerator", "denominator")
-            )
-            return [kind.__name__, [getattr(value, name) for name in parts]]
+            is_named = factory is None or self._name(factory) is not None
+            # A lambda cannot be found again by its name, so the value that it returns stands in for it.
+            default = factory if is_named else factory()
+            return ["defaultdict", is_named, pack_part(default), _pack_pairs(value, pack_part)]
+        return None
+
+    def _pack_data(self, value: Any, pack_part: _PackPart) -> list[Any] | None:
+        """Pack a range, a number that JSON lacks, bytes or a value of NumPy. Return None for any other value."""
+        kind = type(value)
+        if kind is range:
+            return ["range", [value.start, value.stop, value.step]]
+        if kind is complex:
+            return ["complex", [value.real, value.imag]]
+        if kind is Fraction:
+            return ["Fraction", [value.numerator, value.denominator]]
         if kind is bytes:
             return ["bytes", b64encode(value).decode()]
-        if (kind is np.ndarray or isinstance(value, np.generic)) and value.dtype.kind in "biufcmMSU":
-            return ["array" if kind is np.ndarray else "scalar", value.dtype.str, value.shape, self._data(value)]
+        if kind is np.ndarray and value.dtype.kind in _PLAIN_DTYPE_KINDS:
+            return ["array", value.dtype.str, value.shape, self._data(value)]
+        if isinstance(value, np.generic) and value.dtype.kind in _PLAIN_DTYPE_KINDS:
+            return ["scalar", value.dtype.str, value.shape, self._data(value)]
         if kind is np.random.Generator:
-            return ["generator", part(value.bit_generator.state)]
-        if callable(value) and (name := self._name(value)):
-            return ["named", name]
-        if name := self._name(kind):
-            if isinstance(value, Enum):
-                return ["enum", name, part(value.value)]
-            if isinstance(value, tuple) and hasattr(kind, "_fields"):
-                return ["namedtuple", name, items(value)]
-            if (found := _attributes(value, own=not name[0])) is not None:
-                return ["object", name, [[key, part(each, f".{key}")] for key, each in found.items()]]
-        raise NotStorable(f"{place} is a {kind.__name__}, which a checkpoint cannot hold")
+            return ["generator", pack_part(value.bit_generator.state)]
+        return None
+
+    def _pack_by_name(self, value: Any, pack_part: _PackPart) -> list[Any] | None:
+        """Pack a function, a class or an instance of a class. Return None if no name leads back to it."""
+        if callable(value) and (own_name := self._name(value)):
+            return ["named", own_name]
+        class_name = self._name(type(value))
+        if class_name is None:
+            return None
+        if isinstance(value, Enum):
+            return ["enum", class_name, pack_part(value.value)]
+        if isinstance(value, tuple) and hasattr(type(value), "_fields"):
+            return ["namedtuple", class_name, _pack_items(value, pack_part)]
+        module, _ = class_name
+        attributes = _attributes(value, own=not module)
+        if attributes is None:
+            return None
+        return ["object", class_name, [[key, pack_part(each, f".{key}")] for key, each in attributes.items()]]
 
     def _data(self, array: Any) -> str | int:
         if len(data := np.asarray(array).tobytes()) <= _INLINE_BYTES:
@@ -111,6 +135,18 @@ class Packer:
         return next(
             (["", name] for name, each in self._names.items() if each is thing and isinstance(each, type)), None
         )
+
+
+def _is_tree(value: Any) -> bool:
+    return not isinstance(value, type) and hasattr(value, "layout") and hasattr(value, "read")
+
+
+def _pack_items(values: Iterable[Any], pack_part: _PackPart) -> list[Any]:
+    return [pack_part(each, f"[{at}]") for at, each in enumerate(values)]
+
+
+def _pack_pairs(values: Mapping[Any, Any], pack_part: _PackPart) -> list[Any]:
+    return [[pack_part(key), pack_part(each, f"[{key!r}]")] for key, each in values.items()]
 
 
 def _attributes(value: Any, *, own: bool) -> dict[str, Any] | None:
