@@ -25,6 +25,16 @@ _CERTAIN = 4.5  # standard errors that chance does not reach, even in thousands 
 _LEANING = 1  # standard errors by which a site counts for one of two opposite sides
 _WIDENED = 2  # ratio of standard deviations, where a code has turned a positive mean into a negative one
 
+# Thresholds of `opposed_sites`. The first two are cosines between the z-scores of two sites.
+_SAME_SIDE = 0.3  # lenient, because real sites agree only roughly
+_OPPOSITE_SIDE = -0.7  # strict, because reversed labels turn every association around, not just some
+_CLEAR = _ERRORS + 0.5  # standard errors; below `_CERTAIN`, since an opposed site must also point the opposite way
+
+# Thresholds of `_mirrored`.
+_RARE_SHARE = 0.28  # of the rarer code; below a third, since real sites have shares of both a third and two thirds
+_SITE_VARIATION = 0.2  # log-odds by which the shares of sites that agree may really differ
+_CHANCE_VARIATION = 2.5  # standard errors by which they may differ in addition, since each share is of a sample
+
 Profiles = Mapping[str, Profile]  # of one column, by site
 Finding = tuple[str, list[str]]  # kind and sites
 
@@ -41,26 +51,57 @@ def odd_sites(profiles: Profiles) -> Iterator[Finding]:
 
 def opposed_sites(effects: Mapping[str, Block]) -> tuple[list[str], list[str]]:
     """Return two sides whose z-scores are opposite, or no sites. The first is smaller, unless there is no majority."""
-    z = {site: np.ravel(own) for site, own in sorted(effects.items())}
-    peaks = {site: np.abs(own).max(initial=0) for site, own in z.items()}
-    groups = _groups([site for site in z if peaks[site] >= _CERTAIN], lambda a, b: _cosine(z[a], z[b]) > 0.3)
-    if not groups:
+    z_scores = {site: np.ravel(own) for site, own in sorted(effects.items())}
+    agreeing = _find_agreeing_sites(z_scores)
+    if not agreeing:
         return [], []
-    typical = np.sum([z[site] for site in groups[0]], axis=0) / math.sqrt(len(groups[0]))
-    others = [site for site in z if site not in groups[0] and peaks[site] >= _ERRORS + 0.5]
-    opposed = [site for site in others if _cosine(z[site], typical) < -0.7]
+    typical = np.sum([z_scores[site] for site in agreeing], axis=0) / math.sqrt(len(agreeing))
+    others = {site: own for site, own in z_scores.items() if site not in agreeing}
+    opposed = [site for site, own in others.items() if _is_opposite(own, typical)]
     if not opposed:
         return [], []
+
     # A large site is the clearest even if it is wrong, so sites too small to be certain also have a vote.
-    undecided = [site for site in z if site not in groups[0] + opposed]
-    leaning = {site: z[site] @ typical / np.linalg.norm(typical) for site in undecided}
-    votes_for = groups[0] + [site for site in undecided if leaning[site] >= _LEANING]
-    votes_against = opposed + [site for site in undecided if leaning[site] <= -_LEANING]
+    undecided = {site: own for site, own in others.items() if site not in opposed}
+    leaning_for, leaning_against = _divide_by_leaning(undecided, typical)
+    votes_for = sorted(agreeing + leaning_for)
+    votes_against = sorted(opposed + leaning_against)
+
+    # A site that merely leans towards the minority is not blamed with it.
     if len(votes_against) < len(votes_for):
-        return opposed, sorted(votes_for)
+        return opposed, votes_for
     if len(votes_for) < len(votes_against):
-        return sorted(groups[0]), sorted(votes_against)
-    return sorted(votes_against), sorted(votes_for)
+        return sorted(agreeing), votes_against
+    return votes_against, votes_for
+
+
+def _find_agreeing_sites(z_scores: Mapping[str, Block]) -> list[str]:
+    """Return the largest group of sites that each have a certain association and that point the same way."""
+    certain = [site for site, own in z_scores.items() if _peak(own) >= _CERTAIN]
+    groups = _groups(certain, lambda a, b: _cosine(z_scores[a], z_scores[b]) > _SAME_SIDE)
+    return groups[0] if groups else []
+
+
+def _is_opposite(z_scores: Block, typical: Block) -> bool:
+    """Return whether a site has a clear association, and its z-scores point against the typical ones."""
+    return _peak(z_scores) >= _CLEAR and _cosine(z_scores, typical) < _OPPOSITE_SIDE
+
+
+def _peak(z_scores: Block) -> float:
+    return float(np.abs(z_scores).max(initial=0))
+
+
+def _divide_by_leaning(z_scores: Mapping[str, Block], typical: Block) -> tuple[list[str], list[str]]:
+    """Return the sites that lean towards the typical z-scores, and those that lean away from them."""
+    towards = []
+    away = []
+    for site, own in z_scores.items():
+        leaning = own @ typical / np.linalg.norm(typical)
+        if leaning >= _LEANING:
+            towards.append(site)
+        elif leaning <= -_LEANING:
+            away.append(site)
+    return towards, away
 
 
 def is_case_mix(site: str, column: Profiles, unremarkable: Sequence[Profiles]) -> bool:
@@ -251,22 +292,54 @@ def _negative(profiles: Profiles) -> Iterator[Finding]:
 
 def _mirrored(profiles: Profiles) -> Iterator[Finding]:
     """Find sites at which one of two codes is as frequent as the other one is at most sites, which agree."""
-    binary = {site: own for site, own in profiles.items() if _is_binary(own) and own.count >= _MANY}
-    shares = {site: own.mean % 1 for site, own in binary.items()}
-    rare = [site for site, share in shares.items() if share < 0.5]
-    fewer, more = sorted((rare, [site for site in shares if site not in rare]), key=len)
-    if not 0 < len(fewer) < len(more) or any(own.deviation == 0 for own in profiles.values()):
+    if any(own.deviation == 0 for own in profiles.values()):
         return
-    usual = median(shares[site] for site in more)
-    if min(usual, 1 - usual) > 0.28:  # real sites have shares of both a third and two thirds
+    shares = _measure_higher_code(profiles)
+    minority, majority = _divide_by_rarer_code(shares)
+    if not 0 < len(minority) < len(majority):
         return
-    errors = {site: 1 / math.sqrt(own.count * usual * (1 - usual)) for site, own in binary.items()}  # of log-odds
-    corrected = shares | {site: 1 - shares[site] for site in fewer}
-    if any(abs(_log_odds(corrected[site]) - _log_odds(usual)) > 0.2 + 2.5 * errors[site] for site in shares):
+    usual = median(shares[site] for site in majority)
+    if min(usual, 1 - usual) > _RARE_SHARE:
         return
-    gap, usual_error = 2 * abs(_log_odds(usual)), min(errors[site] for site in more)
-    if sites := [site for site in fewer if gap >= _CERTAIN * math.hypot(errors[site], usual_error)]:
+    errors = {site: _log_odds_error(usual, profiles[site].count) for site in shares}
+    if not _agree_after_swap(shares, minority, usual, errors):
+        return
+
+    gap = 2 * abs(_log_odds(usual))  # between the usual share and its mirror image
+    usual_error = min(errors[site] for site in majority)
+    sites = [site for site in minority if gap >= _CERTAIN * math.hypot(errors[site], usual_error)]
+    if sites:
         yield REVERSED, sites
+
+
+def _measure_higher_code(profiles: Profiles) -> dict[str, float]:
+    """Return the share of the higher code at each site that has two codes and enough values to compare shares."""
+    return {site: own.mean % 1 for site, own in profiles.items() if _is_binary(own) and own.count >= _MANY}
+
+
+def _divide_by_rarer_code(shares: Mapping[str, float]) -> tuple[list[str], list[str]]:
+    """Divide the sites by which of the two codes is the rarer one there. Return the smaller group first."""
+    higher_is_rarer = [site for site, share in shares.items() if share < 0.5]
+    lower_is_rarer = [site for site in shares if site not in higher_is_rarer]
+    smaller, larger = sorted((higher_is_rarer, lower_is_rarer), key=len)
+    return smaller, larger
+
+
+def _agree_after_swap(
+    shares: Mapping[str, float], swapped: Sequence[str], usual: float, errors: Mapping[str, float]
+) -> bool:
+    """Return whether every site has about the usual share, once the two codes are swapped at some sites."""
+    for site, share in shares.items():
+        corrected = 1 - share if site in swapped else share
+        tolerance = _SITE_VARIATION + _CHANCE_VARIATION * errors[site]
+        if abs(_log_odds(corrected) - _log_odds(usual)) > tolerance:
+            return False
+    return True
+
+
+def _log_odds_error(share: float, count: int) -> float:
+    """Return the standard error of the log-odds of a share among `count` values."""
+    return 1 / math.sqrt(count * share * (1 - share))
 
 
 def _log_odds(share: float) -> float:

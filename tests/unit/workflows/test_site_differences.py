@@ -15,7 +15,7 @@ from fedjob.boosted_trees import cuts
 from fedjob.boosted_trees.server import differences as boosting_differences
 from fedjob.client.statistics import Summarizer
 from fedjob.telemetry.records import to_json
-from fedjob.workflows import site_differences, summaries
+from fedjob.workflows import difference_rules, site_differences, summaries
 from fedjob.workflows.profiles import Profile, from_counts, with_histogram
 
 # A site's values, from a generator, their number, and how unusual the site's patients are, in standard deviations.
@@ -294,3 +294,20 @@ def test_categories_that_are_numbers_count_as_their_values_and_text_is_rejected(
     assert (feature.overall.count, feature.overall.mean) == (30, pytest.approx(10 / 3))
     with pytest.raises(ValueError, match=r"is not numeric; .*get_dummies"):
         statistics({"a": {"x": pd.Series(grades.rename_categories(["low", "mid", "high"]))}})
+
+
+@pytest.mark.parametrize(
+    ("shares", "count", "reversed_at"),
+    [
+        ((0.2, 0.2, 0.8), 1000, [("c",)]),
+        ((0.2, 0.2, 0.6), 1000, []),  # not the mirror image
+        ((0.33, 0.33, 0.67), 1000, []),  # real sites differ as much
+        ((0.27, 0.27, 0.73), 30, []),  # within chance
+    ],
+)
+def test_two_codes_are_reversed_only_if_their_shares_mirror_the_usual_ones(shares, count, reversed_at):
+    profiles = {
+        site: Profile(count, share, (share * (1 - share)) ** 0.5) for site, share in zip("abc", shares, strict=True)
+    }
+    found = difference_rules.odd_sites(profiles)
+    assert [tuple(sites) for kind, sites in found if kind == "Reversed"] == reversed_at
