@@ -24,69 +24,113 @@ from fedjob.report.series import finite_mean
 from fedjob.report.site_bars import bars_by_site, related
 from fedjob.report.summary import Outcome
 from fedjob.telemetry.coverage import pooled_sites
-from fedjob.telemetry.records import LoggedValue
+from fedjob.telemetry.records import LoggedValue, RoundRecord
 from fedjob.text.formatting import plural, round_text
 
 _POINTS_PER_CHART = 12_000  # of logged values, so that the page stays fast
 _POINTS_PER_BAND = 200
 
+_PlacedRecords = Sequence[tuple[int, RoundRecord]]  # each record with its position on the axis of rounds
+
 
 def score_charts(outcome: Outcome) -> list[Chart]:
     """Return a curve for each metric of several rounds, and bars for the others. The first of each kind lead."""
-    names, sites = outcome.metric_names[: REPORT_NAMES.value], [site.name for site in outcome.sites]
-    scored = [{*each.metrics, *(n for part in each.sites.values() for n in part.metrics)} for each in outcome.records]
-    times = Counter(name for own in scored for name in own)
-    curves = [_score_chart(outcome, name) for name in names if times[name] > 1]
+    metrics = outcome.metric_names[: REPORT_NAMES.value]
+    times_scored = Counter(name for record in outcome.records for name in _scored_metrics(record))
+    curves = [_score_chart(outcome, name) for name in metrics if times_scored[name] > 1]
     bars = []
-    for record, own in zip(outcome.records, scored, strict=True):
-        if once := [name for name in names if name in own and times[name] == 1]:
-            values = {
-                name: {site: part.metrics[name] for site, part in record.sites.items() if name in part.metrics}
-                for name in names
-                if name in own
-            }
-            when = round_text(record.round, record.kind)
-            for group in related(values, once):
-                of_all = "global" if record.details.metrics.keys() & group else "mean"
-                bars.append(bars_by_site({name: values[name] for name in group}, record.metrics, sites, when, of_all))
+    for record in outcome.records:
+        bars += _score_bars(outcome, record, metrics, times_scored)
     return [*curves[:1], *bars[:1], *curves[1:], *bars[1:]]
 
 
+def _scored_metrics(record: RoundRecord) -> set[str]:
+    """Return the names of the metrics for which a record has a global value or the value of a site."""
+    return set(record.metrics).union(*(part.metrics for part in record.sites.values()))
+
+
+def _site_scores(record: RoundRecord, metric: str) -> dict[str, float]:
+    """Return the value of a metric at each site that has sent one."""
+    return {site: part.metrics[metric] for site, part in record.sites.items() if metric in part.metrics}
+
+
+def _score_bars(
+    outcome: Outcome, record: RoundRecord, metrics: Sequence[str], times_scored: Counter[str]
+) -> list[Chart]:
+    """Return bar charts of the metrics that only this record has. Related metrics share a chart."""
+    scored = _scored_metrics(record)
+    scored_once = [name for name in metrics if name in scored and times_scored[name] == 1]
+    if not scored_once:
+        return []
+    values = {name: _site_scores(record, name) for name in metrics if name in scored}
+    sites = [site.name for site in outcome.sites]
+    when = round_text(record.round, record.kind)
+    charts = []
+    for group in related(values, scored_once):
+        is_pooled = not record.details.metrics.keys().isdisjoint(group)
+        overall_label = "global" if is_pooled else "mean"
+        group_values = {name: values[name] for name in group}
+        charts.append(bars_by_site(group_values, record.metrics, sites, when, overall_label))
+    return charts
+
+
 def _score_chart(outcome: Outcome, metric: str) -> Chart:
+    """Return the curves of a metric over the rounds: those of the sites, the global one, and the final model."""
     end = final_position(outcome)
-    points = [(each.round + 1, each) for each in outcome.rounds]
+    records = [(record.round + 1, record) for record in outcome.rounds]
     if outcome.evaluation:
-        points.append((end, outcome.evaluation))
-    by_site = [
-        (x, {site: part.metrics[metric] for site, part in each.sites.items() if metric in part.metrics})
-        for x, each in points
-    ]
-    if len(outcome.sites) > LINED_SITES:
-        sites, site_legend = bands(by_site), list(BAND_KEYS)
-    else:
-        sites = [
-            site_line(outcome, index, [(x, own.get(site.name)) for x, own in by_site])
-            for index, site in enumerate(outcome.sites)
-        ]
-        site_legend = site_keys(outcome)
-    overall = [(x, each.metrics.get(metric)) for x, each in points]
-    scored = [point for point in overall if point[1] is not None]
-    data = [*sites, _global_line(scored) | {"customdata": [outcome.round_text(x - 1) for x, _ in scored]}]
-    keys = [Key("━", "--ink", "global"), *(site_legend if any(own for _, own in by_site) else ())]
+        records.append((end, outcome.evaluation))
+
+    site_traces, site_legend = _site_curves(outcome, records, metric)
+    data = [*site_traces, _global_curve(outcome, records, metric)]
+    keys = [Key("━", "--ink", "global")]
     if outcome.evaluation and metric in outcome.evaluation.metrics:
-        final = plotted(outcome.evaluation.metrics[metric])
-        data.append(_final_point(end, final))
-        keys.insert(1, Key("◉", "--ink", "final model"))
+        data.append(_final_point(end, plotted(outcome.evaluation.metrics[metric])))
+        keys.append(Key("◉", "--ink", "final model"))
+    keys += site_legend
+
     last = end if outcome.evaluation else max(end - 1, 1)
     layout = {"xaxis": round_axis(last, outcome), "yaxis": value_axis(data)}
-    sent = [pair for _, own in by_site for pair in own.items()]
-    partial = sum(
-        len(pooled_sites(each) if metric in each.details.metrics else own) < outcome.job_sites(each)
-        for (_, own), (_, each) in zip(by_site, points, strict=True)
-        if metric in each.metrics
-    )
-    lacking = f"{partial} of {plural(len(scored), 'global value')} from only some of the sites" if partial else ""
-    return Chart(metric, "; ".join(filter(None, (gaps(sent), lacking))), tuple(keys), {"data": data, "layout": layout})
+    return Chart(metric, _score_note(outcome, metric), tuple(keys), {"data": data, "layout": layout})
+
+
+def _site_curves(outcome: Outcome, records: _PlacedRecords, metric: str) -> tuple[list[Trace], list[Key]]:
+    """Return a line for each of a few sites, or bands for many, and their legend if any site has a value."""
+    scores = [(x, _site_scores(record, metric)) for x, record in records]
+    if len(outcome.sites) > LINED_SITES:
+        traces = bands(scores)
+        legend = list(BAND_KEYS)
+    else:
+        traces = []
+        for index, site in enumerate(outcome.sites):
+            points = [(x, by_site.get(site.name)) for x, by_site in scores]
+            traces.append(site_line(outcome, index, points))
+        legend = site_keys(outcome)
+    has_values = any(by_site for _, by_site in scores)
+    return traces, legend if has_values else []
+
+
+def _global_curve(outcome: Outcome, records: _PlacedRecords, metric: str) -> Trace:
+    points = [(x, record.metrics[metric]) for x, record in records if metric in record.metrics]
+    return _global_line(points) | {"customdata": [outcome.round_text(x - 1) for x, _ in points]}
+
+
+def _score_note(outcome: Outcome, metric: str) -> str:
+    """Return the note of a metric's chart: values that cannot be drawn, and global values that lack sites."""
+    sent = [pair for record in outcome.records for pair in _site_scores(record, metric).items()]
+    notes = [gaps(sent)]
+    scored = [record for record in outcome.records if metric in record.metrics]
+    partial = sum(_lacks_sites(outcome, record, metric) for record in scored)
+    if partial:
+        notes.append(f"{partial} of {plural(len(scored), 'global value')} from only some of the sites")
+    return "; ".join(filter(None, notes))
+
+
+def _lacks_sites(outcome: Outcome, record: RoundRecord, metric: str) -> bool:
+    """Return whether the global value of a metric comes from fewer sites than the job had in that round."""
+    is_pooled = metric in record.details.metrics
+    sources = pooled_sites(record) if is_pooled else _site_scores(record, metric)
+    return len(sources) < outcome.job_sites(record)
 
 
 def _global_line(points: Sequence[tuple[float, float | None]]) -> Trace:
