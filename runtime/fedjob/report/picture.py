@@ -18,6 +18,7 @@ from fedjob.text.sanitize import one_line
 _CHARTS = 4
 _WIDTH, _HEIGHT, _LINE, _LETTER = 440, 210, 17, 6.6  # in pixels: of a chart, of its plot, of text
 _KEYS = 12
+_TICK_STEPS = 6  # at most, along an axis
 _LARGEST = 1e300  # so that the length of an axis is finite
 _SITES = ("#0072b2", "#e69f00", "#009e73", "#c4649a", "#d55e00", "#56b4e9", "#9c8f00")
 _COLOURS = {
@@ -109,23 +110,62 @@ def _plot(chart: Chart, top: int) -> Iterator[str]:
 
 
 def _axis(data: Sequence[Trace], name: str, layout: dict[str, Any], start: float, end: float) -> Axis:
-    values = [_bounded(value) for trace in data for value in trace[name] if value is not None] or [0, 1]
-    if "tickvals" in layout:
+    """Return the axis "x" or "y" of some traces. layout: plotly's settings for it. start, end: in pixels."""
+    values = _axis_values(data, name)
+    if "tickvals" in layout:  # the values are the positions of named categories
         labels = [name_text(unescape(label), 20) for label in layout["ticktext"]]
         ticks = list(zip(layout["tickvals"], labels, strict=True))
         return Axis(min(values) - 0.6, max(values) + 0.6, start, end, ticks)
-    lengths = any(trace["type"] == "bar" and (trace.get("orientation") == "h") == (name == "x") for trace in data)
-    if not lengths and any(trace["type"] == "bar" for trace in data):
-        values += [min(values) - _spacing(data[0][name]) / 2, max(values) + _spacing(data[0][name]) / 2]
-    low, high = min(values + [0] * lengths), max(values + [0] * lengths)
-    margin = max(0.06 * (high - low), 1e-6 * abs(high), 1e-300) if high > low else 0.1 * abs(high) or 1
-    low, high = layout.get("range") or (low - margin * (low < 0 or not lengths), high + margin)
-    power = 10.0 ** math.floor(math.log10((high - low) / 6))
-    step = next(each * power for each in (1, 2, 5, 10, 20) if (high - low) / (each * power) <= 6)
-    step = max(step, 1) if layout.get("tickformat") == "d" else step
+    low, high = layout.get("range") or _fit_range(data, name, values)
+    ticks = _number_ticks(low, high, layout) if layout.get("showticklabels", True) else []
+    return Axis(low, high, start, end, ticks)
+
+
+def _axis_values(data: Sequence[Trace], name: str) -> list[float]:
+    """Return the values of all traces along an axis, or 0 and 1 if there are none."""
+    values = []
+    for trace in data:
+        values += [_bounded(value) for value in trace[name] if value is not None]
+    return values or [0, 1]
+
+
+def _fit_range(data: Sequence[Trace], name: str, values: Sequence[float]) -> tuple[float, float]:
+    """Return the ends of an axis that shows all values and whole bars, with a margin."""
+    bars = [trace for trace in data if trace["type"] == "bar"]
+    shows_bar_lengths = any(_length_axis(trace) == name for trace in bars)
+    if shows_bar_lengths:
+        values = [*values, 0]
+    elif bars:  # the outermost bars need room for their width
+        half_bar = _spacing(data[0][name]) / 2
+        values = [*values, min(values) - half_bar, max(values) + half_bar]
+    low = min(values)
+    high = max(values)
+    margin = _margin(low, high)
+    if shows_bar_lengths and low >= 0:  # bars begin at the very edge
+        return low, high + margin
+    return low - margin, high + margin
+
+
+def _length_axis(bars: Trace) -> str:
+    return "x" if bars.get("orientation") == "h" else "y"
+
+
+def _margin(low: float, high: float) -> float:
+    """Return the room beyond each end of a range. It is never 0, so that an axis always has a length."""
+    if high > low:
+        return max(0.06 * (high - low), 1e-6 * abs(high), 1e-300)
+    return 0.1 * abs(high) or 1
+
+
+def _number_ticks(low: float, high: float, layout: dict[str, Any]) -> list[tuple[float, str]]:
+    """Return the round numbers of a range, each with its label."""
+    power = 10.0 ** math.floor(math.log10((high - low) / _TICK_STEPS))
+    step = next(each * power for each in (1, 2, 5, 10, 20) if (high - low) / (each * power) <= _TICK_STEPS)
+    if layout.get("tickformat") == "d":  # whole numbers only
+        step = max(step, 1)
     numbers = [at * step for at in range(math.ceil(low / step), math.floor(high / step) + 1)]
-    ticks = [(number, layout.get("labelalias", {}).get(f"{number:g}", f"{number:g}")) for number in numbers]
-    return Axis(low, high, start, end, ticks if layout.get("showticklabels", True) else [])
+    aliases = layout.get("labelalias", {})
+    return [(number, aliases.get(f"{number:g}", f"{number:g}")) for number in numbers]
 
 
 def _bars(trace: Trace, x: Axis, y: Axis, place: int, of: int) -> Iterator[str]:
