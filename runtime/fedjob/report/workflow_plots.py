@@ -20,29 +20,38 @@ _SITE_AXIS = {"type": "category", "automargin": True, "showgrid": False}
 
 def workflow_charts(outcome: Outcome) -> list[Chart]:
     """Return a chart for each thing that the workflow has told of its rounds."""
-    told = [record.details for record in outcome.rounds]
-    positions = [{site: at for at, site in enumerate(each.order, 1)} for each in told]
-    weights = [each.weights for each in told]
-    if not _weights_vary(weights):
-        weights = []
-    by_round: list[tuple[str, str, Sequence[Mapping[str, float]]]] = [
-        ("Aggregation weight per round", "How much each update counted.", weights),
-        ("Order", "1: trained first.", positions),
-        ("Staleness", "Models made while the site trained.", [each.staleness for each in told]),
-        ("Drift", "Distance of an update from the model that it started from.", [each.drift for each in told]),
-    ]
-    by_round += _clips(outcome)
+    charts = []
+    if _shares_differ_from_examples(outcome):
+        charts.append(_shares(outcome))
+    for title, note, values in _quantities_by_round(outcome):
+        if any(values):
+            charts.append(_over_rounds(outcome, title, note, values))
+    if any(record.details.leader for record in outcome.rounds):
+        charts.append(_leaders(outcome))
+    return charts + _transfer_charts(outcome)
+
+
+def _quantities_by_round(outcome: Outcome) -> Iterator[tuple[str, str, Sequence[Mapping[str, float]]]]:
+    """Yield the title and the note of each quantity, and its values by site for each round."""
+    details = [record.details for record in outcome.rounds]
+    weights = [each.weights for each in details]
+    if _weights_vary(weights):
+        yield "Aggregation weight per round", "How much each update counted.", weights
+    positions = [{site: at for at, site in enumerate(each.order, 1)} for each in details]
+    yield "Order", "1: trained first.", positions
+    yield "Staleness", "Models made while the site trained.", [each.staleness for each in details]
+    yield "Drift", "Distance of an update from the model that it started from.", [each.drift for each in details]
+    yield from _clips(outcome)
+
+
+def _transfer_charts(outcome: Outcome) -> list[Chart]:
+    """Return a chart of the traffic between sites for each path that it took: direct, or through the server."""
     transfers = [transfer for record in outcome.records for transfer in record.transfers]
     by_path = {
         "Sent directly": [each for each in transfers if not each.relayed],
         "Relayed by the server": [each for each in transfers if each.relayed],
     }
-    return [
-        *([_shares(outcome)] if _shares_differ_from_examples(outcome) else []),
-        *(_over_rounds(outcome, title, note, values) for title, note, values in by_round if any(values)),
-        *([_leaders(outcome)] if any(each.leader for each in told) else []),
-        *(_between_sites(outcome, title, sent) for title, sent in by_path.items() if sent),
-    ]
+    return [_between_sites(outcome, title, sent) for title, sent in by_path.items() if sent]
 
 
 def _clips(outcome: Outcome) -> Iterator[tuple[str, str, Sequence[Mapping[str, float]]]]:
