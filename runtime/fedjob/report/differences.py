@@ -90,14 +90,43 @@ def _of_names(jobs: Sequence[Mapping[str, Fields]]) -> list[Difference]:
 
 def _of_sites(jobs: Sequence[Mapping[str, Fields]]) -> Iterator[Difference]:
     """Yield one difference for each field of the sites, however many sites it differs at."""
-    everyone = dict.fromkeys(site for sites in jobs for site in sites)
-    for name in dict.fromkeys(name for sites in jobs for fields in sites.values() for name in fields):
+    for name in _list_site_fields(jobs):
         values = [{site: fields.get(name) for site, fields in sites.items()} for sites in jobs]
-        changed = [site for site in everyone if len({each[site] for each in values if site in each}) > 1]
-        if len(changed) == 1 and all(changed[0] in each for each in values):
-            yield Difference(f"sites.{changed[0]}.{name}", tuple(each[changed[0]] for each in values))
-        elif changed or len({frozenset(each.values()) for each in values}) > 1:
-            yield Difference(f"sites.*.{name}", tuple(_by_site(each, changed) for each in values))
+        difference = _compare_site_field(name, values)
+        if difference is not None:
+            yield difference
+
+
+def _list_site_fields(jobs: Sequence[Mapping[str, Fields]]) -> list[str]:
+    """Return the names of the fields that any site has in any job, in the order of their first appearance."""
+    names: list[str] = []
+    for sites in jobs:
+        for fields in sites.values():
+            names += fields
+    return list(dict.fromkeys(names))
+
+
+def _compare_site_field(name: str, jobs: Sequence[Mapping[str, str | None]]) -> Difference | None:
+    """Return how a field of the sites differs, or None if it does not. jobs: for each job, the value by site."""
+    changed = _find_changed_sites(jobs)
+    if len(changed) == 1:
+        (site,) = changed
+        if all(site in values for values in jobs):
+            return Difference(f"sites.{site}.{name}", tuple(values[site] for values in jobs))
+    # Jobs with different sites can differ in their values although no single site has changed.
+    have_same_values = len({frozenset(values.values()) for values in jobs}) == 1
+    if not changed and have_same_values:
+        return None
+    return Difference(f"sites.*.{name}", tuple(_by_site(values, changed) for values in jobs))
+
+
+def _find_changed_sites(jobs: Sequence[Mapping[str, str | None]]) -> list[str]:
+    """Return the sites whose value is not the same in all the jobs that have them."""
+    seen: dict[str, set[str | None]] = {}
+    for values in jobs:
+        for site, value in values.items():
+            seen.setdefault(site, set()).add(value)
+    return [site for site, distinct in seen.items() if len(distinct) > 1]
 
 
 def _by_site(values: Mapping[str, str | None], changed: Sequence[str]) -> str | None:
