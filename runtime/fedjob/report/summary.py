@@ -22,6 +22,7 @@ from fedjob.telemetry.records import (
     LoggedValue,
     Metrics,
     RoundRecord,
+    SiteRound,
     SiteStatus,
     Status,
     Table,
@@ -349,22 +350,48 @@ def read_outcome(run_folder: Path) -> Outcome:
 
 
 def _site_outcome(site: SiteStatus, history: Sequence[RoundRecord], logged: Metrics) -> SiteOutcome:
-    name = site.name
-    parts = [record.sites[name] for record in history if name in record.sites]
+    """Return the results of one site, summed over the records of a run."""
+    answered = [record for record in history if site.name in record.sites]
+    parts = [record.sites[site.name] for record in answered]
     training = [record for record in history if record.kind == "Train"]
-    trained = [record.sites[name] for record in training if name in record.sites]
     return SiteOutcome(
         status=site,
-        examples=trained[-1].examples if trained else 0.0 if training else site.examples,
-        contributed=sum(name in record.contributors for record in training),
-        missed=Counter(missing.reason for record in training for missing in record.missing if missing.site == name),
-        metrics=next((part.metrics for part in reversed(parts) if part.metrics), site.metrics),
+        examples=_newest_examples(site, training),
+        contributed=sum(site.name in record.contributors for record in training),
+        missed=_count_missed_rounds(site.name, training),
+        metrics=_newest_metrics(site, parts),
         logged=logged,
         bytes_down=sum(part.bytes_down for part in parts),
         bytes_up=sum(part.bytes_up for part in parts),
         seconds=sum(part.seconds_down + part.seconds_train + part.seconds_up for part in parts),
-        travel=_travel(name, [record for record in history if name in record.sites]),
+        travel=_travel(site.name, answered),
     )
+
+
+def _newest_examples(site: SiteStatus, training: Sequence[RoundRecord]) -> float:
+    """Return the examples in a site's last update, 0 without one. Before any round has closed, its status counts."""
+    if not training:
+        return site.examples
+    for record in reversed(training):
+        if site.name in record.sites:
+            return record.sites[site.name].examples
+    return 0.0
+
+
+def _count_missed_rounds(name: str, training: Sequence[RoundRecord]) -> Counter[str]:
+    """Return the number of rounds that a site has missed, by reason."""
+    missed = Counter[str]()
+    for record in training:
+        missed.update(missing.reason for missing in record.missing if missing.site == name)
+    return missed
+
+
+def _newest_metrics(site: SiteStatus, parts: Sequence[SiteRound]) -> Metrics:
+    """Return the last scores that a site has sent in a round, or else those of its status."""
+    for part in reversed(parts):
+        if part.metrics:
+            return part.metrics
+    return site.metrics
 
 
 def _travel(name: str, records: Sequence[RoundRecord]) -> Travel:
