@@ -136,43 +136,75 @@ def _has(item: Mapping[str, Any], kind: str, key: str, name: str, amount: str | 
         return bool(own == amount)
 
 
-def _advice(words: str, fields: Fields) -> Iterator[str]:
-    if not fields.resources and (found := _UNSPECIFIED.search(words) or _EXCEEDED.search(words)):
-        free = (
-            "wait for other pods to end, or raise"
-            if found.re is _EXCEEDED
-            else "add a LimitRange with defaults, or change"
-        )
-        yield f"{free} spec.hard of ResourceQuota {found[1]}"
-    elif not fields.resources and may_be_of_limit_range(words):
-        yield "change spec.limits of the LimitRange"
-    elif found := _UNSPECIFIED.search(words):
-        wanted = " and ".join(dict.fromkeys(_field(key, fields) for key in _AMOUNT.findall(found[2])))
-        yield f"for ResourceQuota {found[1]}, set {wanted or fields.resources}, or add a LimitRange with defaults"
-    elif found := _EXCEEDED.search(words):
-        keys = [each.partition("=")[0] for each in found[2].split(",")]
-        lower = " and ".join(dict.fromkeys(filter(None, (_field(key, fields) for key in keys))))
-        first = f"lower {lower}" if lower else "delete such objects that are no longer needed"
-        yield f"for ResourceQuota {found[1]}, {first}, or raise {' and '.join(keys)} in its spec.hard"
-    elif "insufficient quota to match these scopes" in words:
-        yield f"add a ResourceQuota with these scopes, or change {fields.others.get('priority class', 'those it has')}"
-    elif may_be_of_limit_range(words):
-        yield from _for_limit_ranges(words, fields)
-    elif _UNEQUAL.search(words):
-        yield f"set {fields.resources}.limits to the requested amount of each GPU or other extended resource"
-    elif "must support resize" in words:
-        yield f"set allowVolumeExpansion of the volume's StorageClass, or restore {_SIZE}"
-    elif "can not be less than" in words:
-        yield f"a volume cannot shrink: restore {_SIZE}"
-    elif "for bound claims" in words:
-        yield f"the volume gets the new {_SIZE} once it is bound"
-    elif "violates PodSecurity" in words:
-        own = ("sysctl" in words and fields.others.get("sysctls")) or "what a webhook adds to the pod"
-        yield f"change {own}, or the namespace's label pod-security.kubernetes.io/enforce"
-    elif "failed calling webhook" in words:
-        yield "repair that webhook, or exempt the namespace from it"
-    else:
-        yield from _for_a_rule(words, fields)
+def _advice(words: str, fields: Fields) -> list[str]:
+    """Return what to change after a refusal. The first cause that the message shows decides."""
+    if not fields.resources and (advice := _for_fixed_resources(words)):
+        return [advice]
+    if advice := _for_a_quota(words, fields):
+        return [advice]
+    if may_be_of_limit_range(words):
+        return list(_for_limit_ranges(words, fields))
+    if _UNEQUAL.search(words):
+        return [f"set {fields.resources}.limits to the requested amount of each GPU or other extended resource"]
+    if advice := _for_a_resize(words):
+        return [advice]
+    if "violates PodSecurity" in words:
+        return [_for_pod_security(words, fields)]
+    if "failed calling webhook" in words:
+        return ["repair that webhook, or exempt the namespace from it"]
+    return list(_for_a_rule(words, fields))
+
+
+def _for_fixed_resources(words: str) -> str | None:
+    """Return what to change in the namespace if it refuses the resources of a pod that no field configures."""
+    if unspecified := _UNSPECIFIED.search(words):
+        return f"add a LimitRange with defaults, or change spec.hard of ResourceQuota {unspecified[1]}"
+    if exceeded := _EXCEEDED.search(words):
+        return f"wait for other pods to end, or raise spec.hard of ResourceQuota {exceeded[1]}"
+    if may_be_of_limit_range(words):
+        return "change spec.limits of the LimitRange"
+    return None
+
+
+def _for_a_quota(words: str, fields: Fields) -> str | None:
+    """Return what to change if a ResourceQuota has caused the refusal."""
+    if unspecified := _UNSPECIFIED.search(words):
+        quota, amounts = unspecified.groups()
+        to_set = _join_fields(_AMOUNT.findall(amounts), fields) or fields.resources
+        return f"for ResourceQuota {quota}, set {to_set}, or add a LimitRange with defaults"
+    if exceeded := _EXCEEDED.search(words):
+        quota, requested = exceeded.groups()
+        keys = [each.partition("=")[0] for each in requested.split(",")]
+        to_lower = _join_fields(keys, fields)
+        use_less = f"lower {to_lower}" if to_lower else "delete such objects that are no longer needed"
+        return f"for ResourceQuota {quota}, {use_less}, or raise {' and '.join(keys)} in its spec.hard"
+    if "insufficient quota to match these scopes" in words:
+        return f"add a ResourceQuota with these scopes, or change {fields.others.get('priority class', 'those it has')}"
+    return None
+
+
+def _for_a_resize(words: str) -> str | None:
+    """Return what to do if the new size of a volume has caused the refusal."""
+    if "must support resize" in words:
+        return f"set allowVolumeExpansion of the volume's StorageClass, or restore {_SIZE}"
+    if "can not be less than" in words:
+        return f"a volume cannot shrink: restore {_SIZE}"
+    if "for bound claims" in words:
+        return f"the volume gets the new {_SIZE} once it is bound"
+    return None
+
+
+def _for_pod_security(words: str, fields: Fields) -> str:
+    """Return what to change if Pod Security has refused a pod."""
+    sysctls = fields.others.get("sysctls")
+    cause = sysctls if sysctls and "sysctl" in words else "what a webhook adds to the pod"
+    return f"change {cause}, or the namespace's label pod-security.kubernetes.io/enforce"
+
+
+def _join_fields(keys: Iterable[str], fields: Fields) -> str:
+    """Return the job's fields for some keys of a ResourceQuota as one phrase; "" if the keys only count objects."""
+    found = dict.fromkeys(_field(key, fields) for key in keys)
+    return " and ".join(filter(None, found))
 
 
 def _field(key: str, fields: Fields) -> str:

@@ -9,6 +9,7 @@ from fedjob.api.refusal import CLIENT, SERVER
 
 POLICY = "ValidatingAdmissionPolicy 'image-labels' with binding 'b' denied request: "
 WEBHOOK = 'admission webhook "labels.example.com" denied the request: '
+FIXED = refusal.Fields("", {})  # a pod whose resources no field configures
 RANGES = [
     {"metadata": {"name": "cpus"}, "spec": {"limits": [{"type": "Container", "max": {"cpu": "1"}, "min": {"cpu": "200m"}}]}},
     {"metadata": {"name": "wide"}, "spec": {"limits": [{"type": "Container", "max": {"cpu": "8"}}, {"type": "Pod", "max": {"cpu": "1"}}]}},
@@ -38,6 +39,13 @@ RANGES = [
     ("pod node label selector conflicts with its namespace node label selector", CLIENT, "; set spec.pods.nodeSelector of"),
     ("Required value: Limit must be set for non overcommitable resources", CLIENT, "set spec.trainer.resources.limits to"),
     ("only dynamically provisioned pvc can be resized and the storageclass that provisions the pvc must support resize", SERVER, "allowVolumeExpansion"),
+    ("spec.resources.requests.storage: Forbidden: field can not be less than previous value", SERVER, "restore spec.server.storage.size"),
+    ("spec is immutable after creation except resources.requests for bound claims", SERVER, "new spec.server.storage.size"),
+    ('failed calling webhook "mesh.example.com": connection refused', CLIENT, "repair that webhook"),
+    ("failed quota: q: must specify limits.cpu", FIXED, "; add a LimitRange with defaults, or change spec.hard of ResourceQuota q"),
+    ("exceeded quota: q, requested: pods=1, used: x", FIXED, "raise spec.hard of ResourceQuota q"),
+    ("maximum cpu usage per Container is 1, but limit is 2", FIXED, "spec.limits of the LimitRange"),
+    (WEBHOOK + "not today", FIXED, "exempted"),
     (WEBHOOK + "label " * 500, CLIENT, "spec.pods.labels"),
 ])  # fmt: skip
 def test_a_refusal_names_what_to_change(words: str, fields: refusal.Fields, advice: str) -> None:
