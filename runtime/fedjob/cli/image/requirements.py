@@ -119,51 +119,73 @@ class _Reader:
                 self.found.options.append(line)
 
     def project(self, path: Path, extras: Collection[str], *, install: bool, locked: bool = False) -> None:
-        """Add a project's dependencies. install: also the project, even if it does not look like a package."""
-        folder = path.parent
+        """Add a project's dependencies.
+
+        install: also add the project, even if it does not look like a package. locked: obey its lock file.
+        """
         if self._is_repeated(path, frozenset(extras), install):
             return
-        project = pyproject.read(path) if path.exists() or not install else pyproject.Project(path, {})
+        has_only_setup_script = install and not path.exists()
+        project = pyproject.Project(path, {}) if has_only_setup_script else pyproject.read(path)
         with _blamed(path):
-            if folder.is_relative_to(self.found.folder) and (install or project.is_package):
-                suffix = f"[{','.join(extras)}]" if extras and not project.is_static else ""
-                self.found.projects[folder.relative_to(self.found.folder).as_posix() + suffix] = project.is_static
-            self.found.read += [path] if path.exists() else []
-            if not project.is_static:
+            is_in_job_folder = path.parent.is_relative_to(self.found.folder)
+            if is_in_job_folder and (install or project.is_package):
+                self._add_installed_project(project, extras)
+            if path.exists():
+                self.found.read.append(path)
+            if not project.is_static:  # pip learns the dependencies when it builds the project
                 return
-            indexes, lines = list(project.indexes()), list(project.requirements(extras))
-            if locked and project.lock:
-                self.found.read.append(project.lock)
-                self.found.constraints += [pin for pin in project.pins() if _name(pin) != "fedjob"]
-        self.found.options += [option for option in indexes if option not in self.found.options]
-        if any(option.startswith("--extra") for option in indexes):
+            indexes = list(project.indexes())
+            dependencies = list(project.requirements(extras))
+            if locked:
+                self._add_pins(project)
+        self._add_indexes(indexes, path)
+        self._add_dependencies(dependencies, path, install=install)
+
+    def _add_installed_project(self, project: pyproject.Project, extras: Collection[str]) -> None:
+        """Have pip install a project of the job's folder. pip needs the extras only if it finds the dependencies."""
+        place = project.path.parent.relative_to(self.found.folder).as_posix()
+        if extras and not project.is_static:
+            place += f"[{','.join(extras)}]"
+        self.found.projects[place] = project.is_static
+
+    def _add_pins(self, project: pyproject.Project) -> None:
+        """Add the versions in a project's lock file as constraints, except that of fedjob, which the image has."""
+        if project.lock:
+            self.found.read.append(project.lock)
+            self.found.constraints += [pin for pin in project.pins() if _name(pin) != "fedjob"]
+
+    def _add_indexes(self, options: Sequence[str], path: Path) -> None:
+        """Add pip's options for the package indexes that the project file at `path` names."""
+        self.found.options += [option for option in options if option not in self.found.options]
+        if any(option.startswith("--extra") for option in options):
             self.found.notes.append(f"pip takes each package from any index of {path.name}, not only from its source")
-        for line in () if self.found.hashed or _has_hashes(self.found.read) else lines:
+
+    def _add_dependencies(self, lines: Sequence[str], path: Path, *, install: bool) -> None:
+        """Add the dependencies of the project file at `path`, unless a list with hashes, which is complete, has them."""
+        if self.found.hashed or _has_hashes(self.found.read):
+            return
+        for line in lines:
             if line.startswith(".["):  # an extra that includes others
                 self.project(path, line.strip(".[]").split(","), install=install)
             else:
-                self._requirement(line, str(path), folder, constrains=False)
+                self._requirement(line, str(path), path.parent, constrains=False)
 
     def _requirement(self, line: str, where: str, base: Path, *, constrains: bool) -> None:
         """Add one requirement. base: the folder at which relative paths begin."""
-        text = re.split(r"\s--", line)[0].strip()
-        named = None if text.endswith(_ARCHIVES) and "@" not in text else _NAME.match(text)
-        target = text.partition("@")[2].strip() if named and named[0].endswith("@") else "" if named else text
-        extras = [extra.strip() for extra in ((named and named[2]) or "").strip("[]").split(",") if extra.strip()]
-        if _name(text) == "fedjob":
-            self.fedjob_extras.update(extras)
-        elif self._own_name and _name(text) == self._own_name:  # `pip freeze` names an old commit, or a stranger's
+        parsed = _parse_line(line)
+        package = _name(parsed.text)
+        if package == "fedjob":
+            self.fedjob_extras.update(parsed.extras)
+        elif self._own_name and package == self._own_name:  # `pip freeze` names an old commit, or a stranger's
             if not constrains:
-                self.project(self._own, extras, install=True)
-        elif target and (target.startswith("file:") or "://" not in target):
-            self._path(target, extras, line[len(text) :], where, base)
+                self.project(self._own, parsed.extras, install=True)
+        elif parsed.is_local:
+            self._path(parsed.location, parsed.extras, parsed.options, where, base)
         else:
-            if named and "${" not in text:
-                try:
-                    Requirement(text)
-                except InvalidRequirement as e:
-                    raise ConfigError(without_credentials(f"{where}: {text}: {str(e).splitlines()[0]}")) from None
-            (self.found.constraints if constrains else self.found.lines).append(line)
+            _check_syntax(parsed, where)
+            lines = self.found.constraints if constrains else self.found.lines
+            lines.append(line)
 
     def _path(self, target: str, extras: Sequence[str], options: str, where: str, base: Path) -> None:
         parts = _PLACE.fullmatch(target)
@@ -197,6 +219,52 @@ class _Reader:
         repeated = key in self._seen
         self._seen.add(key)
         return repeated
+
+
+@dataclass(frozen=True)
+class _Line:
+    """The parts of a line that has a requirement.
+
+    text: the requirement. options: what follows it, such as --hash. is_named: whether it begins with a package's name.
+    location: its URL or path; "" for a package of an index. extras: those that follow the package's name.
+    """
+
+    text: str
+    options: str
+    is_named: bool
+    location: str
+    extras: Sequence[str]
+
+    @property
+    def is_local(self) -> bool:
+        """Whether the location is a file or a folder of this machine."""
+        if not self.location:
+            return False
+        return self.location.startswith("file:") or "://" not in self.location
+
+
+def _parse_line(line: str) -> _Line:
+    """Divide a line of the form `NAME[EXTRAS]==VERSION`, `NAME[EXTRAS] @ LOCATION` or `LOCATION` into its parts."""
+    text = re.split(r"\s--", line)[0].strip()
+    options = line[len(text) :]
+    named = _NAME.match(text)
+    is_bare_archive = text.endswith(_ARCHIVES) and "@" not in text  # its file name would pass for a package's name
+    if named is None or is_bare_archive:
+        return _Line(text, options, is_named=False, location=text, extras=())
+    location = text.partition("@")[2].strip() if named[0].endswith("@") else ""
+    listed = (named[2] or "").strip("[]").split(",")
+    extras = [extra.strip() for extra in listed if extra.strip()]
+    return _Line(text, options, is_named=True, location=location, extras=extras)
+
+
+def _check_syntax(line: _Line, where: str) -> None:
+    """Raise ConfigError for an invalid requirement. A bare URL, or a line with a ${VARIABLE}, is left to pip."""
+    if not line.is_named or "${" in line.text:
+        return
+    try:
+        Requirement(line.text)
+    except InvalidRequirement as e:
+        raise ConfigError(without_credentials(f"{where}: {line.text}: {str(e).splitlines()[0]}")) from None
 
 
 @contextmanager
