@@ -19,26 +19,55 @@ _PROXIES = ("http_proxy", "https_proxy", "no_proxy")
 def secrets(environment: Mapping[str, str], lines: Iterable[str]) -> dict[str, bytes]:
     """Return the content of each of SECRETS. lines: of requirement files, which may name variables as ${NAME}."""
     home = Path(environment.get("HOME", "/"))
+    settings = _merge_settings(environment, home)
+    variables = _build_pip_variables(environment, settings) | _look_up_named_variables(environment, lines)
+    return {
+        "variables": json.dumps(variables).encode(),
+        "cert": _read_if_present(settings["cert"]),
+        "client-cert": _read_if_present(settings.get("client-cert", "")),
+        "netrc": _read_if_present(environment.get("NETRC") or str(home / ".netrc")),
+    }
+
+
+def _merge_settings(environment: Mapping[str, str], home: Path) -> dict[str, str]:
+    """Return pip's settings. Its variables override its files, which override the variables of other tools."""
     settings = {
         "index-url": environment.get("UV_DEFAULT_INDEX") or environment.get("UV_INDEX_URL", ""),
         "cert": environment.get("REQUESTS_CA_BUNDLE") or environment.get("SSL_CERT_FILE", ""),
-        **dict(_configured(environment, home)),
-        **{name[4:].lower().replace("_", "-"): value for name, value in environment.items() if name.startswith("PIP_")},
     }
+    settings.update(_configured(environment, home))
+    for name, value in environment.items():
+        if name.startswith("PIP_"):
+            setting = name.removeprefix("PIP_").lower().replace("_", "-")
+            settings[setting] = value
+    return settings
+
+
+def _build_pip_variables(environment: Mapping[str, str], settings: Mapping[str, str]) -> dict[str, str]:
+    """Return the variables with which pip reaches the same indexes and proxies inside the build."""
     variables = {f"PIP_{name.upper().replace('-', '_')}": settings[name] for name in _OF_PIP if settings.get(name)}
     variables |= {name: value for name, value in environment.items() if name.lower() in _PROXIES}
-    if links := [link for link in settings.get("find-links", "").split() if link.startswith("http")]:
-        variables["PIP_FIND_LINKS"] = " ".join(links)
-    for name in (name for line in lines for name in re.findall(r"\$\{([A-Z0-9_]+)\}", line)):
-        if not environment.get(name):
-            raise ConfigError(f"the requirements use ${{{name}}}, which is not set; export it")
-        variables[name] = environment[name]
-    files = {name: settings.get(name, "") for name in ("cert", "client-cert")}
-    files["netrc"] = environment.get("NETRC") or str(home / ".netrc")
-    paths = {name: Path(place).expanduser() for name, place in files.items()}
-    return {"variables": json.dumps(variables).encode()} | {
-        name: path.read_bytes() if path.is_file() else b"" for name, path in paths.items()
-    }
+    # The build cannot see the folders of this machine.
+    remote_links = [link for link in settings.get("find-links", "").split() if link.startswith("http")]
+    if remote_links:
+        variables["PIP_FIND_LINKS"] = " ".join(remote_links)
+    return variables
+
+
+def _look_up_named_variables(environment: Mapping[str, str], lines: Iterable[str]) -> dict[str, str]:
+    """Return the variables that the lines name as ${NAME}. Raises ConfigError for one that is not set."""
+    variables = {}
+    for line in lines:
+        for name in re.findall(r"\$\{([A-Z0-9_]+)\}", line):
+            if not environment.get(name):
+                raise ConfigError(f"the requirements use ${{{name}}}, which is not set; export it")
+            variables[name] = environment[name]
+    return variables
+
+
+def _read_if_present(place: str) -> bytes:
+    path = Path(place).expanduser()
+    return path.read_bytes() if path.is_file() else b""
 
 
 def _configured(environment: Mapping[str, str], home: Path) -> Iterator[tuple[str, str]]:

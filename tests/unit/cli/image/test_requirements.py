@@ -153,5 +153,7 @@ def test_only_settings_for_indexes_reach_the_build(project):
     variables = json.loads(secrets(environment, ["https://${TOKEN}@b.example"])["variables"])
     assert {"PIP_INDEX_URL": "https://a.example", "PIP_RETRIES": "2", "TOKEN": "t"}.items() <= variables.items()
     assert not {"OTHER", "PIP_USER"} & variables.keys()
+    with_links = environment | {"PIP_FIND_LINKS": "/wheels https://c.example"}
+    assert json.loads(secrets(with_links, [])["variables"])["PIP_FIND_LINKS"] == "https://c.example"
     with pytest.raises(ConfigError, match="UNSET"):
         secrets(environment, ["${UNSET}"])
