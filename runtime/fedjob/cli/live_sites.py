@@ -3,6 +3,7 @@
 import math
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
 
 from rich.console import RenderableType
 from rich.progress_bar import ProgressBar
@@ -35,6 +36,14 @@ _ORDER: tuple[SiteState, ...] = (
 )  # fmt: skip
 
 
+@dataclass(frozen=True)
+class _Column:
+    """A column of the table of sites, with a cell for each site."""
+
+    header: str
+    cells: Sequence[RenderableType]
+
+
 def site_view(status: Status, height: int, width: int) -> list[RenderableType]:
     """Return the sites and their messages. height, width: of the room for them, in lines and cells."""
     notes = _notes(status)[:_NOTES]
@@ -60,35 +69,55 @@ def _site_table(sites: Sequence[SiteStatus], width: int, *, missed: bool = False
 
     missed: whether to show the rounds since each site's last result.
     """
-    metric = next((name for site in sites for name in site.metrics), None)
-    longest = 24 if width >= 84 else 17
-    own = contribution.columns([(site.examples, site.contribution) for site in sites])
-    if missed and any(site.rounds.missed for site in sites):
-        own = {"missed in a row": tuple(str(site.rounds.missed or "") for site in sites), **own}
-    wanted = _choose_columns(sites, own, width - longest - 29, longest)  # 29 for state and transfer
+    name_width = 24 if width >= 84 else 17
+    room = width - name_width - 29  # 29 for state and transfer
+    columns = _optional_columns(sites, room, name_width, missed=missed)
+
     table = Table(box=None, pad_edge=False, header_style="dim", expand=False)
     table.add_column("site", no_wrap=True)
     table.add_column("state", no_wrap=True, min_width=11)
     table.add_column("transfer", no_wrap=True, min_width=14)
-    headers = {"examples": "examples", "metric": name_text(metric or "", 12), "restarts": "restarts"}
-    shown = [name for name in (*headers, *own) if wanted[name]]
-    for name in shown:
-        table.add_column(Text(headers.get(name, name)), justify="right", no_wrap=True)
-    for at, site in enumerate(sites):
-        facts: dict[str, RenderableType] = {
-            **{name: texts[at] for name, texts in own.items()},
-            "examples": count_text(site.examples) if site.examples else "",
-            "metric": metric_text(site.metrics[metric]) if metric is not None and metric in site.metrics else "",
-            "restarts": Text(str(site.restarts), style="yellow") if site.restarts else "",
-        }
-        cells = [
-            Text(name_text(site.name, longest)),
-            _state_text(site.state),
-            _transfer(site),
-            *(facts[name] for name in shown),
-        ]
-        table.add_row(*cells)
+    for column in columns:
+        table.add_column(Text(column.header), justify="right", no_wrap=True)
+    for row, site in enumerate(sites):
+        name = Text(name_text(site.name, name_width))
+        optional_cells = [column.cells[row] for column in columns]
+        table.add_row(name, _state_text(site.state), _transfer(site), *optional_cells)
     return table
+
+
+def _optional_columns(sites: Sequence[SiteStatus], room: int, name_width: int, *, missed: bool) -> list[_Column]:
+    """Return the columns that have values and fit into `room` cells, in the order in which they are shown."""
+    participation = contribution.columns([(site.examples, site.contribution) for site in sites])
+    if missed and any(site.rounds.missed for site in sites):
+        participation = {"missed in a row": _missed_cells(sites), **participation}
+    columns = {
+        "examples": _examples_column(sites),
+        "metric": _metric_column(sites),
+        "restarts": _restarts_column(sites),
+    }
+    columns |= {header: _Column(header, cells) for header, cells in participation.items()}
+    is_wanted = _choose_columns(sites, participation, room, name_width)
+    return [column for name, column in columns.items() if is_wanted[name]]
+
+
+def _missed_cells(sites: Sequence[SiteStatus]) -> tuple[str, ...]:
+    return tuple(str(site.rounds.missed or "") for site in sites)
+
+
+def _examples_column(sites: Sequence[SiteStatus]) -> _Column:
+    return _Column("examples", [count_text(site.examples) if site.examples else "" for site in sites])
+
+
+def _metric_column(sites: Sequence[SiteStatus]) -> _Column:
+    """Return the column of the first metric that any site has."""
+    metric = next((name for site in sites for name in site.metrics), "")
+    cells = [metric_text(site.metrics[metric]) if metric in site.metrics else "" for site in sites]
+    return _Column(name_text(metric, 12), cells)
+
+
+def _restarts_column(sites: Sequence[SiteStatus]) -> _Column:
+    return _Column("restarts", [Text(str(site.restarts), style="yellow") if site.restarts else "" for site in sites])
 
 
 def _choose_columns(

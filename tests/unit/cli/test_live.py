@@ -11,6 +11,7 @@ import pytest
 from rich.console import Console, RenderableType
 
 from fedjob.cli.live import GatheredLines, final_table, lines, render, showing, watch
+from fedjob.cli.live_sites import site_view
 from fedjob.telemetry.records import (
     HISTORY_FILE,
     METRICS_FILE,
@@ -20,6 +21,7 @@ from fedjob.telemetry.records import (
     JobRef,
     LoggedValue,
     Missing,
+    Participation,
     Progress,
     RoundRecord,
     SiteRound,
@@ -434,3 +436,12 @@ def test_the_table_of_sites_truncates_no_heading_and_no_value(width: int, restar
     assert "0.5…" not in text
     assert ("restarts" in text) == bool(restarts)
     assert text.count("33 %") == 3
+
+
+def test_among_many_sites_those_that_miss_rounds_are_listed_with_their_number() -> None:
+    sites = [SiteStatus(f"site-{n}") for n in range(20)] + [SiteStatus("absent", rounds=Participation(missed=7))]
+    console = Console(file=StringIO(), width=100, record=True)
+    console.print(*site_view(Status(JobRef("digits"), sites=tuple(sites)), height=20, width=100))
+    *_, header, row = console.export_text().splitlines()
+    assert header.rstrip().endswith("missed in a row")
+    assert row.split() == ["absent", "absent", "7"]
