@@ -110,7 +110,7 @@ def stored(job: Mapping[str, Any]) -> FederatedJob:
 
 def omissions(source: Source, image: str | None = None) -> Iterator[str]:
     """Yield a line for what the folder has and the job's pods will lack. image: replaces the job's."""
-    path, trainer, folder = source.path, source.job.spec.trainer, source.path.resolve().parent
+    path = source.path
     if script := left_behind(source):
         yield (
             f"{path}: names an image, so {script} is not sent and the image's copy runs; after a change, build the "
@@ -118,18 +118,29 @@ def omissions(source: Source, image: str | None = None) -> Iterator[str]:
         )
     if not source.code:  # the folder of a self-contained job file may be any folder
         return
-    unsent = (name for name in walk(folder) if name not in source.code and name not in trainer.files)
-    if source.model_path:  # it is uploaded
-        unsent = (name for name in unsent if not (folder / name).is_relative_to(os.path.normpath(source.model_path)))
-    names = [name for name in unsent if is_worth_naming(name) and name not in REQUIREMENT_FILES]
-    if names := [name for name in names if "/" in name or not is_job_file(folder / name)]:
-        yield f"{path}: not sent: {files_text(names)}; add what the script needs, but no data, with --include PATTERN"
+    folder = path.resolve().parent
+    if unsent := [name for name in walk(folder) if _is_omitted(source, folder, name)]:
+        yield f"{path}: not sent: {files_text(unsent)}; add what the script needs, but no data, with --include PATTERN"
     lists = [name for name in REQUIREMENT_FILES if _lists_packages(folder / name)]
-    if lists and not (image or trainer.image):
+    uses_default_image = not (image or source.job.spec.trainer.image)
+    if lists and uses_default_image:
         yield (
             f"{path}: the packages of {' and '.join(lists)} are not installed, and the default image has only fedjob, "
             f"PyTorch, NumPy and pandas; build an image: {_image_build(path)}"
         )
+
+
+def _is_omitted(source: Source, folder: Path, name: str) -> bool:
+    """Return whether a file of the job's folder does not reach the cluster, although the script may need it."""
+    if name in source.code or name in source.job.spec.trainer.files:
+        return False
+    if not is_worth_naming(name) or name in REQUIREMENT_FILES:  # the latter have a message of their own
+        return False
+    model_path = source.model_path
+    if model_path and (folder / name).is_relative_to(os.path.normpath(model_path)):  # it is uploaded
+        return False
+    is_another_job = "/" not in name and is_job_file(folder / name)
+    return not is_another_job
 
 
 def _lists_packages(path: Path) -> bool:

@@ -241,6 +241,16 @@ def test_files_that_are_not_sent_are_named_without_noise_and_within_a_bound(fold
     assert "defaults" not in line
 
 
+def test_the_files_of_the_initial_model_are_not_named_as_they_are_uploaded(folder: Path) -> None:
+    (folder / "adapter").mkdir()
+    (folder / "adapter/adapter_config.json").write_text("{}")
+    [line] = omissions(parsed(folder / "job.yaml", ()))
+    assert "adapter_config.json" in line
+    (folder / "job.yaml").write_text(JOB + "  model: {initial: {path: adapter}}\n")
+    [line] = omissions(parsed(folder / "job.yaml", ()))
+    assert "adapter_config.json" not in line
+
+
 def test_requirements_that_nothing_installs_are_named_with_the_fix(folder: Path) -> None:
     (folder / "patients.csv").unlink()
     (folder / "pyproject.toml").write_text("[tool.ruff]")
