@@ -61,27 +61,47 @@ def with_digest(source: Source) -> Source:
 
 async def prepared(cluster: Connection, source: Source, document: dict[str, Any]) -> LocalModel | None:
     """Write the digest into the job to submit; return its model, None if there is none to upload. Raises Refused."""
-    initial, path, model = source.job.spec.model.initial, source.model_path, None
+    initial = source.job.spec.model.initial
+    path = source.model_path
     if initial is None or path is None:
         return None
-    before = await existing(cluster, document["metadata"]["namespace"], document["metadata"]["name"]) or {}
-    given = ((before.get("spec") or {}).get("model") or {}).get("initial") or {}
-    there = await _uploaded(cluster, before) if given.get("path") == initial.path else []
+    job = await existing(cluster, document["metadata"]["namespace"], document["metadata"]["name"]) or {}
+    submitted = _submitted_initial_model(job)
+    uploaded = await _uploaded(cluster, job) if submitted.get("path") == initial.path else []
+
     with _refusing(f"{source.path}: spec.model.initial.path: "):
-        if path.exists() or not there or initial.digest not in (None, there[0]):
-            model = await asyncio.to_thread(_read, path, initial.digest)
-        if model is not None and _marks(model) != there:
-            _check_replaceable(before, model, there)
+        model = await _read_if_new(path, initial.digest, uploaded)
+        if model is not None:
+            _check_replaceable(job, model, uploaded)
             await asyncio.to_thread(_check, model, source.job.spec)
-    digest = model.digest if model else there[0]
-    if "digest" in given or not _has_started(before):  # else spec.model is fixed without it
+
+    digest = uploaded[0] if model is None else model.digest
+    if "digest" in submitted or not _has_started(job):  # else spec.model is fixed without it
         document["spec"]["model"]["initial"]["digest"] = digest
-    if model is None or _marks(model) == there:
+    if model is None:
         say(f"{initial.path}: the job has this model already (digest {digest})", err=True)
-        return None
-    if there and not _has_started(before):  # so that it cannot start with the former model meanwhile
-        await _annotate(cluster, before, None)
+    elif uploaded and not _has_started(job):  # so that it cannot start with the former model meanwhile
+        await _annotate(cluster, job, None)
     return model
+
+
+def _submitted_initial_model(job: Raw) -> Mapping[str, Any]:
+    """Return spec.model.initial of a job as the cluster has it, or an empty mapping."""
+    spec = job.get("spec") or {}
+    model = spec.get("model") or {}
+    return model.get("initial") or {}
+
+
+async def _read_if_new(path: Path, stated: str | None, uploaded: list[str]) -> LocalModel | None:
+    """Return the model at `path`, or None if the job has it already.
+
+    stated: the digest in the job file, if any. uploaded: from `_uploaded`.
+    """
+    has_suitable_upload = bool(uploaded) and stated in (None, uploaded[0])
+    if not path.exists() and has_suitable_upload:  # the job can be submitted again without the file
+        return None
+    model = await asyncio.to_thread(_read, path, stated)
+    return None if _marks(model) == uploaded else model
 
 
 async def upload_file(cluster: Connection, name: str, path: Path) -> int:
