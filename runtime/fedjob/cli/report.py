@@ -16,6 +16,7 @@ from ..errors import FedJobError
 from ..jobfile import JobFileError, load
 from ..local.run_folder import is_run, latest
 from ..report import comparison_page
+from ..report.comparison import Comparison
 from ..report.layout import write
 from ..report.page import build
 from ..telemetry.records import HISTORY_FILE
@@ -53,25 +54,45 @@ def report(given: Sequence[str], output: Path | None, cluster: Cluster) -> None:
         return
     jobs = [name for name in dict.fromkeys(given) if _is_job(name, cluster)]
     folders = _run_folders([name for name in given if name not in jobs])
-    if not folders and not jobs:
+    runs = [*folders, *jobs]
+    if not runs:
         refuse(f"no run folder among the {len(given)} paths; try: fedjob report {_RUNS}/*")
-    if len(folders) + len(jobs) == 1:
-        say_error(f"only one run, so nothing to compare: {(*folders, *jobs)[0]}")
-        _report_one(jobs[0], output, cluster) if jobs else _build(folders[0], output)
+    if len(runs) > 1:
+        comparison = _compare(folders, jobs, cluster)
+        _write_comparison(comparison, output or _default_comparison_path(folders))
         return
-    named = dict(zip(labels(folders), folders, strict=True))
+    say_error(f"only one run, so nothing to compare: {runs[0]}")
+    if jobs:
+        _report_one(jobs[0], output, cluster)
+    else:
+        _build(folders[0], output)
+
+
+def _compare(folders: Sequence[Path], jobs: Sequence[str], cluster: Cluster) -> Comparison:
+    """Download the records of the jobs, and return their comparison with the run folders."""
+    by_label = dict(zip(labels(folders), folders, strict=True))
     with tempfile.TemporaryDirectory() as temporary:
         for job in jobs:
-            named[f"{job} (cluster)" if job in named else job] = _download(job, Path(temporary, job), cluster)
+            label = f"{job} (cluster)" if job in by_label else job
+            by_label[label] = _download(job, Path(temporary, job), cluster)
         try:
-            comparison = read_comparison(named)
+            return read_comparison(by_label)
         except ValueError as e:  # a file that is damaged, or of a newer version
             refuse(str(e).removeprefix(f"{temporary}/"))
         except OSError as e:
             refuse(f"{e.filename}: cannot read this run: {e.strerror or e}")
+
+
+def _default_comparison_path(folders: Sequence[Path]) -> Path:
+    """Return a path beside the runs if they are in one folder, or else in the working directory."""
     # Beside the runs: in the job file's folder, the next run would copy the page to every site.
-    beside = folders[0].parent if len({folder.parent for folder in folders}) == 1 else Path()
-    target = output or beside / comparison_page.COMPARISON_FILE
+    parents = {folder.parent for folder in folders}
+    parent = parents.pop() if len(parents) == 1 else Path()
+    return parent / comparison_page.COMPARISON_FILE
+
+
+def _write_comparison(comparison: Comparison, target: Path) -> None:
+    """Write the page of a comparison, and print its summary and its path."""
     try:
         write(target, comparison_page.render(comparison))
     except OSError as e:
