@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator, Sequence
-from dataclasses import asdict
+from dataclasses import asdict, dataclass
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
@@ -31,6 +31,37 @@ EXIT_CODES = (
 _REFUSED, _INVALID, _NEEDS_APPROVAL = 1, 2, 3
 
 app = typer.Typer(help="Try a site's policy without a cluster.", no_args_is_help=True, rich_markup_mode="markdown")
+
+
+@dataclass(frozen=True)
+class _JobOptions:
+    """The options of `check` that say how a job file would be submitted."""
+
+    namespace: str | None
+    hub: str
+    default_image: str
+    overrides: Sequence[str]
+    files: Sequence[str]
+    include: Sequence[str]
+
+    @property
+    def are_given(self) -> bool:
+        """Whether any option differs from its default."""
+        describes_hub = (self.hub, self.default_image) != (DEFAULT_HUB, DEFAULT_IMAGE)
+        return describes_hub or any((self.namespace, self.overrides, self.files, self.include))
+
+
+@dataclass(frozen=True)
+class _Request:
+    """The assignments that a policy is to judge.
+
+    job: the job from which they are derived; None for a SiteJob, which a hub has written.
+    created: when that SiteJob was created, if it says so.
+    """
+
+    assignments: Sequence[SiteJobSpec]
+    job: FederatedJob | None = None
+    created: datetime | None = None
 
 
 @app.command(epilog=EXIT_CODES)
@@ -63,29 +94,55 @@ def check(
     """
     from .cluster.manifest import Refused
 
+    options = _JobOptions(namespace, hub, default_image, overrides or (), files or (), include or ())
     try:
-        if len(policy) > 1 or ("=" in str(policy[0]) and not policy[0].exists()):
-            raise ConfigError("--policy: expected one FILE; check each site by itself, with --site NAME")
-        spec, created, parsed = _policy(policy[0]), None, None
-        if (site_job := resources.only(list(resources.documents(text_of(job), str(job))), "SiteJob")) is not None:
-            if namespace or overrides or files or include or (hub, default_image) != (DEFAULT_HUB, DEFAULT_IMAGE):
-                raise ConfigError(f"{job}: a SiteJob is judged as it is; remove the options that describe a job")
-            assignments, created = [site_job.part(SiteJobSpec, "spec")], _created(site_job)
-            _chosen(site, [assignments[0].site])
-        else:
-            parsed = _submitted(job, [parse_override(text) for text in overrides or ()], files or (), include or ())
-            assignments = _assignments(parsed, site, namespace, hub, default_image)
-        warnings = _warn(policy[0], spec, parsed)
+        policy_path = _require_one_policy(policy)
+        spec = _policy(policy_path)
+        request = _read_request(job, site, options)
+        warnings = _warn(policy_path, spec, request.job)
     except (JobFileError, ConfigError, Refused) as e:
         say_error(str(e))
         raise typer.Exit(_INVALID) from None
-    reports = [_report(spec, each, created, real=site_job is not None) for each in assignments]
+    reports = [_report(spec, each, request.created, real=request.job is None) for each in request.assignments]
     if output == "json":
         emit(json.dumps({"sites": reports, "warnings": warnings}, indent=2) + "\n")
     else:
         say("\n".join(_text(reports)))
-    found = {report["status"] for report in reports}
-    raise typer.Exit(_REFUSED if "False" in found else _NEEDS_APPROVAL if "Unknown" in found else 0)
+    raise typer.Exit(_choose_exit_code(reports))
+
+
+def _require_one_policy(paths: Sequence[Path]) -> Path:
+    """Return the file of --policy. Raises ConfigError for several, and for SITE=FILE as `fedjob run` takes it."""
+    path = paths[0]
+    if len(paths) > 1 or ("=" in str(path) and not path.exists()):
+        raise ConfigError("--policy: expected one FILE; check each site by itself, with --site NAME")
+    return path
+
+
+def _read_request(path: Path, site: str | None, options: _JobOptions) -> _Request:
+    """Return what a job file or a SiteJob asks of one site, or of each. Raises JobFileError, ConfigError and Refused."""
+    documents = list(resources.documents(text_of(path), str(path)))
+    site_job = resources.only(documents, "SiteJob")
+    if site_job is None:
+        overrides = [parse_override(text) for text in options.overrides]
+        job = _submitted(path, overrides, options.files, options.include)
+        assignments = _assignments(job, site, options.namespace, options.hub, options.default_image)
+        return _Request(assignments, job=job)
+    if options.are_given:
+        raise ConfigError(f"{path}: a SiteJob is judged as it is; remove the options that describe a job")
+    assignment = site_job.part(SiteJobSpec, "spec")
+    _chosen(site, [assignment.site])  # rejects a --site that names another site
+    return _Request([assignment], created=_created(site_job))
+
+
+def _choose_exit_code(reports: Sequence[dict[str, Any]]) -> int:
+    """Return the exit code for the sites' decisions. A refusal outweighs the need for an approval."""
+    statuses = {report["status"] for report in reports}
+    if "False" in statuses:
+        return _REFUSED
+    if "Unknown" in statuses:
+        return _NEEDS_APPROVAL
+    return 0
 
 
 def for_run(options: Sequence[str], job: FederatedJob) -> dict[str, PolicyFile]:
