@@ -117,6 +117,13 @@ def test_a_key_other_than_the_schemas_is_compared_across_formats(patients):
     assert "train.csv line 2, test.parquet row 1" in done.output
 
 
+@pytest.mark.usefixtures("patients")
+def test_a_key_must_be_a_field_of_the_schema():
+    done = run("check", "schema.json", "train.csv", "--key", "bed")
+    assert done.exit_code == 2
+    assert "--key bed" in done.output
+
+
 def test_an_id_that_pandas_wrote_as_a_float_is_found_in_both_files(patients):
     patients[:1].astype({"id": float}).to_csv("test.csv", index=False)
     assert '"0.0": train.csv line 2, test.csv line 2' in run("check", "schema.json", "train.csv", "test.csv").output

@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
@@ -22,6 +22,7 @@ from . import options as file_options
 if TYPE_CHECKING:
     from ...tables.schema import Schema
     from ...tables.validation import Checked
+    from .findings import Overlap
 
 EXIT_CODES = "Exit codes: 0 success, 1 a violation was found, 2 unreadable file or invalid schema, 130 interrupted."
 _VIOLATED, _INVALID = 1, 2
@@ -84,25 +85,18 @@ def check(
 
         options = _collect_options(ctx.params)
         agreed = table_files.load_schema(schema)
-        if unknown := [name for name in key or () if name not in agreed.names]:
-            raise ValueError(f"--key {unknown[0]}: not a field of {schema.name}")
+        keys = _choose_keys(key, agreed, schema)
         paths = list(dict.fromkeys(files))
-        tables = {str(path): checked for path in paths if (checked := _check_file(path, agreed, options))}
-        keys = [(name,) for name in key] if key else [columns for _, columns in agreed.list_keys()]
+        tables = _check_files(paths, agreed, options)
         overlaps = list(findings.find_overlaps(tables, keys))
 
     if output == "json":
         emit(json.dumps(findings.to_document(tables, overlaps)) + "\n")
     else:
-        most = None if list_all else _LISTED_ROWS
-        for name, checked in tables.items():
-            say("\n".join(findings.describe_table(name, checked, most)))
-        for overlap in overlaps:
-            say("\n".join(findings.describe_overlap(overlap, most)))
-    if len(tables) < len(paths):
+        _print_findings(tables, overlaps, most_rows=None if list_all else _LISTED_ROWS)
+    if len(tables) < len(paths):  # a file could not be read
         raise typer.Exit(_INVALID)
-    is_broken = any(checked.absent or checked.violations for checked in tables.values())
-    if is_broken or any(overlap.is_violation for overlap in overlaps):
+    if _has_violation(tables, overlaps):
         raise typer.Exit(_VIOLATED)
 
 
@@ -146,6 +140,26 @@ def _collect_options(given: dict[str, Any]) -> Options:
     return Options.from_arguments(given | {"separator": separator})
 
 
+def _choose_keys(given: Sequence[str] | None, schema: Schema, schema_path: Path) -> list[tuple[str, ...]]:
+    """Return the columns of each key: the fields of --key, or else the schema's keys. Raises ValueError."""
+    if not given:
+        return [columns for _, columns in schema.list_keys()]
+    for name in given:
+        if name not in schema.names:
+            raise ValueError(f"--key {name}: not a field of {schema_path.name}")
+    return [(name,) for name in given]
+
+
+def _check_files(paths: Sequence[Path], schema: Schema, options: Options) -> dict[str, Checked]:
+    """Return the checked tables by their paths, without the files that cannot be read."""
+    tables = {}
+    for path in paths:
+        checked = _check_file(path, schema, options)
+        if checked is not None:
+            tables[str(path)] = checked
+    return tables
+
+
 def _check_file(path: Path, schema: Schema, options: Options) -> Checked | None:
     """Return a checked table, or None after reporting why it cannot be read."""
     from ...tables import validation
@@ -156,6 +170,21 @@ def _check_file(path: Path, schema: Schema, options: Options) -> Checked | None:
     except (OSError, ValueError) as e:
         _report(e)
         return None
+
+
+def _print_findings(tables: Mapping[str, Checked], overlaps: Sequence[Overlap], most_rows: int | None) -> None:
+    """Print the violations of each table, then the keys that tables share. most_rows: to list for each; None for all."""
+    from . import findings
+
+    for name, checked in tables.items():
+        say("\n".join(findings.describe_table(name, checked, most_rows)))
+    for overlap in overlaps:
+        say("\n".join(findings.describe_overlap(overlap, most_rows)))
+
+
+def _has_violation(tables: Mapping[str, Checked], overlaps: Sequence[Overlap]) -> bool:
+    breaks_schema = any(checked.absent or checked.violations for checked in tables.values())
+    return breaks_schema or any(overlap.is_violation for overlap in overlaps)
 
 
 @contextmanager
