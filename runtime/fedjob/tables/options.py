@@ -35,6 +35,16 @@ class Options:
         return cls(**{name: arguments[name] for name in names if arguments[name] is not None})
 
     def __post_init__(self) -> None:
+        self._check_text_format()
+        self._check_layout()
+        if not _is_list_of(self.not_missing, str):
+            raise TypeError(f'not_missing is {self.not_missing!r}, expected a list such as ["NA"]')
+        if not (_is(self.max_bytes, Real) and self.max_bytes > 0):
+            raise ValueError(f"max_bytes is {self.max_bytes!r}, expected a positive number")
+        self._check_missing_markers()
+
+    def _check_text_format(self) -> None:
+        """Check the options that say how the text of a CSV file is written."""
         if self.decimal not in (None, ".", ","):
             raise ValueError(f'decimal is {self.decimal!r}, expected "." or ","')
         if self.separator is not None and (len(self.separator) != 1 or self.separator in '"\r\n'):
@@ -44,6 +54,9 @@ class Options:
                 "".encode(self.encoding)
             except LookupError:
                 raise ValueError(f'encoding is {self.encoding!r}, expected a name such as "cp1250"') from None
+
+    def _check_layout(self) -> None:
+        """Check the options that say where in the file the table is."""
         if self.sheet is not None and not _is(self.sheet, str):
             raise TypeError(f"sheet is {self.sheet!r}, expected the name of a sheet")
         if self.header_line is not None and not (_is(self.header_line, Integral) and self.header_line >= 1):
@@ -52,10 +65,9 @@ class Options:
             raise ValueError(
                 f"skip_lines is {self.skip_lines!r}, expected a list of line numbers; the first line is 1, the last -1"
             )
-        if not _is_list_of(self.not_missing, str):
-            raise TypeError(f'not_missing is {self.not_missing!r}, expected a list such as ["NA"]')
-        if not (_is(self.max_bytes, Real) and self.max_bytes > 0):
-            raise ValueError(f"max_bytes is {self.max_bytes!r}, expected a positive number")
+
+    def _check_missing_markers(self) -> None:
+        """Check `missing`, which has markers for all columns, or markers by column."""
         lists = self.missing.values() if isinstance(self.missing, Mapping) else [self.missing]
         if not all(_is_list_of(_as_list(markers), str, Real) for markers in lists):
             raise TypeError(f'missing is {self.missing!r}, expected a list such as [-999], or {{"chol": [0]}}')

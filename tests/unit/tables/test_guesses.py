@@ -185,6 +185,7 @@ def test_a_pipe_is_read():
     "wrong",
     [
         {"header_line": 0},
+        {"max_bytes": 0},
         {"skip_lines": 3},
         {"missing": [None]},
         {"not_missing": "NA"},
