@@ -86,25 +86,60 @@ def _is_missing(cell: str, added: Sequence[object] = ()) -> bool:
 def _find_by_names(sample: list[Row], wanted: Sequence[str], unit: str) -> int:
     """Return which row is the header: the first with most of the wanted names, or else the first that is no title."""
     keys = set(map(key_of, wanted))
-    for i, (header_line, cells) in enumerate(sample):
-        if 2 * len(keys.intersection(map(key_of, cells))) <= max(len(keys), 2):
+    for position, (_, cells) in enumerate(sample):
+        if _has_most_names(cells, keys):
+            _reject_data_above(sample[position], sample[:position], keys, unit)
+            return position
+    return _find_below_titles(sample, keys)
+
+
+def _has_most_names(cells: list[str], keys: set[str]) -> bool:
+    """Return whether a row has more than half of the wanted names, and at least two. keys: those of the names."""
+    found = len(keys.intersection(map(key_of, cells)))
+    return found >= 2 and 2 * found > len(keys)
+
+
+def _reject_data_above(header: Row, above: list[Row], keys: set[str], unit: str) -> None:
+    """Raise ValueError if a row above the header has numbers in at least half of the wanted columns.
+
+    Such a row may be data, which must not be dropped as a title.
+    """
+    header_line, names = header
+    wanted_columns = [column for column, name in enumerate(names) if key_of(name) in keys]
+    for line, cells in above:
+        if len(cells) != len(names):
             continue
-        # A row with numbers in the wanted columns may be data, which must not be dropped as a title.
-        own = [j for j, cell in enumerate(cells) if key_of(cell) in keys]
-        for line, above in sample[:i]:
-            if len(above) == len(cells) and 2 * sum(is_number(above[j]) for j in own) >= len(own):
-                raise ValueError(
-                    f"{unit} {line} has numbers above the header in {unit} {header_line}; move or delete it, or pass "
-                    f"header_line={header_line} to skip it"
-                )
-        return i
-    usual = find_usual(count_filled(cells) for _, cells in sample)  # a title fills few cells of its row
-    wide = [i for i, (_, cells) in enumerate(sample) if 2 * count_filled(cells) > usual]
-    data = next((i for i in wide if any(map(is_number, sample[i][1]))), len(sample))
-    # A single name is weak evidence, so it counts only above the data. A narrow header is one with unnamed columns.
-    candidates = [i for i in wide if i < data] or range(data)[-1:]
-    named = (i for i in candidates if keys and keys.issubset(map(key_of, sample[i][1])))
-    return next(named, wide[0])
+        numbers = sum(is_number(cells[column]) for column in wanted_columns)
+        if 2 * numbers >= len(wanted_columns):
+            raise ValueError(
+                f"{unit} {line} has numbers above the header in {unit} {header_line}; move or delete it, or pass "
+                f"header_line={header_line} to skip it"
+            )
+
+
+def _find_below_titles(sample: list[Row], keys: set[str]) -> int:
+    """Return the position of the first row that is no title, unless a row above the data has the one wanted name."""
+    rows = [cells for _, cells in sample]
+    usual = find_usual(map(count_filled, rows))
+    # A title fills few cells of its row.
+    wide = [position for position, cells in enumerate(rows) if 2 * count_filled(cells) > usual]
+    if keys:
+        # A single name is weak evidence, so it counts only above the data.
+        for position in _list_header_candidates(rows, wide):
+            if keys.issubset(map(key_of, rows[position])):
+                return position
+    return wide[0]
+
+
+def _list_header_candidates(rows: list[list[str]], wide: list[int]) -> list[int]:
+    """Return the positions of the rows above the data that may be the header. wide: those of rows that are no title."""
+    with_numbers = (position for position in wide if any(map(is_number, rows[position])))
+    first_data = next(with_numbers, len(rows))
+    wide_above_data = [position for position in wide if position < first_data]
+    if wide_above_data:
+        return wide_above_data
+    # A header with unnamed columns is as narrow as a title, but it stands right above the data.
+    return [first_data - 1] if first_data > 0 else []
 
 
 def _require_names(row: Row, wanted: Sequence[str], unit: str) -> None:
