@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import copy
-from collections.abc import Iterator, Mapping, Sized
+from collections.abc import Iterator, Mapping, Set, Sized
 from itertools import islice
 from typing import Any
 
@@ -51,24 +51,47 @@ def total(ranks: list[list[tuple[int, int, int | None, bool]]]) -> int:
 
 
 def _count(loader: Any, rows: Mapping[int, int]) -> int:
-    """Return the examples in some batches. Their shapes tell least: a first dimension may be time, or nodes."""
-    size = getattr(loader, "batch_size", None)
+    """Return the examples in some batches. Their shapes tell least: a first dimension may be time, or nodes.
+
+    rows: the first dimension of each batch, by the batch's place in the epoch.
+    """
     if not isinstance(loader, DataLoader) or isinstance(loader.dataset, IterableDataset):
-        trusted = size is None or max(rows.values()) == size or len(rows) == 1
-        return sum(min(each, size or each) if trusted else size or each for each in rows.values())
+        return _count_streamed(getattr(loader, "batch_size", None), rows)
     batches = length(loader)
-    places = {place % batches for place in rows} if batches else set(rows)
-    if size is not None:
-        drawn = length(loader.sampler)
-        return sum(size if drawn is None else min(size, drawn - place * size) for place in places)
+    places = {place % batches for place in rows} if batches else set(rows)  # a shorter loader may be cycled
+    if loader.batch_size is not None:
+        return _count_fixed_batches(loader.batch_size, length(loader.sampler), places)
+    sampled = _count_sampled_batches(loader, places)
+    return sum(rows.values()) if sampled is None else sampled
+
+
+def _count_streamed(batch_size: int | None, rows: Mapping[int, int]) -> int:
+    """Return the examples in some batches of a loader that has no sampler to ask."""
+    if not batch_size:
+        return sum(rows.values())
+    first_dimension_is_examples = max(rows.values()) == batch_size or len(rows) == 1
+    if first_dimension_is_examples:
+        return sum(min(each, batch_size) for each in rows.values())
+    return batch_size * len(rows)
+
+
+def _count_fixed_batches(batch_size: int, epoch_size: int | None, places: Set[int]) -> int:
+    """Return the examples in the batches at some places of an epoch. Only the epoch's last batch may be smaller."""
+    if epoch_size is None:
+        return batch_size * len(places)
+    return sum(min(batch_size, epoch_size - place * batch_size) for place in places)
+
+
+def _count_sampled_batches(loader: DataLoader[Any], places: Set[int]) -> int | None:
+    """Return the examples that a copy of the loader's sampler draws at some places; None if it cannot be copied."""
     sampler = loader.sampler if loader.batch_sampler is None else loader.batch_sampler
     with random_state.preserved():
         try:
             sampler = copy.deepcopy(sampler, {id(loader.dataset): loader.dataset})  # it may count its epochs
         except (TypeError, RuntimeError):
-            return sum(rows.values())
-        drawn_sizes = [length(each) or 1 for each in islice(sampler, max(places) + 1)]
-    return sum(each for place, each in enumerate(drawn_sizes) if place in places)
+            return None
+        sizes = [length(each) or 1 for each in islice(sampler, max(places) + 1)]
+    return sum(size for place, size in enumerate(sizes) if place in places)
 
 
 def length(value: Any) -> int | None:
