@@ -163,30 +163,52 @@ def _of_objects(items: list[Any]) -> tuple[Block, str]:
 
 
 def _number(item: Any) -> tuple[float, str]:
-    pandas = sys.modules.get("pandas")
-    if item is None or item is np.ma.masked or (pandas and (item is pandas.NA or item is pandas.NaT)):
+    """Return one value of a column as a number, NaN if it is missing, and its unit."""
+    if _is_missing(item):
         return np.nan, NUMBER
-    if isinstance(item, np.datetime64 | np.timedelta64):
-        return float(_days(item)), DATE if isinstance(item, np.datetime64) else DURATION
-    if isinstance(item, timedelta):
-        return item / timedelta(days=1), DURATION
-    if isinstance(item, datetime):
-        zoned = item.utcoffset() is not None
-        return (item - (_EPOCH if zoned else _EPOCH.replace(tzinfo=None))) / timedelta(
-            days=1
-        ), INSTANT if zoned else DATE
-    if isinstance(item, date):
-        return (item - _EPOCH.date()).days, DATE
+    if isinstance(item, np.datetime64 | np.timedelta64 | timedelta | date):  # first: np.timedelta64 is an Integral
+        return _convert_to_days(item)
     if isinstance(item, Integral | np.bool_):
         return int(item), NUMBER
-    if isinstance(item, str | bytes):
-        return _parsed(item if isinstance(item, str) else item.decode()), NUMBER
+    if isinstance(item, str):
+        return _parsed(item), NUMBER
+    if isinstance(item, bytes):
+        return _parsed(item.decode()), NUMBER
     if isinstance(item, Real | Decimal):
         return float(item), NUMBER
+    return _number(_unwrap_scalar(item))
+
+
+def _is_missing(item: Any) -> bool:
+    if item is None or item is np.ma.masked:
+        return True
+    pandas = sys.modules.get("pandas")
+    return pandas is not None and (item is pandas.NA or item is pandas.NaT)
+
+
+def _convert_to_days(time: np.datetime64 | np.timedelta64 | timedelta | date) -> tuple[float, str]:
+    """Return a duration in days, or a point in time in days since 1970, and its unit."""
+    if isinstance(time, np.datetime64):
+        return float(_days(time)), DATE
+    if isinstance(time, np.timedelta64):
+        return float(_days(time)), DURATION
+    if isinstance(time, timedelta):
+        return time / timedelta(days=1), DURATION
+    if not isinstance(time, datetime):
+        return (time - _EPOCH.date()).days, DATE
+    if time.utcoffset() is None:
+        return (time - _EPOCH.replace(tzinfo=None)) / timedelta(days=1), DATE
+    return (time - _EPOCH) / timedelta(days=1), INSTANT
+
+
+def _unwrap_scalar(item: Any) -> Any:
+    """Return the value of a tensor or an array that has no dimensions. Raises _Unusable for any other object."""
     if dimensions := np.ndim(item):
         raise _Unusable(f"has {dimensions + 1} dimensions, expected one value for each person")
-    if hasattr(item, "item") and not isinstance(item.item(), type(item)):  # a tensor with one value
-        return _number(item.item())
+    if hasattr(item, "item"):
+        value = item.item()
+        if not isinstance(value, type(item)):  # else the conversion would never end
+            return value
     raise _Unusable(f"is not numeric: it has values of type {type(item).__name__}; {_CONVERT}")
 
 
