@@ -119,29 +119,64 @@ def _entered(loop: ast.For | ast.While, number: int, carried: Iterable[str], res
 
 
 def _carried(
-    server: ast.FunctionDef, roles: dict[str, str], loop: ast.For | ast.While, rests: list[list[ast.stmt]]
+    function: ast.FunctionDef, roles: dict[str, str], loop: ast.For | ast.While, rests: list[list[ast.stmt]]
 ) -> dict[str, frozenset[str]]:
-    arguments = _arguments(server)
-    before = [node for node in server.body if _lines(node).stop <= loop.lineno]
+    """Return `Loop.carried`. roles: of the arguments, by name. rests: what follows each yield in the loop's body."""
+    before = [node for node in function.body if _lines(node).stop <= loop.lineno]
+    after = [node for node in function.body if node.lineno >= _lines(loop).stop]
+    arguments = _arguments(function)
+
+    live = _reads_of_next_round(loop) | _reads_of_closures(before)
+    for block in (*rests, loop.orelse, after):
+        live |= _reads_before_writes(block)
+
+    local = set(arguments).union(*map(_writes, function.body))
+    sources = _trace_sources(before, {name: roles[name] for name in arguments if name in roles})
+    return {name: sources.get(name, frozenset()) for name in sorted(live & local)}
+
+
+def _reads_of_next_round(loop: ast.For | ast.While) -> set[str]:
+    """Return the names that an iteration of a loop may read before it sets them."""
     head = loop.target if isinstance(loop, ast.For) else loop.test
-    live = _reads(head) | _exposed(loop.body, _writes(head))[0] | _exposed(loop.orelse, set())[0]
-    live |= _exposed([node for node in server.body if node.lineno >= _lines(loop).stop], set())[0]
-    live = live.union(*(_exposed(rest, set())[0] for rest in rests))
-    for node in (node for statement in before for node in ast.walk(statement)):
-        live |= _reads(node) if isinstance(node, ast.FunctionDef | ast.Lambda) else set()
-    sources = {name: frozenset({roles[name]}) for name in arguments if name in roles}
-    for node in before:
-        read = frozenset().union(*(sources.get(name, ()) for name in _reads(node)))
-        if "workflow" in read and any(isinstance(n, ast.Attribute) and n.attr == "rounds" for n in ast.walk(node)):
-            read |= {"rounds"}
-        filled = {
-            ast.unparse(n.value)
-            for n in ast.walk(node)
-            if isinstance(getattr(n, "ctx", 0), ast.Store) and isinstance(n, ast.Subscript)
-        }
-        sources |= {name: sources.get(name, frozenset()) | read for name in _writes(node) | filled}
-    own = set(arguments).union(*map(_writes, server.body))
-    return {name: sources.get(name, frozenset()) for name in sorted(live & own)}
+    return _reads(head) | _reads_before_writes(loop.body, known=_writes(head))
+
+
+def _reads_of_closures(block: Sequence[ast.stmt]) -> set[str]:
+    """Return the names that the functions defined in a block read. They may be called in any round."""
+    read: set[str] = set()
+    for statement in block:
+        for node in ast.walk(statement):
+            if isinstance(node, ast.FunctionDef | ast.Lambda):
+                read |= _reads(node)
+    return read
+
+
+def _trace_sources(block: Sequence[ast.stmt], roles: dict[str, str]) -> dict[str, frozenset[str]]:
+    """Return the inputs of the workflow on which each variable depends after a block. roles: of the arguments."""
+    sources = {name: frozenset({role}) for name, role in roles.items()}
+    for statement in block:
+        inputs = frozenset[str]().union(*(sources.get(name, ()) for name in _reads(statement)))
+        if "workflow" in inputs and _mentions_rounds(statement):
+            inputs |= {"rounds"}
+        for name in _writes(statement) | _filled_containers(statement):
+            sources[name] = sources.get(name, frozenset()) | inputs
+    return sources
+
+
+def _mentions_rounds(statement: ast.stmt) -> bool:
+    return any(isinstance(node, ast.Attribute) and node.attr == "rounds" for node in ast.walk(statement))
+
+
+def _filled_containers(statement: ast.stmt) -> set[str]:
+    """Return the containers of which a statement sets an item, such as `m` in `m[site] = 0`."""
+    subscripts = [node for node in ast.walk(statement) if isinstance(node, ast.Subscript)]
+    return {ast.unparse(node.value) for node in subscripts if isinstance(node.ctx, ast.Store)}
+
+
+def _reads_before_writes(block: Sequence[ast.stmt], known: Iterable[str] = ()) -> set[str]:
+    """Return the names that a block may read before it sets them. known: names that are set at its start."""
+    read, _ = _exposed(block, set(known))
+    return read
 
 
 def _exposed(block: Sequence[ast.stmt], known: set[str]) -> tuple[set[str], set[str] | None]:
