@@ -30,11 +30,10 @@ from ..text.sanitize import one_line
 from . import determinism, fedavg, finite
 from .evaluation import final_evaluation
 from .peers import ServerPeers, SitePeers, Train
-from .round_loops import Loop, instrument
 from .state_codec import NotStorable, Packer, Unpacker, as_lazy, rebuilt
 from .updates import ask_sample
 from .user_peers import UserPeers
-from .variables import Variables
+from .variables import ResumableCode, Variables
 
 REASON = "WorkflowFailed"
 _SIGNATURES = {
@@ -104,11 +103,11 @@ class _Execution:
 
     def __init__(self, workflow: Custom, code: str) -> None:
         self._file = workflow.file
-        compiled, loops = _compiled(workflow.file, code)
-        self.parts = _parts(workflow.file, code, compiled)
+        resumable = _compiled(workflow.file, code)
+        self.parts = _parts(workflow.file, code, resumable.compiled)
         self.options = _options(self.parts.get("Options", _NoOptions), workflow)
         self._state = self.parts.get("State", fedavg.State)
-        self._variables = Variables(self.parts, self.options, loops)
+        self._variables = Variables(resumable, self.parts, self.options)
         self._inputs: dict[str, Any] = {"code": hashlib.sha256(code.encode()).hexdigest()}
         self._inputs |= {f"options.{name}": repr(value) for name, value in self._given_options(workflow).items()}
 
@@ -239,7 +238,7 @@ def _invalid(place: str, why: str) -> JobFailed:
 
 
 @cache
-def _compiled(file: str, code: str) -> tuple[CodeType, list[Loop]]:
+def _compiled(file: str, code: str) -> ResumableCode:
     """Check and compile the file."""
     try:
         tree = ast.parse(code)
@@ -248,8 +247,7 @@ def _compiled(file: str, code: str) -> tuple[CodeType, list[Loop]]:
         raise _invalid(f"{file}:{e.lineno}", f"SyntaxError: {e.msg}") from e
     for line, why in determinism.objections(tree):
         raise _invalid(f"{file}:{line}", why)
-    loops = instrument(tree)
-    return compile(tree, file, "exec", dont_inherit=True), loops
+    return ResumableCode(tree, file)
 
 
 def _parts(file: str, code: str, compiled: CodeType) -> dict[str, Any]:

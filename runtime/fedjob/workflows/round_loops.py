@@ -8,6 +8,8 @@ Python cannot restore a generator. So each such loop is compiled as::
         if saved.get(AT) == 0: <what follows the first yield in the loop's body>
     else:
         for t in items: <the body, unchanged>
+
+Only `variables` imports this module, and states the limits of both.
 """
 
 from __future__ import annotations

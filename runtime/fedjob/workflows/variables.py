@@ -2,10 +2,20 @@
 
 Those that a restart would not compute again go into the checkpoint, and are put back. A name with a dot or brackets
 belongs to the module or the options; a plain name is a variable of `server`.
+
+The interface is `ResumableCode`, which rewrites the loops of the user's file, and `Variables`, which reads and restores
+the variables of one execution of that code.
+
+They conclude only which values have changed since the file was loaded or the loop was entered, and which of them a
+later round may read. If such a value cannot be stored or put back, the job warns with `StateNotSaved`, and fails at a
+restart instead of continuing with another value. The position of a loop's own iterable is not saved.
+
+This exists for workflows that rely on it. Do not extend it: what it cannot restore belongs in the workflow's `State`.
 """
 
 from __future__ import annotations
 
+import ast
 import hashlib
 import inspect
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
@@ -18,8 +28,10 @@ from typing import Any
 import numpy as np
 from pydantic import BaseModel
 
-from .round_loops import AT, ENTER, Loop
+from .round_loops import AT, ENTER, instrument
 from .state_codec import NotStorable, Packer
+
+__all__ = ["ResumableCode", "Variables"]
 
 Place = tuple[str, Any, Callable[[Any], None]]
 """A name, its value, and what sets it."""
@@ -51,11 +63,21 @@ class _Identity:
         return id(self.value)
 
 
+class ResumableCode:
+    """A user's file, compiled so that its loops of rounds can be entered again. tree: is changed in place."""
+
+    def __init__(self, tree: ast.Module, file: str) -> None:
+        self.loops = instrument(tree)
+        self.compiled = compile(tree, file, "exec", dont_inherit=True)
+
+
 class Variables:
     """The variables of one execution of a user's file. names: its globals."""
 
-    def __init__(self, names: dict[str, Any], options: BaseModel, loops: Sequence[Loop]) -> None:
-        self._names, self._options, self._loops = names, options, loops
+    def __init__(self, code: ResumableCode, names: dict[str, Any], options: BaseModel) -> None:
+        self._loops = code.loops
+        self._names = names
+        self._options = options
         self._first = {name: self._print(value) for name, value, _ in self._places()}
         self._entered: dict[int, dict[str, Any]] = {}
         self._due: dict[str, Any] = {}
