@@ -10,7 +10,7 @@ import functools
 import gc
 import math
 import weakref
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any
 
 from ..tensors import torch_module
@@ -54,23 +54,30 @@ class OptimizerWatch:
         if not self._trained:
             return []
         sent = leaves.leaves(params)
-        in_module = _addresses(module.parameters()) if module is not None else set()
-        exchanged = _addresses(sent.values()) | in_module
-        covered = exchanged | _addresses(leaves.leaves(keep).values())
-        left: list[Any] = []
-        for references in self._trained:
-            trained = [each for reference in references if extent_of(each := reference())]
-            if _addresses(trained) & exchanged:
-                left += [each for each in trained if not _addresses([each]) & covered]
-        left = [each for each in left if not _is_copy(each, sent.values())]
-        if not left:
+        kept = leaves.leaves(keep)
+        exchanged = _addresses(sent.values())
+        if module is not None:
+            exchanged |= _addresses(module.parameters())
+
+        covered = exchanged | _addresses(kept.values())
+        missing = [each for each in self._trained_with(exchanged) if not _addresses([each]) & covered]
+        missing = [each for each in missing if not _is_copy(each, sent.values())]
+        if not missing:  # the rest looks through all objects of the process
             return []
+
+        # A parameter may also travel in another form, such as flattened, if the result's copies have room for it.
         modules = _live_modules()
-        own_names = frozen.tensors(module) if module is not None else {}
-        others = [value for name, value in sent.items() if name not in own_names]
-        room = _copied_elements([*others, *leaves.leaves(keep).values()], modules)
-        names = _names([each for each in left if each.numel() > room], modules)
-        return [f"{owner}.{name}" if owner else name for owner, name in names if chosen(name)]
+        room = _copied_elements([*_outside_module(sent, module), *kept.values()], modules)
+        too_large = [each for each in missing if each.numel() > room]
+        return _chosen_names(too_large, modules, chosen)
+
+    def _trained_with(self, exchanged: set[tuple[str, int]]) -> Iterator[Any]:
+        """Yield the parameters of each optimizer that also trains a tensor at one of these addresses."""
+        for references in self._trained:
+            parameters = [reference() for reference in references]
+            alive = [each for each in parameters if extent_of(each)]
+            if _addresses(alive) & exchanged:
+                yield from alive
 
 
 @functools.cache
@@ -103,11 +110,22 @@ def _live_modules() -> list[Any]:
     return [each for each in gc.get_objects() if issubclass(type(each), module_type) and "_modules" in vars(each)]
 
 
+def _outside_module(sent: Mapping[str, Any], module: Any) -> list[Any]:
+    """Return the sent values whose names are not those of a module's tensors. module: may be None."""
+    own_names = frozen.tensors(module) if module is not None else {}
+    return [value for name, value in sent.items() if name not in own_names]
+
+
 def _copied_elements(values: Iterable[Any], modules: list[Any]) -> int:
     """Return the number of elements in the tensors that are no module's own."""
     own = _addresses(each for module in modules for each in (*module._parameters.values(), *module._buffers.values()))
     tensors = (value for value in values if hasattr(value, "shape") or isinstance(value, float))
     return sum(math.prod(leaves.shape_of(each)) for each in tensors if not _addresses([each]) & own)
+
+
+def _chosen_names(parameters: list[Any], modules: list[Any], chosen: Callable[[str], bool]) -> list[str]:
+    """Return names such as "Head.weight" for those parameters that the job's patterns choose."""
+    return [f"{owner}.{name}" if owner else name for owner, name in _names(parameters, modules) if chosen(name)]
 
 
 def _names(parameters: list[Any], modules: list[Any]) -> list[tuple[str, str]]:
