@@ -148,10 +148,9 @@ def receive(timeout: float | None = None, *, into: Any = None) -> FLModel | None
     from . import temporaries
 
     client = _current()
-    is_temporary = sys.getrefcount(into) == temporaries.ONE_REFERENCE
-    copies = list(temporaries.unreachable(into)) if is_temporary else []
+    copies = temporaries.find_copies(into)
     received = client.receive(timeout, into=into)
-    if copies and received is not None and not temporaries.reads_params(sys._getframe(1).f_code):
+    if copies and received is not None:
         client.module_watch.received_into_copies(copies, received)
     return received
 

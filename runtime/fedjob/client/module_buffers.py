@@ -1,7 +1,14 @@
 """The buffers of torch modules among a script's tensors.
 
 A state dict does not say which of its tensors are buffers. They share their module's memory, though, and so do the
-arrays that `.numpy()` makes of them.
+arrays that `.numpy()` makes of them. So this module scans the heap for torch modules, and compares addresses.
+
+The interface is `marked` for the first offer, and `Unknown` for the updates. They conclude only that a tensor is a
+buffer, and only if a live module has a buffer with its address and shape. Any other tensor, such as a copy, counts as a
+weight unless the job says otherwise.
+
+Do not extend this inspection: the marks change how models are aggregated. A job names any further buffers in
+`spec.model.exchange.buffers`.
 """
 
 from __future__ import annotations
@@ -23,13 +30,15 @@ from ..tensors.safetensors import Encoder, flatten
 from ..tensors.tree import blocks, from_encoder
 from .leaves import leaves
 
+__all__ = ["Unknown", "marked"]
+
 
 def marked(offer: Encoder, model: Any) -> Encoder:
     """Return the offer of a model with marks for the buffers of its modules."""
-    return replace(offer, layout=model_buffers.marked_layout(offer.layout, names(model)))
+    return replace(offer, layout=model_buffers.marked_layout(offer.layout, _buffer_names(model)))
 
 
-def names(model: Any) -> set[str]:
+def _buffer_names(model: Any) -> set[str]:
     """Return the names of the tensors in a tree that are buffers of a live module."""
     if (torch := torch_module.loaded()) is None:
         return set()
@@ -52,7 +61,7 @@ class Unknown:
         travels_unchanged = config.wire_dtype == KEEP and not config.filters
         if travels_unchanged and traits_of(config.workflow["type"]).treats_tensors_alike:
             return []
-        suspects = names(params) if self._sums is None else self._sums
+        suspects = _buffer_names(params) if self._sums is None else self._sums
         chosen = {name for name in suspects if name in sent and name not in known}
         sums = _checksums(params, chosen) if chosen else {}
         found = sorted(name for name, before in (self._sums or {}).items() if sums.get(name, before) != before)

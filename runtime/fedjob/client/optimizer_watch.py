@@ -2,6 +2,9 @@
 
 A parameter is named only on evidence: its optimizer also trains tensors of the global model, and nothing in the result
 can be a copy of it. So an optimizer of a personal model is no finding, and neither are master weights.
+
+The interface is `OptimizerWatch`. It hooks the steps of torch optimizers, and scans the heap for modules to name what it
+finds. The only consequence is a warning, and in any doubt it finds nothing. Do not extend this inspection.
 """
 
 from __future__ import annotations
@@ -16,6 +19,8 @@ from typing import Any
 from ..tensors import torch_module
 from ..tensors.extents import extent_of
 from . import frozen, leaves
+
+__all__ = ["OptimizerWatch"]
 
 _watches = weakref.WeakSet["OptimizerWatch"]()
 

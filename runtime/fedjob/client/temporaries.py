@@ -1,6 +1,9 @@
 """Copies that exist only for one call, as in `receive(into=model.get_weights())`: filling them changes no model.
 
-Reference counts prove that nothing else can reach such a copy. Any doubt counts as reachable.
+The interface is `find_copies`. Reference counts prove that nothing else can reach such a copy, and the caller's bytecode
+shows that it does not take the copy back from the result. Any doubt counts as reachable, and then nothing is found.
+
+Do not extend this inspection.
 """
 
 from __future__ import annotations
@@ -16,11 +19,27 @@ import numpy as np
 
 from ..tensors import foreign, torch_module
 
+__all__ = ["find_copies"]
+
 # What `sys.getrefcount` returns for a value with one reference. From Python 3.14 on, not all references are counted.
-ONE_REFERENCE = 2 if sys.version_info < (3, 14) else -1
+_ONE_REFERENCE = 2 if sys.version_info < (3, 14) else -1
 
 
-def unreachable(container: Any, prefix: str = "") -> Iterator[str]:
+def find_copies(into: Any) -> list[str]:
+    """Return the names of the tensors in `into` that the script cannot reach once `fedjob.receive` has returned.
+
+    Only `fedjob.receive` itself may call this, as it counts the references and frames between here and the script.
+    """
+    is_temporary = sys.getrefcount(into) == _ONE_REFERENCE + 1  # the parameters of `receive` and of this function
+    if not is_temporary:
+        return []
+    copies = list(_unreachable(into))
+    if copies and _reads_params(sys._getframe(2).f_code):
+        return []
+    return copies
+
+
+def _unreachable(container: Any, prefix: str = "") -> Iterator[str]:
     """Yield the names of the tensors that only a temporary container leads to."""
     if type(container) not in (dict, OrderedDict, list, tuple):
         return
@@ -28,13 +47,13 @@ def unreachable(container: Any, prefix: str = "") -> Iterator[str]:
         # These are replaced, and only the container has the new value.
         if foreign.is_jax_array(container[key]) or isinstance(container[key], float | np.floating):
             yield f"{prefix}{key}"
-        elif sys.getrefcount(container[key]) == ONE_REFERENCE:
+        elif sys.getrefcount(container[key]) == _ONE_REFERENCE:
             if _owns_memory(container[key]):
                 yield f"{prefix}{key}"
-            yield from unreachable(container[key], f"{prefix}{key}/")
+            yield from _unreachable(container[key], f"{prefix}{key}/")
 
 
-def reads_params(code: CodeType) -> bool:
+def _reads_params(code: CodeType) -> bool:
     """Return whether a function reads an attribute `params`, through which the filled copies may reach the model."""
     return any(each.opname == "LOAD_ATTR" and each.argval == "params" for each in dis.get_instructions(code))
 
