@@ -1,0 +1,130 @@
+"""Inspection of the user's program stays at the edge: few modules read frames, source, bytecode or the heap."""
+
+from __future__ import annotations
+
+import ast
+import importlib
+import re
+
+import pytest
+
+from harness.sources import SOURCES, nodes, offenders
+
+INSPECTORS = {
+    "runtime/fedjob/client/after_loop.py": "the stack and the source, for a use of the local model",
+    "runtime/fedjob/client/module_buffers.py": "the heap, for the buffers of modules",
+    "runtime/fedjob/client/optimizer_watch.py": "the heap, for the names of parameters",
+    "runtime/fedjob/client/temporaries.py": "reference counts and the caller's bytecode, for temporary copies",
+    "runtime/fedjob/local/pool/import_log.py": "the stack, for the import that sets a variable",
+    "runtime/fedjob/local/pool/reseed.py": "the heap, for the random generators that a fork inherits",
+    "runtime/fedjob/local/pool/script.py": "the heap, for open files, and a traceback, to hide its own frames",
+    "runtime/fedjob/workflows/round_loops.py": "the source of a custom workflow, whose loops it rewrites",
+    "runtime/fedjob/workflows/variables.py": "the frame of a custom workflow, for its variables",
+    "runtime/fedjob/workflows/custom.py": "the source of a custom workflow, which it loads, and lines for its errors",
+    "runtime/fedjob/workflows/determinism.py": "the source of a custom workflow, for clocks and randomness",
+    "runtime/fedjob/differential_privacy/training/dataflow.py": "the stack, for the script's line in a message",
+    "runtime/fedjob/differential_privacy/training/fork.py": "the stack, to end a copy of the script at an exception",
+    "runtime/fedjob/client/__init__.py": "a traceback, for a collective of torch that has timed out",
+    "runtime/fedjob/deprecated.py": "the stack, for a star import and for the line of a warning",
+    "runtime/fedjob/server/model_from_code.py": "the literal arguments in spec.model.initial.object",
+    "runtime/fedjob/cli/cluster/checkpoint.py": "fedjob's own source, which it runs in a pod",
+    "runtime/fedjob/cli/cluster/site_download.py": "the same",
+}
+INTERFACES = [
+    "fedjob.client.after_loop",
+    "fedjob.client.module_buffers",
+    "fedjob.client.optimizer_watch",
+    "fedjob.client.temporaries",
+    "fedjob.local.pool.site_pool",
+    "fedjob.workflows.variables",
+]
+_MODULES = {"ast", "dis", "linecache", "symtable", "tokenize"}
+_OF_FRAMES = {
+    "_current_frames",
+    "_getframe",
+    "currentframe",
+    "extract_stack",
+    "setprofile",
+    "settrace",
+    "walk_stack",
+    "walk_tb",
+}
+_IN_FRAMES = {
+    "__closure__",
+    "__code__",
+    "cr_frame",
+    "f_back",
+    "f_code",
+    "f_globals",
+    "f_locals",
+    "gi_frame",
+    "tb_frame",
+}
+_OF_SOURCE = {"getclosurevars", "getsource", "getsourcelines"}
+_OF_HEAP = {"get_objects", "get_referents", "get_referrers", "getrefcount"}
+_NAMES = _OF_FRAMES | _IN_FRAMES | _OF_SOURCE | _OF_HEAP
+
+
+def inspections(source):
+    """Return the modules and names with which the source looks into a program."""
+    found = set()
+    for node in nodes(source):
+        if isinstance(node, ast.Import):
+            found |= _MODULES.intersection(alias.name for alias in node.names)
+        elif isinstance(node, ast.ImportFrom):
+            found |= _MODULES & {node.module}
+            found |= _NAMES.intersection(alias.name for alias in node.names)
+        elif isinstance(node, ast.Attribute) and (node.attr in _NAMES or ast.unparse(node) == "inspect.stack"):
+            found.add(node.attr)
+    return found
+
+
+def names_taken_from(module, source):
+    """Return what the source imports from the module with this last name, or reads as an attribute of it."""
+    found = set()
+    for node in nodes(source):
+        if isinstance(node, ast.ImportFrom) and (node.module or "").rpartition(".")[2] == module:
+            found |= {alias.name for alias in node.names}
+        elif isinstance(node, ast.Attribute) and isinstance(node.value, ast.Name) and node.value.id == module:
+            found.add(node.attr)
+    return found
+
+
+def test_only_the_listed_modules_inspect_a_program():
+    assert offenders(inspections).keys() == INSPECTORS.keys()
+
+
+@pytest.mark.parametrize("interface", INTERFACES)
+def test_the_product_uses_an_inspection_only_through_its_small_interface(interface):
+    module = interface.rpartition(".")[2]
+    mentions = [
+        path for path in SOURCES if re.search(rf"import.*\b{module}\b|\.{module} import", path.read_text("utf-8"))
+    ]
+    used = set().union(*offenders(lambda source: names_taken_from(module, source), mentions).values())
+    offered = set(importlib.import_module(interface).__all__)
+    assert used
+    assert used <= offered
+    assert len(offered) <= 2
+
+
+@pytest.mark.parametrize(
+    "planted",
+    [
+        "sys._getframe(1)",
+        "inspect.currentframe()",
+        "inspect.stack()",
+        "inspect.getsource(function)",
+        "error.__traceback__.tb_frame",
+        "gc.get_objects()",
+        "from gc import get_referrers",
+        "import ast",
+        "from dis import get_instructions",
+    ],
+)
+def test_a_new_place_is_found(planted):
+    assert inspections(planted)
+
+
+@pytest.mark.parametrize("innocent", ["inspect.signature(load)", "gc.collect()", "np.stack(arrays)"])
+def test_nothing_else_is_taken_for_one(innocent):
+    assert not inspections(innocent)
