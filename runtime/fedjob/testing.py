@@ -40,6 +40,8 @@ from .rounds.site_events import SiteEvents
 from .rounds.task import TaskKey
 from .server import runner
 from .server.final_model import MODEL_FILE
+from .server.job_run import algorithm_of, limits_of, new_run
+from .server.saved_states import CHECKPOINT
 from .simulation.faults import Crash, Faults, Killed
 from .simulation.network import Network
 from .simulation.script import Decline, Script, answering, run_script
@@ -128,11 +130,11 @@ def run(
 
 def _serve(config: ServerConfig, network: Network, rounds: _Rounds) -> tuple[int, Sequence[JobWarning]]:
     """Run the remaining rounds, as one server process does; return the number of steps, and the warnings."""
-    spec, kinds = config.job.spec, runner.algorithm_of(config).task_kinds
-    limits = replace(runner.limits_of(spec), wait_seconds=0.0, start_seconds=math.inf, active_seconds=math.inf)
+    spec, kinds = config.job.spec, algorithm_of(config).task_kinds
+    limits = replace(limits_of(spec), wait_seconds=0.0, start_seconds=math.inf, active_seconds=math.inf)
     names, required = sorted(network.sites), frozenset(spec.required_sites)
     with closing(MortalCoordinator(network, names, required, limits, config.state, kinds=kinds)) as coordinator:
-        job = runner.job_run(config, coordinator)
+        job = new_run(config, coordinator)
         for site in network.sites.values():
             site.connect(SiteEvents(coordinator))
         end = runner.drive(replace(job, emit=to_all(job.emit, partial(rounds.follow, coordinator))), NoSync)
@@ -180,7 +182,7 @@ def _site_config(server: ServerConfig, site: str) -> SiteConfig:
 
 def _outcome(config: ServerConfig) -> tuple[int, Any, bytes]:
     """Return the number of rounds of a complete job, and its final model as clients receive it and as a file."""
-    saved = checkpoint.load(config.state / runner.CHECKPOINT, runner.algorithm_of(config).state)
+    saved = checkpoint.load(config.state / CHECKPOINT, algorithm_of(config).state)
     assert saved is not None
     return saved[0].round, *_model(config, MODEL_FILE)
 

@@ -10,7 +10,8 @@ import pytest
 
 from fedjob.config import ServerConfig
 from fedjob.objects.tensor_file import file_digest, open_tensor_file
-from fedjob.server import __main__, final_model, runner
+from fedjob.server import __main__, final_model, saved_states
+from fedjob.server.job_run import new_run
 from fedjob.state import checkpoint
 from fedjob.telemetry.records import HISTORY_FILE, RoundRecord, append, read_history
 from fedjob.workflows import fedavg
@@ -71,7 +72,7 @@ def test_a_state_without_its_history_is_skipped_for_an_earlier_one(tmp_path: Pat
             append(history, RoundRecord(0))
             checkpoint.make_durable(folder)
     coordinator = __main__._coordinator(configuration)
-    assert runner._saved(runner.job_run(configuration, coordinator)).round == 1
+    assert saved_states.resume(new_run(configuration, coordinator)).round == 1
     append(history, RoundRecord(1))
     checkpoint.save(folder, fedavg.State(2, model), 0.0)
-    assert runner._saved(runner.job_run(configuration, coordinator)).round == 2
+    assert saved_states.resume(new_run(configuration, coordinator)).round == 2

@@ -28,6 +28,7 @@ from fedjob.rounds.coordinator import Coordinator
 from fedjob.rounds.site_events import SiteEvents
 from fedjob.security import certificates, spiffe
 from fedjob.server import runner
+from fedjob.server.job_run import algorithm_of, limits_of, new_run
 from fedjob.server.servicer import JobService
 from fedjob.simulation.server import NoSync
 from fedjob.telemetry.events import to_all, values_file
@@ -138,8 +139,8 @@ def run_over_wire(
         return train
 
     config, rounds = testing._server_config(folder, workflow, model, clients, required, exchange), testing._Rounds()
-    limits = replace(runner.limits_of(config.job.spec), wait_seconds=0.0, site_lost_seconds=30.0, start_seconds=30.0)
-    kinds = runner.algorithm_of(config).task_kinds
+    limits = replace(limits_of(config.job.spec), wait_seconds=0.0, site_lost_seconds=30.0, start_seconds=30.0)
+    kinds = algorithm_of(config).task_kinds
     coordinator = Coordinator(sorted(clients), frozenset(required), limits, folder, kinds=kinds)
     authority = certificates.create_authority(UID, now=datetime.now(UTC), lifetime=timedelta(hours=1))
     with serving(coordinator, folder, authority) as address:
@@ -153,7 +154,7 @@ def run_over_wire(
         for thread in threads:
             thread.start()
         try:
-            job = runner.job_run(config, coordinator)
+            job = new_run(config, coordinator)
             runner.drive(replace(job, emit=to_all(job.emit, partial(rounds.follow, coordinator))), NoSync)
         finally:
             coordinator.end(JobResult("Complete", "RoundsCompleted"))

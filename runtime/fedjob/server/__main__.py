@@ -46,8 +46,9 @@ from ..wire.calls import OpenCalls
 from . import EXIT_COMPLETE, EXIT_FAILED, EXIT_SOFTWARE, EXIT_USAGE, hub_reporter
 from .aggregators.root_coordinator import RootCoordinator
 from .aggregators.root_service import RootService
+from .conclusion import conclude, give_up
+from .job_run import JobRun, algorithm_of, limits_of, new_run
 from .logged import drain
-from .runner import JobRun, algorithm_of, conclude, given_up, job_run, limits_of
 from .script_logs import ScriptLogs
 from .servicer import JobService
 from .status import JobProgress, status
@@ -76,7 +77,7 @@ def main() -> int:
         log.error("%s: %s", type(e).__name__, e)
         return EXIT_SOFTWARE if isinstance(e, TransportError) else EXIT_USAGE  # a port in use may be free later
     except Exception as e:  # noqa: BLE001 - logged with its traceback
-        return given_up(e)
+        return give_up(e)
 
 
 async def _run(config: ServerConfig) -> int:
@@ -87,7 +88,7 @@ async def _run(config: ServerConfig) -> int:
     coordinator = _coordinator(config)
     if config.log == "json":
         logs.as_json(logging.getLogger(), partial(_facts, config, coordinator))
-    run = job_run(config, coordinator)
+    run = new_run(config, coordinator)
     progress, watcher = run.progress, _watcher(config)
     script_logs = ScriptLogs(config.run, progress.script_logs)
     service, sharers = _service(run, script_logs), config.job.spec.server.aggregators or 1

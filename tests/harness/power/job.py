@@ -23,6 +23,8 @@ from fedjob.objects.tensor_file import write_values
 from fedjob.rounds.coordinator import Coordinator
 from fedjob.rounds.site_events import SiteEvents
 from fedjob.server import EXIT_SOFTWARE, __main__, runner
+from fedjob.server.conclusion import conclude
+from fedjob.server.job_run import new_run
 from fedjob.state import checkpoint
 from fedjob.tensors.safetensors import flatten
 from fedjob.wire import wire_pb2 as wire
@@ -72,11 +74,11 @@ def live(configuration: ServerConfig) -> tuple[int, list[str]]:
         coordinator = __main__._coordinator(configuration)
     except OSError:
         return EXIT_SOFTWARE, []
-    run = runner.job_run(configuration, coordinator)
+    run = new_run(configuration, coordinator)
     sites = _Sites(coordinator)
     with mock.patch.object(runner, "drive", partial(runner.drive, sync=_Background)):
         try:
-            return runner.conclude(run), sites.told
+            return conclude(run), sites.told
         finally:
             sites.stop()
             while _Background.made:  # its thread would end with the process

@@ -20,6 +20,7 @@ from fedjob.security import cards
 from fedjob.state import attempts, opened_round
 from fedjob.state.journal import Journal
 from fedjob.testing import Crash
+from fedjob.workflows import finite
 from harness.kubernetes.cluster import private_job
 from harness.masking import MASKS, MODEL, Observer, clients
 from harness.noised import echo, privacy, spending, tapped
@@ -71,7 +72,7 @@ def dying_after(monkeypatch, owner, method, *calls):
 
 
 def dying_in_round_2(monkeypatch, *more):
-    dying_after(monkeypatch, testing.runner.finite, "watch", 2, *more)
+    dying_after(monkeypatch, finite, "watch", 2, *more)
 
 
 @pytest.mark.parametrize("begins_shared", [True, False])
@@ -103,7 +104,7 @@ def test_a_mended_script_keeps_the_count_and_the_update_but_gets_nothing_without
 
 def test_a_client_without_the_shared_folder_does_not_count_from_zero(monkeypatch, shared):
     continuing(monkeypatch, lambda _: {"privacy_folder": None})
-    dying_after(monkeypatch, testing.runner.finite, "watch", 1)
+    dying_after(monkeypatch, finite, "watch", 1)
     with tapped(**shared) as wire, pytest.raises(JobFailed, match="SpendingUnknown"):
         testing.run(FedAvg(rounds=1), MODEL, {"a": echo}, privacy=privacy())
     assert len(wire.releases) == 1
@@ -207,7 +208,7 @@ def test_a_training_without_an_update_counts_only_if_its_process_gets_another_ta
         return echo(got)
 
     continuing(monkeypatch, mended)
-    dying_after(monkeypatch, testing.runner.finite, "watch", *[1] * restarts)
+    dying_after(monkeypatch, finite, "watch", *[1] * restarts)
     with tapped(**shared) as wire:
         testing.run(FedAvg(rounds=2, quorum=1), MODEL, {"a": declining_once, "b": echo}, privacy=privacy())
     assert [(each.round, each.counted) for each in wire.of("a")] == ([(0, 1), (1, 2)] if restarts else [(1, 2)])

@@ -20,7 +20,7 @@ from fedjob.model import holds_tensors
 from fedjob.report.page import render
 from fedjob.report.summary import Outcome, _site_outcome
 from fedjob.server.model_from_code import evaluate
-from fedjob.server.runner import _look_for_stop_metric
+from fedjob.server.stop_rule import check_stop_metric
 from fedjob.telemetry.conditions import STOP_METRIC, Conditions
 from fedjob.telemetry.records import JobRef, RoundRecord, SiteRound, SiteStatus, Status
 
@@ -46,13 +46,13 @@ def test_a_stop_metric_that_nobody_sends_is_a_condition_until_it_comes() -> None
       "workflow": {"rounds": 4, "stopWhen": {"metric": "acuracy", "value": 0.1}},
       "trainer": {"command": ["python", "t.py"]}, "sites": [{"name": "a"}]}}"""
     session = SimpleNamespace(conditions=Conditions())
-    run: Any = SimpleNamespace(config=SimpleNamespace(job=loads(text, "j.json")), coordinator=session)
+    run: Any = SimpleNamespace(spec=loads(text, "j.json").spec, coordinator=session)
     for number in (0, 1):
-        _look_for_stop_metric(run, RoundRecord(number, metrics={"accuracy": 1.0}))
+        check_stop_metric(run, RoundRecord(number, metrics={"accuracy": 1.0}))
     (found,) = session.conditions.now()
     assert found.type == STOP_METRIC
     assert "did you mean accuracy?" in found.message
-    _look_for_stop_metric(run, RoundRecord(2, metrics={"acuracy": 1.0}))
+    check_stop_metric(run, RoundRecord(2, metrics={"acuracy": 1.0}))
     assert session.conditions.now() == ()
 
 

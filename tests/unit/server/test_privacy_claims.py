@@ -9,7 +9,8 @@ import pytest
 
 from fedjob import FLModel, testing
 from fedjob.api import Exchange, FedAvg, FederatedJob, Privacy
-from fedjob.server import runner
+from fedjob.server import round_loop, runner
+from fedjob.server.protections import Protections
 from fedjob.server.status import status
 from fedjob.simulation.network import Network
 from fedjob.simulation.script import answering, run_script
@@ -102,7 +103,7 @@ def test_a_round_that_began_without_masks_counts_although_it_starts_again(attemp
         raise testing.Killed
 
     with monkeypatch.context() as patch, pytest.raises(testing.Killed):  # noqa: PT012
-        patch.setattr(runner, "pool_scores", killed)
+        patch.setattr(round_loop, "pool_scores", killed)
         attempt(1, PLAIN)
     assert attempt(1, MASKS).privacy is None
 
@@ -156,15 +157,15 @@ def test_sums_with_different_weights_give_a_warning(growing, is_warned):
 
 
 def test_a_server_that_dies_before_it_has_warned_warns_after_its_restart(monkeypatch):
-    check, kills = runner._check_participants, []
+    check, kills = Protections.check_participants, []
 
-    def killed_once(run):
-        if run.progress.participant_sets.change and not kills:
-            kills.append(run)
+    def killed_once(protections):
+        if protections._progress.participant_sets.change and not kills:
+            kills.append(protections)
             raise testing.Killed
-        check(run)
+        check(protections)
 
-    monkeypatch.setattr(runner, "_check_participants", killed_once)
+    monkeypatch.setattr(Protections, "check_participants", killed_once)
     faults = Faults(silent={"d": frozenset({1})})
     result = testing.run(FedAvg(rounds=2), MODEL, dict.fromkeys("abcd", train), privacy=MASKS, faults=faults)
     assert (len(kills), len(warned(result, "ParticipantsChanged"))) == (1, 1)

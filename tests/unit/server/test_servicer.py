@@ -20,7 +20,7 @@ from fedjob.rounds.coordinator import Coordinator
 from fedjob.rounds.limits import Limits
 from fedjob.rounds.site_events import SiteEvents
 from fedjob.security.spiffe import TRUST_DOMAIN, Identity, spiffe
-from fedjob.server import runner
+from fedjob.server import conclusion, runner
 from fedjob.server.disk_estimate import first_files
 from fedjob.server.servicer import JobService
 from fedjob.server.transfers import read_chunks
@@ -107,7 +107,7 @@ def test_a_site_that_cannot_do_what_the_workflow_needs_fails_the_job(monkeypatch
         raise PeerFailed("a", "Declined", "no data")
 
     monkeypatch.setattr(runner, "drive", drive)
-    assert runner._end(cast(Any, None)) == JobResult("Failed", "Declined", "a: no data")
+    assert conclusion._drive_to_result(cast(Any, None)) == JobResult("Failed", "Declined", "a: no data")
 
 
 @pytest.mark.parametrize(

@@ -14,6 +14,7 @@ from fedjob.api import FedAvg, ModelSpec
 from fedjob.api.v1alpha1.status import Progress
 from fedjob.cli.cluster import views
 from fedjob.differential_privacy.accounting import Mechanism, epsilon
+from fedjob.differential_privacy.server import spent_epsilon
 from fedjob.differential_privacy.server.spent_epsilon import SpentEpsilon
 from fedjob.differential_privacy.settings import mechanism, noise_of
 from fedjob.report.page import render
@@ -131,9 +132,9 @@ def test_the_server_warns_of_noise_that_drowns_the_model_and_of_a_large_delta(se
     for count, reasons in ((99_999, []), (100_000, ["DeltaTooLarge"])):
         sites = [site.model_copy(update={"examples": count}) for site in run.config.job.spec.sites]
         spec = run.config.job.spec.model_copy(update={"privacy": privacy(unit="Record"), "sites": sites})
-        assert [reason for reason, _ in runner.spent_epsilon.warnings_of(spec, None)] == reasons
+        assert [reason for reason, _ in spent_epsilon.warnings_of(spec, None)] == reasons
     spec = spec.model_copy(update={"model": ModelSpec.model_validate({"initial": {"fromJob": "first"}})})
-    assert "the model of job first" in dict(runner.spent_epsilon.warnings_of(spec, None))["InitialModelOutsideEpsilon"]
+    assert "the model of job first" in dict(spent_epsilon.warnings_of(spec, None))["InitialModelOutsideEpsilon"]
 
 
 @pytest.mark.parametrize("kind", ["FedAvg", "FedBuff"])

@@ -18,7 +18,7 @@ from fedjob.api.limits import NAME, SENTENCE
 from fedjob.client.peers.site_peers import SitePeers
 from fedjob.model.held import MODEL, Held
 from fedjob.rounds.coordinator import Coordinator
-from fedjob.server import runner
+from fedjob.server.round_loop import RoundLoop
 from fedjob.tensors.tree import in_memory
 from fedjob.workflows.decentralized import gossip, holding, leader
 from fedjob.workflows.peers import Handler, Message
@@ -119,7 +119,7 @@ def test_the_tasks_of_an_undisturbed_job(name: str, asked: list[str]) -> None:
 @pytest.mark.parametrize("name", ALL)
 def test_a_suspension_collects_the_model_once(name: str, asked: list[str], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Coordinator, "pausing", property(lambda _: True, lambda *_: None), raising=False)
-    monkeypatch.setattr(runner, "_pauses", lambda *_: False)  # as if it were resumed at once
+    monkeypatch.setattr(RoundLoop, "_should_pause", lambda *_: False)  # as if it were resumed at once
     assert run(job(name, 2)).rounds == 2
     kinds = [call.partition(":")[0] for call in asked if call.startswith(("Seed", "Collect"))]
     assert kinds[:: 2 if name == "Split" else 1] == ["Seed0", "Collect0", "Seed1", "Collect1"]

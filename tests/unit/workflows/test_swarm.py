@@ -18,7 +18,7 @@ from fedjob.api.v1alpha1.workflows.peer import MAX_PEERS
 from fedjob.api.v1alpha1.workflows.swarm import Swarm, SwarmOptions
 from fedjob.client.peers.holder import Holder
 from fedjob.rounds.coordinator import Coordinator
-from fedjob.server import runner
+from fedjob.server.round_loop import RoundLoop
 from fedjob.tensors.tree import in_memory
 from fedjob.testing import Crash, Faults
 from fedjob.workflows.decentralized import holding, leader
@@ -192,7 +192,7 @@ def test_a_server_cannot_ask_for_a_model_that_the_job_withholds(kind: str, monke
 def test_the_server_takes_the_model_over_a_suspension(workflow: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     undisturbed = testing.run(workflow, START, THREE)
     monkeypatch.setattr(Coordinator, "pausing", property(lambda _: True, lambda *_: None), raising=False)
-    monkeypatch.setattr(runner, "_pauses", lambda *_: False)  # as if it were resumed at once
+    monkeypatch.setattr(RoundLoop, "_should_pause", lambda *_: False)  # as if it were resumed at once
     result = testing.run(workflow, START, THREE)
     assert {("Collect", 0), ("Seed", 1)} <= {key[:2] for key in result.missing.keys() - undisturbed.missing}
     assert result.file == undisturbed.file

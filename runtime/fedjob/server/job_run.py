@@ -1,0 +1,92 @@
+"""One server process's work on a job: what its steps share, and what follows from its configuration."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from ..algorithms import algorithm_for
+from ..api import JobSpec
+from ..config import ServerConfig, exchanged
+from ..rounds.coordinator import Coordinator
+from ..rounds.limits import Limits
+from ..telemetry.counters import ServerCounters
+from ..telemetry.events import Emit, history_file, to_all, values_file
+from ..telemetry.records import HISTORY_FILE, METRICS_FILE, STATISTICS_FILE, JobRef, SiteData
+from ..workflows.algorithm import AnyAlgorithm
+from ..workflows.ranking import Ranking
+from .protections import Protections, protect_algorithm
+from .statistics_file import statistics_file
+from .status import JobProgress
+
+
+@dataclass(frozen=True)
+class JobRun:
+    """One server process's work on a job.
+
+    emit: takes what happens. `progress`, `counters` and the files of the run follow it.
+    """
+
+    config: ServerConfig
+    coordinator: Coordinator
+    progress: JobProgress
+    counters: ServerCounters
+    protections: Protections
+    emit: Emit
+
+    @property
+    def spec(self) -> JobSpec:
+        """The job's spec."""
+        return self.config.job.spec
+
+    def site_data(self) -> dict[str, SiteData]:
+        """Return what the job says about the data of each site."""
+        return {site.name: SiteData(site.data, site.data_version) for site in self.spec.sites}
+
+
+def new_run(config: ServerConfig, coordinator: Coordinator) -> JobRun:
+    """Return a run with nothing done yet."""
+    spec = config.job.spec
+    job = JobRef(config.job.metadata.name, config.uid, config.attempt)
+    progress = JobProgress(job, spec.workflow.rounds, rankings=_new_rankings(spec))
+    protections = Protections(config, coordinator, progress)
+    protections.load_earlier_attempts()
+    counters = ServerCounters()
+    emit = to_all(
+        statistics_file(config.run / STATISTICS_FILE),
+        history_file(config.run / HISTORY_FILE),
+        values_file(config.run / METRICS_FILE),
+        counters.apply,
+        progress.apply,
+    )
+    return JobRun(config, coordinator, progress, counters, protections, emit)
+
+
+def _new_rankings(spec: JobSpec) -> list[Ranking]:
+    """Return one ranking for each metric and goal by which the job stops or chooses its best model."""
+    rules = [rule for rule in (spec.workflow.stop_when, spec.best) if rule]
+    criteria = dict.fromkeys((rule.metric, rule.goal) for rule in rules)
+    return [Ranking(metric, goal) for metric, goal in criteria]
+
+
+def algorithm_of(config: ServerConfig) -> AnyAlgorithm:
+    """Return the algorithm of the job's workflow. Raises JobFailed if it is the user's own, and invalid."""
+    algorithm = algorithm_for(config.job.spec.workflow.model_dump(), config.workflow_code)
+    return protect_algorithm(algorithm, config)
+
+
+def limits_of(spec: JobSpec) -> Limits:
+    """Return what a job allows its rounds and results."""
+    policy = spec.failure_policy
+    return Limits(
+        round_seconds=spec.workflow.round_timeout_seconds,
+        wait_seconds=policy.quorum_timeout_seconds if policy.on_quorum_lost == "Wait" else 0.0,
+        site_lost_seconds=policy.site_lost_seconds,
+        start_seconds=spec.start_deadline_seconds,
+        active_seconds=spec.active_deadline_seconds,
+        params_type=exchanged(spec.model.exchange, spec.privacy)["params_type"],
+        int8_diff=exchanged(spec.model.exchange)["int8_diff"],
+        wire_dtype=spec.model.exchange.dtype,
+        max_bytes=spec.model.exchange.max_size,
+        clip=spec.model.exchange.clip,
+        max_examples=spec.workflow.max_examples,
+    )

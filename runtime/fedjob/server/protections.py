@@ -1,0 +1,80 @@
+"""All that secure aggregation and differential privacy add to the server's loop.
+
+The loop calls these steps for every job, and each does nothing for a job without its feature.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from functools import partial
+
+from ..config import ServerConfig
+from ..differential_privacy.server import spent_epsilon
+from ..privacy import attempt_settings
+from ..rounds.coordinator import Coordinator
+from ..secure_aggregation.server import participant_sets
+from ..secure_aggregation.server.summing import Settings, secured
+from ..secure_aggregation.settings import masking_of
+from ..state import attempts, opened_round
+from ..tensors.tree import Tree
+from ..workflows.algorithm import AnyAlgorithm
+from .status import JobProgress
+
+
+def protect_algorithm(algorithm: AnyAlgorithm, config: ServerConfig) -> AnyAlgorithm:
+    """Return the algorithm as it runs under the job's secure aggregation, if there is any."""
+    spec = config.job.spec
+    masking = masking_of(spec.privacy, spec.workflow, len(spec.sites))
+    if masking is None:
+        return algorithm
+    if algorithm.masked:
+        return replace(algorithm, server=algorithm.masked)
+    settings = Settings(
+        job=config.uid,
+        bounds=masking,
+        wire_dtype=spec.model.exchange.dtype,
+        noised=spec.privacy.differential is not None,
+        opened_round=opened_round.read(config.state),
+    )
+    return secured(algorithm, settings)
+
+
+class Protections:
+    """The steps that a job's privacy settings add before and between its rounds."""
+
+    def __init__(self, config: ServerConfig, coordinator: Coordinator, progress: JobProgress) -> None:
+        self._config = config
+        self._spec = config.job.spec
+        self._coordinator = coordinator
+        self._progress = progress
+
+    @property
+    def forbid_repeated_rounds(self) -> bool:
+        """Whether not even a power cut may repeat a round: sites open only one sum in each, and noise costs ε."""
+        privacy = self._spec.privacy
+        return bool(privacy.masks or privacy.differential)
+
+    def load_earlier_attempts(self) -> None:
+        """Put into the job's progress the ε that earlier processes have spent, and the settings of earlier attempts."""
+        progress = self._progress
+        progress.spent = spent_epsilon.of_run(self._config)
+        progress.earlier_privacy = attempts.earlier_privacy(self._config)
+        progress.privacy_changes = tuple(attempt_settings.changed_fields(progress.earlier_privacy, self._spec))
+
+    def resume_from(self, number: int) -> None:
+        """Warn of what earlier rounds may reveal, and record the next round before any site trains in it."""
+        for message in attempt_settings.describe_changes(self._progress.earlier_privacy, self._spec):
+            self._coordinator.warn("PrivacyChanged", message)
+        self.check_participants()
+        if spent := self._progress.spent:
+            self._coordinator.retry_while_disk_full(partial(spent.go_on_from, number, self._config.state))
+
+    def check_noise(self, initial_model: Tree | None) -> None:
+        """Warn of noise that protects less, or costs more, than the job's author may expect."""
+        for reason, message in spent_epsilon.warnings_of(self._spec, initial_model):
+            self._coordinator.warn(reason, message)
+
+    def check_participants(self) -> None:
+        """Warn if the secure sums of different rounds can reveal a single site."""
+        if message := participant_sets.subtraction_warning(self._spec, self._progress.participant_sets):
+            self._coordinator.warn(participant_sets.REASON, message)

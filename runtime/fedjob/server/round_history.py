@@ -1,0 +1,82 @@
+"""A round's line in the history, and the checks that go with it."""
+
+from __future__ import annotations
+
+import logging
+import time
+from dataclasses import dataclass, replace
+
+from ..rounds.coordinator import Coordinator
+from ..rounds.record import round_record
+from ..telemetry.events import RoundCompleted
+from ..telemetry.records import RoundKind, RoundRecord
+from ..text.formatting import round_text
+from ..workflows.algorithm import State
+from ..workflows.scored_sites import SiteList
+from . import buffer_checks, held_models
+from .best_model import SITES_CHANGED
+from .job_run import JobRun
+from .stop_rule import check_stop_metric
+
+log = logging.getLogger("fedjob.server")
+
+
+@dataclass(frozen=True)
+class RoundStart:
+    """The monotonic time and the server's traffic when a round began."""
+
+    at: float
+    bytes_in: int
+    bytes_out: int
+
+    @classmethod
+    def now(cls, coordinator: Coordinator) -> RoundStart:
+        """Return the start of a round that begins at this moment."""
+        return cls(time.monotonic(), coordinator.bytes_in, coordinator.bytes_out)
+
+
+def append_history(run: JobRun, state: State, kind: RoundKind, start: RoundStart, trained_at: float) -> None:
+    """Append the round that has led to `state` to the history, once its model is written.
+
+    trained_at: when the round had its last result; monotonic.
+    """
+    traffic = (run.coordinator.bytes_in - start.bytes_in, run.coordinator.bytes_out - start.bytes_out)
+    phases = {"train": trained_at - start.at, "aggregate": time.monotonic() - trained_at}
+    record = round_record(run.coordinator, state.round - 1, kind, phases, traffic, held_models.model_digest(state))
+    record = _add_site_data(run, record)
+
+    buffer_checks.check_round(run.coordinator, state.model, record)
+    _warn_if_scored_sites_changed(run, record)
+    run.emit(RoundCompleted(record))
+    if record.kind == "Train":
+        check_stop_metric(run, record)
+        run.protections.check_participants()
+    log.info(
+        "%s complete: %d results, %d missing, %.2f s",
+        round_text(record.round, record.kind),
+        len(record.contributors),
+        len(record.missing),
+        record.seconds,
+    )
+
+
+def preview_record(run: JobRun, number: int, kind: RoundKind) -> RoundRecord:
+    """Return the record of the open round before its model is written: without times, traffic and digest."""
+    record = round_record(run.coordinator, number, kind, phases={}, traffic=(0, 0), digest="")
+    return _add_site_data(run, record)
+
+
+def _add_site_data(run: JobRun, record: RoundRecord) -> RoundRecord:
+    """Return a record with what the job says about its sites."""
+    sites = run.site_data()
+    named = {name: each for name, each in sites.items() if (each.data or each.data_version) and name in record.sites}
+    return replace(record, data=named, job_sites_digest=SiteList.of(sites).digest)
+
+
+def _warn_if_scored_sites_changed(run: JobRun, record: RoundRecord) -> None:
+    """Warn if a round restarts the comparison of scores, unless that drops only the score of the initial model."""
+    for ranking in run.progress.rankings:
+        change = ranking.sites_in(record).change
+        if change and record.round > 1:
+            effect = f"earlier values of {ranking.metric} no longer count for the best model or early stopping"
+            run.coordinator.warn(SITES_CHANGED, f"{round_text(record.round)}: {change}; {effect}")
