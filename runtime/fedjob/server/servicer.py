@@ -25,6 +25,7 @@ from .script_logs import ScriptLogs
 from .transfers import Transfers
 
 log = logging.getLogger(__name__)
+_Outbox = asyncio.Queue[wire.Downward | None]  # the messages for a site; None ends its control stream
 
 
 @dataclass
@@ -57,50 +58,31 @@ class JobService(Transfers):
     async def attend(self, peer: str | None, events: AsyncIterator[wire.Upward]) -> AsyncIterator[wire.Downward]:
         """See wire.proto."""
         site = self._admit(peer)
-        hello = await anext(aiter(events), None)
-        if hello is not None and hello.HasField("script_log") and self._script_logs:
+        first = await anext(aiter(events), None)
+        if first is not None and first.HasField("script_log") and self._script_logs:
             if not self._sites.is_revoked(site):
-                self._script_logs.take(site, hello.script_log)
+                self._script_logs.take(site, first.script_log)
             return
-        if hello is None or not hello.HasField("hello"):
-            raise Refused("invalid control stream: expected hello as its first message")
-        said = hello.hello
-        try:
-            protocol = versions.common(said.newest_protocol, said.oldest_protocol, "client", said.version)
-        except TransportError as e:
-            log.warning("refused %s: %s", site, e, extra={"site": site})
-            raise Refused(str(e)) from None
-        outbox: asyncio.Queue[wire.Downward | None] = asyncio.Queue()
-        loop = asyncio.get_running_loop()
+        hello = _expect_hello(first)
+        protocol = _negotiate_protocol(site, hello)
+        outbox: _Outbox = asyncio.Queue()
+        push = self._connect(site, hello, protocol, outbox)
 
-        def send(event: wire.Downward) -> None:
-            if protocol > 1 or not (event.task.key.HasField("sender") or event.task.note):
-                loop.call_soon_threadsafe(self._queue, site, outbox, event)
-
-        job = self._sites.job
-        push = job.deliveries.stream(site, send, wants=said.wants_model) if said.attempt == job.attempt else send
-        push(wire.Downward(welcome=wire.Welcome(version=__version__, protocol=protocol)))
-        introduction = (said.introduction or None) if protocol >= 4 else b""
-        self._sites.connect(site, said.attempt, push, older=protocol < 3, introduction=introduction)
-        if self._script_logs:
-            self._script_logs.connected(site, sends=said.script_log)
         taken = _Taken()
         reader = asyncio.create_task(self._read(site, push, events, outbox, taken))
-        acknowledger, closer = asyncio.create_task(self._acknowledge(taken, outbox)), None
+        acknowledger = asyncio.create_task(self._acknowledge(taken, outbox))
         reader.add_done_callback(lambda _: outbox.put_nowait(None))  # the site has closed the stream
+        closer = None
         try:
             while (event := await outbox.get()) is not None:
                 yield event
-                if size := sum(len(part.data) for part in event.task.parts):
-                    self._sites.sent(site, size, size, size)
-                    self._emit(ChunksSent(site, size))
-                if event.HasField("end") and closer is None:  # the script may still log
-                    seconds = DRAIN_SECONDS if event.end.state == "Complete" else FLUSH_SECONDS
-                    closer = loop.call_later(seconds.value, outbox.put_nowait, None)
-            if closer is None and not reader.cancelled() and isinstance(problem := reader.exception(), OSError):
-                raise TransportError(f"cannot record the farewell of {site}: {problem}")
+                self._count_inline_parts(site, event)
+                if event.HasField("end") and closer is None:
+                    closer = _schedule_close(outbox, event.end)
+            if closer is None:
+                _check_farewell_recorded(site, reader)
         finally:
-            renews = reader.done() and not reader.cancelled() and reader.exception() is None and reader.result()
+            renews = _is_renewing(reader)
             reader.cancel()
             acknowledger.cancel()
             if closer is not None:
@@ -108,7 +90,33 @@ class JobService(Transfers):
             self._sites.disconnect(site, push, renews=renews)
             self._logged.tell_dropped(site)
 
-    def _queue(self, site: str, outbox: asyncio.Queue[wire.Downward | None], event: wire.Downward) -> None:
+    def _connect(self, site: str, hello: wire.Hello, protocol: int, outbox: _Outbox) -> Push:
+        """Welcome a site and register its control stream; return how any thread sends a message on it."""
+        loop = asyncio.get_running_loop()
+
+        def send(event: wire.Downward) -> None:
+            if _is_understood(event, protocol):
+                loop.call_soon_threadsafe(self._queue, site, outbox, event)
+
+        job = self._sites.job
+        push: Push = send
+        if hello.attempt == job.attempt:
+            push = job.deliveries.stream(site, send, wants=hello.wants_model)
+        push(wire.Downward(welcome=wire.Welcome(version=__version__, protocol=protocol)))
+        can_encrypt = protocol >= 4
+        introduction = (hello.introduction or None) if can_encrypt else b""
+        self._sites.connect(site, hello.attempt, push, older=protocol < 3, introduction=introduction)
+        if self._script_logs:
+            self._script_logs.connected(site, sends=hello.script_log)
+        return push
+
+    def _count_inline_parts(self, site: str, event: wire.Downward) -> None:
+        """Count the tensors that have traveled within a task's message as a complete download."""
+        if size := sum(len(part.data) for part in event.task.parts):
+            self._sites.sent(site, size, size, size)
+            self._emit(ChunksSent(site, size))
+
+    def _queue(self, site: str, outbox: _Outbox, event: wire.Downward) -> None:
         if event.HasField("packet"):
             if outbox.qsize() >= QUEUED_PACKETS.value:
                 return
@@ -125,7 +133,7 @@ class JobService(Transfers):
         site: str,
         push: Push,
         events: AsyncIterator[wire.Upward],
-        outbox: asyncio.Queue[wire.Downward | None],
+        outbox: _Outbox,
         taken: _Taken,
     ) -> bool:
         """Handle what a site says until it closes the stream; return whether it reconnects with a renewed certificate."""
@@ -154,7 +162,7 @@ class JobService(Transfers):
             renews = event.HasField("renewed")
         return renews
 
-    async def _acknowledge(self, taken: _Taken, outbox: asyncio.Queue[wire.Downward | None]) -> None:
+    async def _acknowledge(self, taken: _Taken, outbox: _Outbox) -> None:
         """Tell a site what it has logged, whenever that is on disk. Its results do not wait for the disk."""
         while await taken.changed.wait():
             taken.changed.clear()
@@ -174,3 +182,45 @@ class JobService(Transfers):
             return wire.Receipt(upload=announce.upload)
         self._emit(ChunksReceived(site, sum(len(part.data) for part in announce.parts), 0))
         return wire.Receipt(upload=announce.upload, verdict=verdict)
+
+
+def _expect_hello(first: wire.Upward | None) -> wire.Hello:
+    """Return the hello with which a control stream begins. Raises Refused if it does not."""
+    if first is None or not first.HasField("hello"):
+        raise Refused("invalid control stream: expected hello as its first message")
+    return first.hello
+
+
+def _negotiate_protocol(site: str, hello: wire.Hello) -> int:
+    """Return the newest version of the protocol that both sides speak. Raises Refused if there is none."""
+    try:
+        return versions.common(hello.newest_protocol, hello.oldest_protocol, "client", hello.version)
+    except TransportError as e:
+        log.warning("refused %s: %s", site, e, extra={"site": site})
+        raise Refused(str(e)) from None
+
+
+def _is_understood(event: wire.Downward, protocol: int) -> bool:
+    """Return whether a client understands a message. Protocol 1 has neither notes nor tasks from other sites."""
+    return protocol > 1 or not (event.task.key.HasField("sender") or event.task.note)
+
+
+def _schedule_close(outbox: _Outbox, end: wire.End) -> asyncio.TimerHandle:
+    """End a control stream some time after the job's end, since the script may still log."""
+    seconds = DRAIN_SECONDS if end.state == "Complete" else FLUSH_SECONDS
+    return asyncio.get_running_loop().call_later(seconds.value, outbox.put_nowait, None)
+
+
+def _check_farewell_recorded(site: str, reader: asyncio.Task[bool]) -> None:
+    """Raise TransportError if the stream has ended because the site's farewell could not be written."""
+    if reader.cancelled():
+        return
+    problem = reader.exception()
+    if isinstance(problem, OSError):
+        raise TransportError(f"cannot record the farewell of {site}: {problem}")
+
+
+def _is_renewing(reader: asyncio.Task[bool]) -> bool:
+    """Return whether the site has closed its stream in order to reconnect with a renewed certificate."""
+    has_returned = reader.done() and not reader.cancelled() and reader.exception() is None
+    return has_returned and reader.result()
