@@ -170,25 +170,41 @@ class _Sum:
         has_spares = self._close == "Quorum"
         while True:
             roster, task = self._mask_task()
-            results = self._ask(list(self._updates), task, 1 if has_spares else self._quorum)
+            quorum = 1 if has_spares else self._quorum
+            results = self._ask(list(self._updates), task, quorum)
             self._drop_missing()
             unmasked = [site for site, result in results.items() if not _is_upload(result, roster)]
             if len(results) == len(roster.members) and not unmasked:
                 return roster, results
             retries.update(unmasked)
-            for site in (site for site in unmasked if retries[site] > MASK_RETRIES.value):
-                self._drop(site, Absence("UpdateLost", f"no masked update in {retries[site]} tries"))
-            again = [site for site in unmasked if site in self._updates and DIGEST not in results[site].meta]
-            for site in again:
-                self._drop(site, Absence("UpdateLost", "the site has lost its update, and trains again"))
+            self._drop_out_of_retries(unmasked, retries)
+            to_train = self._drop_lost_updates(unmasked, results)
             if has_spares and len(self._updates) < self._quorum:
-                has_spares, again = False, [site for site in self._sample if site not in self._updates]
-            if again:
-                self._train(again)
-            if len(self._updates) < self._quorum or self._peers.required & self._dropped.keys():
-                reasons = grouped((site, str(why)) for site, why in sorted(self._dropped.items()))
-                what = f"{self._quorum} masked updates needed, with those of required sites; got {len(self._updates)}"
-                raise JobFailed("QuorumNotMet", f"{round_text(roster.round)}: {what} ({reasons})")
+                has_spares = False
+                to_train = [site for site in self._sample if site not in self._updates]
+            if to_train:
+                self._train(to_train)
+            self._check_quorum()
+
+    def _drop_out_of_retries(self, unmasked: Sequence[str], retries: Mapping[str, int]) -> None:
+        """Drop the sites that have answered too many rosters without a masked update."""
+        for site in unmasked:
+            if retries[site] > MASK_RETRIES.value:
+                self._drop(site, Absence("UpdateLost", f"no masked update in {retries[site]} tries"))
+
+    def _drop_lost_updates(self, unmasked: Sequence[str], results: Mapping[str, Message]) -> list[str]:
+        """Drop the remaining sites that say that they have lost their update; return them, to train again."""
+        lost = [site for site in unmasked if site in self._updates and DIGEST not in results[site].meta]
+        for site in lost:
+            self._drop(site, Absence("UpdateLost", "the site has lost its update, and trains again"))
+        return lost
+
+    def _check_quorum(self) -> None:
+        """Raise JobFailed if too few updates are left for another roster, or a required site is dropped."""
+        if len(self._updates) < self._quorum or self._peers.required & self._dropped.keys():
+            reasons = grouped((site, str(why)) for site, why in sorted(self._dropped.items()))
+            what = f"{self._quorum} masked updates needed, with those of required sites; got {len(self._updates)}"
+            raise JobFailed("QuorumNotMet", f"{round_text(self._task.round)}: {what} ({reasons})")
 
     def _train(self, sites: Sequence[str]) -> None:
         """Ask for further updates. They have new IDs, which change every mask."""
