@@ -1,6 +1,8 @@
 """The failure of a job whose initial model is not the model of its script.  PURE
 
-Only the sites see the difference, and they do not know the file. So their errors are recognized by their words.
+Only the sites see the difference, and they do not know the file. What arrives of them is the end of a script's log: an
+exception of PyTorch, of the script or of the client, as text. So this module guesses from that text, and all that
+depends on the guess is a hint in the job's message.
 """
 
 from __future__ import annotations
@@ -9,10 +11,13 @@ import re
 from dataclasses import replace
 
 from .result import JobResult
-from .v1alpha1.job import JobSpec
+from .v1alpha1.job import InitialModel, JobSpec
 
-_ABOUT_TENSORS = re.compile(
-    "WrongShape|the received model|the global model|state_dict|key\\(s\\)|size mismatch|KeyError"
+_FIELD = "spec.model.initial"
+_SIGNS = (
+    "WrongShape",  # the reason of a refused result
+    *("the received model", "the global model"),  # in the client's errors about tensors; a test raises these
+    *("state_dict", "key(s)", "size mismatch", "KeyError"),  # of PyTorch, and of scripts
 )
 _WRAPPED = re.compile(r"""['" ](module|_orig_mod)\.""")  # by DistributedDataParallel and torch.compile
 
@@ -20,12 +25,18 @@ _WRAPPED = re.compile(r"""['" ](module|_orig_mod)\.""")  # by DistributedDataPar
 def with_initial_model(end: JobResult, spec: JobSpec, completed_rounds: int) -> JobResult:
     """Return a job's result, which names the initial model if the first round has failed for its tensors."""
     initial = spec.model.initial
-    if end.complete or completed_rounds or initial is None or initial.object or "spec.model.initial" in end.message:
+    if end.complete or completed_rounds or initial is None or initial.object:
         return end
-    if not _ABOUT_TENSORS.search(end.message):
+    is_named_already = _FIELD in end.message
+    if is_named_already or not any(sign in end.message for sign in _SIGNS):
         return end
+    return replace(end, message=f"{end.message}; {_hint(initial, end.message)}")
+
+
+def _hint(initial: InitialModel, errors: str) -> str:
     source = initial.path.rstrip("/").rpartition("/")[2] if initial.path else f"the model of job {initial.from_job}"
-    fix = f"the tensors of {source} (spec.model.initial) must have the names, shapes and dtypes of the script's model"
-    if wrapped := _WRAPPED.search(end.message):
-        fix += f"; the prefix '{wrapped[1]}.' comes from saving a wrapped model"
-    return replace(end, message=f"{end.message}; {fix}; another initial model needs a new job")
+    clauses = [f"the tensors of {source} ({_FIELD}) must have the names, shapes and dtypes of the script's model"]
+    if wrapped := _WRAPPED.search(errors):
+        clauses.append(f"the prefix '{wrapped[1]}.' comes from saving a wrapped model")
+    clauses.append("another initial model needs a new job")
+    return "; ".join(clauses)
