@@ -22,6 +22,7 @@ from . import FailureRule
 from .restart_policy import PRIVACY_RULE
 
 SCRIPT_ENDED = "ScriptEnded"  # reason for exit code 0 before the job's end
+NEW_RUN = "start a new run"  # `fedjob run` does not suggest --resume after a message with this remedy
 _LOOP = "receive and send in `while fedjob.is_running()`"
 _UNCAUGHT = 1  # the exit code after any uncaught exception in Python
 

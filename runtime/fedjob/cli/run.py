@@ -11,6 +11,7 @@ import sys
 from collections.abc import Sequence
 from pathlib import Path
 
+from ..api.endings import NEW_RUN
 from ..errors import FedJobError
 from ..local import supervisor
 from ..local.run import Run
@@ -91,7 +92,7 @@ def _conclude(this: Run, folder: Path, code: int, output: Output, again: str) ->
     if code != 0 and (status := this.status()) and status.state == "Failed":
         say_error(f"logs    {folder / 'logs'}")
         say_error(f"failed: {status.reason}: {status.message}")
-        if (done := status.progress.completed_rounds) and "start a new run" not in status.message:
+        if (done := status.progress.completed_rounds) and NEW_RUN not in status.message:
             first = "correct the cause, then " if status.reason in _REPEATING else ""
             say_error(f"{plural(done, 'round')} completed; {first}resume with: {again}")
     if this.unwritten:

@@ -42,6 +42,7 @@ from ..telemetry.counters import ClientCounters
 from ..tensors.dtypes import Bytes
 from ..tensors.safetensors import MAX_HEADER_BYTES, Encoder
 from ..text.formatting import cause, plural, round_text
+from ..text.last_error import RETRY_LINE
 from ..wire import wire_pb2 as wire
 from ..wire.channel import Channel, hello
 from ..wire.status import Gone, PermissionDenied
@@ -462,7 +463,7 @@ class ServerConnection:
     def _warn(self, why: str) -> None:
         if cause(why) != self._complaint:
             self._complaint = cause(why)
-            log.warning("no connection to %s: %s; retrying", self._where[0], why)
+            log.warning(RETRY_LINE, self._where[0], why)
 
     def credentials(self) -> Credentials:
         """Return the site's newest credentials."""

@@ -18,7 +18,13 @@ _NOTE = "fedjob: "  # added to an exception of the script, with its cause
 
 _BESIDE = ("Exception in thread", "Exception ignored in", "--- Logging error ---")  # did not end the script
 _CHAINED = ("During handling of the above exception", "The above exception was the direct cause")
-_RETRY = re.compile(r"no connection to \S+: .*; retrying")  # of the client, which raises an error if it gives up
+_NO_CONNECTION = "no connection to"
+_RETRYING = "retrying"
+RETRY_LINE = f"{_NO_CONNECTION} %s: %s; {_RETRYING}"
+"""The client's log line, with address and cause. It is no last error: the client raises one if it gives up."""
+_RETRY = re.compile(rf"{_NO_CONNECTION} \S+: .*; {_RETRYING}")
+_RANK = "rank"
+_OF_A_RANK = re.compile(rf"{_RANK} \d+: ")
 _AUDIT = re.compile(r'^\{"audit":|"hash":"[0-9a-f]{64}"\}\}$')  # an entry of the client; the log may begin within one
 _RECORD = re.compile(r'\{"siteRecord":.*')  # of the client, which may follow an unfinished line
 _OWN = re.compile(r'\{"line": \d+, "time": "[^"]+", "level": "(DEBUG|INFO|WARNING)".*')  # see `telemetry.logs`
@@ -49,12 +55,12 @@ def of_exit(text: str) -> str:
 
 def of_rank(rank: str, error: str) -> str:
     """Return the error of a rank, in the form of `last_error`."""
-    return _one_line(f"rank {rank}: {error}")
+    return _one_line(f"{_RANK} {rank}: {error}")
 
 
 def names_a_cause(error: str) -> bool:
     """Return whether an error is that of the first rank that failed, among those of a site's pods."""
-    return re.match(r"rank \d+: ", error) is not None
+    return _OF_A_RANK.match(error) is not None
 
 
 def is_secondary(error: str) -> bool:

@@ -21,6 +21,7 @@ from typing import Any
 from pydantic import BaseModel, ValidationError
 
 from ..api import Custom
+from ..api.endings import NEW_RUN
 from ..api.limits import SENTENCE
 from ..errors import JobFailed
 from ..tensors.dtypes import FLOATS
@@ -180,9 +181,7 @@ class _Execution:
     def _restored(self, saved: Saved, peers: ServerPeers) -> Any:
         values, has_tree = saved.fedjob_values or {}, hasattr(saved.model, "layout")
         if lost := values.get("lost"):
-            raise JobFailed(
-                REASON, f"{self._file}: cannot resume: {lost[0]}; keep its value in State, and start a new run"
-            )
+            raise JobFailed(REASON, f"{self._file}: cannot resume: {lost[0]}; keep its value in State, and {NEW_RUN}")
         unpacker = Unpacker(self.parts, [saved.model, *saved.fedjob_trees] if has_tree else saved.fedjob_trees)
         try:
             model = unpacker.unpack(["tree", 0] if has_tree else Packer({}).pack(saved.model, "model"))

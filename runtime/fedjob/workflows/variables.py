@@ -28,6 +28,7 @@ from typing import Any
 import numpy as np
 from pydantic import BaseModel
 
+from ..api.endings import NEW_RUN
 from .round_loops import AT, ENTER, instrument
 from .state_codec import NotStorable, Packer
 
@@ -155,7 +156,7 @@ class Variables:
             same = self._loops[number].function == self._loops[saved_in].function
             for name in (name for name in self._due if same and name in carried and "state" not in carried[name]):
                 if self._print(self._due[name]) != self._entered[number].get(name):
-                    why = "keep it in State, and start a new run"
+                    why = f"keep it in State, and {NEW_RUN}"
                     raise NotStorable(f"cannot resume: {name} was set in a loop that is skipped now; {why}")
             return {}
         due, self._due, at, self._position = self._due, {}, self._position[1], (None, None)
