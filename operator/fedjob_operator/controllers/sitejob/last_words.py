@@ -7,11 +7,12 @@ from dataclasses import replace
 from fedjob.api import PolicySpec, SiteJobSpec
 from fedjob.api.v1alpha1.privacy import protections_of
 from fedjob.config import SiteConfig, restrictions
+from fedjob.earlier_messages import Rejection, read_rejection
 
 from ... import names
 from ...resources.observed import ObservedSite, Pod
 
-_REJECTED = f"ConfigError: {names.CONFIG_FOLDER}/{names.CONFIG_FILE}: "  # the same in every release
+_CONFIG = f"{names.CONFIG_FOLDER}/{names.CONFIG_FILE}"
 _SETTINGS = {  # by the field of the configuration that earlier releases reject
     "withhold_words": "lastWords: ExitCode",
     "withhold_metrics": "metrics: Withhold",
@@ -41,15 +42,15 @@ def _old_image(spec: SiteJobSpec, policy: PolicySpec) -> str:
     )
 
 
-def _names_settings(words: str) -> bool:
+def _names_settings(rejection: Rejection) -> bool:
     """Return whether an image's own error says which settings to remove."""
-    fields = words.partition("does not support ")[2]
-    return bool(fields) and _INTERNAL.isdisjoint(fields.split(", "))
+    return bool(rejection.fields) and _INTERNAL.isdisjoint(rejection.fields)
 
 
 def _told(pod: Pod, old_image: str, *, hides: bool) -> Pod:
     if pod.exit_code is None:
         return replace(pod, previous=pod.previous and _told(pod.previous, old_image, hides=hides))
-    if _REJECTED in pod.words and (hides or not _names_settings(pod.words)):
+    rejection = read_rejection(pod.words, _CONFIG)
+    if rejection is not None and (hides or not _names_settings(rejection)):
         return replace(pod, words=old_image, verdict="", report=None)  # our own text, which tells nothing of the data
     return replace(pod, words="", verdict="", report=None) if hides else pod

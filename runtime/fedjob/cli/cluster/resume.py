@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from ...earlier_messages import forbids_other_sites
 from ...jobfile import JobFileError, site_state
 from ...jobfile.changes import Change
 from ...jobfile.changes import changes as differences
@@ -19,6 +20,7 @@ from .next_steps import call, expiry
 from .operator_health import neglect, observed, unseen_since
 from .submitter import preview
 
+_CALIBRATION = "spec.privacy.differential.calibration: "  # the API server names the field whose rule is violated
 _FIELD = "resumeAfterAttempt"
 
 
@@ -56,7 +58,7 @@ async def resubmitted(cluster: Connection, document: dict[str, Any]) -> Raw:
         if latest["spec"].get("suspend"):
             latest = await patch(cluster, latest, {"suspend": False})
     except ApiFailure as e:
-        if e.status == 422 and "calibration: must have" in e.message:
+        if e.status == 422 and _CALIBRATION in e.message:
             _changes(job, document, document)  # names the epsilon, which the API server cannot compute
         raise _explained(e, job) from None
     latest = await _tell(cluster, job, latest, from_start=any(change.repeats == "AllRounds" for change in found))
@@ -183,7 +185,7 @@ def _explained(failure: ApiFailure, job: Raw) -> Exception:
         "\\", ""
     ):
         what = f"continue a failed job ({call('download', job)} --checkpoint saves its model)"
-    elif "the names of sites" in failure.message and failure.status == 422:
+    elif forbids_other_sites(failure.message) and failure.status == 422:
         what = "add or remove sites (workflow.type, model and server.aggregators never change)"
     else:
         return failure

@@ -1,0 +1,98 @@
+"""The data in the messages of fedjob 0.1 to 0.3, which did not send or store it beside the text.  PURE
+
+This is the only module that parses fedjob's own messages. Its functions are called where a file, a status or a peer's
+message enters, and only if the field with the data is absent. The wording here is that of those releases, so it never
+changes, whatever the present messages say.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Final, NamedTuple
+
+from .failure import RAN_SECONDS, Failure, Values, is_reason
+
+_SEPARATOR: Final = ": "
+_DEATHS: Final = ("RestartBudgetExhausted", "SiteFailedByRule", "ScriptFailed", "ScriptEnded")
+_RAN: Final = re.compile(r"the job has run for (\d{1,18}) s")
+_JOB_OVER: Final = "the job is over"
+
+
+# ------------------------------------------------------------------------------------------------------------ sites
+
+
+def read_failure(text: str) -> Failure:
+    """Return the failure in "REASON: message"."""
+    reason, _, message = text.partition(_SEPARATOR)
+    return Failure(reason, message)
+
+
+def read_departure(text: str) -> Failure:
+    """Return why a site has departed, from `departures.json` of fedjob 0.1."""
+    return Failure("JobOver", text) if text == _JOB_OVER else read_failure(text)
+
+
+def read_decline(text: str) -> Failure | None:
+    """Return the failure in the text of a declined task, "SITE: REASON: message"; None for any other text."""
+    match text.split(_SEPARATOR, 2):
+        case [site, reason, message] if is_reason(reason):
+            return Failure(reason, message, site)
+    return None
+
+
+def read_cause(reason: str, message: str) -> Failure | None:
+    """Return the cause in the message of a site's absence, if that names one."""
+    if reason == "Declined":
+        return read_decline(message)
+    departure = read_failure(message)
+    if reason == "PeerLost" and departure.reason in (*_DEATHS, "Revoked"):
+        return departure
+    return None
+
+
+def read_root_cause(text: str) -> Failure | None:
+    """Return the root of a chain in a site's status, such as "PeerLost: ScriptFailed: …"; None without a reason."""
+    failure = read_failure(text)
+    if not is_reason(failure.reason):
+        return None
+    if failure.reason == "PeerLost":
+        return read_cause(failure.reason, failure.message) or failure
+    return failure
+
+
+# ------------------------------------------------------------------------------------------------------------- jobs
+
+
+def read_values(reason: str, message: str) -> Values:
+    """Return the values in the message of a job's failure."""
+    ran = _RAN.match(message)
+    if reason == "DeadlineExceeded" and ran:
+        return {RAN_SECONDS: int(ran[1])}
+    return {}
+
+
+# ---------------------------------------------------------------------------------------------------- installations
+
+
+class Rejection(NamedTuple):
+    """An image's refusal of its configuration.
+
+    is_invalid: the image only calls the configuration invalid. fields: those that it does not know, if it names them.
+    """
+
+    is_invalid: bool
+    fields: tuple[str, ...]
+
+
+def read_rejection(error: str, file: str) -> Rejection | None:
+    """Return how an earlier image has rejected the configuration in `file`; None if its error is another one."""
+    heading = f"ConfigError: {file}: "
+    if heading not in error:
+        return None
+    named = error.partition("does not support ")[2]
+    return Rejection(f"{heading}invalid configuration" in error, tuple(named.split(", ")) if named else ())
+
+
+def forbids_other_sites(refusal: str) -> bool:
+    """Return whether the API server quotes the rule of fedjob 0.2's definitions that a job's sites never change."""
+    return "the names of sites" in refusal
