@@ -10,11 +10,13 @@ from fedjob.api.v1alpha1.workflows import CLASSES
 
 def test_every_built_in_workflow_has_an_algorithm():
     built_in = {name for name, kind in CLASSES.items() if not kind.traits.runs_user_code}
-    assert not built_in - WORKFLOWS.keys(), "add it to WORKFLOWS in fedjob/algorithms.py"
+    missing = built_in - WORKFLOWS.keys()
+    assert not missing, f"add {missing} to WORKFLOWS in fedjob/algorithms.py"
 
 
 def test_every_algorithm_has_a_workflow():
-    assert not WORKFLOWS.keys() - CLASSES.keys(), "add it to AnyWorkflow in fedjob/api/v1alpha1/workflows/__init__.py"
+    missing = WORKFLOWS.keys() - CLASSES.keys()
+    assert not missing, f"add {missing} to AnyWorkflow in fedjob/api/v1alpha1/workflows/__init__.py"
 
 
 def test_a_workflow_without_an_algorithm_is_named(monkeypatch):
