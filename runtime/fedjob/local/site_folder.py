@@ -16,8 +16,9 @@ from pathlib import Path
 
 from blake3 import blake3
 
-from ..api import Custom, JobSpec
+from ..api import JobSpec
 from ..api.limits import WORKING_BYTES, WORKING_FILES
+from ..api.v1alpha1.workflows.custom import file_of
 from ..errors import ConfigError
 
 _CACHE = "__pycache__"
@@ -153,9 +154,10 @@ def scripts_digest(source: Path, command: Iterable[str]) -> str:
 
 def workflow_code(spec: JobSpec, source: Path) -> str:
     """Return the text of a Custom workflow's file, else "". source: the job file's folder. Raises ConfigError."""
-    if not isinstance(spec.workflow, Custom):
+    name = file_of(spec.workflow)
+    if not name:
         return ""
-    name, files = spec.workflow.file, spec.trainer.files
+    files = spec.trainer.files
     try:
         return files[name] if files else (source / name).read_text(encoding="utf-8")
     except KeyError:

@@ -32,8 +32,9 @@ def spread(config: ServerConfig, job: Coordinator, state: State) -> None:
     workflow = config.job.spec.workflow
     if config.job.spec.model.deliver is False or not _stays_at_sites(config) or not isinstance(state, holding.State):
         return
-    held = {(workflow.options.top if name == TOP and isinstance(workflow, Split) else name): file
-            for name, file in state.held.items()}  # fmt: skip
+    held = dict(state.held)
+    if isinstance(workflow, Split):  # the top half goes to the site that has trained it
+        held = {(workflow.options.top if name == TOP else name): file for name, file in held.items()}
     job.deliveries.hold(held if MODEL in held else {})
     wanting = job.deliveries.waiting_sites() if MODEL in held else []
     files: dict[str, Held] = {site: held.get(site) or held[MODEL] for site in wanting}

@@ -93,7 +93,7 @@ def begin(config: ServerConfig, scripts: str = "") -> None:
     if last is not None:
         what = repeated(_changes(config, last, scripts), config.job.spec, failed=failed)
     elif (failed or config.continued_after) and (config.state / _CHECKPOINT).exists():  # anything may have changed
-        what = "OpenRound" if config.job.spec.workflow.has_model else "AllRounds"
+        what = "OpenRound" if config.job.spec.workflow.traits.has_model else "AllRounds"
     if last is not None and config.job.spec.privacy.masks and what in ("", "LastTask"):
         what = what if _roster_settings(last.job.spec) == _roster_settings(config.job.spec) else "OpenRound"
     if what:
