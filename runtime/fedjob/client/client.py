@@ -26,7 +26,6 @@ from . import first_error, fused
 if TYPE_CHECKING:
     from ..config import Ranks, SiteConfig
     from ..differential_privacy.site.noised_updates import NoisedUpdates
-    from ..differential_privacy.site.private_training import PrivateTraining
     from ..secure_aggregation.site.masking import Masker
     from ..security.cert_watcher import Renewal
     from ..security.certificates import Credentials
@@ -40,6 +39,7 @@ if TYPE_CHECKING:
     from .module_buffers import Unknown
     from .module_watch import ModuleWatch
     from .outbound.gate import Gate
+    from .outbound.private_training import PrivateTraining
     from .outputs import Outputs
     from .peers.holder import Holder
     from .peers.identity import OwnKey

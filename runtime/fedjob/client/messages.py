@@ -14,7 +14,6 @@ from ..api.limits import SENTENCE
 from ..config import SiteConfig
 from ..differential_privacy.site import noised_results
 from ..differential_privacy.site.noised_updates import NoisedUpdates, model_digest
-from ..differential_privacy.site.private_training import PrivateTraining
 from ..errors import CodecError, LocalProtocolError
 from ..filters import passed, stages
 from ..filters.integers import UnchangedIntegers
@@ -38,6 +37,7 @@ from . import module_buffers
 from .connection import JobOver, Take
 from .download_cache import DownloadCache
 from .outbound import kept_state, local_rule, quantization
+from .outbound.private_training import PrivateTraining
 from .outbound.withheld import NO_MODEL, NO_OFFER, NO_OPTIMIZER
 
 Forms = MutableMapping[str, Mapping[str, str]]

@@ -10,12 +10,12 @@ import json
 from collections.abc import Collection, Mapping
 from typing import Any
 
-from ...differential_privacy.site.private_training import MISSING, PROBES_SKIPPED
 from ...model.task_kinds import ADDED, AT_REST, TaskKind
 from ...telemetry.warnings import TRAINED_AGAIN
 from ...workflows.decentralized.leader import LOST
 from ...workflows.decentralized.lockstep import BAD_BATCH, INTERRUPTED
 from ...workflows.updates import STATE_LOST
+from .private_training import MISSING, PROBES_SKIPPED
 
 TEXT = "the site's policy keeps the text in its log (limits.exchange.lastWords)"
 NO_MODEL = "the script offers no model: call fedjob.init(model.state_dict()), or set spec.model.initial"

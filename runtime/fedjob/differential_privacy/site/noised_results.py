@@ -13,6 +13,7 @@ from typing import Any
 import numpy as np
 
 from ...client.outbound import kept_state, local_rule, quantization
+from ...client.outbound.private_training import MISSING, PrivateTraining
 from ...client.outbound.withheld import NO_OPTIMIZER
 from ...config import Noise, SiteConfig
 from ...errors import LocalProtocolError
@@ -28,7 +29,6 @@ from ...wire import wire_pb2 as wire
 from ...workflows.updates import STEPS
 from ...workflows.validation import mismatch
 from .noise_stage import ReceivedForm, SiteNoise
-from .private_training import MISSING, PrivateTraining
 
 _COUNTS = (MetaKey.NUM_EXAMPLES, MetaKey.NUM_STEPS_CURRENT_ROUND)
 

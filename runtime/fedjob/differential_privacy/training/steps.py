@@ -7,10 +7,10 @@ from contextlib import AbstractContextManager, ExitStack, contextmanager
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
+from ...client.outbound.private_training import PROBES_SKIPPED
 from ...config import Noise
 from ...errors import LocalProtocolError
 from ...tensors.tree import Tree
-from ..site.private_training import PROBES_SKIPPED
 from .coverage import Coverage
 from .dataflow import RecordTrace
 from .fork import end_copy
