@@ -13,7 +13,7 @@ from functools import cached_property, partial
 from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
-from ..errors import FedJobError, IdentityError, LocalProtocolError, StateError
+from ..errors import FedJobError, LocalProtocolError, StateError
 from ..imports import gc_paused
 from ..model import PARTS, FLModel, Weights, holds_tensors, values
 from ..model.cut import Cut
@@ -27,12 +27,10 @@ if TYPE_CHECKING:
     from ..config import Ranks, SiteConfig
     from ..differential_privacy.site.noised_updates import NoisedUpdates
     from ..secure_aggregation.site.masking import Masker
-    from ..security.cert_watcher import Renewal
     from ..security.certificates import Credentials
     from ..tensors.safetensors import Encoder, Layout
     from ..wire.wire_pb2 import Announce, Task, Upward, Verdict
     from ..workflows.peers import Handler
-    from .connection import ServerConnection
     from .distributed import RankGroup
     from .line import Connection
     from .memory import Into
@@ -148,14 +146,15 @@ class Client:
             self.group = RankGroup(self.ranks, self.config.work, self.warn)
         if self.ranks.rank == 0:
             with gc_paused():
-                connection, renewal, key = _connect(self.config)
-                self._opened.callback(renewal.close)
-                self._attach(connection, partial(self._listen, connection), key, connection.credentials)
+                from .uplink import connect
+
+                uplink = connect(self.config, self._opened)
+                self._attach(uplink.connection, uplink.open_peer_link, uplink.key, uplink.credentials)
             if where := site_outputs():
                 from .outputs import Outputs
 
                 assert self._connection is not None
-                self._outputs = Outputs(self.config, where, self._connection, lambda: connection.end)
+                self._outputs = Outputs(self.config, where, self._connection, uplink.end)
             if self.config.work.exists() and not os.access(self.config.work, os.W_OK):
                 self.warn("StateUnwritable", _UNWRITABLE.format(self.config.work))
             if folder := turns_folder():
@@ -194,15 +193,6 @@ class Client:
             assert key is not None
             self._masker = Masker(self._connection, self.config, self._keyring, key)
             self._masker.serve()
-
-    def _listen(self, connection: ServerConnection) -> Link | None:
-        if self.config.peer_port is None:
-            return None
-        from .peers.peer_link import PeerLink
-
-        link = PeerLink(self.config, connection.credentials, connection.counters, connection.admits)
-        self._opened.callback(lambda: link.close() if self.process == os.getpid() else None)
-        return link
 
     def __enter__(self) -> Client:
         """Return the client itself; leaving the `with` block leaves the job."""
@@ -840,63 +830,3 @@ def checked(key: str, value: Any, step: int | None) -> tuple[str, float, int | N
 def error_text(error: BaseException) -> str:
     """Return an error as it can travel."""
     return sanitize.legible(f"{type(error).__name__}: {error}")
-
-
-def _connect(config: SiteConfig) -> tuple[ServerConnection, Renewal, OwnKey | None]:
-    """Connect to the server; return the connection, the renewal of its certificate, and the key for other sites."""
-    from datetime import UTC, datetime
-
-    from ..config import proxy_url, site_outputs, tune_malloc
-    from ..security import certificates, spiffe
-    from ..security.cert_watcher import CertWatcher, Renewal
-    from ..telemetry import logs
-    from .connection import ServerConnection
-    from .peers.identity import own_key
-
-    tune_malloc()
-    expected = spiffe.Identity(config.trust_domain, config.uid, config.site)
-    watcher = CertWatcher(config.tls, expected)
-    held = watcher.current()
-    if problems := certificates.problems(held, datetime.now(UTC), expected):
-        raise IdentityError(" ".join(problems))
-    key = own_key(config, held) if config.has_keys else None
-    connection = ServerConnection(
-        config.server,
-        config.server_name,
-        held,
-        config.attempt,
-        config.server_lost_seconds,
-        _end_here,
-        proxy_url(),
-        key.introduction if key else lambda _: b"",
-        wants_model=bool((outputs := site_outputs()) and outputs.folder),
-    )
-    if config.log == "json":
-        logs.as_json(
-            log,
-            lambda: {
-                "job": config.job,
-                "site": config.site,
-                "attempt": config.attempt,
-                "round": connection.counters.round,
-            },
-        )
-    elif config.noise is not None:  # norms, metrics and the spent ε are in this log alone
-        logs.show_info(log)
-    if config.metrics is not None:
-        from ..config import job_namespace
-        from ..telemetry.prometheus import ClientSeries, serve
-
-        whose = job_namespace(), config.job, config.site
-        serve(config.metrics, ClientSeries(*whose, connection.counters, connection.heard, watcher.not_after))
-    return connection, Renewal(watcher, held, connection.renew), key
-
-
-def _end_here(error: FedJobError) -> None:
-    """End this process while the script runs its own code.
-
-    No server will take the script's result, and the process holds keys and maybe a GPU.
-    """
-    log.error("the server is lost and nothing else can take the script's result; ending the script")
-    sys.__excepthook__(type(error), error, None)  # as if the script had not caught it
-    os._exit(error.exit_code)
