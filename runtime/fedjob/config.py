@@ -202,6 +202,11 @@ class SiteConfig(_Config):
         return traits_of(self.workflow["type"]).sites_exchange_messages or self.masking is not None
 
     @property
+    def perturbs_updates(self) -> bool:
+        """Whether the job adds noise or dither to each name of a tied tensor, so that their values may differ."""
+        return self.noise is not None or self.masking is not None
+
+    @property
     def only_noised(self) -> bool:
         """Whether noised updates are all that may tell of the data: no metric, text or warning of the script."""
         return self.noise is not None and self.withhold_metrics

@@ -47,7 +47,7 @@ def test_values_arrive_once_and_in_order_although_the_server_is_killed_twice(hos
         client.warn("Odd", "before the second kill")
         client.send(FLModel(params={name: each + 1 for name, each in MODEL.items()}))
         assert not client.is_running()
-        until(lambda: not any(client._connection._inner._backlog.unsent))
+        until(lambda: not any(client._session.rank._gate._inner._backlog.unsent))
         server.popen.kill()
         server.serve_again()
         for number in range(1000, 6000):

@@ -29,9 +29,11 @@ def test_every_receive_gives_the_global_model_and_changes_only_its_target(host):
             assert (two["w"] == number).all()
             two["w"].data += 7
             assert client.receive(into=one) is first
-            downloaded = client._connection.counters.bytes_down
+            downloaded = client._session.rank._gate.counters.bytes_down
             client.receive(into=one)
-            assert client._connection.counters.bytes_down == downloaded, "an unchanged model is not downloaded again"
+            assert client._session.rank._gate.counters.bytes_down == downloaded, (
+                "an unchanged model is not downloaded again"
+            )
             assert (one["w"] == number).all()
             assert (two["w"] == number + 7).all()
             one["w"] += 1

@@ -219,7 +219,7 @@ def test_an_author_can_forbid_the_final_model(host, keeping):
         train(client)
         part = wire.Part(name="model", size=len(server.model), digest=file_digest(server.folder / "model.safetensors"))
         with pytest.raises(Gone):
-            client._connection.fetch(part, lambda *_: None)
+            client._session.rank._gate.fetch(part, lambda *_: None)
     assert server.wait() == 0
     assert [path.name for path in keeping.iterdir()] == ["record.json"]
     assert (record(keeping)["reason"], record(keeping)["rounds"]) == ("Forbidden", 1)

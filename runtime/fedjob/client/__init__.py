@@ -27,7 +27,8 @@ from ..errors import OUT_OF_STEP, FedJobError, LocalProtocolError
 from ..model import AnalyticsDataType, FLModel, MetaKey, ParamsType, Weights
 from ..model.receipt import Receipt
 from . import first_error, signals
-from .client import Client, check_offer, checked, error_text
+from .client import Client, checked, error_text
+from .initial_offer import check_offer
 
 if TYPE_CHECKING:
     from ..boosted_trees.site.trees import Trees

@@ -7,7 +7,7 @@ from functools import partial
 from typing import Any
 
 from ..errors import CodecError
-from ..model import PARTS
+from ..model import PARTS, FLModel
 from ..objects.chunks import CHUNK_BYTES, digest
 from ..tensors import ties
 from ..tensors.dtypes import Bytes
@@ -63,6 +63,22 @@ class Into:
         if "optimizer_params" in found and self._optimizer is not None:
             self._optimizer.load_state_dict(found["optimizer_params"])
         return found
+
+
+class Snapshot:
+    """The tensors of a received model, and their digest on arrival: the script may change every one of them."""
+
+    def __init__(self, model: FLModel) -> None:
+        self._parts = {name: tree for name in PARTS if (tree := getattr(model, name)) is not None}
+        self._digest = fingerprint(self._parts)
+
+    def is_intact(self) -> bool:
+        """Return whether the tensors are still those that were received."""
+        return bool(self._digest) and fingerprint(self._parts) == self._digest
+
+    def copy(self, memory: Callable[[str, Layout], Place]) -> dict[str, Any]:
+        """Return the parts as a new download would."""
+        return copied(self._parts, memory)
 
 
 def fingerprint(parts: Mapping[str, Any]) -> bytes:

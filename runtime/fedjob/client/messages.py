@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Iterator, Mapping, MutableMapping, Sequence
 from contextlib import contextmanager
+from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 from typing import Any, BinaryIO, Protocol
@@ -12,8 +13,6 @@ from typing import Any, BinaryIO, Protocol
 from .. import __version__
 from ..api.limits import SENTENCE
 from ..config import SiteConfig
-from ..differential_privacy.site import noised_results
-from ..differential_privacy.site.noised_updates import NoisedUpdates, model_digest
 from ..errors import CodecError, LocalProtocolError
 from ..filters import passed, stages
 from ..filters.integers import UnchangedIntegers
@@ -21,7 +20,7 @@ from ..filters.stage import Update
 from ..model import PARTS, FLModel, MetaKey, ParamsType, values
 from ..model.description import listed
 from ..model.header import Cutback, Header, read_header
-from ..model.task_kinds import ADDED, CONTROL, DESCRIBE, FOR_SCRIPTS, SUBMIT, TRAIN
+from ..model.task_kinds import ADDED, CONTROL, DESCRIBE, EVALUATE, FOR_SCRIPTS, SUBMIT, TRAIN
 from ..objects.chunks import whole_digest
 from ..objects.tensor_file import TensorFile
 from ..tensors import int8, model_buffers, precision, ties
@@ -37,15 +36,51 @@ from . import module_buffers
 from .connection import JobOver, Take
 from .download_cache import DownloadCache
 from .outbound import kept_state, local_rule, quantization
-from .outbound.private_training import PrivateTraining
-from .outbound.withheld import NO_MODEL, NO_OFFER, NO_OPTIMIZER
+from .outbound.withheld import NO_MODEL, NO_OPTIMIZER
 
 Forms = MutableMapping[str, Mapping[str, str]]
 BUFFERS = "buffers"  # in `Forms`: the floating-point buffers of the received model
 _RECEIVED = "received"  # in `Forms`: all tensors of the received model
 _BASE = "base-"
 
+Announcement = tuple[wire.Announce, list[Encoder]]
+"""A message that is ready to upload: its description, and the tensors of its parts."""
+
 log = logging.getLogger("fedjob")
+
+
+@dataclass(frozen=True)
+class Result:
+    """What a script has passed to `send`, with all that its encoding depends on.
+
+    forms: of the script's tensors; encoding a result updates them. received: what the script got for the task.
+    whole_bytes: size of the model that the params are a part of, for the report. added: tensors for the global model to
+    take on. scores: the packed counts of a pooled evaluation; "" without any.
+    """
+
+    task: wire.Task
+    model: FLModel
+    forms: Forms
+    config: SiteConfig
+    received: FLModel = field(default_factory=FLModel)
+    whole_bytes: int = 0
+    added: Mapping[str, Any] | None = None
+    scores: str = ""
+
+    @property
+    def is_of_training(self) -> bool:
+        """Whether its task was to train."""
+        return bool(self.task.key.kind == TRAIN.name)
+
+    @property
+    def is_scored_evaluation(self) -> bool:
+        """Whether it is an evaluation that takes part in a pooled evaluation."""
+        return bool(self.scores) and self.task.key.kind == EVALUATE.name
+
+    @property
+    def is_of_last_round(self) -> bool:
+        """Whether its task belongs to the job's last round of training."""
+        return bool(self.task.key.round == self.config.workflow["rounds"] - 1)
 
 
 class Source(Protocol):
@@ -142,6 +177,11 @@ def _take_base(base: BinaryIO, offset: int, data: Bytes) -> None:
     base.write(data)
 
 
+def model_digest(task: wire.Task) -> str:
+    """Return the digest of a task's model, "" without one."""
+    return next((part.digest for part in task.parts if part.name == "params"), "")
+
+
 def task_meta(task: wire.Task) -> Mapping[str, Any]:
     """Return what the server's workflow has put in the meta of a task."""
     header = read_header(task.header) if task.header and not task.key.HasField("sender") else None
@@ -158,19 +198,17 @@ def unknown(task: wire.Task) -> wire.Announce:
     return declined(task, f"fedjob {__version__} does not know the task {task.key.kind} in this workflow")
 
 
-def offer(
-    task: wire.Task, model: Any, known: Forms, include: Sequence[str] = (), *, noised: bool = False
-) -> tuple[wire.Announce, list[Encoder]]:
+def offer(task: wire.Task, model: Any, known: Forms, include: Sequence[str] = (), *, refusal: str = "") -> Announcement:
     """Return the offer of an initial model: the included tensors, in their own dtypes.
 
     A pattern that excludes no tensor is declined here, because only this site knows the excluded names: the
-    tensors that the pattern was meant to hold back would travel. noised: the job has differential privacy.
+    tensors that the pattern was meant to hold back would travel. refusal: why no model may leave the site.
     """
     if task_meta(task).get(DESCRIBE):
-        return _announce(task, Header(), {"params": flatten({})})
-    if model is None or noised:
-        return declined(task, NO_OFFER if noised else NO_MODEL), []
-    chosen = _flattened("params", model, include)
+        return announce(task, Header(), {"params": flatten({})})
+    if refusal or model is None:
+        return declined(task, refusal or NO_MODEL), []
+    chosen = flatten_part("params", model, include)
     chosen = module_buffers.marked(chosen, model)
     known["params"] = forms(chosen.layout)
     names = [*chosen.layout.by_name, *chosen.left]
@@ -181,14 +219,14 @@ def offer(
             f"{_include(include, wrong[0])} excludes no tensor; correct or remove it (the site's log lists the tensors)"
         )
         return declined(task, what), []
-    return _announce(task, Header(whole=chosen.layout.data_size + chosen.left_bytes), {"params": chosen})
+    return announce(task, Header(whole=chosen.layout.data_size + chosen.left_bytes), {"params": chosen})
 
 
 def _include(patterns: Sequence[str], pattern: str) -> str:
     return f"spec.model.exchange.include[{patterns.index(pattern)}] {pattern!r}"
 
 
-def _flattened(part: str, tree: Any, include: Sequence[str] = ()) -> Encoder:
+def flatten_part(part: str, tree: Any, include: Sequence[str] = ()) -> Encoder:
     """Flatten a part of a model. Raises CodecError, which names the part, the tensor and possible fixes."""
     try:
         return flatten(tree, precision.chooser(include))
@@ -199,20 +237,20 @@ def _flattened(part: str, tree: Any, include: Sequence[str] = ()) -> Encoder:
         raise CodecError(f"{part}: {e}{exclude}") from e
 
 
-def announcement(
-    task: wire.Task,
-    model: FLModel,
-    known: Forms,
-    config: SiteConfig,
-    whole: int = 0,
-    given: FLModel | None = None,
-    added: Mapping[str, Any] | None = None,
-) -> tuple[wire.Announce, list[Encoder]]:
-    """Return the result of a task, ready to upload. Raises TypeError, ValueError or CodecError if it cannot be sent.
+def announcement(task: wire.Task, model: FLModel, known: Forms, config: SiteConfig) -> Announcement:
+    """Return the result of a task, ready to upload. Raises as `encode` does."""
+    return announce(task, *encode(Result(task, model, known, config)))
 
-    whole: size in bytes of the model that the params are a part of, for the report. given: what the script received.
-    added: tensors for the global model to take on.
+
+def encode(result: Result) -> tuple[Header, dict[str, Encoder]]:
+    """Return the header and the tensors of a result, and save the state that goes with it.
+
+    Raises TypeError, ValueError or CodecError if it cannot be sent.
     """
+    task = result.task
+    model = result.model
+    known = result.forms
+    config = result.config
     if not isinstance(model, FLModel):
         raise TypeError(f"send(model): expected an FLModel, got {type(model).__name__}")
     evaluating = not FOR_SCRIPTS[task.key.kind].returns
@@ -220,32 +258,39 @@ def announcement(
         raise ValueError(
             "send(model): " + ("an evaluation needs metrics" if evaluating else "neither params nor metrics are set")
         )
-    given = given or FLModel()
+    given = result.received
     report = local_rule.report(task, given, config)
     if model.keep is not None:
         kept_state.save(config.work, task.key, model.keep)
     parts = {} if evaluating else _parts_of(task, model, known, config)
     kind, digest = ParamsType(model.params_type or ParamsType.FULL), model_digest(task)
     clipped: tuple[Cutback, ...] = ()
+    whole = result.whole_bytes
     if "params" in parts:
         whole = max(whole, parts["params"].layout.data_size + parts["params"].left_bytes)
         parts["params"], kind, clipped = _encode_params(task, parts["params"], kind, known, config, given)
-    if added:
-        parts[ADDED], report = _flattened(ADDED, added), report | {ADDED: listed(list(added))}
+    if result.added:
+        parts[ADDED] = flatten_part(ADDED, result.added)
+        report |= {ADDED: listed(list(result.added))}
     tested = values.examples(model.meta or {}, (MetaKey.NUM_EXAMPLES,))  # an evaluation has no steps of training
-    notes = values.sendable_notes if config.workflow["type"] == "FedAvg" else values.notes  # as in fedjob 0.1
     header = Header(
         num_examples=tested if evaluating else model.num_examples,
         metrics=values.scores(model.metrics),
-        meta=notes(model.meta) | report,
+        meta=sendable_meta(model, config) | report,
         params_type=ParamsType.FULL if evaluating else kind,
         base=digest,
         whole=whole,
         clipped=clipped,
     )
-    if config.noise and parts:  # an update goes through `freeze`
+    if config.noise and parts:  # no tensor may leave without noise, which only the layer for it adds
         raise LocalProtocolError(NO_OPTIMIZER)
-    return _announce(task, noised_results.declared(header, config.noise) if config.noise else header, parts)
+    return header, parts
+
+
+def sendable_meta(model: FLModel, config: SiteConfig) -> dict[str, Any]:
+    """Return the meta of a result as it travels. Raises TypeError or ValueError."""
+    notes = values.sendable_notes if config.workflow["type"] == "FedAvg" else values.notes  # as in fedjob 0.1
+    return dict(notes(model.meta))
 
 
 def _encode_params(
@@ -268,32 +313,9 @@ def _parts_of(task: wire.Task, model: FLModel, known: Forms, config: SiteConfig)
     parts = {}
     for name in ("params",) if task.key.kind == SUBMIT.name else PARTS:
         if (tree := getattr(model, name)) is not None:
-            parts[name] = _flattened(name, tree, config.include if name == "params" else ())
+            parts[name] = flatten_part(name, tree, config.include if name == "params" else ())
             known[name] = forms(parts[name].layout)
     return parts
-
-
-def freeze(
-    task: wire.Task,
-    model: FLModel,
-    known: Forms,
-    config: SiteConfig,
-    given: FLModel | None,
-    updates: NoisedUpdates,
-    training: PrivateTraining | None,
-) -> None:
-    """Noise the update of a task, count it, and keep it with its header and state. Raises as `announcement` does."""
-    assert config.noise is not None
-    report = local_rule.report(task, given or FLModel(), config)
-    trees = {name: tree for name in PARTS if (tree := getattr(model, name)) is not None}
-    parts = {name: _flattened(name, tree, config.include if name == "params" else ()) for name, tree in trees.items()}
-    known["params"], digest = forms(parts["params"].layout), model_digest(task)
-    notes = values.sendable_notes if config.workflow["type"] == "FedAvg" else values.notes
-    meta = notes(model.meta) | report
-    header = Header(metrics=values.scores(model.metrics), meta=meta, params_type=ParamsType.DIFF, base=digest)
-    kind = ParamsType(model.params_type or ParamsType.FULL)
-    update = noised_results.noised(parts, kind, _base(config, digest), config, training)
-    updates.freeze(task, noised_results.declared(header, config.noise).to_json(), update, model.keep)
 
 
 def _check_names(params: Encoder, known: Forms, config: SiteConfig) -> None:
@@ -306,10 +328,10 @@ def _leaving(
     task: wire.Task, params: Encoder, kind: ParamsType, config: SiteConfig, buffers: frozenset[str]
 ) -> tuple[Encoder, Update]:
     """Return the script's params as they leave the site; see `filters.passed`. Raises LocalProtocolError."""
-    received = _base(config, model_digest(task)) if config.params_type == ParamsType.DIFF else None
+    received = open_base(config, model_digest(task)) if config.params_type == ParamsType.DIFF else None
     exact = buffers if task.exact_buffers else frozenset()
     if config.min_sites > 1 and task.key.kind == TRAIN.name:
-        params, _ = passed(params, kind, _base(config, model_digest(task)), [UnchangedIntegers()])
+        params, _ = passed(params, kind, open_base(config, model_digest(task)), [UnchangedIntegers()])
     if received and quantization.applies(task, config):
         sent, update = quantization.quantized(task, params, kind, received, config, exact)
     else:
@@ -324,13 +346,14 @@ def _leaving(
 
 def _move_state(task: wire.Task, given: FLModel, sent: Encoder, kind: ParamsType, config: SiteConfig) -> None:
     """Save the workflow's next state at this site, unless the server will refuse the update for its tensors."""
-    base, update = _base(config, model_digest(task)), from_encoder(sent)
+    base, update = open_base(config, model_digest(task)), from_encoder(sent)
     if not mismatch(base.layout, sent.layout, kind):
         change = int8.unpacked(update, base.layout) if kind == ParamsType.DIFF else minus(update, base)
         local_rule.save_state(task, given.correction, change, config)
 
 
-def _announce(task: wire.Task, header: Header, parts: Mapping[str, Encoder]) -> tuple[wire.Announce, list[Encoder]]:
+def announce(task: wire.Task, header: Header, parts: Mapping[str, Encoder]) -> Announcement:
+    """Return the message that answers a task with a header and tensors."""
     sizes = [wire.Part(name=name, size=encoder.layout.size) for name, encoder in parts.items()]
     return wire.Announce(key=task.key, parts=sizes, header=header.to_json()), list(parts.values())
 
@@ -353,7 +376,7 @@ def _new_base(config: SiteConfig, digest: str) -> Iterator[BinaryIO]:
     temporary.rename(path)
 
 
-def _base(config: SiteConfig, digest: str) -> Tree:
+def open_base(config: SiteConfig, digest: str) -> Tree:
     """Return the task's model as received, from its file. Raises LocalProtocolError if it was not received."""
     path = base_path(config, digest)
     try:

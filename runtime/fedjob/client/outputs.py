@@ -14,8 +14,11 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn
 
+from typing_extensions import override
+
 from ..config import SiteConfig, SiteOutputs, job_namespace
 from ..errors import FedJobError
+from ..model.receipt import Receipt
 from ..model.task_kinds import TRAIN
 from ..objects import disk_space, model_files
 from ..objects.files import atomic_write, remove_temporary
@@ -26,7 +29,8 @@ from ..wire import wire_pb2 as wire
 from . import final_model, signals
 from .connection import JobOver
 from .inbox import Inbox
-from .messages import declined
+from .messages import Result, declined
+from .observer import Observer
 
 if TYPE_CHECKING:
     from .outbound.gate import Gate
@@ -37,7 +41,7 @@ _OWN_FILE = "site-record.json"  # beside the state, if the site has no folder fo
 _STDERR = 2  # whatever the script has done to `sys.stderr`
 
 
-class Outputs:
+class Outputs(Observer):
     """The record of a site in a job, and the thread that takes its final model.
 
     end: returns the server's last message, once it has come.
@@ -78,7 +82,20 @@ class Outputs:
         sent, received = known.bytes_sent + counters.bytes_up, known.bytes_received + counters.bytes_down
         return replace(known, bytes_sent=sent, bytes_received=received)
 
-    def asked(self, task: wire.Task) -> None:
+    @override
+    def on_task(self, task: wire.Task | None) -> None:
+        """Update the record; write it when the job is complete."""
+        if task is None:
+            self._conclude()
+        else:
+            self._follow_count(task)
+
+    @override
+    def on_download(self, task: wire.Task, seconds: float, *, is_complete: bool) -> None:
+        """Write the record, with the bytes received."""
+        self.save()
+
+    def _follow_count(self, task: wire.Task) -> None:
         """Follow the server's count: a pod may have ended with its record, or a counted round may run again."""
         if not task.rounds:
             return
@@ -87,8 +104,11 @@ class Outputs:
                 self._record = replace(self._record, next_round=max(self._record.next_round, task.key.round + 1))
             self._record = self._record.at_least(SiteRecord(min(task.rounds, self._config.workflow["rounds"])))
 
-    def answered(self, key: wire.Key, *, accepted: bool) -> None:
+    @override
+    def on_answer(self, task: wire.Task, receipt: Receipt, result: Result | None) -> None:
         """Count a result of the script."""
+        key = task.key
+        accepted = result is not None and receipt.accepted
         self._past_last_round |= key.round + 1 >= self._config.workflow["rounds"]
         with self._lock:
             if accepted and key.kind == TRAIN.name and key.round >= self._record.next_round:
@@ -96,11 +116,14 @@ class Outputs:
                 self._lacks_model("NotComplete")
             self.save()
 
-    def close(self, *, failed: bool) -> None:
+    @override
+    def on_close(self, *, has_failed: bool) -> None:
         """Write the record, as the script ends."""
-        if not failed:
+        if self._process != os.getpid():
+            return
+        if not has_failed:
             self._await_end()
-        self.conclude()
+        self._conclude()
 
     def _await_end(self) -> None:
         """Stay for the final model if the script ends after the last round, as one does that counts rounds."""
@@ -116,7 +139,7 @@ class Outputs:
                 self._line.submit(declined(task, "the script has ended"), ())
                 self._line.done(task.key)
 
-    def conclude(self) -> None:
+    def _conclude(self) -> None:
         """Write the record when the loop or the script ends."""
         with self._lock:
             if (end := self._end()) is not None and not self._concluded:

@@ -9,23 +9,32 @@ from __future__ import annotations
 import contextlib
 import ctypes
 import os
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
+from typing_extensions import override
+
 from ..tensors import torch_module
+from .observer import Observer
 
 REQUESTS = "requests.pipe"  # no site has a dot in its name
 RESTS, ASKS = "rests", "asks"
 
 
-class Turn:
+class Turn(Observer):
     """model: the initial one that the script offers, whose size tells the runner how much memory training takes."""
 
     def __init__(self, folder: Path, site: str, model: Any) -> None:
         self._folder, self._site = folder, site
         tensors = model.values() if isinstance(model, Mapping) else model or ()
         self._model_bytes = sum(size for each in tensors if isinstance(size := getattr(each, "nbytes", 0), int))
+
+    @override
+    def on_idle(self, wait_for_task: Callable[[], object]) -> None:
+        """Give up the turn until there is a task. By the next turn, the server may have replaced that task."""
+        with self.given_up():
+            wait_for_task()
 
     @contextlib.contextmanager
     def given_up(self) -> Iterator[None]:

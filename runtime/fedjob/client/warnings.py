@@ -11,16 +11,19 @@ import uuid
 from collections.abc import Callable
 from pathlib import Path
 
+from typing_extensions import override
+
 from ..api.limits import SITE_WARNINGS
 from ..objects.files import atomic_write
 from ..telemetry.warnings import NOT_ENCRYPTED, Text, bounded, checked
 from ..wire import wire_pb2 as wire
+from .observer import Observer
 
 log = logging.getLogger("fedjob")
 _REMEMBERED = 1000  # warnings; further ones are logged each time
 
 
-class SiteWarnings:
+class SiteWarnings(Observer):
     """Logs each warning once and passes it on. tell: sends an event to the server; None on other ranks than 0."""
 
     def __init__(self, work: Path, tell: Callable[[wire.Upward], None] | None) -> None:
@@ -41,6 +44,11 @@ class SiteWarnings:
         log.warning("%s: %s", reason, message)
         if leaves:
             self._pass(text)
+
+    @override
+    def on_task(self, task: wire.Task | None) -> None:
+        """Pass on what the other ranks have left since the last task."""
+        self.collect()
 
     def collect(self) -> None:
         """Send the warnings of the other processes, if this one has the connection."""

@@ -6,7 +6,11 @@ from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from typing_extensions import override
+
 from .. import client as api
+from ..client.observer import Observer
+from ..client.uplink import Uplink
 from ..config import Ranks, SiteConfig
 from ..errors import RoundRestarted
 from ..model import FLModel
@@ -50,9 +54,14 @@ class SimulatedClient(api.Client):
     """The client of a site in memory. trained: counts the training tasks that it receives, by site and round."""
 
     def __init__(self, site: Site, network: Network, trained: Counter[tuple[str, int]]) -> None:
-        self._site, self._network, self._trained = site, network, trained
-        self.kind = ""  # of the task that it has received last
+        self._site = site
+        self._work = _Work(site.config.site, network, trained)
         super().__init__()
+
+    @property
+    def kind(self) -> str:
+        """The kind of the task that it has received last."""
+        return self._work.kind
 
     @staticmethod
     def current() -> SimulatedClient:
@@ -61,21 +70,31 @@ class SimulatedClient(api.Client):
         assert isinstance(client, SimulatedClient)
         return client
 
-    def _settings(self, *_: object) -> tuple[SiteConfig, Ranks]:
+    def _read_settings(self, *_: object) -> tuple[SiteConfig, Ranks]:
         return self._site.config, Ranks()
 
     def _join(self) -> None:
-        self._attach(self._site, lambda: self._site, self._site.key, lambda: None)
+        site = self._site
+        uplink = Uplink(site, site.key, open_peer_link=lambda: site, credentials=lambda: None, end=lambda: None)
+        self._become_first_rank(uplink)
+        self._session.observe(self._work)
 
-    def _took(self, phase: str, seconds: float) -> None:
-        super()._took(phase, seconds)
-        if phase == "download" and self._model is not None and self._task is not None:
-            self._begin(self._task)
 
-    def _begin(self, task: Task) -> None:
-        self.kind = task.key.kind
-        self._trained[self.config.site, task.key.round] += self.kind == TRAIN.name
-        self._network.work(self.config.site)
+class _Work(Observer):
+    """Counts the tasks that a site receives, and lets simulated time pass for each. kind: of the latest one."""
+
+    def __init__(self, site: str, network: Network, trained: Counter[tuple[str, int]]) -> None:
+        self._site = site
+        self._network = network
+        self._trained = trained
+        self.kind = ""
+
+    @override
+    def on_download(self, task: Task, seconds: float, *, is_complete: bool) -> None:
+        if is_complete:
+            self.kind = task.key.kind
+            self._trained[self._site, task.key.round] += self.kind == TRAIN.name
+            self._network.work(self._site)
 
 
 def run_script(script: Script, site: Site, network: Network, trained: Counter[tuple[str, int]]) -> None:

@@ -5,17 +5,27 @@ from __future__ import annotations
 import logging
 import threading
 
+import numpy as np
 import pytest
 
-from fedjob import client
+from fedjob import client, testing
+from fedjob.api import FedAvg
 from fedjob.errors import LocalProtocolError
 
 
 @pytest.fixture
 def left(monkeypatch: pytest.MonkeyPatch) -> client.Client:
     """A client that has left its job, as the one that `init` has made."""
-    gone = client.Client.__new__(client.Client)
-    gone.closed, gone.exiting, gone._unsent = True, False, 0
+    clients = []
+
+    def script() -> None:
+        clients.append(client.joined())
+        while model := client.receive():
+            client.send(model)
+
+    testing.run(FedAvg(rounds=1), {"w": np.zeros(1)}, {"a": testing.Script(script)})
+    gone = clients[0]
+    gone.shutdown()
     monkeypatch.setattr(client, "_client", gone)
     return gone
 
@@ -29,7 +39,6 @@ def test_values_logged_after_the_end_are_dropped_from_any_thread(
         thread.start()
         thread.join()
     assert caplog.messages == ["fedjob.log('loss'): this process has left the job; dropping this value and later ones"]
-    assert left._unsent == 2
     with pytest.raises(TypeError, match="value is a str"):
         client.log("loss", "high")
 

@@ -105,8 +105,14 @@ def test_the_guide_has_a_row_for_each_purpose_with_its_workflows():
         }, purpose
 
 
+SITE_PACKAGES = (
+    "client", "training", "hf", "nvflare", "boosted_trees/site", "differential_privacy/site",
+    "differential_privacy/training", "secure_aggregation/site",
+)  # fmt: skip
+
+
 def test_all_warnings_of_fedjob_at_a_site_keep_their_reason():
-    folders = (ROOT / "runtime/fedjob" / name for name in ("client", "training", "hf", "nvflare"))
+    folders = (ROOT / "runtime/fedjob" / name for name in SITE_PACKAGES)
     sources = "".join(path.read_text() for folder in folders for path in folder.rglob("*.py"))
     assert set(re.findall(r'warn(?:_once)?\(\s*"([A-Z]\w+)"', sources)) - withheld.WARNINGS == set()
     assert set(re.findall(r"[A-Z]\w+", Untrusted.__doc__.partition("reason:")[2])) <= withheld.WARNINGS
@@ -114,7 +120,7 @@ def test_all_warnings_of_fedjob_at_a_site_keep_their_reason():
 
 def test_what_has_no_purpose_in_the_workflow_stays(job):
     def script(got):
-        line, tensors = fedjob.client.joined()._connection, flatten({SECRET: np.ones(1)})
+        line, tensors = fedjob.client.joined()._session.rank._gate, flatten({SECRET: np.ones(1)})
         with pytest.raises(LocalProtocolError, match="packet has no purpose in the workflow Swarm"):
             line.tell(wire.Upward(packet=wire.Packet(site="b", data=SECRET.encode())))
         for purpose, receiver in ((Purpose.ACTIVATIONS, "b"), (Purpose.PEER_MODEL, "stranger")):

@@ -46,11 +46,11 @@ def ask_again(number, digest=None):
     """Let the server repeat the script's current task once it is answered, perhaps with another model."""
     client = fedjob.client.joined()
     task = wire_pb2.Task()
-    task.CopyFrom(client._task)
+    task.CopyFrom(client._session.task)
     task.key.ask = number
     if digest:
         task.parts[0].digest = digest
-    return lambda: client._needs_script(task, client._connection)
+    return lambda: client._session.rank._prepare_task(task) is not None
 
 
 # ---------------------------------------------------------------------------------------------------- the unit Site

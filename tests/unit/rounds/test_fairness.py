@@ -51,7 +51,7 @@ def answer(connection: ServerConnection, encoder: Encoder) -> Verdict:
     task = connection.next_task(PATIENCE_SECONDS)
     assert task is not None
     base = next(part.digest for part in task.parts if part.name == "params")
-    return connection.submit(*messages._announce(task, Header(base=base), {"params": encoder}))
+    return connection.submit(*messages.announce(task, Header(base=base), {"params": encoder}))
 
 
 def test_a_site_that_stalls_in_its_answer_holds_up_nobody(tmp_path: Path, serving: Any) -> None:

@@ -93,7 +93,7 @@ class _Job:
         means = (trees.array(state.model, "w") for state in states)
         threading.Thread(target=self.means.extend, args=(means,), daemon=True).start()
         self.task = self.site.next_task(PATIENCE_SECONDS)
-        self.result = messages._announce(
+        self.result = messages.announce(
             self.task, Header(base=self.file.digest), {"params": flatten({"w": self.values + 1})}
         )
 

@@ -336,7 +336,7 @@ def test_under_required_encryption_no_file_of_the_server_counts_as_an_update(sit
 def test_the_copy_of_a_submitted_model_that_a_site_scores_is_neither_named_nor_published(uploads, monkeypatch):
     def script(model):
         if model.meta["task"] == "Evaluate":
-            copies.append(SimulatedClient.current()._holder._model.digest)
+            copies.append(SimulatedClient.current()._session.rank._top._model.digest)
             return FLModel(metrics={"score": 1}, meta={"long": "x" * ANSWER_TEXT.value})
         return FLModel(params={**START, "w": SECRET[:5]})
 

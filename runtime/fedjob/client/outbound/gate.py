@@ -11,13 +11,16 @@ import math
 import os
 import time
 from collections.abc import Callable, Mapping, Sequence
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
+
+from typing_extensions import override
 
 from ...api.v1alpha1.job import SERVER_NAME
 from ...errors import AuditUnwritable, ConfigError, LocalProtocolError, PeerFailed
 from ...telemetry.warnings import NOT_ENCRYPTED
 from ...wire import wire_pb2 as wire
 from ...workflows.decentralized.leader import LEAD
+from ..layer import Layer
 from . import refusals, withheld
 from .audit import ClientAudit
 from .purposes import Purpose, purpose_of, purposes, task_kinds
@@ -27,12 +30,8 @@ from .withheld import NOT_ALLOWED
 if TYPE_CHECKING:
     from ...config import SiteConfig
     from ...tensors.safetensors import Encoder
-    from ..connection import Take
-    from ..download_cache import DownloadCache
-    from ..inbox import Inbox
     from ..line import Connection
 
-T = TypeVar("T")
 _MODELS = (Purpose.UPDATE, Purpose.LOCAL_MODEL)
 _WITH_METRICS = (*_MODELS, Purpose.EVALUATION)
 _METRICS_WITHHELD = wire.SiteWarning(
@@ -44,17 +43,18 @@ _LOG_ENTRY_SECONDS = 300.0
 log = logging.getLogger("fedjob")
 
 
-class Gate:
-    """A `Connection` that lets out only what the site allows. Implements `Line`. Any thread may call it.
+class Gate(Layer):
+    """The layer that lets out only what the site allows. Implements `Line`. Any thread may call it.
 
     Whatever sends raises AuditUnwritable if the site requires an audit log and that cannot be written.
     """
 
     def __init__(self, connection: Connection, config: SiteConfig) -> None:
-        self._inner, self._config, self._workflow = connection, config, config.workflow["type"]
+        super().__init__(connection)
+        self._config = config
+        self._workflow = config.workflow["type"]
         self._masks = config.masking is not None
         self._purposes, self._process = purposes(self._workflow, masks=self._masks), os.getpid()
-        self.counters = connection.counters
         self._updates = 0
         self._warned: set[tuple[str, str]] = set()
         self._audit = ClientAudit(config)
@@ -63,6 +63,7 @@ class Gate:
 
     # ------------------------------------------------------------------------------------------------ outbound
 
+    @override
     def submit(self, announce: wire.Announce, parts: Sequence[Encoder]) -> wire.Verdict:
         """See `ServerConnection.submit`. If a result may not leave, its task is declined instead."""
         key, result = announce.key, not announce.HasField("rule")
@@ -98,6 +99,7 @@ class Gate:
             raise PeerFailed(receiver, NOT_ALLOWED, "it is not a site of the job")
         self._releases.add(Purpose(purpose), receiver, round, size_bytes, digest=digest or None)
 
+    @override
     def tell(self, event: wire.Upward) -> None:
         """See `ServerConnection.tell`. Raises LocalProtocolError for an event without a purpose."""
         what = event.WhichOneof("event")
@@ -113,6 +115,7 @@ class Gate:
         else:
             raise LocalProtocolError(f"{what} has no purpose in the workflow {self._workflow}")
 
+    @override
     def close(self, farewell: wire.Farewell | None = None) -> None:
         """See `ServerConnection.close`."""
         if farewell is not None and self._config.withhold_words:
@@ -185,6 +188,7 @@ class Gate:
 
     # ------------------------------------------------------------------------------------------------- inbound
 
+    @override
     def next_task(self, timeout: float | None = None) -> wire.Task | None:
         """See `ServerConnection.next_task`. Declines tasks beyond the job's rounds, before the script works on them."""
         while task := self._inner.next_task(timeout):
@@ -194,38 +198,6 @@ class Gate:
         if task is None:
             self._audit.finish()
         return task
-
-    def fetch(self, part: wire.Part, take: Take, kept: DownloadCache | None = None) -> None:
-        """See `ServerConnection.fetch`."""
-        self._inner.fetch(part, take, kept)
-
-    def wait_for(self, ready: Callable[[Inbox], T | None], timeout: float | None = None) -> T | None:
-        """See `ServerConnection.wait_for`."""
-        return self._inner.wait_for(ready, timeout)
-
-    def serve(self, kind: str, work: Callable[[], None]) -> None:
-        """See `ServerConnection.serve`."""
-        self._inner.serve(kind, work)
-
-    def is_over(self, key: wire.Key) -> bool:
-        """See `ServerConnection.is_over`."""
-        return self._inner.is_over(key)
-
-    def admits(self, site: str) -> bool:
-        """See `ServerConnection.admits`."""
-        return self._inner.admits(site)
-
-    def done(self, key: wire.Key) -> None:
-        """See `ServerConnection.done`."""
-        self._inner.done(key)
-
-    def deliver(self, packet: wire.Packet) -> None:
-        """See `ServerConnection.deliver`."""
-        self._inner.deliver(packet)
-
-    def now(self) -> float:
-        """See `ServerConnection.now`."""
-        return self._inner.now()
 
 
 class LogGate:

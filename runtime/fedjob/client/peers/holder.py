@@ -8,14 +8,15 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
-from functools import partial
+from functools import cached_property, partial
+
+from typing_extensions import override
 
 from ...api import PeerCrossSiteEvaluation
 from ...api.v1alpha1.workflow import least_results
 from ...config import SiteConfig
 from ...errors import CodecError, OutOfRange, PeerFailed
 from ...model import ParamsType
-from ...model.cut import Cut
 from ...model.header import Header, read_header
 from ...model.held import MODEL, SUBMITTED, Held
 from ...model.task_kinds import EVALUATE, OFFER, SUBMIT, TRAIN
@@ -28,41 +29,63 @@ from ...tensors.tree import Tree, from_encoder, with_layout
 from ...wire import wire_pb2 as wire
 from ...workflows import peers
 from ...workflows.aggregation import stepped
+from ...workflows.algorithm import AnyAlgorithm
 from ...workflows.decentralized import holding, origin
 from ...workflows.decentralized.origin import Origin, origin_of
 from ...workflows.validation import check_parts, check_range, largest_update
 from ..connection import JobOver, Take
-from ..messages import declined
+from ..download_cache import DownloadCache
+from ..layer import Layer
+from ..messages import Result, declined
+from ..outbound.gate import Gate
 from .held_files import HeldFiles
 from .keyring import Keyring
 from .peer_downloads import PeerDownloads
 from .peer_link import Link
-from .site_peers import Line, SitePeers
+from .site_peers import SitePeers
 
 _AVERAGING = ("Swarm", "PeerCrossSiteEvaluation")  # the other workflows hand on the models of single sites
 
 
-class Holder:
-    """Implements `peers.Holdings` for the workflow, and `messages.Source` and `submit` for the script."""
+class Holder(Layer):
+    """The layer that keeps the script's models at the site. Implements `peers.Holdings` for the workflow.
 
-    def __init__(self, line: Line, config: SiteConfig, link: Link | None, keyring: Keyring) -> None:
-        self._line, self._config, self._options = line, config, config.workflow["options"]
-        self._files, way = HeldFiles(config.work / "held"), self._options["peers"]
-        self._downloads = PeerDownloads(
-            self._files, link if way != "Relay" else None, keyring, line, relays=way != "Direct"
-        )
+    open_peer_link: see `Uplink`.
+    """
+
+    def __init__(
+        self, gate: Gate, config: SiteConfig, open_peer_link: Callable[[], Link | None], keyring: Keyring
+    ) -> None:
+        super().__init__(gate)
+        self._line = gate
+        self._config = config
+        self._options = config.workflow["options"]
+        self._open_peer_link = open_peer_link
         self._keyring = keyring
         self._model: TensorFile | None = None  # as the script gets it
         self._base = ""  # digest of the model that its task names
         self._of: wire.Task | None = None
 
-    def serve(self, part: Callable[[peers.SitePeers, peers.Holdings], None]) -> None:
-        """Start the workflow's part at this site."""
+    @cached_property
+    def _files(self) -> HeldFiles:
+        # Opened at the first task: until then, the process that this one replaces may still write there.
+        return HeldFiles(self._config.work / "held")
+
+    @cached_property
+    def _downloads(self) -> PeerDownloads:
+        route = self._options["peers"]
+        link = None if route == "Relay" else self._open_peer_link()
+        return PeerDownloads(self._files, link, self._keyring, self._line, relays=route != "Direct")
+
+    @override
+    def start_workflow(self, algorithm: AnyAlgorithm) -> None:
+        """Serve held files to the other sites, and start the algorithm's part that decides what to hold."""
+        assert algorithm.at_sites is not None
         others = SitePeers(self._line, self._config, received=self._downloads.received)
         self._downloads.serve(others, self._line.deliver)
         if self._options["publish"] and self._config.workflow["rounds"]:
             others.serve(holding.COLLECT.name, partial(holding.collect, self))
-        part(others, self)
+        algorithm.at_sites.holder(others, self)
 
     # ------------------------------------------------------------------------------------------- for the workflow
 
@@ -125,7 +148,8 @@ class Holder:
 
     # --------------------------------------------------------------------------------------------- for the script
 
-    def with_model(self, task: wire.Task) -> wire.Task | None:
+    @override
+    def prepare_task(self, task: wire.Task) -> wire.Task | None:
         """Return a task with its model as a part, once that is here; None if it is over or had to be declined."""
         try:
             named = _header(task.header).held
@@ -161,20 +185,19 @@ class Holder:
             raise PeerFailed(others.me, "NotAllowed", "the file is no model that a site has submitted")
         return weights
 
-    def cut(self) -> Cut:
-        """Return `FLModel.cut` for the script's task."""
-        return Cut()
-
-    def fetch(self, part: wire.Part, take: Take, _: object = None) -> None:
+    @override
+    def fetch(self, part: wire.Part, take: Take, kept: DownloadCache | None = None) -> None:
         """Pass the model of the script's task to `take`, as `ServerConnection.fetch` does."""
         assert self._model is not None
         for at in range(0, part.size, CHUNK_BYTES):
             take(at, self._model.bytes_at(at, CHUNK_BYTES))
 
-    def done(self, key: wire.Key) -> None:
-        """See `ServerConnection.done`."""
-        self._line.done(key)
+    @override
+    def is_needed_after(self, result: Result) -> bool:
+        """After the last round, other sites and the server still fetch the files that this site holds."""
+        return result.is_of_last_round
 
+    @override
     def submit(self, announce: wire.Announce, parts: Sequence[Encoder]) -> wire.Verdict:
         """Keep the tensors of a result, and send the rest. Raises ValueError for other parts than params."""
         if others := [part.name for part in announce.parts if part.name != "params"]:

@@ -8,9 +8,11 @@ from __future__ import annotations
 
 import hashlib
 import logging
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
 from pathlib import Path
+
+from typing_extensions import override
 
 from ...api.result import Absence
 from ...config import SiteConfig
@@ -23,41 +25,51 @@ from ...tensors.safetensors import Encoder
 from ...tensors.tree import Tree, from_encoder
 from ...wire import wire_pb2 as wire
 from ...wire.status import Gone
+from ...workflows.algorithm import AnyAlgorithm
 from ...workflows.validation import check_sealed_result, check_task
 from ..connection import JobOver, Take
 from ..download_cache import DownloadCache
 from ..inbox import Name, name
+from ..layer import Layer
 from ..line import Connection
 from ..messages import declined
 from . import envelopes
 from .envelopes import Content
 from .keyring import Keyring, Pair
-from .site_peers import received_tree
+from .site_peers import Line, SitePeers, received_tree
 
 _OUTER_HEADER = Header().to_json()
 _OVER = Content("", {})  # in place of a task that is no longer kept
 log = logging.getLogger("fedjob")
 
 
-class SealedConnection:
-    """A `Connection` that seals what goes to other sites, and opens their tasks for the script.
+class SealedConnection(Layer):
+    """The layer that seals what goes to other sites, and opens their tasks for the script. Implements `Mail`.
 
-    Implements `site_peers.Mail`. kinds: of the workflow's tasks; set once its code is loaded. through_gate: submits
-    what this wrapper itself has to say, so that the site's limits apply to it; set once the gate exists.
+    gate: the layer above. What this layer itself has to say passes it too, so that the site's limits apply. It must be
+    set before the first task.
     """
 
+    gate: Line
+
     def __init__(self, connection: Connection, config: SiteConfig, keyring: Keyring) -> None:
-        self._inner, self._config, self._keyring = connection, config, keyring
-        self.counters, self.wait_for, self.serve = connection.counters, connection.wait_for, connection.serve
-        self.is_over, self.admits, self.deliver = connection.is_over, connection.admits, connection.deliver
-        self.now, self.tell, self.close = connection.now, connection.tell, connection.close
-        self.kinds: Mapping[str, TaskKind] = {}
-        self.through_gate: Callable[[wire.Announce, Sequence[Encoder]], wire.Verdict]
+        super().__init__(connection)
+        self._config = config
+        self._keyring = keyring
+        self._kinds: Mapping[str, TaskKind] = {}  # of the workflow's tasks, once its code is loaded
         self._tasks: dict[Name, Content | None] = {}  # of other sites, until they are done; None: unencrypted
         self._for_script: tuple[wire.Task, wire.Task, Content] | None = None  # as it came, and opened
 
+    @override
+    def start_workflow(self, algorithm: AnyAlgorithm) -> None:
+        """Start the workflow's own code at this site, if it has any."""
+        if algorithm.client is not None:
+            self._kinds = algorithm.task_kinds
+            algorithm.client(SitePeers(self.gate, self._config, mail=self))
+
     # ------------------------------------------------------------------------------------------------ outbound
 
+    @override
     def submit(self, announce: wire.Announce, parts: Sequence[Encoder]) -> wire.Verdict:
         """See `ServerConnection.submit`. A result for another site is sealed, unless its task has come unencrypted."""
         if announce.HasField("rule"):
@@ -73,7 +85,7 @@ class SealedConnection:
                 raise PeerFailed(self._config.site, why.reason, why.message)
             pair = self._pair(announce.key.sender.site)
         except PeerFailed as e:
-            self.through_gate(declined(wire.Task(key=announce.key), f"{e.reason}: {e.message}"), ())
+            self.gate.submit(declined(wire.Task(key=announce.key), f"{e.reason}: {e.message}"), ())
             return wire.Verdict(reason=e.reason, message=e.message)
         return self._submit(wire.Announce(key=announce.key), SEALED_RESULT, result, [pair])
 
@@ -140,6 +152,7 @@ class SealedConnection:
             raise PeerFailed(found.site, why.reason, why.message)
         return result.header, result.trees()
 
+    @override
     def next_task(self, timeout: float | None = None) -> wire.Task | None:
         """See `ServerConnection.next_task`. Declines another site's task that cannot be opened."""
         while (task := self._inner.next_task(timeout)) and task.key.HasField("sender") and task.key.kind in FOR_SCRIPTS:
@@ -147,7 +160,7 @@ class SealedConnection:
                 return self._opened_for_script(task)
             except (PeerFailed, CodecError, Gone, JobOver) as e:
                 log.warning("%s: %s", task.key.kind, e)
-                self.through_gate(declined(task, str(e) or "the job has ended"), ())
+                self.gate.submit(declined(task, str(e) or "the job has ended"), ())
                 self.done(task.key)
         return task
 
@@ -166,6 +179,7 @@ class SealedConnection:
             self._for_script = task, plain, content
         return self._for_script[1]
 
+    @override
     def fetch(self, part: wire.Part, take: Take, kept: DownloadCache | None = None) -> None:
         """See `ServerConnection.fetch`. The parts of an opened task are here already."""
         opened = self._for_script
@@ -175,6 +189,7 @@ class SealedConnection:
         for at in range(0, part.size, CHUNK_BYTES):
             take(at, opened[2].parts[part.name][0](at, at + CHUNK_BYTES))
 
+    @override
     def done(self, key: wire.Key) -> None:
         """See `ServerConnection.done`."""
         self._tasks.pop(name(key), None)
@@ -203,16 +218,16 @@ class SealedConnection:
     # -------------------------------------------------------------------------------------------------- checks
 
     def _check_task(self, key: wire.Key, task: Content) -> Absence | None:
-        if key.kind not in self.kinds:
+        if key.kind not in self._kinds:
             return Absence("NotAllowed", f"this workflow has no {key.kind}")
         header = read_header(task.header)
-        return header if isinstance(header, Absence) else check_task(self.kinds[key.kind], list(task.parts))
+        return header if isinstance(header, Absence) else check_task(self._kinds[key.kind], list(task.parts))
 
     def _check_result(self, key: wire.Key, task: Content, result: Content) -> Absence | None:
         asked, header = read_header(task.header), read_header(result.header)
         if isinstance(header, Absence):
             return header
-        check = partial(check_sealed_result, self.kinds[key.kind], asked.meta if isinstance(asked, Header) else {})
+        check = partial(check_sealed_result, self._kinds[key.kind], asked.meta if isinstance(asked, Header) else {})
         most = self._config.workflow.get("maxExamples")
         return check(task.trees(), header, result.trees(), self._config.params_type, most)
 

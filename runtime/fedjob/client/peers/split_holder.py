@@ -5,54 +5,65 @@ from __future__ import annotations
 import uuid
 from collections.abc import Callable, Sequence
 
+from typing_extensions import override
+
 from ...config import SiteConfig
 from ...errors import ConfigError, RoundRestarted
+from ...model import FLModel
 from ...model.cut import Cut
 from ...tensors.safetensors import Encoder
 from ...wire import wire_pb2 as wire
 from ...workflows import peers
+from ...workflows.algorithm import AnyAlgorithm
 from ...workflows.decentralized.lockstep import INTERRUPTED, ROLL_CALL
 from ..messages import declined, task_meta
+from ..outbound.gate import Gate
 from .crossing import Crossing
 from .holder import Holder
 from .keyring import Keyring
 from .peer_link import Link
-from .site_peers import Line, SitePeers
+from .site_peers import SitePeers
 
 
 class SplitHolder(Holder):
     """See `workflows.lockstep`. Raises ConfigError for filters: a site's policy may rely on them, whatever a hub checks."""
 
-    def __init__(self, line: Line, config: SiteConfig, link: Link | None, keyring: Keyring) -> None:
+    def __init__(
+        self, gate: Gate, config: SiteConfig, open_peer_link: Callable[[], Link | None], keyring: Keyring
+    ) -> None:
         if config.filters:
             raise ConfigError("spec.model.exchange.filters: the activations of Split would bypass them; remove them")
-        super().__init__(line, config, link, keyring)
+        super().__init__(gate, config, open_peer_link, keyring)
         self._process, self._key = uuid.uuid4().hex, wire.Key()
         self._crossing: Crossing | None = None  # of the task with this key
 
-    def serve(self, part: Callable[[peers.SitePeers, peers.Holdings], None]) -> None:
-        """See `Holder.serve`."""
-        super().serve(part)
+    @override
+    def start_workflow(self, algorithm: AnyAlgorithm) -> None:
+        """See `Holder.start_workflow`."""
+        super().start_workflow(algorithm)
         SitePeers(self._line, self._config).serve(
             ROLL_CALL.name, lambda task, _: peers.Message(task.kind, task.round, meta={"process": self._process})
         )
 
-    def with_model(self, task: wire.Task) -> wire.Task | None:
-        """See `Holder.with_model`. Declines a task whose batches may have begun before."""
+    @override
+    def prepare_task(self, task: wire.Task) -> wire.Task | None:
+        """See `Holder.prepare_task`. Declines a task whose batches may have begun before."""
         if task.key != self._key:
             ours = task_meta(task).get("process") == self._process
             self._key = task.key
             self._crossing = Crossing(self._line, self._config, task, self._downloads, self._keyring) if ours else None
         if self._crossing and not self._crossing.over:
-            return super().with_model(task)
+            return super().prepare_task(task)
         self._line.submit(declined(task, f"{self._config.site}: {INTERRUPTED}: the site has restarted"), ())
         self._line.done(task.key)
         return None
 
-    def cut(self) -> Cut:
-        """See `Holder.cut`."""
-        return Cut(self._crossing, interleaved=self._options["bottoms"] == "Parallel")
+    @override
+    def begin_task(self, task: wire.Task, model: FLModel) -> None:
+        """Give the script its way to the other half of the network."""
+        model.cut = Cut(self._crossing, interleaved=self._options["bottoms"] == "Parallel")
 
+    @override
     def submit(self, announce: wire.Announce, parts: Sequence[Encoder]) -> wire.Verdict:
         """See `Holder.submit`."""
         try:

@@ -15,6 +15,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+from ...client.messages import model_digest
 from ...client.outbound import kept_state
 from ...client.outbound.folder_lock import LOCK, locked
 from ...client.outbound.purposes import task_kinds
@@ -195,8 +196,3 @@ def _stored(folder: Path, tree: Tree) -> str:
 
 def _copy(file: TensorFile) -> Tree:
     return LazyTree(file.layout, file.read)
-
-
-def model_digest(task: wire.Task) -> str:
-    """Return the digest of a task's model, "" without one."""
-    return next((part.digest for part in task.parts if part.name == "params"), "")

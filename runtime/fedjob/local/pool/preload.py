@@ -19,17 +19,7 @@ _PREFIX = "FEDJOB_"  # of the variables that differ between sites
 _LATER = {
     "torch": ("torch._dynamo", "torch.profiler._cupti_monitor"),
     "numpy": ("numpy.random",),
-    "fedjob.client.connection": (
-        "fedjob.client.after_loop",
-        "fedjob.client.memory",
-        "fedjob.client.messages",
-        "fedjob.client.module_buffers",
-        "fedjob.client.module_watch",
-        "fedjob.client.outbound.kept_state",
-        "fedjob.client.temporaries",
-        "fedjob.client.unchanged",
-    ),
-    "fedjob.differential_privacy.site.noised_updates": ("fedjob.differential_privacy.site.noised_results",),
+    "fedjob.client.connection": ("fedjob.client.temporaries",),
 }
 _FORK_SAFE_THREADS = ("jemalloc_bg_thd",)  # of pyarrow's allocator, which handles forks
 # Packages that remember a folder on import, but keep no data of a site there.

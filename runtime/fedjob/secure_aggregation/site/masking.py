@@ -8,13 +8,18 @@ from __future__ import annotations
 import contextlib
 import logging
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import NoReturn
 
-from ...client.messages import base_path, declined
+from typing_extensions import override
+
+from ...client.layer import Layer, Offer
+from ...client.messages import Result, base_path, declined
 from ...client.outbound import withheld
+from ...client.outbound.gate import Gate
 from ...client.peers.identity import OwnKey
 from ...client.peers.keyring import Keyring
-from ...client.peers.site_peers import Line, SitePeers
+from ...client.peers.site_peers import SitePeers
 from ...config import SiteConfig
 from ...errors import PeerFailed, StateError
 from ...model.task_kinds import TRAIN
@@ -45,29 +50,46 @@ _OPENED = (
 log = logging.getLogger("fedjob")
 
 
-class Masker:
-    """Takes a script's results in place of the connection, and carries out Mask, Open and Scores beside the script."""
+class Masker(Layer):
+    """The layer that keeps the script's updates at the site, and carries out Mask, Open and Scores beside the script."""
 
-    def __init__(self, line: Line, config: SiteConfig, keyring: Keyring, key: OwnKey) -> None:
-        self._line, self._config, self._keyring, self._key = line, config, keyring, key
+    def __init__(self, gate: Gate, config: SiteConfig, keyring: Keyring, key: OwnKey) -> None:
+        super().__init__(gate)
+        self._line = gate
+        self._config = config
+        self._keyring = keyring
+        self._key = key
         self._updates = FrozenUpdates(config.work / _FOLDER, (config.privacy_folder or config.work) / _FOLDER)
-        self.scores = MaskedScores(config, keyring)
+        self._scores = MaskedScores(config, keyring)
         with contextlib.suppress(OSError, ValueError):  # each roster is checked against both records
             self._updates.adopt(config.uid)
 
-    def serve(self) -> None:
+    @override
+    def start(self) -> None:
         """Begin to take the server's tasks."""
         peers = SitePeers(self._line, self._config)
         # After a power cut, the server may have another roster under the same key. It then asks again.
         peers.serve(MASK.name, lambda task, _: self._mask(task), if_gone={DIGEST: ""})
         peers.serve(OPEN.name, lambda task, _: self._open(task), if_gone={DIGEST: ""})
-        peers.serve(SCORES.name, lambda task, _: self.scores.answer(task))
+        peers.serve(SCORES.name, lambda task, _: self._scores.answer(task))
 
-    @property
-    def has_trained(self) -> bool:
-        """Whether a process of this site has stored an update."""
-        return (self._config.work / _FOLDER).exists()
+    @override
+    def restrict_offer(self, offer: Offer) -> Offer:
+        """Offer no model once the site has trained: a restarted script may offer its own checkpoint, unmasked."""
+        has_trained = (self._config.work / _FOLDER).exists()
+        return replace(offer, model=None) if has_trained else offer
 
+    @override
+    def protect_scores(self, task: wire.Task, scores: str) -> str:
+        """Keep the counts at the site until the server asks for their masked sum."""
+        return self._scores.keep(task.key.round, scores)
+
+    @override
+    def is_needed_after(self, result: Result) -> bool:
+        """The server asks for the masked update, or for the masked scores, only after the result."""
+        return result.is_of_last_round or result.is_scored_evaluation
+
+    @override
     def submit(self, announce: wire.Announce, parts: Sequence[Encoder]) -> wire.Verdict:
         """See `ServerConnection.submit`. Of an update, only its `Frozen` leaves."""
         if announce.key.kind != TRAIN.name or announce.declined:

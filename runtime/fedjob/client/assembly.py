@@ -1,0 +1,132 @@
+"""The layers and the observers of a job's client. This is the only place in the client that chooses features.
+
+A feature is imported only by the jobs that use it, as imports take most of a site's time to its first round.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any
+
+from ..algorithms import WORKFLOWS
+from ..config import SiteConfig, site_outputs, turns_folder
+from .layer import Layer
+from .module_watch import ModuleWatch
+from .observer import Observer, Warn
+from .observers.local_model import LocalModelCheck
+from .observers.lost_state import LostStateCheck
+from .observers.metrics import Metrics
+from .observers.residuals import ResidualCleanup
+from .observers.tensors import BufferCheck, IntegerCheck
+from .observers.training import TrainingCheck
+from .outbound.gate import Gate
+from .outbound.private_training import PrivateTraining
+from .uplink import Uplink
+from .warnings import SiteWarnings
+
+if TYPE_CHECKING:
+    from .peers.keyring import Keyring
+
+
+@dataclass(frozen=True)
+class Stack:
+    """The layers of a site, from the server up to the script.
+
+    gate: one of them; code that runs beside the script sends through it. keyring: None if the job has no keys.
+    """
+
+    layers: tuple[Layer, ...]
+    gate: Gate
+    keyring: Keyring | None
+
+
+def assemble_layers(
+    config: SiteConfig, uplink: Uplink, warn: Warn, find_training: Callable[[], PrivateTraining | None]
+) -> Stack:
+    """Return the layers that the site's own configuration asks for. No task of the server can change them.
+
+    The order is a security property, which is why layers cannot be plugged in from outside. On its way out, a result
+    passes:
+
+    1. noise, so that no other layer stores or sends an update without it;
+    2. the holder of models or the masks, which keep the update at the site and send something in its place;
+    3. the gate, which therefore checks and records exactly what leaves;
+    4. encryption for other sites, after the gate, which could not check ciphertext.
+
+    find_training: returns the script's private training, once it has called `fedjob.private`.
+    """
+    algorithm = WORKFLOWS.get(config.workflow["type"])  # None for the user's own
+    keyring = _create_keyring(config, uplink, warn)
+    layers: list[Layer] = []
+
+    if keyring is not None and algorithm is None:
+        from .peers.sealed_connection import SealedConnection
+
+        encryption = SealedConnection(uplink.connection, config, keyring)
+        gate = Gate(encryption, config)
+        encryption.gate = gate
+        layers.append(encryption)
+    else:
+        gate = Gate(uplink.connection, config)
+    layers.append(gate)
+
+    if algorithm is not None and algorithm.at_sites is not None:
+        from .peers.holder import Holder
+        from .peers.split_holder import SplitHolder
+
+        assert keyring is not None
+        holder = SplitHolder if algorithm.at_sites.split else Holder
+        layers.append(holder(gate, config, uplink.open_peer_link, keyring))
+    elif config.masking is not None and not (algorithm and algorithm.masked):  # else it masks its own sums
+        from ..secure_aggregation.site.masking import Masker
+
+        assert keyring is not None
+        assert uplink.key is not None
+        layers.append(Masker(gate, config, keyring, uplink.key))
+
+    if config.noise is not None:
+        from ..differential_privacy.site.layer import Noiser
+
+        layers.append(Noiser(layers[-1], gate, config, warn, find_training))
+
+    return Stack(tuple(layers), gate, keyring)
+
+
+def _create_keyring(config: SiteConfig, uplink: Uplink, warn: Warn) -> Keyring | None:
+    if uplink.key is None:
+        return None
+    from .peers.keyring import Keyring
+
+    return Keyring(uplink.connection, config, uplink.key, uplink.credentials, warn)
+
+
+def assemble_observers(
+    config: SiteConfig, stack: Stack, warn: Warn, warnings: SiteWarnings, module_watch: ModuleWatch, offered: Any
+) -> list[Observer]:
+    """Return the observers of rank 0, in the order in which they get each event. offered: the script's initial model."""
+    observers: list[Observer] = [
+        LostStateCheck(config, warn),
+        LocalModelCheck(config, warn, offered),
+        BufferCheck(warn),
+        IntegerCheck(warn),
+        TrainingCheck(config, warnings, module_watch),
+        Metrics(config, stack.gate.counters),  # after the checks, whose time is no part of the upload
+    ]
+    if config.int8_diff:
+        observers.append(ResidualCleanup(config))
+    return observers
+
+
+def assemble_host_observers(config: SiteConfig, stack: Stack, uplink: Uplink, offered: Any) -> list[Observer]:
+    """Return the observers that the pod or the local runner asks for. A simulated site has none."""
+    observers: list[Observer] = []
+    if outputs := site_outputs():
+        from .outputs import Outputs
+
+        observers.append(Outputs(config, outputs, stack.gate, uplink.end))
+    if folder := turns_folder():
+        from .turn import Turn
+
+        observers.append(Turn(folder, config.site, offered))
+    return observers

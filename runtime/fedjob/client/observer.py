@@ -1,0 +1,64 @@
+"""The protocol of the client's observers, which watch a script's tasks without changing what the site exchanges."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from ..model import FLModel
+    from ..model.receipt import Receipt
+    from ..tensors.safetensors import Encoder, Layout
+    from ..wire import wire_pb2 as wire
+    from .messages import Result
+
+Warn = Callable[[str, str], None]
+"""Takes a reason and a message; see `Client.warn`."""
+
+
+@dataclass(frozen=True)
+class Received:
+    """The model of a task, before the script has seen it.
+
+    layout: of the file of its params; None without params. is_in_place: it was written into the script's own tensors.
+    """
+
+    task: wire.Task
+    model: FLModel
+    layout: Layout | None
+    is_in_place: bool
+
+
+class Observer:
+    """Gets the events of a script's calls, on the script's thread. A subclass overrides those that it needs."""
+
+    def on_idle(self, wait_for_task: Callable[[], object]) -> None:
+        """The script has no task and is about to wait. The observer may call `wait_for_task` to enclose that wait."""
+
+    def on_task(self, task: wire.Task | None) -> None:
+        """The script has asked for its task, which may be the same as before. None: the job is complete."""
+
+    def on_download(self, task: wire.Task, seconds: float, *, is_complete: bool) -> None:
+        """The first download of a task has ended. It is incomplete if the round has closed in the meantime."""
+
+    def on_receive(self, received: Received) -> None:
+        """The script is about to get the model of a task for the first time."""
+
+    def on_receive_into(self, task: wire.Task, module: Any, model: FLModel) -> None:
+        """`receive(into=…)` has written the model into a module, or into nested dicts and lists."""
+
+    def on_load(self, task: wire.Task | None, module: Any) -> None:
+        """A module holds the model of the current task, whether `receive` or a patched trainer has loaded it."""
+
+    def on_log(self, name: str, value: float) -> None:
+        """The script has logged a value, on any thread."""
+
+    def on_send(self, result: Result, parts: Sequence[Encoder]) -> None:
+        """A result is encoded as these parts, and is about to be uploaded."""
+
+    def on_answer(self, task: wire.Task, receipt: Receipt, result: Result | None) -> None:
+        """A task is finished. result: None if the script has skipped it, or its round had closed before the upload."""
+
+    def on_close(self, *, has_failed: bool) -> None:
+        """The process leaves the job. The connection is still open."""

@@ -1,0 +1,22 @@
+"""The rounds of a script that trains with `fedjob.private`."""
+
+from __future__ import annotations
+
+from typing_extensions import override
+
+from ...model.task_kinds import TRAIN
+from ..observer import Observer, Received
+from ..outbound.private_training import PrivateTraining
+
+
+class PrivateRounds(Observer):
+    """Tells a private training when a round begins; it takes no step outside one."""
+
+    def __init__(self, training: PrivateTraining) -> None:
+        self._training = training
+
+    @override
+    def on_receive(self, received: Received) -> None:
+        """Allow the steps of one round."""
+        if received.task.key.kind == TRAIN.name:
+            self._training.begin(received.model.keep)

@@ -1,0 +1,71 @@
+"""Checks that a script's results contain what it has trained, and that it has trained the global model."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+from typing_extensions import override
+
+from ...config import SiteConfig
+from ...model import FLModel
+from ...model.task_kinds import TRAIN
+from ...tensors.safetensors import Encoder
+from ...wire import wire_pb2 as wire
+from .. import unchanged
+from ..messages import Result, model_digest
+from ..module_watch import ModuleWatch
+from ..observer import Observer, Received
+from ..warnings import SiteWarnings
+
+_FREE_FORM = ("Custom", "Split")  # workflows in which a site may rightly train only a part, or nothing
+
+
+class TrainingCheck(Observer):
+    """Shows each received model to the `ModuleWatch`, and gives the warning `UpdateUnchanged`."""
+
+    def __init__(self, config: SiteConfig, warnings: SiteWarnings, module_watch: ModuleWatch) -> None:
+        self._config = config
+        self._warnings = warnings
+        self._module_watch = module_watch
+        self._has_trained = False  # in this process
+        self._unchanged: unchanged.UnchangedUpdates | None = None  # while the site's updates may change nothing
+
+    @override
+    def on_receive(self, received: Received) -> None:
+        """Take what the checks of the result need, before the script changes the model."""
+        if received.task.key.kind == TRAIN.name and self._config.workflow["type"] not in _FREE_FORM:
+            self._begin_training(received)
+        if not received.is_in_place:
+            self._module_watch.received(received.model)
+
+    @override
+    def on_receive_into(self, task: wire.Task, module: Any, model: FLModel) -> None:
+        """Raise ValueError if the module is not the job's model."""
+        self._module_watch.received_into(task, module, model)
+
+    @override
+    def on_send(self, result: Result, parts: Sequence[Encoder]) -> None:
+        """Warn if this site's updates do not change the model."""
+        if self._unchanged is None or not result.is_of_training or result.model.params is None:
+            return
+        if result.added or not self._unchanged.is_unchanged(result.model):
+            self._unchanged = None
+            return
+        # A single update proves little: a warm-up may begin with a learning rate of 0.
+        if self._unchanged.count > 1 or result.is_of_last_round:
+            self._unchanged = None
+            # Under differential privacy, this finding depends on the data and has no noise.
+            self._warnings.add("UpdateUnchanged", unchanged.MESSAGE, leaves=self._config.noise is None)
+
+    def _begin_training(self, received: Received) -> None:
+        if received.model.params is None or received.layout is None:
+            return
+        self._module_watch.begin_training()
+        # After its first update, a site may have converged; then only the optimizers' steps are a reason to look.
+        is_first_update = not self._has_trained and not received.task.counted
+        if self._unchanged is None and (is_first_update or self._module_watch.steps_may_have_missed):
+            self._unchanged = unchanged.UnchangedUpdates()
+        self._has_trained = True
+        if self._unchanged is not None:
+            self._unchanged.note_received(received.model.params, received.layout, model_digest(received.task))
