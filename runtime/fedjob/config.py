@@ -29,6 +29,7 @@ from pydantic_core import ErrorDetails
 from . import __version__
 from .api import Exchange, FederatedJob, Filter, PolicySpec, Privacy, Workflow
 from .api.v1alpha1.privacy import PeerKey, has_keys
+from .api.v1alpha1.traits import Traits
 from .api.v1alpha1.workflows import traits_of
 from .environment import MALLOC_BYTES
 from .environment import MALLOC_ENVIRONMENT as MALLOC_ENVIRONMENT
@@ -195,6 +196,11 @@ class SiteConfig(_Config):
     masking: Masking | None = None
     noise: Noise | None = None
     privacy_folder: AnyPath | None = None  # from PRIVACY_VARIABLE; default: `work`
+
+    @property
+    def traits(self) -> Traits:
+        """The traits of the job's workflow."""
+        return traits_of(self.workflow["type"])
 
     @property
     def has_keys(self) -> bool:

@@ -9,7 +9,6 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from ..algorithms import WORKFLOWS
 from ..config import SiteConfig, site_outputs, turns_folder
 from .layer import Layer
 from .module_watch import ModuleWatch
@@ -56,11 +55,11 @@ def assemble_layers(
 
     find_training: returns the script's private training, once it has called `fedjob.private`.
     """
-    algorithm = WORKFLOWS.get(config.workflow["type"])  # None for the user's own
+    traits = config.traits
     keyring = _create_keyring(config, uplink, warn)
     layers: list[Layer] = []
 
-    if keyring is not None and algorithm is None:
+    if keyring is not None and traits.runs_user_code:
         from .peers.sealed_connection import SealedConnection
 
         encryption = SealedConnection(uplink.connection, config, keyring)
@@ -71,14 +70,14 @@ def assemble_layers(
         gate = Gate(uplink.connection, config)
     layers.append(gate)
 
-    if algorithm is not None and algorithm.at_sites is not None:
+    if traits.models_stay_at_sites:
         from .peers.holder import Holder
         from .peers.split_holder import SplitHolder
 
         assert keyring is not None
-        holder = SplitHolder if algorithm.at_sites.split else Holder
+        holder = SplitHolder if traits.exchanges_activations else Holder
         layers.append(holder(gate, config, uplink.open_peer_link, keyring))
-    elif config.masking is not None and not (algorithm and algorithm.masked):  # else it masks its own sums
+    elif config.masking is not None and not traits.masks_own_sums:
         from ..secure_aggregation.site.masking import Masker
 
         assert keyring is not None

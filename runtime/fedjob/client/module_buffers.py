@@ -21,7 +21,6 @@ from typing import Any
 
 import numpy as np
 
-from ..api.v1alpha1.workflows import traits_of
 from ..config import SiteConfig
 from ..tensors import model_buffers, torch_module
 from ..tensors.dtypes import FLOATS
@@ -59,7 +58,7 @@ class Unknown:
     def changed(self, params: Any, known: Container[str], sent: Container[str], config: SiteConfig) -> list[str]:
         """Return those that differ from the previous update, once. known: the job's buffers. sent: names."""
         travels_unchanged = config.wire_dtype == KEEP and not config.filters
-        if travels_unchanged and traits_of(config.workflow["type"]).treats_tensors_alike:
+        if travels_unchanged and config.traits.treats_tensors_alike:
             return []
         suspects = _buffer_names(params) if self._sums is None else self._sums
         chosen = {name for name in suspects if name in sent and name not in known}

@@ -23,8 +23,6 @@ if TYPE_CHECKING:
     from ..config import SiteConfig
     from ..wire import wire_pb2 as wire
 
-_GROWING = ("FedAvg", "FedProx")  # their servers keep nothing but the model; see `workflows.growth`
-
 
 class ModuleWatch:
     """The module that the script trains, beside the global model. warn: takes a reason and a message."""
@@ -45,7 +43,7 @@ class ModuleWatch:
     def grows(self) -> bool:
         """Whether the server adds tensors to the global model. They would bypass the job's filters, noise and masks."""
         config = self._config
-        return config.workflow["type"] in _GROWING and not (config.filters or config.noise or config.masking)
+        return config.traits.accepts_new_tensors and not (config.filters or config.noise or config.masking)
 
     @property
     def _is_patched_trainer(self) -> bool:
@@ -61,13 +59,13 @@ class ModuleWatch:
     def received(self, model: FLModel) -> None:
         """Warn if the global model has no name of the offered one: `load_state_dict(strict=False)` would load nothing."""
         names = list(model.params) if isinstance(model.params, Mapping) else []
-        if names and self.offered and self._config.workflow["type"] != "Custom" and set(names).isdisjoint(self.offered):
+        if names and self.offered and not self._config.traits.runs_user_code and set(names).isdisjoint(self.offered):
             what = f"the global model has none of the script's tensors: it has {names[0]!r}, the script {self.offered[0]!r}"
             self.warn_once("TensorsNotExchanged", f"{what}; check the names in spec.model.initial")
 
     def received_into(self, task: wire.Task, module: Any, received: FLModel) -> None:
         """Watch the module that a script's own loop has passed to `receive`, if any. Raises as `compare` does."""
-        if is_module(module) and isinstance(received.params, Mapping) and self._config.workflow["type"] != "Split":
+        if is_module(module) and isinstance(received.params, Mapping) and not self._config.traits.exchanges_activations:
             self._own_loop = True
             self.watch(module)
             self.compare(task, received.params)

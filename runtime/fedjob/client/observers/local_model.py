@@ -29,7 +29,7 @@ class LocalModelCheck(Observer):
     """Follows which of the script's objects holds a local model. offered: the script's initial model, if any."""
 
     def __init__(self, config: SiteConfig, warn: Warn, offered: Any) -> None:
-        self._workflow = config.workflow
+        self._config = config
         self._warn = warn
         self._local: Any = None  # None once the script has the final global model
         # A script that loads models itself never passes its module, so the tensors that it sends stand for that.
@@ -46,8 +46,7 @@ class LocalModelCheck(Observer):
     def on_load(self, task: wire.Task | None, module: Any) -> None:
         """Remember the module, unless it now holds the final model."""
         is_evaluation = task is not None and task.key.kind == EVALUATE.name
-        evaluates_local_models = self._workflow["type"].endswith("CrossSiteEvaluation")
-        is_final = is_evaluation and not evaluates_local_models
+        is_final = is_evaluation and not self._config.traits.scores_models_of_sites
         self._local = None if is_final else module
 
     @override
@@ -61,7 +60,7 @@ class LocalModelCheck(Observer):
     @override
     def on_answer(self, task: wire.Task, receipt: Receipt, result: Result | None) -> None:
         """Check after the job's last task, because a script that counts its rounds makes no further call."""
-        evaluation_follows = self._workflow.get("options", {}).get("evaluate")
+        evaluation_follows = self._config.workflow.get("options", {}).get("evaluate")
         if result is not None and result.is_of_last_round and not evaluation_follows:
             self._check()
 

@@ -26,7 +26,7 @@ class LostStateCheck(Observer):
     def on_receive(self, received: Received) -> None:
         """Compare the state on disk with the rounds that the server has counted."""
         if self._doubt is None:
-            is_late = self._config.workflow["type"] == "FedBuff"
+            is_late = self._config.traits.is_asynchronous
             self._doubt = kept_state.doubt(self._config.work, received.task.counted, late=is_late)
             self._warn_if_kept(received.model.keep)
 

@@ -18,8 +18,6 @@ from ..module_watch import ModuleWatch
 from ..observer import Observer, Received
 from ..warnings import SiteWarnings
 
-_FREE_FORM = ("Custom", "Split")  # workflows in which a site may rightly train only a part, or nothing
-
 
 class TrainingCheck(Observer):
     """Shows each received model to the `ModuleWatch`, and gives the warning `UpdateUnchanged`."""
@@ -34,7 +32,7 @@ class TrainingCheck(Observer):
     @override
     def on_receive(self, received: Received) -> None:
         """Take what the checks of the result need, before the script changes the model."""
-        if received.task.key.kind == TRAIN.name and self._config.workflow["type"] not in _FREE_FORM:
+        if received.task.key.kind == TRAIN.name and not self._config.traits.trains_freely:
             self._begin_training(received)
         if not received.is_in_place:
             self._module_watch.received(received.model)

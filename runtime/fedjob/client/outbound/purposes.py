@@ -9,13 +9,13 @@ from collections.abc import Mapping
 from enum import StrEnum
 
 from ...algorithms import WORKFLOWS
+from ...api.v1alpha1.workflows import traits_of
 from ...boosted_trees import tasks as boosting_tasks
 from ...model.task_kinds import EVALUATE, FOR_SCRIPTS, OFFER, SUBMIT, SUMMARIZE, TRAIN, TaskKind
 from ...secure_aggregation.tasks import MASK, OPEN, SCORES
 from ...secure_aggregation.tasks import task_kinds as masked_kinds
+from ...workflows import fedavg
 from ...workflows.decentralized.holding import COLLECT, RELAY
-
-CUSTOM = "Custom"
 
 
 class Purpose(StrEnum):
@@ -62,10 +62,10 @@ _ALWAYS = frozenset(
 
 def task_kinds(workflow: str, *, masks: bool = False) -> Mapping[str, TaskKind]:
     """Return the kinds of tasks that a site answers in a workflow of this type; for Custom, those of the script."""
-    if workflow == CUSTOM:
-        return FOR_SCRIPTS | dict(WORKFLOWS["FedAvg"].task_kinds)
+    if traits_of(workflow).runs_user_code:
+        return FOR_SCRIPTS | dict(fedavg.TASK_KINDS)
     kinds = WORKFLOWS[workflow].task_kinds
-    if kinds is boosting_tasks.TASK_KINDS:
+    if traits_of(workflow).masks_own_sums:
         return kinds
     kinds = masked_kinds(kinds) if masks else kinds
     return kinds if SUMMARIZE.name in kinds else {OFFER.name: OFFER, **kinds}
@@ -73,7 +73,7 @@ def task_kinds(workflow: str, *, masks: bool = False) -> Mapping[str, TaskKind]:
 
 def purpose_of(workflow: str, kind: str, *, result: bool, masks: bool = False) -> Purpose | None:
     """Return the purpose of a task's result, or of a task for other sites; None if the workflow has no such thing."""
-    if workflow == CUSTOM:
+    if traits_of(workflow).runs_user_code:
         return _OF_KIND[kind] if result and kind in FOR_SCRIPTS else Purpose.CUSTOM_MESSAGE
     if (known := task_kinds(workflow, masks=masks).get(kind)) is None or not (result or known.within):
         return None
@@ -83,8 +83,8 @@ def purpose_of(workflow: str, kind: str, *, result: bool, masks: bool = False) -
 def purposes(workflow: str, *, masks: bool = False) -> frozenset[Purpose]:
     """Return all purposes of a workflow of this type."""
     found = {purpose_of(workflow, kind, result=True, masks=masks) for kind in task_kinds(workflow, masks=masks)}
-    if workflow == CUSTOM:
+    if traits_of(workflow).runs_user_code:
         found.add(Purpose.CUSTOM_MESSAGE)
-    elif (at_sites := WORKFLOWS[workflow].at_sites) and at_sites.split:
+    elif traits_of(workflow).exchanges_activations:
         found.add(Purpose.ACTIVATIONS)
     return _ALWAYS | {each for each in found if each}

@@ -23,7 +23,6 @@ from ...workflows.validation import mismatch
 from . import kept_state
 
 FOLDER = "residual"  # within the site's work folder
-_WITH_MOMENTUM = ("FedAvgM", "FedOpt", "FedDyn", "CenteredClipping")  # see `steps.with_frozen`
 log = logging.getLogger("fedjob")
 
 
@@ -49,7 +48,7 @@ def quantized(
         log.warning(
             "found no residual of the last update; starting from zero (pods.stateClaim of a SitePolicy keeps it)"
         )
-    feedback = Feedback(residual, config.workflow["type"] in _WITH_MOMENTUM) if residual else None
+    feedback = Feedback(residual, config.traits.keeps_momentum) if residual else None
     way = stages(config.filters, config.wire_dtype, differs=True, packs=True, feedback=feedback)
     plain, update = passed(params, kind, received, way, exact)
     if mismatch(received.layout, plain.layout, ParamsType.DIFF):

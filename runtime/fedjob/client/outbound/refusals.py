@@ -13,7 +13,7 @@ from ...filters.optimizer_state import untraced
 from ...model.task_kinds import ADDED, FOR_SCRIPTS, SUMMARIZE, TRAIN
 from ...tensors.safetensors import Layout
 from . import withheld
-from .purposes import CUSTOM, Purpose, task_kinds
+from .purposes import Purpose, task_kinds
 
 if TYPE_CHECKING:
     from ...config import SiteConfig
@@ -22,7 +22,6 @@ if TYPE_CHECKING:
 _OPTIMIZER = "optimizer_params"
 _KEEP = "omit them, or send them as keep"
 _WITHHOLDS = "this site withholds its metrics (spec.privacy.metrics, or limits.exchange.metrics of its policy)"
-_REPEATING = (CUSTOM, "Split")  # may train any number of times in a round
 
 
 def of_round(config: SiteConfig, kind: str, number: int, updates: int) -> str:
@@ -30,7 +29,7 @@ def of_round(config: SiteConfig, kind: str, number: int, updates: int) -> str:
     rounds = config.workflow["rounds"]
     if kind in FOR_SCRIPTS and number >= rounds + (kind not in (TRAIN.name, SUMMARIZE.name)):
         return f"the server asks for round {number + 1}, but this site has accepted {rounds} (spec.workflow.rounds)"
-    counted = kind in FOR_SCRIPTS and FOR_SCRIPTS[kind].update and config.workflow["type"] not in _REPEATING
+    counted = kind in FOR_SCRIPTS and FOR_SCRIPTS[kind].update and not config.traits.trains_freely
     if counted and updates >= 2 * rounds + REPEATED_UPDATES.value:
         return f"the server repeats rounds: this site has sent {updates} updates for {rounds} (spec.workflow.rounds)"
     return ""

@@ -12,8 +12,8 @@ from functools import cached_property, partial
 
 from typing_extensions import override
 
-from ...api import PeerCrossSiteEvaluation
 from ...api.v1alpha1.workflow import least_results
+from ...api.v1alpha1.workflows import CLASSES
 from ...config import SiteConfig
 from ...errors import CodecError, OutOfRange, PeerFailed
 from ...model import ParamsType
@@ -43,8 +43,6 @@ from .keyring import Keyring
 from .peer_downloads import PeerDownloads
 from .peer_link import Link
 from .site_peers import SitePeers
-
-_AVERAGING = ("Swarm", "PeerCrossSiteEvaluation")  # the other workflows hand on the models of single sites
 
 
 class Holder(Layer):
@@ -118,7 +116,7 @@ class Holder(Layer):
         with self._keyring.reporting():
             for site in (site for site in sites if origins[site] is None):  # of an earlier release, or of the server
                 self._keyring.allow_plaintext(site)
-        if self._config.workflow["type"] not in _AVERAGING:
+        if not self._config.traits.averages_updates:  # the workflow hands on the models of single sites
             return ""
         return origin.objection_to_mean(origins, task.meta, self._options["weighting"], self._least_updates())
 
@@ -126,7 +124,7 @@ class Holder(Layer):
         workflow = self._config.workflow
         if workflow["type"] == "Swarm":  # a hub with the defaults of 0.1 gives it a quorum of 1 that sites do not see
             return workflow.get("quorum") or 1
-        return least_results(PeerCrossSiteEvaluation.model_validate(workflow), len(self._config.sites), 0)
+        return least_results(CLASSES[workflow["type"]].model_validate(workflow), len(self._config.sites), 0)
 
     def update(self, held: Held, master: Tree, peers: peers.SitePeers) -> Tree:
         """See `Holdings.update`."""

@@ -84,8 +84,8 @@ class NoisedUpdates:
         except StateError as e:
             log.warning("%s", e)
             return _UNKNOWN
-        # FedBuff counts an update in the round that takes it, which may be a later one.
-        counted = min(task.counted, 1) if self._config.workflow["type"] == "FedBuff" else task.counted
+        # An asynchronous workflow counts an update in the round that takes it, which may be a later one.
+        counted = min(task.counted, 1) if self._config.traits.is_asynchronous else task.counted
         why = _UNKNOWN if counted > spent.next_round else spent.objection(self._noise, self._config.workflow["rounds"])
         self._mind(spent if why else spent.after(self._noise, task.key.round))
         return why
