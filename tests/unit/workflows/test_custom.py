@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 from typing import Any
 
@@ -13,9 +14,12 @@ from fedjob.api import Custom, Exchange, FedAvg
 from fedjob.api.limits import SENTENCE
 from fedjob.errors import JobFailed
 from fedjob.workflows.custom import located
+from fedjob.workflows.variables import Variables
 
 ROOT = Path(__file__).parents[3]
 EXAMPLES = ROOT / "examples" / "workflows"
+TEMPLATE = ROOT / "runtime" / "fedjob" / "templates" / "custom-workflow" / "workflow.py"
+FEDAVG_STATE = "from fedjob.workflows.fedavg import State, start\n"
 MODEL = {"w": np.ones(2, np.float32)}
 MEAN = """
 from fedjob.workflows.aggregation import combine, mean
@@ -80,7 +84,34 @@ def test_a_workflow_keeps_its_state_whenever_the_server_is_killed(crash_points) 
 
 @pytest.mark.parametrize("name", ["sign_vote.py", "q_fedavg.py", "mifa.py"])
 def test_the_guide_shows_the_examples_as_they_are(name: str) -> None:
-    assert (EXAMPLES / name).read_text() in (ROOT / "docs/guides/data-scientist/workflows/custom.md").read_text()
+    assert (EXAMPLES / name).read_text() in guide_examples()
+
+
+def guide_examples():
+    guide = (ROOT / "docs/guides/data-scientist/workflows/custom.md").read_text()
+    return re.findall(r"^```python\n(.*?)^```$", guide, re.M | re.S)
+
+
+def test_the_guide_begins_with_the_template():
+    assert guide_examples()[0] == TEMPLATE.read_text()
+
+
+def test_the_template_needs_only_its_state_after_a_restart(crash_points, monkeypatch):
+    workflow = custom(TEMPLATE.read_text(), rounds=3)
+    whole = testing.run(workflow, MODEL, SITES)
+    monkeypatch.setattr(Variables, "restore", lambda *_: [])  # whatever is outside the State is lost
+    for k in crash_points(range(whole.calls)):
+        assert testing.run(workflow, MODEL, SITES, faults=testing.Faults(kill_before=frozenset({k}))).file == whole.file
+
+
+def test_the_guides_variable_outside_the_state_survives_a_restart():
+    def train(given):
+        return FLModel(params={"w": given.params["w"] + np.float32(given.meta["learning_rate"])})
+
+    workflow = custom(TEMPLATE.read_text().partition("@dataclass")[0] + FEDAVG_STATE + guide_examples()[-1], rounds=3)
+    for k in range(testing.run(workflow, MODEL, {"a": train}).calls):
+        killed = testing.run(workflow, MODEL, {"a": train}, faults=testing.Faults(kill_before=frozenset({k})))
+        np.testing.assert_allclose(killed.params["w"], 1 + 0.1 + 0.09 + 0.081, rtol=1e-6)
 
 
 NO_STATE = ":2: server did not yield a State with round=1, expected one after each round"

@@ -1,7 +1,7 @@
 """The server's algorithm: averaging with momentum, and a learning rate for the sites that decays.
 
-A restarted server continues from the last State, so this file must be deterministic: no clock, file or unseeded
-random number.
+A restarted server continues from the last State. Keep everything that a later round needs in it,
+and keep this file deterministic: no clock, file or unseeded random number.
 """
 
 from dataclasses import dataclass
@@ -24,24 +24,25 @@ class Options(BaseModel):
 
 @dataclass(frozen=True)
 class State:
-    round: int
+    round: int  # the number of completed rounds
     model: Tree
-    velocity: Tree
+    velocity: Tree  # the next round needs it, so it must survive a restart
 
 
 def start(model):
-    return State(0, model, zeros(model))
+    return State(round=0, model=model, velocity=zeros(model))
 
 
 def server(peers, state, workflow, options):
-    """Yield the State after each round."""
+    """Continue from `state`, and yield the new State after each round."""
     for t in range(state.round, workflow.rounds):
         sites = sample(peers.clients, workflow.clients_per_round, workflow.seed, t)
-        task = Train(round=t, params=state.model, meta={"learning_rate": options.learning_rate / (1 + t) ** 0.5})
+        learning_rate = options.learning_rate / (1 + t) ** 0.5
+        task = Train(round=t, params=state.model, meta={"learning_rate": learning_rate})
         updates = peers.ask_all(sites, task, quorum=workflow.quorum or 1, close=workflow.close).all()
 
         average = mean(updates, "params")  # weighted by num_examples
         velocity = combine(lambda v, new, old: options.momentum * v + new - old, state.velocity, average, state.model)
         model = combine(lambda old, v: old + v, state.model, velocity)
-        state = State(t + 1, with_buffers(model, average), velocity)
+        state = State(round=t + 1, model=with_buffers(model, average), velocity=velocity)
         yield state
