@@ -60,7 +60,7 @@ WORKFLOWS: dict[str, AnyAlgorithm] = {
     # Models that stay at the sites
     "Swarm": from_module(swarm, at_sites=AtSites(swarm.holder, swarm.gather)),
     "Gossip": from_module(gossip, at_sites=AtSites(gossip.holder, gossip.gather)),
-    "Split": from_module(split, at_sites=AtSites(split.holder, split.gather, split=True)),
+    "Split": from_module(split, at_sites=AtSites(split.holder, split.gather)),
     "PeerCyclic": from_module(peer_cyclic, at_sites=AtSites(peer_cyclic.holder, peer_cyclic.gather)),
     "PeerCrossSiteEvaluation": from_module(
         peer_cross_site, at_sites=AtSites(peer_cross_site.holder, peer_cross_site.gather)

@@ -36,12 +36,11 @@ class AtSites(Generic[S, W]):
     """The parts of an algorithm whose models stay at the sites.
 
     holder: starts the service that holds them at a site. gather: returns the state with its model at the server, if
-    the job publishes it; takes the open round. split: whether the scripts exchange activations.
+    the job publishes it; takes the open round.
     """
 
     holder: Callable[[SitePeers, Holdings], None]
     gather: Callable[[ServerPeers, S, W, int], S]
-    split: bool = False
 
 
 @dataclass(frozen=True)
