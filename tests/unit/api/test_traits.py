@@ -9,7 +9,7 @@ import pytest
 from fedjob import api
 from fedjob.api import FedAvg, Statistics, Workflow
 from fedjob.api.v1alpha1.traits import UNKNOWN_WORKFLOW, Traits
-from fedjob.api.v1alpha1.workflows import CLASSES, traits_of, types_where
+from fedjob.api.v1alpha1.workflows import CLASSES, index_by_type, traits_of, types_where
 from fedjob.api.v1alpha1.workflows.peer import PeerWorkflow
 
 # The workflows of 0.3.0, whose traits jobs and sites rely on. A later workflow needs no entry in this file.
@@ -80,10 +80,11 @@ def test_a_misspelt_trait_is_an_error_that_names_it():
 
 @pytest.mark.parametrize("base", [Workflow, PeerWorkflow, FedAvg])
 def test_a_new_type_of_workflow_cannot_omit_or_inherit_its_traits(base):
-    with pytest.raises(TypeError, match="the workflow Forgetful has no traits of its own"):
+    class Forgetful(base):  # defining it stays allowed, as users may derive their own classes
+        type: Literal["Forgetful"] = "Forgetful"
 
-        class Forgetful(base):
-            type: Literal["Forgetful"] = "Forgetful"
+    with pytest.raises(TypeError, match="the workflow Forgetful has no traits of its own"):
+        index_by_type([FedAvg, Forgetful])
 
 
 def test_no_two_workflows_share_a_record():

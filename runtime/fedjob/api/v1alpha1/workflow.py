@@ -1,6 +1,5 @@
 """What all workflows have in common. `workflows` has each with its options."""
 
-import inspect
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, ClassVar, Final, Literal, NamedTuple, get_args
 
@@ -47,7 +46,7 @@ class Workflow(Part):
     """Fields common to all workflows: the number of rounds, and when a round counts. Subclasses fix `type`."""
 
     traits: ClassVar[Traits]
-    """What the rest of fedjob needs to know; not a public interface. Every class that fixes `type` declares its own."""
+    """What the rest of fedjob needs to know; not a public interface. Every class in `AnyWorkflow` declares its own."""
 
     # Public copies of three traits. A subclass gets its values from `traits`, and fedjob itself reads only those.
     has_model: ClassVar[bool] = True
@@ -100,12 +99,10 @@ class Workflow(Part):
 
     @classmethod
     def __pydantic_init_subclass__(cls, **kwargs: Any) -> None:
-        """Raise TypeError if a class fixes `type` without traits of its own."""
+        """Copy the public class variables from the traits that a class declares."""
         super().__pydantic_init_subclass__(**kwargs)
-        if "type" not in inspect.get_annotations(cls):  # a base of several workflows, such as PeerWorkflow
+        if "traits" not in vars(cls):  # a base of several workflows, or a user's subclass
             return
-        if not isinstance(vars(cls).get("traits"), Traits):
-            raise TypeError(f"the workflow {cls.__name__} has no traits of its own; add traits = Traits(...) to it")
         cls.has_model = cls.traits.has_model
         cls.starts_from_model = cls.traits.starts_from_model
         cls.waits_for_required = cls.traits.waits_for_required

@@ -6,7 +6,7 @@ A new workflow needs a module here, a place in `AnyWorkflow`, a module in `fedjo
 `fedjob.algorithms`. A site runs it only if its policy names it, unless it is added to `policy.DEFAULT_WORKFLOWS`.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import Annotated, Final, get_args
 
 from ..traits import UNKNOWN_WORKFLOW, Traits
@@ -64,9 +64,18 @@ AnyWorkflow = Annotated[
     BY_TYPE,
 ]  # fmt: skip
 
-CLASSES: Final[Mapping[str, type[Workflow]]] = {
-    each.model_fields["type"].default: each for each in get_args(get_args(AnyWorkflow)[0])
-}
+
+def index_by_type(classes: Iterable[type[Workflow]]) -> dict[str, type[Workflow]]:
+    """Return workflow classes by their `type`. Raises TypeError if one has no traits, or only inherits them."""
+    by_type = {}
+    for each in classes:
+        if not isinstance(vars(each).get("traits"), Traits):
+            raise TypeError(f"the workflow {each.__name__} has no traits of its own; add traits = Traits(...) to it")
+        by_type[each.model_fields["type"].default] = each
+    return by_type
+
+
+CLASSES: Final[Mapping[str, type[Workflow]]] = index_by_type(get_args(get_args(AnyWorkflow)[0]))
 """The class of each `spec.workflow.type`, in the order of the union."""
 
 # Messages and CEL rules list workflows in this order, and any others after them. A new workflow needs no entry.
