@@ -2,9 +2,9 @@
 
 import json
 import re
-import shutil
 
 import pytest
+import yaml
 from typer.testing import CliRunner
 
 from fedjob.api.result import Absence
@@ -15,16 +15,24 @@ from fedjob.report.page import build
 from fedjob.report.summary import read_outcome
 from fedjob.state import formats
 from fedjob.state.job_record import JobRecord
-from harness.releases import FOLDER, JOBS, RELEASES, ROOT, RUN, STORED_RUNS, fedjob
+from harness.releases import (
+    FOLDER,
+    JOBS,
+    LATEST,
+    NOT_REPEATABLE,
+    RELEASES,
+    ROOT,
+    RUN,
+    STORED_RUNS,
+    fedjob,
+    read_spending,
+    restore,
+)
 
 FIRST = "b3ed821"
 STORED = [(release, name) for release in RELEASES for name in STORED_RUNS if (FOLDER / release / name).is_dir()]
-
-
-def restored(release, name, folder):
-    for source in (JOBS, FOLDER / release / name):
-        shutil.copytree(source, folder, dirs_exist_ok=True)
-    return folder / RUN
+REPEATABLE = [(release, name) for release, name in STORED if STORED_RUNS[name][0] not in NOT_REPEATABLE]
+PRIVATE = [(release, name) for release, name in STORED if name == "interrupted-private"]
 
 
 def edit(path, **changes):
@@ -40,9 +48,29 @@ def trained(release, folder, site):
     return ((folder if release == FIRST else folder / RUN / "sites" / site) / f"trained-{site}").read_text().split()
 
 
+def spec_of(name):
+    return yaml.safe_load((JOBS / STORED_RUNS[name][0]).read_text())["spec"]
+
+
+def sites_of(name):
+    return [site["name"] for site in spec_of(name)["sites"]]
+
+
+def runs_training_loop(name):
+    """Return whether a run's script is train.py, which logs and notes its rounds."""
+    return "train.py" in spec_of(name)["trainer"]["command"]
+
+
+def released_updates(run, site):
+    """Return the round and the digest of each update that has left a site, from its audit log."""
+    entries = map(json.loads, (run / "audit" / f"{site}.jsonl").read_text().splitlines())
+    return {(entry["round"], entry["digest"]) for entry in entries if entry.get("purpose") == "Update"}
+
+
 def test_every_release_has_a_finished_an_interrupted_and_a_failed_run():
     assert FIRST in RELEASES
     assert {(release, name) for release in RELEASES for name in ("finished", "interrupted", "failed")} <= set(STORED)
+    assert {(LATEST, name) for name in STORED_RUNS} <= set(STORED)
 
 
 @pytest.mark.parametrize(("release", "name"), STORED)
@@ -51,8 +79,9 @@ def test_a_stored_run_is_read_whole(release, name):
     state = {"finished": "Complete", "failed": "Failed"}.get(name, "Interrupted")
     rounds = 4 if name == "finished" else 2
     assert (outcome.status.state, len(outcome.rounds)) == (state, rounds)
-    assert {site.name: site.contributed for site in outcome.sites} == {"a": rounds, "b": rounds}
-    assert outcome.sites[1].logged == {"round": rounds - 1}
+    assert {site.name: site.contributed for site in outcome.sites} == dict.fromkeys(sites_of(name), rounds)
+    sends_logged_values = runs_training_loop(name) and (release, name) not in PRIVATE
+    assert outcome.sites[1].logged == ({"round": rounds - 1} if sends_logged_values else {})
 
 
 @pytest.mark.parametrize("release", RELEASES)
@@ -61,21 +90,47 @@ def test_a_finished_run_can_be_exported(release):
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize(("release", "name"), STORED)
+@pytest.mark.parametrize(("release", "name"), REPEATABLE)
 def test_a_stored_run_resumes_to_the_model_of_an_undisturbed_one(release, name, tmp_path):
-    run = restored(release, name, tmp_path)
+    run = restore(release, name, tmp_path)
     page = build(run).read_text("utf-8")
     assert all(record.model_digest[:8] in page for record in read_outcome(run).rounds)
     fedjob(ROOT, tmp_path, "run", STORED_RUNS[name][0], "--resume")
     assert (run / "model.safetensors").read_bytes() == (tmp_path / "undisturbed.safetensors").read_bytes()
-    assert [trained(release, tmp_path, site) for site in "ab"] == [list("0123")] * 2, "each round once"
+    if runs_training_loop(name):
+        for site in sites_of(name):
+            assert trained(release, tmp_path, site) == list("0123"), "each round once"
     assert ("the job had ended before" in (run / "logs/server.log").read_text()) == (name == "finished")
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize(("release", "name"), PRIVATE)
+def test_a_stored_run_with_noise_continues_what_its_sites_have_spent(release, name, tmp_path):
+    run = restore(release, name, tmp_path)
+    stored_models = [record.model_digest for record in read_outcome(run).rounds]
+    stored_spending = {site: read_spending(run, site) for site in "ab"}
+    assert [stored_spending[site]["trainings"] for site in "ab"] == [3, 2]
+
+    fedjob(ROOT, tmp_path, "run", STORED_RUNS[name][0], "--resume")
+
+    rounds = read_outcome(run).rounds
+    assert [record.model_digest for record in rounds[:2]] == stored_models
+    assert [record.contributors for record in rounds] == [("a", "b")] * 4
+    status = json.loads((run / "status.json").read_text())
+    for site in "ab":
+        [[multiplier, sample_rate, _]] = stored_spending[site]["mechanisms"]
+        spending = read_spending(run, site)
+        assert spending["mechanisms"] == [[multiplier, sample_rate, 4]]
+        assert (spending["trainings"], spending["irregular"]) == (4, False)
+        assert 2.99 < status["privacy"]["sites"][site]["epsilon"] <= 3
+        assert trained(release, tmp_path, site) == list("0123")
+        assert sorted(number for number, _ in released_updates(run, site)) == [0, 1, 2, 3], "one draw of noise a round"
 
 
 @pytest.mark.integration
 def test_a_server_that_restarts_on_the_state_of_the_first_release_keeps_its_result(tmp_path):
     """As on a cluster, where a new server continues the same attempt."""
-    run = restored(FIRST, "failed", tmp_path)
+    run = restore(FIRST, "failed", tmp_path)
     before = read_outcome(run).status
     edit(run / "state/run.json", attempt=0)
     fedjob(ROOT, tmp_path, "run", "fedavg.yaml", "--resume", code=1)
@@ -86,7 +141,7 @@ def test_a_server_that_restarts_on_the_state_of_the_first_release_keeps_its_resu
 
 @pytest.mark.integration
 def test_a_run_of_the_first_release_keeps_its_default_quorum_through_several_resumes(tmp_path):
-    run = restored(FIRST, "interrupted", tmp_path)
+    run = restore(FIRST, "interrupted", tmp_path)
     for path in (tmp_path / "fedavg.yaml", run / "job.yaml"):
         path.write_text(path.read_text().replace("required: true", "required: false"))
     (tmp_path / "crash").touch()
@@ -98,7 +153,7 @@ def test_a_run_of_the_first_release_keeps_its_default_quorum_through_several_res
 
 
 def test_the_record_of_the_first_release_is_read_from_its_three_files(tmp_path):
-    state = restored(FIRST, "failed", tmp_path) / "state"
+    state = restore(FIRST, "failed", tmp_path) / "state"
     digest = (state / "initial.digest").read_text()
     record = JobRecord(state, 1)
     assert (record.initial_model, record.result("job").state) == (digest, "Failed")
@@ -110,7 +165,7 @@ def test_the_record_of_the_first_release_is_read_from_its_three_files(tmp_path):
 
 
 def test_a_record_that_was_written_without_reading_those_files_keeps_the_initial_model(tmp_path):
-    state = restored(FIRST, "interrupted", tmp_path) / "state"
+    state = restore(FIRST, "interrupted", tmp_path) / "state"
     record = {"version": 1, "initialModel": "", "departed": {"attempt": 2, "sites": {}}, "end": {}}
     (state / "job.json").write_text(json.dumps(record))
     assert JobRecord(state, 3).initial_model == (state / "initial.digest").read_text()
@@ -125,7 +180,7 @@ def test_a_damaged_or_newer_conclusion_is_not_taken_for_none(text, tmp_path):
 
 @pytest.mark.parametrize("file", ["history.jsonl", "metrics.jsonl", "status.json"])
 def test_a_record_of_a_newer_version_is_refused(file, tmp_path):
-    path = restored(RELEASES[0], "finished", tmp_path) / file
+    path = restore(RELEASES[0], "finished", tmp_path) / file
     path.write_text(path.read_text().replace("}\n", ',"version":2}\n'))
     done = CliRunner().invoke(app, ["report", str(path.parent)])
     assert done.exit_code == 2
@@ -133,7 +188,7 @@ def test_a_record_of_a_newer_version_is_refused(file, tmp_path):
 
 
 def test_a_report_that_cannot_be_written_is_named_in_one_line(tmp_path):
-    folder = restored(RELEASES[0], "finished", tmp_path)
+    folder = restore(RELEASES[0], "finished", tmp_path)
     (folder / "report.html").unlink(missing_ok=True)
     (folder / "report.html").mkdir()  # unlike a read-only folder, this stops root too
     done = CliRunner().invoke(app, ["report", str(folder)])
@@ -163,7 +218,7 @@ def test_a_damaged_marker_is_named(text, tmp_path):
 
 @pytest.mark.integration
 def test_a_run_of_a_newer_version_is_not_resumed_and_stays_as_it_is(tmp_path):
-    run = restored(RELEASES[0], "interrupted", tmp_path)
+    run = restore(RELEASES[0], "interrupted", tmp_path)
     (run / formats.FILE).write_text('{"chunkTable": 2}')
     before = contents(run)
     said = fedjob(ROOT, tmp_path, "run", "fedavg.yaml", "--resume", code=2)
@@ -173,7 +228,7 @@ def test_a_run_of_a_newer_version_is_not_resumed_and_stays_as_it_is(tmp_path):
 
 @pytest.mark.integration
 def test_a_site_leaves_kept_state_of_a_newer_version_alone(tmp_path):
-    run = restored("20a10a60", "interrupted-scaffold", tmp_path)
+    run = restore("20a10a60", "interrupted-scaffold", tmp_path)
     (run / "state/sites/b" / formats.FILE).write_text('{"keptState": 2}')
     before = contents(run / "state/sites/b")
     fedjob(ROOT, tmp_path, "run", "scaffold.yaml", "--resume", code=1)

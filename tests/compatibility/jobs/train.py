@@ -13,8 +13,9 @@ import fedjob
 
 disturb = Path(os.environ["DISTURB"])
 fedjob.init({"w": np.zeros(4, np.float32)})
+print(fedjob.__file__)  # noqa: T201 - tests check which version a site runs
 site = fedjob.get_site_name()
-weight = {"a": 1, "b": 3}[site]
+weight = {"a": 1, "b": 3, "c": 4}[site]
 keeps = fedjob.get_config()["workflow"]["type"] == "SCAFFOLD"
 
 while fedjob.is_running():
