@@ -38,6 +38,7 @@ from .. import double_masking, fixed_point, masks
 from ..dither import DITHERED
 from ..fixed_point import Scale
 from ..roster import Frozen, Member, Roster, read, shares, to_json
+from ..shares import read_shares
 from ..tasks import (
     DIGEST,
     FROZEN,
@@ -294,16 +295,6 @@ class _Sum:
         coarse = any(spec.dtype in FLOATS - {*DITHERED} for spec in self._sent.specs)
         if coarse and not roster.has_equal_weights and not self._settings.noised:
             self._peers.warn("CoarseUpdates", _COARSE)
-
-
-def shares_part(by_site: Mapping[str, bytes]) -> Tree:
-    """Return shares as a part."""
-    return opaque(to_json({site: share.hex() for site, share in by_site.items()}))
-
-
-def read_shares(data: bytes) -> dict[str, bytes]:
-    """Parse the bytes of a `shares_part`. Raises ValueError."""
-    return {site: bytes.fromhex(share) for site, share in read(dict[str, str], data).items()}
 
 
 def _shares_of(roster: Roster) -> OpaqueBytes:

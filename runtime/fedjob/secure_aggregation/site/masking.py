@@ -37,7 +37,7 @@ from .. import fixed_point
 from ..dither import dithered
 from ..double_masking import Participant
 from ..roster import Frozen, Roster, objection, objection_to_mask, read, to_json
-from ..server.summing import shares_part
+from ..shares import shares_part
 from ..tasks import DIGEST, FROZEN, INTRODUCTIONS, MASK, MASKED, NEW_KEY, OPEN, ROSTER, SCORES, SEALED, SHARES
 from .frozen_updates import FrozenUpdates, NotFinite
 from .masked_scores import MaskedScores
