@@ -96,7 +96,13 @@ lint: $(VENV)/.installed  ## run linters and type checks
 surface: $(VENV)/.installed  ## add today's public names, flags and fields to the snapshot that may only grow
 	PYTHONPATH=tests $(PY) -m harness.surface.current
 
-references: $(VENV)/.installed  ## write the API and CLI references from the docstrings and the help
+references: $(VENV)/.installed  ## regenerate the CRDs, the charts' schemas and the generated reference pages
+	$(PY) -m fedjob_operator.crds.generate crds
+	$(PY) hack/chart-schema
+	$(PY) -m fedjob.jobfile.reference > docs/reference/job.md
+	$(PY) -m fedjob.jobfile.reference resources > docs/reference/resources.md
+	$(PY) -m fedjob.jobfile.reference limits > docs/reference/limits.md
+	PYTHONPATH=tests $(PY) -m harness.combinations > docs/reference/combinations.md
 	PYTHONPATH=tests $(PY) -m harness.reference
 
 lock: $(VENV)/.installed  ## pin all dependencies; after a change of pyproject.toml: make lock PART=hashes
