@@ -67,6 +67,11 @@ def violation(wanted: Wanted, present: Certificate | None, now: datetime) -> str
     return next((found for check in CHECKS if (found := check(given))), "")
 
 
+def is_usable(wanted: Wanted, present: Certificate, now: datetime) -> bool:
+    """Return whether a pod can run with the present certificate, even if that is due for renewal."""
+    return present.identity == wanted.identity and now < present.not_after
+
+
 def renewal_time(present: Certificate, key: str) -> datetime:
     """Return when to renew a certificate: after two thirds of its lifetime, with a jitter fixed per Secret."""
     life = present.not_after - present.not_before

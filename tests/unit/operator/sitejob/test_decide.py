@@ -13,6 +13,7 @@ from fedjob.security.spiffe import Identity, spiffe
 from fedjob_operator import names
 from fedjob_operator.controllers.common.conditions import State
 from fedjob_operator.controllers.federatedjob import decide as hub
+from fedjob_operator.controllers.federatedjob.context import Context
 from fedjob_operator.controllers.federatedjob.manifests.site_job import site_job as assignment
 from fedjob_operator.controllers.federatedjob.persisted import PersistedState
 from fedjob_operator.controllers.sitejob import last_words
@@ -216,8 +217,8 @@ def site_job(status: dict[str, Any] | None = None, *, attempt: int = 2, suspend:
         "apiVersion": names.FEDERATED_JOB.api_version, "kind": "FederatedJob",
         "metadata": {"name": "j", "namespace": "n", "uid": "uid-j"}, "spec": body,
     }  # fmt: skip
-    case = hub.Context(Observed(job=raw), hub.read(raw), LATER, SETTINGS, TRUST)
-    of = case.of(PersistedState(attempt=attempt))
+    context = Context(Observed(job=raw), hub.read(raw), LATER, SETTINGS, TRUST)
+    of = context.make_manifest_input(PersistedState(attempt=attempt))
     made = assignment(of, "a", "n", forgiven=0, suspend=suspend)
     metadata = {**made["metadata"], "uid": "uid-sj", "generation": 3}
     return {**made, "metadata": metadata, "status": status or {}}

@@ -1,0 +1,60 @@
+"""A job that may not start its server yet: it waits for its initial model, or for its turn.  PURE"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from ....resources.plan import Plan
+from ...common.conditions import FALSE, State
+from .. import acceptance, initial_model, persisted
+from ..context import Context
+from ..initial_model import InitialStep
+from ..persisted import PersistedState
+
+
+def prepare_initial_model(context: Context, memory: PersistedState) -> tuple[PersistedState, InitialStep]:
+    """Return the job's new state, and the step that brings a file or an earlier job's model to the server's volume."""
+    has_had_server = memory.server.run > 0
+    initial = context.spec.model.initial
+    needs_model_on_volume = initial is not None and initial.object is None
+
+    refusal = None
+    if needs_model_on_volume and not has_had_server:
+        # Such a job gets its volume before it starts, so what concerns the volume is settled early.
+        if memory.started_at is None:
+            memory = replace(memory, storage_class=context.choose_storage_class(memory))
+        refusal = acceptance.check_server(context, memory) or acceptance.check_names(context)
+
+    manifest_input = context.make_manifest_input(memory)
+    step = initial_model.step(manifest_input, context.seen, context.now, served=has_had_server, barred=refusal)
+    return replace(memory, initial=step.model), step
+
+
+def wait_for_initial_model(context: Context, memory: PersistedState, accepted: State, admitted: State) -> Plan:
+    """Return the plan while the initial model is not on the volume. admitted: the condition that says why."""
+    if _is_under_way(memory):
+        memory = persisted.waits(memory, context.now, held=True)  # pauses the deadlines
+    if context.seen.last_error:
+        return context.report(memory, accepted)  # the volume may be refused, and the status shows that instead
+    return context.report(memory, accepted, admitted=admitted)
+
+
+def must_wait_for_turn(context: Context, memory: PersistedState) -> bool:
+    """Return whether the namespace has as many jobs ahead of this one as may run at a time."""
+    limit = context.settings.jobs_at_once
+    if not limit or _is_under_way(memory):
+        return False
+    return context.seen.ahead >= limit
+
+
+def wait_for_turn(context: Context, memory: PersistedState, accepted: State) -> Plan:
+    """Return the plan while older jobs of the namespace go first."""
+    limit = context.settings.jobs_at_once
+    jobs_run = "1 job per namespace runs" if limit == 1 else f"{limit} jobs per namespace run"
+    admitted = State(FALSE, "WaitingForTurn", f"{jobs_run} at a time; older jobs go first")
+    return context.report(memory, accepted, admitted=admitted)
+
+
+def _is_under_way(memory: PersistedState) -> bool:
+    """Return whether the job has started, and has not been suspended since."""
+    return memory.started_at is not None and memory.suspended_since is None

@@ -1,0 +1,146 @@
+"""A job that should run: its server, the assignments of its sites, and the watch for its result.  PURE"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from ....resources.plan import Plan
+from ...common.conditions import TRUE, State
+from ...common.diff import soonest
+from .. import (
+    absences,
+    acceptance,
+    assignments,
+    deadlines,
+    liveness,
+    outcome,
+    persisted,
+    server_certificate,
+    server_jobs,
+    server_run,
+    sites,
+    waiting,
+)
+from ..context import Context
+from ..persisted import PersistedState
+from ..server_certificate import CertificateStep
+from ..server_jobs import ServerDecision
+from ..server_run import ServerStep
+from ..sites import SiteView
+from ..status import StatusInput, compose
+
+
+def plan(context: Context, memory: PersistedState, accepted: State) -> Plan:
+    """Return the plan for a job that nothing holds back."""
+    # A job that was suspended begins its next attempt.
+    memory = persisted.resumed(memory, context.now, active=server_jobs.is_active(context, memory))
+    context = context.enter_attempt(memory.attempt)
+
+    # Observe the server and the sites.
+    step = server_run.step(memory.server, context.seen, context.spec, context.completed_rounds, context.now)
+    refusal = acceptance.check_server(context, memory)
+    if refusal is not None and step.verdict is None:
+        return context.report(memory, refusal)
+    views = _view_sites(context, step.ready)
+    memory = _record_start(context, memory)
+    memory = persisted.waits(memory, context.now, held=waiting.is_held(memory.quorum, views))
+
+    # Decide on the server first, because the sites wait for it.
+    server = server_jobs.decide(context, memory, step, views)
+    memory = _record_server(context, memory, server.step)
+    certificate = server_certificate.NOT_NEEDED if server.is_idle else server_certificate.step(context, memory)
+    site_jobs = assignments.build(context, memory, views, with_pods=_choose_sites_with_pods(context, memory, views))
+    views = assignments.drop_stale_refusals(context.seen, views, site_jobs)
+
+    # End the job, or bring its objects up to date.
+    facts = _gather_facts(context, memory, accepted, server, certificate, views)
+    if result := outcome.find(context, memory, server.step, views):
+        return outcome.record(context, facts, result)
+    obsolete_jobs = server_jobs.delete_obsolete(context, memory, server)
+    return replace(
+        compose(facts),
+        issue=certificate.issue,
+        apply=context.select_writes(server_jobs.build_supporting_objects(server) + site_jobs),
+        create=server_jobs.create_missing(context, server),
+        delete=obsolete_jobs + assignments.delete_unwanted(context.seen, site_jobs),
+        again=_schedule_next_reconcile(context, memory, server, certificate, views),
+    )
+
+
+def _view_sites(context: Context, ready: State) -> tuple[SiteView, ...]:
+    """Return the job's sites, with a note on each revoked one that a ready server still works with."""
+    views = sites.views(context.spec, context.seen, context.completed_rounds)
+    if ready.status != TRUE:
+        return views
+    return sites.unenforced(views, absences.find_known_to_server(context))
+
+
+def _record_start(context: Context, memory: PersistedState) -> PersistedState:
+    """Record what is fixed when a job starts, and when its first round begins."""
+    if memory.started_at is None:
+        memory = replace(memory, started_at=context.now, storage_class=context.choose_storage_class(memory))
+    if memory.running_at is None and context.reported_state == "Running":
+        memory = replace(memory, running_at=context.now)
+    settings = context.make_manifest_input(memory).settings
+    return replace(memory, image=settings.runtime_image, server_image=settings.server_image)
+
+
+def _record_server(context: Context, memory: PersistedState, step: ServerStep) -> PersistedState:
+    """Record the server's new state, and release the sites once it is ready."""
+    if step.start:
+        # The new run may go back to an older checkpoint, and report fewer rounds.
+        memory = replace(memory, completed_rounds=max(memory.completed_rounds, context.completed_rounds))
+    if step.ready.status == TRUE:
+        memory = replace(memory, released=True)
+    return replace(memory, server=step.server)
+
+
+def _choose_sites_with_pods(context: Context, memory: PersistedState, views: Sequence[SiteView]) -> set[str]:
+    """Return the names of the sites that may run pods: none until the server has been ready in this attempt."""
+    is_queued = context.spec.scheduling.queue_name is not None  # a queue admits only Jobs that exist
+    if memory.released or is_queued:
+        return {view.name for view in views}
+    return set()
+
+
+def _gather_facts(
+    context: Context,
+    memory: PersistedState,
+    accepted: State,
+    server: ServerDecision,
+    certificate: CertificateStep,
+    views: Sequence[SiteView],
+) -> StatusInput:
+    """Return what the job's status is composed from."""
+    return StatusInput(
+        seen=context.seen,
+        memory=memory,
+        accepted=accepted,
+        now=context.now,
+        job=context.job,
+        certified=certificate.ready,
+        server=server.step.ready,
+        stalled=liveness.find_stall(context, memory, server.step.ready),
+        views=views,
+        absent=absences.find(context, views),
+        tracking=server.tracking,
+    )
+
+
+def _schedule_next_reconcile(
+    context: Context,
+    memory: PersistedState,
+    server: ServerDecision,
+    certificate: CertificateStep,
+    views: Sequence[SiteView],
+) -> float | None:
+    """Return the seconds until time alone may change the plan. Any other change arrives as an event."""
+    return soonest(
+        certificate.again,
+        server.step.again,
+        server.seconds_until_idle,
+        deadlines.schedule_check(context, memory),
+        liveness.schedule_check(context, memory, server.step.ready),
+        absences.seconds_for_server_to_react(context, server.step.ready, views),
+    )
