@@ -17,7 +17,8 @@ from fedjob_operator.controllers.federatedjob.context import Context
 from fedjob_operator.controllers.federatedjob.manifests.site_job import site_job as assignment
 from fedjob_operator.controllers.federatedjob.persisted import PersistedState
 from fedjob_operator.controllers.sitejob import last_words
-from fedjob_operator.controllers.sitejob.decide import Script, SiteStep, desired_state, step
+from fedjob_operator.controllers.sitejob.decide import desired_state
+from fedjob_operator.controllers.sitejob.script_run import Script, SiteStep, step
 from fedjob_operator.resources.observed import BatchJob, Certificate, Child, Observed, ObservedSite, Pod
 from fedjob_operator.resources.plan import NOTHING, Delete, Plan
 from fedjob_operator.resources.trust import Trust

@@ -1,0 +1,64 @@
+"""Whether a site accepts a SiteJob: reading it and the SitePolicy, and asking that policy.  PURE"""
+
+from __future__ import annotations
+
+from datetime import datetime
+from typing import Final
+
+from pydantic import ValidationError
+
+from fedjob.api import PolicySpec, SiteJobSpec
+from fedjob.errors import IdentityError
+from fedjob.jobfile.errors import dotted
+from fedjob.jobfile.schema import as_written
+from fedjob.policy.decision import Decision, decide
+from fedjob.security.spiffe import Identity
+
+from ...resources.observed import ObservedSite, moment
+from ..common.conditions import FALSE, State
+from .policy import pruned
+
+# By the model that rejects an object: the object's name in a message, and the remedy.
+_UNREADABLE: Final = {
+    SiteJobSpec.__name__: ("assignment", "run the same operator version at the hub and the site"),
+    PolicySpec.__name__: ("SitePolicy", "use an operator and CustomResourceDefinitions of the same version"),
+}
+
+
+def read_spec(seen: ObservedSite) -> SiteJobSpec:
+    """Return the assignment. Raises ValidationError."""
+    return SiteJobSpec.model_validate(seen.site_job["spec"], by_name=False)
+
+
+def read_policy(seen: ObservedSite) -> PolicySpec | None:
+    """Return the site's policy, None if it has none. Raises ValidationError."""
+    if seen.policy is None:
+        return None
+    return PolicySpec.model_validate(seen.policy["spec"], by_name=False)
+
+
+def explain_unreadable(error: ValidationError) -> State:
+    """Return the condition Accepted for an error of `read_spec` or `read_policy`."""
+    subject, remedy = _UNREADABLE[error.title]
+    first = error.errors()[0]
+    field = dotted(as_written(("spec", *first["loc"])))
+    return State(FALSE, "Refused", f"cannot evaluate the {subject}: {field}: {first['msg']}; {remedy}")
+
+
+def check_inputs(seen: ObservedSite, spec: SiteJobSpec, policy: PolicySpec | None) -> State | None:
+    """Return the condition Accepted if the assignment has no valid identity or the policy has lost a protection."""
+    try:
+        Identity(spec.trust_domain, spec.job.uid, spec.site)
+    except IdentityError as error:
+        return State(FALSE, "Refused", f"spec.job.uid: {error}")
+    if seen.policy is None or policy is None:
+        return None
+    return pruned(seen.policy, policy)
+
+
+def ask_policy(seen: ObservedSite, spec: SiteJobSpec, policy: PolicySpec | None, now: datetime) -> Decision:
+    """Return the policy's decision. One with a quote holds only if the site's ledger has been read."""
+    metadata = seen.site_job["metadata"]
+    created = moment(metadata.get("creationTimestamp"))
+    account = None if seen.ledger is None else seen.ledger.account(metadata["uid"])
+    return decide(policy, spec, now, seen.kept_approval, created, account)

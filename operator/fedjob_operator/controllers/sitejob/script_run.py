@@ -1,0 +1,182 @@
+"""Runs and restarts of a site's training script.  PURE
+
+The site counts every restart; the hub tells it how many are forgiven, because only the hub knows the
+completed rounds. Without the hub, a site therefore keeps restarting its script until the restart budget is
+used up.
+"""
+
+from __future__ import annotations
+
+import sys
+from dataclasses import dataclass, replace
+from datetime import datetime
+from typing import Final
+
+from fedjob.api import SiteJobSpec
+from fedjob.api.endings import for_good, spent
+from fedjob.api.restart_policy import Budget
+
+from ... import names
+from ...resources.observed import BatchJob, ObservedSite, Pod, Raw, condition
+from ..common import refused
+from ..common.conditions import FALSE, TRUE, State, present
+from ..common.run import (
+    Limits,
+    RunFailure,
+    between_runs,
+    pause_seconds,
+    previous_run_alive,
+    run_condition,
+    run_failure,
+)
+
+NOT_STARTED: Final = State(FALSE, "NotStarted")
+_UNFINISHED: Final = State(FALSE, "NotFinished")
+_NO_MORE_RUNS: Final = State(FALSE, "Finished")
+
+_NO_JOB_SECONDS: Final = 5.0  # until the next check of a run that has no Job yet
+_FAILED_JOB_SECONDS: Final = 15.0  # until the next check of a failed run whose pods may be alive
+_HUB_REFILLS: Final = sys.maxsize  # rounds; the hub refills the budget, by `spec.restarts.forgiven`
+
+
+@dataclass(frozen=True)
+class Script:
+    """The script's state in the status.
+
+    attempt: the job's attempt that the present run belongs to. run: the present run, 0 before the first.
+    last: how the last run that failed has ended.
+    """
+
+    attempt: int = 0
+    run: int = 0
+    restarts: int = 0
+    last: str = ""
+
+
+@dataclass(frozen=True)
+class SiteStep:
+    """The next step for the script.
+
+    script: its new state. running, finished: the conditions of these names.
+    start: create the Job of its run. again: seconds to the next check.
+    """
+
+    script: Script
+    running: State
+    finished: State = _UNFINISHED
+    start: bool = False
+    again: float | None = None
+
+
+def recall(seen: ObservedSite) -> Script:
+    """Read the script's state from the SiteJob's status."""
+    status: Raw = seen.site_job.get("status") or {}
+    return Script(
+        attempt=int(status.get("attempt") or 0),
+        run=int(status.get("run") or 0),
+        restarts=int(status.get("restarts") or 0),
+        last=str(status.get("lastTermination") or ""),
+    )
+
+
+def has_finished(seen: ObservedSite, attempt: int) -> bool:
+    """Return whether the status shows that the script has ended for good in this attempt."""
+    return condition(seen.site_job, "Finished")[0] == TRUE and recall(seen).attempt == attempt
+
+
+def halt(seen: ObservedSite, running: State) -> SiteStep:
+    """Return the step for a script that may not run. One that has finished keeps its result."""
+    finished = present(seen.site_job, "Finished")
+    return SiteStep(recall(seen), running, finished if finished.status == TRUE else _UNFINISHED)
+
+
+def find_unrecorded_end(seen: ObservedSite, spec: SiteJobSpec, now: datetime) -> SiteStep | None:
+    """Return the step for a script that has ended for good, if the status does not show that yet."""
+    if condition(seen.site_job, "Finished")[0] == TRUE:
+        return None
+    next_step = step(recall(seen), seen, spec, now)
+    return next_step if next_step.finished.status == TRUE else None
+
+
+def step(script: Script, seen: ObservedSite, spec: SiteJobSpec, now: datetime) -> SiteStep:
+    """Return the next step for a script that should run."""
+    if script.attempt != spec.job.attempt:
+        return _begin_attempt(script, seen, spec.job.attempt)
+    job = next((job for job in seen.jobs if job.run == script.run), None)
+    if job is None or job.leaving:
+        return _await_job(script, seen, is_gone=job is None)
+    if not job.finished:
+        return _observe_run(script, job, seen, spec)
+    if job.finished == "Complete":
+        return SiteStep(script, _NO_MORE_RUNS, State(TRUE, "Succeeded"))
+
+    failure = _judge_failure(script, job, seen, spec)
+    if finished := _describe_final_failure(failure, spec):
+        return SiteStep(replace(script, last=failure.message), _NO_MORE_RUNS, finished)
+    return _restart(script, job, seen, failure, now)
+
+
+def _begin_attempt(script: Script, seen: ObservedSite, attempt: int) -> SiteStep:
+    """Start a new run for a new attempt, once the pods of the old one have ended."""
+    if obstacle := previous_run_alive(seen.pods):
+        return SiteStep(script, obstacle, again=_NO_JOB_SECONDS)
+    return SiteStep(replace(script, attempt=attempt, run=script.run + 1), NOT_STARTED, start=True)
+
+
+def _await_job(script: Script, seen: ObservedSite, *, is_gone: bool) -> SiteStep:
+    """Create the Job of a run that is counted already, once no Job of its name and no pod is in the way."""
+    obstacle = previous_run_alive(seen.pods)
+    if seen.last_error:
+        running = refused.condition(seen.last_error, names.CLIENT)
+    else:
+        running = between_runs(obstacle, present(seen.site_job, "Running"))
+    return SiteStep(script, running, start=is_gone and obstacle is None, again=_NO_JOB_SECONDS)
+
+
+def _observe_run(script: Script, job: BatchJob, seen: ObservedSite, spec: SiteJobSpec) -> SiteStep:
+    """Report on a run that has not ended. It names the last failure until the hub has forgiven that."""
+    message = ""
+    if script.last and script.restarts > spec.restarts.forgiven:
+        message = f"restarted: {script.last}"
+    if_ready = State(TRUE, "Running", message)
+    running = run_condition(job, _select_pods(seen, script.run), if_ready, present(seen.site_job, "Running"))
+    return SiteStep(script, running)
+
+
+def _judge_failure(script: Script, job: BatchJob, seen: ObservedSite, spec: SiteJobSpec) -> RunFailure:
+    """Apply the job's failure rules and the restart budget to a run that has failed."""
+    budget = Budget(spec.restarts.allowed, _HUB_REFILLS, used=script.restarts - spec.restarts.forgiven)
+    limits = Limits(spec.trainer.resources.limits, "spec.trainer.resources")
+    return run_failure(job, _select_pods(seen, script.run), "Client", spec.restarts.rules, limits, budget)
+
+
+def _describe_final_failure(failure: RunFailure, spec: SiteJobSpec) -> State | None:
+    """Return the condition Finished if no run follows the failure, else None."""
+    if failure.action == "FailSite":
+        return State(TRUE, "SiteFailedByRule", failure.with_remedy(failure.how))
+    if failure.action == "FailJob":
+        return State(TRUE, "JobFailedByRule", failure.with_remedy(failure.how))
+    if failure.action == "Exhausted":
+        why = for_good(failure.how, spent(spec.restarts.allowed))
+        return State(TRUE, "RestartBudgetExhausted", failure.with_remedy(why))
+    return None
+
+
+def _restart(script: Script, job: BatchJob, seen: ObservedSite, failure: RunFailure, now: datetime) -> SiteStep:
+    """Count the next run, once the pods of the failed one have ended and the back-off has passed."""
+    obstacle = previous_run_alive(seen.pods)
+    if obstacle and not job.lingers:  # a Job that lingers is deleted once the next run is counted
+        return SiteStep(script, obstacle, again=_FAILED_JOB_SECONDS)
+    running = State(FALSE, failure.reason, failure.message)
+    back_off_seconds = pause_seconds(failure, job, now)
+    if back_off_seconds > 0:
+        return SiteStep(script, running, again=back_off_seconds)
+
+    script = replace(script, run=script.run + 1, last=failure.message)
+    if failure.action == "Restart":  # other ends, such as a disruption, do not count against the budget
+        script = replace(script, restarts=script.restarts + 1)
+    return SiteStep(script, running, start=obstacle is None)
+
+
+def _select_pods(seen: ObservedSite, run: int) -> list[Pod]:
+    return [pod for pod in seen.pods if pod.run == run]
