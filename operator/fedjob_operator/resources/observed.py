@@ -133,6 +133,15 @@ class Pod:
         told = self.disrupted or self.deleted or self.exit_code == STOPPED
         return bool(self.killed) or (self.phase == "Failed" and not told)
 
+    @property
+    def waits_for_sidecar(self) -> bool:
+        """Whether a sidecar, injected or the tracker's, may keep the Job controller from seeing its process's end."""
+        if self.deleted:
+            return False
+        if self.lingers:
+            return True
+        return self.tracker is not None and (self.tracker.running or self.exit_code in _WITH_RESULT)
+
     def after(self, before: object) -> Pod:
         """Return this pod with `deleted` from its earlier state: a kubelet's last update changes the deletion time."""
         if not isinstance(before, Pod) or before.uid != self.uid:
@@ -182,20 +191,37 @@ class BatchJob:
 
     def by_processes(self, pods: Sequence[Pod]) -> BatchJob:
         """Return the Job as finished by the processes in its pods; the Job controller counts sidecars too."""
-        own = [pod for pod in pods if pod.run == self.run]
-        ended = [pod for pod in own if not pod.live]
-        complete = sum(pod.succeeded for pod in ended) >= self.completions
+        ended = [pod for pod in pods if pod.run == self.run and not pod.live]
         if self.finished:
-            cut_short = any(pod.exit_code == 0 and not pod.succeeded for pod in ended)
-            return replace(self, finished="Complete" if complete else "Failed" if cut_short else self.finished)
-        # The Job controller reports the others.
-        tracked = [pod for pod in ended if pod.tracker and (pod.tracker.running or pod.exit_code in _WITH_RESULT)]
-        held = [pod for pod in ended if (pod.lingers or pod in tracked) and not pod.deleted]
-        if self.suspended or not held or not (complete or any(not pod.succeeded for pod in held)):
+            return self._correct_result(ended)
+        if self.suspended:
             return self
-        at = max((pod.holding.until for pod in held if pod.holding.until), default=None)
+        return self._finish_before_sidecars(ended)
+
+    def _correct_result(self, ended: Sequence[Pod]) -> BatchJob:
+        """Return a Job that the Job controller has finished, with the result of its processes."""
+        if self._is_completed_by(ended):
+            return replace(self, finished="Complete")
+        was_cut_short = any(pod.exit_code == 0 and not pod.succeeded for pod in ended)
+        return replace(self, finished="Failed") if was_cut_short else self
+
+    def _finish_before_sidecars(self, ended: Sequence[Pod]) -> BatchJob:
+        """Return the Job as finished if pods that wait for a sidecar decide it. The Job controller reports the rest."""
+        held = [pod for pod in ended if pod.waits_for_sidecar]
+        if not held:
+            return self
+        if self._is_completed_by(ended):
+            finished = "Complete"
+        elif any(not pod.succeeded for pod in held):
+            finished = "Failed"
+        else:
+            return self
+        finished_at = max((pod.holding.until for pod in held if pod.holding.until), default=None)
         lingers = any(pod.lingers for pod in held)  # the kubelet ends the tracker's sidecar, and so keeps the log
-        return replace(self, finished="Complete" if complete else "Failed", finished_at=at, lingers=lingers)
+        return replace(self, finished=finished, finished_at=finished_at, lingers=lingers)
+
+    def _is_completed_by(self, ended: Sequence[Pod]) -> bool:
+        return sum(pod.succeeded for pod in ended) >= self.completions
 
 
 @dataclass(frozen=True, slots=True)
@@ -405,30 +431,51 @@ def _run_number(raw: Raw) -> int:
 
 def read_job(raw: Raw) -> BatchJob:
     """Parse a batch/v1 Job."""
+    metadata = raw["metadata"]
+    annotations = metadata.get("annotations") or {}
+    spec = raw.get("spec") or {}
     status = raw.get("status") or {}
-    ends = [c for c in status.get("conditions") or () if c["type"] in ("Complete", "Failed") and c["status"] == "True"]
-    end = ends[0] if ends else {}
-    counted = sum(status.get(count) or 0 for count in ("active", "succeeded", "failed", "terminating"))
-    pod = ((raw.get("spec") or {}).get("template") or {}).get("spec") or {}
+    end = _find_final_condition(status)
     return BatchJob(
-        name=raw["metadata"]["name"],
-        uid=raw["metadata"]["uid"],
+        name=metadata["name"],
+        uid=metadata["uid"],
         run=_run_number(raw),
         finished=end.get("type", ""),
         started_at=moment(status.get("startTime")),
         finished_at=moment(end.get("lastTransitionTime")),
         reason=end.get("reason", ""),
         message=end.get("message", ""),
-        suspended=bool((raw.get("spec") or {}).get("suspend")),
-        leaving="deletionTimestamp" in raw["metadata"],
-        unborn=not ends and counted < (raw.get("spec") or {}).get("parallelism", 1),
+        suspended=bool(spec.get("suspend")),
+        leaving="deletionTimestamp" in metadata,
+        unborn=not end and _count_pods(status) < spec.get("parallelism", 1),
         role=label(raw, ROLE_LABEL),
-        digest=(raw["metadata"].get("annotations") or {}).get(HASH_ANNOTATION, ""),
-        completions=int((raw.get("spec") or {}).get("completions") or 1),
-        restrictions=(raw["metadata"].get("annotations") or {}).get(RESTRICTIONS_ANNOTATION, ""),
-        outputs=(raw["metadata"].get("annotations") or {}).get(OUTPUTS_ANNOTATION, ""),
-        tracked=any(one["name"] == TRACKER for one in pod.get("initContainers") or ()),
+        digest=annotations.get(HASH_ANNOTATION, ""),
+        completions=int(spec.get("completions") or 1),
+        restrictions=annotations.get(RESTRICTIONS_ANNOTATION, ""),
+        outputs=annotations.get(OUTPUTS_ANNOTATION, ""),
+        tracked=_has_tracker(spec),
     )
+
+
+def _find_final_condition(job_status: Raw) -> Raw:
+    """Return the condition with which a Job has finished, empty if it has not."""
+    conditions: Iterable[Raw] = job_status.get("conditions") or ()
+    for found in conditions:
+        if found["type"] in ("Complete", "Failed") and found["status"] == "True":
+            return found
+    return {}
+
+
+def _count_pods(job_status: Raw) -> int:
+    """Return the number of pods that the Job controller has counted, in any state."""
+    return sum(job_status.get(state) or 0 for state in ("active", "succeeded", "failed", "terminating"))
+
+
+def _has_tracker(job_spec: Raw) -> bool:
+    """Return whether a Job's pods have the sidecar for spec.tracking."""
+    template = job_spec.get("template") or {}
+    pod_spec = template.get("spec") or {}
+    return any(container["name"] == TRACKER for container in pod_spec.get("initContainers") or ())
 
 
 def read_refusal(events: Iterable[Raw]) -> str:
@@ -462,48 +509,77 @@ def event_time(event: Raw) -> str:
 
 def read_pod(raw: Raw) -> Pod:
     """Parse a pod."""
+    metadata = raw["metadata"]
+    spec = raw.get("spec") or {}
     status = raw.get("status") or {}
     conditions = {c["type"]: c for c in status.get("conditions") or ()}
-    leaving = "deletionTimestamp" in raw["metadata"]
     inside = containers.read(raw)
-    own = containers.ended(inside.own)
     phase, lingers = _phase(raw, inside)
-    killed = status["reason"] if status.get("reason") in _KILLS else ""
-    node = (raw.get("spec") or {}).get("nodeName") or ""
-    silent = _silent(status, conditions, leaving)
-    problem, words = ("NodeLost", f"node {node} does not respond") if silent else diagnosis.pod(raw)
-    verdict, said = _last_words(own)
-    said, of_the_pod = _of_an_init_container(inside.failed_init) or said, _of_the_pod(status, conditions)
-    ready = inside.own.get("ready", conditions.get("Ready", {}).get("status") == "True")
-    found = Pod(
-        name=raw["metadata"]["name"],
-        uid=raw["metadata"]["uid"],
+    node = spec.get("nodeName") or ""
+    address = None if spec.get("hostNetwork") else status.get("podIP")  # on the host's network, it is the node's
+    pod = Pod(
+        name=metadata["name"],
+        uid=metadata["uid"],
         run=_run_number(raw),
         phase=phase,
-        ready=bool(ready) and not (leaving or silent),
-        leaving=leaving,
-        node=node,
-        exit_code=None if inside.failed_init else own.get("exitCode"),
-        verdict=verdict,
-        disrupted=conditions.get("DisruptionTarget", {}).get("status") == "True",
-        deleted=leaving and _asked_first(raw["metadata"], own),
-        out_of_memory=inside.out_of_memory,
-        mounting=_mounting(status, conditions) and not leaving and not problem,
-        problem=problem,
-        words=words or "; ".join(filter(None, (of_the_pod, said))),
-        holding=_holding(raw, conditions.get("PodScheduled", {}), own),
         lingers=lingers,
-        killed=killed,
-        killed_for=of_the_pod if killed else "",
-        awaited=inside.awaited,
+        leaving="deletionTimestamp" in metadata,
+        node=node,
+        address=address or "",
         claims=() if node else diagnosis.claims(raw),
-        report=final_report.read(own["message"]) if verdict else None,
-        audit_head=chain.last_head(str(own.get("message") or "")),
-        record=site_record.of_message(str(own.get("message") or "")),
-        address="" if (raw.get("spec") or {}).get("hostNetwork") else status.get("podIP") or "",
+        awaited=inside.awaited,
+        holding=_holding(raw, conditions.get("PodScheduled", {}), containers.ended(inside.own)),
         tracker=_tracker(inside) if inside.tracker else None,
     )
-    return _with_restarts(found, inside.own) if _restarts_in_place(raw) else found
+    pod = _add_process_end(pod, inside)
+    pod = _add_interruption(pod, raw, conditions, inside)
+    pod = _add_readiness(pod, raw, conditions, inside)
+    return _with_restarts(pod, inside.own) if _restarts_in_place(raw) else pod
+
+
+def _add_process_end(pod: Pod, inside: containers.Containers) -> Pod:
+    """Add how the pod's process ended, and what it wrote to its termination message."""
+    end = containers.ended(inside.own)
+    message = str(end.get("message") or "")
+    verdict, words = _last_words(end)
+    return replace(
+        pod,
+        exit_code=None if inside.failed_init else end.get("exitCode"),
+        out_of_memory=inside.out_of_memory,
+        verdict=verdict,
+        words=_of_an_init_container(inside.failed_init) or words,
+        report=final_report.read(end["message"]) if verdict else None,
+        audit_head=chain.last_head(message),
+        record=site_record.of_message(message),
+    )
+
+
+def _add_interruption(pod: Pod, raw: Raw, conditions: Mapping[str, Raw], inside: containers.Containers) -> Pod:
+    """Add whether the cluster has ended the pod, and put the cluster's message before that of the process."""
+    status = raw.get("status") or {}
+    message = _of_the_pod(status, conditions)
+    if status.get("reason") in _KILLS:
+        pod = replace(pod, killed=status["reason"], killed_for=message)
+    return replace(
+        pod,
+        disrupted=conditions.get("DisruptionTarget", {}).get("status") == "True",
+        deleted=pod.leaving and _asked_first(raw["metadata"], containers.ended(inside.own)),
+        words="; ".join(filter(None, (message, pod.words))),
+    )
+
+
+def _add_readiness(pod: Pod, raw: Raw, conditions: Mapping[str, Raw], inside: containers.Containers) -> Pod:
+    """Add whether the pod is ready, or what keeps it from running. The message of a problem replaces any other."""
+    status = raw.get("status") or {}
+    if _silent(status, conditions, pod.leaving):
+        return replace(pod, problem="NodeLost", words=f"node {pod.node} does not respond")
+    problem, words = diagnosis.pod(raw)
+    pod = replace(pod, problem=problem, words=words or pod.words)
+    if pod.leaving:
+        return pod
+    whole_pod_is_ready = conditions.get("Ready", {}).get("status") == "True"
+    ready = bool(inside.own.get("ready", whole_pod_is_ready))
+    return replace(pod, ready=ready, mounting=_mounting(status, conditions) and not problem)
 
 
 def _tracker(inside: containers.Containers) -> Sidecar:
@@ -659,36 +735,56 @@ def read_site(raw: Raw) -> Site:
 
 def read_site_job(raw: Raw) -> SiteJob:
     """Parse a SiteJob as seen by the hub, ignoring conditions that refer to an older spec or attempt."""
-    status, spec = raw.get("status") or {}, raw.get("spec") or {}
-    this_spec = status.get("observedGeneration") == raw["metadata"].get("generation")
-    this_attempt = status.get("attempt") == (spec.get("job") or {}).get("attempt")
-    accepted, running, finished = (condition(raw, kind) for kind in ("Accepted", "Running", "Finished"))
-    origin = spec.get("job") or {}
-    judged = (c.get("lastTransitionTime") or "" for c in status.get("conditions") or () if c["type"] == "Accepted")
+    metadata = raw["metadata"]
+    annotations = metadata.get("annotations") or {}
+    spec = raw.get("spec") or {}
+    status = raw.get("status") or {}
+    job = spec.get("job") or {}
+    restart_budget = spec.get("restarts") or {}
+    is_of_this_spec = status.get("observedGeneration") == metadata.get("generation")
+    is_of_this_attempt = status.get("attempt") == job.get("attempt")
     return SiteJob(
         site=label(raw, SITE_LABEL),
-        namespace=raw["metadata"]["namespace"],
-        name=raw["metadata"]["name"],
-        uid=raw["metadata"]["uid"],
-        accepted=accepted
-        if this_spec or accepted[0] == "True"
-        else _UNKNOWN,  # only a refusal revokes an earlier approval
-        running=running if this_attempt or running[0] != "True" else _UNKNOWN,
-        finished=finished if this_attempt or finished[0] != "True" else _UNKNOWN,
+        namespace=metadata["namespace"],
+        name=metadata["name"],
+        uid=metadata["uid"],
+        accepted=_read_acceptance(raw, is_of_this_spec=is_of_this_spec),
+        running=_read_script_condition(raw, "Running", is_of_this_attempt=is_of_this_attempt),
+        finished=_read_script_condition(raw, "Finished", is_of_this_attempt=is_of_this_attempt),
         restarts=int(status.get("restarts") or 0),
-        forgiven=int((spec.get("restarts") or {}).get("forgiven") or 0),
-        origin=f"{origin.get('namespace')}/{origin.get('name')}",
-        judged_at=next(judged, ""),
+        forgiven=int(restart_budget.get("forgiven") or 0),
+        origin=f"{job.get('namespace')}/{job.get('name')}",
+        judged_at=_read_transition_time(status, "Accepted"),
         remote=bool(label(raw, REMOTE_LABEL)),
-        job=str(origin.get("uid") or ""),
-        digest=str((raw["metadata"].get("annotations") or {}).get(HASH_ANNOTATION, "")),
-        created=str(raw["metadata"].get("creationTimestamp") or ""),
+        job=str(job.get("uid") or ""),
+        digest=str(annotations.get(HASH_ANNOTATION, "")),
+        created=str(metadata.get("creationTimestamp") or ""),
         usage=read_usage(raw),
         named="submitter" in spec,
-        earlier_rounds=int(origin.get("earlierRounds") or 0),
-        attempt=int(origin.get("attempt") or 1),
+        earlier_rounds=int(job.get("earlierRounds") or 0),
+        attempt=int(job.get("attempt") or 1),
         denied=is_denied(raw),
     )
+
+
+def _read_acceptance(site_job: Raw, *, is_of_this_spec: bool) -> tuple[str, str, str]:
+    """Return the condition Accepted. An acceptance outlasts an edit of the spec, as only a refusal revokes it."""
+    accepted = condition(site_job, "Accepted")
+    return accepted if is_of_this_spec or accepted[0] == "True" else _UNKNOWN
+
+
+def _read_script_condition(site_job: Raw, kind: str, *, is_of_this_attempt: bool) -> tuple[str, str, str]:
+    """Return the condition Running or Finished; Unknown if it is true only of an earlier attempt."""
+    found = condition(site_job, kind)
+    return found if is_of_this_attempt or found[0] != "True" else _UNKNOWN
+
+
+def _read_transition_time(status: Raw, kind: str) -> str:
+    """Return when a condition last changed its status, "" if that is unknown."""
+    for found in status.get("conditions") or ():
+        if found["type"] == kind:
+            return found.get("lastTransitionTime") or ""
+    return ""
 
 
 def is_denied(site_job: Raw) -> bool:
