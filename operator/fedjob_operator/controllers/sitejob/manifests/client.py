@@ -319,52 +319,94 @@ def _audit_variables(at: ClientContext) -> dict[str, str]:
 
 
 def _container(at: ClientContext, job_name: str, image: str) -> dict[str, Any]:
-    trainer, bundle = at.spec.trainer, at.policy.ca_bundle
-    asked = [variable for variable in trainer.env if variable.name != VISIBLE_GPUS]
-    of_the_site = {variable.name: variable.value_from for variable in asked if variable.value_from}
-    of_the_job = {variable.name: variable.value for variable in asked if variable.value is not None}
+    """Return the container of the training script."""
+    trainer = at.spec.trainer
     rendezvous = f"{job_name}-0.{at.owner.name}"
     command = code.command(trainer.command, trainer.processes_per_node, trainer.nodes, rendezvous)
+    made = container(names.CLIENT, image, command, trainer.resources.model_dump(exclude_defaults=True))
+    made["volumeMounts"] = _build_mounts(at)
+    if trainer.files:
+        made["workingDir"] = names.CODE_FOLDER
+    made["env"] = _build_environment(at)
+    made["ports"] = [metrics_port()]
+    return made
+
+
+def _build_mounts(at: ClientContext) -> list[dict[str, Any]]:
+    state_claim = at.policy.pods.state_claim
+    state_folder = state.folder(at.owner, at.spec, at.data, at.state) if state_claim else ""
+    found = [
+        *mounts(state_folder),
+        mount("shm", "/dev/shm", read_only=False),
+        *_audit_mounts(at),
+        *_privacy_mounts(at),
+        *outputs.mounts(at.policy, at.outputs),
+    ]
+    if at.spec.trainer.files:
+        found.append(mount(code.VOLUME, names.CODE_FOLDER))
+    if at.policy.ca_bundle is not None:
+        found.append(ca_bundle.mounted())
+    if at.data is not None:
+        volume = "state" if at.data.claim == state_claim else "data"  # a kubelet mounts a claim once
+        found.append(mount(volume, names.DATA_FOLDER, read_only=at.data.read_only, sub_path=at.data.sub_path or ""))
+    return found
+
+
+def _build_environment(at: ClientContext) -> list[dict[str, Any]]:
+    """Return the script's variables: those with a value, then those that the kubelet looks up."""
+    requested = [variable for variable in at.spec.trainer.env if variable.name != VISIBLE_GPUS]
+    job_values = {variable.name: variable.value for variable in requested if variable.value is not None}
+    job_sources = {variable.name: variable.value_from for variable in requested if variable.value_from}
+
+    # The job's values override the defaults, but not the operator's own variables.
+    values = _collect_default_variables(at) | job_values | _collect_own_variables(at)
+    plain = {name: value for name, value in values.items() if name not in job_sources}
+    job_references = [
+        {"name": name, "valueFrom": source.model_dump(exclude_none=True)} for name, source in job_sources.items()
+    ]
+    return [*environment(plain), *job_references, *_collect_own_references(at)]
+
+
+def _collect_default_variables(at: ClientContext) -> dict[str, str]:
+    """Return the variables that a job may override: fedjob's defaults, then the operator's, then the policy's."""
     variables = {
         **MALLOC_ENVIRONMENT,
         **FIXED_HASH_SEED,
         "PYTHONUNBUFFERED": "1",
         "PYTHONDONTWRITEBYTECODE": "1",
-        **base_variables(trainer.resources.limits),
+        **base_variables(at.spec.trainer.resources.limits),
         **at.settings.job_pods.variables,
         **{variable.name: variable.value for variable in at.policy.pods.env},
-        **(ca_bundle.variables() if bundle is not None else {}),
-        **of_the_job,
-        **expected_gpu(trainer.resources.limits),
-        **({TERMINATION_VARIABLE: names.TERMINATION_FILE} if trainer.processes_per_node * trainer.nodes > 1 else {}),
-        CONFIG_VARIABLE: f"{names.CONFIG_FOLDER}/{names.CONFIG_FILE}",
-        NAMESPACE_VARIABLE: at.spec.job.namespace,
-        **_audit_variables(at),
-        **({PRIVACY_VARIABLE: names.PRIVACY_MOUNT} if _privacy_mounts(at) else {}),
-        **outputs.variables(at.policy, at.progress),
-        **({PROXY_VARIABLE: at.settings.proxy_url} if at.settings.proxy_url and not at.settings.proxy_secret else {}),
     }
-    made = container(names.CLIENT, image, command, trainer.resources.model_dump(exclude_defaults=True))
-    kept = state.folder(at.owner, at.spec, at.data, at.state) if at.policy.pods.state_claim else ""
-    made["volumeMounts"] = [*mounts(kept), mount("shm", "/dev/shm", read_only=False), *_audit_mounts(at)]
-    made["volumeMounts"] += _privacy_mounts(at)
-    made["volumeMounts"] += outputs.mounts(at.policy, at.outputs)
-    if trainer.files:
-        made["volumeMounts"].append(mount(code.VOLUME, names.CODE_FOLDER))
-        made["workingDir"] = names.CODE_FOLDER
-    if bundle is not None:
-        made["volumeMounts"].append(ca_bundle.mounted())
+    if at.policy.ca_bundle is not None:
+        variables |= ca_bundle.variables()
+    return variables
+
+
+def _collect_own_variables(at: ClientContext) -> dict[str, str]:
+    """Return the variables through which the operator configures the client."""
+    trainer = at.spec.trainer
+    variables = dict(expected_gpu(trainer.resources.limits))
+    if trainer.processes_per_node * trainer.nodes > 1:
+        variables[TERMINATION_VARIABLE] = names.TERMINATION_FILE
+    variables[CONFIG_VARIABLE] = f"{names.CONFIG_FOLDER}/{names.CONFIG_FILE}"
+    variables[NAMESPACE_VARIABLE] = at.spec.job.namespace
+    variables |= _audit_variables(at)
+    if _privacy_mounts(at):
+        variables[PRIVACY_VARIABLE] = names.PRIVACY_MOUNT
+    variables |= outputs.variables(at.policy, at.progress)
+    if at.settings.proxy_url and not at.settings.proxy_secret:
+        variables[PROXY_VARIABLE] = at.settings.proxy_url
     if at.data is not None:
-        read_only, folder = at.data.read_only, at.data.sub_path or ""
-        volume = "state" if at.data.claim == at.policy.pods.state_claim else "data"  # a kubelet mounts a claim once
-        made["volumeMounts"].append(mount(volume, names.DATA_FOLDER, read_only=read_only, sub_path=folder))
         variables[DATA_VARIABLE] = names.DATA_FOLDER
-    plain = {name: value for name, value in variables.items() if name not in of_the_site}
-    references = [
-        {"name": name, "valueFrom": source.model_dump(exclude_none=True)} for name, source in of_the_site.items()
-    ]
+    return variables
+
+
+def _collect_own_references(at: ClientContext) -> list[dict[str, Any]]:
+    """Return those of the operator's variables that the kubelet looks up."""
+    references: list[dict[str, Any]] = []
     if secret := at.settings.proxy_secret:
         references.append({"name": PROXY_VARIABLE, "valueFrom": {"secretKeyRef": {"name": secret, "key": "url"}}})
     if isinstance(at.spec.workflow, PeerWorkflow):  # whatever the policy says: it may change before the pod starts
         references.append({"name": PEER_HOST_VARIABLE, "valueFrom": {"fieldRef": {"fieldPath": "status.podIP"}}})
-    return {**made, "env": [*environment(plain), *references], "ports": [metrics_port()]}
+    return references
