@@ -154,19 +154,36 @@ def _claim(policy: Raw) -> str | None:
 def _runs(seen: ObservedSite, plan: Plan) -> Runs:
     raw = _planned(seen, plan)
     run = int(raw["status"].get("run") or 0)
-    deleted = {target.uid for target in plan.delete}
-    going = [job.run for job in seen.jobs if not (job.finished or job.leaving or job.uid in deleted)]
-    stopped, begun = _why_stopped(raw), {job.run for job in seen.jobs} | {pod.run for pod in seen.pods}
-    heads = [(pod.run, pod.audit_head) for pod in seen.pods if pod.audit_head is not None]
-    anchored = seen.policy is not None and required_claim(seen.policy["spec"]) is not None
+    why_stopped = _why_stopped(raw)
+    is_awaited = not why_stopped and not _has_begun(seen, run)
     return Runs(
         starts=run if plan.create else 0,
-        active=run if run in going else 0,
-        awaited=0 if stopped or run in begun else run,
+        active=run if _continues(seen, plan, run) else 0,
+        awaited=run if is_awaited else 0,
         ends={job.run: _end(seen, job) for job in seen.jobs if job.finished},
-        otherwise=stopped or "Replaced",
-        anchor=max(heads, key=lambda one: one[0], default=None) if anchored else None,
+        otherwise=why_stopped or "Replaced",
+        anchor=_find_anchor(seen),
     )
+
+
+def _has_begun(seen: ObservedSite, run: int) -> bool:
+    """Return whether a Job or a pod of the run is known."""
+    return any(job.run == run for job in seen.jobs) or any(pod.run == run for pod in seen.pods)
+
+
+def _continues(seen: ObservedSite, plan: Plan, run: int) -> bool:
+    """Return whether the run has a Job that is still active once the plan is executed."""
+    deleted = {target.uid for target in plan.delete}
+    active = (job for job in seen.jobs if not job.finished and not job.leaving)
+    return any(job.run == run and job.uid not in deleted for job in active)
+
+
+def _find_anchor(seen: ObservedSite) -> tuple[int, Head] | None:
+    """Return the latest run that has left the head of its chain, and that head, if the policy has audit.claim."""
+    if seen.policy is None or required_claim(seen.policy["spec"]) is None:
+        return None
+    heads = [(pod.run, pod.audit_head) for pod in seen.pods if pod.audit_head is not None]
+    return max(heads, key=lambda one: one[0], default=None)
 
 
 def _why_stopped(raw: Raw) -> str:

@@ -90,28 +90,59 @@ def _uploaded(of: ServerContext, seen: Observed, claim: str) -> InitialStep:
 
 
 def _copied(of: ServerContext, seen: Observed, claim: str, now: datetime) -> InitialStep:
-    initial, source, gone = of.job.spec.model.initial, seen.source, _deletions(of, seen)
+    """Return the next step for the model of an earlier job. claim: UID of this job's claim, "" without a usable one."""
+    initial = of.job.spec.model.initial
     assert initial is not None
     assert initial.from_job is not None
     known = of.initial if of.initial.job == initial.from_job else InitialModel(job=initial.from_job)
-    if claim and known.claim_uid == claim and initial.digest in (None, known.digest):
-        return InitialStep(known, delete=gone)
-    known, what = replace(known, claim_uid=""), f"spec.model.initial.fromJob: {initial.from_job}"
-    if source is None or "deletionTimestamp" in source["metadata"] or known.job_uid not in ("", _uid(source)):
-        if any(job.finished == "Complete" for job in seen.copy_jobs) or any(pod.ready for pod in seen.copy_pods):
-            return _copying(of, seen, known, claim, now)  # the pod keeps the volume
-        why = "was deleted before its model was copied" if known.job_uid else "does not exist"
-        missing = State(FALSE, "InitialJobNotFound", f"{what} {why} in namespace {of.job.metadata.namespace}")
-        return InitialStep(known, refused=missing, delete=gone)
-    complete = condition(source, "Complete")[0] == TRUE
-    known = replace(known, job_uid=_uid(source), digest=known.digest or (_digest(source) if complete else ""))
+    is_on_volume = claim and known.claim_uid == claim
+    if is_on_volume and initial.digest in (None, known.digest):
+        return InitialStep(known, delete=_deletions(of, seen))
+
+    known = replace(known, claim_uid="")
+    source = _find_source(seen, known)
+    if source is not None:
+        return _copy_from_source(of, seen, source, known, claim, now)
+    if _has_reached_source_volume(seen):
+        return _copying(of, seen, known, claim, now)  # the pod keeps the volume
+    why = "was deleted before its model was copied" if known.job_uid else "does not exist"
+    message = f"{_name_source(known)} {why} in namespace {of.job.metadata.namespace}"
+    return InitialStep(known, refused=State(FALSE, "InitialJobNotFound", message), delete=_deletions(of, seen))
+
+
+def _find_source(seen: Observed, known: InitialModel) -> Raw | None:
+    """Return the earlier job; None if it is missing, is being deleted, or was replaced by one of the same name."""
+    source = seen.source
+    if source is None or "deletionTimestamp" in source["metadata"]:
+        return None
+    return source if known.job_uid in ("", _uid(source)) else None
+
+
+def _has_reached_source_volume(seen: Observed) -> bool:
+    """Return whether a pod is copying the model, or has copied it."""
+    return any(job.finished == "Complete" for job in seen.copy_jobs) or any(pod.ready for pod in seen.copy_pods)
+
+
+def _copy_from_source(
+    of: ServerContext, seen: Observed, source: Raw, known: InitialModel, claim: str, now: datetime
+) -> InitialStep:
+    """Return the next step while the earlier job exists: refuse it, wait for its end, or copy its model."""
+    is_complete = condition(source, "Complete")[0] == TRUE
+    known = replace(known, job_uid=_uid(source))
+    if is_complete and not known.digest:
+        known = replace(known, digest=_digest(source))
     if why := _unusable(of, seen, source, known):
-        return InitialStep(known, refused=State(FALSE, "InitialJobUnusable", f"{what} {why}"), delete=gone)
-    if not complete:
+        refused = State(FALSE, "InitialJobUnusable", f"{_name_source(known)} {why}")
+        return InitialStep(known, refused=refused, delete=_deletions(of, seen))
+    if not is_complete:
         state = (source.get("status") or {}).get("state") or "Pending"
-        waiting = State(FALSE, "WaitingForJob", f"{what} is not complete yet: {state}")
-        return InitialStep(known, waiting=waiting, delete=gone)
+        waiting = State(FALSE, "WaitingForJob", f"{_name_source(known)} is not complete yet: {state}")
+        return InitialStep(known, waiting=waiting, delete=_deletions(of, seen))
     return _copying(of, seen, known, claim, now)
+
+
+def _name_source(known: InitialModel) -> str:
+    return f"spec.model.initial.fromJob: {known.job}"
 
 
 def _uid(job: Raw) -> str:

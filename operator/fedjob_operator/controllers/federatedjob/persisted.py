@@ -66,15 +66,9 @@ def remember(job: Raw, spec: JobSpec | None, compatibility_version: str = "") ->
     """Read the state from a job's status. spec: source of the restart budget, None if it is invalid."""
     status: Raw = job.get("status") or {}
     server: Raw = status.get("server") or {}
-    policy = spec.failure_policy if spec else None
-    budget = Budget(
-        allowed=policy.server_restarts if policy else 0,
-        refill_rounds=policy.refill_on_rounds if policy else 1,
-        used=int(server.get("counted") or 0),
-        at_round=int(server.get("countedRound") or 0),
-    )
+    runtime_image = _read_text(status, "runtimeImage")
     return PersistedState(
-        attempt=int(status.get("attempt") or 1),
+        attempt=_read_count(status, "attempt") or 1,
         started_at=moment(status.get("startTime")),
         running_at=moment(status.get("runningTime")),
         suspended_since=moment(status.get("suspendedTime")),
@@ -82,25 +76,43 @@ def remember(job: Raw, spec: JobSpec | None, compatibility_version: str = "") ->
         waiting_since=moment(status.get("waitingTime")),
         waited_seconds=float(status.get("waitingSeconds") or 0),
         released=bool(server.get("released")),
-        storage_class=str(server.get("storageClassName") or ""),
-        server=Server(
-            run=int(server.get("run") or 0),
-            restarts=int(server.get("restarts") or 0),
-            budget=budget,
-            last=str(server.get("lastTermination") or ""),
-            aggregator_restarts=int(server.get("aggregatorRestarts") or 0),
-        ),
+        storage_class=_read_text(server, "storageClassName"),
+        server=_read_server(server, spec),
         initial=read_initial_model(job),
         verdict=_verdict(job),
         ended_at=moment(status.get("completionTime")),
-        image=str(status.get("runtimeImage") or ""),
-        quorum=_quorum(status, spec) if spec else int(status.get("quorum") or 0),
-        # Version 0.1 had one image for scripts and servers.
-        server_image=str(server.get("image") or status.get("runtimeImage") or ""),
+        image=runtime_image,
+        quorum=_quorum(status, spec) if spec else _read_count(status, "quorum"),
+        server_image=_read_text(server, "image") or runtime_image,  # version 0.1 had one image for scripts and servers
         compatibility_version=compatibility_version,
-        completed_rounds=int(server.get("completedRounds") or 0),
-        continued_after=int(server.get("continuedAfter") or 0),
+        completed_rounds=_read_count(server, "completedRounds"),
+        continued_after=_read_count(server, "continuedAfter"),
     )
+
+
+def _read_server(server: Raw, spec: JobSpec | None) -> Server:
+    """Read the server's runs and restarts from status.server. Without a valid spec, it has no restarts."""
+    budget = Budget(
+        allowed=spec.failure_policy.server_restarts if spec else 0,
+        refill_rounds=spec.failure_policy.refill_on_rounds if spec else 1,
+        used=_read_count(server, "counted"),
+        at_round=_read_count(server, "countedRound"),
+    )
+    return Server(
+        run=_read_count(server, "run"),
+        restarts=_read_count(server, "restarts"),
+        budget=budget,
+        last=_read_text(server, "lastTermination"),
+        aggregator_restarts=_read_count(server, "aggregatorRestarts"),
+    )
+
+
+def _read_count(fields: Raw, name: str) -> int:
+    return int(fields.get(name) or 0)
+
+
+def _read_text(fields: Raw, name: str) -> str:
+    return str(fields.get(name) or "")
 
 
 def _quorum(status: Raw, spec: JobSpec) -> int:

@@ -35,21 +35,40 @@ def refusal(seen: Observed, run: int, tracking: Tracking) -> State | None:
 
     The condition remembers it for the run. The next run, and an edit of the job, try again.
     """
+    previous = present(seen.job, CONDITION)
+    if previous.reason == _REFUSED and _is_status_current(seen, run):
+        return previous
+    cause = _find_refusal_cause(seen, run, tracking)
+    return State(FALSE, _REFUSED, cause[:_MESSAGE_CHARACTERS]) if cause else None
+
+
+def _is_status_current(seen: Observed, run: int) -> bool:
+    """Return whether the job's status was written for this run of the server, and for the present spec."""
     status: Raw = seen.job.get("status") or {}
-    same_run = (status.get("server") or {}).get("run") == run
-    said = present(seen.job, CONDITION)
-    if said.reason == _REFUSED and same_run and status["observedGeneration"] == seen.job["metadata"]["generation"]:
-        return said
+    if (status.get("server") or {}).get("run") != run:
+        return False
+    return bool(status["observedGeneration"] == seen.job["metadata"]["generation"])
+
+
+def _find_refusal_cause(seen: Observed, run: int, tracking: Tracking) -> str:
+    """Return how the sidecar keeps this run's Job or pod from starting, "" if it does not."""
     job = seen.run(run)
     if job is None:
-        words = seen.last_error if _JOB_REFUSED.match(seen.last_error) else ""
-    elif job.tracked and not (job.finished or job.leaving):
-        waiting = (pod.tracker for pod in seen.pods if pod.run == run and pod.live and not pod.leaving)
-        blocking = next((sidecar for sidecar in waiting if sidecar and sidecar.blocks), None)
-        words = blocking.failure if blocking else _if_of_the_sidecar(job.refused, tracking)
-    else:
-        words = ""
-    return State(FALSE, _REFUSED, words[:_MESSAGE_CHARACTERS]) if words else None
+        return seen.last_error if _JOB_REFUSED.match(seen.last_error) else ""
+    if not job.tracked or job.finished or job.leaving:
+        return ""
+    if sidecar := _find_blocking_sidecar(seen, run):
+        return sidecar.failure
+    return _if_of_the_sidecar(job.refused, tracking)
+
+
+def _find_blocking_sidecar(seen: Observed, run: int) -> Sidecar | None:
+    """Return the sidecar that a live pod of this run waits for in vain."""
+    for pod in seen.pods:
+        is_current = pod.run == run and pod.live and not pod.leaving
+        if is_current and pod.tracker and pod.tracker.blocks:
+            return pod.tracker
+    return None
 
 
 def _if_of_the_sidecar(words: str, tracking: Tracking) -> str:
