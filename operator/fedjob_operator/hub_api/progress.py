@@ -44,13 +44,27 @@ def manifest(job: Raw, report: Status, now: datetime) -> Manifest:
     before: Raw = (job.get("status") or {}).get("progress") or {}
     if report.state in ("Starting", "Interrupted") and has_begun(before, report.job.attempt):
         report = _still_complete(report, job["status"])
+    status: dict[str, Any] = {
+        "progress": _describe_progress(report, before, now) | _describe_optional_parts(job, report),
+        "metrics": _metrics(report),
+        "sites": _sites(report),
+    }
+    if report.model.digest:
+        status["model"] = {"digest": report.model.digest, "size": report.model.size}
+    return {
+        "apiVersion": names.API_VERSION,
+        "kind": names.FEDERATED_JOB.name,
+        "metadata": {part: job["metadata"][part] for part in ("namespace", "name", "uid", "resourceVersion")},
+        "status": status,
+    }
+
+
+def _describe_progress(report: Status, before: Raw, now: datetime) -> dict[str, Any]:
+    """Return the fields of status.progress on the state and the rounds. before: the previous status.progress."""
     progress = _progress(report, before)
-    word = _is_word(report.reason)  # a stop condition that was met is a sentence
-    said = report.message if word else "; ".join(filter(None, (report.reason, report.message)))
-    told: dict[str, Any] = {
+    fields: dict[str, Any] = {
         "state": report.state,
-        **({"reason": report.reason} if word else {}),
-        "message": said[:_MAX_TEXT],
+        **_describe_reason(report),
         "attempt": report.job.attempt,
         "currentRound": progress.current_round,
         "completedRounds": progress.completed_rounds,
@@ -62,36 +76,45 @@ def manifest(job: Raw, report: Status, now: datetime) -> Manifest:
         **_course(report),
     }
     if progress.completed_rounds == before.get("completedRounds") and "lastRoundTime" in before:
-        told["lastRoundTime"] = before["lastRoundTime"]
+        fields["lastRoundTime"] = before["lastRoundTime"]
     elif progress.completed_rounds:
-        told["lastRoundTime"] = stamp(now)
+        fields["lastRoundTime"] = stamp(now)
+    if progress.eta_seconds is not None:
+        fields["etaSeconds"] = round(progress.eta_seconds)
+    return fields
+
+
+def _describe_reason(report: Status) -> dict[str, str]:
+    """Return the fields `reason` and `message`."""
+    if _is_word(report.reason):
+        return {"reason": report.reason, "message": report.message[:_MAX_TEXT]}
+    # A stop condition that was met is a sentence, which only the message can hold.
+    message = "; ".join(filter(None, (report.reason, report.message)))
+    return {"message": message[:_MAX_TEXT]}
+
+
+def _describe_optional_parts(job: Raw, report: Status) -> dict[str, Any]:
+    """Return the fields of status.progress that only some reports have."""
+    fields: dict[str, Any] = {}
     if report.conditions:
-        told["conditions"] = [
-            {"type": c.type, **({"reason": c.reason} if _is_word(c.reason) else {}), "message": c.message[:_MAX_TEXT]}
-            for c in report.conditions[:_MAX_CONDITIONS]
-            if _is_word(c.type)
+        conditions = report.conditions[:_MAX_CONDITIONS]
+        fields["conditions"] = [
+            _describe_condition(c.type, c.reason, c.message) for c in conditions if _is_word(c.type)
         ]
     if report.tracking and _is_word(report.tracking.reason):
-        told["tracking"] = {
-            "type": "Tracking",
-            "reason": report.tracking.reason,
-            "message": report.tracking.message[:_MAX_TEXT],
-        }
+        fields["tracking"] = _describe_condition("Tracking", report.tracking.reason, report.tracking.message)
     if warnings := _warnings(job, report):
-        told["warnings"] = warnings
+        fields["warnings"] = warnings
     if report.privacy:
-        told["privacy"] = _privacy(report.privacy)
-    if progress.eta_seconds is not None:
-        told["etaSeconds"] = round(progress.eta_seconds)
-    status: dict[str, Any] = {"progress": told, "metrics": _metrics(report), "sites": _sites(report)}
-    if report.model.digest:
-        status["model"] = {"digest": report.model.digest, "size": report.model.size}
-    return {
-        "apiVersion": names.API_VERSION,
-        "kind": names.FEDERATED_JOB.name,
-        "metadata": {part: job["metadata"][part] for part in ("namespace", "name", "uid", "resourceVersion")},
-        "status": status,
-    }
+        fields["privacy"] = _privacy(report.privacy)
+    return fields
+
+
+def _describe_condition(kind: str, reason: str, message: str) -> dict[str, str]:
+    """Return a server's condition, without its reason unless that is one word."""
+    if _is_word(reason):
+        return {"type": kind, "reason": reason, "message": message[:_MAX_TEXT]}
+    return {"type": kind, "message": message[:_MAX_TEXT]}
 
 
 def _still_complete(report: Status, status: Raw) -> Status:

@@ -9,7 +9,7 @@ import asyncio
 import contextlib
 import logging
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Set
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 
@@ -29,7 +29,7 @@ from ..resources.observed import Raw, SiteJob, read_site_job
 from ..resources.plan import with_status
 from . import site_reports
 from .answers import Refusal, answered, body, parse
-from .registry import TRIES, Registry, busy, trust
+from .registry import TRIES, Registered, Registry, busy, trust
 
 log = logging.getLogger(__name__)
 
@@ -235,30 +235,51 @@ class SiteApi:
             there = self.registry.site(site)
             changed = (job for uid, job in jobs.items() if held.get(uid) != _digest(job, asked.features))
             assign = tuple(self._assignments(changed, asked.features))
-        connection = there.connection
-        sent = {job.uid: job.namespace for job in connection.jobs or ()}
-        hidden = {job.uid for job in connection.jobs or () if self._is_hidden(job)}
-        others = held.keys() - jobs.keys() - hidden
-        remove, unknown = others & sent.keys(), others - sent.keys()
-        keep = {uid: namespace for uid, namespace in sent.items() if uid in remove or uid in hidden}
-        if (wanted := {**keep, **{uid: job.namespace for uid, job in jobs.items()}}) != sent:
-            # Stored before the site gets a job, so that its removal is certain, also after a restart of the hub.
-            entries = tuple({"uid": uid, "namespace": namespace} for uid, namespace in sorted(wanted.items()))
-            new = type(connection).model_validate({**connection.model_dump(), "jobs": entries})
-            if not await self.registry.write(there, connection=new):
-                raise busy()
-        current, gateway = trust(self.registry.authority()), self.registry.settings.gateway
-        renewed = asked.bundle != names.digest(current.bundle, 16)
-        if not (assign or remove or renewed) and unknown == set(asked.unknown) and asked.address == gateway:
+        remove, unknown = await self._update_sent_jobs(there, jobs, held.keys())
+
+        current_trust = trust(self.registry.authority())
+        gateway = self.registry.settings.gateway
+        has_old_trust = asked.bundle != names.digest(current_trust.bundle, 16)
+        has_other_jobs = assign or remove or unknown != set(asked.unknown)
+        if not (has_other_jobs or has_old_trust or asked.address != gateway):
             return None
         return link.Synced(
             epoch=asked.epoch,
             assign=assign,
             remove=tuple(sorted(remove)),
             unknown=tuple(sorted(unknown)),
-            trust=current if renewed else None,
+            trust=current_trust if has_old_trust else None,
             address=gateway,
         )
+
+    async def _update_sent_jobs(
+        self, there: Registered, jobs: Mapping[str, SiteJob], held: Set[str]
+    ) -> tuple[Set[str], Set[str]]:
+        """Store which jobs a site may have. Return the UIDs that it must remove, and those that the hub never sent.
+
+        jobs: those that the site should have, by UID. held: the UIDs of those that it has.
+        """
+        sent_jobs = there.connection.jobs or ()
+        sent = {job.uid: job.namespace for job in sent_jobs}
+        hidden = {job.uid for job in sent_jobs if self._is_hidden(job)}
+        surplus = held - jobs.keys() - hidden
+        remove = surplus & sent.keys()
+        unknown = surplus - sent.keys()
+
+        # A job stays on record until the site has removed it, and while the hub cannot tell whether it exists.
+        record = {uid: sent[uid] for uid in remove | hidden}
+        record |= {uid: job.namespace for uid, job in jobs.items()}
+        if record != sent:
+            # Stored before the site gets a job, so that its removal is certain, also after a restart of the hub.
+            await self._store_sent_jobs(there, record)
+        return remove, unknown
+
+    async def _store_sent_jobs(self, there: Registered, namespaces: Mapping[str, str]) -> None:
+        """Write status.connection.jobs of a site. namespaces: by the job's UID. Raises Refusal if the write fails."""
+        entries = tuple({"uid": uid, "namespace": namespace} for uid, namespace in sorted(namespaces.items()))
+        connection = type(there.connection).model_validate({**there.connection.model_dump(), "jobs": entries})
+        if not await self.registry.write(there, connection=connection):
+            raise busy()
 
     def _is_hidden(self, job: SentJob) -> bool:
         """Whether a job may exist in a namespace whose objects the store lacks."""
