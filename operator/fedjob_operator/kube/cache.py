@@ -285,25 +285,20 @@ class Store:
         raw = self._parse(place)
         uid = raw["metadata"]["uid"]
         base = names.base(key.name, uid)
-        server, aggregators, copies = (
-            [p for p in sorted(self._files.get((uid, role, ""), ())) if p[1] == key.namespace]
-            for role in (names.SERVER, names.AGGREGATOR, names.COPY)
-        )
-        assigned = sorted(self._files.get((uid, _ASSIGNED, ""), ()))
-        wanted = self._wanted(place)
-        registered = self._of_kind[names.FEDERATED_SITE.name]
-        sites = {site.name: site for site in self._records(Site, (p for p in registered if p[2] in wanted))}
-        others = self._records(Site, registered) if wanted - sites.keys() else ()
-        foreign = self._foreign_owned.get(key)
-        spaces = {site.place(key.namespace) for site in sites.values()}
-        source = (*place[:2], source_job(raw))
+        server = self._find_places(uid, names.SERVER, key.namespace)
+        aggregators = self._find_places(uid, names.AGGREGATOR, key.namespace)
+        copies = self._find_places(uid, names.COPY, key.namespace)
+        assigned = sorted(self._files.get((uid, _ASSIGNED, ""), ()))  # in any namespace
+        children = self._children([*server, *aggregators, *assigned], uid)
+        if foreign := self._foreign_owned.get(key):
+            children += (foreign,)
+        sites = self._find_sites(place)
+        lacks_sites = self._wanted(place) - sites.keys()
         return Observed(
             job=raw,
-            source=self._parse(source) if source in self._objects else None,
+            source=self.raw(names.FEDERATED_JOB.name, key.namespace, source_job(raw)),
             circular=self._awaits_itself(place),
-            awaited=any(
-                entry.awaited_uid in ("", uid) for entry in self._records(Entry, self._awaiting.get(place, ()))
-            ),
+            awaited=self._is_awaited(place, uid),
             copy_jobs=self._jobs(copies),
             copy_pods=self._pods(copies),
             server_jobs=self._jobs(server),
@@ -312,9 +307,9 @@ class Store:
             aggregator_jobs=self._jobs(aggregators),
             aggregator_pods=self._pods(aggregators),
             sites=sites,
-            usable=tuple(sorted(s.name for s in others if s.approved and key.namespace in s.allowed)),
+            usable=self._list_usable_sites(key.namespace) if lacks_sites else (),
             site_jobs=self._records(SiteJob, assigned),
-            children=(*self._children([*server, *aggregators, *assigned], uid), *((foreign,) if foreign else ())),
+            children=children,
             certificate=self.certificates.get((key.namespace, base)),
             last_error=self.last_error.get(key, ""),
             unsigned=self.unsigned.get(key),
@@ -322,8 +317,33 @@ class Store:
             ahead=self._ahead(place) if self.jobs_at_once else 0,
             forbidden={space: self.why_forbidden(space) for space in self.forbidden},
             operator=self.operator,
-            policies={space: self._policies[space] for space in spaces & self._policies.keys()},
+            policies=self._find_policies(sites.values(), key.namespace),
         )
+
+    def _find_places(self, job_uid: str, role: str, namespace: str) -> list[Place]:
+        """Return the places of a FederatedJob's objects of a role at the hub, in its own namespace only."""
+        return [place for place in sorted(self._files.get((job_uid, role, ""), ())) if place[1] == namespace]
+
+    def _find_sites(self, job: Place) -> dict[str, Site]:
+        """Return those of a FederatedJob's sites that exist, by name."""
+        wanted = self._wanted(job)
+        places = (place for place in self._of_kind[names.FEDERATED_SITE.name] if place[2] in wanted)
+        return {site.name: site for site in self._records(Site, places)}
+
+    def _list_usable_sites(self, namespace: str) -> tuple[str, ...]:
+        """Return the names of the sites that the jobs of a namespace may use."""
+        sites = self._records(Site, self._of_kind[names.FEDERATED_SITE.name])
+        return tuple(sorted(site.name for site in sites if site.approved and namespace in site.allowed))
+
+    def _find_policies(self, sites: Iterable[Site], job_namespace: str) -> dict[str, str]:
+        """Return the UIDs of the policies of a job's sites, by namespace."""
+        namespaces = {site.place(job_namespace) for site in sites}
+        return {namespace: self._policies[namespace] for namespace in namespaces & self._policies.keys()}
+
+    def _is_awaited(self, job: Place, uid: str) -> bool:
+        """Return whether another job has yet to copy the model of this very job."""
+        waiting = self._records(Entry, self._awaiting.get(job, ()))
+        return any(entry.awaited_uid in ("", uid) for entry in waiting)
 
     def site_job(self, key: Key) -> ObservedSite | None:
         """Return the snapshot of a SiteJob, None if it does not exist or its site is in another cluster."""
