@@ -13,6 +13,7 @@ from datetime import datetime, timedelta
 
 from fedjob.api.v1alpha1.fields import byte_count
 from fedjob.api.v1alpha1.names import upload_place
+from fedjob.api.v1alpha1.workflows import traits_of
 from fedjob.text.formatting import bytes_text
 
 from ... import names
@@ -161,7 +162,7 @@ def _unusable(of: ServerContext, seen: Observed, source: Raw, known: InitialMode
     """Return why the earlier job gives no model, and the fix; "" if it does or still may."""
     workflow, initial, size = source["spec"]["workflow"], of.job.spec.model.initial, of.job.spec.server.storage.size
     assert initial is not None
-    if workflow.get("type") == "Statistics":
+    if not traits_of(workflow.get("type")).has_model:
         return "computes statistics and has no model; name a job that trains"
     if not (workflow.get("options") or {}).get("publish", True):
         return "leaves its model at the sites (publish: false); get the file from a site, and use model.initial.path"

@@ -27,7 +27,7 @@ def objections(spec: JobSpec, bounds: ServerBounds, runtime_image: str) -> Itera
         if not any(fits_path(pattern, key) for pattern in bounds.service_annotations):
             yield _unlisted("exposure.annotations", key, bounds.service_annotations, "serviceAnnotations")
     yield from _first_model(spec, bounds, runtime_image)
-    if spec.workflow.type == "Custom" and bounds.custom_workflow == "Deny":
+    if spec.workflow.traits.runs_user_code and bounds.custom_workflow == "Deny":
         yield "spec.workflow.file runs in the server: denied by server.allowed.customWorkflow of the hub's chart"
 
 

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from fedjob.api import Custom, FederatedJob
+from fedjob.api import FederatedJob
 from fedjob.api.v1alpha1.workflows.custom import code_in
 from fedjob.config import COMPLETED_ROUNDS_VARIABLE, MALLOC_ENVIRONMENT, Report, ServerConfig, text
 from fedjob.environment import FIXED_HASH_SEED
@@ -294,7 +294,7 @@ def main_container(of: ServerContext) -> dict[str, Any]:
         **container(names.SERVER, of.settings.server_image, command, resources(of, of.settings.server_limits)),
         "env": environment(
             {**SERVER_ENVIRONMENT, **MALLOC_ENVIRONMENT, "GRPC_TRACE": "handshaker", "PYTHONUNBUFFERED": "1"}
-            | dict(FIXED_HASH_SEED if isinstance(of.job.spec.workflow, Custom) else {})
+            | dict(FIXED_HASH_SEED if of.job.spec.workflow.traits.runs_user_code else {})
             | base_variables(of.job.spec.server.resources.limits)
             | ({} if of.completed_rounds is None else {COMPLETED_ROUNDS_VARIABLE: str(of.completed_rounds)})
         ),

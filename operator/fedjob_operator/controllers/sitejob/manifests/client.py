@@ -407,6 +407,6 @@ def _collect_own_references(at: ClientContext) -> list[dict[str, Any]]:
     references: list[dict[str, Any]] = []
     if secret := at.settings.proxy_secret:
         references.append({"name": PROXY_VARIABLE, "valueFrom": {"secretKeyRef": {"name": secret, "key": "url"}}})
-    if isinstance(at.spec.workflow, PeerWorkflow):  # whatever the policy says: it may change before the pod starts
+    if at.spec.workflow.traits.models_stay_at_sites:  # whatever the policy says: it may change before the pod starts
         references.append({"name": PEER_HOST_VARIABLE, "valueFrom": {"fieldRef": {"fieldPath": "status.podIP"}}})
     return references
