@@ -1,0 +1,45 @@
+"""Which layers a job's client has. Their order is a security property."""
+
+import numpy as np
+import pytest
+
+import fedjob
+from fedjob import testing
+from fedjob.api import FedAvg, Privacy, Swarm
+
+MASKS = {"secureAggregation": "Masks"}
+NOISE = {"differential": {"unit": "Site", "epsilon": 8.0, "clip": 1.0}}
+
+
+@pytest.mark.parametrize(
+    ("workflow", "privacy", "from_script_to_server"),
+    [
+        (FedAvg(rounds=1), {}, ["Gate"]),
+        (FedAvg(rounds=1), MASKS, ["Masker", "Gate"]),
+        (FedAvg(rounds=1), MASKS | NOISE, ["Noiser", "Masker", "Gate"]),
+        (Swarm(rounds=1), NOISE, ["Noiser", "Holder", "Gate"]),
+    ],
+)
+def test_an_update_passes_the_layers_in_their_order(workflow, privacy, from_script_to_server, monkeypatch):
+    def spy_on(layer, passed):
+        submit = layer.submit
+
+        def record(announce, parts):
+            if announce.key.kind == "Train":
+                passed.append(type(layer).__name__)
+            return submit(announce, parts)
+
+        monkeypatch.setattr(layer, "submit", record)
+
+    def script():
+        client = fedjob.client.joined()
+        passed = routes[client.config.site] = []
+        for layer in client._session.rank._layers:
+            spy_on(layer, passed)
+        while model := fedjob.receive():
+            fedjob.send(fedjob.FLModel(params=model.params, meta={"num_examples": 1}))
+
+    routes = {}
+    sites = dict.fromkeys("abc", testing.Script(script))
+    testing.run(workflow, {"w": np.zeros(3)}, sites, privacy=Privacy.model_validate(privacy))
+    assert routes == dict.fromkeys("abc", from_script_to_server)
