@@ -15,6 +15,7 @@ from typing import Any
 from pydantic import BaseModel
 
 from fedjob.api import Workflow
+from fedjob.client import Client
 
 from .snapshot import Entry
 
@@ -29,6 +30,7 @@ MODULES = (
 _PLAIN = (str, int, float, type(None))
 # What a workflow tells the rest of fedjob.
 _INTERNAL_OF_WORKFLOWS = {"traits", "fewest_sites_in_aggregate", "why_field_is_fixed", "note_on_change"}
+_INTERNAL_OF_CLIENT = {"group", "repeats"}  # set by fedjob's own trainers
 
 
 def entries() -> Iterator[Entry]:
@@ -75,6 +77,8 @@ def _class(path: str, kind: type) -> Iterator[Entry]:
         members |= {field.name for field in dataclasses.fields(kind)} if dataclasses.is_dataclass(kind) else set()
     if issubclass(kind, Workflow):
         members -= _INTERNAL_OF_WORKFLOWS
+    if issubclass(kind, Client):
+        members -= _INTERNAL_OF_CLIENT
     if issubclass(kind, BaseException):
         yield from ((f"{path} is a {base.__name__}", {}) for base in kind.__mro__[1:-2])
     for name in sorted(name for name in members if not name.startswith("_")):
