@@ -67,7 +67,7 @@ class SiteTasks:
         return None
 
     def finish_round(self) -> None:
-        """Begin the count of announced bytes anew."""
+        """Reset the count of announced bytes."""
         self._announced_bytes = {}
 
     def check_headers(self, key: TaskKey, parts: Mapping[str, TensorFile]) -> Absence | None:

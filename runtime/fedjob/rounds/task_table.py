@@ -204,7 +204,7 @@ class TaskTable:
             self._files = {key: files for key, files in self._files.items() if key.round in staying}
 
     def mark_saved(self, number: int, staying: Container[int] = ()) -> None:
-        """Record that the state on disk has the rounds up to this one, so that their tasks will not come again."""
+        """Record that the state on disk has the rounds up to this one, so that their tasks are not repeated."""
         with self._monitor.locked():
             self._machine.finish(number, staying)
 
