@@ -12,7 +12,7 @@ import pytest
 from safetensors.numpy import load_file, save_file
 
 from fedjob import FLModel
-from fedjob.client import final_model
+from fedjob.client import after_loop, final_model
 from fedjob.client.client import Client
 from fedjob.config import RECORD_FILE_VARIABLE, RECORD_VARIABLE
 from fedjob.objects.tensor_file import file_digest
@@ -211,6 +211,23 @@ def test_full_absent_and_silent_sites_are_named_and_the_job_completes(host, keep
     said = {w["sites"][0]: w["message"] for w in server.status["warnings"] if w["reason"] == "ModelNotDelivered"}
     assert said.keys() == {"a", "gone", "silent"}
     assert ("no room" in said["a"], "not connected" in said["gone"], "stopped waiting" in said["silent"]) == (True,) * 3
+
+
+def test_a_final_model_that_arrives_before_the_last_send_returns_is_kept(host, keeping, monkeypatch, until):
+    def inspect_slowly(_):
+        until(lambda: record(keeping)["modelDigest"])
+        return False
+
+    monkeypatch.setattr(after_loop, "uses", inspect_slowly)
+    server = host(["a"], workflow={"rounds": 1})
+    weights = {"w": MODEL["w"].copy()}
+    with joined(server) as client:
+        client.receive(into=weights)
+        client.send(FLModel(params=weights))
+    assert server.wait() == 0
+    assert sorted(path.name for path in keeping.iterdir()) == ["model.safetensors", "record.json"]
+    found = record(keeping)
+    assert (found["rounds"], found["modelDigest"]) == (1, file_digest(server.folder / "model.safetensors"))
 
 
 def test_an_author_can_forbid_the_final_model(host, keeping):

@@ -113,7 +113,8 @@ class Outputs(Observer):
         with self._lock:
             if accepted and key.kind == TRAIN.name and key.round >= self._record.next_round:
                 self._record = replace(self._record, rounds=self._record.rounds + 1, next_round=key.round + 1)
-                self._lacks_model("NotComplete")
+                if not self._stored:  # the final model may overtake the receipt of the last result
+                    self._lacks_model("NotComplete")
             self.save()
 
     @override
