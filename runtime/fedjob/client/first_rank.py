@@ -179,6 +179,8 @@ class FirstRank(Rank):
 
     @override
     def finish_task(self, task: wire.Task) -> None:
+        for layer in self._layers:
+            layer.end_task(task)
         self._top.done(task.key)
 
     @override

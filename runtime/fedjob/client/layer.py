@@ -78,6 +78,9 @@ class Layer:
         """Return what a result's header may contain in place of the counts of a pooled evaluation."""
         return scores
 
+    def end_task(self, task: wire.Task) -> None:
+        """Take note that the script has answered its task. In contrast, `done` also follows a failed download."""
+
     def is_needed_after(self, result: Result) -> bool:
         """Return whether other parties still need this layer after a result, even if the script makes no more calls."""
         return False

@@ -18,8 +18,10 @@ from fedjob.differential_privacy.spending import Spending
 from fedjob.errors import LocalProtocolError, StateError
 from fedjob.model.header import Header
 from fedjob.model.task_kinds import DESCRIBE
+from fedjob.simulation.site import Site
 from fedjob.testing import Crash, Faults, Script
 from fedjob.wire import wire_pb2
+from fedjob.wire.status import Gone
 from harness import quadratics
 from harness.noised import echo, privacy, record_path, spending, tapped
 from harness.quadratics import workflow
@@ -240,6 +242,23 @@ def test_a_repeated_task_gets_the_same_bytes_and_another_model_costs_a_round(exc
     first, again, second, last = (release.data for release in wire.of("a"))
     assert (first == again, second == last, first == second, needed) == (True, True, False, [(False, False)] * 2)
     assert any(b"BudgetSpent: this site has trained 2 times" in text for text in wire.texts)
+
+
+def test_a_training_counts_once_if_its_task_returns_after_a_failed_second_download(monkeypatch):
+    def lose_once(site, part, take, kept=None):
+        monkeypatch.setattr(Site, "fetch", fetch)
+        site._network.start(lambda: site.connect(site._events))  # the server repeats the task on a new stream
+        raise Gone(part.digest)
+
+    def script():
+        fedjob.receive()
+        monkeypatch.setattr(Site, "fetch", lose_once)
+        fedjob.send(echo(fedjob.receive(into={"w": LARGE["w"].copy()})))
+
+    fetch = Site.fetch
+    result, wire = run(Script(script), start=LARGE)
+    assert result.history[0].contributors == ("a",)
+    assert [release.counted for release in wire.of("a")] == [1]
 
 
 def test_a_skipped_training_counts_and_a_killed_one_does_not():

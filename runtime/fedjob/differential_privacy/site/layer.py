@@ -51,7 +51,7 @@ class Noiser(Layer):
         self._noise = config.noise
         self._find_training = find_training
         self._updates = NoisedUpdates(config, warn)
-        self._allowed: wire.Key | None = None  # the task that the script has, until it is done
+        self._allowed: wire.Key | None = None  # the task that the script has, until it answers
 
     @override
     def restrict_offer(self, offer: Offer) -> Offer:
@@ -85,11 +85,9 @@ class Noiser(Layer):
         return messages.announce(result.task, noised_results.declared(header, self._noise), parts)
 
     @override
-    def done(self, key: wire.Key) -> None:
-        """See `ServerConnection.done`."""
-        if key == self._allowed:
-            self._allowed = None
-        super().done(key)
+    def end_task(self, task: wire.Task) -> None:
+        """Check the task anew if the server repeats it."""
+        self._allowed = None
 
     def _send_stored_update(self, task: wire.Task) -> bool:
         """Answer a repeated task with its update, as a second noise would cost ε again. Return whether there is one."""
