@@ -247,13 +247,11 @@ class Session:
 
     def send(self, model: FLModel, whole_bytes: int, added: Mapping[str, Any] | None) -> Receipt:
         """Send the result of the current task; see `Result` for the arguments."""
-        current = self._require_current()
         result = Result(
-            task=current.task,
+            task=self.require_task(),
             model=model,
             forms=self.forms,
             config=self._config,
-            received=current.first.model if current.first is not None else FLModel(),
             whole_bytes=whole_bytes,
             added=added,
             scores=self.scores.packed,
@@ -268,9 +266,17 @@ class Session:
             self._finish_task(task, receipt, None)
             return receipt
 
-        receipt, sent = self.rank.send(result)
-        self._finish_task(task, receipt, sent)
+        receipt = self._upload(result)
         self.rank.stay_if_needed(result)
+        return receipt
+
+    def _upload(self, result: Result) -> Receipt:
+        # Only this step refers to the received model, so that its memory is free during the wait that may follow.
+        first = self._require_current().first
+        if first is not None:
+            result = replace(result, received=first.model)
+        receipt, sent = self.rank.send(result)
+        self._finish_task(result.task, receipt, sent)
         return receipt
 
     def skip(self, reason: str) -> Receipt:

@@ -1,11 +1,14 @@
 """Which layers a job's client has. Their order is a security property."""
 
+import weakref
+
 import numpy as np
 import pytest
 
 import fedjob
 from fedjob import testing
 from fedjob.api import FedAvg, Privacy, Swarm
+from fedjob.simulation.site import Site
 
 MASKS = {"secureAggregation": "Masks"}
 NOISE = {"differential": {"unit": "Site", "epsilon": 8.0, "clip": 1.0}}
@@ -43,3 +46,24 @@ def test_an_update_passes_the_layers_in_their_order(workflow, privacy, from_scri
     sites = dict.fromkeys("abc", testing.Script(script))
     testing.run(workflow, {"w": np.zeros(3)}, sites, privacy=Privacy.model_validate(privacy))
     assert routes == dict.fromkeys("abc", from_script_to_server)
+
+
+def test_a_site_that_stays_for_a_layer_does_not_hold_the_received_model(monkeypatch):
+    def note_and_wait(site, timeout=None):
+        if reference := received.pop(site.config.site, None):
+            is_held[site.config.site] = reference() is not None
+        return next_task(site, timeout)
+
+    def script():
+        weights = fedjob.receive().params["w"]
+        received[fedjob.get_site_name()] = weakref.ref(weights)
+        weights = weights + 1
+        fedjob.send(fedjob.FLModel(params={"w": weights}, meta={"num_examples": 1}))
+
+    received = {}
+    is_held = {}
+    next_task = Site.next_task
+    monkeypatch.setattr(Site, "next_task", note_and_wait)
+    sites = dict.fromkeys("abc", testing.Script(script))
+    testing.run(FedAvg(rounds=1), {"w": np.zeros(3)}, sites, privacy=Privacy.model_validate(MASKS))
+    assert is_held == dict.fromkeys("abc", False)
