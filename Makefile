@@ -6,7 +6,7 @@ PIPENV := $(if $(WHEELS),PIP_FIND_LINKS="$(abspath $(WHEELS)) $$PIP_FIND_LINKS" 
 unexport PYTHONDONTWRITEBYTECODE  # tests start thousands of processes; each would compile every module
 
 .DEFAULT_GOAL := help
-.PHONY: help demo cluster-demo cluster-demo-down test test-gpu integration trainers nightly e2e docs tutorial wheel images release cluster-up cluster-down bench chaos fuzz mutants lint surface references lock clean
+.PHONY: help demo cluster-demo cluster-demo-down test test-gpu integration trainers nightly nightly-status nightly-reset e2e docs tutorial wheel images release cluster-up cluster-down bench chaos fuzz mutants lint surface references lock clean
 
 help:  ## show this help
 	@grep -hE '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 19
@@ -45,8 +45,14 @@ trainers: $(VENV)/.trainers  ## run the tests with trainers of Lightning and Hug
 	OMP_NUM_THREADS=1 $(VENV)/bin/pytest -m trainers -n 2 --dist worksteal --durations 5 \
 	  --junitxml build/durations/trainers.xml tests/trainers
 
-nightly: $(VENV)/.trainers  ## run all tests that CI leaves out, or those of a subject: make nightly ONLY=kueue
+nightly: $(VENV)/.trainers  ## run the parts of the long tests that have not passed on this commit, or PART=examples, or ONLY=kueue
 	$(if $(WHEELS),UV_FIND_LINKS=$(abspath $(WHEELS))) hack/nightly $(VENV)/bin
+
+nightly-status: $(VENV)/.installed  ## list the nightly parts with their state on this commit and their last duration
+	@hack/nightly $(VENV)/bin status
+
+nightly-reset: $(VENV)/.installed  ## forget which nightly parts have passed
+	@hack/nightly $(VENV)/bin reset
 
 bench: $(VENV)/.installed  ## run benchmarks against other frameworks: make bench ONLY=round,memory ARGS="--peers ''"
 	$(PIPENV) $(PY) benchmarks/run.py $(if $(ONLY),--only $(ONLY)) $(ARGS)
