@@ -102,6 +102,30 @@ def test_a_volume_beyond_the_hubs_bounds_is_not_created(world: Any) -> None:
     assert (world.status(key)["state"], of(world, VOLUME_CLAIM, key)) == ("ServerNotAllowed", [])
 
 
+def test_a_refused_volume_is_reported_in_place_of_the_wait_for_an_upload(world: Any) -> None:
+    key = world.submit(model=FILE)
+    world.store.last_error[key] = "PATCH persistentvolumeclaims: 403 Forbidden: exceeded quota: small"
+    world.one_pass(key)
+    assert world.condition(key, "Admitted") == ("False", "QuotaExceeded")
+    del world.store.last_error[key]
+    world.settle()
+    assert world.condition(key, "Admitted") == ("False", "WaitingForUpload")
+
+
+def test_the_deadlines_of_a_started_job_pause_while_it_waits_for_another_file(world: Any) -> None:
+    key = world.submit(startDeadlineSeconds=60)
+    world.one_pass(key, crash_after=1)  # it has a start time, but no server yet
+    world.edit(key, model=FILE)
+    world.settle()
+    assert world.condition(key, "Admitted") == ("False", "WaitingForUpload")
+    world.now += timedelta(days=1)
+    claim = of(world, VOLUME_CLAIM, key)[0]["metadata"]["uid"]
+    annotate(world, key, f"{upload_place(claim, FILE['initial']['path'])} {DIGEST}")
+    assert world.condition(key, "Failed")[0] == "False"
+    world.up(key)
+    assert world.condition(key, "Progressing") == ("True", "Training")
+
+
 def test_a_job_without_its_model_takes_no_turn(world: Any) -> None:
     world.settings, world.store.jobs_at_once = replace(world.settings, jobs_at_once=1), 1
     waiting = [world.submit("a-file", model=FILE), world.submit("a-copy", model=FROM_FIRST)]

@@ -22,6 +22,23 @@ def test_approving_a_site_starts_a_waiting_job(world: Any) -> None:
     assert len(world.jobs(SERVER)) == 1
 
 
+def test_a_running_job_assigns_nothing_to_a_site_in_a_forbidden_namespace(world: Any) -> None:
+    world.add_site("c", namespace="far")
+    world.allow_all("far")
+    key = world.submit(workflow={"type": "FedAvg", "rounds": 3, "quorum": 1})
+    world.up(key)
+    world.store.forbidden["far"] = "sitejobs.fedjob.dev is forbidden"
+    world.edit(key, sites=[{"name": "a"}, {"name": "b"}, {"name": "c"}])
+    world.settle()
+    reasons = {site["name"]: site["reason"] for site in world.status(key)["sites"]}
+    assert reasons["c"] == "SiteForbidden"
+    assert [place for place in world.objects if place[:2] == (names.SITE_JOB.name, "far")] == []
+
+    world.store.forbidden.clear()
+    world.settle()
+    assert len([place for place in world.objects if place[:2] == (names.SITE_JOB.name, "far")]) == 1
+
+
 def test_a_refusal_by_a_required_site_fails_the_job(world: Any) -> None:
     key = world.submit(sites=[{"name": "a"}, {"name": "b", "required": True}])
     world.put(names.SITE_POLICY, "team-a", "default", spec={"rules": []})

@@ -243,6 +243,18 @@ def test_a_pod_that_is_refused_for_its_sidecar_starts_without(world, words, drop
         assert "initContainers" in pod_spec(world), "the next run tries again"
 
 
+def test_a_refused_sidecar_stays_if_its_job_is_replaced_anyway(world):
+    key = world.submit(tracking=MLFLOW)
+    world.settle()
+    (refused,) = world.jobs(SERVER)
+    offer(world, destination("moved", 1))
+    refuse(world, QUOTA.format("1Gi"))
+    (replacement,) = world.jobs(SERVER)
+    assert replacement["metadata"]["uid"] != refused["metadata"]["uid"]
+    assert "initContainers" in pod_spec(world)
+    assert said(world, key)[1] != "SidecarRefused"
+
+
 def test_a_sidecar_that_cannot_start_is_dropped_and_costs_no_restart(world):
     key = world.submit(tracking=MLFLOW)
     world.settle()

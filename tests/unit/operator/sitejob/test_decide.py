@@ -9,7 +9,9 @@ from typing import Any
 import pytest
 
 from fedjob.api import PolicySpec, SiteJobSpec
+from fedjob.policy.approval import assignment_digest
 from fedjob.security.spiffe import Identity, spiffe
+from fedjob.telemetry.site_record import SiteRecord
 from fedjob_operator import names
 from fedjob_operator.controllers.common.conditions import State
 from fedjob_operator.controllers.federatedjob import decide as hub
@@ -19,6 +21,7 @@ from fedjob_operator.controllers.federatedjob.persisted import PersistedState
 from fedjob_operator.controllers.sitejob import last_words
 from fedjob_operator.controllers.sitejob.decide import desired_state
 from fedjob_operator.controllers.sitejob.script_run import Script, SiteStep, step
+from fedjob_operator.resources import deprecated
 from fedjob_operator.resources.observed import BatchJob, Certificate, Child, Observed, ObservedSite, Pod
 from fedjob_operator.resources.plan import NOTHING, Delete, Plan
 from fedjob_operator.resources.trust import Trust
@@ -346,6 +349,66 @@ def test_a_finished_site_runs_again_only_in_the_next_attempt() -> None:
     plan = look(site_job(ended, attempt=3))
     assert conditions(plan)["Finished"] == ("False", "NotFinished")
     assert [made.manifest["metadata"]["labels"][names.RUN_LABEL] for made in plan.create] == ["5"]
+
+
+def test_a_finished_site_reports_a_record_that_arrives_late() -> None:
+    ended = told(Finished=("True", "Succeeded"))
+    plan = look(site_job(ended), pod(phase="Succeeded", exit_code=0, record=SiteRecord(rounds=9)))
+    assert conditions(plan)["Finished"] == ("True", "Succeeded")
+    assert plan.status is not None
+    assert (plan.status["progress"]["rounds"], plan.create) == (9, ())
+
+
+def test_a_short_approval_of_a_finished_script_is_bound_to_the_full_digest() -> None:
+    manual = {"spec": {"rules": [{**RULE, "approval": "Manual"}]}}
+    written_by_0_1 = {**told(Accepted=("True", "Accepted"), Finished=("True", "Succeeded")), "observedGeneration": 3}
+    raw = site_job(written_by_0_1)
+    spec = SiteJobSpec.model_validate(raw["spec"])
+    raw["spec"]["approval"] = {"decision": "Approved", "digest": deprecated._short_digest(raw["spec"], spec)}
+
+    plan = look(raw, policy=manual)
+    assert conditions(plan)["Accepted"][0] == "True"
+    assert conditions(plan)["Finished"] == ("True", "Succeeded")
+    assert plan.status is not None
+    assert (plan.status["approvedDigest"], plan.create) == (assignment_digest(spec), ())
+    assert look({**raw, "status": plan.status}, policy=manual) == NOTHING
+
+
+def test_a_script_that_ends_as_it_is_suspended_has_finished() -> None:
+    complete = replace(FAILED, finished="Complete")
+    plan = look(site_job(told(), suspend=True), complete, pod(phase="Succeeded", exit_code=0))
+    assert conditions(plan)["Finished"] == ("True", "Succeeded")
+    assert conditions(plan)["Running"] == ("False", "Finished")
+
+
+def test_an_assignment_without_a_valid_identity_is_refused() -> None:
+    raw = site_job(told())
+    raw["spec"]["job"]["uid"] = "uid-"
+    plan = look(raw, RUNNING, alive(ready=True))
+    assert conditions(plan)["Accepted"] == ("False", "Refused")
+    assert plan.status is not None
+    assert plan.status["conditions"][0]["message"].startswith("spec.job.uid: ")
+    assert (plan.delete, plan.issue) == ((Delete("Job", "n", "c4", "uid-c4"),), ())
+
+
+def test_a_pod_under_earlier_restrictions_does_not_get_the_new_configuration() -> None:
+    earlier = replace(RUNNING, restrictions="of another policy")
+    plan = look(site_job(told()), earlier, alive(ready=True))
+    assert conditions(plan)["Accepted"] == ("True", "Accepted")
+    assert plan.delete == (Delete("Job", "n", "c4", "uid-c4"),)
+    assert {manifest["kind"] for manifest in plan.apply} == {"NetworkPolicy"}
+    without_pod = look(site_job(told()), earlier)
+    assert {manifest["kind"] for manifest in without_pod.apply} == {"ConfigMap", "NetworkPolicy"}
+
+
+def test_a_job_whose_pods_are_refused_is_replaced_only_if_its_manifest_has_changed() -> None:
+    (wanted,) = look(site_job(told())).create
+    digest = wanted.manifest["metadata"]["annotations"][names.HASH_ANNOTATION]
+    refused = replace(RUNNING, unborn=True, refused="exceeded quota: small", digest=digest)
+    unchanged = look(site_job(told()), refused)
+    assert (conditions(unchanged)["Running"], unchanged.delete) == (("False", "QuotaExceeded"), ())
+    changed = look(site_job(told()), replace(refused, digest="of another manifest"))
+    assert changed.delete == (Delete("Job", "n", "c4", "uid-c4"),)
 
 
 def test_a_suspension_deletes_running_jobs_and_keeps_finished_ones() -> None:
