@@ -76,13 +76,13 @@ def assemble_layers(
 
         assert keyring is not None
         holder = SplitHolder if traits.exchanges_activations else Holder
-        layers.append(holder(gate, config, uplink.open_peer_link, keyring))
+        layers.append(holder(layers[-1], gate, config, uplink.open_peer_link, keyring))
     elif config.masking is not None and not traits.masks_own_sums:
         from ..secure_aggregation.site.masking import Masker
 
         assert keyring is not None
         assert uplink.key is not None
-        layers.append(Masker(gate, config, keyring, uplink.key))
+        layers.append(Masker(layers[-1], gate, config, keyring, uplink.key))
 
     if config.noise is not None:
         from ..differential_privacy.site.layer import Noiser

@@ -48,13 +48,13 @@ from .site_peers import SitePeers
 class Holder(Layer):
     """The layer that keeps the script's models at the site. Implements `peers.Holdings` for the workflow.
 
-    open_peer_link: see `Uplink`.
+    gate: carries the exchange with other sites, which runs beside the script. open_peer_link: see `Uplink`.
     """
 
     def __init__(
-        self, gate: Gate, config: SiteConfig, open_peer_link: Callable[[], Link | None], keyring: Keyring
+        self, inner: Layer, gate: Gate, config: SiteConfig, open_peer_link: Callable[[], Link | None], keyring: Keyring
     ) -> None:
-        super().__init__(gate)
+        super().__init__(inner)
         self._line = gate
         self._config = config
         self._options = config.workflow["options"]
@@ -163,8 +163,8 @@ class Holder(Layer):
                     form = origin.marked(form, Origin(others.me, EVALUATE.name, task.key.round, held.digest))
                 self._model, self._of, self._base = self._files.add(form), task, held.digest
         except (PeerFailed, CodecError, OutOfRange, JobOver) as e:
-            self._line.submit(declined(task, str(e) or "the job has ended"), ())
-            self._line.done(task.key)
+            self._inner.submit(declined(task, str(e) or "the job has ended"), ())
+            self._inner.done(task.key)
             return None
         part = wire.Part(name="params", size=self._model.size, digest=self._model.digest)
         return wire.Task(
@@ -205,15 +205,15 @@ class Holder(Layer):
             and parts
             and (why := _unfit(parts[0], self._config.include, self._config.buffers))
         ):
-            return self._line.submit(declined(wire.Task(key=announce.key), why), ())
+            return self._inner.submit(declined(wire.Task(key=announce.key), why), ())
         if announce.declined:
-            return self._line.submit(announce, ())
+            return self._inner.submit(announce, ())
         if not isinstance(header := read_header(announce.header), Header):  # it has the digest of the script's model
-            self._line.submit(declined(wire.Task(key=announce.key), str(header)), ())
+            self._inner.submit(declined(wire.Task(key=announce.key), str(header)), ())
             return wire.Verdict(reason=header.reason, message=header.message)
         held = {MODEL: self._keep(announce.key, header, from_encoder(parts[0]))} if parts else {}
         told = replace(header, base="", held=held, received=self._downloads.received())
-        return self._line.submit(wire.Announce(key=announce.key, header=told.to_json()), ())
+        return self._inner.submit(wire.Announce(key=announce.key, header=told.to_json()), ())
 
     def _keep(self, key: wire.Key, header: Header, tree: Tree) -> Held:
         config = self._config

@@ -16,6 +16,7 @@ from ...wire import wire_pb2 as wire
 from ...workflows import peers
 from ...workflows.algorithm import AnyAlgorithm
 from ...workflows.decentralized.lockstep import INTERRUPTED, ROLL_CALL
+from ..layer import Layer
 from ..messages import declined, task_meta
 from ..outbound.gate import Gate
 from .crossing import Crossing
@@ -29,11 +30,11 @@ class SplitHolder(Holder):
     """See `workflows.lockstep`. Raises ConfigError for filters: a site's policy may rely on them, whatever a hub checks."""
 
     def __init__(
-        self, gate: Gate, config: SiteConfig, open_peer_link: Callable[[], Link | None], keyring: Keyring
+        self, inner: Layer, gate: Gate, config: SiteConfig, open_peer_link: Callable[[], Link | None], keyring: Keyring
     ) -> None:
         if config.filters:
             raise ConfigError("spec.model.exchange.filters: the activations of Split would bypass them; remove them")
-        super().__init__(gate, config, open_peer_link, keyring)
+        super().__init__(inner, gate, config, open_peer_link, keyring)
         self._process, self._key = uuid.uuid4().hex, wire.Key()
         self._crossing: Crossing | None = None  # of the task with this key
 
@@ -54,8 +55,8 @@ class SplitHolder(Holder):
             self._crossing = Crossing(self._line, self._config, task, self._downloads, self._keyring) if ours else None
         if self._crossing and not self._crossing.over:
             return super().prepare_task(task)
-        self._line.submit(declined(task, f"{self._config.site}: {INTERRUPTED}: the site has restarted"), ())
-        self._line.done(task.key)
+        self._inner.submit(declined(task, f"{self._config.site}: {INTERRUPTED}: the site has restarted"), ())
+        self._inner.done(task.key)
         return None
 
     @override

@@ -86,7 +86,7 @@ class Noiser(Layer):
 
     @override
     def end_task(self, task: wire.Task) -> None:
-        """Check the task anew if the server repeats it."""
+        """Check the task again if the server repeats it."""
         self._allowed = None
 
     def _send_stored_update(self, task: wire.Task) -> bool:

@@ -51,10 +51,13 @@ log = logging.getLogger("fedjob")
 
 
 class Masker(Layer):
-    """The layer that keeps the script's updates at the site, and carries out Mask, Open and Scores beside the script."""
+    """The layer that keeps the script's updates at the site, and carries out Mask, Open and Scores beside the script.
 
-    def __init__(self, gate: Gate, config: SiteConfig, keyring: Keyring, key: OwnKey) -> None:
-        super().__init__(gate)
+    gate: carries the answers to these three tasks.
+    """
+
+    def __init__(self, inner: Layer, gate: Gate, config: SiteConfig, keyring: Keyring, key: OwnKey) -> None:
+        super().__init__(inner)
         self._line = gate
         self._config = config
         self._keyring = keyring
@@ -93,7 +96,7 @@ class Masker(Layer):
     def submit(self, announce: wire.Announce, parts: Sequence[Encoder]) -> wire.Verdict:
         """See `ServerConnection.submit`. Of an update, only its `Frozen` leaves."""
         if announce.key.kind != TRAIN.name or announce.declined:
-            return self._line.submit(announce, parts)
+            return self._inner.submit(announce, parts)
         named = {part.name: encoder for part, encoder in zip(announce.parts, parts, strict=True)}
         if (params := named.pop("params", None)) is None:
             return self._decline(
@@ -108,7 +111,7 @@ class Masker(Layer):
             return self._decline(announce, "NotFinite", why)
         named[FROZEN] = to_encoder(opaque(to_json(frozen)))
         listed = [wire.Part(name=name, size=encoder.layout.size) for name, encoder in named.items()]
-        verdict = self._line.submit(
+        verdict = self._inner.submit(
             wire.Announce(key=announce.key, parts=listed, header=announce.header), [*named.values()]
         )
         self._updates.settle(frozen.update, accepted=verdict.accepted)
@@ -116,7 +119,7 @@ class Masker(Layer):
 
     def _decline(self, announce: wire.Announce, reason: str, message: str) -> wire.Verdict:
         """Decline the task for an update that the server would have refused, had it seen it."""
-        self._line.submit(declined(wire.Task(key=announce.key), f"{self._config.site}: {reason}: {message}"), ())
+        self._inner.submit(declined(wire.Task(key=announce.key), f"{self._config.site}: {reason}: {message}"), ())
         return wire.Verdict(reason=reason, message=message)
 
     def _mask(self, task: Message) -> Message:
