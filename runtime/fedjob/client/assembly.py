@@ -45,13 +45,12 @@ def assemble_layers(
 ) -> Stack:
     """Return the layers that the site's own configuration asks for. No task of the server can change them.
 
-    The order is a security property, which is why layers cannot be plugged in from outside. On its way out, a result
-    passes:
+    The order is a security property, which is why layers cannot be plugged in from outside. From the server up:
 
-    1. noise, so that no other layer stores or sends an update without it;
-    2. the holder of models or the masks, which keep the update at the site and send something in its place;
-    3. the gate, which therefore checks and records exactly what leaves;
-    4. encryption for other sites, after the gate, which could not check ciphertext.
+    1. Encryption for other sites. It is below the gate, which could not check ciphertext.
+    2. The gate, which therefore checks and records exactly what leaves.
+    3. The holder of models, or the masks. Both keep an update at the site and send something in its place.
+    4. Noise. It is on top, so that no other layer stores or sends an update without it.
 
     find_training: returns the script's private training, once it has called `fedjob.private`.
     """
@@ -64,7 +63,7 @@ def assemble_layers(
 
         encryption = SealedConnection(uplink.connection, config, keyring)
         gate = Gate(encryption, config)
-        encryption.gate = gate
+        encryption.gate = gate  # for the messages that it originates itself
         layers.append(encryption)
     else:
         gate = Gate(uplink.connection, config)

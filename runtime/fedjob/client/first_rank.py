@@ -84,7 +84,7 @@ class FirstRank(Rank):
             kind = self._kinds.get(task.key.kind)
             if kind is None:
                 self._answer(task, (messages.unknown(task), []))
-            elif kind.once:
+            elif kind.once:  # the request for an initial model
                 self._answer(task, self._encode_offer(task))
             elif (prepared := self._prepare_task(task)) is not None:
                 return prepared
@@ -105,7 +105,7 @@ class FirstRank(Rank):
         offer = Offer(self._offer.model)
         for layer in self._layers:
             offer = layer.restrict_offer(offer)
-        self._offer.model = offer.model
+        self._offer.model = offer.model  # a model that a layer withholds is not offered again
 
         announce, parts = messages.offer(task, offer.model, self._forms, self._config.include, refusal=offer.refusal)
         if offer.may_describe:
@@ -188,6 +188,7 @@ class FirstRank(Rank):
         """A script that counts its rounds may exit as soon as `send` returns."""
         if any(layer.is_needed_after(result) for layer in self._layers):
             with contextlib.suppress(FedJobError):  # the script's next call raises it
+                # The next task, or the end of the job, shows that the round is over. The script still gets that task.
                 self._wait_for_task(None, None)
 
     # ---------------------------------------------------------------------------------------------- beside the tasks

@@ -26,7 +26,7 @@ T = TypeVar("T")
 
 @dataclass(frozen=True)
 class Offer:
-    """What a site answers when the server asks for an initial model.
+    """What a site answers when the server asks for an initial model: the script's `InitialOffer`, as layers leave it.
 
     model: the script's; None if there is none to offer. refusal: why no model may leave the site; "" if one may.
     may_describe: whether the answer may include digests of the module's frozen tensors.
@@ -40,8 +40,9 @@ class Offer:
 class Layer:
     """A `Connection` that wraps another one. By default it changes nothing; a subclass overrides what it needs.
 
-    The core calls the hooks of every layer, so a hook never calls the layer below. It calls the methods of the
-    connection on the top layer alone, and each layer decides what it passes down.
+    The core calls each layer's hooks itself, so a hook never calls the layer below. It goes from the bottom layer up,
+    except in the two hooks for a result, which go down as the result does. The methods of the connection are called on
+    the top layer alone, and each layer decides what it passes down.
     """
 
     def __init__(self, inner: Connection) -> None:
@@ -63,7 +64,7 @@ class Layer:
     def prepare_task(self, task: wire.Task) -> wire.Task | None:
         """Return a task as the script is to get it, or answer it and return None.
 
-        Called from the bottom layer up, and again whenever the script asks for its current task.
+        Called again whenever the script asks for its current task.
         """
         return task
 
@@ -71,7 +72,10 @@ class Layer:
         """Take note that the script is about to get the model of a task for the first time."""
 
     def encode_result(self, result: Result) -> Announcement | None:
-        """Return the message for the script's result, or None to leave its encoding to the core."""
+        """Return the message for the script's result, or None to leave it to the layers below and then to the core.
+
+        Only the topmost layer that returns a message encodes the result; the layers below see it in `submit`.
+        """
         return None
 
     def protect_scores(self, task: wire.Task, scores: str) -> str:
@@ -88,7 +92,7 @@ class Layer:
     # ------------------------------------------------------------------------------------------------ the connection
 
     def next_task(self, timeout: float | None = None) -> wire.Task | None:
-        """See `ServerConnection.next_task`."""
+        """Return the current task, which stays current until it is `done`; see `ServerConnection.next_task`."""
         return self._inner.next_task(timeout)
 
     def fetch(self, part: wire.Part, take: Take, kept: DownloadCache | None = None) -> None:

@@ -53,7 +53,8 @@ log = logging.getLogger("fedjob")
 class Result:
     """What a script has passed to `send`, with all that its encoding depends on.
 
-    forms: of the script's tensors; encoding a result updates them. received: what the script got for the task.
+    forms: of the script's tensors; encoding a result updates them. received: what the script got for the task, and
+    may have changed in place since; `open_base` has the original in a job that exchanges differences.
     whole_bytes: size of the model that the params are a part of, for the report. added: tensors for the global model to
     take on. scores: the packed counts of a pooled evaluation; "" without any.
     """

@@ -34,7 +34,11 @@ class Observer:
     """Gets the events of a script's calls, on the script's thread. A subclass overrides those that it needs."""
 
     def on_idle(self, wait_for_task: Callable[[], object]) -> None:
-        """The script has no task and is about to wait. The observer may call `wait_for_task` to enclose that wait."""
+        """The script has no task and is about to wait.
+
+        An observer that must act both before and after the wait calls `wait_for_task` in between. That takes no task
+        away from the script.
+        """
 
     def on_task(self, task: wire.Task | None) -> None:
         """The script has asked for its task, which may be the same as before. None: the job is complete."""

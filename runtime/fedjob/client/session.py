@@ -37,13 +37,15 @@ log = logging.getLogger("fedjob")
 class _CurrentTask:
     """A task that the script has not answered yet, and what it has received of it.
 
-    first: what the first `receive` returned. fresh, in_place: what `receive` returns without and with `into`.
+    A script may call `receive` several times for one task, and gets the global model each time.
+    first: what the first call returned. without_target, with_target: the object that a call returns without `into`,
+    and with it. snapshot: spares a further call its download, as long as the script has not changed the tensors.
     """
 
     task: wire.Task
     first: Received | None = None
-    fresh: FLModel | None = None
-    in_place: FLModel | None = None
+    without_target: FLModel | None = None
+    with_target: FLModel | None = None
     snapshot: Snapshot | None = None
 
 
@@ -133,11 +135,12 @@ class Session:
             observer.on_load(self.task, module)
 
     def _receive_task(self, task: wire.Task, target: Into | None) -> FLModel | None:
+        """Return the model of a task; None, here and in the steps below, if its round closes during the download."""
         current = self._require_current()
         if current.first is None:
             return self._receive_first(task, current, target)
-        if target is None and current.fresh is not None:
-            return current.fresh
+        if target is None and current.without_target is not None:
+            return current.without_target
         if current.first.model.params is None and self.group is None:  # the task has no model
             return current.first.model
         return self._receive_again(task, current, current.first.model, target)
@@ -190,7 +193,7 @@ class Session:
         if parts is None:
             return None
 
-        known = current.fresh if target is None else current.in_place
+        known = current.without_target if target is None else current.with_target
         model = known or replace(first)
         model.params = parts.get("params")
         model.optimizer_params = parts.get("optimizer_params")
@@ -207,9 +210,9 @@ class Session:
 
     def _remember(self, current: _CurrentTask, model: FLModel, target: Into | None) -> None:
         if target is None:
-            current.fresh = model
+            current.without_target = model
         else:
-            current.in_place = model
+            current.with_target = model
         if self.repeats:  # else the digest of the whole model is not worth its time
             current.snapshot = self.rank.take_snapshot(model)
 
