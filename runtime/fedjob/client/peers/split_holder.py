@@ -27,20 +27,20 @@ from .site_peers import SitePeers
 
 
 class SplitHolder(Holder):
-    """See `workflows.lockstep`. Raises ConfigError for filters: a site's policy may rely on them, whatever a hub checks."""
+    """See `workflows.lockstep`."""
 
     def __init__(
         self, inner: Layer, gate: Gate, config: SiteConfig, open_peer_link: Callable[[], Link | None], keyring: Keyring
     ) -> None:
-        if config.filters:
-            raise ConfigError("spec.model.exchange.filters: the activations of Split would bypass them; remove them")
         super().__init__(inner, gate, config, open_peer_link, keyring)
         self._process, self._key = uuid.uuid4().hex, wire.Key()
         self._crossing: Crossing | None = None  # of the task with this key
 
     @override
     def start_workflow(self, algorithm: AnyAlgorithm) -> None:
-        """See `Holder.start_workflow`."""
+        """Raise ConfigError for filters: a site's policy may rely on them, whatever a hub checks."""
+        if self._config.filters:
+            raise ConfigError("spec.model.exchange.filters: the activations of Split would bypass them; remove them")
         super().start_workflow(algorithm)
         SitePeers(self._line, self._config).serve(
             ROLL_CALL.name, lambda task, _: peers.Message(task.kind, task.round, meta={"process": self._process})
