@@ -1,20 +1,21 @@
 """The data in the messages of fedjob 0.1 to 0.3, which did not send or store it beside the text.  PURE
 
 This is the only module that parses fedjob's own messages. Its functions are called where a file, a status or a peer's
-message enters, and only if the field with the data is absent. The wording here is that of those releases, so it never
+message enters, and only if it lacks the field with the data. The wording here is that of those releases, so it never
 changes, whatever the present messages say.
 """
 
 from __future__ import annotations
 
 import re
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from .failure import RAN_SECONDS, Failure, Values, is_reason
 
 _SEPARATOR: Final = ": "
 _DEATHS: Final = ("RestartBudgetExhausted", "SiteFailedByRule", "ScriptFailed", "ScriptEnded")
 _RAN: Final = re.compile(r"the job has run for (\d{1,18}) s")
+_RULE: Final = re.compile(r"rule ([a-z0-9-]+)")
 _JOB_OVER: Final = "the job is over"
 
 
@@ -53,7 +54,7 @@ def read_cause(reason: str, message: str) -> Failure | None:
 def read_root_cause(text: str) -> Failure | None:
     """Return the root of a chain in a site's status, such as "PeerLost: ScriptFailed: …"; None without a reason."""
     failure = read_failure(text)
-    if not is_reason(failure.reason):
+    if _SEPARATOR not in text or not is_reason(failure.reason):
         return None
     if failure.reason == "PeerLost":
         return read_cause(failure.reason, failure.message) or failure
@@ -69,6 +70,12 @@ def read_values(reason: str, message: str) -> Values:
     if reason == "DeadlineExceeded" and ran:
         return {RAN_SECONDS: int(ran[1])}
     return {}
+
+
+def read_deciding_rule(reason: str, message: str) -> dict[str, Any]:
+    """Return status.decidedBy of a SiteJob, from the reason and the message of its condition Accepted."""
+    rule = _RULE.match(message)
+    return {"rule": rule[1] if rule else None, "approved": reason == "Accepted" and ", approved by " in message}
 
 
 # ---------------------------------------------------------------------------------------------------- installations

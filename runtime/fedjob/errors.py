@@ -5,6 +5,8 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable
 
+from .failure import Failure, Values
+
 
 class FedJobError(Exception):
     """Base class of all errors that fedjob raises deliberately.
@@ -86,14 +88,19 @@ class RoundRestarted(FedJobError):  # noqa: N818
 
 
 class JobFailed(FedJobError):  # noqa: N818
-    """The job has ended without a result. reason: CamelCase word, as in the job's status, such as "QuorumNotMet"."""
+    """The job has ended without a result.
+
+    reason: CamelCase word, as in the job's status, such as "QuorumNotMet".
+    values: numbers of the message that fedjob's own programs need, by name.
+    """
 
     exit_code = 80
 
-    def __init__(self, reason: str, message: str) -> None:
+    def __init__(self, reason: str, message: str, *, values: Values | None = None) -> None:
         super().__init__(f"{reason}: {message}")
         self.reason = reason
         self.message = message
+        self.values = dict(values or {})
 
 
 class NotWanted(FedJobError):  # noqa: N818
@@ -135,10 +142,12 @@ class PeerFailed(FedJobError):  # noqa: N818
     """A peer returned no result for a task: it was lost, declined, or its result was rejected.
 
     reason: `PeerLost`, `DeadlineExceeded`, `Declined`, or the reason of the rejection.
+    cause: the failure that the message quotes, such as the peer's departure; None if it is unknown.
     """
 
-    def __init__(self, peer: str, reason: str, message: str) -> None:
+    def __init__(self, peer: str, reason: str, message: str, *, cause: Failure | None = None) -> None:
         super().__init__(f"{peer}: {reason}: {message}")
         self.peer = peer
         self.reason = reason
         self.message = message
+        self.cause = cause

@@ -20,6 +20,7 @@ from ..text.absences import grouped
 from ..text.formatting import plural
 from . import FailureRule
 from .restart_policy import PRIVACY_RULE
+from .result import Absence
 
 SCRIPT_ENDED = "ScriptEnded"  # reason for exit code 0 before the job's end
 NEW_RUN = "start a new run"  # `fedjob run` does not suggest --resume after a message with this remedy
@@ -90,7 +91,9 @@ def by_rule(rule: FailureRule) -> str:
     return f"rule {rule.name} of failurePolicy: {rule.action}"
 
 
-def unreachable(sites: int, quorum: int, required: Collection[str], out: Mapping[str, str]) -> tuple[str, str] | None:
+def unreachable(
+    sites: int, quorum: int, required: Collection[str], out: Mapping[str, Absence]
+) -> tuple[str, str] | None:
     """Return reason and message if too few sites remain for a quorum; None if enough do.
 
     sites: number of sites of the job. out: departed sites, each with the cause.

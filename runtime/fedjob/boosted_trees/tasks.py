@@ -181,7 +181,7 @@ class Sites:
             needed = max(self._quorum - unasked - len(answers), len(self._peers.required.intersection(sites)))
             results = self._peers.ask_all(sites, task, quorum=needed if self._quorum else 0).all()
             for each in self._peers.missing():
-                self._leave_out(each.site, Absence(each.reason, each.message))
+                self._leave_out(each.site, Absence(each.reason, each.message, each.cause))
             if any(result.meta.get(ANSWERED) == NEW_KEY for result in results) and self.masked:
                 raise BeginAgain
             done = (each for each in results if each.meta.get(ANSWERED) == digest_of(data) and each.parts)

@@ -19,7 +19,7 @@ from rich.table import Table
 from rich.text import Text
 
 from fedjob.cli.final_table import Summary
-from fedjob.cli.live_sites import SITES_IN_FULL, site_view
+from fedjob.cli.live_sites import SITES_IN_FULL, explain_state, site_view
 from fedjob.cli.round_lines import METRICS_IN_LINE, History, describe_rounds, find_new_rounds, format_metrics
 from fedjob.cli.screen import Harmless
 from fedjob.cli.screen import console as filtered
@@ -27,7 +27,7 @@ from fedjob.cli.warning_lines import WarningLines
 from fedjob.report.summary import read_outcome, short_message
 from fedjob.telemetry import contribution
 from fedjob.telemetry.records import RoundRecord, SiteStatus, Status
-from fedjob.text.absences import DEATHS, cause
+from fedjob.text.absences import DEATHS
 from fedjob.text.formatting import (
     bytes_text,
     names_text,
@@ -231,9 +231,10 @@ def _changes(before: SiteStatus, now: SiteStatus, ended: bool) -> Iterator[str]:
     if now.state == before.state:
         return
     if now.state in ("Lost", "Refused", "Declined") or (now.state == "Left" and not ended):
-        died = now.message.startswith(DEATHS) or (now.state == "Lost" and now.restarts > before.restarts)
-        if not died:
-            yield now.state.lower() + (f": {cause(now.message).removeprefix(f'{now.state}: ')}" if now.message else "")
+        has_died = now.cause is not None and now.cause.reason in DEATHS
+        is_restarted = now.state == "Lost" and now.restarts > before.restarts
+        if not (has_died or is_restarted):
+            yield now.state.lower() + (f": {explain_state(now)}" if now.message else "")
     elif before.state == "Absent" and now.state != "Left":
         yield "connected"
     elif before.state == "Lost" and now.state not in ("Absent", "Left"):

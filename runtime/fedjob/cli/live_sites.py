@@ -10,10 +10,11 @@ from rich.progress_bar import ProgressBar
 from rich.table import Table
 from rich.text import Text
 
+from fedjob.failure import Failure
 from fedjob.report.summary import IN_TROUBLE
 from fedjob.telemetry import contribution
 from fedjob.telemetry.records import SiteState, SiteStatus, Status
-from fedjob.text.absences import cause
+from fedjob.text.absences import explain
 from fedjob.text.formatting import bytes_text, count_text, metric_text, name_text, names_text, plural
 
 SITES_IN_FULL = 16  # above this, sites are summarized, whatever the terminal's height
@@ -146,12 +147,18 @@ def _notes(status: Status) -> list[Text]:
     """
     names: dict[tuple[SiteState, str], list[str]] = {}
     for site in status.sites:
-        if site.message and not (status.state == "Failed" and cause(site.message) in status.message):
-            names.setdefault((site.state, cause(site.message)), []).append(site.name)
+        is_repeated = status.state == "Failed" and explain(site.cause or site.message) in status.message
+        if site.message and not is_repeated:
+            names.setdefault((site.state, explain_state(site)), []).append(site.name)
     return [
-        Text.assemble(f"{names_text(each)} ", _state_text(state), f": {message.removeprefix(f'{state}: ')}")
+        Text.assemble(f"{names_text(each)} ", _state_text(state), f": {message}")
         for (state, message), each in names.items()
     ]
+
+
+def explain_state(site: SiteStatus) -> str:
+    """Return why a site is in its state, without a reason that only repeats the state."""
+    return Failure.from_text(explain(site.cause or site.message), site.state).message
 
 
 def _state_text(state: SiteState) -> Text:

@@ -11,9 +11,9 @@ from pathlib import Path
 from typing import Any, BinaryIO, Protocol
 
 from .. import __version__
-from ..api.limits import SENTENCE
 from ..config import SiteConfig
-from ..errors import CodecError, LocalProtocolError
+from ..errors import CodecError, LocalProtocolError, PeerFailed
+from ..failure import Failure
 from ..filters import passed, stages
 from ..filters.integers import UnchangedIntegers
 from ..filters.stage import Update
@@ -27,7 +27,7 @@ from ..tensors import int8, model_buffers, precision, ties
 from ..tensors.dtypes import Bytes
 from ..tensors.safetensors import Decoder, Encoder, Layout, flatten, forms, header_length, parse
 from ..tensors.tree import Tree, from_encoder
-from ..text.sanitize import cut, legible
+from ..wire import declines
 from ..wire import wire_pb2 as wire
 from ..wire.status import Gone
 from ..workflows.steps import minus
@@ -189,9 +189,16 @@ def task_meta(task: wire.Task) -> Mapping[str, Any]:
     return header.meta if isinstance(header, Header) else {}
 
 
-def declined(task: wire.Task, reason: str) -> wire.Announce:
+def declined(task: wire.Task, why: Failure | str) -> wire.Announce:
     """Return the answer to a task that this site does not carry out."""
-    return wire.Announce(key=task.key, declined=cut(legible(reason), SENTENCE.value))
+    return declines.decline(task.key, why)
+
+
+def why_failed(error: Exception) -> Failure | str:
+    """Return why a task is declined after an error in the exchange with other sites."""
+    if isinstance(error, PeerFailed):
+        return Failure(error.reason, error.message, error.peer)
+    return str(error) or "the job has ended"
 
 
 def unknown(task: wire.Task) -> wire.Announce:

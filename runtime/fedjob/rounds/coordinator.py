@@ -129,7 +129,7 @@ class Coordinator:
             if e.reason != "QuorumNotMet":
                 raise
             why = self.tasks.absence(key, to)
-            raise PeerFailed(to, why.reason, why.message) from None
+            raise PeerFailed(to, why.reason, why.message, cause=why.cause) from None
 
     def ask_all(self, to: Sequence[str], task: Message, *, quorum: int = 1, close: Close = "Deadline") -> Answers:
         """See `Peers.ask_all`."""

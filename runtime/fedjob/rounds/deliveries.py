@@ -18,7 +18,7 @@ from ..model.held import MODEL, Held, read_held
 from ..objects.files import atomic_write, remove_temporary
 from ..objects.tensor_file import TensorFile
 from ..wire import wire_pb2 as wire
-from .membership import JOB_OVER, Member
+from .membership import Member
 from .monitor import Monitor
 from .site_table import Push, SiteTable
 
@@ -156,7 +156,7 @@ def _absent_at(site: Member, lost_seconds: float) -> float:
     """Return when a site counts as absent."""
     if site.stream is not None:
         return math.inf
-    return site.gone_since + (0.0 if site.left and site.left != JOB_OVER else lost_seconds)
+    return site.gone_since + (0.0 if site.has_dropped_out else lost_seconds)
 
 
 def _overdue_reason(site: Member) -> str:

@@ -199,7 +199,7 @@ class InFlight:
         self.outcome = Outcome(
             results={site: self._table.files(key).results[site] for site, key in sorted(taken.items())},
             records={site: self._table.files(key).records[site] for site, key in taken.items()},
-            missing=[Missing(site, why.reason, why.message) for site, why in absent.items()],
+            missing=[Missing(site, why.reason, why.message, why.cause) for site, why in absent.items()],
         )
         in_flight = {site: key.round for site, key in self._tasks.items()}
         return Buffer(list(self.outcome.results.values()), dict(self._models), in_flight)
@@ -267,5 +267,5 @@ class InFlight:
 
 
 def _not_met(number: int, size: int, expected: int, absent: Mapping[str, Absence]) -> JobFailed:
-    why = grouped((site, str(absent[site])) for site in sorted(absent))
+    why = grouped((site, absent[site]) for site in sorted(absent))
     return JobFailed("QuorumNotMet", f"{round_text(number)}: {size} results needed, {expected} can arrive ({why})")

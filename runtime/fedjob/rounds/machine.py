@@ -46,12 +46,12 @@ from .events import (
     Revoke,
     Tell,
 )  # fmt: skip
-from .membership import JOB_OVER, REVOKED, Member, absences, reset_lost_timers, silence
+from .membership import JOB_OVER, REVOKED, Member, absences, lost_for, reset_lost_timers, silence
 from .quorum import Closed, NotMet, Votes, Wait, decide
-from .task import TaskKey, TaskState
+from .task import TaskKey, TaskState, absence_facts
 
 _TICK_SECONDS = 10.0  # of a round's running time that a killed server may lose
-_LEFT_OUT = Absence("PeerLost", str(REVOKED))
+_LEFT_OUT = lost_for(REVOKED)
 _NOT_ADMITTED = JobResult("Failed", "NotAdmitted", REVOKED.message)
 
 
@@ -76,7 +76,7 @@ class Machine:
         self.sites = {name: Member(name, gone_since=now) for name in sorted(sites)}
         for name, why in departed.items():
             self.sites[name].left, self.sites[name].state = why, "Left"
-            self.sites[name].message = str(why) if why != JOB_OVER else ""
+            self.sites[name].why = why if self.sites[name].has_dropped_out else None
         self.revoked = frozenset(self.sites.keys() & revoked)
         for name in self.revoked:
             self.sites[name].leave(REVOKED)
@@ -216,8 +216,8 @@ class Machine:
         elif event.final:
             self._leaves(site, event.why, joined=site.lines > 1)  # the supervisor has opened one of them
         else:
-            site.said = site.message = str(event.why)
-            self._log("warning", site.name, f"site {site.name}: {site.message}")
+            site.said = site.why = event.why
+            self._log("warning", site.name, f"site {site.name}: {event.why}")
 
     def _leaves(self, site: Member, why: Absence, *, joined: bool) -> None:
         """Record that a site has departed. joined: whether its script has called `init`, as far as is known."""
@@ -280,7 +280,7 @@ class Machine:
         for name in sorted(task.sites):
             site = self.sites[name]
             if site.stream is not None:
-                site.said = ""  # during an earlier task
+                site.said = None  # during an earlier task
             if task.waits_for(name):
                 self._send(site, task, now)
         self._return(task, task.answered)
@@ -327,7 +327,9 @@ class Machine:
     def absence(self, task: TaskState, name: str) -> Absence:
         """Return why a task has no result of a site."""
         site = self.sites[name]
-        return task.out.get(name) or Absence("PeerLost", str(site.left or silence(site)))
+        if name in task.out:
+            return task.out[name]
+        return lost_for(site.left) if site.left else Absence("PeerLost", silence(site))
 
     def _announce(self, event: Announce) -> None:
         site, key, task = event.site, event.key, self.tasks.get(event.key)
@@ -366,7 +368,7 @@ class Machine:
             state: Literal["Declined", "Refused"] = "Declined" if refusal.reason == "Declined" else "Refused"
             self._log("warning", site.name, f"{event.key.text}: {state.lower()} {site.name}: {refusal}")
             self._out(task, site.name, refusal)
-            self._settle(task, site.name, state, str(refusal))
+            self._settle(task, site.name, state, refusal)
             self._effects.append(Receipt(state == "Declined", refusal.reason, refusal.message))
         else:
             ask, facts = event.key.entry, event.facts
@@ -383,9 +385,9 @@ class Machine:
         self._decide(task, now)
         return None
 
-    def _settle(self, task: TaskState, name: str, state: SiteState, message: str = "") -> None:
+    def _settle(self, task: TaskState, name: str, state: SiteState, why: Absence | None = None) -> None:
         if not self._kinds[task.key.kind].aside:
-            self.sites[name].settle(state, message)
+            self.sites[name].settle(state, why)
 
     def _reopen(self, task: TaskState, lost: Sequence[str], now: float) -> None:
         self._journal(task.key.round, "lost", ask=task.key.entry, sites=list(lost))
@@ -410,7 +412,7 @@ class Machine:
 
     def _include_readmitted(self, task: TaskState, now: float) -> None:
         """Ask sites again that were revoked before a restart and are admitted now, if the task fails without them."""
-        back = sorted(name for name, why in task.out.items() if why == _LEFT_OUT and name not in self.revoked)
+        back = sorted(name for name, why in task.out.items() if _is_revocation(why) and name not in self.revoked)
         if not back or task.closed or task.rule is None:
             return
         if isinstance(decide(task.rule, self.votes(task, now), self.running(task, now)), NotMet):
@@ -427,7 +429,7 @@ class Machine:
     def _out(self, task: TaskState, name: str, why: Absence) -> None:
         """Journal that a site will not return a result for a task."""
         ask = task.key.entry
-        self._journal(task.key.round, "out", ask=ask, site=name, reason=why.reason, message=why.message)
+        self._journal(task.key.round, "out", ask=ask, site=name, **absence_facts(why))
         task.leave_out(name, why)
 
     def _cancel(self, task: TaskState) -> None:
@@ -494,3 +496,7 @@ class Machine:
 
     def _log(self, level: Literal["debug", "info", "warning"], site: str, text: str) -> None:
         self._effects.append(Log(level, site, text))
+
+
+def _is_revocation(why: Absence) -> bool:
+    return why.reason == _LEFT_OUT.reason and why.cause is not None and why.cause.reason == REVOKED.reason

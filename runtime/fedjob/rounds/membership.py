@@ -6,8 +6,9 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 
 from ..api.result import Absence
+from ..failure import Failure
 from ..telemetry.records import SiteRound, SiteState
-from ..text.absences import cause
+from ..text.absences import explain, root_cause
 
 JOB_OVER = Absence("JobOver", "the job is over")  # why a site departed that stayed to the end
 REVOKED = Absence("Revoked", "the hub has revoked the site's access to this job")
@@ -32,10 +33,10 @@ class Member:
     rounds: set[int] = field(default_factory=set)  # to which it has contributed an update
     counted: int = 0  # number of rounds up to the last of these
     left: Absence | None = None  # why it departed
-    said: str = ""  # the last farewell of its script since the current task
+    said: Absence | None = None  # the last farewell of its script since the current task
     told: bool = False  # whether it knows that the job is over
     state: SiteState = "Absent"
-    message: str = ""
+    why: Absence | None = None  # what explains its state
     done_bytes: int = 0
     total_bytes: int = 0
     examples: float = 0.0
@@ -52,9 +53,21 @@ class Member:
         """Whether the hub has revoked it."""
         return self.left is REVOKED  # not an equal reason in a site's own farewell
 
+    @property
+    def message(self) -> str:
+        """What explains its state, for people."""
+        return str(self.why) if self.why else ""
+
+    @property
+    def has_dropped_out(self) -> bool:
+        """Whether it has departed before the job's end."""
+        return self.left is not None and self.left.reason != JOB_OVER.reason
+
     def connect(self, stream: Stream) -> None:
         """Record that a process of this site has connected."""
-        self.stream, self.left, self.message = stream, None, ""
+        self.stream = stream
+        self.left = None
+        self.why = None
         self.lines += 1
         if self.moving and self.state == "Lost" and self.state_before is not None:
             self.state = self.state_before
@@ -63,12 +76,12 @@ class Member:
 
     def leave(self, why: Absence) -> None:
         """Record that the site has departed."""
-        self.left, self.said, self.message = why, str(why), str(why)
+        self.left = self.said = self.why = why
         self.stream, self.state = None, "Left"
 
     def readmit(self, now: float) -> None:
         """Record that the hub has undone its revocation."""
-        self.left, self.said, self.message = None, "", ""
+        self.left = self.said = self.why = None
         self.state, self.gone_since = "Absent", now
 
     def disconnect(self, now: float) -> None:
@@ -95,7 +108,9 @@ class Member:
         self.asked_at = self.fetched_at = now
         self.sending_at = 0.0
         self.done_bytes = self.total_bytes = 0
-        self.state, self.message = ("Waiting" if self.stream else self.state), ""
+        self.why = None
+        if self.stream:
+            self.state = "Waiting"
 
     def fetch(self, now: float, done: int, total: int) -> None:
         """Record that it has downloaded `done` of `total` bytes of the task."""
@@ -115,19 +130,20 @@ class Member:
     def discount(self, number: int, why: Absence) -> None:
         """Record that its update of a round does not count after all."""
         self.uncount(number)
-        self.settle("Refused", str(why))
+        self.settle("Refused", why)
 
     def uncount(self, number: int) -> None:
         """Forget its result of a round, so that it continues from the state that it kept before."""
         self.rounds.discard(number)
         self.counted = max(self.rounds, default=-1) + 1
-        self.settle("Waiting" if self.stream else "Left" if self.left else "Lost", self.message)
+        self.settle("Waiting" if self.stream else "Left" if self.left else "Lost", self.why)
 
-    def settle(self, state: SiteState, message: str = "") -> None:
+    def settle(self, state: SiteState, why: Absence | None = None) -> None:
         """Record how its part in the round ended."""
         self.done_bytes = self.total_bytes = 0
         if not self.revoked:
-            self.state, self.message = state, message
+            self.state = state
+            self.why = why
 
     def round_record(self, now: float) -> SiteRound:
         """Return the history record of its part in the round."""
@@ -154,9 +170,14 @@ def reset_lost_timers(sites: Collection[Member], now: float, lost_seconds: float
             site.gone_since = max(site.gone_since, now - max(lost_seconds - _RETURN_SECONDS, 0.0))
 
 
-def unheard(what: str, said: str) -> str:
+def lost_for(departure: Absence) -> Absence:
+    """Return why a task has no result of a site that has departed."""
+    return Absence("PeerLost", str(departure), Failure(departure.reason, departure.message))
+
+
+def unheard(what: str, said: Absence | None) -> str:
     """Return why a result is missing: the script's last farewell, which mostly is the cause, then `what`."""
-    return f"{cause(said)} ({what})" if said else what
+    return f"{explain(root_cause(said))} ({what})" if said else what
 
 
 def silence(site: Member) -> str:
@@ -172,7 +193,7 @@ def absences(sites: Iterable[Member], now: float, lost_seconds: float) -> tuple[
     left, lost = dict[str, Absence](), dict[str, Absence]()
     for site in sites:
         if site.left:
-            left[site.name] = Absence("PeerLost", str(site.left))
+            left[site.name] = lost_for(site.left)
         elif now - site.gone_since >= lost_seconds:
             why = unheard(f"not connected for {lost_seconds:.0f} s", site.said)
             lost[site.name] = Absence("PeerLost", why)

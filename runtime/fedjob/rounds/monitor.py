@@ -7,6 +7,7 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager
 
 from ..errors import JobFailed
+from ..failure import RAN_SECONDS
 from .clock import Clock, Stopwatch
 from .limits import Limits
 
@@ -50,10 +51,9 @@ class Monitor:
             raise Interrupted
         seconds_left = self._limits.active_seconds - self.running_seconds()
         if seconds_left <= 0:
-            raise JobFailed(
-                "DeadlineExceeded",
-                f"the job has run for {self._limits.active_seconds:.0f} s (spec.activeDeadlineSeconds)",
-            )
+            seconds = round(self._limits.active_seconds)
+            message = f"the job has run for {seconds} s (spec.activeDeadlineSeconds)"
+            raise JobFailed("DeadlineExceeded", message, values={RAN_SECONDS: seconds})
         self._clock.wait(self._changed, max(min(seconds, seconds_left), _SHORTEST_WAIT_SECONDS))
 
     def wait_after_end(self, seconds: float) -> None:

@@ -89,7 +89,7 @@ def decide(rule: Rule, asked: Votes, elapsed_seconds: float) -> Wait | Closed | 
 
 
 def _missing(rule: Rule, asked: Votes, required: frozenset[str]) -> str:
-    reasons = grouped((s, str(asked.absent.get(s) or asked.silent(s))) for s in sorted(asked.sites - asked.answered))
+    reasons = grouped((s, asked.absent.get(s) or asked.silent(s)) for s in sorted(asked.sites - asked.answered))
     need = f"{rule.quorum} of {len(asked.sites)} results needed"
     if required - asked.answered:
         need += f", {', '.join(sorted(required - asked.answered))} required"

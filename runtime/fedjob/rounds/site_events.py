@@ -27,6 +27,7 @@ from ..objects.tensor_file import TensorFile, existing_file, write
 from ..telemetry.records import SiteRound
 from ..tensors.tree import Tree, from_bytes
 from ..wire import wire_pb2 as wire
+from ..wire.declines import read_decline
 from ..workflows.decentralized.lockstep import ROLL_CALL
 from ..workflows.validation import notice
 from .coordinator import Coordinator
@@ -187,7 +188,7 @@ class SiteEvents:
             found = self._job.site_tasks.admit(key, announce)
             return Receipt(False, found.reason, found.message) if isinstance(found, Absence) else found
         if announce.declined:
-            return self._decide(Result(name, key, refusal=Absence("Declined", announce.declined)))
+            return self._decide(Result(name, key, refusal=read_decline(announce)))
         header = self._tasks.files(key).check_announced(announce, self._job.limits)
         return self._decide(Result(name, key, refusal=header)) if isinstance(header, Absence) else header
 

@@ -13,7 +13,7 @@ from ..telemetry.records import SiteRound
 from ..wire import wire_pb2 as wire
 from .limits import Limits
 from .machine import Machine
-from .membership import JOB_OVER, Member, Stream, absences
+from .membership import Member, Stream, absences
 from .monitor import Monitor
 
 Push = Callable[[wire.Downward], None]
@@ -85,7 +85,7 @@ class SiteTable:
     def check_quorum_reachable(self, quorum: int) -> None:
         """Raise JobFailed if too many sites have departed for a quorum, unless the job waits for them."""
         members = self._members.values()
-        departed = {member.name: str(member.left) for member in members if member.left and member.left != JOB_OVER}
+        departed = {member.name: member.left for member in members if member.left and member.has_dropped_out}
         why = unreachable(len(self.names), quorum, self.required, departed)
         if why is not None and not self._limits.wait_seconds:
             raise JobFailed(*why)

@@ -6,7 +6,9 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
+from .. import earlier_messages
 from ..api.result import Absence
+from ..failure import Failure
 from ..text.formatting import round_text
 from .quorum import Rule
 
@@ -114,7 +116,23 @@ def restore(task: TaskState, entries: Iterable[Mapping[str, Any]], intact: Itera
         elif entry["event"] == "lost":
             task.reopen(entry["sites"], entry["at"])
         elif entry["event"] == "out":
-            task.leave_out(entry["site"], Absence(entry["reason"], entry["message"]))
+            task.leave_out(entry["site"], _journalled_absence(entry))
         elif entry["event"] == "closed" and set(entry["sites"]) <= set(task.answered):
             task.answered = {site: task.answered[site] for site in entry["sites"]}
             task.closed, task.unmet = True, entry.get("unmet", "")
+
+
+def absence_facts(why: Absence) -> dict[str, Any]:
+    """Return an absence for the journal. An empty cause tells a restarted server not to look for one in the message."""
+    cause = {"reason": why.cause.reason, "site": why.cause.site} if why.cause else {}
+    return {"reason": why.reason, "message": why.message, "cause": cause}
+
+
+def _journalled_absence(entry: Mapping[str, Any]) -> Absence:
+    reason = entry["reason"]
+    message = entry["message"]
+    if "cause" not in entry:
+        return Absence(reason, message, earlier_messages.read_cause(reason, message))
+    if cause := entry["cause"]:
+        return Absence(reason, message, Failure.from_text(message, cause["reason"], cause["site"]))
+    return Absence(reason, message)

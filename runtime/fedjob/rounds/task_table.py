@@ -122,7 +122,7 @@ class TaskTable:
         missing = []
         for site in sites:
             why = refused.get(site) or votes.absent.get(site) or Absence("DeadlineExceeded", votes.silent(site))
-            missing.append(Missing(site, why.reason, why.message))
+            missing.append(Missing(site, why.reason, why.message, why.cause))
         return missing
 
     def absence(self, key: TaskKey, site: str) -> Absence:

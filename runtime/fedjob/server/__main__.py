@@ -171,9 +171,9 @@ def _heed(run: JobRun, calls: OpenCalls, answer: hub_reporter.HubReply) -> None:
     coordinator.pausing |= answer.pause
     coordinator.hold(held=answer.waiting)
     for site in set(answer.gone) & set(coordinator.clients):
-        reason, _, message = answer.gone[site].partition(": ")
+        why = answer.gone[site]
         with contextlib.suppress(OSError):  # a full disk; the next reply repeats it
-            SiteEvents(coordinator).gone(site, reason, message)
+            SiteEvents(coordinator).gone(site, why.reason, why.message)
 
 
 def _facts(config: ServerConfig, coordinator: Coordinator) -> dict[str, Any]:
@@ -275,7 +275,7 @@ async def _say_how_it_ended(config: ServerConfig, progress: JobProgress, coordin
     try:
         if config.termination is not None and progress.reason:
             config.termination.write_bytes(
-                termination_message(progress.reason, progress.message, hub_reporter.figures(last))
+                termination_message(progress.reason, progress.message, hub_reporter.figures(last), progress.values)
             )
         write_status(config.run / STATUS_FILE, last)
     except OSError as e:

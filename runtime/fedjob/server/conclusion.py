@@ -66,7 +66,7 @@ def _drive_to_result(run: JobRun) -> JobResult:
     try:
         return runner.drive(run)
     except JobFailed as e:
-        return JobResult("Failed", e.reason, e.message)
+        return JobResult("Failed", e.reason, e.message, e.values)
     except PeerFailed as e:
         return JobResult("Failed", e.reason, f"{e.peer}: {e.message}")
     except StateError as e:
@@ -92,7 +92,7 @@ def _write_result(coordinator: Coordinator, result: JobResult, job_json: str) ->
 
 def _announce_result(run: JobRun, result: JobResult) -> int:
     """Tell the status, the log and the sites how the job has ended, and deliver its model; return the exit code."""
-    run.emit(JobEnded(result.state, result.reason, result.message))
+    run.emit(JobEnded(result.state, result.reason, result.message, result.values))
     if result.state != "Complete":
         log.error("job %s: %s", result.state.lower(), result)
         run.coordinator.end(result)

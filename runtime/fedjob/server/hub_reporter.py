@@ -18,12 +18,14 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from urllib.parse import urlsplit
 
+from .. import earlier_messages
 from ..api.limits import HUB_METRICS, HUB_REPORT, NAME, SENTENCE
 from ..config import Report
 from ..errors import IdentityError
+from ..failure import Failure, is_reason
 from ..security import certificates
 from ..security.tls import client_context
-from ..telemetry.records import Status, to_json
+from ..telemetry.records import SiteStatus, Status, to_json
 from ..text.sanitize import one_line
 
 log = logging.getLogger(__name__)
@@ -48,7 +50,7 @@ class HubReply:
 
     pause: bool = False
     waiting: bool = False
-    gone: Mapping[str, str] = field(default_factory=dict)
+    gone: Mapping[str, Failure] = field(default_factory=dict)
     revoked: frozenset[str] | None = None
 
 
@@ -133,13 +135,18 @@ def _cut(status: Status, most: int) -> Status:
         metric_sites={one_line(name, NAME.value): n for name, _ in kept if (n := status.metric_sites.get(name))},
         metrics_left_out=status.metrics_left_out + len(status.metrics) - len(kept),
         evaluation=status.evaluation and replace(status.evaluation, matrix=(), cells_left_out=0),
-        sites=tuple(
-            replace(
-                s, metrics={}, message=_short(s.message, most), rounds=replace(s.rounds, why=_short(s.rounds.why, most))
-            )
-            for s in status.sites
-        ),
+        sites=tuple(_cut_site(site, most) for site in status.sites),
     )
+
+
+def _cut_site(site: SiteStatus, most: int) -> SiteStatus:
+    rounds = replace(site.rounds, why=_short(site.rounds.why, most), cause=_only_reason(site.rounds.cause))
+    return replace(site, metrics={}, message=_short(site.message, most), cause=_only_reason(site.cause), rounds=rounds)
+
+
+def _only_reason(cause: Failure | None) -> Failure | None:
+    """Return a cause without its message, which the text beside it repeats."""
+    return Failure(cause.reason) if cause is not None and is_reason(cause.reason) else None
 
 
 def _short(text: str, most: int) -> str:
@@ -175,9 +182,22 @@ def push(report: Report, tls: Path, status: Status) -> HubReply:
 def _read(said: object) -> HubReply:
     """Parse a reply. Fields that are invalid, or that an older hub does not send, keep their defaults."""
     found = said if isinstance(said, dict) else {}
-    gone = found.get("gone")
-    whys = gone.items() if isinstance(gone, dict) else ()
-    told = {site: one_line(why) for site, why in whys if isinstance(why, str)}
+    told = _read_departures(found.get("gone"), found.get("goneReasons"))
     named = found.get("revoked")
     revoked = frozenset(site for site in named if isinstance(site, str)) if isinstance(named, list) else None
     return HubReply(found.get("suspend") is True, found.get("waiting") is True, told, revoked)
+
+
+def _read_departures(texts: object, reasons: object) -> dict[str, Failure]:
+    """Return why sites have departed. An earlier hub only sends the texts."""
+    if not isinstance(texts, dict):
+        return {}
+    departures = {}
+    for site, text in texts.items():
+        if not isinstance(text, str):
+            continue
+        if isinstance(reasons, dict) and is_reason(reasons.get(site)):
+            departures[site] = Failure.from_text(one_line(text), reasons[site])
+        else:
+            departures[site] = earlier_messages.read_failure(one_line(text))
+    return departures

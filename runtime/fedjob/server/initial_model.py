@@ -117,13 +117,13 @@ def _description(initial: TensorFile) -> Description:
 def _offered(config: ServerConfig, coordinator: Coordinator) -> tuple[str, Tree | Held]:
     """Return the first site that offers a model, and the model. Required sites are asked first."""
     required = config.job.spec.required_sites
-    why = list[tuple[str, str]]()
+    why = list[tuple[str, PeerFailed]]()
     for name in sorted(coordinator.clients, key=lambda n: (n not in required, n)):
         try:
             offer = coordinator.ask(name, Offer())
         except PeerFailed as e:
             log.info("no initial model from %s", e)
-            why.append((name, f"{e.reason}: {e.message}"))
+            why.append((name, e))
         else:
             log.info("initial model from %s", name)
             return name, offer.parts.get("params") or offer.held[MODEL]

@@ -124,5 +124,5 @@ def _describe_missing_scores(progress: JobProgress) -> str:
         return f"the matrix lacks {plural(progress.missing_cells, 'cell')}; {HISTORY_FILE} has the reasons"
     if not progress.unscored:
         return ""
-    reasons = grouped((each.site, f"{each.reason}: {each.message}") for each in progress.unscored)
+    reasons = grouped((each.site, each) for each in progress.unscored)
     return f"the final model was not evaluated by {reasons}"

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from ..api import Best, StopWhen
 from ..api.limits import STATUS_CELLS, STATUS_METRICS, STATUS_SITE_METRICS
 from ..differential_privacy.server.spent_epsilon import SpentEpsilon
+from ..failure import Values
 from ..model.task_kinds import EVALUATE, SUBMIT
 from ..privacy import attempt_settings
 from ..rounds.coordinator import Coordinator
@@ -34,6 +35,7 @@ from ..telemetry.records import (
     Traffic,
     last_rows,
 )
+from ..text.absences import root_cause
 from ..workflows.ranking import Ranking
 
 
@@ -47,6 +49,7 @@ class JobProgress:
     state: JobState = "Starting"
     reason: str = ""
     message: str = ""
+    values: Values = field(default_factory=dict)  # of the job's failure
     metrics: dict[str, float] = field(default_factory=dict)
     metric_sites: dict[str, int] = field(default_factory=dict)  # number of sites behind each of `metrics`
     site_metrics: dict[str, Metrics] = field(default_factory=dict)  # the newest in the history, by site
@@ -84,8 +87,11 @@ class JobProgress:
                 self.model = model
             case BestPublished(best):
                 self.best = best
-            case JobEnded(state, reason, message):
-                self.state, self.reason, self.message = state, reason, message
+            case JobEnded():
+                self.state = event.state
+                self.reason = event.reason
+                self.message = event.message
+                self.values = event.values
 
     def recall(self, history: Sequence[RoundRecord]) -> None:
         """Restore what earlier server processes have recorded."""
@@ -166,6 +172,7 @@ def status(progress: JobProgress, coordinator: Coordinator) -> Status:
                 examples=s.examples,
                 metrics=_few(s.metrics or progress.site_metrics.get(s.name, {}), progress.metrics),
                 message=s.message,
+                cause=root_cause(s.why) if s.why else None,
                 rounds=progress.participation.get(s.name, Participation()),
                 contribution=progress.contributions.of(s.name),
                 script_log=progress.script_logs.get(s.name, ""),

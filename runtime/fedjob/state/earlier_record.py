@@ -7,12 +7,12 @@ import logging
 from pathlib import Path
 from typing import Any
 
+from .. import earlier_messages
 from ..api.result import Absence, JobResult
 from ..errors import StateError
 from ..text.formatting import version_text
 
 _VERSION = 1  # of conclusion.json
-_JOB_OVER = "the job is over"
 log = logging.getLogger(__name__)
 
 
@@ -38,8 +38,8 @@ def departed(folder: Path, attempt: int) -> dict[str, Absence]:
 
 
 def _absence(why: str) -> Absence:
-    reason, _, message = why.partition(": ")
-    return Absence("JobOver", why) if why == _JOB_OVER else Absence(reason, message)
+    departure = earlier_messages.read_departure(why)
+    return Absence(departure.reason, departure.message)
 
 
 def end(folder: Path) -> dict[str, Any]:

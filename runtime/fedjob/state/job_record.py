@@ -16,8 +16,10 @@ from typing import Any
 
 from blake3 import blake3
 
+from .. import earlier_messages
 from ..api.result import Absence, JobResult
 from ..errors import StateError
+from ..failure import Values
 from ..objects.files import atomic_write, remove_temporary
 from ..telemetry.records import InitialModel, from_json, to_json
 from ..text.formatting import version_text
@@ -67,7 +69,7 @@ class JobRecord:
             return None
         valid = self._end["attempt"] == self._attempt
         if valid or (self._end["state"] == "Complete" and self._end["job"] == _digest(job)):
-            return JobResult(self._end["state"], self._end["reason"], self._end["message"])
+            return _result(self._end)
         return None
 
     def begin(self, initial_model: str) -> None:
@@ -108,7 +110,8 @@ class JobRecord:
             self._write(self._initial, self._departed, end)
 
     def _write(self, initial: str, departed: Mapping[str, Absence], end: Mapping[str, Any]) -> None:
-        gone = {"attempt": self._attempt, "sites": {site: asdict(why) for site, why in departed.items()}}
+        sites = {site: {"reason": why.reason, "message": why.message} for site, why in departed.items()}
+        gone = {"attempt": self._attempt, "sites": sites}
         text = {"version": VERSION, "initialModel": initial, "departed": gone, "end": end}
         if self._revoked:
             text["revoked"] = sorted(self._revoked)
@@ -128,7 +131,7 @@ class JobRecord:
             sites = gone["sites"] if gone["attempt"] == self._attempt else {}
             departed = {str(site): Absence(str(why["reason"]), str(why["message"])) for site, why in sites.items()}
             if end:
-                JobResult(end["state"], end["reason"], end["message"])
+                _result(end)
                 end["attempt"], end["job"]
             if not isinstance(revoked := saved.get("revoked", []), list):
                 raise TypeError("revoked is not a list")
@@ -139,22 +142,35 @@ class JobRecord:
         except FileNotFoundError:
             departed = earlier_record.departed(folder, self._attempt)
             return earlier_record.initial_model(folder), departed, earlier_record.end(folder), frozenset()
-        except (ValueError, KeyError, TypeError, AttributeError, RecursionError) as e:
+        except (ValueError, KeyError, TypeError, AttributeError, OverflowError, RecursionError) as e:
             raise StateError(f"{self._path}: damaged: {e!r}") from e
+
+
+def _result(end: Mapping[str, Any]) -> JobResult:
+    if "values" in end:
+        values: Values = {str(name): int(value) for name, value in end["values"].items()}
+    else:
+        values = earlier_messages.read_values(end["reason"], end["message"])
+    return JobResult(end["state"], end["reason"], end["message"], values)
 
 
 def _digest(job: str) -> str:
     return blake3(job.encode()).hexdigest()
 
 
-def termination_message(reason: str, message: str, figures: Mapping[str, object] | None = None) -> bytes:
+def termination_message(
+    reason: str, message: str, figures: Mapping[str, object] | None = None, values: Values | None = None
+) -> bytes:
     """Return reason and message as JSON, cut to 4 KiB. The kubelet would keep only the end of a longer message.
 
-    figures: further keys, of at most 2 KiB.
+    figures: further keys, of at most 2 KiB. values: of the job's failure.
     """
+    further = dict(figures or {})
+    if values:
+        further["values"] = values
     most = _MOST_CHARACTERS
     while True:
-        said = {"reason": reason[:most], "message": message[:most], **(figures or {})}
+        said = {"reason": reason[:most], "message": message[:most], **further}
         text = json.dumps(said, ensure_ascii=False).encode(errors="replace")
         if len(text) <= _TERMINATION_BYTES:
             return text

@@ -71,7 +71,13 @@ def sites_text(feature: FeatureStatistics) -> str:
 
 def without(sites: Sequence[Missing]) -> str:
     """Return the sites that a figure leaves out, by cause."""
-    return "without " + grouped((each.site, each.message or each.reason) for each in sites)
+    return "without " + grouped((each.site, _without_reason(each)) for each in sites)
+
+
+def _without_reason(missing: Missing) -> Missing | str:
+    if missing.reason == "PeerLost" and missing.cause is not None:
+        return missing  # its message begins with the reason of the departure, which `grouped` leaves out too
+    return missing.message or missing.reason
 
 
 def notes(features: Sequence[FeatureStatistics]) -> list[str]:

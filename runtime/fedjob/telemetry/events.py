@@ -8,9 +8,10 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
+from ..failure import Values
 from .records import BestModel, FinalModel, JobState, LoggedValue, RoundRecord, append
 
 
@@ -80,6 +81,7 @@ class JobEnded:
     state: JobState
     reason: str
     message: str
+    values: Values = field(default_factory=dict)
 
 
 Event = (

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
-from ..text.absences import cause
+from ..text.absences import explain, root_cause
 from ..text.formatting import names_text, plural
 from ..text.sanitize import cut
 from .records import Participation, RoundRecord
@@ -25,7 +25,8 @@ def after(before: Mapping[str, Participation], record: RoundRecord) -> dict[str,
     for missing in record.missing:
         part = found.get(missing.site, Participation())
         why = ": ".join(filter(None, (missing.reason, missing.message)))
-        found[missing.site] = replace(part, asked=part.asked + 1, missed=part.missed + 1, why=why)
+        cause = root_cause(missing) if missing.message else None
+        found[missing.site] = replace(part, asked=part.asked + 1, missed=part.missed + 1, why=why, cause=cause)
     return found
 
 
@@ -62,5 +63,5 @@ def summary(completed: int, total: int, sites: Mapping[str, Participation]) -> s
 
 
 def _describe_absence(name: str, part: Participation) -> str:
-    why = cut(cause(part.why), _WHY_BYTES)
+    why = cut(explain(part.cause or part.why), _WHY_BYTES)
     return f"{name} missed {part.asked - part.answered} of {plural(part.asked, 'round')} ({why})"

@@ -21,6 +21,8 @@ from pathlib import Path
 from types import UnionType
 from typing import Any, Literal, TypeVar, get_args, get_origin
 
+from .. import earlier_messages
+from ..failure import Failure
 from ..text.formatting import plural, version_text
 from ..text.sanitize import one_line
 
@@ -81,11 +83,15 @@ class SiteRound:
 
 @dataclass(frozen=True)
 class Missing:
-    """A site that had a task in a round but no accepted result. reason: CamelCase. message: a sentence."""
+    """A site that had a task in a round but no accepted result.
+
+    reason: CamelCase. message: a sentence. cause: the failure that the message quotes, such as the site's departure.
+    """
 
     site: str
     reason: str
     message: str = ""
+    cause: Failure | None = field(default=None, compare=False)
 
 
 @dataclass(frozen=True)
@@ -389,13 +395,14 @@ class Participation:
     """One site's part in the completed rounds.
 
     asked, answered: number of rounds with a task, and with a result. missed: number of rounds since its last result.
-    why: the cause of its last absence.
+    why: the reason and the message of its last absence. cause: the failure at the root of that.
     """
 
     asked: int = 0
     answered: int = 0
     missed: int = 0
     why: str = ""
+    cause: Failure | None = field(default=None, compare=False)
 
 
 @dataclass(frozen=True)
@@ -419,6 +426,7 @@ class SiteStatus:
     """Current state of a site. done_bytes, total_bytes: of its current transfer, both 0 without one.
 
     bytes_sent: to the server since the job began; of earlier server processes, only completed rounds count.
+    cause: the failure at the root of `message`.
     """
 
     name: str
@@ -433,6 +441,7 @@ class SiteStatus:
     rounds: Participation = field(default_factory=Participation)
     contribution: Contribution = field(default_factory=Contribution)
     script_log: str = ""  # Sent or Stopped, once the site has sent its script's log
+    cause: Failure | None = field(default=None, compare=False)
 
 
 @dataclass(frozen=True)
@@ -584,7 +593,10 @@ Record = TypeVar("Record")
 
 def to_json(record: object) -> dict[str, Any]:
     """Convert a record to a dict for `json.dumps`, with the names and number formats of the files."""
-    return {name: _encode(getattr(record, attribute)) for attribute, name, _ in _layout(type(record))}
+    found = {name: _encode(getattr(record, attribute)) for attribute, name, _ in _layout(type(record))}
+    if "cause" in found and found["cause"] is None:
+        del found["cause"]
+    return found
 
 
 def from_json(kind: type[Record], data: object) -> Record:
@@ -600,10 +612,23 @@ def from_json(kind: type[Record], data: object) -> Record:
         for attribute, name, annotation in _layout(kind)
         if name in data
     }
+    if "cause" not in present and (cause := _earlier_cause(kind, present)):
+        present["cause"] = cause
     try:
         return kind(**present)
     except TypeError as exc:
         raise ValueError(str(exc).replace("__init__()", "JSON")) from exc
+
+
+def _earlier_cause(kind: type, present: Mapping[str, Any]) -> Failure | None:
+    """Return the cause of a record that only has it within its text, as earlier releases wrote it."""
+    if kind is Missing:
+        return earlier_messages.read_cause(present.get("reason", ""), present.get("message", ""))
+    if kind is SiteStatus:
+        return earlier_messages.read_root_cause(present.get("message", ""))
+    if kind is Participation:
+        return earlier_messages.read_root_cause(present.get("why", ""))
+    return None
 
 
 def append(path: Path, *records: RoundRecord | LoggedValue) -> None:

@@ -387,7 +387,7 @@ class Grant(_message.Message):
     def __init__(self, window: _Optional[int] = ..., connections: _Optional[int] = ...) -> None: ...
 
 class Announce(_message.Message):
-    __slots__ = ("key", "attempt", "upload", "parts", "header", "declined", "rule")
+    __slots__ = ("key", "attempt", "upload", "parts", "header", "declined", "rule", "cause")
     KEY_FIELD_NUMBER: _ClassVar[int]
     ATTEMPT_FIELD_NUMBER: _ClassVar[int]
     UPLOAD_FIELD_NUMBER: _ClassVar[int]
@@ -395,6 +395,7 @@ class Announce(_message.Message):
     HEADER_FIELD_NUMBER: _ClassVar[int]
     DECLINED_FIELD_NUMBER: _ClassVar[int]
     RULE_FIELD_NUMBER: _ClassVar[int]
+    CAUSE_FIELD_NUMBER: _ClassVar[int]
     key: Key
     attempt: int
     upload: str
@@ -402,7 +403,16 @@ class Announce(_message.Message):
     header: str
     declined: str
     rule: Rule
-    def __init__(self, key: _Optional[_Union[Key, _Mapping]] = ..., attempt: _Optional[int] = ..., upload: _Optional[str] = ..., parts: _Optional[_Iterable[_Union[Part, _Mapping]]] = ..., header: _Optional[str] = ..., declined: _Optional[str] = ..., rule: _Optional[_Union[Rule, _Mapping]] = ...) -> None: ...
+    cause: Cause
+    def __init__(self, key: _Optional[_Union[Key, _Mapping]] = ..., attempt: _Optional[int] = ..., upload: _Optional[str] = ..., parts: _Optional[_Iterable[_Union[Part, _Mapping]]] = ..., header: _Optional[str] = ..., declined: _Optional[str] = ..., rule: _Optional[_Union[Rule, _Mapping]] = ..., cause: _Optional[_Union[Cause, _Mapping]] = ...) -> None: ...
+
+class Cause(_message.Message):
+    __slots__ = ("reason", "site")
+    REASON_FIELD_NUMBER: _ClassVar[int]
+    SITE_FIELD_NUMBER: _ClassVar[int]
+    reason: str
+    site: str
+    def __init__(self, reason: _Optional[str] = ..., site: _Optional[str] = ...) -> None: ...
 
 class Rule(_message.Message):
     __slots__ = ("sites", "note", "quorum", "close_at_quorum")

@@ -15,6 +15,7 @@ from typing import Any
 
 import numpy as np
 
+from .. import earlier_messages
 from ..api.v1alpha1.workflows.statistics import Feature, Statistics, StatisticsOptions
 from ..model.task_kinds import SUMMARIZE, table
 from ..telemetry import coverage
@@ -106,7 +107,9 @@ def _left_out(sites: Sequence[str], said: Said, absent: Absent, units: set[str])
     for site in sites:
         row, remarks = said.get(site, ((), Remarks()))
         if site not in said:
-            found.append(Missing(site, *absent.get(site, ("NotAsked", "the job had no such site or feature then"))))
+            reason, message = absent.get(site, ("NotAsked", "the job had no such site or feature then"))
+            # The checkpoint has no place for the cause: earlier releases refuse a state with a further field.
+            found.append(Missing(site, reason, message, earlier_messages.read_cause(reason, message)))
         elif not any(row):
             reason = remarks.withheld or "Suppressed"
             found.append(Missing(site, reason, _WITHHELD[reason]))

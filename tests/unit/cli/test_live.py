@@ -12,6 +12,7 @@ from rich.console import Console, RenderableType
 
 from fedjob.cli.live import GatheredLines, final_table, lines, render, showing, watch
 from fedjob.cli.live_sites import site_view
+from fedjob.failure import Failure
 from fedjob.telemetry.records import (
     HISTORY_FILE,
     METRICS_FILE,
@@ -110,12 +111,15 @@ FAILED = replace(RUNNING, state="Failed", reason="QuorumNotMet", message="Round 
         ),
         *(
             pytest.param(
-                RUNNING, with_site(RUNNING, replace(C, state=state, message=message, restarts=restarts)), [], id=name
+                RUNNING,
+                with_site(RUNNING, replace(C, state=state, message="in any words", cause=cause, restarts=restarts)),
+                [],
+                id=name,
             )
-            for name, state, message, restarts in (
-                ("a death is the runner's to tell", "Lost", "ScriptFailed: KeyError: 'x'", 0),
-                ("also one of which the script could say nothing", "Lost", "", 1),
-                ("and the last one", "Left", "RestartBudgetExhausted: KeyError: 'x' (3 restarts used up)", 3),
+            for name, state, cause, restarts in (
+                ("a death is the runner's to tell", "Lost", Failure("ScriptFailed"), 0),
+                ("also one of which the script could say nothing", "Lost", None, 1),
+                ("and the last one", "Left", Failure("RestartBudgetExhausted"), 3),
             )
         ),
         pytest.param(

@@ -14,23 +14,27 @@ from pydantic import ValidationError
 import fedjob
 from fedjob import FLModel, JobFailed, testing
 from fedjob.algorithms import WORKFLOWS
-from fedjob.api import Custom, Exchange, JobSpec
+from fedjob.api import Custom, Exchange, JobSpec, Privacy
 from fedjob.api.limits import REPEATED_UPDATES
 from fedjob.api.v1alpha1.workflow_lists import AVERAGING
 from fedjob.client.outbound import gate, withheld
 from fedjob.client.outbound.purposes import Purpose, purposes
 from fedjob.errors import AuditUnwritable, LocalProtocolError, PeerFailed
+from fedjob.failure import Failure
 from fedjob.filters.optimizer_state import untraced
 from fedjob.security.sealing import Untrusted
 from fedjob.simulation.site import Site
 from fedjob.tensors.safetensors import flatten
 from fedjob.wire import wire_pb2 as wire
+from fedjob.workflows.decentralized import leader
 from harness.quadratics import workflow
 
 pytestmark = pytest.mark.security
 ROOT = Path(__file__).parents[3]
 SECRET = "Mrn4711"
 START = {"w": np.zeros(2, "f4"), "head.w": np.zeros(2, "f4")}
+WITHHOLDS = {"withhold_words": True}
+NOISED = {"privacy": Privacy(differential={"unit": "Site", "epsilon": 8.0, "delta": 1e-5, "clip": 1.0})}
 CLIP = Exchange(params="Diff", filters=[{"clip": 1}])
 
 
@@ -41,6 +45,7 @@ class Job:
     settings: dict = field(default_factory=dict)
     left: bytearray = field(default_factory=bytearray)
     audit: list = field(default_factory=list)
+    declines: list = field(default_factory=list)
     unwritable: str = ""  # the purpose at which the audit log fails
 
     def leaked(self):
@@ -58,6 +63,7 @@ def job(monkeypatch, tmp_path):
 
     def submitted(self, announce, parts):
         found.left += announce.SerializeToString() + b"".join(bytes(p.read(0, p.layout.size)) for p in parts)
+        found.declines += [announce] if announce.declined else []
         return submit(self, announce, parts)
 
     def told(self, event):
@@ -210,6 +216,53 @@ def test_a_skip_reason_stays_also_in_the_form_of_the_protocol(job, text):
     job.settings["a"] = {"withhold_words": True}
     (missing,) = testing.run(workflow("FedAvg", 1), START, {"a": skips, "b": echo, "c": echo}).history[0].missing
     assert (missing.reason, missing.message.endswith(withheld.TEXT), job.leaked()) == ("Declined", True, False)
+    assert [(each.declined, each.cause) for each in job.declines] == [(withheld.TEXT, wire.Cause())]
+
+
+@pytest.mark.parametrize(
+    ("settings", "cause", "leaves"),
+    [
+        ({}, Failure("Anything", "why", "b"), True),
+        (WITHHOLDS, Failure("BadBatch", SECRET, "b"), True),
+        (WITHHOLDS, Failure(SECRET, "why", "b"), False),
+        (WITHHOLDS, Failure("BadBatch", "why", SECRET), False),
+        (NOISED, Failure("BadRoster", SECRET, "a"), True),
+        (NOISED, Failure("BadRoster", SECRET, "b"), False),
+        (NOISED, Failure("NotFinite", SECRET, "a"), False),
+    ],
+)
+@pytest.mark.parametrize("in_the_text", [True, False])
+def test_a_cause_leaves_only_from_the_allow_list_and_with_its_text(job, settings, cause, leaves, in_the_text):
+    def script():
+        fedjob.init()
+        fedjob.receive()
+        text = str(cause) if in_the_text else cause.message
+        stated = wire.Cause(reason=cause.reason, site=cause.site)
+        fedjob.client.joined()._session.rank._gate.submit(
+            wire.Announce(key=wire.Key(kind="Train"), declined=text, cause=stated), ()
+        )
+
+    of_job = settings if settings is NOISED else {}
+    job.settings["a"] = {} if of_job else settings
+    sites = {"a": testing.Script(script), "b": echo, "c": echo}
+    (missing,) = testing.run(workflow("FedAvg", 1), START, sites, **of_job).history[0].missing
+    (left,) = job.declines
+    if leaves:
+        assert (missing.cause.site, missing.cause.reason) == (cause.site, cause.reason)
+        assert left.declined == str(missing.cause), "the text tells all that the cause tells"
+    else:
+        assert (missing.cause, left.cause) == (None, wire.Cause())
+    assert not job.leaked()
+    recorded = [entry["bytes"] for entry in job.audit if entry.get("purpose") == Purpose.DECLINED_TASK]
+    assert recorded == [len(left.declined.encode())]
+
+
+def test_a_leader_that_withholds_its_words_sends_only_listed_reasons():
+    meta = leader.write_refusals({"b": Failure("WrongShape", SECRET), "c": Failure(SECRET, SECRET)})
+    left = withheld.refusals(json.dumps({"meta": meta}))
+    refused = leader.read_refusals(json.loads(left)["meta"])
+    assert refused == {"b": Failure("WrongShape", withheld.TEXT), "c": Failure("Refused", withheld.TEXT)}
+    assert SECRET not in left
 
 
 HANDLER = """

@@ -14,6 +14,7 @@ import pytest
 
 from fedjob.api.result import Absence, JobResult
 from fedjob.errors import JobFailed, PeerFailed
+from fedjob.failure import RAN_SECONDS
 from fedjob.model.receipt import Receipt
 from fedjob.rounds.clock import Clock
 from fedjob.rounds.coordinator import Coordinator
@@ -127,7 +128,7 @@ def test_a_site_that_gives_no_answer_is_named_with_what_its_script_said_last(tmp
 
 
 def test_a_site_that_is_lost_is_named_with_what_its_script_said_last() -> None:
-    site = Member("a", said="ScriptFailed: KeyError: 'x'")
+    site = Member("a", said=Absence("ScriptFailed", "KeyError: 'x'"))
     why = Absence("PeerLost", "KeyError: 'x' (not connected for 5 s)")
     assert absences([site], 9.0, 5.0)[1] == {"a": why}
 
@@ -232,7 +233,7 @@ def test_the_time_of_earlier_processes_counts_for_the_jobs_deadline(tmp_path: Pa
     coordinator = timed(tmp_path, clock := Minutes(), active_seconds=50.0)
     coordinator.add_running_seconds(40.0)
     connect(coordinator, "a")
-    with pytest.raises(JobFailed, match=r"DeadlineExceeded: the job has run for 50 s .spec.activeDeadlineSeconds."):
+    with pytest.raises(JobFailed, check=lambda e: (e.reason, e.values) == ("DeadlineExceeded", {RAN_SECONDS: 50})):
         coordinator.ask("a", Offer())
     assert clock.at == 10.0
 

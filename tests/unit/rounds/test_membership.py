@@ -21,7 +21,7 @@ def test_a_round_of_a_site() -> None:
     assert shown(site) == ("Absent", "", 0, 0)
     site.connect("stream")
     assert (shown(site), site.lines) == (("Waiting", "", 0, 0), 1)
-    site.message = "from before"
+    site.why = Absence("Declined", "from before")
     site.ask(10.0)
     assert shown(site) == ("Waiting", "", 0, 0)
     site.fetch(11.0, 3, 8)
@@ -70,7 +70,7 @@ def test_times_of_a_result_that_was_on_its_way_before_are_never_negative() -> No
 )  # fmt: skip
 def test_a_site_that_goes_and_comes_back(state: str, gone: str, back: str) -> None:
     """What it has done in the round stays."""
-    site = Member("a", stream="old", state=state, message="why")  # type: ignore[arg-type]
+    site = Member("a", stream="old", state=state, why=Absence("Declined", "why"))  # type: ignore[arg-type]
     site.disconnect(3.0)
     assert (site.stream, site.gone_since, site.state) == (None, 3.0, gone)
     site.connect("new")
@@ -128,7 +128,7 @@ def test_a_site_that_departs_keeps_its_reason() -> None:
     site = Member("a", stream="open", state="Training")
     site.leave(Absence("ScriptFailed", "KeyError: 'x'"))
     assert (site.stream, site.state) == (None, "Left")
-    assert site.message == site.said == "ScriptFailed: KeyError: 'x'"
+    assert site.why == site.said == Absence("ScriptFailed", "KeyError: 'x'")
     assert silence(site) == "KeyError: 'x' (no result when the round closed)"
 
 

@@ -9,6 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from fedjob.api.result import Absence
 from fedjob.rounds.quorum import Closed, NotMet, Rule, Votes, Wait, decide
 
 ABC = frozenset("abc")
@@ -19,8 +20,8 @@ WAITING = replace(RULE, wait_seconds=30.0)
 
 
 def asked(answered: str = "", out: str = "", lost: str = "") -> Votes:
-    gone = dict.fromkeys(out, "PeerLost: its process ended")
-    return Votes(ABC, frozenset(answered), gone, dict.fromkeys(lost, "PeerLost: not connected"))
+    gone = dict.fromkeys(out, Absence("PeerLost", "its process ended"))
+    return Votes(ABC, frozenset(answered), gone, dict.fromkeys(lost, Absence("PeerLost", "not connected")))
 
 
 @pytest.mark.parametrize(

@@ -156,7 +156,7 @@ def shown(effect: Effect) -> str:
     match effect:
         case Journal(number, event, facts):
             where = "job" if number is None else f"round {number}"
-            return f"journal of {where}: {event} {' '.join(f'{k}={v}' for k, v in facts.items())}".rstrip()
+            return f"journal of {where}: {event} {' '.join(f'{k}={v}' for k, v in facts.items() if v != {})}".rstrip()
         case Tell(stream, JobResult() as end):
             return f"tell {stream}: {end.state}, {end}"
         case Tell(stream, TaskState() as task, None, counted):

@@ -5,6 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
+from fedjob.failure import Failure
 from fedjob.telemetry import participation
 from fedjob.telemetry.records import Missing, Participation, RoundKind, RoundRecord
 
@@ -29,7 +30,8 @@ def test_rounds_are_counted_per_site_and_a_result_resets_the_missed_ones() -> No
 
 
 def test_the_summary_starts_with_the_site_that_missed_the_most() -> None:
-    sites = {"a": Participation(3, 3), "b": Participation(3, 1, 2, LOST), "c": Participation()}
+    lost = Failure("PeerLost", "not connected for 300 s")
+    sites = {"a": Participation(3, 3), "b": Participation(3, 1, 2, LOST, lost), "c": Participation()}
     assert participation.summary(3, 3, sites) == (
         "3 of 3 rounds; b missed 2 of 3 rounds (not connected for 300 s); c had no task; no other site missed a round"
     )

@@ -4,36 +4,44 @@ from __future__ import annotations
 
 import pytest
 
-from fedjob.text.absences import cause, grouped
+from fedjob.api.result import Absence
+from fedjob.failure import Failure
+from fedjob.text.absences import explain, grouped, root_cause
 
 SPENT = "ValueError: BOOM (3 restarts used up)"
+LOST = Absence("PeerLost", "in any words", Failure("RestartBudgetExhausted", SPENT))
 
 
 @pytest.mark.parametrize(
     ("why", "said"),
     [
-        (f"PeerLost: RestartBudgetExhausted: {SPENT}", SPENT),
-        ("ScriptFailed: ValueError: first\nsecond", "ValueError: first second"),
-        ("NotFinite: 'w' holds NaN", "NotFinite: 'w' holds NaN"),
-        ("PeerLost", "PeerLost"),
-        ("no answer", "no answer"),
+        (LOST, SPENT),
+        (Absence("PeerLost", "in any words", Failure("Revoked", "by the hub")), "Revoked: by the hub"),
+        (Absence("PeerLost", "not connected"), "not connected"),
+        (Absence("ScriptFailed", "ValueError: first\nsecond"), "ValueError: first second"),
+        (Absence("ScriptFailed", "ScriptEnded: is only its text"), "ScriptEnded: is only its text"),
+        (Absence("NotFinite", "'w' holds NaN"), "NotFinite: 'w' holds NaN"),
     ],
 )
-def test_reasons_that_follow_from_the_cause_are_left_out(why: str, said: str) -> None:
-    assert cause(why) == said
+def test_reasons_that_follow_from_the_cause_are_left_out(why: Absence, said: str) -> None:
+    assert explain(root_cause(why)) == said
 
 
 def test_a_long_cause_is_truncated_but_keeps_its_type() -> None:
-    said = cause("ScriptFailed: ValueError: " + "y" * 10_000_000)
+    said = explain(Failure("ScriptFailed", "ValueError: " + "y" * 10_000_000))
     assert said.startswith("ValueError: yyy")
     assert said.endswith("…")
     assert len(said) <= 400
 
 
 def test_sites_are_grouped_by_cause_with_the_most_frequent_first() -> None:
-    lost = f"PeerLost: RestartBudgetExhausted: {SPENT}"
-    whys = [("a", "Declined: no data"), ("b", lost), ("c", lost)]
+    whys = [("a", Absence("Declined", "no data")), ("b", LOST), ("c", LOST)]
     assert grouped(whys) == f"b, c: {SPENT}; a: Declined: no data"
+
+
+def test_sites_that_name_themselves_share_their_cause() -> None:
+    whys = [(site, Absence("Declined", f"by {site}", Failure("Declined", "no rows", site))) for site in "ab"]
+    assert grouped(whys) == "a, b: Declined: no rows"
 
 
 def test_the_text_stays_short_for_any_number_of_sites_and_causes() -> None:

@@ -20,6 +20,7 @@ from fedjob.api.v1alpha1.workflows.split import Split
 from fedjob.client.inbox import Inbox
 from fedjob.config import ServerConfig
 from fedjob.errors import ConfigError
+from fedjob.failure import Failure
 from fedjob.objects.tensor_file import write
 from fedjob.rounds.site_events import SiteEvents
 from fedjob.server import final_model
@@ -27,6 +28,7 @@ from fedjob.tensors import halves
 from fedjob.tensors.safetensors import flatten
 from fedjob.tensors.tree import in_memory
 from fedjob.testing import Crash, Faults
+from fedjob.wire.declines import decline
 from fedjob.wire.wire_pb2 import Downward, Packet
 from fedjob.workflows.decentralized import holding, split
 
@@ -325,7 +327,7 @@ def declines(reason: str) -> testing.Client:
     ("script", "faults", "reason", "tries"),
     [
         (declines("no data"), Faults(), "Declined", 1),
-        (declines("top: Interrupted: blames: another site"), Faults(), "Interrupted", 5),
+        (declines("top: Interrupted: blames: another site"), Faults(), "Declined", 1),  # only a script's words
         (sends(np.full(1, np.nan)), Faults(), "BadBatch", 1),
         (lambda model: FLModel(params={"w": bottom("b")(model).params["w"][1:]}), Faults(), "WrongShape", 1),
         (bottom("b"), Faults(silent={"b": frozenset([0, 1])}), "BadBatch", 0),
@@ -336,6 +338,20 @@ def test_a_bottom_that_fails_leaves_no_trace(script: testing.Client, faults: Fau
     result = run(faults, scripts={"b": script}, batchTimeoutSeconds=20)
     assert bits(result.params) == bits(in_one_place("a", "a"))
     assert (missing(result), result.trained["b", 0]) == ([("b", reason)], tries)
+
+
+def test_a_bottom_cannot_blame_another_site(monkeypatch: pytest.MonkeyPatch) -> None:
+    submit = testing.Site.submit
+
+    def blaming(site: testing.Site, announce: Any, parts: Any) -> Any:
+        if announce.declined and site.config.site == "b":
+            announce = decline(announce.key, Failure("Interrupted", "it was the top", "top"))
+        return submit(site, announce, parts)
+
+    monkeypatch.setattr(testing.Site, "submit", blaming)
+    result = run(scripts={"b": declines("no data")}, batchTimeoutSeconds=20)
+    assert bits(result.params) == bits(in_one_place("a", "a"))
+    assert (missing(result), result.trained["b", 0]) == ([("b", "Interrupted")], 5)
 
 
 @pytest.mark.parametrize(

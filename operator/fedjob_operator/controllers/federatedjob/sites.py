@@ -8,10 +8,12 @@ from dataclasses import dataclass, field, replace
 from difflib import get_close_matches
 from typing import Final
 
+from fedjob import earlier_messages
 from fedjob.api import JobSpec, refusal
 from fedjob.api.endings import SCRIPT_ENDED, unreachable
-from fedjob.api.result import JobResult
+from fedjob.api.result import Absence, JobResult
 from fedjob.api.v1alpha1.job import FailureRule
+from fedjob.failure import Failure
 from fedjob.telemetry.records import Participation
 from fedjob.text.formatting import names_text
 
@@ -138,7 +140,13 @@ def views(spec: JobSpec, seen: Observed, completed_rounds: int, *, over: bool = 
 
 def _rounds(entry: Raw) -> Participation:
     asked, answered, missed = (int(entry.get(name) or 0) for name in ("asked", "answered", "missed"))
-    return Participation(asked, answered, missed, str(entry.get("missedMessage") or ""))
+    why = str(entry.get("missedMessage") or "")
+    return Participation(asked, answered, missed, why, _read_cause(why, entry.get("missedReason")))
+
+
+def _read_cause(text: str, reason: str | None) -> Failure:
+    """Return the failure of a message in status.sites. Earlier operators and definitions have no reason beside it."""
+    return Failure.from_text(text, reason) if reason else earlier_messages.read_failure(text)
 
 
 def _with_usage(view: SiteView, site_job: SiteJob | None, before: Raw) -> SiteView:
@@ -233,8 +241,8 @@ def _early(before: Raw) -> str:
 
     Only the server knows which ended first.
     """
-    reason, _, message = str(before.get("trainingMessage") or "").partition(": ")
-    return message if before.get("training") == "Left" and reason == SCRIPT_ENDED else ""
+    departure = _read_cause(str(before.get("trainingMessage") or ""), before.get("trainingReason"))
+    return departure.message if before.get("training") == "Left" and departure.reason == SCRIPT_ENDED else ""
 
 
 def _state_of(site_job: SiteJob, early: str) -> tuple[str, str, str, bool]:
@@ -284,7 +292,7 @@ def hopeless(quorum: int, sites: Sequence[SiteView]) -> JobResult | None:
     Scripts that ended by themselves do not count: one may have returned the last result, which only the server knows.
     The server reports the same message.
     """
-    out = {site.name: f"{site.reason}: {site.message}" for site in sites if site.out and site.reason != SCRIPT_ENDED}
+    out = {site.name: Absence(site.reason, site.message) for site in sites if site.out and site.reason != SCRIPT_ENDED}
     required = {site.name for site in sites if site.required}
     found = unreachable(len(sites), quorum, required, out)
     return JobResult("Failed", *found) if found else None

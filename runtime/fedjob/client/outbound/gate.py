@@ -17,9 +17,11 @@ from typing_extensions import override
 
 from ...api.v1alpha1.job import SERVER_NAME
 from ...errors import AuditUnwritable, ConfigError, LocalProtocolError, PeerFailed
+from ...failure import Failure
 from ...telemetry.warnings import NOT_ENCRYPTED
+from ...wire import declines
 from ...wire import wire_pb2 as wire
-from ...workflows.decentralized.leader import LEAD
+from ...workflows.decentralized.leader import LEAD, read_refusals
 from ..layer import Layer
 from . import refusals, withheld
 from .audit import ClientAudit
@@ -119,8 +121,7 @@ class Gate(Layer):
     def close(self, farewell: wire.Farewell | None = None) -> None:
         """See `ServerConnection.close`."""
         if farewell is not None and self._config.withhold_words:
-            noised, site = self._config.only_noised, self._config.site
-            text = withheld.under_noise(farewell.message, site) if noised else withheld.TEXT
+            text = withheld.under_noise(farewell.message) if self._config.only_noised else withheld.TEXT
             farewell = wire.Farewell(reason=farewell.reason, message=text)
         try:
             if self._process == os.getpid():
@@ -145,22 +146,25 @@ class Gate(Layer):
                 self._tell_warning(_METRICS_WITHHELD)
             return withheld.without_metrics(header, task_kinds(self._workflow)[kind], parts)
         if config.withhold_words and purpose == Purpose.COORDINATION and kind == LEAD.name:
-            if refused := withheld.field(header, "meta"):
-                log.warning("refused updates; the causes stay at the site: %s", refused)
+            if refused := read_refusals(withheld.field(header, "meta")):
+                texts = {site: str(why) for site, why in refused.items()}
+                log.warning("refused updates; the causes stay at the site: %s", texts)
             return withheld.refusals(header)
         return header
 
-    def _why_declined(self, announce: wire.Announce) -> str:
+    def _why_declined(self, announce: wire.Announce) -> Failure | str:
+        why = declines.stated_cause(announce) or announce.declined
         if not self._config.withhold_words:
-            return announce.declined
-        log.warning("declining %s; the cause stays at the site: %s", announce.key.kind, announce.declined)
+            return why
+        log.warning("declining %s; the cause stays at the site: %s", announce.key.kind, why)
         if self._config.only_noised:
-            return withheld.under_noise(announce.declined, self._config.site)
-        return withheld.declined(announce.declined, self._config.sites)
+            return withheld.declined_under_noise(why, self._config.site)
+        return withheld.declined(why, self._config.sites)
 
-    def _decline(self, key: wire.Key, why: str) -> wire.Verdict:
-        self._releases.add(Purpose.DECLINED_TASK, _receiver(key), key.round, len(why.encode()))
-        return self._inner.submit(wire.Announce(key=key, declined=why), ())
+    def _decline(self, key: wire.Key, why: Failure | str) -> wire.Verdict:
+        leaving = declines.decline(key, why)
+        self._releases.add(Purpose.DECLINED_TASK, _receiver(key), key.round, len(leaving.declined.encode()))
+        return self._inner.submit(leaving, ())
 
     def _refuse(self, key: wire.Key, why: str, *, result: bool = True) -> wire.Verdict:
         log.warning("%s may not leave the site: %s", key.kind, why)

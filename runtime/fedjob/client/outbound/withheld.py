@@ -1,7 +1,7 @@
 """What is left of a message when a site withholds its words or its metrics.  PURE
 
-Only what is listed here passes. A script can write any text, also one that looks like fedjob's, so of a text there
-remain at most the name of a site and a reason from a fixed set.
+Only what is listed here passes. A script can write any text, also one that looks like fedjob's, so nothing is taken
+from a text. Of a `Failure` there remain at most the name of a site and a reason from a fixed set.
 """
 
 from __future__ import annotations
@@ -10,9 +10,10 @@ import json
 from collections.abc import Collection, Mapping
 from typing import Any
 
+from ...failure import Failure
 from ...model.task_kinds import ADDED, AT_REST, TaskKind
 from ...telemetry.warnings import TRAINED_AGAIN
-from ...workflows.decentralized.leader import LOST
+from ...workflows.decentralized import leader
 from ...workflows.decentralized.lockstep import BAD_BATCH, INTERRUPTED
 from ...workflows.updates import STATE_LOST
 from .private_training import MISSING, PROBES_SKIPPED
@@ -43,25 +44,32 @@ WARNINGS_UNDER_NOISE = dict.fromkeys([*_UNTRUSTED, "GpuUnusable", "NotEncrypted"
 }
 """Those of them that no data can cause, each with the text that leaves."""
 _REASONS = _UNTRUSTED | frozenset({
-    BAD_BATCH, INTERRUPTED, LOST, NOT_ALLOWED, "DeadlineExceeded", "Declined", "Malformed", "NoParams", "NotFinite",
+    BAD_BATCH, INTERRUPTED, leader.LOST, NOT_ALLOWED, "DeadlineExceeded", "Declined", "Malformed", "NoParams", "NotFinite",
     "PastRound", "PeerLost", "TooLarge", "WrongShape", "AlreadyOpened", "BadRoster", "DataChanged",
 })  # fmt: skip
+_REASONS_UNDER_NOISE = _UNTRUSTED | {"AlreadyOpened", "BadRoster"}
 
 
-def declined(text: str, sites: Collection[str]) -> str:
-    """Return why a task is declined, without its words. Split reads "SITE: REASON: " at its start."""
-    match text.split(": ", 2):
-        case [site, reason, _] if site in sites and reason in _REASONS:
-            return f"{site}: {reason}: {TEXT}"
-    return text if text == NO_MODEL else TEXT
+def declined(why: Failure | str, sites: Collection[str]) -> Failure | str:
+    """Return why a task is declined, without its words. Split learning needs the site and the reason."""
+    if isinstance(why, Failure) and why.site in sites and why.reason in _REASONS:
+        return Failure(why.reason, TEXT, why.site)
+    return NO_MODEL if why == NO_MODEL else TEXT
 
 
-def under_noise(text: str, site: str) -> str:
-    """Return what is left of a text under differential privacy: what fedjob says of a wrong setup, key or roster."""
-    for reason in sorted(_UNTRUSTED | {"AlreadyOpened", "BadRoster"}):
-        if text.startswith(f"{site}: {reason}: "):
-            return f"{site}: {reason}: {UNDER_NOISE}"
-    return next((fixed for fixed in (MISSING, NO_OFFER, NO_OPTIMIZER) if text.endswith(fixed)), UNDER_NOISE)
+def declined_under_noise(why: Failure | str, site: str) -> Failure | str:
+    """Return why a task is declined under differential privacy: what fedjob says of a wrong setup, key or roster."""
+    if isinstance(why, Failure) and why.site == site and why.reason in _REASONS_UNDER_NOISE:
+        return Failure(why.reason, UNDER_NOISE, site)
+    return under_noise(str(why))
+
+
+def under_noise(text: str) -> str:
+    """Return what is left of a text under differential privacy: at most a fixed sentence about a wrong setup."""
+    for fixed in (MISSING, NO_OFFER, NO_OPTIMIZER):
+        if text.endswith(fixed):  # a script's error begins with its type, and perhaps its rank
+            return fixed
+    return UNDER_NOISE
 
 
 def warning_reason(reason: str) -> str:
@@ -70,11 +78,13 @@ def warning_reason(reason: str) -> str:
 
 
 def refusals(header: str) -> str:
-    """Return the header of a leader's result, whose meta has "REASON: message" by site, without the messages."""
+    """Return the header of a leader's result without the messages of its refusals."""
     fields = json.loads(header)
-    reasons = {site: str(why).partition(": ")[0] for site, why in fields["meta"].items()}
-    meta = {site: f"{reason if reason in _REASONS else 'Refused'}: {TEXT}" for site, reason in reasons.items()}
-    return json.dumps({**fields, "meta": meta}, ensure_ascii=False)
+    refused = {}
+    for site, why in leader.read_refusals(fields["meta"]).items():
+        reason = why.reason if why.reason in _REASONS else leader.REFUSED
+        refused[site] = Failure(reason, TEXT)
+    return json.dumps({**fields, "meta": leader.write_refusals(refused)}, ensure_ascii=False)
 
 
 def field(header: str, name: str) -> Any:

@@ -9,6 +9,7 @@ from typing import Any, NoReturn
 
 from ...config import SiteConfig
 from ...errors import CodecError, PeerFailed, ReceiveTimeout, RoundRestarted, ServerLost, TransportError
+from ...failure import Failure
 from ...model.header import Header, read_header
 from ...security.sealing import Untrusted, is_sealed, seal, unseal
 from ...tensors.precision import wire_form
@@ -136,8 +137,9 @@ class Crossing:
             self._abort(site, INTERRUPTED, str(e))
 
     def _abort(self, site: str, reason: str, message: str) -> NoReturn:
-        self.over = f"{site}: {reason}: {message}"
-        self._line.submit(declined(self._task, self.over), ())
+        failure = Failure(reason, message, site)
+        self.over = str(failure)
+        self._line.submit(declined(self._task, failure), ())
         self._line.done(self._task.key)
         raise RoundRestarted(self.over)
 

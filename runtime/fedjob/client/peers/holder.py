@@ -36,7 +36,7 @@ from ...workflows.validation import check_parts, check_range, largest_update
 from ..connection import JobOver, Take
 from ..download_cache import DownloadCache
 from ..layer import Layer
-from ..messages import Result, declined
+from ..messages import Result, declined, why_failed
 from ..outbound.gate import Gate
 from .held_files import HeldFiles
 from .keyring import Keyring
@@ -163,7 +163,7 @@ class Holder(Layer):
                     form = origin.marked(form, Origin(others.me, EVALUATE.name, task.key.round, held.digest))
                 self._model, self._of, self._base = self._files.add(form), task, held.digest
         except (PeerFailed, CodecError, OutOfRange, JobOver) as e:
-            self._inner.submit(declined(task, str(e) or "the job has ended"), ())
+            self._inner.submit(declined(task, why_failed(e)), ())
             self._inner.done(task.key)
             return None
         part = wire.Part(name="params", size=self._model.size, digest=self._model.digest)

@@ -32,7 +32,7 @@ from ..download_cache import DownloadCache
 from ..inbox import Name, name
 from ..layer import Layer
 from ..line import Connection
-from ..messages import declined
+from ..messages import declined, why_failed
 from . import envelopes
 from .envelopes import Content
 from .keyring import Keyring, Pair
@@ -160,7 +160,7 @@ class SealedConnection(Layer):
                 return self._opened_for_script(task)
             except (PeerFailed, CodecError, Gone, JobOver) as e:
                 log.warning("%s: %s", task.key.kind, e)
-                self.gate.submit(declined(task, str(e) or "the job has ended"), ())
+                self.gate.submit(declined(task, why_failed(e)), ())
                 self.done(task.key)
         return task
 

@@ -33,7 +33,7 @@ from ...workflows.decentralized.holding import LOCATE, RELAY
 from ...workflows.peers import Close, Handler, Message
 from ..connection import Take
 from ..inbox import Inbox, Name, name
-from ..messages import declined, enclosed
+from ..messages import declined, enclosed, why_failed
 from ..outbound.purposes import Purpose
 
 T = TypeVar("T")
@@ -224,7 +224,7 @@ class SitePeers:
             return announce, list(parts.values())
         except PeerFailed as e:
             log.warning("%s: %s", task.key.kind, e)
-            return declined(task, str(e)), []
+            return declined(task, why_failed(e)), []
         except Exception as e:
             if isinstance(e, Gone) and if_gone is not None:
                 return wire.Announce(key=task.key, header=Header(meta=if_gone).to_json()), []

@@ -9,6 +9,7 @@ from typing_extensions import override
 
 from ...config import SiteConfig
 from ...errors import ConfigError, RoundRestarted
+from ...failure import Failure
 from ...model import FLModel
 from ...model.cut import Cut
 from ...tensors.safetensors import Encoder
@@ -55,7 +56,7 @@ class SplitHolder(Holder):
             self._crossing = Crossing(self._line, self._config, task, self._downloads, self._keyring) if ours else None
         if self._crossing and not self._crossing.over:
             return super().prepare_task(task)
-        self._inner.submit(declined(task, f"{self._config.site}: {INTERRUPTED}: the site has restarted"), ())
+        self._inner.submit(declined(task, Failure(INTERRUPTED, "the site has restarted", self._config.site)), ())
         self._inner.done(task.key)
         return None
 

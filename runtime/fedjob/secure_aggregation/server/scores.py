@@ -30,7 +30,7 @@ def pool_masked_scores(peers: ServerPeers, results: Sequence[Message]) -> Detail
     task = Message(SCORES.name, results[0].round, {secure_sum.ROSTER: roster}, encodings={COUNTS: encoding})
     uploads = peers.ask_all(peers.clients, task, quorum=0).all()
     if missing := peers.missing():
-        return f"{needs} ({grouped((each.site, f'{each.reason}: {each.message}') for each in missing)})"
+        return f"{needs} ({grouped((each.site, each) for each in missing)})"
     total = secure_sum.total([each.parts[COUNTS] for each in uploads])
     if total is None or (total >> 8 * COUNT_BYTES).any():
         return "the masks of the scores do not cancel"

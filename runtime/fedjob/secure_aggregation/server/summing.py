@@ -203,7 +203,7 @@ class _Sum:
     def _check_quorum(self) -> None:
         """Raise JobFailed if too few updates are left for another roster, or a required site is dropped."""
         if len(self._updates) < self._quorum or self._peers.required & self._dropped.keys():
-            reasons = grouped((site, str(why)) for site, why in sorted(self._dropped.items()))
+            reasons = grouped((site, self._dropped[site]) for site in sorted(self._dropped))
             what = f"{self._quorum} masked updates needed, with those of required sites; got {len(self._updates)}"
             raise JobFailed("QuorumNotMet", f"{round_text(self._task.round)}: {what} ({reasons})")
 

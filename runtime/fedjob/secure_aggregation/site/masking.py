@@ -22,6 +22,7 @@ from ...client.peers.keyring import Keyring
 from ...client.peers.site_peers import SitePeers
 from ...config import SiteConfig
 from ...errors import PeerFailed, StateError
+from ...failure import Failure
 from ...model.task_kinds import TRAIN
 from ...objects.tensor_file import TensorFile, open_tensor_file
 from ...security.sealing import derived
@@ -119,7 +120,7 @@ class Masker(Layer):
 
     def _decline(self, announce: wire.Announce, reason: str, message: str) -> wire.Verdict:
         """Decline the task for an update that the server would have refused, had it seen it."""
-        self._inner.submit(declined(wire.Task(key=announce.key), f"{self._config.site}: {reason}: {message}"), ())
+        self._inner.submit(declined(wire.Task(key=announce.key), Failure(reason, message, self._config.site)), ())
         return wire.Verdict(reason=reason, message=message)
 
     def _mask(self, task: Message) -> Message:

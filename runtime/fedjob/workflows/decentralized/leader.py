@@ -4,10 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
+from typing import Any
 
+from ... import earlier_messages
 from ...api.limits import NAME, SENTENCE
 from ...api.result import Absence
 from ...errors import JobFailed, PeerFailed
+from ...failure import Failure, is_reason
 from ...model.held import MODEL, Held
 from ...model.task_kinds import TaskKind
 from ...tensors.precision import master_form
@@ -21,6 +24,8 @@ from . import holding
 LEAD = TaskKind("Lead", aside=True)
 LOST = "ModelLost"  # no holder of a file could deliver it
 LOST_WITH_SITE = Absence(LOST, "the site was lost with its update")
+REFUSED = "Refused"  # in place of a reason that is invalid or withheld
+_REASONS = "^reasons"  # a key of the meta of a leader's result; no site has this name
 
 
 def Lead(model: Held, updates: Sequence[Message], by: Callable[[Message], float] = uniform) -> Message:  # noqa: N802
@@ -32,8 +37,33 @@ def Lead(model: Held, updates: Sequence[Message], by: Callable[[Message], float]
 
 def refusals(led: Message, sites: Collection[str]) -> dict[str, Absence]:
     """Return which of these sites' updates a leader has left out, and why."""
-    told = {site: str(led.meta[site]).partition(": ") for site in sites if site in led.meta}
-    return {site: Absence(one_line(why[0], NAME.value), one_line(why[2], SENTENCE.value)) for site, why in told.items()}
+    told = read_refusals(led.meta)
+    return {site: _bounded(told[site]) for site in sites if site in told}
+
+
+def _bounded(why: Failure) -> Absence:
+    return Absence(one_line(why.reason, NAME.value), one_line(why.message, SENTENCE.value))
+
+
+def write_refusals(refused: Mapping[str, Failure]) -> dict[str, Any]:
+    """Return the meta of a leader's result: a text for each site whose update it refuses, and their reasons."""
+    meta: dict[str, Any] = {site: one_line(str(why), SENTENCE.value) for site, why in refused.items()}
+    if refused:
+        meta[_REASONS] = {site: why.reason for site, why in refused.items()}
+    return meta
+
+
+def read_refusals(meta: Mapping[str, Any]) -> dict[str, Failure]:
+    """Return the refusals in the meta of a leader's result, which is untrusted and may be of an earlier release."""
+    texts = {site: str(text) for site, text in meta.items() if site != _REASONS}
+    reasons = meta.get(_REASONS)
+    if not isinstance(reasons, Mapping):
+        return {site: earlier_messages.read_failure(text) for site, text in texts.items()}
+    refused = {}
+    for site, text in texts.items():
+        reason = reasons[site] if is_reason(reasons.get(site)) else REFUSED
+        refused[site] = Failure.from_text(text, reason)
+    return refused
 
 
 def check_quorum(
@@ -41,7 +71,7 @@ def check_quorum(
 ) -> None:
     """Raise JobFailed if too few updates are left in round t, or that of a required site is refused."""
     if len(counted) < quorum or peers.required & refused.keys():
-        why = grouped((site, str(refused[site])) for site in sorted(refused))
+        why = grouped((site, refused[site]) for site in sorted(refused))
         needed = f"{quorum} valid updates needed, with those of required sites"
         raise JobFailed("QuorumNotMet", f"round {t + 1}: {needed}, got {len(counted)} ({why})")
 
@@ -67,17 +97,18 @@ def holder(peers: SitePeers, files: Holdings) -> None:
 
 def _lead(files: Holdings, task: Message, peers: SitePeers) -> Message:
     master = master_form(files.model(task.held[MODEL], peers))
-    valid, refused = {}, {}
+    valid = {}
+    refused = {}
     for site in sorted(task.meta):
         try:
             valid[site] = files.update(task.held[site], master, peers)
         except PeerFailed as e:
-            refused[site] = one_line(f"{e.reason}: {e.message}", SENTENCE.value)
+            refused[site] = Failure(e.reason, e.message)
     why = files.objection(task, valid)
     if why and not refused:
         raise PeerFailed(peers.me, "NotAllowed", why)
     if why or not valid:
-        return Message(task.kind, task.round, meta=refused)
+        return Message(task.kind, task.round, meta=write_refusals(refused))
     mean = weighted_mean(list(valid.values()), normalized([task.meta[site] for site in valid]))
     finite.watch(mean, master, f"the mean at {peers.me}")
-    return Message(task.kind, task.round, meta=refused, held={MODEL: files.hold(mean)})
+    return Message(task.kind, task.round, meta=write_refusals(refused), held={MODEL: files.hold(mean)})

@@ -27,8 +27,9 @@ from .holding import by_site
 T = TypeVar("T")
 ROLL_CALL = TaskKind("RollCall", aside=True)
 FINISHED = TaskKind("Finished", within=(TRAIN.name, EVALUATE.name), note=True)  # a bottom has no more batches
-# A site declines with "SITE: REASON: message" to name the site that has ended the term.
-INTERRUPTED, BAD_BATCH = "Interrupted", "BadBatch"
+# A site declines with a `Failure` that has one of these reasons, and names the site that has ended the term.
+INTERRUPTED = "Interrupted"
+BAD_BATCH = "BadBatch"
 _TEMPORARY = (INTERRUPTED, leader.LOST, "PeerLost")
 _TRIES = 5  # terms that one site may interrupt before it is left out of the round
 _LATE = Absence("DeadlineExceeded", "the round took longer than spec.workflow.roundTimeoutSeconds")
@@ -106,7 +107,8 @@ def _record_absent(peers: ServerPeers, task: Message, sites: Collection[str]) ->
 
 def _cause(term: Term, top: str, site: str, why: Absence) -> tuple[str, Absence]:
     """Return the site against which a failed task counts, and why. Only the top may name another one."""
-    match why.message.split(": ", 2):
-        case [named, reason, message] if named in term.processes and reason in (*_TEMPORARY, BAD_BATCH):
-            return named if site == top else site, Absence(reason, message)
-    return site, why
+    cause = why.cause
+    if cause is None or cause.site not in term.processes or cause.reason not in (*_TEMPORARY, BAD_BATCH):
+        return site, why
+    blamed = cause.site if site == top else site
+    return blamed, Absence(cause.reason, cause.message)
