@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from .quantity import number
 
+_BEFORE_ADVICE = "; "
 _MOST_CHARACTERS: Final = 600  # of the API server's words, so that the advice fits into a site's message
 _SIZE: Final = "spec.server.storage.size"
 _CHART: Final = "of the hub's chart"
@@ -97,7 +98,13 @@ def reason(words: str, otherwise: str) -> str:
 def explained(words: str, fields: Fields) -> str:
     """Return the API server's message, followed by what to change if that is known."""
     advice = "; ".join(dict.fromkeys(_advice(words, fields)))
-    return f"{words[:_MOST_CHARACTERS].rstrip(' .')}; {advice}" if advice else words
+    return words[:_MOST_CHARACTERS].rstrip(" .") + _BEFORE_ADVICE + advice if advice else words
+
+
+def demands_limits(message: str) -> bool:
+    """Return whether the API server's part of a message from `explained` refuses a pod for its lack of limits."""
+    words = message.partition(_BEFORE_ADVICE)[0].lower()
+    return "limit" in words and "exceeded quota" not in words
 
 
 def may_be_of_limit_range(words: str) -> bool:

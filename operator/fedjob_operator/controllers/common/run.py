@@ -25,6 +25,9 @@ _EVICTION_CHARACTERS: Final = 120
 DEATHS: Final = frozenset({"Restarting", "OOMKilled", "Evicted", "ContainerError"})
 CURABLE: Final = frozenset({"OOMKilled", "Evicted"})
 """Causes whose remedy says more than to read the message."""
+BEFORE_REMEDY: Final = " → "
+IS_STARTING: Final = "is starting"
+"""Follows the name of a pod. The final status of a job puts it in the past."""
 
 Cause = Literal["Restarting", "OOMKilled", "Evicted", "ContainerError"]
 
@@ -63,7 +66,9 @@ class RunFailure:
 
     def with_remedy(self, message: str) -> str:
         """Return a final message with the remedy of the cause, whose reason no condition has from now on."""
-        return f"{message} → {remedy('Running', self.reason).rstrip('.')}" if self.reason in CURABLE else message
+        if self.reason not in CURABLE:
+            return message
+        return message + BEFORE_REMEDY + remedy("Running", self.reason).rstrip(".")
 
 
 def run_condition(job: BatchJob, pods: Sequence[Pod], good: State, said: State) -> State:
@@ -83,7 +88,7 @@ def run_condition(job: BatchJob, pods: Sequence[Pod], good: State, said: State) 
     for pod in pods:
         if pod.live and pod.exit_code is None:
             behind = f": injected init container {pod.awaited} is not done" if pod.awaited else ""
-            return since_death(State(FALSE, "Pending", f"pod {pod.name} is starting{behind}"), said)
+            return since_death(State(FALSE, "Pending", f"pod {pod.name} {IS_STARTING}{behind}"), said)
     return said if pods and said.reason else since_death(_NOT_STARTED, said)
 
 

@@ -11,15 +11,14 @@ from fedjob.api.v1alpha1.reasons import site_remedy
 
 from ...resources.observed import Raw
 from ..common.conditions import FALSE, State
-from ..common.run import CURABLE, DEATHS
+from ..common.run import BEFORE_REMEDY, CURABLE, DEATHS, IS_STARTING
 from .sites import ENDS, SiteView, named, why
 from .waiting import NO_SERVER
 
 _OVER = State(FALSE, "Finished")
 _MESSAGE_CHARACTERS = 1500
 _SITE_CHARACTERS = 300
-_STARTING = re.compile(r"(pod \S+) is starting")
-_RESTARTED = "restarted: "  # begins the message of a running script whose previous run failed
+_STARTING = re.compile(rf"(pod \S+) {IS_STARTING}")
 # Reasons that explain no failure: the site or server was held back by the hub, was running, or had ended.
 _MUTE = frozenset({"", "Accepted", "NotStarted", "NoSiteYet", "Suspended", "Running", "Finished", "Succeeded"})
 
@@ -40,11 +39,12 @@ def explained(verdict: JobResult, server: State, sites: Sequence[SiteView]) -> J
     message = _in_the_past("; ".join(parts))
     causes = sorted(CURABLE & {server.reason, *(site.reason for site in sites)})
     remedies = [text for cause in causes if (text := site_remedy(cause).rstrip(".")) not in message]
-    return replace(verdict, message=" → ".join((message, *remedies)))
+    return replace(verdict, message=BEFORE_REMEDY.join((message, *remedies)))
 
 
 def _has_restarted(site: SiteView) -> bool:
-    return site.state == "Running" and site.message.startswith(_RESTARTED)
+    """Return whether a site's script runs after a failure: only then does the reason Running have a message."""
+    return site.state == "Running" and site.reason == "Running" and bool(site.message)
 
 
 def _in_the_past(message: str) -> str:
@@ -74,5 +74,6 @@ def _ended(site: SiteView, before: Raw) -> SiteView:
     if (before.get("state") != "Running" or site.reason in DEATHS) and site.reason not in _MUTE:
         return replace(site, state="Stopped", message=_in_the_past(site.message))
     when = "while the script was running" if before.get("state") == "Running" else "before the script started"
-    earlier = f"; {said}" if (said := str(before.get("message") or "")).startswith(_RESTARTED) else ""
+    last_failure = before.get("message") if before.get("reason") == "Running" else ""
+    earlier = f"; {last_failure}" if last_failure else ""
     return replace(site, state="Stopped", reason="JobEnded", message=f"the job ended {when}{earlier}")

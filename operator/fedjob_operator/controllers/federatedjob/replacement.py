@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from fedjob.api import refusal
+
 from ...resources.observed import BatchJob, Observed
 from ...resources.plan import Create
 from ..common.conditions import State, present
@@ -27,8 +29,7 @@ def readiness(seen: Observed, run: int, ready: State) -> State:
 
 def server_job(of: ServerContext, run: int, ready: State) -> Create:
     """Return the Job for a run of the server. ready: the condition ServerReady."""
-    words = ready.message.partition("; ")[0].lower()  # without the advice
-    demanded = ready.reason in _REFUSALS and "limit" in words and "exceeded quota" not in words
+    demanded = ready.reason in _REFUSALS and refusal.demands_limits(ready.message)
     return server.job(replace(of, limits_initial_model=demanded), run)
 
 
