@@ -1913,6 +1913,15 @@ spec:
                 minLength: 1
                 maxLength: 64
                 pattern: ^[A-Za-z][A-Za-z0-9]*$
+              failureValues:
+                description: Numbers in the message of the failure, if the server has reported any.
+                type: object
+                properties:
+                  ranSeconds:
+                    description: 'With DeadlineExceeded: running time after which the job''s server gave up.'
+                    type: integer
+                    format: int64
+                    minimum: 0
               suspendedTime:
                 description: 'Time at which the job was paused. Unset otherwise. Allowed: an RFC 3339 time, such as 2026-01-31T12:00:00Z.'
                 type: string
@@ -2411,6 +2420,12 @@ spec:
                       description: Human-readable details of this state.
                       type: string
                       maxLength: 1024
+                    trainingReason:
+                      description: 'Reason at the root of trainingMessage, if any. Allowed: letters and digits, starting with a letter.'
+                      type: string
+                      minLength: 1
+                      maxLength: 64
+                      pattern: ^[A-Za-z][A-Za-z0-9]*$
                     examples:
                       description: Number of examples behind the site's last update.
                       type: integer
@@ -2435,6 +2450,12 @@ spec:
                       description: Why the last missed round has no result of the site.
                       type: string
                       maxLength: 1024
+                    missedReason:
+                      description: 'Reason at the root of missedMessage. Allowed: letters and digits, starting with a letter.'
+                      type: string
+                      minLength: 1
+                      maxLength: 64
+                      pattern: ^[A-Za-z][A-Za-z0-9]*$
                     absentSince:
                       description: 'Time at which the job began to run rounds without the site. Unset while the site takes part. Allowed: an RFC
                         3339 time, such as 2026-01-31T12:00:00Z.'

@@ -1406,6 +1406,22 @@ spec:
                 minLength: 64
                 maxLength: 64
                 pattern: ^[0-9a-f]{64}$
+              decidedBy:
+                description: The rule behind the reasons Accepted and NeedsApproval of the condition Accepted.
+                type: object
+                required:
+                - rule
+                - approved
+                properties:
+                  rule:
+                    description: 'Name of the rule. Allowed: lower-case letters, digits and ''-'', starting and ending with a letter or digit.'
+                    type: string
+                    minLength: 1
+                    maxLength: 63
+                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                  approved:
+                    description: Whether the job is accepted because of spec.approval.
+                    type: boolean
               signedBy:
                 description: Who asks for the job, if the matching rule has from.issuers and so has verified it.
                 type: object

@@ -42,7 +42,9 @@ _PANIC_SECONDS = 300.0
 _ALONE_SECONDS = 5.0
 _UNSIGNED_SECONDS = 5.0  # the watch may deliver a job after its assignment
 _OUTDATED_SECONDS = 1.0  # in case the watch is slow
-_INFORMATIVE = re.compile(r"\.status\.(progress|outputs)(?:\.warnings)?: field not declared in schema")
+_INFORMATIVE = re.compile(
+    r"\.status\.(progress|outputs|failureValues|decidedBy)(?:\.warnings)?: field not declared in schema"
+)
 
 
 class Outdated(Exception):  # noqa: N818 - what was found

@@ -8,12 +8,14 @@ from __future__ import annotations
 
 import math
 import re
+from collections.abc import Collection
 from dataclasses import replace
 from datetime import datetime
 from typing import Any
 
 from fedjob.api.endings import SCRIPT_ENDED
 from fedjob.api.limits import HUB_METRICS, HUB_REPORT, NAME, STATUS_WARNINGS, WARNING_TEXT
+from fedjob.failure import Failure
 from fedjob.telemetry.records import Contribution, FinalModel, JobWarning, PrivacyStatus, Progress, Status
 from fedjob.text.sanitize import one_line
 
@@ -145,11 +147,16 @@ def _sites(report: Status) -> list[dict[str, Any]]:
             "answered": site.rounds.answered,
             "missed": site.rounds.missed,
             "missedMessage": site.rounds.why[:_MAX_TEXT],
+            **_reasons(trainingReason=site.cause, missedReason=site.rounds.cause),
             **_contribution(site.contribution),
             **({"scriptLog": site.script_log} if _is_word(site.script_log) else {}),
         }
         for site in report.sites
     ]
+
+
+def _reasons(**causes: Failure | None) -> dict[str, str]:
+    return {name: cause.reason for name, cause in causes.items() if cause and _is_word(cause.reason)}
 
 
 def _warnings(job: Raw, report: Status) -> list[dict[str, Any]]:
@@ -210,21 +217,30 @@ def answer(job: Raw, attempt: int) -> dict[str, Any]:
     status: Raw = job.get("status") or {}
     sites = status.get("sites") or () if status.get("attempt") == attempt else ()
     gone = {site["name"]: _why_gone(site) for site in sites if site.get("state") in ("Failed", "Finished", "Refused")}
-    told = {"suspend": bool(job["spec"].get("suspend")), "waiting": "waitingTime" in status, "gone": gone}
+    told: dict[str, Any] = {"suspend": bool(job["spec"].get("suspend")), "waiting": "waitingTime" in status}
+    told["gone"] = {name: str(why) for name, why in gone.items()}
+    if gone:
+        told["goneReasons"] = {name: why.reason for name, why in gone.items()}
     judged = [site for site in status.get("sites") or () if "state" in site]  # none: the server keeps what it knows
     return told | ({"revoked": [site["name"] for site in judged if is_revoked(site)]} if judged else {})
 
 
-def _why_gone(site: Raw) -> str:
+def _why_gone(site: Raw) -> Failure:
     reason = SCRIPT_ENDED if site["state"] == "Finished" else site.get("reason") or site["state"]
-    return f"{reason}: {one_line(site.get('message') or '', _MAX_WHY)}"
+    return Failure(reason, one_line(site.get("message") or "", _MAX_WHY))
 
 
-def for_earlier_definitions(wanted: Manifest) -> Manifest:
-    """Return a report without the fields that earlier CustomResourceDefinitions lack."""
+def for_earlier_definitions(wanted: Manifest) -> list[Manifest]:
+    """Return a report without the fields that the CustomResourceDefinitions lack: those of fedjob 0.3, then of 0.2."""
+    of_0_3 = _without(wanted, of_sites=("trainingReason", "missedReason"))
+    of_0_2 = _without(of_0_3, of_sites=("scriptLog",), of_progress=("warnings", "privacy"))
+    return [of_0_3, of_0_2]
+
+
+def _without(wanted: Manifest, of_sites: Collection[str], of_progress: Collection[str] = ()) -> Manifest:
     status = wanted["status"]
-    sites = [{key: value for key, value in site.items() if key != "scriptLog"} for site in status["sites"]]
-    told = {key: value for key, value in status["progress"].items() if key not in ("warnings", "privacy")}
+    sites = [{key: value for key, value in site.items() if key not in of_sites} for site in status["sites"]]
+    told = {key: value for key, value in status["progress"].items() if key not in of_progress}
     return {**wanted, "status": {**status, "sites": sites, "progress": told}}
 
 

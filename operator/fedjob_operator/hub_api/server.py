@@ -220,8 +220,11 @@ class Endpoint:
         A report that the API server rejects for good is only logged, as the server still needs the
         response: it says whether to pause.
         """
-        earlier = progress.for_earlier_definitions(manifest)
-        for wanted in (manifest, *([earlier] if earlier != manifest else []), progress.without_metrics(earlier)):
+        forms = [manifest]
+        for earlier in progress.for_earlier_definitions(manifest):
+            if earlier != forms[-1]:
+                forms.append(earlier)
+        for wanted in (*forms, progress.without_metrics(forms[-1])):
             try:
                 await self.cluster.apply(wanted, status=True, manager=names.PROGRESS_MANAGER)
                 return "written"

@@ -3,21 +3,23 @@
 from __future__ import annotations
 
 import json
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 from pydantic import ValidationError
 
-from fedjob.api.v1alpha1.status import FinalModel, Metric, Progress
+from fedjob.api.v1alpha1.status import FailureValues, FinalModel, Metric, Progress
+from fedjob.failure import Values
 
 
 @dataclass(frozen=True, slots=True)
 class FinalReport:
-    """Parts of a job's status. metrics: None if they had no room in the message."""
+    """Parts of a job's status. metrics: None if they had no room in the message. values: of the job's failure."""
 
     progress: Progress
     model: FinalModel | None
     metrics: tuple[Metric, ...] | None
+    values: Values = field(default_factory=dict, hash=False)
 
     def over(self, status: dict[str, Any]) -> dict[str, Any]:
         """Return the fields of a status that this report replaces; none if the server's last report has arrived."""
@@ -57,9 +59,16 @@ def read(message: str) -> FinalReport | None:
     try:
         metrics = tuple({m.name: m for m in map(Metric.model_validate, said["metrics"])}.values())
     except (ValidationError, KeyError, TypeError):
-        return FinalReport(progress, model, None)
-    return FinalReport(progress, model, metrics)
+        return FinalReport(progress, model, None, _read_values(said))
+    return FinalReport(progress, model, metrics, _read_values(said))
 
 
-def _written(part: Progress | FinalModel | Metric) -> dict[str, Any]:
+def _read_values(said: dict[str, Any]) -> Values:
+    try:
+        return _written(FailureValues.model_validate(said.get("values", {})))
+    except ValidationError:
+        return {}
+
+
+def _written(part: Progress | FinalModel | Metric | FailureValues) -> dict[str, Any]:
     return part.model_dump(mode="json", by_alias=True, exclude_none=True)

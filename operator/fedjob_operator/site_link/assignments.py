@@ -115,7 +115,8 @@ def held(raw: Raw) -> Held | None:
 
 def _for_the_hub(status: Raw) -> dict[str, Any]:
     """Return a status without the site's own name for an issuer of tokens, its budget, its counts and its folder."""
-    return {key: value for key, value in status.items() if key not in ("signedBy", "budget", "progress", "outputs")}
+    kept_at_site = ("decidedBy", "signedBy", "budget", "progress", "outputs")
+    return {key: value for key, value in status.items() if key not in kept_at_site}
 
 
 def size_bytes(site_job: Raw) -> int:

@@ -325,14 +325,11 @@ class World:
             return
         old = raw.get("status") or {}
         theirs = {entry["name"]: entry for entry in old.get("sites") or ()}
-        kept = {
-            name: {
-                k: v
-                for k, v in entry.items()
-                if k in ("training", "trainingMessage", "examples", "asked", "answered", "missed", "missedMessage")
-            }
-            for name, entry in theirs.items()
-        }
+        of_the_server = (
+            "training", "trainingMessage", "trainingReason", "examples", "asked", "answered", "missed", "missedMessage",
+            "missedReason",
+        )  # fmt: skip
+        kept = {name: {k: v for k, v in entry.items() if k in of_the_server} for name, entry in theirs.items()}
         sites = [{**kept.get(entry["name"], {}), **entry} for entry in status.get("sites") or ()]
         reported = {k: old[k] for k in ("progress", "metrics", "model") if k in old}
         self._wrote("status")

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import json
-import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
 from pydantic import ValidationError
 
+from fedjob import earlier_messages
 from fedjob.api import SiteJobSpec
 from fedjob.audit.chain import Entry, Head
 from fedjob.policy.approval import assignment_digest
@@ -20,7 +20,6 @@ from ...resources.plan import Plan
 from ..common.conditions import TRUE
 
 Facts = Mapping[str, Any]
-_RULE = re.compile(r"rule ([a-z0-9-]+)")  # begins the message of a rule's decision
 _BY_A_RULE = ("Accepted", "NeedsApproval")
 
 
@@ -123,11 +122,13 @@ def _planned(seen: ObservedSite, plan: Plan) -> Raw:
 
 def _verdict(raw: Raw) -> dict[str, Any]:
     _, reason, message = condition(raw, "Accepted")
-    rule = _RULE.match(message) if reason in _BY_A_RULE else None
-    by_a_person = reason == "Denied" or (reason == "Accepted" and ", approved by " in message)
+    decided_by: Raw = {}
+    if reason in _BY_A_RULE:
+        decided_by = raw["status"].get("decidedBy") or earlier_messages.read_deciding_rule(reason, message)
+    by_a_person = reason == "Denied" or decided_by.get("approved")
     return {
         "reason": reason,
-        "rule": rule[1] if rule else None,
+        "rule": decided_by.get("rule"),
         "approver": (raw["spec"].get("approval") or {}).get("by") if by_a_person else None,
         "signedBy": raw["status"].get("signedBy"),
         "message": message,

@@ -5,7 +5,6 @@ Both pass through a suspension: `persisted.resumed` then begins the next attempt
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime
@@ -14,6 +13,7 @@ from typing import Any, Final
 from fedjob.api import JobSpec
 from fedjob.api.result import JobResult
 from fedjob.api.v1alpha1.reasons import REMOVED
+from fedjob.failure import RAN_SECONDS
 from fedjob.text.formatting import plural
 
 from ...resources.observed import Observed, Raw
@@ -23,7 +23,6 @@ from .persisted import PersistedState
 from .sites import SiteView
 
 _UNKNOWN: Final = ("Unknown", "", "")
-_RAN: Final = re.compile(r"the job has run for (\d+) s")  # as the server of every release says it
 
 
 def is_requested(job: Raw, memory: PersistedState) -> bool:
@@ -100,8 +99,8 @@ def _used_up(spec: JobSpec, failed: PersistedState) -> int | None:
     if failed.running_at is None or failed.ended_at is None:
         return None
     used = int(failed.active_seconds(failed.ended_at)) - spec.start_deadline_seconds
-    if failed.verdict.reason == "DeadlineExceeded" and (said := _RAN.match(failed.verdict.message)):
-        used = max(used, int(said[1]))
+    if RAN_SECONDS in failed.verdict.values:
+        used = max(used, failed.verdict.values[RAN_SECONDS])
     return used if used >= spec.active_deadline_seconds else None
 
 

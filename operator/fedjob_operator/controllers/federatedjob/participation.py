@@ -14,6 +14,7 @@ from fedjob.text.formatting import names_text, plural
 
 from ...resources.observed import Raw
 from ..common.conditions import FALSE, TRUE, State
+from ..common.run import BEFORE_REMEDY
 from .sites import SiteView
 
 _MOST_NAMED = 8
@@ -49,7 +50,8 @@ def absences(views: Sequence[SiteView], *, over_sampled: bool) -> list[Absence]:
 
 def _silent(rounds: Participation, *, over_sampled: bool) -> bool:
     """Return whether a site keeps missing rounds; a single one now and then does not count."""
-    if over_sampled and rounds.why.startswith(_LATE):
+    is_late = rounds.cause is not None and rounds.cause.reason == _LATE
+    if over_sampled and is_late:
         return False
     return rounds.missed > 1 or (rounds.missed == 1 and rounds.answered == 0)
 
@@ -73,9 +75,9 @@ def text(absent: Sequence[Absence], *, over: bool = False) -> str:
     for reason, those in by_reason.items():
         said = ": ".join(filter(None, (reason, those[0].message[:_MESSAGE_CHARACTERS])))
         remedy = site_remedy(reason, ended=over)
-        remedy = "" if " → " in said else remedy  # the site has added that of the cause
+        remedy = "" if BEFORE_REMEDY in said else remedy  # the site has added that of the cause
         named = names_text([each.site for each in those], _MOST_NAMED)
-        clauses.append(f"{named}: {said}" + (f" → {remedy.rstrip('.')}" if remedy else ""))
+        clauses.append(f"{named}: {said}" + (f"{BEFORE_REMEDY}{remedy.rstrip('.')}" if remedy else ""))
     return "; ".join(clauses)
 
 

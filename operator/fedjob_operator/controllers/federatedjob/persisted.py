@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 
+from fedjob import earlier_messages
 from fedjob.api import JobSpec
 from fedjob.api.restart_policy import Budget
 from fedjob.api.result import JobResult
@@ -172,7 +173,8 @@ def _verdict(job: Raw) -> JobResult | None:
     for kind in ("Complete", "Failed"):
         status, reason, message = condition(job, kind)
         if status == "True":
-            return JobResult("Complete" if kind == "Complete" else "Failed", reason, message)
+            values = job["status"].get("failureValues") or earlier_messages.read_values(reason, message)
+            return JobResult("Complete" if kind == "Complete" else "Failed", reason, message, values)
     return None
 
 

@@ -128,7 +128,8 @@ def _verdict(job: BatchJob, pod: Pod | None) -> JobResult | None:
         said = f"{reason}; {message}" if message else reason
         return JobResult("Complete", "EarlyStopped", said)  # the server's message names the stop condition
     if code == _FAILED and reason:
-        return JobResult("Failed", reason if reason in FAILURES else "ServerFailed", message)
+        values = pod.report.values if pod and pod.report else {}
+        return JobResult("Failed", reason if reason in FAILURES else "ServerFailed", message, values)
     if code == _UNUSABLE:
         return JobResult("Failed", "ServerFailed", message or "the server rejected its configuration")
     return None

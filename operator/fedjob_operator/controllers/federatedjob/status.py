@@ -76,6 +76,9 @@ def compose(facts: StatusInput) -> Plan:
         return NOTHING
     if facts.memory.verdict is not None:  # server-side apply would remove what was taken from the server's pod
         status |= {key: before[key] for key in _REPORTED if key in before} | missed
+        # Not among `_KEYS`: definitions of an earlier release drop the field, so the status would never be the same.
+        if facts.memory.verdict.values:
+            status["failureValues"] = dict(facts.memory.verdict.values)
     else:
         status |= continuation.last_report(before, facts.memory)
     others = [condition for condition in conditions if condition["type"] != "Degraded"]

@@ -43,7 +43,7 @@ from .approval import assignment_digest
 from .context import Context
 from .manifests import outputs, state
 from .manifests.client import ClientContext
-from .policy import cost, signed_by
+from .policy import cost, decided_by, signed_by
 
 
 def desired_state(seen: ObservedSite, now: datetime, settings: Settings, trust: Trust) -> Plan:
@@ -68,7 +68,7 @@ def _plan_assignment(seen: ObservedSite, now: datetime, settings: Settings, trus
     decision = acceptance.ask_policy(seen, spec, policy, now)
     if decision.quote is not None and seen.ledger is None:
         return NOTHING  # reading the ledger queues the SiteJob
-    seen = replace(seen, signed_by=signed_by(decision), cost=cost(decision))
+    seen = replace(seen, decided_by=decided_by(decision), signed_by=signed_by(decision), cost=cost(decision))
     accepted = State(*decision.verdict)
     if policy is None or accepted.status != TRUE:
         return phases.plan_unaccepted(seen, accepted, now)

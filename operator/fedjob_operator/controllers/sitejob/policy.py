@@ -57,6 +57,14 @@ def cost(decision: Decision) -> dict[str, Any] | None:
     return {"name": quote.budget.name, "cost": rounded_up(quote.cost, 4), **total, "charged": quote.paid}
 
 
+def decided_by(decision: Decision) -> dict[str, Any] | None:
+    """Return status.decidedBy: the rule that allows the job, or that requires an approval for it."""
+    reason = decision.verdict.reason
+    if decision.rule is None or reason not in ("Accepted", "NeedsApproval"):
+        return None
+    return {"rule": decision.rule.name, "approved": reason == "Accepted" and decision.rule.approval != "Automatic"}
+
+
 def signed_by(decision: Decision) -> dict[str, str] | None:
     """Return status.signedBy: the person in the token, if the rule that decided has verified one."""
     if decision.rule is None or not (who := decision.matches[-1].who).issuer:

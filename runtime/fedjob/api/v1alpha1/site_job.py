@@ -193,6 +193,13 @@ class JobOutputs(Part):
     message: Sentence | None = Field(default=None, description="Why the folder has no final model, once that is known.")
 
 
+class DecidingRule(Part):
+    """The rule of the site's policy that allows a job, or that requires an approval for it."""
+
+    rule: DnsLabel = Field(description="Name of the rule.")
+    approved: bool = Field(description="Whether the job is accepted because of spec.approval.")
+
+
 class SiteJobStatus(Status):
     """Observed state of the assignment."""
 
@@ -213,6 +220,9 @@ class SiteJobStatus(Status):
         default=None,
         description="Digest of the assignment that fedjob 0.1 accepted with an approval of 16 digits. That approval "
         "applies to no other assignment.",
+    )
+    decided_by: DecidingRule | None = Field(
+        default=None, description="The rule behind the reasons Accepted and NeedsApproval of the condition Accepted."
     )
     signed_by: Signer | None = Field(
         default=None, description="Who asks for the job, if the matching rule has from.issuers and so has verified it."

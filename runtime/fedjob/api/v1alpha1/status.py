@@ -174,6 +174,7 @@ class SiteState(Part):
         default=None, description="State of the site in the current round, as reported by the server."
     )
     training_message: Note | None = Field(default=None, description="Human-readable details of this state.")
+    training_reason: Word | None = Field(default=None, description="Reason at the root of trainingMessage, if any.")
     examples: Count | None = Field(default=None, description="Number of examples behind the site's last update.")
     asked: Count | None = Field(default=None, description="Number of completed rounds in which the site had a task.")
     answered: Count | None = Field(
@@ -185,6 +186,7 @@ class SiteState(Part):
     missed_message: Note | None = Field(
         default=None, description="Why the last missed round has no result of the site."
     )
+    missed_reason: Word | None = Field(default=None, description="Reason at the root of missedMessage.")
     absent_since: Timestamp | None = Field(
         default=None,
         description="Time at which the job began to run rounds without the site. Unset while the site takes part.",
@@ -293,6 +295,14 @@ class Certificates(Part):
     server_not_after: Timestamp | None = Field(default=None, description="Expiry time of the server's certificate.")
 
 
+class FailureValues(Part):
+    """The numbers in the message of a job's failure."""
+
+    ran_seconds: Count | None = Field(
+        default=None, description="With DeadlineExceeded: running time after which the job's server gave up."
+    )
+
+
 class JobStatus(Status):
     """Observed state of the job."""
 
@@ -333,6 +343,9 @@ class JobStatus(Status):
         description="Active time of a finished job. Time spent paused or waiting for admission is excluded.",
     )
     failure: Word | None = Field(default=None, description="Reason for the failure, if the job has failed.")
+    failure_values: FailureValues | None = Field(
+        default=None, description="Numbers in the message of the failure, if the server has reported any."
+    )
     suspended_time: Timestamp | None = Field(
         default=None, description="Time at which the job was paused. Unset otherwise."
     )

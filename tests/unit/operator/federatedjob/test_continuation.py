@@ -9,6 +9,10 @@ from typing import Any
 
 import pytest
 
+from fedjob.failure import RAN_SECONDS
+from fedjob.server import hub_reporter
+from fedjob.state.job_record import termination_message
+from fedjob.telemetry.records import Status
 from fedjob_operator import names
 from fedjob_operator.names import CLIENT, SERVER
 
@@ -152,6 +156,33 @@ def test_a_job_that_would_fail_again_stays_failed_and_is_kept_until_the_cause_is
     world.edit(key, activeDeadlineSeconds=601, workflow={"rounds": 3})
     start_again(world, key)
     assert (world.status(key)["state"], world.status(key)["attempt"]) == ("Training", 2)
+
+
+@pytest.mark.parametrize("words", ["time is up", "the job has run for 5 s"])
+def test_the_seconds_of_a_deadline_come_from_the_servers_values_and_not_its_words(world: Any, words: str) -> None:
+    key = training(world, activeDeadlineSeconds=600)
+    [pod] = world.pods(SERVER)
+    figures = hub_reporter.figures(Status(state="Failed"))
+    world.end_pod(pod, 1, termination_message("DeadlineExceeded", words, figures, {RAN_SECONDS: 600}).decode())
+    wait(world, 0)
+    assert world.status(key)["failureValues"] == {"ranSeconds": 600}
+    world.edit(key, resumeAfterAttempt=1)
+    wait(world, 100)
+    assert world.condition(key, "Accepted") == ("False", "NotResumable")
+
+    world.edit(key, activeDeadlineSeconds=601)
+    start_again(world, key)
+    assert (world.status(key)["attempt"], "failureValues" in world.status(key)) == (2, False)
+
+
+@pytest.mark.parametrize("values", [{RAN_SECONDS: -1}, {RAN_SECONDS: 2**64}, {RAN_SECONDS: "x"}, {"other": 1}, [1]])
+def test_invalid_values_of_a_server_do_not_reach_the_status(world: Any, values: Any) -> None:
+    key = training(world)
+    [pod] = world.pods(SERVER)
+    figures = hub_reporter.figures(Status(state="Failed"))
+    world.end_pod(pod, 1, termination_message("DeadlineExceeded", "", figures, values).decode())
+    wait(world, 0)
+    assert (world.status(key)["failure"], "failureValues" in world.status(key)) == ("DeadlineExceeded", False)
 
 
 def test_a_continued_job_waits_for_its_turn(world: Any) -> None:

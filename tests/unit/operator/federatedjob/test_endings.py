@@ -16,10 +16,10 @@ def job_of(world: Any, key: Any) -> Any:
     return world.objects[(names.FEDERATED_JOB.name, key.namespace, key.name)]
 
 
-def server_says(world: Any, key: Any, site: str, training: str, message: str) -> None:
+def server_says(world: Any, key: Any, site: str, training: str, message: str, **more: str) -> None:
     """Set the server's report on a site."""
     status = world.status(key)
-    told = [{**s, **({"training": training, "trainingMessage": message} if s["name"] == site else {})} for s in status["sites"]]  # fmt: skip
+    told = [{**s, **({"training": training, "trainingMessage": message, **more} if s["name"] == site else {})} for s in status["sites"]]  # fmt: skip
     world.put(names.FEDERATED_JOB, key.namespace, key.name, status={**status, "sites": told})
     world.settle()
 
@@ -32,7 +32,9 @@ def test_the_server_learns_of_scripts_without_restarts_left(world: Any) -> None:
     world.end_pod(world.script("b"), 1, "ValueError: x")
     world.settle()
     gone = {"a": "ScriptEnded: ", "b": "RestartBudgetExhausted: ValueError: x (no restarts allowed)"}
-    assert answer(job_of(world, key), 1) == {"suspend": False, "waiting": False, "gone": gone, "revoked": []}
+    reasons = {"a": "ScriptEnded", "b": "RestartBudgetExhausted"}
+    told = {"suspend": False, "waiting": False, "gone": gone, "goneReasons": reasons, "revoked": []}
+    assert answer(job_of(world, key), 1) == told
     assert answer(job_of(world, key), 2)["gone"] == {}
 
 
@@ -57,6 +59,20 @@ def test_a_script_that_exits_before_the_job_ends_has_departed(
     expected = ("Failed", "ScriptEnded", EARLY.partition(": ")[2]) if out else ("Finished", "Succeeded", "")
     assert (site["state"], site["reason"], site["message"]) == expected
     assert world.condition(key, "Degraded") == (("True", "SiteFailed") if out else ("False", "AllSites"))
+
+
+@pytest.mark.parametrize(
+    ("reason", "message", "state"), [("ScriptEnded", "in any words", "Failed"), ("Evicted", EARLY, "Finished")]
+)
+def test_the_reason_of_a_departure_decides_and_not_its_message(
+    world: Any, reason: str, message: str, state: str
+) -> None:
+    key = world.submit()
+    world.up(key)
+    world.end_pod(world.script("b"), 0)
+    world.settle()
+    server_says(world, key, "b", "Left", message, trainingReason=reason)
+    assert world.status(key)["sites"][1]["state"] == state
 
 
 def test_a_new_attempt_starts_without_departed_sites(world: Any) -> None:

@@ -12,6 +12,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from fedjob.api.v1alpha1.reasons import JOB_CONDITIONS, SITE_JOB_CONDITIONS, SITE_REASONS
+from fedjob.failure import Failure
 from fedjob.telemetry.records import Participation
 from fedjob_operator import names
 from fedjob_operator.controllers.federatedjob.participation import Absence, absences, degraded, text
@@ -52,7 +53,11 @@ def rounds(world: Any, key: Any, completed: int, **sites: tuple[int, int, int, s
         (Participation(5, 4, 1, LOST), False, False),  # a single round
         (Participation(5, 3, 2, LOST), False, True),
         (Participation(5, 3, 0, LOST), False, False),  # returned
-        (Participation(5, 0, 5, LATE), True, False),  # slower than the quorum, as expected with over-sampling
+        (
+            Participation(5, 0, 5, "in any words", Failure("DeadlineExceeded")),
+            True,
+            False,
+        ),  # slower than the quorum, as expected with over-sampling
         (Participation(5, 0, 5, LOST), True, True),
         (Participation(), False, False),
     ],

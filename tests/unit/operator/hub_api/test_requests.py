@@ -208,6 +208,31 @@ def test_a_report_is_written_under_definitions_that_lack_warnings_and_script_log
     run(scenario())
 
 
+def test_a_report_keeps_its_warnings_under_definitions_that_only_lack_the_reasons_of_sites():
+    tried = []
+
+    def judge(manifest):
+        tried.append(manifest["status"])
+        if "trainingReason" in manifest["status"]["sites"][0]:
+            raise ApiError(500, "", '.status.sites[name="a"].trainingReason: field not declared in schema', "PATCH")
+
+    async def scenario():
+        hub = await Hub().start()
+        hub.objects.put("FederatedJob", "job", spec={})
+        hub.objects.judge = judge
+        server = hub.authority.issue("uid-job", None, ("server",), datetime.now(UTC), WEEK)
+        site = {"name": "a", "state": "Left", "message": "in any words", "cause": {"reason": "ScriptEnded"}}
+        report = {"job": {"name": "job", "uid": "uid-job", "attempt": 1}, "sites": [site]}
+        report["warnings"] = [{"reason": "ModelNotDelivered", "message": "a is absent"}]
+        path = f"/v1alpha1/namespaces/{NAMESPACE}/federatedjobs/job/progress"
+        assert ((await hub.send(server, path, report, "PUT"))[0], hub.objects.written) == (200, ["FederatedJob"])
+
+    run(scenario())
+    refused, written = tried
+    assert refused["sites"][0]["trainingReason"] == "ScriptEnded"
+    assert written["progress"]["warnings"]
+
+
 def test_the_path_of_a_progress_report_reaches_no_other_object_of_the_api_server():
     async def scenario():
         hub = await Hub().start()

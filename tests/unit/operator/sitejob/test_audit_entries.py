@@ -2,12 +2,18 @@
 
 from __future__ import annotations
 
+import copy
 from datetime import timedelta
 from typing import Any
 
+import pytest
+
+from fedjob.api import SiteJobSpec
 from fedjob.audit import chain
+from fedjob.policy.approval import assignment_digest
 from fedjob_operator import names
 from fedjob_operator.controllers.audit import news, segments, sightings, status
+from fedjob_operator.resources.plan import Plan
 from fedjob_operator.settings import SITE
 
 
@@ -104,3 +110,27 @@ def test_the_policy_says_where_clients_record_and_when_room_runs_out() -> None:
     assert [reason(), reason(audit={"claim": "a"}), reason(pods={"stateClaim": "a"}), reason(410)] == [
         "ClientsInPodLogs", "Audited", "Audited", "AuditNearlyFull",
     ]  # fmt: skip
+
+
+@pytest.mark.parametrize("written_by", ["this release", "an earlier release"])
+def test_a_decision_names_its_rule_and_its_approver(world: Any, written_by: str) -> None:
+    [rule] = change_policy(world)["spec"]["rules"]
+    change_policy(world, rules=[{**rule, "approval": "Manual"}])
+    world.submit(sites=[{"name": "a"}])
+    world.settle()
+    (key,) = (key for key in world.store.all_keys() if key.controller == SITE)
+    spec = world.store.site_job(key).raw["spec"]
+    digest = assignment_digest(SiteJobSpec.model_validate(spec))
+    approval = {"decision": "Approved", "digest": digest, "by": "chief"}
+    world.put(names.SITE_JOB, key.namespace, key.name, spec=spec | {"approval": approval})
+    world.settle()
+
+    seen = world.store.site_job(key)
+    stored = copy.deepcopy(seen.raw["status"])
+    if written_by == "this release":
+        for condition in stored["conditions"]:
+            condition["message"] = "in any words"
+    else:
+        del stored["decidedBy"]
+    decision = sightings.of_job(seen, Plan(status=stored)).decision
+    assert (decision["reason"], decision["rule"], decision["approver"]) == ("Accepted", "all", "chief")
