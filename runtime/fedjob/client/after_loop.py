@@ -182,7 +182,8 @@ class _Search:
             case ast.Name(id=name, ctx=ast.Store() | ast.Del()):
                 self._rebound.add(name)
             case ast.Attribute(ctx=ast.Store() | ast.Del()) | ast.Subscript(ctx=ast.Store() | ast.Del()):
-                self._overwrite(self._evaluate(node, is_target=True))
+                if not self._is_label(node):
+                    self._overwrite(self._evaluate(node, is_target=True))
             case ast.Name() | ast.Attribute() | ast.Subscript():
                 self._read(node)
             case ast.AugAssign(target=target, value=value):
@@ -252,6 +253,16 @@ class _Search:
         if self._holds_model(value):
             self._is_overwritten = True
 
+    def _is_label(self, target: ast.AST) -> bool:
+        """Return whether a target is an attribute or key of the model that holds no weights, such as a new one."""
+        match target:
+            case ast.Attribute(value=ast.Name() as owner, attr=name) if self._is_model(model := self._evaluate(owner)):
+                return isinstance(_attribute_or_none(model, name), bool | str | None)
+            case ast.Subscript(value=ast.Name() as owner, slice=ast.Constant(value=key)):
+                model = self._evaluate(owner)
+                return self._is_model(model) and isinstance(model, Mapping) and key not in model
+        return False
+
     def _evaluate(self, node: ast.AST, *, is_target: bool = False) -> Any:
         """Return the object that an expression such as `a.b[c]` is, or is a part of; None if that is unknown."""
         match node:
@@ -319,6 +330,12 @@ def _names_bound_by(node: ast.AST) -> list[str]:
 def _globals_of(function: FunctionType, operation: str) -> set[str]:
     """Return the global variables to which a function applies an operation of the bytecode."""
     return {each.argval for each in dis.get_instructions(function) if each.opname == operation}
+
+
+def _attribute_or_none(value: Any, name: str) -> Any:
+    with contextlib.suppress(Exception):  # as in `_is_model`
+        return getattr(value, name)
+    return None
 
 
 def _attributes(value: Any) -> dict[str, Any]:

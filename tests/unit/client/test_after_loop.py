@@ -127,6 +127,8 @@ READS = [
     "trainer.test()",
     "print(trainer.model)",
     "trainer.done = True; trainer.test()",
+    "w.name = 'final'; print(w)",
+    "w['classes'] = names; print(w)",
     "other.load_state_dict(w)",
     "fedjob.load(other, path); print(w)",
     "print(w); fedjob.load(w, path)",
