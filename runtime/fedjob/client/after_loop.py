@@ -35,6 +35,7 @@ _DEPTH = 3  # as from a function to a trainer, its wrapper and the module
 _PARSING = threading.Lock()  # in Python 3.11.5 to 3.11.7, parses that overlap raise SystemError (gh-106905)
 _LOADING_FUNCTIONS = ("load", "load_model")  # overwrite their first argument, as `fedjob.load` does
 _LOADING_METHODS = ("load", "load_state_dict", "load_weights", "set_weights", "update")  # overwrite their object
+_MODE_METHODS = ("cpu", "cuda", "eval", "to", "train")  # return their module, and use none of its weights
 
 _Function = ast.FunctionDef | ast.AsyncFunctionDef
 _Loop = ast.For | ast.While
@@ -189,6 +190,10 @@ class _Search:
             case ast.AugAssign(target=target, value=value):
                 self._read(target)
                 self._visit(value)
+            case ast.Expr(value=ast.Call() as call) if self._is_model(self._evaluate_quietly(call)):
+                pass  # a statement such as `model.eval()`
+            case ast.For(iter=ast.Name() as keys) if isinstance(self._evaluate(keys), Mapping):
+                self._visit_block([node.target, *node.body, *node.orelse])  # the names of tensors are no weights
             case ast.Call():
                 self._visit_call(node)
             case ast.If():
@@ -212,8 +217,12 @@ class _Search:
         name = ast.unparse(call.func).rpartition(".")[2]
         if name in _LOADING_FUNCTIONS and arguments:
             self._overwrite(self._evaluate(arguments.pop(0)))
+        elif _loads_weights(function := self._evaluate_quietly(call.func)):
+            for candidate in (function, *map(self._evaluate_quietly, arguments)):
+                self._overwrite(candidate)
         self._visit_block(arguments)
         if name in _LOADING_METHODS and isinstance(call.func, ast.Attribute):
+            self._overwrite(self._evaluate_quietly(call.func.value))
             self._overwrite(self._evaluate(call.func.value))
         else:
             self._visit(call.func)
@@ -280,6 +289,15 @@ class _Search:
         self._visit(node)
         return None
 
+    def _evaluate_quietly(self, node: ast.AST) -> Any:
+        """Return the value of a variable, also behind calls such as `.cpu()`; else None. This counts as no read."""
+        match node:
+            case ast.Name():
+                return self._evaluate(node)
+            case ast.Call(func=ast.Attribute(value=owner, attr=method)) if method in _MODE_METHODS:
+                return self._evaluate_quietly(owner)
+        return None
+
     def _holds_model(self, value: Any, depth: int = _DEPTH) -> bool:
         if self._is_model(value):
             return True
@@ -296,6 +314,14 @@ class _Search:
         with contextlib.suppress(Exception):  # inspecting a script's objects can raise, and this check only warns
             return value is self._model or (isinstance(self._model, SentModule) and self._model.matches(value))
         return False
+
+
+def _loads_weights(function: Any) -> bool:
+    """Return whether a value is a function of the script that loads weights. A bare `load` or `update` says too little."""
+    if type(function) is not FunctionType:
+        return False
+    names = set(function.__code__.co_names)
+    return names >= {"fedjob", "load"} or bool(names & {*_LOADING_FUNCTIONS, *_LOADING_METHODS} - {"load", "update"})
 
 
 def _ends_block(node: ast.AST) -> bool:

@@ -37,6 +37,12 @@ def reload():
 def release():
     global w
     del w
+def restore(model, path):
+    model.load_state_dict(path)
+def restore_global():
+    fedjob.load(w, path)
+def score(model):
+    metric.update(model)
 def read_attribute(options):
     return options.w
 """
@@ -97,6 +103,12 @@ NO_READS = [
     "w['weight'][:] = final; print(w)",
     "trainer.model = load(); trainer.test()",
     "trainer.load(path); trainer.test()",
+    "w.eval(); fedjob.load(w, path); print(w)",
+    "w.to('cpu').eval(); del w",
+    "w.cpu().load_state_dict(final); print(w)",
+    "for name in w: w[name] = final[name]\nprint(w)",
+    "restore(w, path); print(w)",
+    "restore_global(); print(w)",
     "raise SystemExit\nprint(w)",
     "sys.exit(0)\nprint(w)",
 ]
@@ -130,6 +142,12 @@ READS = [
     "w.name = 'final'; print(w)",
     "w['classes'] = names; print(w)",
     "other.load_state_dict(w)",
+    "w.eval(); print(w)",
+    "print(w.cpu())",
+    "trainer.train()",
+    "for name in w: print(w[name])",
+    "restore(other, path); print(w)",
+    "score(w)",
     "fedjob.load(other, path); print(w)",
     "print(w); fedjob.load(w, path)",
 ]
