@@ -80,7 +80,7 @@ def test_a_site_that_sends_noise_does_not_affect_others(tmp_path: Path) -> None:
                 codes = set(calls(channel, random.Random(1)))
             assert grpc.StatusCode.DEADLINE_EXCEEDED not in codes
             header = Header(base=task.parts[0].digest)
-            verdict = connection.submit(*exchange._announce(task, header, {"params": flatten(MODEL)}))
+            verdict = connection.submit(*exchange.announce(task, header, {"params": flatten(MODEL)}))
             assert verdict.accepted
             rounds.join(PATIENCE_SECONDS)
             assert [s.round for s in done] == [1]
