@@ -17,7 +17,7 @@ from processes import MeasureError, await_port, contained, start, tail
 from usage import watched
 
 from fedjob import api, jobfile
-from fedjob.local import preparation
+from fedjob.local import processes
 from fedjob.local.run import Run
 from fedjob.telemetry.records import HISTORY_FILE, read_history
 
@@ -41,7 +41,7 @@ def measure(settings: Settings) -> Figure:
 
 def _run(folder: Path, size: int, sites: int, aggregators: int) -> dict[str, Any]:
     run = Run(_job(sites, aggregators), emptied(folder) / "run", folder, {})
-    with preparation.prepared(run, resume=False), contained(), watched(_role, 0.1) as usage:
+    with processes.prepared(run, resume=False), contained(), watched(_role, 0.1) as usage:
         server = _start(run, size)
         begin, end = _reached(run, server, 1), _reached(run, server, _ROUNDS)
     rounds = read_history(run.folder / HISTORY_FILE)[1:]

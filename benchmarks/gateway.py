@@ -25,8 +25,8 @@ from processes import await_port, contained, start
 from usage import watched
 
 from fedjob import config, jobfile
-from fedjob.local import preparation
-from fedjob.local.process import SERVER
+from fedjob.local import processes
+from fedjob.local.child import SERVER
 from fedjob.local.run import Run
 from fedjob.security import certificates
 
@@ -81,7 +81,7 @@ def _running(folder: Path, job: ours.Job) -> Iterator[ours.Running]:
     """Start the gateway, and the processes of a job as `fedjob run` would."""
     with marks(emptied(folder)) as seen:
         run = Run(jobfile.load(ours.write(folder, job, seen)), folder / "run", folder, {}, in_place=True)
-        with preparation.prepared(run, resume=False), contained(), _gateway(folder), watched(_role, 0.1) as usage:
+        with processes.prepared(run, resume=False), contained(), _gateway(folder), watched(_role, 0.1) as usage:
             _readdress(run)
             began = time.monotonic()
             started = {
@@ -106,7 +106,7 @@ def _readdress(run: Run) -> None:
             changes = {"server": f"{_GATEWAY}:{_PORT}", "server_name": _NAME}
             config.write(path, config.read_site(path).model_copy(update=changes))
         shutil.rmtree(run.keys / name)
-        preparation.write_keys(keys, run.keys / name)
+        processes.write_keys(keys, run.keys / name)
 
 
 @contextlib.contextmanager

@@ -19,7 +19,7 @@ from .cli.screen import console
 from .errors import JobFailed
 from .export.source import best_of
 from .jobfile import Override, load, validate
-from .local import preparation, run_folder, supervisor
+from .local import processes, run_folder, supervisor
 from .local.run import Run
 from .model import values
 from .objects.tensor_file import read_values
@@ -171,7 +171,7 @@ def run(
     else:
         parsed, source = load(job, overrides, sites), Path(job).resolve().parent
     admitting = for_run(policies, parsed)
-    with preparation.usable(f"runs {runs}"):
+    with processes.usable(f"runs {runs}"):
         shown = (run_folder.latest if resume else run_folder.claim)(Path(runs).expanduser(), parsed.metadata.name)
         folder, paths = shown.resolve(), {name: Path(path).expanduser() for name, path in data.items()}
     this = Run(parsed, folder, source, paths, in_place=in_place, policies=admitting, pooled=sites is not None)

@@ -49,7 +49,7 @@ SEARCHES = {
     RUNTIME + "export/mlflow_registry.py": FOREIGN,
     RUNTIME + "jobfile/parse.py": FOREIGN,
     RUNTIME + "local/pool/forks.py": "the message is a JSON object",
-    RUNTIME + "local/preparation.py": REPETITION,
+    RUNTIME + "local/processes.py": REPETITION,
     RUNTIME + "policy/limits.py": "names a field as a SiteJob has it",
     RUNTIME + "report/summary.py": "shortens the message of a complete job for a view that shows the sites itself",
     RUNTIME + "security/tls.py": FOREIGN,

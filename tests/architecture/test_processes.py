@@ -22,7 +22,7 @@ STARTERS = {
     "runtime/fedjob/local/pool/preload.py": "a fork that exits at once",
     "runtime/fedjob/differential_privacy/training/fork.py": "a copy of the script, which is waited for and dies with it",
     "runtime/fedjob/sidecar/supervisor.py": "senders, which it kills, and which end with its container",
-    "runtime/fedjob/local/preparation.py": "the first model's code, which is waited for and has a deadline",
+    "runtime/fedjob/local/processes.py": "the first model's code, which is waited for and has a deadline",
 }
 _OF_OS = ("exec", "fork", "popen", "posix_spawn", "spawn", "startfile", "system")
 _CALLS = {"Popen", "create_subprocess_exec", "create_subprocess_shell", "check_call", "check_output", "getoutput"}

@@ -19,7 +19,7 @@ from fedjob.api.limits import ANSWER_TEXT
 from fedjob.config import read_server, read_site
 from fedjob.errors import ConfigError, StateError
 from fedjob.jobfile import loads
-from fedjob.local import preparation
+from fedjob.local import processes
 from fedjob.local.run import Run
 from fedjob.model.header import Header, read_header
 from fedjob.security import certificates
@@ -65,7 +65,7 @@ def resumed(path: Path) -> None:
     folder = path.parent
     (folder / "state").mkdir(exist_ok=True)
     (folder / "state" / "run.json").write_bytes(path.read_bytes())
-    preparation._go_on(Run(job(), folder, folder, {}))
+    processes._go_on(Run(job(), folder, folder, {}))
 
 
 def loaded(path: Path) -> None:

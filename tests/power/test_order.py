@@ -15,7 +15,7 @@ import numpy as np
 
 from fedjob.api.result import Absence, JobResult
 from fedjob.errors import StateError
-from fedjob.local import preparation
+from fedjob.local import processes
 from fedjob.objects import files, tensor_file
 from fedjob.objects.chunks import CHUNK_BYTES
 from fedjob.security import certificates
@@ -137,8 +137,8 @@ def test_keys_and_certificates_are_durable_and_never_torn(power: PowerDisk) -> N
     old, new = (_credentials(hours) for hours in (1, 2))
     within, after = cuts(
         power,
-        lambda disk: preparation.write_keys(old, disk / "tls"),
-        lambda disk: preparation.write_keys(new, disk / "tls"),
+        lambda disk: processes.write_keys(old, disk / "tls"),
+        lambda disk: processes.write_keys(new, disk / "tls"),
         lambda disk: certificates.read(disk / "tls"),
     )
     for found in within:

@@ -26,8 +26,8 @@ from fedjob import api, config, jobfile
 from fedjob.client import messages
 from fedjob.client.connection import ServerConnection
 from fedjob.errors import ReceiveTimeout
-from fedjob.local import preparation
-from fedjob.local.process import AGGREGATOR, SERVER
+from fedjob.local import processes
+from fedjob.local.child import AGGREGATOR, SERVER
 from fedjob.local.run import Run
 from fedjob.model import FLModel
 from fedjob.security import certificates
@@ -393,7 +393,7 @@ def host(tmp_path: Path) -> Iterator[Callable[..., Hosted]]:
         ) -> Hosted:
             job = make_job(tmp_path / spec.pop("folder", "hosted"), spec.pop("script", ""), sites, **spec)
             run = Run(jobfile.load(job / "job.yaml"), job / "runs" / "job-01", job.folder, {})
-            stack.enter_context(preparation.prepared(run, resume=False))
+            stack.enter_context(processes.prepared(run, resume=False))
             if prepare is not None:
                 prepare(run)
             (job / "output").touch()

@@ -17,7 +17,7 @@ import pytest
 
 from fedjob import client, config
 from fedjob.errors import IdentityError, NotAdmitted
-from fedjob.local.process import SERVER
+from fedjob.local.child import SERVER
 from fedjob.local.run import Run
 from fedjob.model import FLModel
 from fedjob.security import certificates, spiffe

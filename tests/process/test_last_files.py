@@ -20,7 +20,7 @@ from fedjob import config
 from fedjob.api.result import JobResult
 from fedjob.cli.live import watch
 from fedjob.local import supervisor
-from fedjob.local.process import SERVER
+from fedjob.local.child import SERVER
 from fedjob.local.run import Run
 from fedjob.state.job_record import JobRecord
 from fedjob.telemetry.records import STATUS_FILE, Progress, Status, write_status

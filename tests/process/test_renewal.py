@@ -18,7 +18,7 @@ import pytest
 
 from fedjob import config
 from fedjob.errors import ServerLost
-from fedjob.local.process import SERVER
+from fedjob.local.child import SERVER
 from fedjob.local.run import Run
 from fedjob.objects.tensor_file import file_digest
 from fedjob.security import certificates

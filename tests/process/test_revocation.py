@@ -23,7 +23,7 @@ from fedjob.client import messages
 from fedjob.client.client import Client
 from fedjob.client.peers.peer_link import PeerLink
 from fedjob.errors import NotAdmitted, TransportError
-from fedjob.local.process import AGGREGATOR, SERVER
+from fedjob.local.child import AGGREGATOR, SERVER
 from fedjob.model.held import Held
 from fedjob.objects.chunks import CHUNK_BYTES, Chunk, Range, digest
 from fedjob.security import certificates

@@ -18,7 +18,7 @@ from safetensors.numpy import load
 from fedjob import config
 from fedjob.api import limits
 from fedjob.audit import chain
-from fedjob.local.process import AGGREGATOR
+from fedjob.local.child import AGGREGATOR
 from fedjob.security import certificates
 from fedjob.telemetry.script_log import SCRIPT_LOGS_FILE, Record, records
 from fedjob.wire import wire_pb2 as wire

@@ -164,7 +164,7 @@ def run(
 
     Resume after Ctrl-C or a crash: `fedjob run examples/mnist/job.yaml --resume`
     """
-    from ..local import preparation, run_folder
+    from ..local import processes, run_folder
     from ..local.run import Run
     from .run import run_and_show
 
@@ -176,7 +176,7 @@ def run(
     where = _data(data or [], parsed)
     try:
         policies = policy_commands.for_run(policy or [], parsed)
-        with preparation.usable(f"--runs {runs}"):
+        with processes.usable(f"--runs {runs}"):
             folder = (run_folder.latest if resume else run_folder.claim)(_expanded(Path(runs)), parsed.metadata.name)
             this = Run(parsed, folder.resolve(), job.resolve().parent, where, metrics, in_place, policies)
             this.pooled, this.standby = sites is not None, ctx.obj

@@ -23,10 +23,10 @@ from ..telemetry.records import (
     read_history,
     read_status,
 )
+from .child import Process
 from .final_notice import FinalNotices
 from .policies import PolicyFile
 from .ports import ADDRESS
-from .process import Process
 
 if TYPE_CHECKING:
     from .pool.site_pool import SitePool

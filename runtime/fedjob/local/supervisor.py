@@ -1,4 +1,4 @@
-"""Supervisor of a local run: starts, restarts and stops the processes that `preparation` defines."""
+"""Supervisor of a local run: starts, restarts and stops the processes that `processes` defines."""
 
 from __future__ import annotations
 
@@ -24,10 +24,10 @@ from ..security import certificates
 from ..telemetry.records import STATUS_FILE, Status, write_status
 from ..text.last_error import TERMINATION_VARIABLE
 from . import disk_check, subreaper
+from .child import SERVER, Process, Started
 from .log_tail import last_error_of
 from .memory_need import NoMemory
-from .preparation import SPOOLS, prepared, usable
-from .process import SERVER, Process, Started
+from .processes import SPOOLS, prepared, usable
 from .run import Run
 
 _SERVER_REFUSES, _SERVER_STOPPED = 2, 143  # exit codes after which the server is not restarted

@@ -24,8 +24,8 @@ from ...errors import ConfigError
 from ...text.formatting import bytes_text
 from ...text.last_error import TERMINATION_VARIABLE
 from .. import machine, subreaper
+from ..child import TURNS, Process, Started
 from ..memory_need import MemoryNeed, NoMemory
-from ..process import TURNS, Process, Started
 from . import script
 from .fork_server import Request
 from .forks import Fork, Forks

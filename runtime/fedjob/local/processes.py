@@ -1,4 +1,4 @@
-"""Preparation of a local run: its folder, its keys, and the configuration of each of its processes."""
+"""The processes of a local run, prepared for their start: its folder, its keys, and the configuration of each."""
 
 from __future__ import annotations
 
@@ -36,8 +36,8 @@ from ..telemetry.records import (
 from ..telemetry.site_record import SCRIPT_FOLDER
 from ..text.last_error import TERMINATION_VARIABLE
 from . import policies, run_folder, site_folder, subreaper
+from .child import AGGREGATOR, SERVER, TURNS, Process
 from .ports import ADDRESS, reserve_port
-from .process import AGGREGATOR, SERVER, TURNS, Process
 from .run import Run
 from .run_folder import JOB_FILE, take_lock
 
