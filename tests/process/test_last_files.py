@@ -17,6 +17,7 @@ import pytest
 from rich.console import Console
 
 from fedjob import config
+from fedjob.api.endings import Exit
 from fedjob.api.result import JobResult
 from fedjob.cli.live import watch
 from fedjob.local import supervisor
@@ -172,9 +173,9 @@ def test_the_error_of_a_missing_script_has_a_next_step(host: Callable[..., Hoste
     site = run.processes["a"]
     site.said = 0
     (run.folder / "logs" / "a.log").write_text("python: can't open file '/x/../train.py': [Errno 2] No such file\n")
-    assert "; each site runs in its own copy of the job file's folder; " in supervisor._how(run, site, 2)
+    assert "; each site runs in its own copy of the job file's folder; " in str(supervisor._how(run, site, 2))
     (run.folder / "logs" / "a.log").write_text("ValueError: 1\n")
-    assert supervisor._how(run, site, 1) == "exit code 1: ValueError: 1"
+    assert supervisor._how(run, site, 1) == Exit(1, "ValueError: 1")
 
 
 WAITING = """
