@@ -115,6 +115,10 @@ class Context:
         applicable = volume.applicable(wanted, self.seen)
         return tuple(differing(applicable, self.seen.children))
 
+    def gather_facts(self, memory: PersistedState, accepted: State) -> StatusInput:
+        """Return what every phase knows for the job's status. A phase adds its own findings."""
+        return StatusInput(self.seen, memory, accepted, self.now, job=self.job)
+
     def report(self, memory: PersistedState, accepted: State, *, admitted: State | None = None) -> Plan:
         """Return a plan that only writes to the status why the job does not run."""
-        return compose(StatusInput(self.seen, memory, accepted, self.now, job=self.job, admitted=admitted))
+        return compose(replace(self.gather_facts(memory, accepted), admitted=admitted))

@@ -15,7 +15,7 @@ from ..acceptance import ACCEPTED
 from ..context import Context
 from ..persisted import PersistedState
 from ..sites import SiteView
-from ..status import StatusInput, compose
+from ..status import compose
 
 
 def plan(context: Context, memory: PersistedState, *, refusal: State | None = None) -> Plan:
@@ -68,12 +68,8 @@ def _view_sites(context: Context) -> tuple[SiteView, ...]:
 
 
 def _report_end(context: Context, memory: PersistedState, accepted: State, views: Sequence[SiteView]) -> Plan:
-    facts = StatusInput(
-        seen=context.seen,
-        memory=memory,
-        accepted=accepted,
-        now=context.now,
-        job=context.job,
+    facts = replace(
+        context.gather_facts(memory, accepted),
         views=end.ended_sites(views, context.known_sites),
         tracking=tracking.at_the_end(context.seen, context.job, context.settings.tracking, memory.server.run),
     )

@@ -12,7 +12,7 @@ from ..acceptance import ACCEPTED
 from ..context import Context
 from ..persisted import PersistedState
 from ..sites import SiteView
-from ..status import StatusInput, compose
+from ..status import compose
 from . import ended
 
 
@@ -57,12 +57,8 @@ def _check_new_sites(context: Context) -> State | None:
 
 
 def _report_resuming(context: Context, memory: PersistedState, accepted: State, views: Sequence[SiteView]) -> Plan:
-    facts = StatusInput(
-        seen=context.seen,
-        memory=memory,
-        accepted=accepted,
-        now=context.now,
-        job=context.job,
+    facts = replace(
+        context.gather_facts(memory, accepted),
         admitted=continuation.resuming(memory, context.completed_rounds),
         server=State(FALSE, "NotStarted"),
         views=views,

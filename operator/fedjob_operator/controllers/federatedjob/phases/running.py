@@ -54,7 +54,7 @@ def plan(context: Context, memory: PersistedState, accepted: State) -> Plan:
     views = assignments.drop_stale_refusals(context.seen, views, site_jobs)
 
     # End the job, or bring its objects up to date.
-    facts = _gather_facts(context, memory, accepted, server, certificate, views)
+    facts = _collect_findings(context, memory, accepted, server, certificate, views)
     if result := outcome.find(context, memory, server.step, views):
         return outcome.record(context, facts, result)
     obsolete_jobs = server_jobs.delete_obsolete(context, memory, server)
@@ -104,7 +104,7 @@ def _choose_sites_with_pods(context: Context, memory: PersistedState, views: Seq
     return set()
 
 
-def _gather_facts(
+def _collect_findings(
     context: Context,
     memory: PersistedState,
     accepted: State,
@@ -113,12 +113,8 @@ def _gather_facts(
     views: Sequence[SiteView],
 ) -> StatusInput:
     """Return what the job's status is composed from."""
-    return StatusInput(
-        seen=context.seen,
-        memory=memory,
-        accepted=accepted,
-        now=context.now,
-        job=context.job,
+    return replace(
+        context.gather_facts(memory, accepted),
         certified=certificate.ready,
         server=server.step.ready,
         stalled=liveness.find_stall(context, memory, server.step.ready),

@@ -27,15 +27,8 @@ def plan(context: Context, memory: PersistedState, accepted: State) -> Plan:
     """Return the plan for a suspended job."""
     memory = persisted.suspended(memory, context.now)
     views = sites.without_pods(sites.views(context.spec, context.seen, context.completed_rounds))
-    facts = StatusInput(
-        seen=context.seen,
-        memory=memory,
-        accepted=acceptance.check_server(context, memory) or accepted,
-        now=context.now,
-        job=context.job,
-        views=views,
-        absent=absences.find(context, views),
-    )
+    accepted = acceptance.check_server(context, memory) or accepted
+    facts = replace(context.gather_facts(memory, accepted), views=views, absent=absences.find(context, views))
     seconds_left = _seconds_to_finish_round(context, memory)
     if seconds_left > 0:
         return _let_round_finish(context, facts, seconds_left)
