@@ -1,4 +1,4 @@
-"""The layers and the observers of a job's client. This is the only place in the client that chooses features.
+"""Chooses the layers and the observers of a job's client, and their order.
 
 A feature is imported only by the jobs that use it, as imports take most of a site's time to its first round.
 """

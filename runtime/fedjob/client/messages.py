@@ -318,11 +318,21 @@ def _encode_params(
 
 def _parts_of(task: wire.Task, model: FLModel, known: Forms, config: SiteConfig) -> dict[str, Encoder]:
     """Return the tensors of a result by part, and note their forms. Raises CodecError."""
+    names = ("params",) if task.key.kind == SUBMIT.name else PARTS
+    parts = flatten_parts(model, names, config)
+    for name, part in parts.items():
+        known[name] = forms(part.layout)
+    return parts
+
+
+def flatten_parts(model: FLModel, names: Sequence[str], config: SiteConfig) -> dict[str, Encoder]:
+    """Return the tensors of those of the named parts that a model has. Raises CodecError."""
     parts = {}
-    for name in ("params",) if task.key.kind == SUBMIT.name else PARTS:
-        if (tree := getattr(model, name)) is not None:
-            parts[name] = flatten_part(name, tree, config.include if name == "params" else ())
-            known[name] = forms(parts[name].layout)
+    for name in names:
+        tree = getattr(model, name)
+        if tree is not None:
+            include = config.include if name == "params" else ()
+            parts[name] = flatten_part(name, tree, include)
     return parts
 
 

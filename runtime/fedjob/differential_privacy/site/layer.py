@@ -20,7 +20,7 @@ from ...errors import StateError
 from ...model import PARTS, FLModel, ParamsType, values
 from ...model.header import Header
 from ...model.task_kinds import TRAIN
-from ...tensors.safetensors import Encoder, forms
+from ...tensors.safetensors import forms
 from ...text.formatting import round_text
 from ...wire import wire_pb2 as wire
 from . import noised_results
@@ -111,7 +111,7 @@ class Noiser(Layer):
         """Noise an update, count its training, and store it with its header and the script's state."""
         model = result.model
         report = local_rule.report(result.task, result.received, self._config)
-        parts = self._flatten(model)
+        parts = messages.flatten_parts(model, PARTS, self._config)
         result.forms["params"] = forms(parts["params"].layout)
 
         digest = messages.model_digest(result.task)
@@ -123,15 +123,6 @@ class Noiser(Layer):
         base = messages.open_base(self._config, digest)
         update = noised_results.noised(parts, params_type, base, self._config, self._find_training())
         self._updates.freeze(result.task, header.to_json(), update, model.keep)
-
-    def _flatten(self, model: FLModel) -> dict[str, Encoder]:
-        parts = {}
-        for name in PARTS:
-            tree = getattr(model, name)
-            if tree is not None:
-                include = self._config.include if name == "params" else ()
-                parts[name] = messages.flatten_part(name, tree, include)
-        return parts
 
     def _load_update(self, task: wire.Task) -> Announcement | None:
         stored = self._updates.frozen(task)
