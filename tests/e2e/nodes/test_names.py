@@ -37,3 +37,4 @@ def test_a_job_whose_names_are_answered_late_waits_says_so_and_completes(team: C
         0,
         0,
     ]  # no script gave up and restarted
+    late.delete()

@@ -90,9 +90,12 @@ class ControlPlane:
         """Run kubectl and return its output. Raises CalledProcessError with the message in stderr."""
         command = [str(self.binaries / "kubectl"), "--kubeconfig", str(self.kubeconfig(token)), *arguments]
         environment = {**os.environ, "HOME": str(self.folder)}  # with the discovery cache of this control plane
-        return subprocess.run(
-            command, capture_output=True, text=True, check=True, timeout=seconds, env=environment
-        ).stdout
+        try:
+            done = subprocess.run(command, capture_output=True, text=True, check=True, timeout=seconds, env=environment)
+        except subprocess.CalledProcessError as error:
+            error.add_note(error.stderr)  # for the report of a failed test
+            raise
+        return done.stdout
 
     def audit(self, user: str) -> list[Any]:
         """Return a user's requests from the audit log, oldest first. It has none of the administrator."""
