@@ -43,6 +43,16 @@ async def load(cluster: Cluster, namespace: str) -> dict[str, ec.EllipticCurvePr
 
     Creates a missing Secret, and fills empty entries. Raises NoSiteKeyError and ApiError.
     """
+    try:
+        return await _read_or_create(cluster, namespace)
+    except ApiError as e:
+        if not e.conflict:
+            raise
+    # Another task has just written the Secret. A second conflict is left to the caller's back-off.
+    return await _read_or_create(cluster, namespace)
+
+
+async def _read_or_create(cluster: Cluster, namespace: str) -> dict[str, ec.EllipticCurvePrivateKey]:
     raw = await cluster.get(names.SECRET, namespace, names.SITE_KEY_SECRET)
     try:
         if raw is None:
@@ -54,8 +64,6 @@ async def load(cluster: Cluster, namespace: str) -> dict[str, ec.EllipticCurvePr
     except UnknownFormatError as e:
         raise NoSiteKeyError(INVALID, str(e).removeprefix(f"Secret {names.SITE_KEY_SECRET} ")) from None
     except ApiError as e:
-        if e.conflict:  # another task has just written it
-            return await load(cluster, namespace)
         if e.refused:
             raise NoSiteKeyError(REFUSED, e.message) from None
         raise
