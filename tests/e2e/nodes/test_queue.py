@@ -52,7 +52,7 @@ def test_many_jobs_take_turns_and_all_complete(crowded: Cluster, measured: Any, 
     seen: Counter[str] = Counter()
 
     def all_over() -> bool:
-        time.sleep(number / 200)  # without a pause, listing the jobs would take a third of a core from them
+        time.sleep(number / 200)  # listing many jobs loads the API server, so poll less often
         jobs = crowded.admin.list(FEDERATED_JOB, TEAM, "test=queue")
         states = [_stand(job) for job in jobs]
         assert len(jobs) == number, "a job is lost"
