@@ -13,6 +13,7 @@ from ..api import can_be_job
 from ..errors import ExportError, FedJobError
 from ..export.target import MlflowTarget, OciTarget, parse_target
 from ..text.formatting import bytes_text, plural
+from .cluster import needs
 from .cluster.options import Context, Image, Kubeconfig, Namespace
 from .cluster.runner import EXIT_USAGE, from_cluster, refuse
 from .options import BestOption, Output, OutputOption
@@ -85,7 +86,7 @@ def _downloaded(
 
     before = "" if namespace or context or kubeconfig else f"{name}: no such run folder; as a job on a cluster: "
     try:
-        return from_cluster(kubeconfig, context, namespace, work, before)
+        return from_cluster(kubeconfig, context, namespace, work, before, needs=needs.job_files(name))
     except OSError as e:
         refuse(f"cannot download {name} to runs/: {e.strerror or e}; export from another folder")
 

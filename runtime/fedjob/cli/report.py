@@ -21,6 +21,7 @@ from ..report.layout import write
 from ..report.page import build
 from ..telemetry.records import HISTORY_FILE
 from .cluster import commands as cluster_commands
+from .cluster import needs
 from .cluster.runner import from_cluster, refuse
 from .compared_runs import distinct, labels, read_comparison
 from .comparison_text import summary
@@ -131,7 +132,9 @@ def _download(job: str, folder: Path, where: Cluster) -> Path:
         await download_records(cluster, job, folder, where.image)
 
     folder.mkdir()
-    from_cluster(where.kubeconfig, where.context, where.namespace, work, _not_here(job, where))
+    from_cluster(
+        where.kubeconfig, where.context, where.namespace, work, _not_here(job, where), needs=needs.job_files(job)
+    )
     return folder
 
 

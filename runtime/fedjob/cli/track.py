@@ -15,6 +15,7 @@ import typer
 from ..api import can_be_job
 from ..errors import ConfigError, StateError
 from ..text.formatting import cause, plural
+from .cluster import needs
 from .cluster.options import Context, Image, Kubeconfig, Namespace
 from .cluster.runner import EXIT_USAGE, from_cluster, refuse
 from .terminal import say, say_error
@@ -86,7 +87,7 @@ def _on_cluster(
         return await track(cluster, name, targets, image, show)
 
     before = "" if namespace or context or kubeconfig else f"{name}: no such run folder; as a job on a cluster: "
-    return from_cluster(kubeconfig, context, namespace, work, before)
+    return from_cluster(kubeconfig, context, namespace, work, before, needs=needs.job_files(name, watch=True))
 
 
 def _named(mlflow: str | None, experiment: str, tensorboard: str | None, wandb: str | None) -> list[Target]:

@@ -16,6 +16,7 @@ import typer
 from ...errors import FedJobError
 from ...text.formatting import plural
 from ...text.sanitize import one_line
+from ..cluster import needs
 from ..cluster.options import Context, Kubeconfig
 from ..cluster.runner import EXIT_USAGE, from_cluster, refuse
 from ..options import Output, OutputOption
@@ -192,7 +193,8 @@ class _Sources:
                 read_path(logs, path)
             if not self.paths or self.clients or self.namespace or self.context or self.kubeconfig:
                 work = partial(self._read_cluster, logs)
-                places.append(from_cluster(self.kubeconfig, self.context, self.namespace, work, ""))
+                needed = needs.audit_log(clients=self.clients)
+                places.append(from_cluster(self.kubeconfig, self.context, self.namespace, work, "", needs=needed))
         except FedJobError as e:
             refuse(one_line(str(e)))
         if not (logs.chains or logs.problems or may_be_empty):

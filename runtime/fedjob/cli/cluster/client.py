@@ -166,7 +166,9 @@ class Connection:
                 proxy=rest.proxy,
             )
         except aiohttp.WSServerHandshakeError as e:
-            what = f"run a command in pod {pod} (create pods/exec in namespace {namespace})"
+            what = f"run a command in pod {pod} in namespace {namespace}"
+            if e.status == 403:  # the handshake hides the reason; without an upgrade, the request runs nothing
+                await self.get(path, what, query)
             raise ApiFailure(e.status, "", e.message, what) from e
         except (aiohttp.ClientError, TimeoutError, OSError) as e:
             raise StreamCut(_why(e)) from e

@@ -16,7 +16,7 @@ import typer
 
 from ..options import BestOption, OptionalJobFile, Output, OutputOption, Overrides, choose_job_file
 from ..terminal import confirmed, emit, say
-from . import site_commands
+from . import needs, site_commands
 from .options import EXIT_CODES, Context, Format, Image, JobName, Kubeconfig, Namespace
 from .runner import on_cluster, program, refuse
 
@@ -133,7 +133,9 @@ def submit(
             print_objects(latest, output)
         return code
 
-    on_cluster(kubeconfig, context, namespace, work)
+    uploads = source.model_path is not None
+    needed = needs.submit(source.job.metadata.name, creates=not resume, watch=watch or check or resume, uploads=uploads)
+    on_cluster(kubeconfig, context, namespace, work, needs=needed)
 
 
 async def _submit(
@@ -181,7 +183,7 @@ def upload(
 
         return await upload_file(cluster, name, file)
 
-    on_cluster(kubeconfig, context, namespace, work)
+    on_cluster(kubeconfig, context, namespace, work, needs=needs.job_files(name, "patch"))
 
 
 def pinned_source(source: Source) -> Source:
@@ -235,7 +237,7 @@ def get(
 
         return await show(cluster, name, output, everywhere=everywhere)
 
-    on_cluster(kubeconfig, context, namespace, work)
+    on_cluster(kubeconfig, context, namespace, work, needs=needs.get(name, as_table=output in ("table", "wide")))
 
 
 def status(
@@ -270,7 +272,7 @@ def status(
             return await wait_and_show(cluster, name, output, watch=watch, seconds=seconds)
         return await show(cluster, name, output)
 
-    on_cluster(kubeconfig, context, namespace, work)
+    on_cluster(kubeconfig, context, namespace, work, needs=needs.job(name, watch=watch or wait))
 
 
 def logs(
@@ -306,7 +308,7 @@ def logs(
 
         return await print_logs(cluster, name, Wanted(tuple(site or ()), server, seconds, tail), follow=follow)
 
-    on_cluster(kubeconfig, context, namespace, work)
+    on_cluster(kubeconfig, context, namespace, work, needs=[*needs.job(name, watch=follow), *needs.POD_LOGS])
 
 
 def suspend(name: JobName, namespace: Namespace = None, context: Context = None, kubeconfig: Kubeconfig = None) -> None:
@@ -320,7 +322,7 @@ def suspend(name: JobName, namespace: Namespace = None, context: Context = None,
 
         return await pause(cluster, name)
 
-    on_cluster(kubeconfig, context, namespace, work)
+    on_cluster(kubeconfig, context, namespace, work, needs=needs.job(name, "patch"))
 
 
 def resume(name: JobName, namespace: Namespace = None, context: Context = None, kubeconfig: Kubeconfig = None) -> None:
@@ -336,7 +338,7 @@ def resume(name: JobName, namespace: Namespace = None, context: Context = None, 
 
         return await resume(cluster, name)
 
-    on_cluster(kubeconfig, context, namespace, work)
+    on_cluster(kubeconfig, context, namespace, work, needs=needs.job(name, "patch"))
 
 
 def download(
@@ -379,7 +381,7 @@ def download(
         target = output or Path(f"{name}{'-best' if best else ''}.safetensors")
         return await results.download(cluster, name, target, image, force=force, best=best)
 
-    on_cluster(kubeconfig, context, namespace, work)
+    on_cluster(kubeconfig, context, namespace, work, needs=needs.job_files(name))
 
 
 def cancel(
@@ -401,7 +403,7 @@ def cancel(
 
         return await delete(cluster, name, lambda loss: yes or confirmed(f"{loss}\nDelete it?"))
 
-    on_cluster(kubeconfig, context, namespace, work)
+    on_cluster(kubeconfig, context, namespace, work, needs=needs.job(name, "delete"))
 
 
 def report(
@@ -415,7 +417,7 @@ def report(
 
         return await results.report(cluster, name, output or Path(f"{name}.html"), image)
 
-    on_cluster(kubeconfig, context, namespace, work, before)
+    on_cluster(kubeconfig, context, namespace, work, before, needs=needs.job_files(name))
 
 
 def _seconds(option: str, given: str | None) -> int | None:

@@ -3,16 +3,15 @@
 from __future__ import annotations
 
 import difflib
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
 from ...api import refusal
 from ...text.sanitize import one_line
-from .rights import missing
+from .rights import Denial, Right, parse_denial, remedy
 
 EXIT_CLUSTER = 3
-_READS = frozenset({"get", "list", "watch"})
 _WHOLE_OBJECT = 'is invalid: <nil>: Invalid value: "object": '
 
 
@@ -52,6 +51,11 @@ class ApiFailure(Exception):  # noqa: N818 - a response
         return self.status == 429 or self.status >= 500
 
     @property
+    def denial(self) -> Denial | None:
+        """The permission that the user lacks, if that is the error."""
+        return parse_denial(self.message) if self.status == 403 else None
+
+    @property
     def unknown_field(self) -> str:
         """The path of the field that the cluster's definitions lack, if that is the error."""
         return refusal.unknown_field(self.message)
@@ -62,17 +66,13 @@ class ApiFailure(Exception):  # noqa: N818 - a response
         return self.status == 404 and not self.details.get("name")
 
 
-def explained(failure: ApiFailure, server: str) -> str:
-    """Return the error as one line for people. server: the API server's address."""
+def explained(failure: ApiFailure, server: str, lacking: Sequence[Right] = ()) -> str:
+    """Return the error as one line for people. server: the API server's address. lacking: as in `remedy`."""
     said = one_line(failure.message.strip() or failure.reason or f"HTTP {failure.status}")
     if failure.status == 401:
         return f"{server} rejected your credentials (401 Unauthorized); log in again, or choose another --context"
-    if failure.status == 403 and (right := missing(said)) is not None:
-        role = "edit" if right.namespace or right.verb not in _READS else "view"
-        return (
-            f"not allowed to {failure.what}: needs {right.verb} {right.resource}; "
-            f"an administrator can grant it with: {right.command(role)}"
-        )
+    if failure.denial is not None:
+        return f"not allowed to {one_line(failure.what)}: {remedy(failure.denial, lacking)}"
     if failure.no_such_kind and "fedjob.dev" in failure.what:
         return f"{server} does not know FederatedJobs; install fedjob there, or choose another --context"
     if failure.unknown_field:

@@ -34,7 +34,6 @@ from .client import FIELD_MANAGER, Connection, ExecFailed
 from .errors import ApiFailure, ClusterError, StreamCut
 from .read_file import EXIT_NO_FILE
 from .reader_pod import READER
-from .rights import missing
 
 _START_SECONDS = 300.0
 _QUOTA_SECONDS = 90.0  # a sidecar may keep the server's pod, and its share of a quota, for a minute after its end
@@ -200,7 +199,7 @@ class Volume:
             try:
                 _, made = await self.cluster.call("POST", path, what, query=[("fieldManager", FIELD_MANAGER)], body=pod)
             except ApiFailure as e:
-                if e.status not in (400, 403, 422) or missing(e.message):
+                if e.status not in (400, 403, 422) or e.denial:
                     raise
                 refused = e
             else:

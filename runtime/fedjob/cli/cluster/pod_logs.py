@@ -10,11 +10,13 @@ from typing import Any
 
 from ...api.v1alpha1.names import POD, ROLE_LABEL, SERVER, SITE_LABEL, UID_LABEL
 from ...text.formatting import names_text
+from . import needs
+from .access_review import find_lacking
 from .client import Connection, Query
 from .errors import ApiFailure, StreamCut, Unreachable
 from .jobs import Raw, changes, verdict
 from .log_merge import Line, from_the_beginning, merged, parsed
-from .rights import missing
+from .rights import remedy
 
 _LOOK_SECONDS = 2.0  # between two searches for new pods
 _LAST_WORDS_SECONDS = 15.0  # for the logs to end after the job has
@@ -89,24 +91,23 @@ class Access:
         try:
             found = await self.cluster.get(POD.path(namespace), f"list pods in namespace {namespace}", query)
         except ApiFailure as e:
-            if not self.closes(namespace, who, e):
+            if not await self.closes(namespace, who, e):
                 raise
             return []
         items: list[Raw] = found["items"]
         return items
 
-    def closes(self, namespace: str, who: Sequence[str], failure: ApiFailure) -> bool:
+    async def closes(self, namespace: str, who: Sequence[str], failure: ApiFailure) -> bool:
         """Whether a call failed for a missing permission; the namespace is then reported and skipped from now on."""
-        right = missing(failure.message) if failure.status == 403 else None
-        if right is not None and namespace not in self.closed:
+        denial = failure.denial
+        if denial is not None and namespace not in self.closed:
             self.closed[namespace] = ""
             if unsent := [name for name in who if name.partition("/")[0] not in self._sent]:
-                self.closed[namespace] = (
-                    f"no logs of {names_text(unsent, _MOST_NAMED)}: not allowed to {right.text}; an administrator "
-                    f"there can grant it with: {right.commands_for_logs()}"
-                )
+                lacking = await find_lacking(self.cluster, denial, needs.POD_LOGS)
+                why = f"not allowed to {denial.text}; {remedy(denial, lacking)}"
+                self.closed[namespace] = f"no logs of {names_text(unsent, _MOST_NAMED)}: {why}"
                 self.tell(self.closed[namespace])
-        return right is not None
+        return denial is not None
 
 
 def places(job: Raw, wanted: Wanted) -> dict[str, list[str]]:
@@ -172,7 +173,7 @@ async def _told(access: Access, source: Source, query: Query, last: Last) -> Asy
             yield line
     except (ApiFailure, StreamCut) as e:
         if isinstance(e, ApiFailure) and not e.passing:
-            if access.closes(source.namespace, [source.name], e):
+            if await access.closes(source.namespace, [source.name], e):
                 return
             raise
         why = e.message if isinstance(e, ApiFailure) else str(e)
@@ -260,7 +261,7 @@ class Follower:
                     self.tell(line)
             except (ApiFailure, StreamCut, Unreachable) as e:
                 if isinstance(e, ApiFailure) and not e.passing:
-                    if self.access.closes(source.namespace, [source.name], e):
+                    if await self.access.closes(source.namespace, [source.name], e):
                         self._over.add(source)
                         return
                     raise

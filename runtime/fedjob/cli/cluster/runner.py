@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, NoReturn, TypeVar
 
@@ -12,6 +12,7 @@ import typer
 from .. import EXIT_INTERRUPTED
 from ..terminal import say
 from .errors import ApiFailure, ClusterError, explained
+from .rights import Right
 
 if TYPE_CHECKING:
     from .client import Connection
@@ -23,10 +24,20 @@ Result = TypeVar("Result")
 
 
 def on_cluster(
-    kubeconfig: Path | None, context: str | None, namespace: str | None, work: Work, before: str = ""
+    kubeconfig: Path | None,
+    context: str | None,
+    namespace: str | None,
+    work: Work,
+    before: str = "",
+    *,
+    needs: Sequence[Right] = (),
 ) -> NoReturn:
-    """Connect to the cluster, run `work` and exit with the code that it returns. before: text before any error."""
-    raise typer.Exit(from_cluster(kubeconfig, context, namespace, work, before))
+    """Connect to the cluster, run `work` and exit with the code that it returns.
+
+    before: text before any error. needs: all permissions of the command, from the module `needs`. After a denial, the
+    remedy grants those that the user lacks; a command that makes a single request needs no list.
+    """
+    raise typer.Exit(from_cluster(kubeconfig, context, namespace, work, before, needs=needs))
 
 
 def from_cluster(
@@ -35,11 +46,14 @@ def from_cluster(
     namespace: str | None,
     work: Callable[[Connection], Awaitable[Result]],
     before: str,
+    *,
+    needs: Sequence[Right] = (),
 ) -> Result:
     """Connect to the cluster and return the result of `work`. Exits on an error, as `on_cluster` does."""
     import asyncio  # here, as local commands do not need it
 
     try:
+        from .access_review import find_lacking
         from .client import Where, connected
     except ModuleNotFoundError as e:
         refuse(f"{program()} needs the package {e.name} for this command: pip install 'fedjob[cluster]'")
@@ -49,7 +63,8 @@ def from_cluster(
             try:
                 return await work(cluster)
             except ApiFailure as e:
-                raise ClusterError(explained(e, cluster.server)) from e
+                lacking = await find_lacking(cluster, e.denial, needs) if e.denial else []
+                raise ClusterError(explained(e, cluster.server, lacking)) from e
 
     try:
         return asyncio.run(run())

@@ -12,13 +12,15 @@ from dataclasses import dataclass, field
 from ...telemetry.script_log import SCRIPT_LOGS_FILE, SENT, STOPPED, Record, records
 from ...text.formatting import names_text, plural
 from ...text.sanitize import one_line
+from . import needs
+from .access_review import find_lacking
 from .errors import ApiFailure, ClusterError, StreamCut, Unreachable
 from .jobs import Raw
 from .log_merge import Line
 from .pod_files import NoSuchFile, Volume
 from .pod_logs import Access, Wanted
 from .read_file import SIZE_BYTES
-from .rights import missing
+from .rights import remedy
 
 _POLL_SECONDS = 3.0
 _READ_SECONDS = 120.0  # with the start of a pod
@@ -70,9 +72,12 @@ class SentLogs:
         except NoSuchFile:
             return []
         except _FAILURES as e:
-            right = missing(e.message) if isinstance(e, ApiFailure) and e.status == 403 else None
-            if not self.failed and (right or not only_server):
-                why = f"not allowed to {right.text}" if right else str(e) or "timed out"
+            denial = e.denial if isinstance(e, ApiFailure) else None
+            if not self.failed and (denial or not only_server):
+                why = str(e) or "timed out"
+                if denial is not None:
+                    lacking = await find_lacking(self.access.cluster, denial, needs.SERVER_VOLUME)
+                    why = f"not allowed to {denial.text}; {remedy(denial, lacking)}"
                 self.access.tell(f"no logs of {names_text(sites, _MOST_NAMED)} from the server's volume: {why}")
                 self.failed = True
             return []

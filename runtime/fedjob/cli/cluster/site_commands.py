@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from ...api.limits import OUTPUT_BYTES
+from . import needs
 from .options import EXIT_CODES, Context, Format, JobName, Kubeconfig
 from .runner import on_cluster, refuse
 
@@ -47,7 +48,7 @@ def invite(
 
         return await site.invite(cluster, name, allow or [], timedelta(hours=hours))
 
-    on_cluster(kubeconfig, context, namespace, work)
+    on_cluster(kubeconfig, context, namespace, work, needs=needs.site(name, "create patch"))
 
 
 @app.command("list", epilog=EXIT_CODES)
@@ -96,7 +97,7 @@ def approve(
 
         return await site.approve(cluster, name, key)
 
-    on_cluster(kubeconfig, context, namespace, work)
+    on_cluster(kubeconfig, context, namespace, work, needs=needs.site(name, "patch"))
 
 
 @app.command(epilog=EXIT_CODES)
@@ -116,7 +117,7 @@ def revoke(
 
         return await site.revoke(cluster, name)
 
-    on_cluster(kubeconfig, context, namespace, work)
+    on_cluster(kubeconfig, context, namespace, work, needs=needs.site(name, "patch"))
 
 
 @app.command(epilog=EXIT_CODES)
@@ -156,4 +157,4 @@ def download(
         asked = site_download.Request(job, to or Path(job), folder, claim, image, max_gib << 30)
         return await site_download.run(cluster, asked)
 
-    on_cluster(kubeconfig, context, namespace, work)
+    on_cluster(kubeconfig, context, namespace, work, needs=needs.site_claim(claim))

@@ -29,7 +29,8 @@ async def asked(cluster: Connection) -> Hub:
     words = (word for container in containers for word in container.get("args") or ())
     images = {word.removeprefix(_ARGUMENT) for word in words if word.startswith(_ARGUMENT)}
     if len(images) != 1:  # most users cannot see the operator, but every job's status has the image
-        jobs = await _listed(cluster, FEDERATED_JOB.path(cluster.namespace), [])
+        what = f"list jobs (federatedjobs.fedjob.dev) in namespace {cluster.namespace}"
+        jobs = (await cluster.get(FEDERATED_JOB.path(cluster.namespace), what))["items"]
         started = [job for job in jobs if (job.get("status") or {}).get("runtimeImage")]
         if not started:
             raise ClusterError(f"no operator is visible to you, and namespace {cluster.namespace} has no job yet")

@@ -23,13 +23,12 @@ from e2e.conftest import install
 from e2e.control_plane.operator.cli.conftest import COMPLETE, place
 from e2e.control_plane.operator.cli.test_results import Hands, volume  # noqa: F401 - a fixture
 from e2e.control_plane.operator.conftest import Kubelet, TheJob
-from fedjob.cli.cluster.rights import Missing
 from fedjob.objects.tensor_file import file_digest, open_tensor_file, read_values, write_values
 from fedjob.state import checkpoint
 from fedjob_operator import names
 from harness.kubernetes import remedies
 from harness.kubernetes.chart_operator import Replica
-from harness.kubernetes.control_plane import ADMIN, SCIENTIST, ControlPlane, control_plane
+from harness.kubernetes.control_plane import ADMIN, ControlPlane, control_plane
 from harness.kubernetes.fake_kubelet import KubeletPort, add_node, bind
 from harness.kubernetes.helm import ROOT, Helm
 from harness.kubernetes.kube import PATIENCE_SECONDS, Kube, until
@@ -280,15 +279,6 @@ def _change_sites(there: Installation) -> None:
         assert "applied" in run()
 
 
-def _grant_rights(there: Installation) -> None:
-    """These commands are assembled from a denial by the API server."""
-    there.run(Missing("scientist", "get", "pods/log", SITE).commands_for_logs())
-    there.run(Missing("scientist", "create", "pods", TEAM).command("edit"))
-    there.run(Missing("scientist", "list", "federatedjobs.fedjob.dev", "").command("view"))
-    for right in (("get", "pods", "--subresource=log", "-n", SITE), ("create", "fj", "-n", TEAM), ("list", "fj", "-A")):
-        assert there.plane.kubectl("auth", "can-i", *right, token=SCIENTIST) == "yes\n"
-
-
 def _test_the_chart(there: Installation, node: KubeletPort) -> None:
     with ThreadPoolExecutor(1) as pool:
         for run in there.each(r"helm .*\btest\b"):
@@ -359,7 +349,6 @@ def test_every_command_of_a_remedy_works(there: Installation, node: KubeletPort,
     _test_the_chart(there, node)
     for run in there.each(r"kubectl .*rollout status"):
         assert "successfully" in run()
-    _grant_rights(there)
     _end_the_job(there, volume / "run" / "model.safetensors")
     _upload_a_model(there)
     _change_sites(there)

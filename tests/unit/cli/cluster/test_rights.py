@@ -2,59 +2,57 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
-from fedjob.cli.cluster.errors import ApiFailure, explained
-from fedjob.cli.cluster.rights import Missing, missing
+from fedjob.cli.cluster.rights import Denial, Right, parse_denial, remedy, rights
 
 WORDS = 'pods is forbidden: User "eve" cannot list resource "pods" in API group "" in the namespace "hospital-a"'
 
 
-def test_the_missing_permission_is_parsed_from_the_api_servers_message() -> None:
-    assert missing(WORDS) == Missing("eve", "list", "pods", "hospital-a")
+def test_a_denial_is_parsed_from_the_api_servers_message():
+    assert parse_denial(WORDS) == Denial("eve", Right("list", "pods"), "hospital-a")
     everywhere = (
-        'User "system:serviceaccount:ci:bot" cannot list resource "federatedjobs" in API group "fedjob.dev" '
+        r'jobs.batch "a&b" is forbidden: User "R&amp;D\\\"x\"" cannot get resource "jobs/status" in API group "batch" '
         "at the cluster scope"
     )
-    assert missing(everywhere) == Missing("system:serviceaccount:ci:bot", "list", "federatedjobs.fedjob.dev", "")
+    assert parse_denial(everywhere) == Denial('R&D\\"x"', Right("get", "jobs.batch/status", "a&b"), "")
 
 
 @pytest.mark.parametrize(
     "words",
     [
         'pods "x" is forbidden: exceeded quota: small, requested: pods=1, used: pods=4, limited: pods=4',
-        "admission webhook denied it",
+        f'admission webhook "a" denied the request: {WORDS}',
         "",
     ],
 )
-def test_denials_by_quota_and_admission_name_no_permission(words: str) -> None:
-    assert missing(words) is None
+def test_refusals_by_quota_and_admission_name_no_permission(words):
+    assert parse_denial(words) is None
 
 
-def test_the_role_for_reading_logs_grants_nothing_else() -> None:
-    found = missing(WORDS)
-    assert found is not None
-    assert found.commands_for_logs() == (
-        "kubectl create role fedjob-logs-eve -n hospital-a --verb=get,list --resource=pods,pods/log && "
-        "kubectl create rolebinding fedjob-logs-eve -n hospital-a --role=fedjob-logs-eve --user=eve"
-    )
+def test_verbs_of_one_resource_are_not_granted_on_another():
+    lacking = [*rights("get create", "pods/exec"), Right("list", "pods"), Right("list", "limitranges")]
+    said = remedy(Denial("eve", Right("get", "pods/exec", "server"), "n"), lacking)
+    granted = re.findall(r"--verb=(\S+) --resource=(\S+)", said)
+    assert granted == [("get,create", "pods/exec"), ("list", "pods,limitranges")]
+    assert "this also lets you run commands in any pod there; " in said
 
 
-@pytest.mark.parametrize(
-    ("user", "verb", "where", "command"),
-    [
-        ("eve", "delete", ' in the namespace "n"',
-         "kubectl create rolebinding fedjob-edit-eve -n n --clusterrole=edit --user=eve"),
-        ("eve", "list", " at the cluster scope",
-         "kubectl create clusterrolebinding fedjob-view-eve --clusterrole=view --user=eve"),
-        ("a b", "get", ' in the namespace "n"',
-         "kubectl create rolebinding fedjob-edit-a-b -n n --clusterrole=edit --user='a b'"),
-        ("system:serviceaccount:ci:bot", "get", ' in the namespace "n"',
-         "kubectl create rolebinding fedjob-edit-ci-bot -n n --clusterrole=edit --serviceaccount=ci:bot"),
-    ],
-)  # fmt: skip
-def test_the_remedy_is_a_command(user: str, verb: str, where: str, command: str) -> None:
-    words = f'User "{user}" cannot {verb} resource "federatedjobs" in API group "fedjob.dev"{where}'
-    text = explained(ApiFailure(403, "Forbidden", words, "get the job"), "https://hub")
-    assert f"not allowed to get the job: needs {verb} federatedjobs.fedjob.dev; " in text
-    assert text.endswith(command)
+def test_a_denied_permission_that_the_command_does_not_declare_is_granted_for_its_object():
+    said = remedy(Denial("eve", Right("get", "configmaps", "a"), "n"), [Right("list", "pods")])
+    assert "--verb=get --resource=configmaps --resource-name=a && " in said
+    assert "also lets you" not in said
+
+
+def test_no_two_users_or_rules_share_a_role():
+    users = ("a.b", "a-b", "A-B", "system:serviceaccount:a:b", "x" * 80 + "1", "x" * 80 + "2", "研究")
+    needed = (Right("get", "pods"), Right("list", "pods"), Right("get", "pods", "a"), Right("get", "pods/log"))
+    said = [remedy(Denial(user, right, "n")) for user in users for right in needed]
+    names = {re.search(r"create role ([a-z0-9-]{1,63}) ", each)[1] for each in said}
+    assert len(names) == len(said)
+
+
+def test_nothing_is_granted_to_anonymous_users():
+    assert "kubectl" not in remedy(Denial("system:anonymous", Right("list", "pods"), "n"))

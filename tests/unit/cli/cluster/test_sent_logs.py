@@ -28,9 +28,8 @@ def pod(namespace, role, **labels):
 
 
 def forbidden(resource, namespace):
-    return ApiFailure(
-        403, "", f'User "u" cannot get resource "{resource}" in API group "" in the namespace "{namespace}"', ""
-    )
+    reason = f'User "u" cannot get resource "{resource}" in API group "" in the namespace "{namespace}"'
+    return ApiFailure(403, "", f'pods "p" is forbidden: {reason}', "")
 
 
 class _Cluster:
@@ -44,6 +43,9 @@ class _Cluster:
     async def get(self, path, *_):
         pods = [pod("n", "server"), pod("open", "client", site="open"), pod("closed", "client", site="closed")]
         return {"items": pods} if path.endswith("/pods") else JOB
+
+    async def call(self, *_, **__):
+        return 201, {"status": {"allowed": False}}
 
     async def lines(self, path, *_):
         if "/closed/" in path:

@@ -1,0 +1,64 @@
+"""The permissions that each command needs in its namespace, so that one request to an administrator suffices.  PURE
+
+A command passes its list to `on_cluster`. docs/reference/permissions.md has the same lists for people.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from .rights import Right, rights
+
+_JOBS: Final = "federatedjobs.fedjob.dev"
+_SITES: Final = "federatedsites.fedjob.dev"
+
+POD_LOGS: Final = (Right("list", "pods"), Right("get", "pods/log"))
+# The Jobs and LimitRanges tell which pod the namespace admits. The pod's name is generated, so no rule can name it.
+_HELPER_POD: Final = (
+    *rights("get list create delete", "pods"),
+    *rights("get create", "pods/exec"),  # a WebSocket begins with a GET; Kubernetes 1.35 also checks `create`
+    Right("list", "jobs.batch"),
+    Right("list", "limitranges"),
+)
+SERVER_VOLUME: Final = (*_HELPER_POD, Right("list", "persistentvolumeclaims"))
+
+
+def job(name: str, verbs: str = "", *, watch: bool = False) -> list[Right]:
+    """Return the permissions to get one job, and to apply further verbs to it."""
+    needed = rights(f"get {verbs}", _JOBS, name)
+    return [*needed, Right("watch", _JOBS, name)] if watch else needed
+
+
+def get(name: str | None, *, as_table: bool) -> list[Right]:
+    """Return the permissions of `fedjob get`. The API server renders a table from a list, also for one job."""
+    if name is None:
+        return [Right("list", _JOBS)]
+    return job(name, "list" if as_table else "")
+
+
+def submit(name: str, *, creates: bool, watch: bool, uploads: bool) -> list[Right]:
+    """Return the permissions of `fedjob submit`. A server-side apply lets a rule for `create` name its object."""
+    needed = job(name, "create patch" if creates else "patch", watch=watch)
+    return [*needed, *SERVER_VOLUME] if uploads else needed
+
+
+def job_files(name: str, verbs: str = "", *, watch: bool = False) -> list[Right]:
+    """Return the permissions of `job`, and those to reach the volume of the job's server."""
+    return [*job(name, verbs, watch=watch), *SERVER_VOLUME]
+
+
+def site(name: str, verbs: str) -> list[Right]:
+    """Return the permissions to get one FederatedSite, and to apply further verbs to it."""
+    return rights(f"get {verbs}", _SITES, name)
+
+
+def site_claim(claim: str = "") -> list[Right]:
+    """Return the permissions to read a claim of a site. claim: "" if its name is not known yet."""
+    policy = Right("get", "sitepolicies.fedjob.dev", "default")
+    return [policy, Right("get", "persistentvolumeclaims", claim), *_HELPER_POD]
+
+
+def audit_log(*, clients: bool) -> list[Right]:
+    """Return the permissions to read the operator's audit log, and optionally those of the clients."""
+    needed = [Right("list", "configmaps")]
+    return [*needed, *site_claim()] if clients else needed
