@@ -1,4 +1,4 @@
-{{/* What keeps releases and values of version 0.1 working. docs/guides/hub-admin/upgrade.md lists it for users. */}}
+{{/* What keeps releases and values of version 0.1 working. docs/reference/versioning.md lists it for users. */}}
 
 {{/* "yes" if the release was first installed with the chart of 0.1. Later upgrades recognize it by an annotation. */}}
 {{- define "fedjob-site.keepsDefaults" -}}

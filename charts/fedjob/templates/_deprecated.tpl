@@ -1,4 +1,4 @@
-{{/* What keeps releases and values of version 0.1 working. docs/guides/hub-admin/upgrade.md lists it for users. */}}
+{{/* What keeps releases and values of version 0.1 working. docs/reference/versioning.md lists it for users. */}}
 
 {{/* Completes .Values in place. Every template calls it first, as Helm does not define their order. */}}
 {{- define "fedjob.completeValues" -}}

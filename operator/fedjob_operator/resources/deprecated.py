@@ -1,6 +1,6 @@
 """Deprecated behavior of earlier versions that upgraded hubs and their stored resources rely on.  PURE
 
-docs/guides/hub-admin/upgrade.md lists it for users. The charts have their part in `templates/_deprecated.tpl`.
+docs/reference/versioning.md lists it for users. The charts have their part in `templates/_deprecated.tpl`.
 """
 
 from __future__ import annotations
