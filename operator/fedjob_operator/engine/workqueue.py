@@ -25,6 +25,8 @@ from collections.abc import Awaitable, Callable, Hashable
 from dataclasses import dataclass, field
 from typing import Generic, Protocol, TypeVar
 
+from fedjob.api.backoff import backoff_seconds
+
 K = TypeVar("K", bound=Hashable)
 
 
@@ -131,7 +133,7 @@ class WorkQueue(Generic[K]):
         """
         count = 0 if advanced else self._failures.get(key, 0)
         self._failures[key] = count + 1
-        delay = max(min(self.first * 2.0**count, self.longest) * self.jitter(), at_least, 1.0)
+        delay = max(backoff_seconds(count, self.first, self.longest) * self.jitter(), at_least, 1.0)
         self._again.discard(key)  # the retry sees all changes anyway
         self._due.pop(key, None)
         self.add_after(key, delay)

@@ -16,6 +16,8 @@ import logging
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
 
+from fedjob.api.backoff import backoff_seconds
+
 from .. import names
 from ..names import Kind
 from ..resources.keys import Key
@@ -215,7 +217,7 @@ class Relist:
             except ApiError as e:
                 if e.refused:
                     raise
-                delay = max(e.retry_after, min(2.0**number, _LONGEST_SECONDS))
+                delay = max(e.retry_after, backoff_seconds(number, first=1.0, longest=_LONGEST_SECONDS))
                 log.warning("list failed; retrying in %.0f s", delay, extra={"kind": kind.name, "error": str(e)})
                 await asyncio.sleep(delay)
         raise AssertionError("unreachable")

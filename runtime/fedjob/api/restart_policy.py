@@ -11,6 +11,7 @@ from dataclasses import dataclass, replace
 from typing import Literal
 
 from . import FailureRule
+from .backoff import backoff_seconds
 
 # The checks of private training sample batches, so a restarted script might pass them by chance.
 PRIVACY_EXIT_CODE = 86
@@ -91,4 +92,4 @@ def spend(budget: Budget, completed_rounds: int) -> Budget | None:
 
 def delay_seconds(used: int) -> float:
     """Return the back-off before restart number `used`: 0.1 s, doubling up to 30 s."""
-    return float(min(0.1 * 2 ** (used - 1), 30.0))
+    return backoff_seconds(used - 1, first=0.1, longest=30.0)

@@ -50,7 +50,7 @@ def test_a_job_without_progress_runs_out_of_restarts(allowed: int, refill: int, 
 def test_the_back_off_doubles_up_to_30_s() -> None:
     assert [delay_seconds(n) for n in (1, 2, 3, 4)] == [0.1, 0.2, 0.4, 0.8]
     assert delay_seconds(9) == 25.6
-    assert delay_seconds(10) == delay_seconds(1000) == 30.0
+    assert delay_seconds(10) == delay_seconds(2**63) == 30.0
 
 
 def rule(name: str, role: str = "Client", **fits: Any) -> FailureRule:

@@ -242,6 +242,12 @@ def test_the_default_back_off_doubles_up_to_five_minutes() -> None:
     assert queue.failures("b") == 0
 
 
+def test_the_back_off_stays_at_its_limit_after_thousands_of_failures() -> None:
+    queue = queue_of(_Clock())
+    waits = [queue.failed("a") for _ in range(3000)]
+    assert set(waits[9:]) == {300.0}
+
+
 def test_a_failed_key_returns_exactly_after_its_back_off() -> None:
     async def story() -> None:
         clock = _Clock()
