@@ -8,9 +8,12 @@ from typing import Final
 # isort: off
 from fedjob.api.v1alpha1.names import (
     AGGREGATOR as AGGREGATOR,
+    ASSIGNMENT_ANNOTATION as ASSIGNMENT_ANNOTATION,
     AUTHORITY_SECRET as AUTHORITY_SECRET,
     CHILD_PREFIX as CHILD_PREFIX,
     CLIENT as CLIENT,
+    DENIAL_REASON_ANNOTATION as DENIAL_REASON_ANNOTATION,
+    ENDED_ANNOTATION as ENDED_ANNOTATION,
     FEDERATED_JOB as FEDERATED_JOB,
     FEDERATED_SITE as FEDERATED_SITE,
     GROUP as GROUP,
@@ -28,6 +31,7 @@ from fedjob.api.v1alpha1.names import (
     POD as POD,
     ROLE_LABEL as ROLE_LABEL,
     REFERENCES_LABEL as REFERENCES_LABEL,
+    REMOTE_LABEL as REMOTE_LABEL,
     RUN_FOLDER as RUN_FOLDER,
     RUN_LABEL as RUN_LABEL,
     SECURITY_ANNOTATION as SECURITY_ANNOTATION,
@@ -35,6 +39,7 @@ from fedjob.api.v1alpha1.names import (
     SITE_JOB as SITE_JOB,
     SITE_KEY_SECRET as SITE_KEY_SECRET,
     SITE_LABEL as SITE_LABEL,
+    SITE_POLICY as SITE_POLICY,
     SITE_SECRET as SITE_SECRET,
     STATE_FOLDER as STATE_FOLDER,
     TEMPLATE_ANNOTATION as TEMPLATE_ANNOTATION,
@@ -57,16 +62,13 @@ MANAGED_BY: Final = "app.kubernetes.io/managed-by"
 MANAGER: Final = "fedjob"
 QUEUE_LABEL: Final = "kueue.x-k8s.io/queue-name"
 METRICS_LABEL: Final = f"{GROUP}/metrics"  # of pods whose metrics may be scraped
-REMOTE_LABEL: Final = f"{GROUP}/remote"  # of SiteJobs at the hub whose site is in another cluster, and runs them
 HASH_ANNOTATION: Final = f"{GROUP}/desired-hash"
 COPY: Final = "copy"  # role of the pod that copies the model of spec.model.initial.fromJob
 CLAIM_ANNOTATION: Final = f"{GROUP}/claim-uid"  # of its Job: the claim that it copies to
 GATEWAY: Final = "gateway"  # role of the pods through which sites in other clusters reach the hub
-# Of SiteJobs in another cluster: digest of what the hub has sent. Of a client's Secret: digest of its key's assignment.
 RESTRICTIONS_ANNOTATION: Final = f"{GROUP}/restrictions"  # of a client's Job: digest of what its policy demands of it
 OUTPUTS_ANNOTATION: Final = f"{GROUP}/outputs"  # of a client's Job: CLAIM/FOLDER of its outputs
 STATE_ANNOTATION: Final = f"{GROUP}/state"  # of a client's ConfigMap: see `sitejob.manifests.state`
-ASSIGNMENT_ANNOTATION: Final = f"{GROUP}/assignment"
 FORMAT_ANNOTATION: Final = f"{GROUP}/format"  # of the Secrets of the CA and of a site; without it, the format is 1
 NOT_AFTER_ANNOTATION: Final = f"{GROUP}/not-after"  # of the certificate in a Secret, for people
 # On the Secret of the CA: a new value requests a rotation; the last value for which one was started; and since when
@@ -109,7 +111,6 @@ METRICS_LISTEN: Final = f"[::]:{METRICS_PORT}"
 TERMINATION_FILE: Final = "/dev/termination-log"
 
 
-SITE_POLICY = Kind("SitePolicy", GROUP, "v1alpha1", "sitepolicies")
 SERVICE = Kind("Service", "", "v1", "services")
 CONFIG_MAP = Kind("ConfigMap", "", "v1", "configmaps")
 SECRET = Kind("Secret", "", "v1", "secrets")

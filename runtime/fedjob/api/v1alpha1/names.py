@@ -14,6 +14,14 @@ ROLE_LABEL: Final = f"{GROUP}/role"
 SITE_LABEL: Final = f"{GROUP}/site"
 REFERENCES_LABEL: Final = f"{GROUP}/references"  # on a Job whose script reads the site's Secrets or ConfigMaps
 RUN_LABEL: Final = f"{GROUP}/run"  # number of the server's or a site's run: 1, 2, …
+REMOTE_LABEL: Final = f"{GROUP}/remote"  # of SiteJobs at the hub whose site is in another cluster, and runs them
+# Annotations of a SiteJob. They are no fields, because an earlier operator stops judging a spec with an unknown one.
+ENDED_ANNOTATION: Final = f"{GROUP}/job-ended"  # "true" in the hub's cluster, while the job is complete or has failed
+DENIAL_REASON_ANNOTATION: Final = f"{GROUP}/denial-reason"  # why spec.approval denies the job; the hub is told
+REVIEWED_ANNOTATION: Final = f"{GROUP}/reviewed-spec"  # the assignment that spec.approval is for, compressed
+# Of SiteJobs in another cluster: digest of what the hub has sent, "" once the hub has withdrawn the job.
+# Of a client's Secret: digest of its key's assignment.
+ASSIGNMENT_ANNOTATION: Final = f"{GROUP}/assignment"
 # Annotations of the server's volume, for a pod that reads it after the job.
 TEMPLATE_ANNOTATION: Final = (
     f"{GROUP}/pod-template"  # of the server, as JSON; earlier versions know only the next three
@@ -73,6 +81,7 @@ class Kind:
 FEDERATED_JOB = Kind("FederatedJob", GROUP, "v1alpha1", "federatedjobs")
 FEDERATED_SITE = Kind("FederatedSite", GROUP, "v1alpha1", "federatedsites")
 SITE_JOB = Kind("SiteJob", GROUP, "v1alpha1", "sitejobs")
+SITE_POLICY = Kind("SitePolicy", GROUP, "v1alpha1", "sitepolicies")
 POD = Kind("Pod", "", "v1", "pods")
 JOB = Kind("Job", "batch", "v1", "jobs")
 LIMIT_RANGE = Kind("LimitRange", "", "v1", "limitranges")

@@ -13,7 +13,7 @@ from functools import partial
 from pathlib import Path
 
 from ...api.limits import OUTPUT_FILES
-from ...api.v1alpha1.names import GROUP, STATE_FOLDER, VOLUME_CLAIM, Kind
+from ...api.v1alpha1.names import SITE_POLICY, STATE_FOLDER, VOLUME_CLAIM
 from ...telemetry import site_record
 from ...telemetry.site_record import MODEL_FILE, OUTPUTS_FOLDER, REASONS, RECORD_BYTES, RECORD_FILE
 from ...text.formatting import bytes_text, plural
@@ -28,7 +28,6 @@ from .read_file import SIZE_BYTES
 from .reader_pod import READER
 
 Run = Callable[..., AsyncGenerator[bytes]]  # takes the arguments of `read_outputs` after TOP
-_POLICY = Kind("SitePolicy", GROUP, "v1alpha1", "sitepolicies")
 _NAMES_BYTES = 1 << 20
 _SHOWN = 20
 _TIME = "%Y-%m-%d %H:%M UTC"
@@ -62,7 +61,9 @@ async def run(cluster: Connection, asked: Request) -> int:
 async def _claim_of_policy(cluster: Connection) -> str:
     namespace = cluster.namespace
     try:
-        policy = await cluster.get(_POLICY.path(namespace, "default"), f"get the SitePolicy of namespace {namespace}")
+        policy = await cluster.get(
+            SITE_POLICY.path(namespace, "default"), f"get the SitePolicy of namespace {namespace}"
+        )
     except ApiFailure as e:
         if e.status != 404:
             raise

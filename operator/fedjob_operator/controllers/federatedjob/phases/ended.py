@@ -5,11 +5,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
-from ....names import FEDERATED_JOB
+from ....names import ENDED_ANNOTATION, FEDERATED_JOB, REMOTE_LABEL
 from ....resources.plan import Delete, Manifest, Plan
 from ...common import sidecars
 from ...common.conditions import State
 from ...common.diff import soonest
+from ...common.manifests.meta import signed
 from .. import assignments, end, server_jobs, sites, tracking
 from ..acceptance import ACCEPTED
 from ..context import Context
@@ -105,7 +106,16 @@ def _choose_remaining_site_jobs(context: Context, memory: PersistedState, views:
         # Running pods may stay, but none restarts.
         with_pods = {view.name for view in views if view.state == "Running"}
     remaining_views = [view for view in views if view.name in remaining]
-    return assignments.build(context, memory, remaining_views, with_pods=with_pods)
+    return [_mark_ended(each) for each in assignments.build(context, memory, remaining_views, with_pods=with_pods)]
+
+
+def _mark_ended(site_job: Manifest) -> Manifest:
+    """Return a SiteJob that tells its site of the job's end, which its spec does not distinguish from a pause."""
+    metadata = site_job["metadata"]
+    if REMOTE_LABEL in metadata["labels"]:
+        return site_job  # annotations do not reach another cluster
+    annotations = {**metadata["annotations"], ENDED_ANNOTATION: "true"}
+    return signed({**site_job, "metadata": {**metadata, "annotations": annotations}})
 
 
 def _is_complete(memory: PersistedState) -> bool:
