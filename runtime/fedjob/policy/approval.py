@@ -7,9 +7,11 @@ import json
 from typing import Any, Final
 
 from fedjob.api import SiteJobSpec
+from fedjob.api.limits import DENIAL_REASON
 from fedjob.api.v1alpha1.policy import Rule
 from fedjob.api.v1alpha1.site_job import Approval
 from fedjob.policy.verdict import Verdict
+from fedjob.text.sanitize import one_line
 
 FORMER_MAX_EXAMPLES: Final = 10**9
 """The default of workflow.maxExamples in 0.2.0, whose definitions stored it in every job and assignment."""
@@ -30,12 +32,17 @@ _UNJUDGED: dict[str, Any] = {
 }
 
 
+def covered(spec: SiteJobSpec, *, with_defaults: bool) -> dict[str, Any]:
+    """Return the part of a SiteJob's spec that a person approves."""
+    return spec.model_dump(exclude_defaults=not with_defaults, exclude_none=with_defaults, exclude=_UNJUDGED)
+
+
 def assignment_digest(spec: SiteJobSpec) -> str:
     """Return the SHA-256, as 64 hexadecimal digits, of the part of a SiteJob's spec that a person approves.
 
     Default values are omitted, so that a field added by a later version does not invalidate approvals.
     """
-    plain = spec.model_dump(exclude_defaults=True, exclude=_UNJUDGED)
+    plain = covered(spec, with_defaults=False)
     plain["workflow"]["type"] = spec.workflow.type  # also the default, as in earlier versions
     if spec.workflow.max_examples == FORMER_MAX_EXAMPLES:  # was a default, so digests do not have it
         del plain["workflow"]["maxExamples"]
@@ -60,7 +67,7 @@ def word(rule: Rule, spec: SiteJobSpec, kept: str | None = None) -> Verdict:
     if rule.approval == "Automatic":
         # Whatever its digest: else the hub could lift a denial by changing any field.
         if given is not None and given.decision == "Denied":
-            lift = "to lift the denial, remove spec.approval"
+            lift = "to lift the denial, run `fedjob approve` at the site, or remove spec.approval"
             return Verdict("False", "Denied", f"denied by {_by(given)}, for digest {given.digest}; {lift}")
         return Verdict("True", "Accepted", f"rule {rule.name}")
     wanted = assignment_digest(spec)
@@ -68,6 +75,13 @@ def word(rule: Rule, spec: SiteJobSpec, kept: str | None = None) -> Verdict:
         return Verdict("True", "Accepted", f"rule {rule.name}, approved by {_by(given)}")
     other = _other(kept or given.digest) if given is not None else ""
     return Verdict("Unknown", "NeedsApproval", f"rule {rule.name} requires approval{other}; {_how(wanted, spec)}")
+
+
+def with_denial_reason(verdict: Verdict, reason: str) -> Verdict:
+    """Return a verdict with the reason that a person has given, if it is a denial."""
+    if verdict.reason != "Denied" or not reason:
+        return verdict
+    return verdict._replace(message=f"{verdict.message}; reason: {one_line(reason, DENIAL_REASON.value)}")
 
 
 def _by(given: Approval) -> str:
@@ -83,4 +97,6 @@ def _other(given: str) -> str:
 def _how(wanted: str, spec: SiteJobSpec) -> str:
     image = spec.trainer.image
     movable = "" if "@sha256:" in image else f" (image {image} is a tag; anyone who can push it can change what runs)"
-    return f"set spec.approval to {{decision: Approved, digest: {wanted}}}, or decision: Denied{movable}"
+    # Programs that approve jobs take the digest from this phrase, as examples/approver does.
+    by_hand = f"set spec.approval to {{decision: Approved, digest: {wanted}}}, or decision: Denied"
+    return f"run `fedjob approve {spec.job.namespace}/{spec.job.name}` at the site, or {by_hand}{movable}"

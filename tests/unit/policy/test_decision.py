@@ -35,7 +35,7 @@ def test_a_denial_comes_first_and_outlasts_changes_of_the_assignment() -> None:
         assert decided(policy, approval=denial).verdict == ("False", "Denied", "denied by a person")
     changed = decided({}, approval=denial, serverLostSeconds=5).verdict
     assert changed[:2] == ("False", "Denied")
-    assert changed.message.endswith("to lift the denial, remove spec.approval")
+    assert changed.message.endswith("to lift the denial, run `fedjob approve` at the site, or remove spec.approval")
     assert decided({}, approval={**denial, "decision": "Approved"}, serverLostSeconds=5).verdict.status == "True"
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from datetime import datetime
 from typing import Final
 
@@ -11,9 +12,11 @@ from fedjob.api import PolicySpec, SiteJobSpec
 from fedjob.errors import IdentityError
 from fedjob.jobfile.errors import dotted
 from fedjob.jobfile.schema import as_written
+from fedjob.policy.approval import with_denial_reason
 from fedjob.policy.decision import Decision, decide
 from fedjob.security.spiffe import Identity
 
+from ... import names
 from ...resources.observed import ObservedSite, moment
 from ..common.conditions import FALSE, State
 from .policy import pruned
@@ -61,4 +64,6 @@ def ask_policy(seen: ObservedSite, spec: SiteJobSpec, policy: PolicySpec | None,
     metadata = seen.site_job["metadata"]
     created = moment(metadata.get("creationTimestamp"))
     account = None if seen.ledger is None else seen.ledger.account(metadata["uid"])
-    return decide(policy, spec, now, seen.kept_approval, created, account)
+    decision = decide(policy, spec, now, seen.kept_approval, created, account)
+    reason = (metadata.get("annotations") or {}).get(names.DENIAL_REASON_ANNOTATION, "")
+    return replace(decision, verdict=with_denial_reason(decision.verdict, reason))

@@ -37,3 +37,29 @@ CHECK_PATTERN: Final = Limit(
     "Its compilation cannot be interrupted",
     "The check cannot be evaluated",
 )
+
+_APPROVALS: Final = "Approvals"
+DENIAL_REASON: Final = Limit(
+    _APPROVALS,
+    "Reason for a denial",
+    500,
+    "bytes",
+    "It becomes part of a condition's message",
+    "`fedjob deny` rejects it; the operator shortens one that was set otherwise",
+)
+REVIEWED_COPY: Final = Limit(
+    _APPROVALS,
+    "Compressed copy of an approved or denied assignment",
+    128 * 2**10,
+    "bytes",
+    "It is an annotation, and all annotations of an object may have 256 KiB",
+    "The decision is stored without it, and `fedjob approvals` cannot show later changes",
+)
+COMPARED_LINES: Final = Limit(
+    _APPROVALS,
+    "Lines that `fedjob approvals` compares, in both versions of all changed files",
+    4000,
+    "lines",
+    "The time of a comparison grows faster than its length",
+    "Further files are listed as changed, without their differences",
+)

@@ -245,7 +245,10 @@ def test_an_approval_survives_an_upgrade() -> None:
 
 DIGEST = digest_of(asked())
 TAGGED = put(asked(), ("trainer", "image"), "registry.example/digits:1")
-HOW = f"set spec.approval to {{decision: Approved, digest: {DIGEST}}}, or decision: Denied"
+HOW = (
+    "run `fedjob approve team-a/digits` at the site, or "
+    f"set spec.approval to {{decision: Approved, digest: {DIGEST}}}, or decision: Denied"
+)
 
 
 @pytest.mark.parametrize(
