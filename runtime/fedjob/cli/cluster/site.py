@@ -14,7 +14,7 @@ from ...security import join_code
 from ...security.join_code import JoinCode
 from ..terminal import emit, say
 from . import table
-from .client import MERGE, Connection
+from .client import APPLY, FIELD_MANAGER, MERGE, Connection
 from .errors import ApiFailure, ClusterError
 from .objects import listed, print_objects
 from .runner import EXIT_USAGE, program
@@ -158,7 +158,9 @@ async def _written(cluster: Connection, name: str, spec: Raw) -> Raw:
         made = {
             "apiVersion": FEDERATED_SITE.api_version, "kind": FEDERATED_SITE.name, "metadata": {"name": name}, "spec": spec,
         }  # fmt: skip
-        _, found = await cluster.call("POST", path, what, query=strict, body=made)
+        # Unlike a POST, an apply can be allowed for this site alone.
+        query = [*strict, ("fieldManager", FIELD_MANAGER)]
+        _, found = await cluster.call("PATCH", f"{path}/{name}", what, query=query, body=made, content=APPLY)
     result: Raw = found
     return result
 
