@@ -1175,6 +1175,43 @@ spec:
                 type: integer
                 format: int64
                 minimum: 0
+              podDefaults:
+                description: The operator's settings for pods, with which `fedjob site download` and `fedjob audit` start a pod like a client.
+                type: object
+                properties:
+                  images:
+                    description: The hub's server and runtime images, under the names of the site's mirrors. Set only in the hub's cluster.
+                    type: array
+                    maxItems: 2
+                    items:
+                      type: string
+                      minLength: 1
+                      maxLength: 512
+                      pattern: ^[^\s\x00]+$
+                    x-kubernetes-list-type: atomic
+                  imagePullSecrets:
+                    description: Pull secrets of the pods, and of these mirrors.
+                    type: array
+                    maxItems: 256
+                    items:
+                      type: string
+                      maxLength: 1024
+                    x-kubernetes-list-type: atomic
+                  labels:
+                    description: Labels of the pods, besides those of spec.pods.
+                    type: object
+                    maxProperties: 64
+                    x-kubernetes-preserve-unknown-fields: true
+                  annotations:
+                    description: Annotations of the pods, besides those of spec.pods.
+                    type: object
+                    maxProperties: 64
+                    x-kubernetes-preserve-unknown-fields: true
+                  securityContext:
+                    description: Security context of the pods, unless their entry of spec.data changes it.
+                    type: object
+                    maxProperties: 64
+                    x-kubernetes-preserve-unknown-fields: true
         x-kubernetes-validations:
         - rule: self.metadata.name == 'default'
           message: 'metadata.name: must be default, because a namespace has one policy'

@@ -150,4 +150,4 @@ class Statuses:
             else:
                 yield raw, site_status(raw, placed(site, jobs), {site.namespace: closed} if closed else {}, now)
         if SITE in settings.controllers:
-            yield from policy_statuses(store, None, now)
+            yield from policy_statuses(store, settings, None, now)

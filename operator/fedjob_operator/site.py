@@ -41,7 +41,7 @@ def program(replica: Replica) -> Program:
         resynced=_ready,
         always=(),
         leading=(hub.follow, hub.report),
-        statuses=lambda now: policy_statuses(store, hub.state, now),
+        statuses=lambda now: policy_statuses(store, settings, hub.state, now),
         stopping=hub.farewell,
         series=series,
     )

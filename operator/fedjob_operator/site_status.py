@@ -23,6 +23,7 @@ from .kube.namespace_access import NamespaceAccess
 from .kube.site_key import SiteKeys
 from .resources.observed import Raw, SiteJob
 from .resources.plan import Manifest, with_status
+from .settings import Settings
 
 log = logging.getLogger(__name__)
 
@@ -78,17 +79,17 @@ class SiteStatusWriter:
             self._refused.pop(place, None)
 
 
-def policy_statuses(store: Store, connected: State | None, now: datetime) -> Iterator[tuple[Raw, Manifest | None]]:
+def policy_statuses(
+    store: Store, settings: Settings, connected: State | None, now: datetime
+) -> Iterator[tuple[Raw, Manifest | None]]:
     """Yield the SitePolicies within reach, each with its new status. connected: None in the hub's cluster."""
     places: defaultdict[str, list[SiteJob]] = defaultdict(list)
     for job in store.site_jobs():
         places[job.namespace].append(job)
     for raw in _policies(store):
         space = raw["metadata"]["namespace"]
-        yield (
-            raw,
-            policy_status(raw, places[space], store.site_keys.get(space), connected, now, store.ledgers.get(space)),
-        )
+        key, ledger = store.site_keys.get(space), store.ledgers.get(space)
+        yield raw, policy_status(raw, places[space], key, connected, now, ledger, settings)
 
 
 def budget_spending(store: Store) -> Iterator[tuple[str, PrivacyBudget, float]]:

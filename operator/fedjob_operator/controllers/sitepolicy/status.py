@@ -9,11 +9,13 @@ from ...resources.ledger import Ledger
 from ...resources.observed import Raw, SiteJob
 from ...resources.plan import Manifest
 from ...resources.site_key import SiteKey
+from ...settings import Settings
 from ..common.conditions import FALSE, TRUE, State, present, settle
 from ..common.work_status import changed, work_status
 from .budgets import budget_fields, ledger_ready
 from .checks import checks_valid
 from .ineffective import settings_effective
+from .pod_defaults import pod_defaults
 
 _KEY_READY = "SiteKeyReady"
 _AT_THE_HUB = "the hub's operator keeps this site's keys, so pins do not protect the site from the hub"
@@ -26,6 +28,7 @@ def policy_status(
     connected: State | None,
     now: datetime,
     ledger: Ledger | None = None,
+    settings: Settings | None = None,
 ) -> Manifest | None:
     """Return the status of a SitePolicy, None if it is up to date.
 
@@ -44,6 +47,7 @@ def policy_status(
         "nextSiteKey": key.next_fingerprint,
         "peerTrust": "Pins" if remote and (raw["spec"].get("peers") or {}).get("keys") else "Hub",
         **budget_fields(raw, ledger),
+        "podDefaults": pod_defaults(raw, settings) if settings else None,
         "conditions": settle(before.get("conditions") or (), states, raw["metadata"]["generation"], now),
     }
     return changed(raw, work_status(before, list(jobs)) | {name: value for name, value in optional.items() if value})

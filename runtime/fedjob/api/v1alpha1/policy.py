@@ -18,6 +18,7 @@ from fedjob.api.v1alpha1.fields import (
     EnvName,
     EnvValue,
     GroupId,
+    ImageName,
     ImagePattern,
     ImagePrefix,
     LabelKey,
@@ -38,6 +39,7 @@ from fedjob.api.v1alpha1.names import is_own
 from fedjob.api.v1alpha1.privacy import Metrics, PeerEncryption, PeerKey
 from fedjob.api.v1alpha1.submitter import Issuer, Username
 from fedjob.api.v1alpha1.work import WorkStatus
+from fedjob.api.v1alpha1.workflows.custom import FreeForm
 
 POLICY_NAME = "default"
 NodeLabelValues = Annotated[tuple[LabelValue, ...], Field(strict=False, min_length=1, max_length=32)]
@@ -585,6 +587,28 @@ class PolicySpec(Part):
                 yield Broken(("rules", at, "approval"), rule.approval, allowed)
 
 
+class PodDefaults(Part):
+    """The operator's settings for the pods at a site."""
+
+    images: tuple[ImageName, ...] | None = Field(
+        default=None,
+        strict=False,
+        max_length=2,
+        description="The hub's server and runtime images, under the names of the site's mirrors. Set only in the hub's "
+        "cluster.",
+    )
+    image_pull_secrets: tuple[Note, ...] | None = Field(
+        default=None, strict=False, max_length=256, description="Pull secrets of the pods, and of these mirrors."
+    )
+    labels: FreeForm | None = Field(default=None, description="Labels of the pods, besides those of spec.pods.")
+    annotations: FreeForm | None = Field(
+        default=None, description="Annotations of the pods, besides those of spec.pods."
+    )
+    security_context: FreeForm | None = Field(
+        default=None, description="Security context of the pods, unless their entry of spec.data changes it."
+    )
+
+
 class PolicyStatus(WorkStatus):
     """Observed state of the policy."""
 
@@ -605,6 +629,11 @@ class PolicyStatus(WorkStatus):
     budget_summary: Note | None = Field(default=None, description="The same as text, such as ε 3.2/8.")
     ledger_entries: Count | None = Field(
         default=None, description="Number of entries that the site's ledger has had. A ledger with fewer is refused."
+    )
+    pod_defaults: PodDefaults | None = Field(
+        default=None,
+        description="The operator's settings for pods, with which `fedjob site download` and `fedjob audit` start a "
+        "pod like a client.",
     )
 
 
