@@ -136,7 +136,7 @@ class KubeletPort:
         if word == "python":  # the image's has fedjob, this machine's may not
             return sys.executable
         for there, here in self.folders.items():
-            if word.startswith(f"{there}/"):
+            if f"{word}/".startswith(f"{there}/"):
                 return f"{here}{word.removeprefix(there)}"
         return word
 

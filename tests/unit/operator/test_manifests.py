@@ -192,7 +192,7 @@ def test_server_placement_is_recorded_on_the_volume() -> None:
     notes = server.volume_claim(placed)["metadata"]["annotations"]
     job = {"metadata": {"name": "digits", "uid": UID}, "spec": {"server": {"scheduling": where}}}
     for template in (reader_pod.recorded(notes, names.TEMPLATE_ANNOTATION), reader_pod.former_template(job, notes)):
-        for read in reader_pod.candidates(job, "claim", "runtime:1", template):
+        for read in reader_pod.candidates(reader_pod.Purpose("claim", "digits", UID), "runtime:1", template):
             assert read["spec"]["nodeSelector"] == where["nodeSelector"]
             assert read["spec"]["priorityClassName"] == "high"
             assert toleration in read["spec"]["tolerations"]

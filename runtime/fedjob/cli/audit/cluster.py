@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 import tarfile
 import tempfile
-from typing import Any
 
 from ...api.limits import AUDIT_FILE
 from ...api.v1alpha1.names import STATE_FOLDER, VOLUME_CLAIM, Kind
@@ -15,7 +14,7 @@ from ...text.formatting import plural
 from ..cluster import reader_pod
 from ..cluster.client import Connection, ExecFailed
 from ..cluster.errors import ApiFailure, ClusterError
-from ..cluster.site_claim import like_the_operator, reader
+from ..cluster.site_claim import reader
 from .files import read_stream
 
 _CONFIG_MAP = Kind("ConfigMap", "", "v1", "configmaps")
@@ -63,7 +62,7 @@ async def read_clients(logs: Logs, cluster: Connection, image: str | None) -> No
                 raise
             logs.notes.append(Finding(f"claim {claim}", "does not exist any more"))
             continue
-        await _read_claim(logs, cluster, claim, await like_the_operator(cluster, image))
+        await _read_claim(logs, cluster, claim, image)
 
 
 def claims(logs: Logs) -> list[str]:
@@ -88,10 +87,10 @@ def _claims_of_runs(logs: Logs) -> list[object]:
     return [entry.facts.get("claim") for entry in starts]
 
 
-async def _read_claim(logs: Logs, cluster: Connection, claim: str, like: dict[str, Any]) -> None:
+async def _read_claim(logs: Logs, cluster: Connection, claim: str, image: str | None) -> None:
     command = ["python", "-c", _ARCHIVE, f"{STATE_FOLDER}/", str(AUDIT_FILE.value + 1)]
     with tempfile.TemporaryFile() as copy:
-        async with reader(cluster, claim, AUDIT_FOLDER, like) as pod:
+        async with reader(cluster, reader_pod.Purpose(claim, folder=AUDIT_FOLDER), image) as pod:
             try:
                 async for data in cluster.execute(cluster.namespace, pod, reader_pod.READER, command):
                     copy.write(data)

@@ -10,7 +10,7 @@ import asyncio
 import contextlib
 from collections.abc import AsyncGenerator, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, ClassVar
 
 from ...api import refusal
 from ...api.v1alpha1.names import (
@@ -26,17 +26,14 @@ from ...api.v1alpha1.names import (
     VOLUME_CLAIM,
     Kind,
 )
-from ...text.sanitize import one_line
-from ..terminal import say
-from . import reader_pod
+from . import reader_pod, temporary_pod
 from .claim import mountable
-from .client import FIELD_MANAGER, Connection, ExecFailed
+from .client import Connection, ExecFailed
 from .errors import ApiFailure, ClusterError, StreamCut
 from .read_file import EXIT_NO_FILE
-from .reader_pod import READER
+from .reader_pod import READER, Purpose
+from .temporary_pod import await_reader, has_ended, runs
 
-_START_SECONDS = 300.0
-_QUOTA_SECONDS = 90.0  # a sidecar may keep the server's pod, and its share of a quota, for a minute after its end
 _COMMAND_TRIES = 5
 # The settings of a job that has ended are fixed, so that only the namespace's rules can change.
 _FIELDS = refusal.Fields("", {"image": "--image"})
@@ -55,6 +52,8 @@ class Volume:
     image: of the temporary pod, "" for the one in the volume's annotations. only_server: fail instead of
     starting such a pod.
     """
+
+    writes: ClassVar[bool] = False
 
     cluster: Connection
     job: Mapping[str, Any]
@@ -109,9 +108,7 @@ class Volume:
 
     async def _remove_reader(self) -> None:
         if self._reader and not self._shared:
-            with contextlib.suppress(ApiFailure, ClusterError):  # the pod ends by itself
-                path = POD.path(self._namespace, self._reader)
-                await self.cluster.call("DELETE", path, "delete the reader pod")
+            await temporary_pod.delete(self.cluster, self._namespace, self._reader)
         self._reader = ""
 
     @property
@@ -125,7 +122,7 @@ class Volume:
         path = POD.path(self._namespace)
         found = await self.cluster.get(path, f"list pods in namespace {self._namespace}", query)
         for pod in found["items"]:
-            if _runs(pod, SERVER) and "deletionTimestamp" not in pod["metadata"]:
+            if runs(pod, SERVER) and "deletionTimestamp" not in pod["metadata"]:
                 return pod["metadata"]["name"], SERVER
         if self.only_server:
             raise ClusterError(f"the server of {self.job['metadata']['name']} does not run")
@@ -138,7 +135,7 @@ class Volume:
     async def _reader_runs(self) -> bool:
         try:
             path = POD.path(self._namespace, self._reader)
-            return _runs(await self.cluster.get(path, "get the reader pod"), READER)
+            return runs(await self.cluster.get(path, "get the reader pod"), READER)
         except ApiFailure as e:
             if e.status == 404:
                 return False
@@ -153,112 +150,52 @@ class Volume:
         image = self.image or notes.get(IMAGE_ANNOTATION, "")
         if not image:
             raise ClusterError(f"volume {claim['name']} does not record the server's image; name one with --image")
-        template = await self._template(notes, query)
-        await self._admit(reader_pod.candidates(self.job, claim["name"], image, template))
+        owner = self.job["metadata"]
+        purpose = Purpose(claim["name"], owner["name"], owner["uid"], writes=self.writes)
+        own, newest = await self._template(notes, query), await self._newest_template()
+        templates = [own, newest] if newest and newest != own else [own]
+        ranges = await self._list(LIMIT_RANGE)
+        pods = [pod for template in templates for pod in reader_pod.candidates(purpose, image, template, ranges)]
+        share = None if self.writes else self._share_reader
+        if created := await temporary_pod.create(self.cluster, self._namespace, pods, ranges, _FIELDS, share):
+            self._reader, self._shared = created, False
         await await_reader(self.cluster, self._namespace, self._reader)
 
     async def _template(self, notes: Mapping[str, str], query: list[tuple[str, str]]) -> Mapping[str, Any]:
         """Return the server's pod template: as the volume records it, else of its last Job, else what is known."""
-        if (found := reader_pod.recorded(notes, TEMPLATE_ANNOTATION)).get("spec", {}).get("containers"):
+        if found := _recorded_template(notes):
             return found
-        jobs = sorted(await self._list(JOB, query), key=lambda job: job["metadata"]["creationTimestamp"])
+        jobs = sorted(await self._list(JOB, query), key=_creation_time)
         return jobs[-1]["spec"]["template"] if jobs else reader_pod.former_template(self.job, notes)
 
+    async def _newest_template(self) -> Mapping[str, Any]:
+        """Return the template of the namespace's newest server, which meets rules that were added after this job."""
+        claims = await self._list(VOLUME_CLAIM, [("labelSelector", f"{ROLE_LABEL}={SERVER}")])
+        newest = max(claims, key=_creation_time, default={"metadata": {}})
+        return _recorded_template(newest["metadata"].get("annotations") or {})
+
     async def _list(self, kind: Kind, query: Sequence[tuple[str, str]] = ()) -> list[Any]:
-        """Return objects that the command can do without: none if the user may not list them."""
-        try:
-            return list((await self.cluster.get(kind.path(self._namespace), f"list {kind.plural}", query))["items"])
-        except ApiFailure as e:
-            if e.status != 403:
-                raise
-            return []
-
-    async def _admit(self, pods: Sequence[Mapping[str, Any]]) -> None:
-        """Create the first of these pods that the namespace admits. Wait a while for a quota that is used up."""
-        loop = asyncio.get_running_loop()
-        until, told = loop.time() + _QUOTA_SECONDS, False
-        while (refused := await self._create_one(pods)) is not None:
-            words = one_line(refused.message)
-            if "exceeded quota" not in words or loop.time() > until:
-                words = refusal.explained(refusal.with_limit_ranges(words, await self._list(LIMIT_RANGE)), _FIELDS)
-                raise ClusterError(
-                    f"namespace {self._namespace} refuses a pod like the server to mount its volume: {words}"
-                )
-            if await self._share_reader():
-                return
-            if not told:
-                say(f"waiting up to {_QUOTA_SECONDS:.0f} s for room to start a pod: {words}", err=True)
-                told = True
-            await asyncio.sleep(1.0)
-
-    async def _create_one(self, pods: Sequence[Mapping[str, Any]]) -> ApiFailure | None:
-        """Create the first pod that is admitted. Return the last refusal if none is."""
-        what = f"create a pod that reads the volume in namespace {self._namespace} (create pods)"
-        path, refused = POD.path(self._namespace), None
-        for pod in pods:
-            try:
-                _, made = await self.cluster.call("POST", path, what, query=[("fieldManager", FIELD_MANAGER)], body=pod)
-            except ApiFailure as e:
-                if e.status not in (400, 403, 422) or e.denial:
-                    raise
-                refused = e
-            else:
-                self._reader, self._shared = made["metadata"]["name"], False
-                return None
-        return refused
+        return await temporary_pod.list_if_allowed(self.cluster, kind, self._namespace, query)
 
     async def _share_reader(self) -> bool:
         """Use the pod of another command, which may be what fills the quota. Delete those whose time is over."""
         query = [("labelSelector", f"{UID_LABEL}={self.job['metadata']['uid']},{ROLE_LABEL}={READER}")]
         for pod in await self._list(POD, query):
             if "deletionTimestamp" not in pod["metadata"]:
-                self._reader, self._shared = pod["metadata"]["name"], _runs(pod, READER)
+                self._reader, self._shared = pod["metadata"]["name"], runs(pod, READER)
                 if self._shared:
                     return True
-                if _ended(pod):
+                if has_ended(pod):
                     await self._remove_reader()
         self._reader = ""
         return False
 
 
-async def await_reader(cluster: Connection, namespace: str, name: str) -> None:
-    """Wait until a temporary pod runs. Raises ClusterError if it does not start."""
-    loop = asyncio.get_running_loop()
-    until, path = loop.time() + _START_SECONDS, POD.path(namespace, name)
-    while True:
-        pod = await cluster.get(path, "get the reader pod")
-        if _runs(pod, READER):
-            return
-        if loop.time() > until or _ended(pod):
-            raise ClusterError(f"pod {name}, which mounts the volume, did not start: {_why(pod)}")
-        await asyncio.sleep(0.5)
+def _recorded_template(notes: Mapping[str, str]) -> Mapping[str, Any]:
+    """Return the pod template in the annotations of a server's volume; an empty one if they have none."""
+    found = reader_pod.recorded(notes, TEMPLATE_ANNOTATION)
+    return found if found.get("spec", {}).get("containers") else {}
 
 
-def _state(pod: Mapping[str, Any], container: str) -> Mapping[str, Any]:
-    statuses = (pod.get("status") or {}).get("containerStatuses") or ()
-    return next((entry.get("state") or {} for entry in statuses if entry["name"] == container), {})
-
-
-def _runs(pod: Mapping[str, Any], container: str) -> bool:
-    return "running" in _state(pod, container)
-
-
-def _ended(reader: Mapping[str, Any]) -> bool:
-    """Return whether a reader has ended. An injected container may keep its pod running."""
-    return "terminated" in _state(reader, READER) or reader["status"].get("phase") in ("Failed", "Succeeded")
-
-
-def _why(pod: Mapping[str, Any]) -> str:
-    status = pod.get("status") or {}
-    blocking = [each for each in status.get("initContainerStatuses") or () if not each.get("ready")]
-    for name, states in (
-        *((each["name"], each.get("state") or {}) for each in blocking),
-        (READER, _state(pod, READER)),
-    ):
-        for state in states.values():
-            if text := ": ".join(filter(None, (state.get("reason"), state.get("message")))):
-                return f"container {name}: {text}"
-    for condition in status.get("conditions") or ():
-        if condition["status"] == "False" and condition.get("message"):
-            return f"{condition.get('reason')}: {condition['message']}"
-    return str(status.get("message") or status.get("phase") or "no reason given")
+def _creation_time(raw: Mapping[str, Any]) -> str:
+    return str(raw["metadata"]["creationTimestamp"])

@@ -1,16 +1,17 @@
-"""The temporary pod that reads a server's volume, derived from the server's own pod.  PURE
+"""The temporary pod through which a command reads or writes a claim, derived from the pod of a job.  PURE
 
-It differs from that pod only in its command, its volumes and its role, so the namespace's quotas, limit ranges and
-admission rules admit it if they admit the server.
+It differs from that pod only in its command, its volumes, its role and its resources, so the namespace's quotas, limit
+ranges and admission rules admit it if they admit the job.
 """
 
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from typing import Any, Final
 
-from ...api.quantity import number
+from ...api.helper_pod import probes_like
 from ...api.v1alpha1.names import (
     FEDERATED_JOB,
     JOB_LABEL,
@@ -23,15 +24,14 @@ from ...api.v1alpha1.names import (
     UID_LABEL,
     USER,
 )
+from . import pod_resources
 
 Raw = Mapping[str, Any]
 
-READER: Final = "reader"
+READER: Final = "reader"  # the name of the container, and the role of a pod that only reads
+WRITER: Final = "writer"
 _LIFE_SECONDS: Final = 4 * 3600  # of a pod whose command was killed before it could delete it
-_ENOUGH: Final = {"requests": {"cpu": "100m", "memory": "64Mi"}, "limits": {"cpu": "2", "memory": "256Mi"}}
 _SERVER_DEFAULTS: Final = {"requests": {"cpu": "100m", "memory": "512Mi"}, "limits": {"memory": "1Gi"}}  # the chart's
-_PROBES: Final = ("startupProbe", "readinessProbe", "livenessProbe")
-_ALIVE: Final = {"exec": {"command": ["python", "-S", "-c", ""]}, "periodSeconds": 60, "timeoutSeconds": 60}
 _OF_THE_JOB_CONTROLLER: Final = ("batch.kubernetes.io/", "controller-uid", "job-name")
 _SCRAPING: Final = ("prometheus.io/", "fedjob.dev/metrics")
 # Whoever may edit the volume's annotations must not gain the rights of an administrator who downloads a model.
@@ -39,6 +39,20 @@ _NOT_INHERITED: Final = frozenset({
     "initContainers", "ephemeralContainers", "hostNetwork", "hostPID", "hostIPC", "nodeName", "serviceAccount",
     "serviceAccountName", "resourceClaims",
 })  # fmt: skip
+
+
+@dataclass(frozen=True)
+class Purpose:
+    """What a pod mounts, and for which job.
+
+    folder: of the claim, "" for all of it. job: its name, "" for none. job_uid: of a FederatedJob that owns the pod.
+    """
+
+    claim: str
+    job: str = ""
+    job_uid: str = ""
+    folder: str = ""
+    writes: bool = False
 
 
 def recorded(notes: Mapping[str, str], key: str) -> dict[str, Any]:
@@ -68,44 +82,24 @@ def former_template(job: Raw, notes: Mapping[str, str]) -> dict[str, Any]:
     return {"spec": spec}
 
 
-def candidates(job: Raw, claim: str, image: str, template: Raw) -> list[dict[str, Any]]:
-    """Return the pods to try, in this order. template: of the server's pod.
+def candidates(purpose: Purpose, image: str, template: Raw, ranges: Sequence[Raw] = ()) -> list[dict[str, Any]]:
+    """Return the pods to try, in this order. template: of a job's pod. ranges: the namespace's LimitRanges.
 
-    The first fits a busy cluster, and has a deadline. The second has the server's resources and scopes of quotas.
+    The first fits a busy cluster, and has a deadline. The others have none, which puts them in the job's scope of a
+    quota; the second is as small as possible, and the third as large as the job's pod.
     """
-    like = _reader(job, claim, image, template)
-    (container,) = like["spec"]["containers"]
-    resources = {kind: _capped(container["resources"].get(kind) or {}, most) for kind, most in _ENOUGH.items()}
-    small = {"activeDeadlineSeconds": _LIFE_SECONDS, "containers": [{**container, "resources": resources}]}
-    return [{**like, "spec": {**like["spec"], **small}}, like]
+    of_job = template["spec"]["containers"][0].get("resources") or {}
+    sizes = (pod_resources.ample(of_job, ranges), pod_resources.least(ranges), pod_resources.like(of_job, ranges))
+    specs = [_spec(purpose, image, template["spec"], resources) for resources in sizes]
+    specs[0]["activeDeadlineSeconds"] = _LIFE_SECONDS
+    metadata = _metadata(purpose, template.get("metadata") or {})
+    return [{"apiVersion": POD.api_version, "kind": POD.name, "metadata": metadata, "spec": spec} for spec in specs]
 
 
-def of_folder(claim: str, folder: str, like: Raw) -> dict[str, Any]:
-    """Return a pod that belongs to no job, and mounts one folder of a claim. like: the spec to start from."""
-    spec = _spec(claim, like["containers"][0]["image"], like)
-    (container,) = spec["containers"]
-    mounts = [{**mount, "subPath": folder} for mount in container["volumeMounts"]]
-    spec["containers"] = [{**container, "resources": _ENOUGH, "volumeMounts": mounts}]
-    metadata = {"generateName": "fedjob-read-", "labels": {ROLE_LABEL: READER}}
-    spec["activeDeadlineSeconds"] = _LIFE_SECONDS
-    return {"apiVersion": POD.api_version, "kind": POD.name, "metadata": metadata, "spec": spec}
-
-
-def _capped(amounts: Raw, most: Mapping[str, str]) -> dict[str, str]:
-    """Return the lower of two amounts for each resource, and no GPUs or other extended resources."""
-    plain = {name: str(amount) for name, amount in amounts.items() if "/" not in name}
-    return {**plain, **{name: min(plain.get(name, amount), amount, key=number) for name, amount in most.items()}}
-
-
-def _reader(job: Raw, claim: str, image: str, template: Raw) -> dict[str, Any]:
-    metadata = _metadata(job["metadata"], claim, template.get("metadata") or {})
-    spec = _spec(claim, image, template["spec"])
-    return {"apiVersion": POD.api_version, "kind": POD.name, "metadata": metadata, "spec": spec}
-
-
-def _spec(claim: str, image: str, like: Raw) -> dict[str, Any]:
-    """Return a pod that mounts a volume read-only and conforms to the Pod Security Standard "restricted"."""
+def _spec(purpose: Purpose, image: str, like: Raw, resources: Raw) -> dict[str, Any]:
+    """Return a pod that mounts the claim and conforms to the Pod Security Standard "restricted"."""
     inherited = {key: value for key, value in like.items() if key not in _NOT_INHERITED}
+    claim = {"claimName": purpose.claim, "readOnly": not purpose.writes}
     return {
         **inherited,
         "restartPolicy": "Never",
@@ -117,45 +111,48 @@ def _spec(claim: str, image: str, like: Raw) -> dict[str, Any]:
             "runAsNonRoot": True,
             "seccompProfile": {"type": "RuntimeDefault"},
         },
-        "containers": [_container(inherited["containers"][0], image)],
-        "volumes": [{"name": "state", "persistentVolumeClaim": {"claimName": claim, "readOnly": True}}],
+        "containers": [_container(purpose, image, inherited["containers"][0], resources)],
+        "volumes": [{"name": "state", "persistentVolumeClaim": claim}],
     }
 
 
-def _metadata(job: Raw, claim: str, server: Raw) -> dict[str, Any]:
-    """Return the metadata of a pod that is deleted with its job, and that nothing takes for a server."""
+def _metadata(purpose: Purpose, like: Raw) -> dict[str, Any]:
+    """Return the metadata of a pod that nothing takes for a server or a client."""
     labels, notes = (
-        {k: v for k, v in (server.get(part) or {}).items() if not k.startswith((*_OF_THE_JOB_CONTROLLER, *_SCRAPING))}
+        {k: v for k, v in (like.get(part) or {}).items() if not k.startswith((*_OF_THE_JOB_CONTROLLER, *_SCRAPING))}
         for part in ("labels", "annotations")
     )
-    owner = {
-        "apiVersion": FEDERATED_JOB.api_version,
-        "kind": FEDERATED_JOB.name,
-        "name": job["name"],
-        "uid": job["uid"],
-    }
-    return {
-        "generateName": f"{claim[:50]}-read-",
-        "labels": {**labels, JOB_LABEL: job["name"], UID_LABEL: job["uid"], ROLE_LABEL: READER},
+    # Without a job, the label is empty: a rule may exempt the pods that have it.
+    labels |= {JOB_LABEL: purpose.job, ROLE_LABEL: WRITER if purpose.writes else READER}
+    metadata: dict[str, Any] = {
+        "generateName": f"{purpose.claim[:50].rstrip('.')}-{'load' if purpose.writes else 'read'}-",
+        "labels": labels,
         "annotations": {**notes, "kubectl.kubernetes.io/default-container": READER},
-        "ownerReferences": [{**owner, "controller": True}],
     }
+    if purpose.job_uid:
+        labels[UID_LABEL] = purpose.job_uid
+        kind = {"apiVersion": FEDERATED_JOB.api_version, "kind": FEDERATED_JOB.name}
+        metadata["ownerReferences"] = [{**kind, "name": purpose.job, "uid": purpose.job_uid, "controller": True}]
+    return metadata
 
 
-def _container(server: Raw, image: str) -> dict[str, Any]:
+def _container(purpose: Purpose, image: str, like: Raw, resources: Raw) -> dict[str, Any]:
     variables = {"PYTHONDONTWRITEBYTECODE": "1", "NVIDIA_VISIBLE_DEVICES": "void"}
+    mount = {"name": "state", "mountPath": STATE_FOLDER, "readOnly": not purpose.writes}
+    if purpose.folder:
+        mount["subPath"] = purpose.folder
     return {
-        **{key: server[key] for key in ("imagePullPolicy", "terminationMessagePolicy") if key in server},
-        **{probe: _ALIVE for probe in _PROBES if probe in server},
+        **{key: like[key] for key in ("imagePullPolicy", "terminationMessagePolicy") if key in like},
+        **probes_like(like),
         "name": READER,
         "image": image,
         "command": ["python", "-c", f"import time; time.sleep({_LIFE_SECONDS})"],
         "env": [{"name": name, "value": value} for name, value in variables.items()],
-        "resources": server.get("resources") or {},
+        "resources": resources,
         "securityContext": {
             "allowPrivilegeEscalation": False,
             "readOnlyRootFilesystem": True,
             "capabilities": {"drop": ["ALL"]},
         },
-        "volumeMounts": [{"name": "state", "mountPath": STATE_FOLDER, "readOnly": True}],
+        "volumeMounts": [mount],
     }

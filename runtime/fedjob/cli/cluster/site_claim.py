@@ -3,47 +3,86 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Mapping
 from typing import Any
 
-from ...api.v1alpha1.names import POD, USER
-from . import reader_pod
-from .client import FIELD_MANAGER, Connection
+from ...api import refusal
+from ...api.v1alpha1.names import CLIENT, JOB, LIMIT_RANGE, POD, ROLE_LABEL, SITE_POLICY
+from . import reader_pod, site_pod, temporary_pod
+from .client import Connection
 from .errors import ApiFailure, ClusterError
-from .pod_files import await_reader
+from .reader_pod import Purpose
+from .temporary_pod import list_if_allowed
 
-_INHERITED = ("securityContext", "imagePullSecrets")
+Raw = Mapping[str, Any]
+
 _HUB_NAMESPACE = "fedjob-system"
-
-
-async def like_the_operator(cluster: Connection, image: str | None) -> dict[str, Any]:
-    """Return the spec of a pod with the image of the site's operator, else of the hub's.
-
-    Never a job's image, as the pod sees the files of all jobs. The site's own operator also has what its namespace needs.
-    """
-    query = [("labelSelector", "app.kubernetes.io/name in (fedjob-operator,fedjob-site-operator)")]
-    spec: dict[str, Any] = {"securityContext": dict(USER)}
-    for namespace in (cluster.namespace, _HUB_NAMESPACE):
-        with contextlib.suppress(ApiFailure):
-            for pod in (await cluster.get(POD.path(namespace), "list pods", query))["items"]:
-                image = image or pod["spec"]["containers"][0]["image"]
-                if namespace == cluster.namespace:
-                    spec |= {key: pod["spec"][key] for key in _INHERITED if key in pod["spec"]}
-    if not image:
-        raise ClusterError("cannot find the operator's image to read the claim; name an image with Python in --image")
-    return {**spec, "containers": [{"image": image}]}
+_OPERATORS = [("labelSelector", "app.kubernetes.io/name in (fedjob-operator,fedjob-site-operator)")]
+_CLIENTS = [("labelSelector", f"{ROLE_LABEL}={CLIENT}")]
+_FIELDS = refusal.Fields(
+    "",
+    {
+        **refusal.CLIENT.others,
+        "queue": "",
+        "priority class": "spec.limits.pods.priorityClassNames of the SitePolicy",
+        "tolerations": "spec.limits.pods.tolerations of the SitePolicy",
+        "image": "--image",
+    },
+)
 
 
 @contextlib.asynccontextmanager
-async def reader(cluster: Connection, claim: str, folder: str, like: dict[str, Any]) -> AsyncIterator[str]:
-    """Start a pod that mounts a folder of a claim, "" for all of it, and yield its name."""
-    namespace, pod = cluster.namespace, reader_pod.of_folder(claim, folder, like)
-    what = f"create a pod that reads the claim {claim} in namespace {namespace} (create pods)"
-    _, made = await cluster.call("POST", POD.path(namespace), what, query=[("fieldManager", FIELD_MANAGER)], body=pod)
-    name = made["metadata"]["name"]
+async def reader(cluster: Connection, purpose: Purpose, image: str | None) -> AsyncIterator[str]:
+    """Start a pod like the site's clients that mounts a claim, and yield its name.
+
+    image: by default one of fedjob's own. Never that of a job, as the pod sees the files of all jobs.
+    """
+    namespace = cluster.namespace
+    policy = await _get_policy(cluster)
+    defaults = await _find_defaults(cluster, policy)
+    images = [image] if image else defaults.get("images")
+    if not images:
+        raise ClusterError(
+            f"no operator names an image to read the claim in namespace {namespace}; name one with Python in --image"
+        )
+    client = site_pod.choose_client(await list_if_allowed(cluster, JOB, namespace, _CLIENTS), purpose.job)
+    ranges = await list_if_allowed(cluster, LIMIT_RANGE, namespace)
+    pods = [
+        pod
+        for template in site_pod.templates(policy.get("spec") or {}, defaults, client)
+        for each in images
+        for pod in reader_pod.candidates(purpose, each, template, ranges)
+    ]
+    name = await temporary_pod.create(cluster, namespace, pods, ranges, _FIELDS)
     try:
-        await await_reader(cluster, namespace, name)
+        await temporary_pod.await_reader(cluster, namespace, name)
         yield name
     finally:
-        with contextlib.suppress(ApiFailure, ClusterError):  # the pod ends by itself
-            await cluster.call("DELETE", POD.path(namespace, name), "delete the reader pod")
+        await temporary_pod.delete(cluster, namespace, name)
+
+
+async def _get_policy(cluster: Connection) -> Raw:
+    """Return the SitePolicy. The claims outlive it, and can be read without access to it."""
+    try:
+        policy: Raw = await cluster.get(SITE_POLICY.path(cluster.namespace, "default"), "get the SitePolicy")
+    except ApiFailure as e:
+        if e.status not in (403, 404):
+            raise
+        return {}
+    return policy
+
+
+async def _find_defaults(cluster: Connection, policy: Raw) -> Raw:
+    """Return status.podDefaults of the policy, completed from the operator's pod.
+
+    The operator of a site in another cluster names no image there, and those of earlier releases write no such field.
+    """
+    published: Raw = (policy.get("status") or {}).get("podDefaults") or {}
+    if published.get("images"):
+        return published
+    for namespace in (cluster.namespace, _HUB_NAMESPACE):
+        if operators := await list_if_allowed(cluster, POD, namespace, _OPERATORS):
+            found = site_pod.defaults_like(operators[0], is_sites_own=namespace == cluster.namespace)
+            secrets = [*found.get("imagePullSecrets", ()), *published.get("imagePullSecrets", ())]
+            return {**found, **published, "imagePullSecrets": secrets}
+    return published

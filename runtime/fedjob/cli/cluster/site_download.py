@@ -25,7 +25,7 @@ from .client import Connection, ExecFailed
 from .errors import ApiFailure, ClusterError, StreamCut
 from .output_files import Unpacker, reserve
 from .read_file import SIZE_BYTES
-from .reader_pod import READER
+from .reader_pod import READER, Purpose
 
 Run = Callable[..., AsyncGenerator[bytes]]  # takes the arguments of `read_outputs` after TOP
 _NAMES_BYTES = 1 << 20
@@ -53,8 +53,7 @@ async def run(cluster: Connection, asked: Request) -> int:
     """Copy a job's folder; return the exit code."""
     claim = asked.claim or await _claim_of_policy(cluster)
     await cluster.get(VOLUME_CLAIM.path(cluster.namespace, claim), f"get the persistentvolumeclaim {claim}")
-    like = await site_claim.like_the_operator(cluster, asked.image or None)
-    async with site_claim.reader(cluster, claim, "", like) as pod:
+    async with site_claim.reader(cluster, Purpose(claim, asked.job), asked.image) as pod:
         return await copy(partial(_in_pod, cluster, pod), asked, claim)
 
 

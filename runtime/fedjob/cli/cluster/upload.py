@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
+from collections.abc import AsyncGenerator, Callable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
 
 from ...api.v1alpha1.names import INITIAL_FOLDER, POD, ROLE_LABEL, SERVER, UID_LABEL
 from ...objects.tensor_file import file_digest
@@ -19,9 +18,8 @@ from ..terminal import say
 from .client import ExecFailed
 from .errors import ApiFailure, ClusterError, StreamCut, Unreachable
 from .pod_files import Volume
-from .reader_pod import READER
+from .reader_pod import READER, WRITER
 
-WRITER = "writer"  # the pod's role
 _TRIES = 8  # consecutive attempts without progress, in about a minute
 _PAUSE_SECONDS = 0.5  # before the second attempt; doubles with each
 
@@ -42,6 +40,8 @@ class Damaged(ClusterError):  # noqa: N818 - a state
 
 class WritableVolume(Volume):
     """The volume of a job whose server does not run. All uploads to a job use one pod, as only one node can mount it."""
+
+    writes = True
 
     async def write(self, model: LocalModel) -> AsyncGenerator[int]:
         """Send what the volume lacks; yield how many bytes it has, first before any is sent. Raises StreamCut."""
@@ -78,30 +78,6 @@ class WritableVolume(Volume):
                 await self._remove_reader()
         await self._start_reader([("labelSelector", of_job + SERVER)])
         return self._reader
-
-    async def _admit(self, pods: Sequence[Mapping[str, Any]]) -> None:
-        await super()._admit([_writing(pod) for pod in pods])
-
-    async def _share_reader(self) -> bool:
-        return False  # it cannot write
-
-
-def _writing(reader: Mapping[str, Any]) -> dict[str, Any]:
-    """Return a pod like a reader that may write to the volume."""
-    metadata, spec = reader["metadata"], reader["spec"]
-    (container,), (volume,) = spec["containers"], spec["volumes"]
-    mounts = [{**mount, "readOnly": False} for mount in container["volumeMounts"]]
-    claim = {**volume["persistentVolumeClaim"], "readOnly": False}
-    name = metadata["generateName"].removesuffix("read-") + "load-"
-    return {
-        **reader,
-        "metadata": {**metadata, "generateName": name, "labels": {**metadata["labels"], ROLE_LABEL: WRITER}},
-        "spec": {
-            **spec,
-            "containers": [{**container, "volumeMounts": mounts}],
-            "volumes": [{**volume, "persistentVolumeClaim": claim}],
-        },
-    }
 
 
 async def _rest(model: LocalModel, held: asyncio.Future[int]) -> AsyncGenerator[bytes]:

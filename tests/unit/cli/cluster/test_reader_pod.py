@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from fedjob.cli.cluster import reader_pod
-from fedjob.cli.cluster.pod_files import _ended, _runs, _why
+from fedjob.cli.cluster.temporary_pod import _why, has_ended, runs
 
-JOB = {"metadata": {"name": "digits", "uid": "u"}, "spec": {}}
+PURPOSE = reader_pod.Purpose("claim", "digits", "u")
 RESOURCES = {"limits": {"cpu": 1, "memory": "64Gi", "ephemeral-storage": "1Gi", "nvidia.com/gpu": "1"}}
 
 
@@ -15,10 +15,13 @@ def test_a_small_reader_is_tried_before_one_like_the_server() -> None:
         "metadata": {"annotations": {"owner": "a"}},
         "spec": {"runtimeClassName": "gvisor", "containers": [server]},
     }
-    small, like = reader_pod.candidates(JOB, "claim", "image", template)
-    limits = {"cpu": "1", "memory": "256Mi", "ephemeral-storage": "1Gi"}
-    assert small["spec"]["containers"][0]["resources"]["limits"] == limits
-    assert like["spec"]["containers"][0]["resources"] == RESOURCES
+    small, _, like = reader_pod.candidates(PURPOSE, "image", template)
+    assert small["spec"]["containers"][0]["resources"]["limits"] == {"cpu": "1", "memory": "256Mi"}
+    assert like["spec"]["containers"][0]["resources"]["limits"] == {
+        "cpu": "1",
+        "memory": "64Gi",
+        "ephemeral-storage": "1Gi",
+    }
     assert "activeDeadlineSeconds" in small["spec"].keys() - like["spec"].keys()
     for pod in (small, like):
         assert (pod["spec"]["runtimeClassName"], pod["metadata"]["annotations"]["owner"]) == ("gvisor", "a")
@@ -29,7 +32,7 @@ def test_an_edited_annotation_gives_a_reader_no_rights() -> None:
     container = {"securityContext": {"privileged": True}, "envFrom": [{"secretRef": {"name": "a"}}]}
     spec = {"hostNetwork": True, "serviceAccountName": "admin", "initContainers": [container], "containers": [container] * 2,
             "volumes": [{"hostPath": {"path": "/"}}]}  # fmt: skip
-    pods = str(reader_pod.candidates(JOB, "claim", "image", {"spec": spec}))
+    pods = str(reader_pod.candidates(PURPOSE, "image", {"spec": spec}))
     assert [word for word in ("host", "admin", "privileged", "secretRef") if word in pods] == []
     assert reader_pod.recorded({"a": "not json"}, "a") == reader_pod.recorded({"a": "[]"}, "a") == {}
 
@@ -39,6 +42,6 @@ def test_a_reader_beside_a_sidecar_is_judged_by_its_own_container() -> None:
         statuses = [{"name": "proxy", "state": injected}, {"name": reader_pod.READER, "state": own}]
         return {"status": {"phase": "Running", "containerStatuses": statuses}}
 
-    assert _runs(pod({"running": {}}, {"waiting": {"reason": "CrashLoopBackOff"}}), reader_pod.READER)
-    assert _ended(pod({"terminated": {}}, {"running": {}}))
+    assert runs(pod({"running": {}}, {"waiting": {"reason": "CrashLoopBackOff"}}), reader_pod.READER)
+    assert has_ended(pod({"terminated": {}}, {"running": {}}))
     assert _why(pod({"waiting": {"reason": "ErrImagePull"}}, {"waiting": {"reason": "Other"}})).endswith("ErrImagePull")

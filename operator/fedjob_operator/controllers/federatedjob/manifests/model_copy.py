@@ -5,6 +5,8 @@ Its pod is like the server's, so that the namespace admits it, and a new volume 
 
 from __future__ import annotations
 
+from fedjob.api.helper_pod import probes_like, without_devices
+
 from .... import names
 from ....resources.initial_model import InitialModel
 from ....resources.plan import Create
@@ -21,9 +23,11 @@ def job(of: ServerContext, model: InitialModel, claim_uid: str) -> Create:
     """Return the Job. Its digest changes with the model and the claim, so that its success counts only for these."""
     tags = {**of.labels, names.ROLE_LABEL: names.COPY}
     command = ["python", "-m", "fedjob.server.initial_file", "copy", names.INITIAL_FOLDER, model.digest, _SOURCE]
+    like = server.main_container(of)
     own = {
-        **container(names.COPY, of.settings.server_image, command, server.resources(of, of.settings.server_limits)),
-        "env": environment({"PYTHONDONTWRITEBYTECODE": "1", **base_variables(of.job.spec.server.resources.limits)}),
+        **container(names.COPY, of.settings.server_image, command, without_devices(like["resources"])),
+        **probes_like(like),
+        "env": environment({"PYTHONDONTWRITEBYTECODE": "1", **base_variables({})}),
         "volumeMounts": [mount("source", _SOURCE_FOLDER), mount("state", names.STATE_FOLDER, read_only=False)],
     }
     source = {"claimName": names.base(model.job, model.job_uid), "readOnly": True}

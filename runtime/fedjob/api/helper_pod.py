@@ -1,0 +1,28 @@
+"""How the container of a helper pod is derived from that of a job, so that the same namespace admits it.  PURE"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+_PROBES: Final = ("startupProbe", "readinessProbe", "livenessProbe")
+_ALIVE: Final = {"exec": {"command": ["python", "-S", "-c", ""]}, "periodSeconds": 60, "timeoutSeconds": 60}
+
+
+def probes_like(container: Mapping[str, Any]) -> dict[str, Any]:
+    """Return a probe that always passes for each probe of a container, as an admission rule may demand them."""
+    return {probe: _ALIVE for probe in _PROBES if probe in container}
+
+
+def is_device(resource: str) -> bool:
+    """Return whether a resource is a GPU, another extended resource or huge pages, none of which a helper needs."""
+    return "/" in resource or resource.startswith("hugepages-")
+
+
+def without_devices(resources: Mapping[str, Any]) -> dict[str, dict[str, str]]:
+    """Return the requests and limits of a container, without devices."""
+    return {
+        kind: {name: str(amount) for name, amount in resources[kind].items() if not is_device(name)}
+        for kind in ("limits", "requests")
+        if resources.get(kind)
+    }
