@@ -1,0 +1,131 @@
+"""What has changed in an assignment since a person decided on it.  PURE
+
+A decision is stored with a copy of the assignment. Anyone who may edit the SiteJob can replace the copy, so it counts
+only if it has the digest of that decision.
+"""
+
+from __future__ import annotations
+
+import base64
+import difflib
+import json
+import zlib
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, Final, Literal
+
+from ..api import SiteJobSpec
+from ..api.limits import COMPARED_LINES, REVIEWED_COPY
+from ..api.v1alpha1.names import REVIEWED_ANNOTATION
+from ..policy.approval import assignment_digest
+from ..text.reveal import split_lines
+from .settings import list_settings
+from .stored import StoredJob
+
+_MOST_JSON_BYTES: Final = 2**20  # beside a larger spec, the copy could exceed the size of an object in etcd
+_CONTEXT_LINES: Final = 2
+
+
+@dataclass(frozen=True)
+class ChangedSetting:
+    """A field with another value. before, after: as JSON, None if the field is not set."""
+
+    path: str
+    before: Any
+    after: Any
+
+
+@dataclass(frozen=True)
+class DiffLine:
+    """A line of a comparison. number: in the earlier file for a removed line, else in the present file."""
+
+    change: Literal["Kept", "Removed", "Added"]
+    number: int
+    text: str
+
+
+@dataclass(frozen=True)
+class ChangedFile:
+    """A file with another text. lines: those that differ, with their neighbors; None if it is too long to compare."""
+
+    name: str
+    change: Literal["Added", "Removed", "Changed"]
+    lines: tuple[DiffLine, ...] | None
+
+
+@dataclass(frozen=True)
+class Changes:
+    """All differences between two assignments."""
+
+    settings: tuple[ChangedSetting, ...]
+    files: tuple[ChangedFile, ...]
+
+
+def encode_copy(spec: SiteJobSpec) -> str | None:
+    """Return the copy of an assignment to store with a decision, None if it is too large."""
+    text = spec.model_dump_json(exclude_defaults=True, exclude={"approval"}).encode()
+    encoded = base64.b64encode(zlib.compress(text)).decode()
+    return encoded if len(text) <= _MOST_JSON_BYTES and len(encoded) <= REVIEWED_COPY.value else None
+
+
+def find_changes(job: StoredJob) -> Changes | None:
+    """Return the changes since the decision in spec.approval; None if there are none, or if they are unknown."""
+    decided = job.spec.approval
+    if decided is None or decided.digest == job.digest:
+        return None
+    before = _decode_copy(job.annotation(REVIEWED_ANNOTATION) or "")
+    if before is None or assignment_digest(before) != decided.digest:
+        return None
+    return Changes(
+        settings=tuple(_compare_settings(before, job.spec)),
+        files=tuple(_compare_files(before.trainer.files, job.spec.trainer.files)),
+    )
+
+
+def _decode_copy(encoded: str) -> SiteJobSpec | None:
+    try:
+        text = zlib.decompressobj().decompress(base64.b64decode(encoded), _MOST_JSON_BYTES)
+        return SiteJobSpec.model_validate(json.loads(text), by_name=False)
+    except (ValueError, zlib.error, RecursionError):
+        return None
+
+
+def _compare_settings(before: SiteJobSpec, after: SiteJobSpec) -> Iterator[ChangedSetting]:
+    old = {setting.path: setting.value for setting in list_settings(before)}
+    new = {setting.path: setting.value for setting in list_settings(after)}
+    for path in new | old:
+        if _canonical(old, path) != _canonical(new, path):
+            yield ChangedSetting(path, old.get(path), new.get(path))
+
+
+def _canonical(values: Mapping[str, Any], path: str) -> str | None:
+    """Return a value as the digest sees it: Python would take true for 1."""
+    return json.dumps(values[path], sort_keys=True) if path in values else None
+
+
+def _compare_files(before: Mapping[str, str], after: Mapping[str, str]) -> Iterator[ChangedFile]:
+    lines_left = COMPARED_LINES.value
+    for name in sorted({*before, *after}):
+        if name not in after:
+            yield ChangedFile(name, "Removed", ())
+            continue
+        if before.get(name) == after[name]:
+            continue
+        change: Literal["Added", "Changed"] = "Changed" if name in before else "Added"
+        old = split_lines(before.get(name, ""))
+        new = split_lines(after[name])
+        if len(old) + len(new) > lines_left:
+            yield ChangedFile(name, change, None)
+            continue
+        lines_left -= len(old) + len(new)
+        yield ChangedFile(name, change, tuple(_compare_lines(old, new)))
+
+
+def _compare_lines(old: Sequence[str], new: Sequence[str]) -> Iterator[DiffLine]:
+    for group in difflib.SequenceMatcher(None, old, new).get_grouped_opcodes(_CONTEXT_LINES):
+        for operation, old_start, old_end, new_start, new_end in group:
+            if operation == "equal":
+                yield from (DiffLine("Kept", at + 1, new[at]) for at in range(new_start, new_end))
+                continue
+            yield from (DiffLine("Removed", at + 1, old[at]) for at in range(old_start, old_end))
+            yield from (DiffLine("Added", at + 1, new[at]) for at in range(new_start, new_end))

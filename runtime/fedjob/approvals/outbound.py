@@ -1,0 +1,171 @@
+"""What leaves a site in a job, by the job's settings and the site's policy.  PURE
+
+It summarizes docs/reference/outbound-data.md, from the same settings that the operator gives the job's client.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final
+
+from ..api import PolicySpec, SiteJobSpec
+from ..api.v1alpha1.privacy import collusion
+from ..api.v1alpha1.traits import Sends
+from ..api.v1alpha1.workflows.peer import PeerWorkflow
+from ..api.v1alpha1.workflows.statistics import Statistics
+from ..config import restrictions
+from ..policy import script_log
+from ..policy.aggregates import fewest_sites
+from ..text.formatting import plural
+
+_RESULTS: Final = {
+    Sends.UPDATE: "a model update and the number of training examples",
+    Sends.UPDATE_AND_RATES: "a model update, the number of training examples and the sum of the learning rates",
+    Sends.OWN_MODELS: "a model update and the number of training examples",
+    Sends.ACTIVATIONS: "activations, gradients and usually the labels of every batch, and model updates",
+    Sends.STATISTICS: "statistics of the data",
+    Sends.HISTOGRAMS: "histograms of every column, with counts of rows and sums of labels and gradients",
+    Sends.USER_DEFINED: "whatever the job's own workflow code asks for",
+}
+_BESIDE_RESULTS: Final = {
+    Sends.OWN_MODELS: "; at the end, this site's own model and its scores for the models of the other sites",
+    Sends.HISTOGRAMS: "; also the names of the columns, which are never masked",
+}
+
+
+@dataclass(frozen=True)
+class Statement:
+    """One aspect of what leaves the site, for people. It quotes no free text of the job."""
+
+    subject: str
+    text: str
+
+
+@dataclass(frozen=True)
+class Outbound:
+    """What leaves the site. A field is None if it depends on a policy that is unknown.
+
+    fewest_sites: behind anything that another site receives, if the server is honest.
+    statements: the same facts and the type of the results, as sentences.
+    """
+
+    is_masked: bool
+    is_noised: bool
+    fewest_sites: int
+    sends_metrics: bool | None
+    sends_error_messages: bool | None
+    sends_script_log: bool | None
+    statements: tuple[Statement, ...]
+
+
+def describe_outbound(spec: SiteJobSpec, policy: PolicySpec | None) -> Outbound:
+    """Return what leaves the site if a job runs. policy: None if it is unknown."""
+    sends_metrics, sends_error_messages, sends_script_log = _find_side_channels(spec, policy)
+    fewest = fewest_sites(spec.workflow, len(set(spec.sites)), spec.privacy).sites
+    texts = {
+        "Results": _describe_results(spec),
+        "Server": _describe_server(spec, policy),
+        "Other sites": _describe_other_sites(spec, fewest),
+        "Noise": _describe_noise(spec),
+        "Clipping": _describe_clipping(spec),
+        "Initial model": _describe_initial_model(spec),
+        "Metrics": _describe_channel(sends_metrics, "scores and logged values, without masks or noise"),
+        "Errors": _describe_errors(sends_error_messages),
+        "Script log": _describe_channel(sends_script_log, "everything that the script prints"),
+    }
+    return Outbound(
+        is_masked=spec.privacy.masks,
+        is_noised=spec.privacy.differential is not None,
+        fewest_sites=fewest,
+        sends_metrics=sends_metrics,
+        sends_error_messages=sends_error_messages,
+        sends_script_log=sends_script_log,
+        statements=tuple(Statement(subject, text) for subject, text in texts.items() if text),
+    )
+
+
+def _find_side_channels(spec: SiteJobSpec, policy: PolicySpec | None) -> tuple[bool | None, bool | None, bool | None]:
+    """Return whether metrics, error messages and the script's log leave. Without the policy, only a no is certain."""
+    limits = restrictions(spec.workflow, spec.privacy, policy)
+    if policy is not None:
+        return not limits["withhold_metrics"], not limits["withhold_words"], script_log.is_sent(policy, spec.privacy)
+    keeps_log = bool(script_log.overridden_by(PolicySpec(), spec.privacy))
+    return (
+        False if limits["withhold_metrics"] else None,
+        False if limits["withhold_words"] else None,
+        False if keeps_log else None,
+    )
+
+
+def _describe_channel(is_sent: bool | None, content: str) -> str:
+    if is_sent is None:
+        return f"unknown without the site's policy; if sent: {content}"
+    return f"sent: {content}" if is_sent else "kept at the site"
+
+
+def _describe_errors(are_sent: bool | None) -> str:
+    if are_sent is False:
+        return "messages are kept at the site; only exit codes and fixed reasons are sent"
+    return _describe_channel(are_sent, "messages and the last lines of a crashed script, which can quote records")
+
+
+def _describe_results(spec: SiteJobSpec) -> str:
+    workflow = spec.workflow
+    if isinstance(workflow, Statistics):
+        options = workflow.options
+        figures = "counts, means and variances" if workflow.rounds == 1 else "counts, means, variances and histograms"
+        columns = plural(len(options.features), "column")
+        return f"{figures} of {columns}; each figure covers at least {options.min_count} values"
+    sends = workflow.traits.sites_send
+    when = "in one round" if workflow.rounds == 1 else f"in each of {workflow.rounds:,} rounds"
+    return f"{when}, {_RESULTS[sends]}{_BESIDE_RESULTS.get(sends, '')}"
+
+
+def _describe_server(spec: SiteJobSpec, policy: PolicySpec | None) -> str:
+    workflow = spec.workflow
+    if isinstance(workflow, PeerWorkflow):
+        final = "it gets the final model" if workflow.options.publish else "it does not get the final model"
+        return f"only coordinates, as the results go to other sites; {final}"
+    if not spec.privacy.masks:
+        return "reads this site's own results (no secure aggregation)"
+
+    sites = len(set(spec.sites))
+    bounds = collusion(spec.privacy, workflow, sites)
+    summed = f"all {sites}" if workflow.traits.masks_own_sums else f"at least {bounds.least_sites}"
+    colluders = f"more than {plural(bounds.colluding_sites, 'site')}" if bounds.colluding_sites else "another site"
+    masked = "histograms" if workflow.traits.sites_send is Sends.HISTOGRAMS else "updates"
+    text = f"reads {masked} only as sums over {summed} sites (secure aggregation), unless it colludes with {colluders}"
+    if policy is not None and not policy.peers.keys:
+        text += "; the hub vouches for the other sites' keys, as none are pinned"
+    return text
+
+
+def _describe_other_sites(spec: SiteJobSpec, fewest: int) -> str:
+    if len(set(spec.sites)) == 1:
+        return ""
+    if isinstance(spec.workflow, PeerWorkflow):
+        return "read this site's own results"
+    if fewest == 1:
+        return "can receive values that come from this site alone"
+    if fewest == 2:
+        return "receive aggregates of as few as 2 sites, from which one site can infer the other's results"
+    return f"receive aggregates of at least {fewest} sites, if the server is honest"
+
+
+def _describe_noise(spec: SiteJobSpec) -> str:
+    noise = spec.privacy.differential
+    if noise is None:
+        return "none (no differential privacy)"
+    protected = "each record" if noise.unit == "Record" else "the site's data as a whole"
+    return f"differential privacy for {protected}: ε {noise.epsilon:g} at δ {noise.delta:g} over the whole job"
+
+
+def _describe_clipping(spec: SiteJobSpec) -> str:
+    clip = spec.exchange.clip
+    return "" if clip is None else f"the weights of an update are clipped to an L2 norm of {clip:g}"
+
+
+def _describe_initial_model(spec: SiteJobSpec) -> str:
+    if not spec.workflow.traits.starts_from_model or spec.privacy.differential is not None:
+        return ""
+    return "the model that the script offers at its start, if the server asks for it; never masked or clipped"

@@ -1,0 +1,57 @@
+"""Untrusted code and values, as text in which a reviewer sees every character.  PURE
+
+`sanitize` makes text harmless, and turns line ends and unusual blanks into spaces. In code, that would hide a statement
+in a comment.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+from .sanitize import one_line
+
+_LINE: Final = re.compile(r"[^\r\n]*(?:\r\n|\r|\n)|[^\r\n]+")
+_UNUSUAL: Final = re.compile(r"[^\t\x20-\x7e]")
+# Printable according to Python, yet without a glyph: variation selectors, which can encode data, and a blank.
+_WITHOUT_GLYPH: Final = re.compile("[\ufe00-\ufe0f\U000e0100-\U000e01ef\u2800]")
+
+
+def split_lines(text: str) -> list[str]:
+    """Return the lines of a file with their ends. As for Python, a carriage return alone ends a line."""
+    return _LINE.findall(text)
+
+
+def reveal(text: str) -> str:
+    """Return a text with each control, bidirectional or invisible character as a code point, such as <U+202E>.
+
+    Tabs stay. Line ends are revealed too, so the result is one line.
+    """
+    return _UNUSUAL.sub(_reveal_character, text)
+
+
+def reveal_line(line: str) -> str:
+    """Return a line of `split_lines` as `reveal` does, without an ordinary line end."""
+    return reveal(_strip_line_end(line))
+
+
+def count_hidden(text: str) -> int:
+    """Return the number of characters of a file that `reveal_line` replaces."""
+    unusual = (character for line in split_lines(text) for character in _UNUSUAL.findall(_strip_line_end(line)))
+    return sum(map(_is_hidden, unusual))
+
+
+def _strip_line_end(line: str) -> str:
+    # A shell does not continue a line whose backslash precedes a carriage return, so that one has to be seen.
+    if line.endswith("\r\n") and not line.endswith("\\\r\n"):
+        return line.removesuffix("\r\n")
+    return line.removesuffix("\n")
+
+
+def _reveal_character(found: re.Match[str]) -> str:
+    character = found[0]
+    return f"<U+{ord(character):04X}>" if _is_hidden(character) else character
+
+
+def _is_hidden(character: str) -> bool:
+    return one_line(character) != character or _WITHOUT_GLYPH.match(character) is not None
