@@ -5,7 +5,6 @@ Those modules are imported when a command runs, so that a local run neither wait
 
 from __future__ import annotations
 
-import re
 import shlex
 import sys
 from contextlib import redirect_stdout
@@ -17,7 +16,7 @@ import typer
 from ..options import BestOption, OptionalJobFile, Output, OutputOption, Overrides, choose_job_file
 from ..terminal import confirmed, emit, say
 from . import needs, site_commands
-from .options import EXIT_CODES, Context, Format, Image, JobName, Kubeconfig, Namespace
+from .options import EXIT_CODES, Context, Format, Image, JobName, Kubeconfig, Namespace, parse_duration
 from .runner import on_cluster, program, refuse
 
 if TYPE_CHECKING:
@@ -25,7 +24,6 @@ if TYPE_CHECKING:
     from .manifest import Source
 
 _PANEL = "On a cluster"
-_SECONDS = {"s": 1, "m": 60, "h": 3600}
 
 
 def register(app: typer.Typer) -> None:
@@ -261,7 +259,7 @@ def status(
 
     The job with its metrics, once it has ended: `fedjob status digits --wait -o json`
     """
-    seconds = _seconds("--timeout", timeout)
+    seconds = parse_duration("--timeout", timeout)
     if seconds is not None and not (watch or wait):
         refuse("--timeout: needs --watch or --wait")
 
@@ -300,7 +298,7 @@ def logs(
 
     Two sites, the last ten minutes: `fedjob logs digits --site hospital-a --site hospital-b --since 10m`
     """
-    seconds = _seconds("--since", since)
+    seconds = parse_duration("--since", since)
 
     async def work(cluster: Connection) -> int:
         from .logs import print_logs
@@ -418,16 +416,6 @@ def report(
         return await results.report(cluster, name, output or Path(f"{name}.html"), image)
 
     on_cluster(kubeconfig, context, namespace, work, before, needs=needs.job_files(name))
-
-
-def _seconds(option: str, given: str | None) -> int | None:
-    """Parse a duration in kubectl's format, such as 90s, 10m or 1h30m, into seconds."""
-    if given is None:
-        return None
-    parts = re.findall(r"(\d+)([smh])", given)
-    if not parts or "".join(number + unit for number, unit in parts) != given:
-        refuse(f"{option}: {given} is not a duration; use e.g. 90s, 10m or 1h30m")
-    return sum(int(number) * _SECONDS[unit] for number, unit in parts)
 
 
 __all__ = ["program", "register", "report"]

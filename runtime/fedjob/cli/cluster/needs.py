@@ -62,3 +62,9 @@ def audit_log(*, clients: bool) -> list[Right]:
     """Return the permissions to read the operator's audit log, and optionally those of the clients."""
     needed = [Right("list", "configmaps")]
     return [*needed, *site_claim()] if clients else needed
+
+
+def approvals(*, decides: bool = False) -> list[Right]:
+    """Return the permissions to review the jobs of a site, and optionally to approve and deny them."""
+    policy = Right("get", "sitepolicies.fedjob.dev", "default")
+    return [*rights("list patch" if decides else "list", "sitejobs.fedjob.dev"), policy]

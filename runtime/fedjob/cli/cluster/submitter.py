@@ -11,9 +11,8 @@ from ...policy.assignment import requested
 from ..terminal import say
 from .client import APPLY, FIELD_MANAGER, Connection
 from .errors import ApiFailure
+from .identity import look_up_user
 from .jobs import Raw
-
-_REVIEWS = "/apis/authentication.k8s.io/v1/selfsubjectreviews"
 
 
 async def apply_as_submitter(cluster: Connection, document: Raw, before: Raw | None) -> tuple[int, Raw]:
@@ -59,15 +58,10 @@ async def _without_name(cluster: Connection, document: Raw) -> tuple[int, Raw]:
 
 async def _whoami(cluster: Connection) -> str | None:
     """Return the user name by which the API server knows this client, None if it does not tell."""
-    review = {"apiVersion": "authentication.k8s.io/v1", "kind": "SelfSubjectReview"}
-    try:
-        _, answer = await cluster.call("POST", _REVIEWS, "look up your user name", body=review)
-    except ApiFailure as e:
-        if e.status not in (403, 404):
-            raise
+    user = await look_up_user(cluster)
+    if user is None:
         say("sites are told no submitter: the cluster does not answer `kubectl auth whoami`", err=True)
-        return None
-    return answer["status"]["userInfo"].get("username") or None
+    return user
 
 
 async def _apply(cluster: Connection, document: Raw, *more: tuple[str, str]) -> tuple[int, Raw]:

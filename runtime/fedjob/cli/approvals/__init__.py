@@ -1,0 +1,1 @@
+"""The commands `fedjob approvals`, `fedjob approve` and `fedjob deny`."""

@@ -1,0 +1,156 @@
+"""The options of the commands. They load `showing` and `deciding` late, which other commands do not need."""
+
+from __future__ import annotations
+
+import re
+import sys
+from typing import Annotated
+
+import typer
+
+from ...text.sanitize import one_line
+from ..cluster.options import Context, Kubeconfig, parse_duration
+from ..cluster.runner import refuse
+from ..options import Output, OutputOption
+from .place import Place
+
+_EXIT_CODES = (
+    "Exit codes: 0 success, 1 the site refuses the job despite an approval, 2 invalid option, ambiguous name or "
+    "answered with no, 3 cluster unreachable, request denied, or job not found, changed or ended, 4 recorded, but the "
+    "operator has not answered, 130 interrupted."
+)
+_LIST_EXIT_CODES = (
+    "Exit codes: 0 success, 2 invalid option or ambiguous name, 3 cluster unreachable, request denied, or site or job "
+    "not found, 130 interrupted."
+)
+_JOB_HELP = "The job's name, NAMESPACE/NAME with its namespace at the hub, or the name of its SiteJob."
+_TIMEOUT = "15s"
+_PANEL = "At a site"
+
+
+def _parse_digest(text: str) -> str:
+    # No prefix: a hub could search for two assignments that share one.
+    if not re.fullmatch("[0-9a-fA-F]{64}", text):
+        raise typer.BadParameter(f"'{one_line(text, 80)}': expected all 64 digits that `fedjob approvals JOB` prints")
+    return text.lower()
+
+
+Job = Annotated[str, typer.Argument(metavar="JOB", help=_JOB_HELP, show_default=False)]
+Namespace = Annotated[
+    str | None,
+    typer.Option("--namespace", "-n", help="Namespace of the site. Default: the context's.", show_default=False),
+]
+Full = Annotated[bool, typer.Option("--full", help="Also show the job's files and all settings, and shorten nothing.")]
+Digest = Annotated[
+    str | None,
+    typer.Option(
+        "--digest",
+        parser=_parse_digest,
+        metavar="DIGEST",
+        help="Do not ask; act only if the job still has this digest, from `fedjob approvals JOB`.",
+        show_default=False,
+    ),
+]
+Timeout = Annotated[str, typer.Option(metavar="TIME", help="How long to wait for the site's operator.")]
+
+
+def approvals(
+    job: Annotated[str | None, typer.Argument(metavar="JOB", help=_JOB_HELP, show_default=False)] = None,
+    everything: Annotated[bool, typer.Option("--all", help="Also list the jobs that do not wait.")] = False,
+    full: Full = False,
+    output: Annotated[Output, OutputOption] = "table",
+    namespace: Namespace = None,
+    context: Context = None,
+    kubeconfig: Kubeconfig = None,
+) -> None:
+    """List the jobs that wait for approval at a site, or show one job.
+
+    For one job, it shows who submitted it, its code, its data, what will leave the site, its privacy cost and its digest.
+
+    Example: `fedjob approvals -n hospital-a`
+
+    One job with its code: `fedjob approvals digits -n hospital-a --full`
+    """
+    if job is None and full:
+        refuse("--full: needs JOB, as in: fedjob approvals digits --full")
+    if job is not None and everything:
+        refuse("--all: lists jobs; remove it, or remove JOB")
+    place = Place(kubeconfig, context, namespace)
+    from . import showing
+
+    if job is None:
+        showing.show_list(place, output, everything=everything)
+    else:
+        showing.show_job(place, job, output, is_full=full)
+
+
+def approve(
+    job: Job,
+    digest: Digest = None,
+    lift_denial: Annotated[
+        bool, typer.Option("--lift-denial", help="With --digest: approve the job even if it is denied.")
+    ] = False,
+    full: Full = False,
+    timeout: Timeout = _TIMEOUT,
+    output: Annotated[Output, OutputOption] = "table",
+    namespace: Namespace = None,
+    context: Context = None,
+    kubeconfig: Kubeconfig = None,
+) -> None:
+    """Show a job that waits at a site, ask, and approve exactly what was shown. Also lifts a denial.
+
+    If the job changes in between, nothing is approved. The hub is told your Kubernetes user name. To approve a site
+    that joins a hub, use `fedjob site approve`.
+
+    Example: `fedjob approve digits -n hospital-a --full`
+    """
+    seconds = parse_duration("--timeout", timeout) or 0
+    if digest is None and not sys.stdin.isatty():
+        refuse("no terminal to ask for confirmation; pass --digest with the digest from `fedjob approvals JOB`")
+    place = Place(kubeconfig, context, namespace)
+    from . import deciding
+
+    request = deciding.Request(place, job, digest, full, seconds, output)
+    raise typer.Exit(deciding.approve(request, lifts_denial=lift_denial))
+
+
+def deny(
+    job: Job,
+    reason: Annotated[
+        str, typer.Option(metavar="TEXT", help="Why, for the job's author and the audit log.", show_default=False)
+    ],
+    digest: Digest = None,
+    yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask; deny the job as it is now.")] = False,
+    full: Full = False,
+    timeout: Timeout = _TIMEOUT,
+    output: Annotated[Output, OutputOption] = "table",
+    namespace: Namespace = None,
+    context: Context = None,
+    kubeconfig: Kubeconfig = None,
+) -> None:
+    """Show a job at a site, ask, and deny it. A running job stops, under any rule.
+
+    The hub is told the reason and your Kubernetes user name. `fedjob approve` lifts the denial.
+
+    Example: `fedjob deny digits -n hospital-a --reason "not covered by the ethics approval"`
+    """
+    seconds = parse_duration("--timeout", timeout) or 0
+    place = Place(kubeconfig, context, namespace)
+    from ...approvals.answers import check_reason
+    from . import deciding
+
+    try:
+        check_reason(reason)
+    except ValueError as e:
+        refuse(f"--reason: {e}")
+    if digest is None and not yes and not sys.stdin.isatty():
+        refuse("no terminal to ask for confirmation; pass --digest, or --yes to deny the job as it is now")
+    request = deciding.Request(place, job, digest, full, seconds, output)
+    raise typer.Exit(deciding.deny(request, reason, asks=digest is None and not yes))
+
+
+def register(app: typer.Typer) -> None:
+    """Add the commands to the CLI."""
+    app.command(epilog=_LIST_EXIT_CODES, rich_help_panel=_PANEL)(approvals)
+    app.command(epilog=_EXIT_CODES, rich_help_panel=_PANEL)(approve)
+    app.command(epilog=_EXIT_CODES, rich_help_panel=_PANEL)(deny)

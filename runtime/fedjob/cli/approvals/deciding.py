@@ -1,0 +1,233 @@
+"""`fedjob approve` and `fedjob deny`: show, ask, record the decision, and report the operator's verdict.
+
+The question is asked between two connections, as a person may read for longer than a connection or a token lasts.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import partial
+from typing import TYPE_CHECKING, Final, Literal
+
+from ...approvals import answers
+from ...approvals.review import Review, Summary, summarize
+from ...approvals.state import ACCEPTED, DENIED, NEEDS_APPROVAL, State
+from ...approvals.stored import StoredJob, UnreadableError
+from ...text.formatting import seconds_text
+from ...text.sanitize import one_line
+from ..cluster import needs
+from ..cluster.errors import EXIT_CLUSTER, ApiFailure, ClusterError, Unreachable
+from ..cluster.runner import EXIT_TIMEOUT, EXIT_USAGE, refuse
+from ..options import Output
+from ..terminal import confirmed, say
+from . import showing, site
+from .list_text import to_document
+from .place import Place
+
+if TYPE_CHECKING:
+    from ..cluster.client import Connection
+
+EXIT_REFUSED: Final = 1
+_MOST_MESSAGE_BYTES: Final = 1000
+
+Decision = Literal["Approved", "Denied"]
+# From a job, its state and the user's name.
+BuildPatch = Callable[[StoredJob, State, str | None], answers.Patch | None]
+
+
+@dataclass(frozen=True)
+class Request:
+    """The options of both commands. name: of the job. digest: the one that the user has named, if any."""
+
+    place: Place
+    name: str
+    digest: str | None
+    is_full: bool
+    timeout_seconds: int
+    output: Output
+
+
+@dataclass(frozen=True)
+class Outcome:
+    """The result of a command.
+
+    digest: that the decision is for. is_recorded: this command has changed the SiteJob.
+    was_running, had_ended: before the decision. summary: of the job afterwards; None if its SiteJob is gone.
+    """
+
+    job: str
+    decision: Decision
+    digest: str
+    is_recorded: bool
+    was_running: bool
+    had_ended: bool
+    summary: Summary | None
+
+
+def approve(request: Request, *, lifts_denial: bool) -> int:
+    """Approve a job, and return the exit code. lifts_denial: as the option says; a question can allow it too."""
+    try:
+        outcome = _approve(request, lifts_denial=lifts_denial)
+    except answers.JobRefusedError as e:
+        why = one_line(str(e), _MOST_MESSAGE_BYTES)
+        refuse(f"nothing was approved, as an approval cannot override the site's policy: {why}", EXIT_REFUSED)
+    except answers.JobEndedError:
+        refuse(f"nothing was approved: {request.name} has ended", EXIT_CLUSTER)
+    except answers.JobDeniedError:
+        how = "add --lift-denial" if request.digest else "run this command again"
+        refuse(f"nothing was approved: {request.name} has been denied; to lift the denial, {how}", EXIT_CLUSTER)
+    except answers.JobChangedError:
+        refuse(f"nothing was approved: {_explain_change(request)}", EXIT_CLUSTER)
+    return _report(request, outcome)
+
+
+def _approve(request: Request, *, lifts_denial: bool) -> Outcome:
+    if request.digest is not None:
+        digest = request.digest
+
+        def approve_named(job: StoredJob, state: State, by: str | None) -> answers.Patch | None:
+            return answers.approve(job, state, digest, by, lifts_denial=lifts_denial)
+
+        return _decide(request, None, "Approved", approve_named)
+
+    shown_job, shown = _read(request)
+    is_needed = answers.needs_approval(shown.state)
+    if is_needed:
+        action = "Lift the denial and approve" if shown.state.is_denied else "Approve"
+        _ask(request, shown, f"{action} {shown.job} at site {shown.site}? The hub is told your user name.", "approved")
+
+    def approve_shown(job: StoredJob, state: State, by: str | None) -> answers.Patch | None:
+        has_seen_denial = state.decided == shown.state.decided
+        patch = answers.approve(job, state, shown.digest, by, lifts_denial=has_seen_denial)
+        if patch is not None and not is_needed:
+            raise answers.JobChangedError  # it has begun to wait since, and the user was not asked
+        return patch
+
+    return _decide(request, shown_job, "Approved", approve_shown)
+
+
+def deny(request: Request, reason: str, *, asks: bool) -> int:
+    """Deny a job, and return the exit code. asks: show it, and ask first."""
+    shown_job = None
+    digest = request.digest
+    if asks:
+        shown_job, shown = _read(request)
+        digest = shown.digest
+        if answers.needs_denial(shown.state):
+            action = "Stop and deny" if shown.state.is_running else "Deny"
+            told = "The hub is told the reason and your user name."
+            _ask(request, shown, f"{action} {shown.job} at site {shown.site}? {told}", "denied")
+
+    def deny_job(job: StoredJob, state: State, by: str | None) -> answers.Patch | None:
+        return answers.deny(job, state, digest or job.digest, by, reason)
+
+    try:
+        outcome = _decide(request, shown_job, "Denied", deny_job)
+    except answers.JobChangedError:
+        refuse(f"nothing was denied: {_explain_change(request)}; to deny it unseen, use only --yes", EXIT_CLUSTER)
+    return _report(request, outcome)
+
+
+def _explain_change(request: Request) -> str:
+    again = request.place.write_command("approvals", request.name)
+    return f"{request.name} has changed since that review, and has another digest; review it again with: {again}"
+
+
+def _read(request: Request) -> tuple[StoredJob, Review]:
+    return request.place.run(partial(showing.read_review, name=request.name), needs.approvals(decides=True))
+
+
+def _ask(request: Request, shown: Review, question: str, participle: str) -> None:
+    """Show a job beside the question, on stderr. Exit unless the answer is yes."""
+    showing.print_review(shown, is_full=request.is_full, err=True)
+    if not confirmed(f"\n{question}"):
+        refuse(f"nothing was {participle}", EXIT_USAGE)
+
+
+def _decide(request: Request, shown_job: StoredJob | None, decision: Decision, build_patch: BuildPatch) -> Outcome:
+    """Record a decision on the SiteJob that was shown, or else on the named one. Raises AnswerError."""
+
+    async def work(cluster: Connection) -> Outcome:
+        job = shown_job or await site.find_job(cluster, request.name, request.digest)
+        try:
+            return await _record_and_wait(cluster, job, decision, build_patch, request.timeout_seconds)
+        except UnreadableError as e:
+            raise ClusterError(f"cannot read the SiteJob {job.name}: {e}") from None
+
+    return request.place.run(work, needs.approvals(decides=True))
+
+
+async def _record_and_wait(
+    cluster: Connection, job: StoredJob, decision: Decision, build_patch: BuildPatch, timeout_seconds: int
+) -> Outcome:
+    from ..cluster.identity import look_up_user
+
+    by = await look_up_user(cluster)
+    policy = await site.get_policy(cluster)
+
+    def summarize_now(current: StoredJob) -> Summary:
+        return summarize(current, policy, site.read_time(cluster))
+
+    stored, is_recorded = await site.record(cluster, job, lambda each: build_patch(each, summarize_now(each).state, by))
+    if is_recorded and by is None:
+        say("the decision is recorded without your name: the cluster does not answer `kubectl auth whoami`", err=True)
+    before = summarize_now(stored).state
+    try:
+        judged = await site.await_verdict(cluster, stored, timeout_seconds)
+    except (ApiFailure, Unreachable):
+        judged = stored  # the decision stands, which an error would hide
+    summary = None if judged is None else summarize_now(judged)
+    return Outcome(stored.job, decision, stored.digest, is_recorded, before.is_running, before.has_ended, summary)
+
+
+def _report(request: Request, outcome: Outcome) -> int:
+    """Print what was recorded and what the operator has decided. Return the exit code."""
+    verdict, code = _describe_verdict(request, outcome)
+    if request.output == "json":
+        showing.print_json(to_document(outcome))
+    say(_describe_record(outcome), err=request.output == "json")
+    say(verdict, err=request.output == "json" or code != 0)
+    return code
+
+
+def _describe_record(outcome: Outcome) -> str:
+    participle = outcome.decision.lower()
+    if outcome.is_recorded:
+        return f"{participle} {outcome.job} with digest {outcome.digest}"
+    decided = outcome.summary.state.decided if outcome.summary else None
+    if decided is not None and decided.is_current:
+        return f"{outcome.job} is already {participle}; nothing was changed"
+    return f"{outcome.job} needs no approval under the site's policy; nothing was changed"
+
+
+def _describe_verdict(request: Request, outcome: Outcome) -> tuple[str, int]:
+    """Return the operator's verdict as a line, and the exit code."""
+    summary = outcome.summary
+    if summary is None:
+        # A site in another cluster keeps the SiteJob of an ended job only for its denial.
+        is_expected = outcome.had_ended and outcome.decision == "Approved"
+        gone = "the job's SiteJob is gone, and with it the decision; if the job returns, the policy decides anew"
+        return gone, 0 if is_expected else EXIT_CLUSTER
+    state = summary.state
+    if not state.is_confirmed:
+        waited = seconds_text(request.timeout_seconds)
+        risk = ", so the script may still be running" if outcome.was_running and outcome.decision == "Denied" else ""
+        return f"the site's operator has not answered within {waited}{risk}; check that it runs", EXIT_TIMEOUT
+
+    message = one_line(state.message, _MOST_MESSAGE_BYTES)
+    if outcome.decision == "Denied" and state.reason == DENIED:
+        action = "stops the job's script" if outcome.was_running else "refuses the job"
+        return f"the site's operator {action}, and tells the hub: {message}", 0
+    if summary.digest != outcome.digest:
+        again = request.place.write_command("approvals", summary.site_job)
+        return (
+            f"the job has changed since, and its state is {state.reason}; review it again with: {again}",
+            EXIT_CLUSTER,
+        )
+    if outcome.decision == "Approved" and state.reason == ACCEPTED:
+        ended = "; the job has ended, so it runs only if its author resumes it" if state.has_ended else ""
+        return f"the site's operator accepts the job: {message}{ended}", 0
+    if outcome.decision == "Denied" or state.reason in (NEEDS_APPROVAL, DENIED):
+        return f"the decision is not in force; the site's operator reports {state.reason}: {message}", EXIT_CLUSTER
+    return f"the site's operator refuses the job despite the approval: {state.reason}: {message}", EXIT_REFUSED

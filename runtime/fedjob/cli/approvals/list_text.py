@@ -1,0 +1,67 @@
+"""The jobs of a site as a table, and any view as JSON.  PURE"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from dataclasses import asdict
+from datetime import datetime
+from typing import Any, Final
+
+from pydantic.alias_generators import to_camel
+
+from ...approvals.review import Summary
+from ...approvals.state import ACCEPTED, Submitter
+from ...policy.budgets import shown
+from ...text.formatting import seconds_text
+from ...text.reveal import reveal
+from ..cluster import table
+
+_MOST_NAME_CHARACTERS: Final = 32
+
+
+def render_list(summaries: Sequence[Summary], now: datetime) -> str:
+    """Return a row for each job. The submitter comes last, where its text cannot pass for another column."""
+    has_namesakes = len({each.job for each in summaries}) < len(summaries)
+    rows = [["JOB", "SITEJOB", "SITE", "STATE", "AGE", "WORKFLOW", "DATA", "COST", "SUBMITTER"]]
+    for each in summaries:
+        age = seconds_text(max((now - each.created).total_seconds(), 10))
+        what = [each.workflow, each.data_name or "-", _describe_cost(each)]
+        rows.append(
+            [each.job, each.site_job, each.site, _name_state(each), age, *what, _name_submitter(each.submitter)]
+        )
+    if not has_namesakes:
+        rows = [[job, *rest] for job, _, *rest in rows]
+    return table.text(rows)
+
+
+def _name_state(summary: Summary) -> str:
+    state = summary.state
+    is_approved = state.reason == ACCEPTED and state.decided is not None and state.decided.is_current
+    word = "Approved" if is_approved else state.reason
+    if state.has_ended:
+        return f"{word} (ended)"
+    return word if state.is_confirmed else f"{word} (unconfirmed)"
+
+
+def _describe_cost(summary: Summary) -> str:
+    if summary.cost is None:
+        return "unknown" if summary.why_policy_unknown else "-"
+    return "unknown" if summary.cost.epsilon is None else f"ε {shown(summary.cost.epsilon)}"
+
+
+def _name_submitter(submitter: Submitter) -> str:
+    if submitter.name is None:
+        return "unknown"
+    name = reveal(json.dumps(submitter.name[:_MOST_NAME_CHARACTERS], ensure_ascii=False))
+    rest = "…" if len(submitter.name) > _MOST_NAME_CHARACTERS else ""
+    return f"{'verified' if submitter.is_verified else 'unverified'} {name}{rest}"
+
+
+def to_document(view: Any) -> dict[str, Any]:
+    """Return a dataclass as plain values for JSON, with the names of its fields in camelCase."""
+    return asdict(view, dict_factory=_name_fields)
+
+
+def _name_fields(fields: list[tuple[str, Any]]) -> dict[str, Any]:
+    return {to_camel(name): value.isoformat() if isinstance(value, datetime) else value for name, value in fields}

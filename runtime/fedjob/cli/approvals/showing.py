@@ -1,0 +1,163 @@
+"""`fedjob approvals`: the list of a site's jobs, and the page of one."""
+
+from __future__ import annotations
+
+import json
+import os
+import sys
+from dataclasses import dataclass, field
+from datetime import datetime
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
+
+from ...approvals import answers
+from ...approvals.review import Review, Summary, review, summarize
+from ...approvals.state import NEEDS_APPROVAL, State
+from ...approvals.stored import StoredJob, StoredPolicy, UnreadableError
+from ...text.formatting import names_text, plural
+from ..cluster import needs
+from ..cluster.errors import ClusterError
+from ..options import Output
+from ..terminal import emit, say
+from . import site
+from .list_text import render_list, to_document
+from .place import Place
+from .review_text import render_review
+
+if TYPE_CHECKING:
+    from ..cluster.client import Connection
+
+_USUAL_COLUMNS: Final = 80
+_FEWEST_COLUMNS: Final = 40
+_MOST_COLUMNS: Final = 120
+
+
+@dataclass
+class _Listing:
+    """The jobs of a namespace.
+
+    unreadable: why, by the name of the SiteJob. hidden: the number of jobs that do not wait. remote_sites: those in
+    other clusters, for which the namespace has the hub's copies.
+    """
+
+    namespace: str
+    now: datetime
+    policy: StoredPolicy
+    summaries: list[Summary] = field(default_factory=list)
+    unreadable: dict[str, str] = field(default_factory=dict)
+    hidden: int = 0
+    remote_sites: set[str] = field(default_factory=set)
+
+
+def show_list(place: Place, output: Output, *, everything: bool) -> None:
+    """Print the jobs that wait at a site, the oldest first. everything: the others too."""
+    listing = place.run(partial(_read_listing, everything=everything), needs.approvals())
+    summaries = sorted(listing.summaries, key=lambda each: (each.created, each.site_job))
+    if output == "json":
+        print_json({"jobs": [to_document(each) for each in summaries], "unreadable": listing.unreadable})
+    elif summaries:
+        say(render_list(summaries, listing.now))
+    _print_notes(listing, place, everything=everything)
+    if summaries and output != "json":
+        say(f"\nreview a job with: {place.write_command('approvals', 'JOB')}", err=True)
+
+
+async def _read_listing(cluster: Connection, *, everything: bool) -> _Listing:
+    policy = await site.get_policy(cluster)
+    listing = _Listing(cluster.namespace, site.read_time(cluster), policy)
+    async for job in site.list_jobs(cluster):
+        if job.is_remote:
+            listing.remote_sites.add(job.site)
+        else:
+            _add_job(listing, job, everything=everything)
+    if not (listing.summaries or listing.unreadable or listing.hidden):
+        await site.require_site(cluster, policy)
+    return listing
+
+
+def _add_job(listing: _Listing, job: StoredJob, *, everything: bool) -> None:
+    is_settled = job.has_ended or (job.is_judged and job.condition("Accepted").get("reason") != NEEDS_APPROVAL)
+    if is_settled and not everything:
+        listing.hidden += 1
+        return
+    try:
+        summary = summarize(job, listing.policy, listing.now)
+    except UnreadableError as e:
+        listing.unreadable[job.name] = str(e)
+        return
+    if everything or summary.state.is_waiting:
+        listing.summaries.append(summary)
+    else:
+        listing.hidden += 1
+
+
+def _print_notes(listing: _Listing, place: Place, *, everything: bool) -> None:
+    """Say what the list lacks, on stderr."""
+    notes = [f"cannot read the SiteJob {name}: {why}" for name, why in listing.unreadable.items()]
+    if not (listing.summaries or listing.unreadable):
+        notes.append(f"no job {'is assigned' if everything else 'waits for approval'} in namespace {listing.namespace}")
+    if listing.hidden:
+        others = plural(listing.hidden, "other job")
+        notes.append(f"to include {others}, use: {place.write_command('approvals', '--all')}")
+    if listing.policy.why_unknown:
+        notes.append(f"the site's policy is unknown: {listing.policy.why_unknown}")
+    elif listing.policy.spec is None:
+        notes.append(f"namespace {listing.namespace} has no SitePolicy, so no job can run or be approved")
+    if listing.remote_sites:
+        notes.append(f"sites in other clusters decide there: {names_text(sorted(listing.remote_sites))}")
+    for note in notes:
+        say(note, err=True)
+
+
+def show_job(place: Place, name: str, output: Output, *, is_full: bool) -> None:
+    """Print one job, and the commands that decide on exactly this version."""
+    _, found = place.run(partial(read_review, name=name), needs.approvals())
+    if output == "json":
+        print_json(to_document(found))
+        return
+    print_review(found, is_full=is_full, err=False)
+    decided_on = (found.job, "--digest", found.digest)
+    commands = []
+    if _can_approve(found.state):
+        lifting = ["--lift-denial"] if found.state.is_denied else []
+        commands.append(f"To approve: {place.write_command('approve', *decided_on, *lifting)}")
+    if answers.needs_denial(found.state) and not found.state.has_ended:
+        commands.append(f"To deny:    {place.write_command('deny', *decided_on)} --reason TEXT")
+    if commands:
+        say("\n".join(["", *commands]))
+
+
+def _can_approve(state: State) -> bool:
+    try:
+        return answers.needs_approval(state)
+    except answers.AnswerError:
+        return False
+
+
+async def read_review(cluster: Connection, *, name: str) -> tuple[StoredJob, Review]:
+    """Return the SiteJob with this name, and its description. Raises ClusterError."""
+    job = await site.find_job(cluster, name)
+    policy = await site.get_policy(cluster)
+    try:
+        return job, review(job, policy, site.read_time(cluster))
+    except UnreadableError as e:
+        raise ClusterError(f"cannot read the SiteJob {job.name}: {e}") from None
+
+
+def print_review(found: Review, *, is_full: bool, err: bool) -> None:
+    """Print the page of a job. err: to stderr."""
+    say(render_review(found, _measure_columns(), is_full=is_full), err=err)
+
+
+def _measure_columns() -> int:
+    """Return the width of the terminal, also if the output reaches it through a pager."""
+    for stream in (sys.stdout, sys.stderr):
+        if stream.isatty():
+            columns = os.get_terminal_size(stream.fileno()).columns or _USUAL_COLUMNS
+            return min(max(columns, _FEWEST_COLUMNS), _MOST_COLUMNS)
+    return _USUAL_COLUMNS
+
+
+def print_json(document: dict[str, Any]) -> None:
+    """Print a document. All but printable ASCII is escaped, so that it is safe on a terminal."""
+    emit(json.dumps(document, indent=2) + "\n")
