@@ -12,6 +12,7 @@ from typing import Any
 
 from ...api import JobSpec
 from ...api.v1alpha1.fields import byte_count
+from ...api.v1alpha1.adoption import job_uid
 from ...api.v1alpha1.names import (
     FEDERATED_JOB,
     ROLE_LABEL,
@@ -232,7 +233,7 @@ def _place(job: Raw, claim: str) -> str:
 
 async def _claim_uid(cluster: Connection, job: Raw) -> str:
     """Return the UID of the claim of a job's server, "" if it has none."""
-    namespace, labels = job["metadata"]["namespace"], f"{UID_LABEL}={job['metadata']['uid']},{ROLE_LABEL}={SERVER}"
+    namespace, labels = job["metadata"]["namespace"], f"{UID_LABEL}={job_uid(job)},{ROLE_LABEL}={SERVER}"
     what = f"list persistentvolumeclaims in namespace {namespace}"
     found = await cluster.get(VOLUME_CLAIM.path(namespace), what, [("labelSelector", labels)])
     return next((c["metadata"]["uid"] for c in found["items"] if "deletionTimestamp" not in c["metadata"]), "")

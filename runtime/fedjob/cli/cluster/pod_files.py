@@ -10,9 +10,10 @@ import asyncio
 import contextlib
 from collections.abc import AsyncGenerator, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, ClassVar
+from typing import Any, ClassVar, Self
 
 from ...api import refusal
+from ...api.v1alpha1.adoption import job_uid
 from ...api.v1alpha1.names import (
     IMAGE_ANNOTATION,
     JOB,
@@ -100,7 +101,7 @@ class Volume:
             await asyncio.sleep(1.0)
         raise ClusterError(f"cannot run a command in pod {pod}: {why}")
 
-    async def __aenter__(self) -> Volume:
+    async def __aenter__(self) -> Self:
         return self
 
     async def __aexit__(self, *_: object) -> None:
@@ -117,7 +118,7 @@ class Volume:
 
     async def _place(self) -> tuple[str, str]:
         """Return the pod and container that mount the volume; start a temporary pod if there is none."""
-        uid = self.job["metadata"]["uid"]
+        uid = job_uid(self.job)
         query = [("labelSelector", f"{UID_LABEL}={uid},{ROLE_LABEL}={SERVER}")]
         path = POD.path(self._namespace)
         found = await self.cluster.get(path, f"list pods in namespace {self._namespace}", query)
@@ -151,7 +152,7 @@ class Volume:
         if not image:
             raise ClusterError(f"volume {claim['name']} does not record the server's image; name one with --image")
         owner = self.job["metadata"]
-        purpose = Purpose(claim["name"], owner["name"], owner["uid"], writes=self.writes)
+        purpose = Purpose(claim["name"], owner["name"], job_uid(self.job), writes=self.writes, owner_uid=owner["uid"])
         own, newest = await self._template(notes, query), await self._newest_template()
         templates = [own, newest] if newest and newest != own else [own]
         ranges = await self._list(LIMIT_RANGE)
@@ -179,7 +180,7 @@ class Volume:
 
     async def _share_reader(self) -> bool:
         """Use the pod of another command, which may be what fills the quota. Delete those whose time is over."""
-        query = [("labelSelector", f"{UID_LABEL}={self.job['metadata']['uid']},{ROLE_LABEL}={READER}")]
+        query = [("labelSelector", f"{UID_LABEL}={job_uid(self.job)},{ROLE_LABEL}={READER}")]
         for pod in await self._list(POD, query):
             if "deletionTimestamp" not in pod["metadata"]:
                 self._reader, self._shared = pod["metadata"]["name"], runs(pod, READER)

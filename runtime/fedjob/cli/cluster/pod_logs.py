@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from typing import Any
 
+from ...api.v1alpha1.adoption import job_uid
 from ...api.v1alpha1.names import POD, ROLE_LABEL, SERVER, SITE_LABEL, UID_LABEL
 from ...text.formatting import names_text
 from . import needs
@@ -71,7 +72,7 @@ class Access:
 
     async def pods(self, job: Raw) -> list[Raw]:
         """Return the current pods, oldest first."""
-        query = [("labelSelector", f"{UID_LABEL}={job['metadata']['uid']}")]
+        query = [("labelSelector", f"{UID_LABEL}={job_uid(job)}")]
         self._sent = [site["name"] for site in (job.get("status") or {}).get("sites") or () if site.get("scriptLog")]
         items: list[Raw] = []
         if self._everywhere:

@@ -46,6 +46,7 @@ class Purpose:
     """What a pod mounts, and for which job.
 
     folder: of the claim, "" for all of it. job: its name, "" for none. job_uid: of a FederatedJob that owns the pod.
+    owner_uid: its metadata.uid, if that differs because it has adopted a volume.
     """
 
     claim: str
@@ -53,6 +54,7 @@ class Purpose:
     job_uid: str = ""
     folder: str = ""
     writes: bool = False
+    owner_uid: str = ""
 
 
 def recorded(notes: Mapping[str, str], key: str) -> dict[str, Any]:
@@ -132,7 +134,8 @@ def _metadata(purpose: Purpose, like: Raw) -> dict[str, Any]:
     if purpose.job_uid:
         labels[UID_LABEL] = purpose.job_uid
         kind = {"apiVersion": FEDERATED_JOB.api_version, "kind": FEDERATED_JOB.name}
-        metadata["ownerReferences"] = [{**kind, "name": purpose.job, "uid": purpose.job_uid, "controller": True}]
+        uid = purpose.owner_uid or purpose.job_uid
+        metadata["ownerReferences"] = [{**kind, "name": purpose.job, "uid": uid, "controller": True}]
     return metadata
 
 

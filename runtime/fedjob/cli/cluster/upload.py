@@ -8,6 +8,7 @@ from collections.abc import AsyncGenerator, Callable
 from dataclasses import dataclass
 from pathlib import Path
 
+from ...api.v1alpha1.adoption import job_uid
 from ...api.v1alpha1.names import INITIAL_FOLDER, POD, ROLE_LABEL, SERVER, UID_LABEL
 from ...objects.tensor_file import file_digest
 from ...server import initial_file
@@ -68,7 +69,7 @@ class WritableVolume(Volume):
 
     async def _writer(self) -> str:
         """Return the running pod, also that of a command that was killed; start one if there is none."""
-        of_job = f"{UID_LABEL}={self.job['metadata']['uid']},{ROLE_LABEL}="
+        of_job = f"{UID_LABEL}={job_uid(self.job)},{ROLE_LABEL}="
         self._reader = ""
         for pod in await self._list(POD, [("labelSelector", of_job + WRITER)]):
             if "deletionTimestamp" not in pod["metadata"]:
