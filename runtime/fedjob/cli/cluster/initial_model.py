@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Any
 
 from ...api import JobSpec
-from ...api.v1alpha1.fields import byte_count
 from ...api.v1alpha1.adoption import job_uid
+from ...api.v1alpha1.fields import byte_count
 from ...api.v1alpha1.names import (
     FEDERATED_JOB,
     ROLE_LABEL,
