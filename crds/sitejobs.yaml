@@ -1233,8 +1233,8 @@ spec:
                     - Approved
                     - Denied
                   digest:
-                    description: 'Digest of the approved or denied assignment: all 64 digits, from the message of the Accepted condition. A changed
-                      assignment needs a new decision. Allowed: hexadecimal digits.'
+                    description: 'Digest of the approved or denied assignment: all 64 digits, from `fedjob approvals` or the message of the Accepted
+                      condition. A changed assignment needs a new decision. Allowed: hexadecimal digits.'
                     type: string
                     minLength: 8
                     maxLength: 64

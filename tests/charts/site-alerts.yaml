@@ -62,7 +62,9 @@ tests:
         eval_time: 7m
         exp_alerts:
           - exp_labels: {severity: warning, namespace: fedjob, site_namespace: fedjob, site: a}
-            exp_annotations: {summary: A job has waited for approval at site a for 1h 2m 0s.}
+            exp_annotations:
+              summary: A job has waited for approval at site a for 1h 2m 0s.
+              description: Review the waiting jobs with `fedjob approvals -n fedjob`.
       - {alertname: FedjobApprovalWaiting, eval_time: 9m, exp_alerts: []}
 
   - name: certificates run out, a client stays away, and the operator restarts again and again

@@ -44,6 +44,7 @@ groups:
         labels: {severity: warning, namespace: "{{ $labels.site_namespace }}"}
         annotations:
           summary: A job has waited for approval at site {{ $labels.site }} for {{ $value | humanizeDuration }}.
+          description: Review the waiting jobs with `fedjob approvals -n {{ $labels.site_namespace }}`.
       - alert: FedjobAuditLogNearlyFull
         expr: max by (site_namespace) (last_over_time(fedjob_site_audit_log_usage_ratio{site_namespace="fedjob"}[5m])) >= 0.8
         labels: {severity: warning, namespace: "{{ $labels.site_namespace }}"}

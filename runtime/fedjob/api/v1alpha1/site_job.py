@@ -107,8 +107,8 @@ class Approval(Part):
         max_length=64,
         pattern=r"^[0-9a-f]+$",
         title="hexadecimal digits",
-        description="Digest of the approved or denied assignment: all 64 digits, from the message of the "
-        "Accepted condition. A changed assignment needs a new decision.",
+        description="Digest of the approved or denied assignment: all 64 digits, from `fedjob approvals` or "
+        "the message of the Accepted condition. A changed assignment needs a new decision.",
     )
     by: str | None = Field(default=None, max_length=253, title="text", description="Name of the person who decided.")
 
