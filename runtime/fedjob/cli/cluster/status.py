@@ -61,7 +61,9 @@ async def until_the_end(cluster: Connection, job: Raw, screen: Console, *, watch
         async for latest in changes(cluster, job):
             tell(latest)
             if (end := verdict(latest)) is not None:
-                say(f"{latest['metadata']['name']}: {one_line(end[1])}", err=True)
+                is_on_screen = watch and screen.is_terminal and not end[0]
+                outcome = "Failed" if is_on_screen else one_line(end[1])
+                say(f"{latest['metadata']['name']}: {outcome}", err=True)
                 for step in next_steps.lines(latest):
                     say(step, err=True)
                 return 0 if end[0] else 1

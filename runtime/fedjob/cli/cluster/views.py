@@ -6,7 +6,7 @@ Functions turn a FederatedJob, as the API server returns it, into text. No fact 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from rich.console import Group, RenderableType
@@ -19,6 +19,7 @@ from ...telemetry import contribution, privacy
 from ...telemetry.records import Contribution, InitialModel, PrivacyStatus, from_json
 from ...text.formatting import bytes_text, count_text, plural, seconds_text, warning_text
 from ...text.sanitize import one_line
+from .repetition import Shown
 
 Raw = Mapping[str, Any]
 
@@ -72,6 +73,21 @@ def obstacles(job: Raw) -> list[Obstacle]:
     return found
 
 
+def _obstacles_below_sites(job: Raw, *, remedies: bool) -> list[Obstacle]:
+    """Return the obstacles without what the sites or earlier obstacles state. remedies: the view shows those too."""
+    shown = Shown()
+    for site in _sites(job):
+        shown.add(*_cause(site))
+    for reason in _troubled_sites(_sites(job)) if remedies else ():
+        shown.add(reason, "", _site_remedy(reason, ended=_has_ended(job)))
+    found = []
+    for obstacle in obstacles(job):
+        todo = "" if shown.has_remedy(obstacle.remedy) else obstacle.remedy
+        found.append(replace(obstacle, message=shown.shorten(obstacle.message), remedy=todo))
+        shown.add(obstacle.reason, obstacle.message, obstacle.remedy if remedies else "")
+    return found
+
+
 def remedy(kind: str, reason: str, conditions: Mapping[str, Condition] = JOB_CONDITIONS, *, ended: bool = False) -> str:
     """Return the remedy for a condition's reason; "" if there is none or a newer version added the reason."""
     found = conditions[kind].reasons.get(reason) if kind in conditions else None
@@ -102,15 +118,15 @@ def line(job: Raw) -> str:
 
 def lines(before: Raw | None, now: Raw) -> list[str]:
     """Return the changes between two versions of a job, one line each."""
-    known = {obstacle.text for obstacle in obstacles(before)} if before is not None else set()
     told = [] if before is not None and _gist(before) == _gist(now) else [line(now)]
-    told += [obstacle.text for obstacle in obstacles(now) if obstacle.text not in known]
-    said = _warnings(before or {})
-    told += [text for key, text in _warnings(now).items() if key not in said]
     old = {site["name"]: _standing(site) for site in _sites(before or {})}
-    return told + [
+    told += [
         f"site {site['name']} {_standing(site)}" for site in _sites(now) if old.get(site["name"]) != _standing(site)
     ]
+    known = {obstacle.text for obstacle in _obstacles_below_sites(before or {}, remedies=False)}
+    told += [each.text for each in _obstacles_below_sites(now, remedies=False) if each.text not in known]
+    said = _warnings(before or {})
+    return told + [text for key, text in _warnings(now).items() if key not in said]
 
 
 def _warnings(job: Raw) -> dict[tuple[str, str], str]:
@@ -140,7 +156,7 @@ def render(job: Raw) -> RenderableType:
         parts += [Text(""), _site_table(sites), *_site_remedies(job, sites)]
     if protected := _privacy(job):
         parts += [Text(""), *(Text(one_line(line)) for line in protected)]
-    if found := obstacles(job):
+    if found := _obstacles_below_sites(job, remedies=True):
         parts += [Text(""), *(_obstacle(obstacle) for obstacle in found)]
     if warnings := _warnings(job):
         parts += [Text(""), *(Text(text, style="yellow") for text in warnings.values())]
@@ -242,6 +258,7 @@ def _site_table(sites: list[Raw]) -> Table:
     for header in own:
         table.add_column(header, justify="right", no_wrap=True)
     table.add_column("why", overflow="fold")
+    whys = _distinct_whys(sites)
     for at, site in enumerate(sites):
         state = _state(site)
         cells = [Text(site["name"]), Text(state, style=_STYLES.get(state, "bold red"))]
@@ -249,19 +266,36 @@ def _site_table(sites: list[Raw]) -> Table:
             cells.append(Text(count_text(site["examples"]) if site.get("examples") else ""))
         if restarts:
             cells.append(Text(str(site["restarts"]) if site.get("restarts") else "", style="yellow"))
-        table.add_row(*cells, *(texts[at] for texts in own.values()), Text(_why(site)))
+        table.add_row(*cells, *(texts[at] for texts in own.values()), Text(whys[at]))
     return table
 
 
-def _site_remedies(job: Raw, sites: Sequence[Raw]) -> list[Text]:
-    """Return the remedies for sites that do not run, one line per reason."""
+def _distinct_whys(sites: Sequence[Raw]) -> list[str]:
+    """Return each site's cause, or the name of the first site with the same one."""
+    first: dict[str, str] = {}
+    found = []
+    for site in sites:
+        why = _why(site)
+        _, message = _cause(site)
+        found.append(f"same as {first[why]}" if message and why in first else why)
+        first.setdefault(why, site["name"])
+    return found
+
+
+def _troubled_sites(sites: Sequence[Raw]) -> dict[str, list[str]]:
+    """Return the names of the sites that do not run, by reason."""
     troubled: dict[str, list[str]] = {}
     for site in sites:
         if site.get("state") != "Running" and site.get("reason"):
             troubled.setdefault(site["reason"], []).append(site["name"])
+    return troubled
+
+
+def _site_remedies(job: Raw, sites: Sequence[Raw]) -> list[Text]:
+    """Return the remedies for sites that do not run, one line per reason."""
     return [
         Text(f"  → {', '.join(names[:4])}{' …' if len(names) > 4 else ''}: {text}", style="cyan")
-        for reason, names in troubled.items()
+        for reason, names in _troubled_sites(sites).items()
         if (text := _site_remedy(reason, ended=_has_ended(job)))
     ]
 
@@ -285,13 +319,18 @@ def _state(site: Raw) -> str:
 
 
 def _why(site: Raw) -> str:
+    return ": ".join(part for part in _cause(site) if part)
+
+
+def _cause(site: Raw) -> tuple[str, str]:
+    """Return the reason and the message to show for a site; either may be ""."""
     if site.get("state") == "Running":
         last_failure = site.get("message") if site.get("training") == "Lost" else ""
-        return one_line(site.get("trainingMessage") or last_failure or "")
+        return "", one_line(site.get("trainingMessage") or last_failure or "")
     reason = site.get("reason") or ""
     if reason in ("", "NotStarted", "Pending", "Suspended", "Succeeded") and not site.get("message"):
-        return ""
-    return one_line(": ".join(part for part in (reason, site.get("message") or "") if part))
+        return "", ""
+    return one_line(reason), one_line(site.get("message") or "")
 
 
 def _obstacle(obstacle: Obstacle) -> Text:
