@@ -160,9 +160,16 @@ def site_job(job: str, uid: str, site: str) -> str:
     return f"{name[:46].rstrip('-')}-{digest(f'{uid}/{site}', 10)}"
 
 
-def client_job(site_job: str, run: int) -> str:
-    """Return the name of the Job for a run of a site's script."""
-    return f"{site_job}-c{run}"
+def client_job(site_job: str, run: int, nodes: int = 1) -> str:
+    """Return the name of the Job for a run of a site's script.
+
+    The name must be a DNS label, with the index of each pod if there are several. After many runs, it is shortened.
+    """
+    name = f"{site_job}-c{run}"
+    index = f"-{nodes - 1}" if nodes > 1 else ""
+    if len(name + index) <= 63:
+        return name
+    return f"{site_job[:46].rstrip('-')}-{digest(name, 12)}"
 
 
 def enrolment_host(trust_domain: str) -> str:

@@ -777,3 +777,13 @@ def test_a_server_and_its_initial_model_see_no_gpu() -> None:
 def test_ranks_write_their_first_error_to_the_termination_message(several: dict[str, int]) -> None:
     [variables] = variables_of(client.job(at(trainer={"files": {"train.py": ""}, **several}), 1))
     assert variables["FEDJOB_TERMINATION_FILE"] == "/dev/termination-log"
+
+
+@pytest.mark.parametrize("nodes", [1, 2, 64])
+def test_the_names_of_a_sites_jobs_stay_valid_after_any_number_of_runs(nodes):
+    longest = names.site_job("j" * 40, UID, "s" * 63)
+    found = [names.client_job(longest, run, nodes) for run in (9, 99, 100, 101, 10_000, 10_001, 2**63)]
+    index = f"-{nodes - 1}" if nodes > 1 else ""
+    assert max(len(name + index) for name in found) <= 63
+    assert len(set(found)) == len(found)
+    assert found[0] == f"{longest}-c9"

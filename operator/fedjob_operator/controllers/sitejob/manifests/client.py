@@ -213,7 +213,7 @@ def job(at: ClientContext, run: int) -> Create:
     marks, notes = (
         (SCRAPED_TAGS, scraped_notes(at.settings)) if at.policy.metrics.scrape_from else ({}, UNSCRAPED_NOTES)
     )
-    name = names.client_job(at.owner.name, run)
+    name = names.client_job(at.owner.name, run, at.spec.trainer.nodes)
     spec: dict[str, Any] = {
         "backoffLimit": 0,
         "completions": at.spec.trainer.nodes,
