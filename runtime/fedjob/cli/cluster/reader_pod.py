@@ -11,6 +11,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
+from ...api import pod_resources
 from ...api.helper_pod import probes_like
 from ...api.v1alpha1.names import (
     FEDERATED_JOB,
@@ -24,7 +25,6 @@ from ...api.v1alpha1.names import (
     UID_LABEL,
     USER,
 )
-from . import pod_resources
 
 Raw = Mapping[str, Any]
 

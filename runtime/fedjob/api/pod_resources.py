@@ -1,4 +1,4 @@
-"""Requests and limits of a temporary pod, within the LimitRanges of its namespace.  PURE"""
+"""Requests and limits of a helper pod, within the LimitRanges of its namespace.  PURE"""
 
 from __future__ import annotations
 
@@ -7,8 +7,8 @@ from collections.abc import Mapping, Sequence
 from decimal import Decimal
 from typing import Any, Final
 
-from ...api.helper_pod import is_device, without_devices
-from ...api.quantity import number
+from .helper_pod import is_device, without_devices
+from .quantity import number
 
 Raw = Mapping[str, Any]
 Resources = dict[str, dict[str, str]]
