@@ -46,6 +46,7 @@ def _parser() -> argparse.ArgumentParser:
     add("--watch-namespaces", default="", help="namespaces to watch, separated by commas; default: all")
     add("--runtime-image", default="", help="default image of training scripts; required for the hub")
     add("--server-image", default="", help="image of the jobs' servers; default: --runtime-image")
+    add("--archive-image", default="", help="image of the pods that archive audit logs; default: --server-image")
     add("--trust-domain", default="fedjob.local", help="SPIFFE trust domain of the certificates")
     add("--hub-url", default="", help="https://HOST:PORT to which servers report progress; default: no reports")
     add("--hub-name", default="", help="DNS name in the certificate of --hub-url; default: its host")
@@ -180,6 +181,7 @@ def read(arguments: Sequence[str]) -> tuple[Settings, Ports, str]:
         namespace=given.namespace,
         runtime_image=given.runtime_image,
         server_image=given.server_image or given.runtime_image,
+        archive_image=given.archive_image or given.server_image or given.runtime_image,
         identity=given.identity,
         controllers=controllers,
         namespaces=_names(given.watch_namespaces) or ((given.namespace,) if controllers == {SITE} else ()),

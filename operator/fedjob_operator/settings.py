@@ -101,6 +101,7 @@ class Settings:
 
     namespace: the operator's own, with its Lease, its CA and the FederatedSites.
     runtime_image: default image of scripts. server_image: image of servers.
+    archive_image: image of the pods that archive audit logs.
     namespaces: the watched namespaces; empty for all.
     gateway: host:port at which sites in other clusters reach the hub, "" without such sites.
     site_chart: the chart that such sites install, for their invitations.
@@ -130,6 +131,7 @@ class Settings:
     runtime_image: str
     identity: str
     server_image: str = "localhost/fedjob-server"
+    archive_image: str = "localhost/fedjob-server"
     controllers: frozenset[str] = frozenset({HUB, SITE})
     namespaces: tuple[str, ...] = ()
     trust_domain: str = "fedjob.local"
