@@ -74,7 +74,7 @@ class Submitter:
 
 
 def decide_without_person(job: StoredJob, policy: PolicySpec | None, now: datetime) -> Decision:
-    """Return the policy's decision on a job that nobody has approved or denied, as if no budget were spent."""
+    """Return the policy's decision on a job without its approval or denial, as if no budget were spent."""
     return decide(policy, job.spec.model_copy(update={"approval": None}), now, created=job.created)
 
 

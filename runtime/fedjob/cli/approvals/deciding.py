@@ -207,7 +207,7 @@ def _describe_verdict(request: Request, outcome: Outcome) -> tuple[str, int]:
     if summary is None:
         # A site in another cluster keeps the SiteJob of an ended job only for its denial.
         is_expected = outcome.had_ended and outcome.decision == "Approved"
-        gone = "the job's SiteJob is gone, and with it the decision; if the job returns, the policy decides anew"
+        gone = "the job's SiteJob is gone, and with it the decision; if the job returns, the policy judges it again"
         return gone, 0 if is_expected else EXIT_CLUSTER
     state = summary.state
     if not state.is_confirmed:

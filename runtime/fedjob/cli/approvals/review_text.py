@@ -117,7 +117,7 @@ def _describe_submitter(page: Page, submitter: Submitter) -> str:
         return f"verified by a token of issuer {submitter.issuer}: {page.format_value(submitter.name)}"
     token = " (the job has a token, but no rule has verified it)" if submitter.has_token else ""
     if submitter.name is None:
-        return f"UNKNOWN{token}: the hub names nobody"
+        return f"UNKNOWN{token}: the hub names no submitter"
     return f"NOT VERIFIED{token}: the hub claims {page.format_value(submitter.name)}"
 
 
