@@ -24,7 +24,7 @@ from .answers import Answers
 from .clock import Clock
 from .deliveries import Deliveries
 from .dispatcher import Dispatcher
-from .events import Revoke
+from .events import Hold, Revoke
 from .in_flight import InFlight
 from .key_cards import KeyCards
 from .limits import Limits
@@ -299,8 +299,12 @@ class Coordinator:
         self.dispatcher.handle(Revoke(sites))
 
     def hold(self, *, held: bool) -> None:
-        """Stop all deadlines while a queue or an approval holds back sites that the job needs; resume them after."""
+        """Stop all deadlines while the job waits for sites that it needs; resume them after.
+
+        Raises OSError if a full disk delays the record.
+        """
         self._monitor.hold(held=held)
+        self.dispatcher.handle(Hold(held))
 
     def interrupt(self) -> None:
         """Make the workflow's thread raise Interrupted in its next wait."""

@@ -51,6 +51,13 @@ class Revoke:
 
 
 @dataclass(frozen=True)
+class Hold:
+    """The hub says whether the job waits for sites that it needs. Meanwhile, no site is late or lost."""
+
+    is_held: bool
+
+
+@dataclass(frozen=True)
 class Begin:
     """The workflow or a site sends a task.
 
@@ -107,7 +114,9 @@ class Lost:
     sites: tuple[str, ...]
 
 
-Event = Connect | Disconnect | Farewell | Revoke | Begin | Ask | Announce | Result | Cancel | Lost | JobResult | None
+Event = (
+    Connect | Disconnect | Farewell | Revoke | Hold | Begin | Ask | Announce | Result | Cancel | Lost | JobResult | None
+)
 """JobResult: the job has ended. None: time has passed."""
 
 

@@ -38,6 +38,7 @@ from .events import (
     Effect,
     Event,
     Farewell,
+    Hold,
     Journal,
     Log,
     Lost,
@@ -90,6 +91,7 @@ class Machine:
         self._sent: set[TaskKey] = set()  # tasks that sites have sent, or begun to send, in the open rounds
         self._noted = now  # when an entry was last journalled
         self._arrivals = 0  # the highest of `TaskState.arrivals`
+        self._is_held = False
         self._effects: list[Effect] = []
 
     def handle(self, event: Event, now: float) -> Sequence[Effect]:
@@ -97,9 +99,13 @@ class Machine:
 
         For None, the last effect is a Wait until the next call with None is due.
         """
+        if self._is_held and self.end is None:
+            self._restart_timers(now)
         match event:
             case None:
                 self._look(now)
+            case Hold():
+                self._hold(event, now)
             case Connect():
                 self._connect(event, now)
             case Disconnect():
@@ -465,8 +471,32 @@ class Machine:
         if now - self._noted >= _TICK_SECONDS:
             for number in self._began:
                 self._journal(number, "tick")
+            if self._is_held:
+                self._note_new_deadlines()
             self._noted = now
         self._effects.append(Wait(due))
+
+    def _hold(self, event: Hold, now: float) -> None:
+        """Begin or end a wait. After it, open tasks have their whole time again, as the scripts may start anew."""
+        if event.is_held != self._is_held:
+            self._is_held = event.is_held
+            self._restart_timers(now)
+            self._note_new_deadlines()
+
+    def _restart_timers(self, now: float) -> None:
+        """Count the deadlines of the open tasks, and the absence of each site, from now."""
+        for task in self._list_open_tasks():
+            task.since = self.elapsed(task.key.round, now)
+        for site in self.sites.values():
+            site.gone_since = now
+
+    def _note_new_deadlines(self) -> None:
+        """Journal that the open tasks begin again without losing a result, since the hub may stop a waiting server."""
+        for task in self._list_open_tasks():
+            self._journal(task.key.round, "lost", ask=task.key.entry, sites=[])
+
+    def _list_open_tasks(self) -> list[TaskState]:
+        return [task for task in self.tasks.values() if task.rule and not task.closed]
 
     def running(self, task: TaskState, now: float) -> float:
         """Return for how long a task has run, in seconds."""

@@ -169,7 +169,8 @@ def _heed(run: JobRun, calls: OpenCalls, answer: hub_reporter.HubReply) -> None:
             coordinator.revoke(answer.revoked)
         _refuse_revoked(run, calls)
     coordinator.pausing |= answer.pause
-    coordinator.hold(held=answer.waiting)
+    with contextlib.suppress(OSError):  # a full disk delays only the record
+        coordinator.hold(held=answer.waiting)
     for site in set(answer.gone) & set(coordinator.clients):
         why = answer.gone[site]
         with contextlib.suppress(OSError):  # a full disk; the next reply repeats it

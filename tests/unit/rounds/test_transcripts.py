@@ -27,6 +27,7 @@ from fedjob.rounds.events import (
     Effect,
     Event,
     Farewell,
+    Hold,
     Journal,
     Log,
     Lost,
@@ -119,6 +120,7 @@ class Play:
             r"(\w+) says late (\w+: .+)": lambda s, t: Farewell(s, why(t), False, f"{s}#1"),
             r"(\w+) departs with (\w+: .+)": lambda s, t: Farewell(s, why(t), True, stream(s)),
             r"the hub says that (\w+) departed with (\w+: .+)": lambda s, t: Farewell(s, why(t), True, None),
+            r"the hub (holds|releases) the job": lambda verb: Hold(verb == "holds"),
             r"the hub revokes ([\w ]+)": lambda s: Revoke(frozenset(s.split())),
             rf"ask {TASK} of ([\w ]+?): (.+)": lambda k, s, rule: self.begin(
                 key(k), s, dict(each.split(" ", 1) for each in rule.split(", "))
