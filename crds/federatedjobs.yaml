@@ -1935,8 +1935,8 @@ spec:
                 format: int64
                 minimum: 0
               waitingTime:
-                description: 'Time at which the job began to wait for sites that the quorum needs and that are in a queue or lack approval. Allowed:
-                  an RFC 3339 time, such as 2026-01-31T12:00:00Z.'
+                description: 'Time at which the job began to wait for sites that the quorum needs: for their administrators, their queues, or
+                  other jobs. Allowed: an RFC 3339 time, such as 2026-01-31T12:00:00Z.'
                 type: string
                 minLength: 20
                 maxLength: 35
@@ -2272,7 +2272,7 @@ spec:
                     description: Whether the server is ready.
                     type: boolean
                   released:
-                    description: Whether the server has been ready in this attempt, so that the sites may start.
+                    description: Whether the server has been ready since the job last had no pods, so that the sites may start.
                     type: boolean
                   restarts:
                     description: Number of restarts of the server.

@@ -110,8 +110,8 @@ server:
   # Default StorageClass of the servers' volumes. Empty: the cluster's default. Required on clusters without
   # a default, such as EKS.
   storageClassName: ""
-  # Seconds before a server's pod is removed while all sites of its job are queued again, as after a
-  # preemption. Its volume is kept. The pod is not created before the first site is admitted.
+  # Seconds for which a job keeps its server and its other sites' pods while it waits for an approval, a suspended
+  # site or a site's queue. Its volume is kept, and the job continues when the wait ends.
   idleSeconds: 600
   # What a job may request for its server, and whose code may create an initial model on the hub. A job that
   # requests more waits with the reason ServerNotAllowed, whose message names the value to change here. In

@@ -86,7 +86,7 @@ def _parser() -> argparse.ArgumentParser:
         "--server-idle-seconds",
         type=float,
         default=600.0,
-        help="how long a server keeps its pod while all its sites are queued",
+        help="how long a job keeps its pods while it waits for an approval, a suspended site or a queue",
     )
     add("--compatibility-version", choices=("0.1",), help="earlier version whose defaults and reasons new jobs get")
     add("--workers", type=int, default=8, help="concurrent reconciles")

@@ -122,7 +122,7 @@ class Settings:
     bounds: limits for the servers of jobs. tracking: where they may send metrics.
     node_lost_seconds: how long a pod stays on a lost node before it is evicted.
     finish_grace_seconds: how long sites may keep running after a complete job.
-    server_idle_seconds: how long a server keeps its pod while all its sites wait for admission.
+    server_idle_seconds: how long a job keeps its pods while it waits for people or a queue at a site.
     compatibility_version: the earlier version whose defaults and reasons new jobs get, "" for none.
     submitter_policy: name of the admission policy that verifies the submitters of jobs, "" for none.
     """

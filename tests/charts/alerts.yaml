@@ -30,6 +30,9 @@ tests:
       - {series: 'fedjob_job_condition{namespace="sys", job_namespace="t", federated_job="rests", type="QuorumReached", status="False", reason="WaitingForSites"}', values: 1x60}
       - {series: 'fedjob_job_condition{namespace="sys", job_namespace="t", federated_job="new", type="Accepted", status="False", reason="SiteNotApproved"}', values: 1x5 0x54}
       - {series: 'fedjob_job_condition{namespace="sys", job_namespace="t", federated_job="queued", type="Admitted", status="False", reason="WaitingForTurn"}', values: 1x60}
+      - {series: 'fedjob_job_condition{namespace="sys", job_namespace="t", federated_job="in-line", type="ServerReady", status="False", reason="NoSiteYet"}', values: 1x60}
+      - {series: 'fedjob_job_condition{namespace="sys", job_namespace="t", federated_job="in-line", type="QuorumReached", status="False", reason="WaitingForSites"}', values: 1x60}
+      - {series: 'fedjob_job_condition{namespace="sys", job_namespace="t", federated_job="in-line", type="SitesAvailable", status="False", reason="WaitingForSite"}', values: 1x60}
       - {series: 'fedjob_job_server_restarts{namespace="sys", job_namespace="t", federated_job="j"}', values: 0x30 1x29}
       - {series: 'fedjob_server_state{job_namespace="t", federated_job="j", state="Running"}', values: 1x60}
       - {series: 'fedjob_server_site_connected{job_namespace="t", federated_job="j", site="a"}', values: 1x20 0x5 1x34}
@@ -152,6 +155,8 @@ tests:
       - {series: 'fedjob_job_condition{namespace="sys", job_namespace="t", federated_job="j", type="Progressing", status="False", reason="RoundOverdue"}', values: 1x60}
       - {series: 'fedjob_job_condition{namespace="sys", job_namespace="t", federated_job="j", type="Progressing", status="False", reason="Stalled"}', values: 1x60}
       - {series: 'fedjob_job_condition{namespace="sys", job_namespace="t", federated_job="k", type="ServerReady", status="False", reason="ImagePull"}', values: 1x60}
+      - {series: 'fedjob_job_condition{namespace="sys", job_namespace="t", federated_job="unapproved", type="ServerReady", status="False", reason="NoSiteYet"}', values: 1x60}
+      - {series: 'fedjob_job_condition{namespace="sys", job_namespace="t", federated_job="unapproved", type="QuorumReached", status="False", reason="WaitingForSites"}', values: 1x60}
       - {series: 'fedjob_job_condition{namespace="sys", job_namespace="t", federated_job="j", type="ServerReady", status="True", reason="Ready"}', values: 1x60}
       - {series: 'fedjob_job_condition{namespace="sys", job_namespace="t", federated_job="j", type="QuorumReached", status="False", reason="WaitingForSites"}', values: 1x60}
       - {series: 'fedjob_job_condition{namespace="sys", job_namespace="t", federated_job="j", type="Degraded", status="True", reason="SiteFailed"}', values: 1x60}
@@ -176,7 +181,7 @@ tests:
           - {labels: '{alertname="FedjobJobStalled", severity="warning"}', value: 1}
           - {labels: '{alertname="FedjobServerNotReady", severity="warning"}', value: 1}
           - {labels: '{alertname="FedjobServerRestarts", severity="warning"}', value: 1}
-          - {labels: '{alertname="FedjobWaitsForSites", severity="warning"}', value: 1}
+          - {labels: '{alertname="FedjobWaitsForSites", severity="warning"}', value: 2}
           - {labels: '{alertname="FedjobSiteOut", severity="warning"}', value: 1}
           - {labels: '{alertname="FedjobSiteDisconnected", severity="warning"}', value: 1}
           - {labels: '{alertname="FedjobRoundLate", severity="warning"}', value: 1}

@@ -138,7 +138,7 @@ groups:
       - alert: FedjobServerNotReady
         expr: |
           max by (job_namespace, federated_job, reason)
-            (fedjob_job_condition{type="ServerReady", status="False", reason!~"Finished|NotStarted"}) == 1
+            (fedjob_job_condition{type="ServerReady", status="False", reason!~"Finished|NotStarted|NoSiteYet"}) == 1
         for: 15m
         labels: {severity: warning, namespace: "{{ $labels.job_namespace }}"}
         annotations:
@@ -153,7 +153,8 @@ groups:
       - alert: FedjobWaitsForSites
         expr: |
           max by (job_namespace, federated_job) (fedjob_job_condition{type="QuorumReached", reason="WaitingForSites"}) == 1
-            and on (job_namespace, federated_job) fedjob_job_condition{type="ServerReady", status="True"} == 1
+            and on (job_namespace, federated_job) fedjob_job_condition{type="ServerReady", reason=~"Ready|NoSiteYet"} == 1
+            unless on (job_namespace, federated_job) fedjob_job_condition{type="SitesAvailable", status="False"} == 1
         for: 15m
         labels: {severity: warning, namespace: "{{ $labels.job_namespace }}"}
         annotations:

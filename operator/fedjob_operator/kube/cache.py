@@ -51,6 +51,7 @@ from ..resources.observed import (
 from ..resources.site_key import SiteKey
 from ..resources.usage import seconds
 from ..settings import HUB, SITE
+from .standings import Standings
 
 Place = tuple[str, str, str]  # kind, namespace, name
 File = tuple[str, str, str]  # UID of the FederatedJob, role, site; for SiteJobs the role is _ASSIGNED
@@ -110,6 +111,7 @@ class Store:
     _files: defaultdict[File, set[Place]] = field(default_factory=lambda: defaultdict(set))
     _remote: defaultdict[str, set[Place]] = field(default_factory=lambda: defaultdict(set))  # SiteJobs by site
     _awaiting: dict[Place, set[Place]] = field(default_factory=dict)  # FederatedJobs by the job that they copy from
+    _standings: Standings = field(default_factory=Standings)
     _drifted: set[Place] = field(default_factory=set)  # children that others have changed
     # Objects of others with a name that the key needs. They lack our labels, so no watch or list has them.
     _foreign_owned: dict[Key, Child] = field(default_factory=dict)
@@ -152,6 +154,7 @@ class Store:
             *self._concerned(place, seen),
             *self._next_in_turn(place, old, seen),
             *self._sharing_a_model(place, old, seen),
+            *(self._standings.see(raw) if kind == names.FEDERATED_JOB.name else ()),
             *self._note_policy(place, seen.uid),
         )
 
@@ -317,6 +320,8 @@ class Store:
             ahead=self._ahead(place) if self.jobs_at_once else 0,
             forbidden={space: self.why_forbidden(space) for space in self.forbidden},
             operator=self.operator,
+            standings=self._standings.list_others(key),
+            has_room_been_freed=self._standings.has_room_been_freed(key),
             policies=self._find_policies(sites.values(), key.namespace),
         )
 
@@ -510,6 +515,7 @@ class Store:
             *self._concerned(place, seen),
             *self._next_in_turn(place, seen, None),
             *self._sharing_a_model(place, seen, None),
+            *(self._standings.drop(Key(HUB, *place[1:])) if place[0] == names.FEDERATED_JOB.name else ()),
             *self._note_policy(place, ""),
         )
 

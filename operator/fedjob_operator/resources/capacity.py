@@ -14,10 +14,20 @@ _LACKING: Final = re.compile(r"Insufficient ([A-Za-z0-9._/-]*[A-Za-z0-9])")
 _HOPELESS: Final = re.compile(r"preemption: 0/(\d+) nodes are available: \1 Preemption is not helpful")
 
 
+def find_lacking(words: str) -> list[str]:
+    """Return the resources of which some node has too little for the pod."""
+    return list(dict.fromkeys(_LACKING.findall(words)))
+
+
+def is_hopeless(words: str) -> bool:
+    """Return whether no node would have room for the pod even without its other pods."""
+    return _HOPELESS.search(words) is not None
+
+
 def explained(words: str, pod_spec: Mapping[str, Any]) -> str:
     """Return the scheduler's message, preceded by what no node has even when it is idle."""
-    lacking = list(dict.fromkeys(_LACKING.findall(words)))
-    if not lacking or not _HOPELESS.search(words):
+    lacking = find_lacking(words)
+    if not lacking or not is_hopeless(words):
         return words
     containers = pod_spec.get("containers") or ()
     asked = {

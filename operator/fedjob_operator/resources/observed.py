@@ -32,6 +32,7 @@ from ..names import (
 from . import containers, diagnosis, final_report
 from .claim import Claim
 from .initial_model import awaited_job, read_initial_model
+from .standing import Standing
 from .usage import NOTHING_HELD, NOTHING_USED, Holding, Usage
 
 if TYPE_CHECKING:
@@ -282,7 +283,8 @@ class SiteJob:
     forgiven: restarts that the hub has forgiven.
     origin: namespace/name of its FederatedJob. over: whether that job has ended.
     judged_at: last transition of `accepted`. remote: its site is in another cluster.
-    job: UID of its FederatedJob. digest: of its manifest. named: it has a submitter. attempt: in its spec.
+    job: UID of its FederatedJob. digest: of its manifest. named: it has a submitter.
+    attempt, suspended: in its spec.
     """
 
     site: str
@@ -306,6 +308,7 @@ class SiteJob:
     earlier_rounds: int = 0
     attempt: int = 1
     denied: bool = False
+    suspended: bool = False
 
     @property
     def needs_approval(self) -> bool:
@@ -359,6 +362,8 @@ class Observed:
     awaited: bool = False  # another job has yet to copy this one's model
     copy_jobs: tuple[BatchJob, ...] = ()
     copy_pods: tuple[Pod, ...] = ()
+    standings: tuple[Standing, ...] = ()  # of the other jobs that have pods at sites, or wait for room there
+    has_room_been_freed: bool = True  # by another job since this one last asked for its sites; True if unknown
 
     @property
     def raw(self) -> Raw:
@@ -765,6 +770,7 @@ def read_site_job(raw: Raw) -> SiteJob:
         earlier_rounds=int(job.get("earlierRounds") or 0),
         attempt=int(job.get("attempt") or 1),
         denied=is_denied(raw),
+        suspended=bool(spec.get("suspend")),
     )
 
 

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
 from typing import Any
 
 import numpy as np
@@ -14,13 +12,13 @@ from safetensors.numpy import load_file
 from fedjob_operator import names
 from harness.kubernetes.cluster import job_fixture
 from harness.kubernetes.cluster.cluster import Cluster
+from harness.kubernetes.cluster.gpus import GPU, gpus
 from harness.kubernetes.cluster.images import Images
 from harness.kubernetes.cluster.job_fixture import HOSPITALS, TEAM, Submitted
 from harness.kubernetes.helm import Helm
 from harness.kubernetes.kube import until
 
 ROUNDS = 3
-GPU = "nvidia.com/gpu"
 Send = Callable[[dict[str, Any]], Submitted]
 
 HUNGRY = """
@@ -72,23 +70,6 @@ def told(job: Submitted, reason: str) -> str:
         return words if found == reason else ""
 
     return str(until(f"the hospital to report {reason}", message))
-
-
-@contextmanager
-def gpus(cluster: Cluster, number: int) -> Iterator[None]:
-    """Advertise fake GPUs on the node. They are only scheduled, never used."""
-    node = cluster.plane.kubectl("get", "nodes", "--output", "name").strip()
-    place = f"/status/capacity/{GPU.replace('/', '~1')}"
-
-    def patch(**change: str) -> None:
-        how = json.dumps([{"path": place, **change}])
-        cluster.plane.kubectl("patch", node, "--subresource=status", "--type=json", "--patch", how)
-
-    patch(op="add", value=str(number))
-    try:
-        yield
-    finally:
-        patch(op="remove")
 
 
 @pytest.mark.nightly

@@ -66,6 +66,9 @@ def _job_ready(states: Mapping[str, State]) -> State:
         return State(TRUE, "Suspended", admitted.message)
     if admitted.status != TRUE:
         return State(FALSE, "NotAdmitted", _told(admitted))
+    turn = states.get("SitesAvailable")
+    if turn is not None and turn.status == FALSE:
+        return State(FALSE, "Starting", f"SitesAvailable: {_told(turn)}")
     for kind in ("ServerReady", "QuorumReached"):
         if states[kind].status != TRUE:
             return State(FALSE, "Starting", f"{kind}: {_told(states[kind])}")

@@ -12,8 +12,8 @@ from fedjob.api.v1alpha1.reasons import site_remedy
 from ...resources.observed import Raw
 from ..common.conditions import FALSE, State
 from ..common.run import BEFORE_REMEDY, CURABLE, DEATHS, IS_STARTING
+from .server_run import NO_SERVER
 from .sites import ENDS, SiteView, named, why
-from .waiting import NO_SERVER
 
 _OVER = State(FALSE, "Finished")
 _MESSAGE_CHARACTERS = 1500
@@ -49,7 +49,7 @@ def _has_restarted(site: SiteView) -> bool:
 
 def _in_the_past(message: str) -> str:
     """Return a message of a running job for one that has ended, where nothing is about to start."""
-    return _STARTING.sub(r"\1 had not started", message).replace(NO_SERVER.message, "no site was admitted")
+    return _STARTING.sub(r"\1 had not started", message).replace(NO_SERVER.message, "too few sites could take part")
 
 
 def last_word(now: State, *, complete: bool) -> State:

@@ -2,22 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from dataclasses import dataclass, replace
 
 from ... import names
 from ...resources.observed import BatchJob
 from ...resources.plan import Create, Delete, Manifest
 from ..common.conditions import State
-from . import aggregators, replacement, tracking, volume, waiting
+from . import aggregators, replacement, tracking, volume
 from .context import Context
 from .manifests import aggregators as aggregator_manifests
 from .manifests import server as server_manifests
 from .manifests import tracker as tracker_manifests
 from .manifests.server import ServerContext
 from .persisted import PersistedState
-from .server_run import ServerStep
-from .sites import SiteView
+from .server_run import NO_SERVER, ServerStep
+from .waiting import Wait
 
 
 @dataclass(frozen=True)
@@ -27,8 +27,7 @@ class ServerDecision:
     step: the next step, whose condition and restart budget include the aggregators.
     own_readiness: the condition ServerReady without the aggregators, which tells why a pod of the server was refused.
     is_first_run: no run was counted before this step.
-    is_idle: no site can join the server, so it has no pod.
-    seconds_until_idle: None while a site may join the server, and once it is idle.
+    is_idle: the job waits for its sites, so the server has no pod.
     manifest_input: without the sidecar for trackers if that holds up the server. tracking: the condition Tracking.
     """
 
@@ -36,7 +35,6 @@ class ServerDecision:
     own_readiness: State
     is_first_run: bool
     is_idle: bool
-    seconds_until_idle: float | None
     manifest_input: ServerContext
     tracking: State
 
@@ -46,13 +44,11 @@ class ServerDecision:
         return self.step.server.run
 
 
-def decide(context: Context, memory: PersistedState, step: ServerStep, views: Sequence[SiteView]) -> ServerDecision:
+def decide(context: Context, memory: PersistedState, step: ServerStep, wait: Wait) -> ServerDecision:
     """Combine the step that the server's own Job calls for with the state of its sites, aggregators and sidecar."""
-    idle_seconds = waiting.idle_seconds(context.spec, memory, views, context.now, context.settings.server_idle_seconds)
-    has_no_site = idle_seconds is not None and idle_seconds <= 0
-    is_idle = has_no_site and step.verdict is None
+    is_idle = not wait.has_server and step.verdict is None
     if is_idle:
-        step = ServerStep(memory.server, waiting.NO_SERVER)
+        step = ServerStep(memory.server, NO_SERVER)
 
     run = step.server.run
     manifest_input = context.make_manifest_input(memory)
@@ -60,13 +56,13 @@ def decide(context: Context, memory: PersistedState, step: ServerStep, views: Se
     step = replace(step, ready=own_readiness)
     step = aggregators.added_to(step, manifest_input, context.seen, context.completed_rounds)
     sidecar_refusal = _check_sidecar(context, manifest_input, run, own_readiness)
+    has_open_round = wait.can_train and context.reported_state != "Starting"
     return ServerDecision(
         step=step,
         own_readiness=own_readiness,
         is_first_run=memory.server.run == 0,
         is_idle=is_idle,
-        seconds_until_idle=None if is_idle else idle_seconds,
-        manifest_input=replace(manifest_input, may_track=sidecar_refusal is None),
+        manifest_input=replace(manifest_input, may_track=sidecar_refusal is None, blocks_drains=has_open_round),
         tracking=sidecar_refusal or tracking.condition(context.seen, context.job, context.settings.tracking, run),
     )
 

@@ -28,6 +28,7 @@ _FAILED, _UNUSABLE = 1, 2  # exit codes of the server process
 _CONFIG = f"{names.CONFIG_FOLDER}/{names.CONFIG_FILE}"
 _NO_BUDGET = Budget(allowed=0, refill_rounds=1)
 _NO_POD = State(FALSE, "NotStarted")
+NO_SERVER = State(FALSE, "NoSiteYet", "the server starts once enough sites can take part")
 
 
 @dataclass(frozen=True)

@@ -12,6 +12,7 @@ from fedjob.api.v1alpha1.reasons import REMOVED
 from fedjob.text.formatting import seconds_text
 
 from ... import names
+from ...resources import standing
 from ...resources.observed import Observed, Raw, Site, stamp
 from ...resources.plan import NOTHING, Event, Plan
 from ..common import readiness, refused
@@ -26,7 +27,7 @@ from .sites import SiteView
 _BAD_WHEN_TRUE = frozenset({"Degraded", "Failed"})
 _QUIET = frozenset({
     "NotFinished", "NotStarted", "NotAccepted", "AllSites", "Finished", "Waiting", "WaitingForSites", "Issuing",
-    "Issued", "Pending", "Admitted", "Training", "Failed", "NoSiteYet",
+    "Issued", "Pending", "Admitted", "Training", "Failed", "NoSiteYet", "Available", "Requesting", "NextInLine",
 })  # fmt: skip
 _NOT_STARTED = State(FALSE, "NotStarted")
 _ALL_SITES = State(FALSE, "AllSites")
@@ -60,13 +61,14 @@ class StatusInput:
     views: Sequence[SiteView] = ()
     absent: Sequence[Absence] = ()
     tracking: State | None = None
+    turn: State | None = None
 
 
 def compose(facts: StatusInput) -> Plan:
     """Return a plan with the status and the events for changes, or an empty one if nothing has changed."""
     before: Raw = facts.seen.job.get("status") or {}
     known = before.get("conditions") or ()
-    states = _conditions(facts) | volume.conditions(facts.seen) | _tracking(facts)
+    states = _conditions(facts) | volume.conditions(facts.seen) | _tracking(facts) | _describe_turn(facts)
     states |= readiness.of_job(states)
     conditions = settle(known, states, facts.seen.job["metadata"]["generation"], facts.now)
     status = {**_numbers(facts), "conditions": conditions}
@@ -92,6 +94,13 @@ def _tracking(facts: StatusInput) -> dict[str, State]:
     """Return the condition Tracking, which only a job with trackers has."""
     found = facts.tracking or _kept_from(facts, tracking.CONDITION, State(UNKNOWN, "Pending"))
     return {tracking.CONDITION: found} if facts.seen.job["spec"].get("tracking") else {}
+
+
+def _describe_turn(facts: StatusInput) -> dict[str, State]:
+    """Return the condition SitesAvailable, which only a job has that should run and has lacked room at a site."""
+    if facts.turn is None or facts.memory.verdict is not None:
+        return {}
+    return {standing.CONDITION: facts.turn}
 
 
 def _missed_report(facts: StatusInput) -> dict[str, Any]:
@@ -258,7 +267,9 @@ def _hindrance(facts: StatusInput) -> str:
         return server.reason
     if progressing.reason in _HINDRANCES | {"RoundOverdue", "Stalled", "NotReported"}:
         return progressing.reason
-    return obstacles.of_the_quorum(facts.memory.quorum, facts.views)
+    obstacle = obstacles.of_the_quorum(facts.memory.quorum, facts.views)
+    waits_for_other_jobs = facts.turn is not None and facts.memory.waiting_since is not None
+    return "WaitingForSite" if waits_for_other_jobs and obstacle != "WaitingForQueue" else obstacle
 
 
 def _server(facts: StatusInput) -> dict[str, Any]:

@@ -1,48 +1,135 @@
-"""Jobs whose sites wait for admission, by a queue or by a person's approval.  PURE
+"""Which pods a job has while it cannot train: it waits for people at its sites, or for room there.  PURE
 
-Deadlines are paused meanwhile. No server runs without a site that can join it: the first run starts once a
-site is admitted, and a server whose sites were all evicted loses its pod after a while. Its volume stays.
+Pods hold GPUs and block drains, so a job gets none before enough sites have accepted it, and gives them up when it has
+to wait later. Its volume stays, and its server continues the open round from there.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from datetime import datetime, timedelta
+from dataclasses import dataclass, replace
+from typing import Any
 
-from fedjob.api import JobSpec
-
-from ..common.conditions import FALSE, State
+from ...resources.standing import Standing, describe_standing
+from ..common.conditions import FALSE, UNKNOWN, State
+from ..common.diff import soonest
+from . import turns
+from .context import Context
 from .persisted import PersistedState
 from .sites import SiteView
 
-NO_SERVER = State(FALSE, "NoSiteYet", "the server starts once a site is admitted")
-_REASONS = frozenset({"WaitingForQueue", "NeedsApproval"})
-_LET_IN = frozenset({"Starting", "Running", "Finished"})
 
+@dataclass(frozen=True)
+class Wait:
+    """What a job may keep in one reconcile.
 
-def is_held(quorum: int, views: Sequence[SiteView]) -> bool:
-    """Return whether the quorum depends on a site that waits for admission."""
-    waiting = [view for view in views if view.reason in _REASONS]
-    others = sum(not view.out for view in views) - len(waiting)
-    return bool(waiting) and (others < quorum or any(view.required for view in waiting))
-
-
-def idle_seconds(
-    spec: JobSpec, memory: PersistedState, views: Sequence[SiteView], now: datetime, patience: float
-) -> float | None:
-    """Return the seconds until the server's pod is deleted, 0 or less for now; None while a site may join it.
-
-    patience: seconds that a server waits for evicted sites.
+    has_server: the server may have a pod. Without one, the job is no longer released.
+    sites_until_release: the sites that may have pods while the job is not released.
+    may_release: all sites get pods once the server is ready.
+    pauses_deadlines: the job waits for others. can_train: nothing at the sites is known to block the rounds.
+    turn: the condition SitesAvailable. again: seconds until time alone may change any of this.
     """
-    if memory.server.run == 0:
-        return None if any(_is_let_in(view, queued=spec.scheduling.queue_name is not None) for view in views) else 0.0
-    left = [view for view in views if not view.out]
-    if memory.waiting_since is None or any(view.reason not in _REASONS for view in left):
-        return None
-    return patience - (now - memory.waiting_since) / timedelta(seconds=1)
+
+    has_server: bool
+    sites_until_release: frozenset[str] = frozenset()
+    may_release: bool = True
+    pauses_deadlines: bool = False
+    can_train: bool = False
+    turn: State | None = None
+    again: float | None = None
 
 
-def _is_let_in(view: SiteView, *, queued: bool) -> bool:
-    """Return whether the site's policy and its queue, if any, admit the job. A queue's answer needs an existing Job."""
-    unknown = {"", "NotStarted", "Suspended"} if queued else set()
-    return view.state in _LET_IN and view.reason not in _REASONS | unknown
+def decide(context: Context, memory: PersistedState, views: Sequence[SiteView]) -> Wait:
+    """Return what a job that should run may keep."""
+    job = describe_standing(context.seen.job, memory.quorum, _describe_sites(context, views))
+    if job.reaches_quorum(lambda placement: placement.is_accepted):
+        return _take_turns(context, memory, job)
+    if _depends_on_people(memory, views):
+        return _await_people(context, memory)
+
+    # Sites have refused the job, or have not answered yet. Its deadlines run.
+    if memory.released or context.completed_rounds >= context.spec.workflow.rounds:
+        return Wait(has_server=True)  # the server knows whether the job can do without them
+    # After the first round, only a server enforces the start deadline.
+    return Wait(has_server=memory.running_at is not None, may_release=False)
+
+
+def _describe_sites(context: Context, views: Sequence[SiteView]) -> list[dict[str, Any]]:
+    """Return the sites as in status.sites, without what a site has said of pods that the hub has suspended since."""
+    active = _find_active_sites(context)
+    entries = []
+    for view in views:
+        site = context.seen.sites.get(view.name)
+        namespace = "" if site is None or site.remote else site.place(context.namespace)
+        if view.name not in active and view.state in ("Starting", "Running"):
+            view = replace(view, state="Starting", reason="Suspended")
+        entries.append(
+            {
+                "name": view.name,
+                "namespace": namespace,
+                "state": view.state,
+                "reason": view.reason,
+                "message": view.message,
+            }
+        )
+    return entries
+
+
+def _find_active_sites(context: Context) -> frozenset[str]:
+    """Return the sites at which the hub has asked for pods."""
+    suspended = {site_job.site for site_job in context.seen.site_jobs if site_job.suspended}
+    return frozenset(site.name for site in context.spec.sites) - suspended
+
+
+def _depends_on_people(memory: PersistedState, views: Sequence[SiteView]) -> bool:
+    """Return whether the quorum depends on a site whose administrator has to act.
+
+    Before the first round, only an approval is worth a wait: another cause, such as missing data, may be a mistake in
+    the job, which then fails at its start deadline. Later, the job has shown that it can run at these sites.
+    """
+    has_trained = memory.running_at is not None
+    waiting = [view for view in views if view.reason == "NeedsApproval" or (has_trained and view.state == "Waiting")]
+    others = sum(not view.out for view in views) - len(waiting)
+    return bool(waiting) and (others < memory.quorum or any(view.required for view in waiting))
+
+
+def _await_people(context: Context, memory: PersistedState) -> Wait:
+    """Keep a job's pods for a short wait, and give them up for a long one."""
+    seconds_left = _count_idle_seconds_left(context, memory)
+    if seconds_left > 0:
+        return Wait(has_server=True, pauses_deadlines=True, again=seconds_left)
+    return Wait(has_server=False, pauses_deadlines=True)
+
+
+def _count_idle_seconds_left(context: Context, memory: PersistedState) -> float:
+    """Return for how much longer a waiting job keeps its server; 0 or less if it does not."""
+    if not memory.released:
+        return 0.0
+    waited_seconds = (context.now - (memory.waiting_since or context.now)).total_seconds()
+    return context.settings.server_idle_seconds - waited_seconds
+
+
+def _take_turns(context: Context, memory: PersistedState, job: Standing) -> Wait:
+    """Return what a job may keep that enough sites have accepted."""
+    turn = turns.decide(context, memory, job)
+    wait = Wait(has_server=False, pauses_deadlines=turn.pauses_deadlines, turn=turn.condition, again=turn.again)
+    if turn.drops_pending_pods:
+        return wait
+    if turn.yields:
+        return replace(wait, sites_until_release=frozenset(placement.site for placement in job.shortages))
+
+    if turn.condition is not None and turn.condition.status == FALSE:  # no queue has admitted the job's pods
+        seconds_left = _count_idle_seconds_left(context, memory)
+        if seconds_left > 0:
+            wait = replace(wait, has_server=True, again=soonest(wait.again, seconds_left))
+        return replace(wait, sites_until_release=_find_active_sites(context))
+
+    wait = replace(wait, can_train=not job.is_stuck and not turn.pauses_deadlines)
+    if job.names_queue:
+        # A queue admits only Jobs that exist, so the sites come first, and the server follows the first admission.
+        is_admitted = any(each.works or each.has_fault for each in job.placements)
+        everywhere = frozenset(placement.site for placement in job.placements)
+        return replace(wait, has_server=memory.released or is_admitted, sites_until_release=everywhere)
+    if job.turn in (FALSE, UNKNOWN):  # the pods that it has waited for stay while its server starts
+        return replace(wait, has_server=True, sites_until_release=_find_active_sites(context))
+    return replace(wait, has_server=True)

@@ -268,14 +268,36 @@ JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
             "Finished": Reason("The job has ended."),
         },
     ),
+    "SitesAvailable": Condition(
+        "The sites that the quorum needs have room for the job's pods. Set only once one of them has had none.",
+        {
+            "WaitingForSite": Reason(
+                "Another job uses a site's resources or is ahead in line for them, or the site's queue has not "
+                "admitted the job. The job holds no resources at its sites, and its deadlines are paused.",
+                "Wait, suspend the other job, or have the site's capacity or quota raised.",
+                promise="The job then continues automatically.",
+            ),
+            "BackingOff": Reason(
+                "The job has found room at only some of its sites. It has no pods, and tries again when another job "
+                "ends, or after at most an hour. Its deadlines are paused."
+            ),
+            "Requesting": Reason(
+                "The job requests pods at its sites, and keeps those that it gets for a limited time."
+            ),
+            "NextInLine": Reason(
+                "The site that the job has waited for has room, so it requests its other sites again."
+            ),
+            "Available": Reason("The job has pods at enough sites."),
+        },
+    ),
     "ServerReady": Condition(
         "The job's server is ready.",
         {
             "Ready": Reason("The server is ready."),
             "NotStarted": Reason("The server has no pod yet."),
             "NoSiteYet": Reason(
-                "The server has no pod, because no site can join: each waits in a queue, for approval or for "
-                "another cause. The server's volume is kept.",
+                "The server has no pod, because too few sites can take part: the job waits for approvals, for "
+                "room at a site, or for another cause. The server's volume is kept.",
                 "See status.sites for what each site waits for.",
                 promise="The server then starts automatically.",
             ),
@@ -563,7 +585,8 @@ SITE_JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
             "Pending": Reason("The script's pod is starting."),
             **_PODS,
             "Suspended": Reason(
-                "The hub suspends the script: the job is paused or has ended, or its server is not ready."
+                "The hub suspends the script: the job is paused, has ended or waits for other sites, or its server is "
+                "not ready."
             ),
             "Forbidden": Reason(
                 "The API server rejects an object of the script, because of an admission rule or the operator's Role.",

@@ -241,7 +241,8 @@ class ServerState(Part):
     run: Count | None = Field(default=None, description="Number of the server's current run, from 1.")
     ready: bool | None = Field(default=None, description="Whether the server is ready.")
     released: bool | None = Field(
-        default=None, description="Whether the server has been ready in this attempt, so that the sites may start."
+        default=None,
+        description="Whether the server has been ready since the job last had no pods, so that the sites may start.",
     )
     restarts: Count | None = Field(default=None, description="Number of restarts of the server.")
     counted: Count | None = Field(
@@ -356,8 +357,8 @@ class JobStatus(Status):
     )
     waiting_time: Timestamp | None = Field(
         default=None,
-        description="Time at which the job began to wait for sites that the quorum needs and that are in a "
-        "queue or lack approval.",
+        description="Time at which the job began to wait for sites that the quorum needs: for their administrators, "
+        "their queues, or other jobs.",
     )
     waiting_seconds: Count | None = Field(
         default=None,

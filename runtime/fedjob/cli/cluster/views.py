@@ -33,7 +33,7 @@ _STYLES: Final[Mapping[str, str]] = {
     "Complete": "green", "Training": "cyan", "Starting": "cyan", "Running": "cyan", "Finished": "green",
     "Answered": "green", "Accepted": "green", "Suspended": "yellow", "Suspending": "yellow", "Pending": "yellow", "Restarting": "yellow",
     "Waiting": "dim", "WaitingForUpload": "yellow", "WaitingForJob": "yellow", "CopyingModel": "cyan",
-    "Resuming": "yellow", "Removed": "dim",
+    "Resuming": "yellow", "WaitingForSite": "yellow", "Removed": "dim",
 }  # fmt: skip
 _METRICS = 4
 

@@ -22,7 +22,7 @@ def test_the_first_reconcile_sets_every_condition(world: Any) -> None:
     key = world.submit()
     world.one_pass(key)
     assert [c["type"] for c in world.status(key)["conditions"]] == [
-        c for c in JOB_CONDITIONS if c not in ("VolumeReady", "Tracking")
+        c for c in JOB_CONDITIONS if c not in ("VolumeReady", "Tracking", "SitesAvailable")
     ]
     assert world.status(key)["observedGeneration"] == 1
 

@@ -80,10 +80,6 @@ def test_the_previous_run_makes_room_in_a_quota_of_jobs(world: Any) -> None:
 def test_a_missed_start_deadline_names_the_missing_sites(world: Any) -> None:
     world.add_site("b", namespace="hospital-b")
     key = world.submit(startDeadlineSeconds=100)
-    for _ in range(2):
-        world.settle()
-        world.start_pods()
-    world.report(key, state="Starting", attempt=1)
     world.settle()
     for _ in range(3):
         wait(world, 100)

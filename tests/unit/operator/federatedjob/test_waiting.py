@@ -5,6 +5,7 @@ from __future__ import annotations
 from datetime import timedelta
 from typing import Any
 
+import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
@@ -74,6 +75,79 @@ def test_a_job_that_needs_approval_has_no_server_volume_or_deadline(world: Any) 
     assert world.status(key)["waitingSeconds"] == MONTH.total_seconds()
 
 
+def set_policy(world: Any, site: str, *, approval: str = "Automatic", suspend: bool = False) -> None:
+    """Give a site its own namespace and policy."""
+    namespace = f"hospital-{site}"
+    world.add_site(site, namespace=namespace)
+    rule = world.objects[(names.SITE_POLICY.name, "team-a", "default")]["spec"]["rules"][0]
+    spec = {"rules": [{**rule, "approval": approval}], "suspend": suspend}
+    world.put(names.SITE_POLICY, namespace, "default", spec=spec)
+
+
+def clients(world: Any) -> list[str]:
+    """Return the sites at which a script has a Job."""
+    return sorted(job["metadata"]["labels"][names.SITE_LABEL] for job in world.jobs(CLIENT))
+
+
+def guarded_pods(world: Any) -> list[int]:
+    """Return how many pods each PodDisruptionBudget keeps from a drain."""
+    budgets = (raw for (kind, *_), raw in world.objects.items() if kind == names.DISRUPTION_BUDGET.name)
+    return [budget["spec"]["minAvailable"] for budget in budgets]
+
+
+@pytest.mark.parametrize(
+    ("workflow", "required", "expected"),
+    [(ALL, False, []), ({**ALL, "quorum": 1}, True, []), ({**ALL, "quorum": 1}, False, ["a"])],
+    ids=["the quorum needs it", "it is required", "it is not needed"],
+)
+def test_no_script_starts_while_the_job_needs_a_site_that_has_not_approved_it(world, workflow, required, expected):
+    set_policy(world, "b", approval="Manual")
+    world.submit(workflow=workflow, sites=[{"name": "a"}, {"name": "b", "required": required}])
+    start(world)
+    start(world)
+    assert clients(world) == expected
+    assert len(world.jobs(SERVER)) == len(expected)
+
+
+@pytest.mark.parametrize(
+    ("change", "reason"), [({"approval": "Manual"}, "NeedsApproval"), ({"suspend": True}, "SiteSuspended")]
+)
+def test_a_training_job_that_must_wait_for_people_gives_up_its_pods_and_continues(world, change, reason):
+    set_policy(world, "b")
+    key = world.submit(workflow=ALL)
+    world.up(key)
+    world.report(key, completed=1)
+    world.settle()
+    assert guarded_pods(world) == [1]
+
+    set_policy(world, "b", **change)
+    world.settle()
+    assert (state(world, key), clients(world), guarded_pods(world)) == (reason, ["a"], [0])
+    world.now += timedelta(seconds=world.plan(key).again)
+    world.settle()
+    world.orphans_die()
+    world.now += MONTH
+    world.settle()
+    assert (state(world, key), clients(world), world.jobs(SERVER)) == (reason, [], [])
+
+    set_policy(world, "b")
+    world.settle()
+    assert (clients(world), len(world.jobs(SERVER))) == ([], 1), "the sites wait for the server"
+    start(world)
+    start(world)
+    status = world.status(key)
+    assert (status["state"], clients(world), guarded_pods(world)) == ("Training", ["a", "b"], [1])
+    assert (status["attempt"], status["server"]["restarts"], status["sites"][0]["restarts"]) == (1, 0, 0)
+
+
+def test_a_server_without_an_open_round_does_not_block_a_drain(world):
+    key = world.submit(workflow=ALL)
+    world.up(key)
+    world.report(key, state="Starting")
+    world.settle()
+    assert guarded_pods(world) == [0]
+
+
 def test_a_job_in_a_queue_gets_a_server_when_a_site_is_admitted(world: Any) -> None:
     open_queue(world)
     key = world.submit(workflow=ALL, startDeadlineSeconds=60, scheduling={"queueName": "gpus"})
@@ -86,7 +160,7 @@ def test_a_job_in_a_queue_gets_a_server_when_a_site_is_admitted(world: Any) -> N
     assert len(world.jobs(SERVER)) == 1
     start(world)
     assert state(world, key) == "WaitingForQueue", "the quorum needs the other one as well"
-    world.now += MONTH
+    world.now += timedelta(seconds=world.settings.server_idle_seconds - 1)
     world.settle()
     assert world.condition(key, "Failed")[0] == "False"
     queue(world, admits=True)
@@ -95,6 +169,34 @@ def test_a_job_in_a_queue_gets_a_server_when_a_site_is_admitted(world: Any) -> N
     world.now += timedelta(seconds=60)
     world.settle()
     assert world.condition(key, "Failed") == ("True", "StartDeadlineExceeded"), "what comes after the queue counts"
+
+
+def test_a_job_frees_an_admitted_site_while_another_queue_is_slow_and_waits_longer_the_next_time(world):
+    open_queue(world)
+    key = world.submit(workflow=ALL, scheduling={"queueName": "gpus"})
+    world.settle()
+    world.now += MONTH
+    queue(world, admits=True, site="a")
+    start(world)
+    start(world)
+    assert clients(world) == ["a", "b"], "the time in the queue does not count"
+    world.now += timedelta(seconds=world.settings.server_idle_seconds)
+    world.settle()
+    world.orphans_die()
+    world.settle()
+    assert (state(world, key), clients(world), world.jobs(SERVER)) == ("WaitingForQueue", ["b"], [])
+
+    queue(world, admits=True, site="b")
+    start(world)
+    start(world)
+    world.now += timedelta(hours=5)
+    world.settle()
+    assert clients(world) == ["a", "b"]
+    queue(world, admits=True)
+    start(world)
+    world.report(key)
+    world.settle()
+    assert (state(world, key), world.condition(key, "SitesAvailable")) == ("Training", ("True", "Available"))
 
 
 def test_a_server_without_admitted_sites_loses_its_pod_but_keeps_its_volume(world: Any) -> None:

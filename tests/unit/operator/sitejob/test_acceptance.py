@@ -71,7 +71,8 @@ def bring_up(world: Any, **spec: Any) -> Any:
     """Make the server ready with the help of another site, so that only the site's acceptance is missing."""
     world.add_site("c", namespace="team-c")
     world.allow_all("team-c")
-    key = world.submit(**{"sites": [{"name": name} for name in "abc"], **spec})
+    workflow = {"type": "FedAvg", "rounds": 3, "quorum": 1}
+    key = world.submit(**{"sites": [{"name": name} for name in "abc"], "workflow": workflow, **spec})
     world.up(key)
     assert {raw["spec"]["suspend"] for raw in assignments(world)} == {False}
     return key

@@ -24,7 +24,7 @@ def supporting_objects(of: ServerContext) -> list[Manifest]:
     name, tags, pods = f"{of.base}-agg", _labels(of), of.pods(names.AGGREGATOR)
     budget = {
         **server.disruption_budget(of)["spec"],
-        "minAvailable": len(of.aggregator_services),
+        "minAvailable": len(of.aggregator_services) if of.blocks_drains else 0,
         "selector": {"matchLabels": pods},
     }
     ports = [network.tcp(names.JOB_PORT)]

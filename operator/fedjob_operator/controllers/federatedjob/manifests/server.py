@@ -60,6 +60,7 @@ class ServerContext:
     limits_initial_model: bool = False  # the namespace demands limits, also for the code that creates the initial model
     submitter: str = ""  # only if it is verified
     may_track: bool = True  # False if the pod cannot start with the sidecar for spec.tracking
+    blocks_drains: bool = True  # False while the server has no round to interrupt
     continued_after: int = 0  # see `PersistedState`
     initial: InitialModel = NO_INITIAL_MODEL
 
@@ -211,7 +212,7 @@ def disruption_budget(of: ServerContext) -> Manifest:
     It uses minAvailable, because maxUnavailable needs a controller with a scale subresource, which a Job lacks.
     """
     spec = {
-        "minAvailable": 1,
+        "minAvailable": 1 if of.blocks_drains else 0,
         "selector": {"matchLabels": of.pods(names.SERVER)},
         "unhealthyPodEvictionPolicy": "AlwaysAllow",
     }

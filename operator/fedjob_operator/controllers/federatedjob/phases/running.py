@@ -26,9 +26,9 @@ from ..context import Context
 from ..persisted import PersistedState
 from ..server_certificate import CertificateStep
 from ..server_jobs import ServerDecision
-from ..server_run import ServerStep
 from ..sites import SiteView
 from ..status import StatusInput, compose
+from ..waiting import Wait
 
 
 def plan(context: Context, memory: PersistedState, accepted: State) -> Plan:
@@ -44,17 +44,18 @@ def plan(context: Context, memory: PersistedState, accepted: State) -> Plan:
         return context.report(memory, refusal)
     views = _view_sites(context, step.ready)
     memory = _record_start(context, memory)
-    memory = persisted.waits(memory, context.now, held=waiting.is_held(memory.quorum, views))
+    wait = waiting.decide(context, memory, views)
+    memory = persisted.waits(memory, context.now, held=wait.pauses_deadlines)
 
     # Decide on the server first, because the sites wait for it.
-    server = server_jobs.decide(context, memory, step, views)
-    memory = _record_server(context, memory, server.step)
+    server = server_jobs.decide(context, memory, step, wait)
+    memory = _record_server(context, memory, server, wait)
     certificate = server_certificate.NOT_NEEDED if server.is_idle else server_certificate.step(context, memory)
-    site_jobs = assignments.build(context, memory, views, with_pods=_choose_sites_with_pods(context, memory, views))
+    site_jobs = assignments.build(context, memory, views, with_pods=_choose_sites_with_pods(memory, views, wait))
     views = assignments.drop_stale_refusals(context.seen, views, site_jobs)
 
     # End the job, or bring its objects up to date.
-    facts = _collect_findings(context, memory, accepted, server, certificate, views)
+    facts = replace(_collect_findings(context, memory, accepted, server, certificate, views), turn=wait.turn)
     if result := outcome.find(context, memory, server.step, views):
         return outcome.record(context, facts, result)
     obsolete_jobs = server_jobs.delete_obsolete(context, memory, server)
@@ -64,7 +65,7 @@ def plan(context: Context, memory: PersistedState, accepted: State) -> Plan:
         apply=context.select_writes(server_jobs.build_supporting_objects(server) + site_jobs),
         create=server_jobs.create_missing(context, server),
         delete=obsolete_jobs + assignments.delete_unwanted(context.seen, site_jobs),
-        again=_schedule_next_reconcile(context, memory, server, certificate, views),
+        again=soonest(wait.again, _schedule_next_reconcile(context, memory, server, certificate, views)),
     )
 
 
@@ -86,22 +87,24 @@ def _record_start(context: Context, memory: PersistedState) -> PersistedState:
     return replace(memory, image=settings.runtime_image, server_image=settings.server_image)
 
 
-def _record_server(context: Context, memory: PersistedState, step: ServerStep) -> PersistedState:
+def _record_server(context: Context, memory: PersistedState, server: ServerDecision, wait: Wait) -> PersistedState:
     """Record the server's new state, and release the sites once it is ready."""
+    step = server.step
     if step.start:
         # The new run may go back to an older checkpoint, and report fewer rounds.
         memory = replace(memory, completed_rounds=max(memory.completed_rounds, context.completed_rounds))
-    if step.ready.status == TRUE:
+    if server.is_idle:
+        memory = replace(memory, released=False)
+    elif step.ready.status == TRUE and wait.may_release:
         memory = replace(memory, released=True)
     return replace(memory, server=step.server)
 
 
-def _choose_sites_with_pods(context: Context, memory: PersistedState, views: Sequence[SiteView]) -> set[str]:
-    """Return the names of the sites that may run pods: none until the server has been ready in this attempt."""
-    is_queued = context.spec.scheduling.queue_name is not None  # a queue admits only Jobs that exist
-    if memory.released or is_queued:
-        return {view.name for view in views}
-    return set()
+def _choose_sites_with_pods(memory: PersistedState, views: Sequence[SiteView], wait: Wait) -> frozenset[str]:
+    """Return the names of the sites that may run pods."""
+    if memory.released:
+        return frozenset(view.name for view in views)
+    return wait.sites_until_release
 
 
 def _collect_findings(
@@ -135,7 +138,6 @@ def _schedule_next_reconcile(
     return soonest(
         certificate.again,
         server.step.again,
-        server.seconds_until_idle,
         deadlines.schedule_check(context, memory),
         liveness.schedule_check(context, memory, server.step.ready),
         absences.seconds_for_server_to_react(context, server.step.ready, views),

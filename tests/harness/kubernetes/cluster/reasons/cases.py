@@ -38,6 +38,7 @@ NOT_HERE: Final = {
     Told("FederatedJob", "Failed", "InitialModelInvalid"): _INITIAL,
     Told("FederatedJob", "Accepted", "InitialJobNotFound"): _INITIAL,
     Told("FederatedJob", "Accepted", "InitialJobUnusable"): _SOURCE,
+    Told("FederatedJob", "SitesAvailable", "WaitingForSite"): "it takes a second job: tests/e2e/nodes/test_turns.py",
     admitted("CopyingModel"): _SOURCE,
     admitted("CopyFailed"): _SOURCE,
     **{Told("SitePolicy", "ChecksValid", reason): _CHECKS for reason in POLICY_CONDITIONS["ChecksValid"].reasons},

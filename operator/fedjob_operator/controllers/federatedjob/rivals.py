@@ -1,0 +1,115 @@
+"""The other jobs that stand between a job and its sites.  PURE
+
+No scheduler spans the clusters of the sites, so two jobs can each get one site and wait for the other's. The hub knows
+neither capacities nor the pods of others. It knows where a job finds no room, and which of its jobs have pods there.
+
+A job that finds no room because of another joins the line, which is ordered by age. It reserves the sites that it
+lacks, so that no younger job starts there. Younger jobs may use its other sites meanwhile, until one of them is in its
+way; from then on it reserves them all, and cannot starve.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+
+from ...resources.standing import Placement, Standing
+
+
+@dataclass(frozen=True)
+class Rival:
+    """Another job that keeps a job from one of its sites."""
+
+    job: Standing
+    site: str
+
+
+@dataclass(frozen=True)
+class _Reservation:
+    """A site that a job in line keeps from younger jobs. of_gpus: only from those that want GPUs there."""
+
+    job: Standing
+    of_gpus: bool
+
+
+def find_occupants(job: Standing, others: Iterable[Standing]) -> list[Rival]:
+    """Return the jobs whose pods may have the room that a job lacks. Those at the very site come first, oldest first."""
+    shortages = job.shortages
+    if not shortages:
+        return []
+    sites = {placement.site for placement in job.placements}
+    at_the_site = []
+    elsewhere = []
+    for other in sorted(others, key=lambda other: other.seniority):
+        for lacking in shortages:
+            pods = [placement for placement in other.placements if _competes(placement, lacking)]
+            if any(placement.site == lacking.site for placement in pods):
+                at_the_site.append(Rival(other, lacking.site))
+            elif any(_may_share_room(other, placement, lacking, sites) for placement in pods):
+                elsewhere.append(Rival(other, lacking.site))
+    return at_the_site + elsewhere
+
+
+def _competes(placement: Placement, lacking: Placement) -> bool:
+    """Return whether a job's pods at a site hold the kind of resource that another job lacks."""
+    assert lacking.shortage is not None
+    return placement.occupies and (placement.wants_gpus or not lacking.shortage.of_gpus)
+
+
+def _may_share_room(other: Standing, placement: Placement, lacking: Placement, sites: set[str]) -> bool:
+    """Return whether another job's pods at one site may cause the shortage at another. sites: of the job that lacks."""
+    assert lacking.shortage is not None
+    if lacking.shortage.limit == "Quota":
+        return lacking.namespace != "" and placement.namespace == lacking.namespace
+    if lacking.namespace:
+        return placement.namespace != ""  # the sites in the hub's cluster share its nodes and queues
+    # Remote sites may share a cluster too. The hub cannot tell, so it counts only jobs that wait as this one does.
+    return placement.namespace == "" and placement.site in sites and other.is_stuck
+
+
+def find_predecessors(job: Standing, others: Sequence[Standing]) -> list[Rival]:
+    """Return the older jobs in line whose reservations leave a job without a quorum; none if it may ask for its sites.
+
+    Jobs of different priority classes do not wait for each other, as the sites' schedulers put them in order.
+    """
+    if job.names_queue or job.is_in_a_queue:
+        return []
+    line = [other for other in others if other.is_in_line and other.priority_class == job.priority_class]
+    reservations: dict[str, list[_Reservation]] = {}
+    for other in sorted(line, key=lambda other: other.seniority):
+        if other.seniority < job.seniority:
+            for placement, of_gpus in _choose_reserved_sites(other, others, reservations):
+                reservations.setdefault(placement.site, []).append(_Reservation(other, of_gpus))
+    return _find_blocking(job, reservations)
+
+
+def _choose_reserved_sites(
+    job: Standing, others: Sequence[Standing], earlier: dict[str, list[_Reservation]]
+) -> list[tuple[Placement, bool]]:
+    """Return the sites that a job in line reserves, each with whether that concerns only GPUs."""
+    if _find_blocking(job, earlier):
+        return []
+    lacking = [(each, each.shortage.of_gpus) for each in job.placements if each.shortage is not None]
+    if job.turn == "False" and lacking and not _is_overtaken(job, others):
+        return lacking
+    return lacking + [(each, each.wants_gpus) for each in job.placements if each.shortage is None]
+
+
+def _is_overtaken(job: Standing, others: Sequence[Standing]) -> bool:
+    """Return whether a younger job has pods at a site that has no room for this one."""
+    younger = (other for other in others if other.seniority > job.seniority)
+    placements = (placement for other in younger for placement in other.placements)
+    lacking = {placement.site: placement for placement in job.shortages}
+    return any(each.site in lacking and _competes(each, lacking[each.site]) for each in placements)
+
+
+def _find_blocking(job: Standing, reservations: dict[str, list[_Reservation]]) -> list[Rival]:
+    """Return who has reserved each of a job's sites, if its other sites are too few for a round."""
+    reserved: dict[str, Rival] = {}
+    for placement in job.placements:
+        for reservation in reservations.get(placement.site, ()):
+            if placement.wants_gpus or not reservation.of_gpus:
+                reserved.setdefault(placement.site, Rival(reservation.job, placement.site))
+    if job.reaches_quorum(lambda placement: placement.is_accepted and placement.site not in reserved):
+        return []
+    return list(reserved.values())
