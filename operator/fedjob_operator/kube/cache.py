@@ -372,6 +372,16 @@ class Store:
             last_error=self.last_error.get(key, ""),
         )
 
+    def batch_job(self, namespace: str, name: str) -> tuple[BatchJob | None, tuple[Pod, ...]]:
+        """Return a Job that belongs to no FederatedJob, None if it does not exist, and its pods."""
+        place = (names.JOB.name, namespace, name)
+        seen = self._objects.get(place)
+        if seen is None:
+            return None, ()
+        related = self._files.get(seen.file, ()) if seen.file is not None else ()
+        places = [place, *(each for each in related if self._objects[each].owner == seen.uid)]
+        return self._jobs(places)[0], self._pods(places)
+
     def usage(self, uid: str, now: datetime) -> dict[str, tuple[float, float]]:
         """Return the CPU-seconds and GPU-seconds of each site of a FederatedJob, including its current run."""
         found = {}
