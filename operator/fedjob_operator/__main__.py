@@ -12,8 +12,11 @@ import signal
 import sys
 from collections.abc import Sequence
 
+from fedjob.environment import ensure_home
+
 if __name__ == "__main__":
     gc.disable()  # during the imports, see `fedjob.imports`
+    ensure_home()
 
 import uvloop
 

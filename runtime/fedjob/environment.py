@@ -33,6 +33,12 @@ All others keep Python's random seed, which protects a parser from keys that are
 SERVER_ENVIRONMENT: Mapping[str, str] = {"GRPC_SSL_CIPHER_SUITES": "ECDHE-RSA-AES256-GCM-SHA384"}
 
 
+def ensure_home() -> None:
+    """Set HOME as container runtimes do, if the user has no home. Libraries such as kubernetes cannot load without one."""
+    if os.path.expanduser("~") == "~":  # noqa: PTH111 - pathlib is slow to import
+        os.environ["HOME"] = "/"
+
+
 def inherited() -> dict[str, str]:
     """Return the environment for a job's processes, without variables about ranks or another job."""
     return {n: v for n, v in os.environ.items() if not (_PLACES.fullmatch(n) or n.startswith(OWN_PREFIX))}

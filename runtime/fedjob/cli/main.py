@@ -10,6 +10,7 @@ import sys
 from importlib.util import find_spec
 from typing import TYPE_CHECKING, NoReturn
 
+from ..environment import ensure_home
 from ..errors import ConfigError, exit_code_of, require_posix
 from ..imports import gc_paused
 from . import EXIT_INTERRUPTED
@@ -27,6 +28,7 @@ def main() -> None:
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, io.TextIOWrapper):  # the locale's encoding may lack "…"
             stream.reconfigure(errors="backslashreplace")
+    ensure_home()
     if sys.argv[1:2] == ["bridge"] and not (sys.argv[2:] == ["--help"] and find_spec("typer")):
         sys.exit(exit_code_of(require_posix) or _bridge())
     if code := exit_code_of(_check_installation):
