@@ -1,9 +1,10 @@
 """Installation check: `python -m fedjob_operator.install_check`, which `helm test` runs in a pod.
 
 Submits jobs as dry runs: the API server must accept a valid one, and reject an invalid one by the name of
-its field. Then checks that an operator replica holds the lease and is ready. Prints a line per check, and
-exits with 1 if any fails. Requests without a response are retried for a while, as network policies may
-admit a pod only moments after its start.
+its field. Then checks that an operator replica holds the lease and works, which the leader states on its Lease.
+At a site in another cluster, which has no FederatedJobs, it checks only the leader. Prints a line per check, and
+exits with 1 if any fails. Checks that may yet pass are retried for a while: the operator may be starting, and
+network policies may admit a pod only moments after its start.
 """
 
 from __future__ import annotations
@@ -22,11 +23,15 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
 
+from fedjob.text.sanitize import one_line
+
 from . import names
+from .kube.lease import NOT_READY_ANNOTATION
 from .names import OPERATOR_LEASE as LEASE_NAME
 
 _ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 _TIMEOUT_SECONDS = 10
+_REASON_BYTES = 1024
 _DENIED = (401, 403)
 _FIELD = "spec.workflow.rounds"
 
@@ -105,20 +110,36 @@ def _submit(api: Api, namespace: str, rounds: int) -> tuple[int, Any]:
 
 
 def leader(api: Api, namespace: str, now: datetime) -> str:
-    """Check that an operator replica holds the lease."""
+    """Check that an operator replica holds the lease, and that its watches are established."""
+    lease = _read_lease(api, namespace)
+    spec = lease["spec"]
+    age = now - datetime.fromisoformat(spec["renewTime"])
+    if not spec.get("holderIdentity") or age > timedelta(seconds=3 * spec["leaseDurationSeconds"]):
+        raise Silent(
+            f"no operator holds the lease {LEASE_NAME} (last renewed {age.total_seconds():.0f} s ago); "
+            "see the operator's log"
+        )
+    holder = spec["holderIdentity"]
+    if why := (lease["metadata"].get("annotations") or {}).get(NOT_READY_ANNOTATION):
+        raise Silent(f"the leader {holder} is not ready: {why}; see its log: kubectl -n {namespace} logs {holder}")
+    return f"{holder} is the leader, and its watches are established"
+
+
+def renewed(api: Api, namespace: str, seen: set[str]) -> str:
+    """Check that the leader runs: a lease outlasts its holder. seen: the renewals found so far, which this adds to."""
+    seen.add(_read_lease(api, namespace)["spec"]["renewTime"])
+    if len(seen) < 2:
+        raise Silent(f"no operator renews the lease {LEASE_NAME}; see the operator's log")
+    return "an operator renews the lease"
+
+
+def _read_lease(api: Api, namespace: str) -> Any:
     code, lease = api.call("GET", names.LEASE.path(namespace, LEASE_NAME))
     if code in _DENIED:
         raise Wrong(f"cannot read the lease {LEASE_NAME}: {code}; check the permissions of this pod's service account")
     if code != 200:
-        raise Wrong(f"no operator has acquired the lease {LEASE_NAME}: {code}; see the operator's log")
-    spec = lease["spec"]
-    age = now - datetime.fromisoformat(spec["renewTime"])
-    if not spec.get("holderIdentity") or age > timedelta(seconds=3 * spec["leaseDurationSeconds"]):
-        raise Wrong(
-            f"no operator holds the lease {LEASE_NAME} (last renewed {age.total_seconds():.0f} s ago); "
-            "see the operator's log"
-        )
-    return f"{spec['holderIdentity']} is the leader"
+        raise Silent(f"no operator has acquired the lease {LEASE_NAME}: {code}; see the operator's log")
+    return lease
 
 
 def ready(url: str) -> str:
@@ -126,6 +147,10 @@ def ready(url: str) -> str:
     try:
         with urllib.request.urlopen(f"{url}/readyz", timeout=_TIMEOUT_SECONDS) as answer:
             answer.read()
+    except urllib.error.HTTPError as e:
+        with e:
+            why = one_line(e.read(_REASON_BYTES).decode(errors="replace"))
+        raise Silent(f"the operator at {url} is not ready: {why}; see the operator's log") from e
     except OSError as e:
         raise Silent(f"the operator at {url} is not ready: {e}; see the operator's log") from e
     return "the operator is ready"
@@ -148,13 +173,29 @@ def _passes(check: Callable[[], str], end: float) -> tuple[bool, str]:
         time.sleep(0.5)
 
 
+def _of_hub(api: Api, namespace: str, operator_url: str) -> list[Callable[[], str]]:
+    return [
+        lambda: good_job(api, namespace),
+        lambda: bad_job(api, namespace),
+        lambda: leader(api, namespace, datetime.now(UTC)),
+        lambda: ready(operator_url),
+    ]
+
+
+def _of_site(api: Api, namespace: str) -> list[Callable[[], str]]:
+    renewals: set[str] = set()
+    return [lambda: renewed(api, namespace, renewals), lambda: leader(api, namespace, datetime.now(UTC))]
+
+
 def main() -> int:
     """Run every check. Return the exit code."""
     parser = argparse.ArgumentParser("fedjob-apicheck", description="Check that an installation works.")
     host, port = (os.environ.get(f"KUBERNETES_SERVICE_{part}", "") for part in ("HOST", "PORT"))
     host = f"[{host}]" if ":" in host else host
     parser.add_argument("--namespace", required=True, help="namespace of the operator")
-    parser.add_argument("--operator", required=True, help="http://HOST:PORT of the operator's metrics")
+    which = parser.add_mutually_exclusive_group(required=True)
+    which.add_argument("--operator", help="check a hub: http://HOST:PORT of the operator's metrics")
+    which.add_argument("--site", action="store_true", help="check the operator of a site in another cluster")
     parser.add_argument(
         "--server", default=f"https://{host}:{port}", help="URL of the API server; default: that of the pod's cluster"
     )
@@ -165,17 +206,8 @@ def main() -> int:
     api = Api(
         given.server, given.token.read_text(encoding="utf-8").strip(), ssl.create_default_context(cafile=str(given.ca))
     )
-    results = list(
-        run(
-            (
-                lambda: good_job(api, given.namespace),
-                lambda: bad_job(api, given.namespace),
-                lambda: leader(api, given.namespace, datetime.now(UTC)),
-                lambda: ready(given.operator),
-            ),
-            given.patience,
-        )
-    )
+    checks = _of_site(api, given.namespace) if given.site else _of_hub(api, given.namespace, given.operator)
+    results = list(run(checks, given.patience))
     for passed, line in results:
         print("ok  " if passed else "FAIL", line)  # noqa: T201 - the report
     return 0 if all(passed for passed, _ in results) else 1

@@ -2,6 +2,9 @@
 
 A replica opens its ports, waits for the lease, lists all objects, then watches and reconciles. If any of its tasks
 ends, the process exits and the kubelet restarts it: a relist restores all its state.
+
+A replica on standby is ready, or a rolling update would wait for ever. A leader is ready while its watches are established.
+If they stay down, it fails its liveness probe and releases the lease on its way out.
 """
 
 from __future__ import annotations
@@ -31,6 +34,7 @@ from .kube.lease import Leadership
 from .kube.namespace_access import NamespaceAccess
 from .kube.relist import Relist
 from .kube.unbound_claims import UnboundClaims
+from .kube.watch_state import WatchState
 from .names import Kind
 from .resources.keys import Key
 from .resources.observed import Raw
@@ -44,6 +48,7 @@ from .telemetry.sites import LeaderCollector, audit_logs, privacy_budgets
 log = logging.getLogger(__name__)
 
 _REFUSALS_SECONDS = 5.0
+_READINESS_SECONDS = 5.0
 Task = Callable[[], Coroutine[Any, Any, None]]
 
 
@@ -82,14 +87,16 @@ class Replica:
         )
         self.free = Cluster(self.metrics, may_write=lambda: None)  # for writes that do not depend on leadership
         self.leadership = Leadership(
-            self.free, settings.namespace, settings.identity, settings.lease_seconds, time.monotonic, (ApiError,)
-        )
+            self.free, settings.namespace, settings.identity, settings.lease_seconds, time.monotonic, (ApiError,),
+            self._why_not_working,
+        )  # fmt: skip
         self.cluster = Cluster(self.metrics, may_write=self.leadership.check)
         self.health = Health(self.metrics, time.monotonic)
         self.access = NamespaceAccess(self.store, settings, self.metrics)
         self.relist = Relist(self.cluster, self.store, self.access, self.metrics, self.queue.add)
         self._access_check = AccessCheck(self.cluster, self.relist, self.access)
         self._audit = AuditLogs(self.cluster, self.store, self.queue.add)
+        self._watches = WatchState(time.monotonic)
         self._listed = False
 
     @property
@@ -106,9 +113,8 @@ class Replica:
         """Run until `stop` is set. Raises the error of the first task that ends."""
         await self.cluster.open(kubeconfig)
         await self.free.open(kubeconfig)
-        self.health.problems.append(
-            lambda: f"dead watches: {', '.join(sorted(self.relist.dead))}" if self.relist.dead else ""
-        )
+        self.health.problems += [self._describe_dead_watches, self._watches.why_hopeless]
+        self.health.why_not_ready = lambda: self._why_not_working() if self.leadership.leading else ""
         self.health.before_scrape = self._measure
         self.health.leading = lambda: self.leading
         self.metrics.observe_store(self.store)
@@ -124,7 +130,11 @@ class Replica:
         log.info("listening", extra={"metrics": port, "identity": self.settings.identity})
         try:
             await _until_one_ends(
-                self._lead(program), _stopped(stop, program), self.health.beat(), *(task() for task in program.always)
+                self._lead(program),
+                _stopped(stop, program),
+                self.health.beat(),
+                self._log_readiness_for_ever(),
+                *(task() for task in program.always),
             )
         finally:  # release the lease, so that another replica can lead at once
             await self.leadership.release()
@@ -157,7 +167,7 @@ class Replica:
 
         await _until_one_ends(
             _ended(hold),
-            watch.watch(self.access, self._hear, self.metrics.watch_restarts.inc),
+            watch.watch(self.access, self._watches, self._hear, self.metrics.watch_restarts.inc),
             self.relist.follow(),
             self._access_check.follow(),
             children_check.poll_for_ever(self.relist),
@@ -169,6 +179,30 @@ class Replica:
             self._look_for_refusals_for_ever(),
             *(task() for task in program.leading),
         )
+
+    def _why_not_working(self) -> str:
+        """Return what keeps this replica from doing a leader's work, "" if nothing."""
+        if not self._listed:
+            return "the initial list is not complete"
+        return self._describe_dead_watches() or self._watches.why_not_ready()
+
+    def _describe_dead_watches(self) -> str:
+        return f"dead watches: {', '.join(sorted(self.relist.dead))}" if self.relist.dead else ""
+
+    async def _log_readiness_for_ever(self) -> None:
+        """Log each reason for which the leader is not ready at two checks in a row, and its recovery."""
+        previous = ""
+        logged = ""
+        while True:
+            await asyncio.sleep(_READINESS_SECONDS)
+            why = self.health.why_not_ready()
+            if why and previous and why != logged:
+                log.error("the leader is not ready", extra={"why": why})
+                logged = why
+            elif logged and not why:
+                log.info("the leader is ready")
+                logged = ""
+            previous = why
 
     async def _resync_for_ever(self, resynced: Callable[[], Awaitable[None]]) -> None:
         while True:

@@ -56,12 +56,24 @@ class AccessCheck:
         if self.access.doubted and time.monotonic() - self._asked >= _DOUBT_SECONDS:
             await self._question()
         for space in sorted(self.access.store.forbidden):
-            await self.relist.enter(space)
+            if await self._may_watch(space):
+                await self.relist.enter(space)
         if self._known != self.access.store.forbidden.keys():
             self._known = frozenset(self.access.store.forbidden)
             for key in self.access.store.all_keys():  # no watch event announces a change of access
                 self.relist.add(key)
         return not self.access.store.forbidden and not self.access.doubted
+
+    async def _may_watch(self, space: str) -> bool:
+        """Return whether a namespace permits watches. A Role may permit only lists."""
+        try:
+            for kind in watched(self.access.settings.controllers):
+                await self.cluster.try_watch(kind, space)
+        except ApiError as e:
+            if not self.access.forbids(space, e):
+                raise
+            return False
+        return True
 
     async def _question(self) -> None:
         """Re-check the namespaces that have granted access so far."""

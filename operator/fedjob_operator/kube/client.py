@@ -108,6 +108,11 @@ class Cluster:
         page = await self._call("GET", kind, kind.path(namespace), [("fieldSelector", f"metadata.name={name}")])
         return next(({"apiVersion": kind.api_version, "kind": kind.name, **item} for item in page["items"]), None)
 
+    async def try_watch(self, kind: Kind, namespace: str) -> None:
+        """Open a watch and close it at once, to find out whether it is permitted."""
+        query = [("watch", "true"), ("resourceVersion", "0"), ("fieldSelector", "metadata.name=any")]
+        await self._call("GET", kind, kind.path(namespace), query, discard=True)
+
     async def objects(self, kind: Kind, namespace: str, labels: Mapping[str, str] | None = None) -> list[Raw]:
         """Return all objects of a namespace. For short lists: `pages` needs less memory."""
         return [raw async for raws, _ in self.pages(kind, namespace, labels) for raw in raws]
@@ -201,6 +206,8 @@ class Cluster:
         body: Any = None,
         content_type: str = JSON,
         accept: str = JSON,
+        *,
+        discard: bool = False,
     ) -> Any:
         if self._client is None:
             raise RuntimeError("call Cluster.open first")
@@ -211,6 +218,10 @@ class Cluster:
                 verb, path, query_params=list(query), header_params=headers, auth_settings=["BearerToken"]
             )
             response = await self._client.call_api(verb, url, headers, body, _request_timeout=_TIMEOUT_SECONDS)
+            if discard and response.status < 400:
+                code = response.status
+                response.response.close()
+                return None
             code, text = response.status, await response.read()
         except (TimeoutError, aiohttp.ClientError, OSError) as e:
             raise ApiError(0, type(e).__name__, str(e) or "timed out", what) from e
@@ -218,7 +229,7 @@ class Cluster:
             self._calls.called(verb, kind.plural, code, time.monotonic() - began)
         if code < 400:
             return _read(text, what)
-        raise _error(code, text, str(response.headers.get("Retry-After") or ""), what)
+        raise read_error(code, text, str(response.headers.get("Retry-After") or ""), what)
 
 
 def _read(text: bytes, what: str) -> Any:
@@ -228,7 +239,8 @@ def _read(text: bytes, what: str) -> Any:
         raise ApiError(0, "Truncated", str(e), what) from e
 
 
-def _error(code: int, text: bytes, retry_after: str, what: str) -> ApiError:
+def read_error(code: int, text: bytes, retry_after: str, what: str) -> ApiError:
+    """Return the error that a response with this status code and body stands for."""
     try:
         said = json.loads(text)
         reason, message = str(said.get("reason", "")), str(said.get("message", ""))

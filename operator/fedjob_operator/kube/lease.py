@@ -15,11 +15,13 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from typing import Any, Protocol
 
-from ..names import LEASE, OPERATOR_LEASE, Kind
+from ..names import GROUP, LEASE, OPERATOR_LEASE, Kind
 from ..resources.observed import Raw
 from ..resources.plan import Manifest
 
 log = logging.getLogger(__name__)
+
+NOT_READY_ANNOTATION = f"{GROUP}/not-ready"  # of the Lease: why its holder does not work
 
 _MARGIN_SECONDS = 0.05
 _LEAST_SECONDS = 1.0  # between two renewals, however late the last one
@@ -49,6 +51,7 @@ class Leadership:
 
     identity: the pod's name, so that a restarted container need not wait. seconds: duration of the lease.
     clock: monotonic seconds that also advance while the process is stopped.
+    why_not_ready: returns what keeps a leader from working, or ""; each renewal publishes it.
     """
 
     cluster: Leases
@@ -57,6 +60,7 @@ class Leadership:
     seconds: float
     clock: Callable[[], float]
     failures: tuple[type[Exception], ...]
+    why_not_ready: Callable[[], str] = lambda: ""
     _held: Raw | None = None
     _renewed: float = 0.0
     _watched: tuple[Any, float] = field(
@@ -92,7 +96,10 @@ class Leadership:
     async def hold(self) -> None:
         """Keep renewing the lease. Raises LeadershipLost."""
         while True:
-            await asyncio.sleep(max(self._renewed + self.period - self.clock(), _LEAST_SECONDS))
+            pause = self._renewed + self.period - self.clock()
+            if self.why_not_ready():  # publish the recovery soon, however long the lease is
+                pause = 0.0
+            await asyncio.sleep(max(pause, _LEAST_SECONDS))
             try:
                 if not await self._try():
                     raise LeadershipLost("another replica holds the lease")
@@ -159,6 +166,9 @@ class Leadership:
         metadata: dict[str, Any] = {"name": OPERATOR_LEASE, "namespace": self.namespace}
         if before is not None:
             metadata["resourceVersion"] = before["metadata"]["resourceVersion"]
+        if holder and (why := self.why_not_ready()):
+            metadata["annotations"] = {NOT_READY_ANNOTATION: why}
+        transitions = int(spec.get("leaseTransitions") or 0) + (not same and before is not None)
         return {
             "apiVersion": LEASE.api_version,
             "kind": LEASE.name,
@@ -168,6 +178,6 @@ class Leadership:
                 "leaseDurationSeconds": max(int(self.seconds), 1),
                 "acquireTime": spec.get("acquireTime", now) if same else now,
                 "renewTime": now,
-                "leaseTransitions": int(spec.get("leaseTransitions") or 0) + (not same and before is not None),
+                "leaseTransitions": transitions % 2**31,  # an int32
             },
         }

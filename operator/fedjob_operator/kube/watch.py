@@ -12,9 +12,11 @@ from __future__ import annotations
 import asyncio
 import logging
 import threading
-from collections.abc import Callable, Coroutine, Iterable, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any
+from functools import partial
+from typing import Any, cast
+from urllib.parse import urlsplit
 
 import aiohttp
 import kopf
@@ -23,7 +25,9 @@ import uvloop
 from .. import names
 from ..names import Kind
 from .cache import watched
+from .client import ApiError, read_error
 from .namespace_access import NamespaceAccess
+from .watch_state import Watch, WatchState
 
 log = logging.getLogger(__name__)
 
@@ -35,14 +39,14 @@ OURS = f"{names.MANAGED_BY}={names.MANAGER}"
 Tell = Callable[[Kind, str, Any], None]  # kind, event type, object
 
 
-def registry(kinds: Iterable[Kind], tell: Tell) -> kopf.OperatorRegistry:
+def registry(kinds: Iterable[Kind], tell: Tell, observer: Observer) -> kopf.OperatorRegistry:
     """Return the event handlers of all watched kinds."""
     found = kopf.OperatorRegistry()
 
     @kopf.on.login(registry=found)
     async def login(**arguments: Any) -> kopf.AiohttpSession | None:
         info = kopf.login_with_service_account(**arguments) or kopf.login_with_kubeconfig(**arguments)
-        return None if info is None else _session(info)
+        return None if info is None else _session(info, observer)
 
     for kind in kinds:
         _register(found, kind, tell)
@@ -55,14 +59,14 @@ def _register(found: kopf.OperatorRegistry, kind: Kind, tell: Tell) -> None:
         tell(kind, event["type"] or "", event["object"])
 
 
-def _session(info: kopf.ConnectionInfo) -> kopf.AiohttpSession:
-    """Return kopf's session with rate-limited watches."""
+def _session(info: kopf.ConnectionInfo, observer: Observer) -> kopf.AiohttpSession:
+    """Return kopf's session, whose watches are rate-limited and observed."""
     session = aiohttp.ClientSession(
         connector=aiohttp.TCPConnector(limit=0, ssl=info.as_ssl_context()),
         headers=info.as_http_headers(),
         proxy=info.proxy_url,
         trust_env=info.trust_env,
-        middlewares=(Pace(),),
+        middlewares=(Pace(), partial(observer.send, urlsplit(info.server).path.rstrip("/"))),
     )
     return kopf.AiohttpSession(
         server=info.server,
@@ -88,6 +92,52 @@ class Pace:
             self._next[path] = due + _WATCH_SECONDS
             await asyncio.sleep(due - now)
         return await handler(request)
+
+
+@dataclass
+class Observer:
+    """Tells `state` and `access` the outcome of kopf's requests, as kopf has no interface for the state of its watches.
+
+    watches: by their API path. hand_over: calls a function on the operator's event loop.
+    """
+
+    watches: Mapping[str, Watch]
+    state: WatchState
+    access: NamespaceAccess
+    hand_over: Callable[..., None]
+
+    async def send(
+        self, prefix: str, request: aiohttp.ClientRequest, handler: aiohttp.ClientHandlerType
+    ) -> aiohttp.ClientResponse:
+        """Send a request, as an aiohttp middleware. prefix: the path in the API server's URL, as behind a proxy."""
+        watch = self.watches.get(request.url.path.removeprefix(prefix))
+        if watch is None:  # API discovery
+            return await handler(request)
+        is_stream = "watch" in request.url.query
+        what = f"{'WATCH' if is_stream else 'GET'} {watch[0].plural}"
+        try:
+            response = await handler(request)
+        except (TimeoutError, aiohttp.ClientError, OSError) as e:
+            self.hand_over(self._fail, watch, ApiError(0, type(e).__name__, str(e) or "timed out", what))
+            raise
+        if not response.ok:
+            self.hand_over(self._fail, watch, read_error(response.status, await response.read(), "", what))
+        elif is_stream:
+            self._follow(watch, response)
+        return response
+
+    def _follow(self, watch: Watch, response: aiohttp.ClientResponse) -> None:
+        self.hand_over(self.state.opened, watch)
+        report_end = partial(self.hand_over, self.state.closed, watch)
+        if response.connection is None:  # the whole response has arrived
+            report_end()
+        else:
+            response.connection.add_callback(report_end)
+
+    def _fail(self, watch: Watch, error: ApiError) -> None:
+        _, space = watch
+        if not self.access.forbids(space, error):
+            self.state.failed(watch, str(error))
 
 
 def settings() -> kopf.OperatorSettings:
@@ -153,7 +203,7 @@ class _NoProgress(kopf.ProgressStorage):
         return essence
 
 
-async def watch(access: NamespaceAccess, tell: Tell, restarted: Callable[[], None]) -> None:
+async def watch(access: NamespaceAccess, state: WatchState, tell: Tell, restarted: Callable[[], None]) -> None:
     """Watch until cancelled. tell: called on this event loop for each event. restarted: called after each error.
 
     kopf exits for good on many transient errors: repeated 5xx responses, a truncated event, an error within
@@ -165,7 +215,8 @@ async def watch(access: NamespaceAccess, tell: Tell, restarted: Callable[[], Non
     pauses = iter(_PAUSES)
     while True:
         began = loop.time()
-        why = await _until_it_ends(access, tell)
+        why = await _until_it_ends(access, state, tell)
+        state.stopped("" if why is None else repr(why))
         if why is None:
             continue
         access.doubt()
@@ -177,21 +228,32 @@ async def watch(access: NamespaceAccess, tell: Tell, restarted: Callable[[], Non
         await asyncio.sleep(pause)
 
 
-async def _until_it_ends(access: NamespaceAccess, tell: Tell) -> BaseException | None:
+async def _until_it_ends(access: NamespaceAccess, state: WatchState, tell: Tell) -> BaseException | None:
     """Run kopf once. Return why it has stopped, or None if the namespaces to watch have changed."""
     loop = asyncio.get_running_loop()
     ended: asyncio.Future[BaseException] = loop.create_future()
     stop = threading.Event()
     access.changed.clear()
     spaces, kinds = access.spaces(), watched(access.settings.controllers)
+    watches = {kind.path(space): (kind, space) for kind in kinds for space in spaces}
+    state.expect(watches.values())
 
-    def hand_over(kind: Kind, what: str, raw: Any) -> None:
+    def call_unless_stopped(function: Callable[..., None], *arguments: Any) -> None:
+        if not stop.is_set():  # else the state describes the next run
+            function(*arguments)
+
+    def hand_over(function: Callable[..., None], *arguments: Any) -> None:
+        if not stop.is_set():
+            loop.call_soon_threadsafe(call_unless_stopped, function, *arguments)
+
+    def hand_over_event(kind: Kind, what: str, raw: Any) -> None:
         if not stop.is_set():
             loop.call_soon_threadsafe(tell, kind, what, raw)
 
     def run() -> None:
         try:
-            why = _run(_first_to_end(kinds, spaces, hand_over, stop))
+            handlers = registry(kinds, hand_over_event, Observer(watches, state, access, hand_over))
+            why = _run(_first_to_end(handlers, spaces, stop))
         except BaseException as e:  # noqa: BLE001 - the top of a thread
             why = e
         if not stop.is_set():
@@ -208,12 +270,11 @@ async def _until_it_ends(access: NamespaceAccess, tell: Tell) -> BaseException |
         stop.set()
 
 
-async def _first_to_end(
-    kinds: Iterable[Kind], spaces: Sequence[str], tell: Tell, stop: threading.Event
-) -> BaseException:
+async def _first_to_end(handlers: kopf.OperatorRegistry, spaces: Sequence[str], stop: threading.Event) -> BaseException:
     """Run kopf's tasks until one ends, and return the reason. spaces: the namespaces to watch, "" for all."""
     tasks = await kopf.spawn_tasks(
-        registry=registry(kinds, tell),
+        registry=handlers,
+        identity=cast("Any", names.MANAGER),  # the default needs a login name, which an arbitrary user ID lacks
         settings=settings(),
         clusterwide="" in spaces,
         namespaces=() if "" in spaces else spaces,

@@ -1,6 +1,7 @@
 """The operator's HTTP port.
 
-/metrics, /healthz (event loop and watches work), /readyz (leader or on standby), /leaderz (leader, and all is listed).
+/metrics, /healthz (fails if a restart may help), /readyz (on standby, or a leader that works), and /leaderz (leader, and
+all is listed). A failed probe responds with the reason.
 """
 
 from __future__ import annotations
@@ -24,13 +25,17 @@ _MAX_LAG_SECONDS = 30.0
 
 @dataclass
 class Health:
-    """Handlers of the probes. problems: each returns what is wrong, or "". clock: monotonic seconds."""
+    """Handlers of the probes. clock: monotonic seconds.
+
+    problems: each returns what needs a restart, or "". why_not_ready: returns what keeps the replica from working, or "".
+    """
 
     metrics: Metrics
     clock: Callable[[], float]
     problems: list[Callable[[], str]] = field(default_factory=list)
     ready: bool = False
     serving: Callable[[], bool] = lambda: True  # whether the other ports are open
+    why_not_ready: Callable[[], str] = lambda: ""
     leading: Callable[[], bool] = lambda: False
     before_scrape: Callable[[], None] = lambda: None
     _lag: float = 0.0
@@ -69,5 +74,5 @@ class Health:
         return web.Response(status=200 if leading else 503, text="leading" if leading else "on standby")
 
     async def _readyz(self, _: web.Request) -> web.Response:
-        ready = self.ready and self.serving()
-        return web.Response(status=200 if ready else 503, text="ok" if ready else "starting")
+        why = self.why_not_ready() if self.ready and self.serving() else "starting"
+        return web.Response(status=503 if why else 200, text=why or "ok")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -20,6 +21,7 @@ from harness.kubernetes import limited
 from harness.kubernetes.control_plane import ADMIN, LIMITED
 from harness.kubernetes.helm import Helm
 from harness.kubernetes.kube import RefusedError
+from harness.kubernetes.probes import works
 
 ROOT = Path(__file__).parents[4]
 RBAC = "/apis/rbac.authorization.k8s.io/v1"
@@ -114,6 +116,22 @@ def test_a_namespace_without_the_role_does_not_block_others_and_joins_once_grant
     until("the site to be reachable", lambda: reachable(admin, site) == ("True", "Reachable"))
     assert f'fedjob_namespace_forbidden{{watched_namespace="{site}"}} 0.0' in operator.scrape()
     assert operator.alive
+
+
+def test_a_namespace_that_permits_lists_but_no_watches_leaves_the_hub_ready(
+    plane: Any, admin: Any, start: Any, hospital: Any, until: Any
+) -> None:
+    site = hospital.namespace
+    rules = [{**rule, "verbs": [verb for verb in rule["verbs"] if verb != "watch"]} for rule in EVERYWHERE["rules"]]
+    grant(admin, site, {"rules": rules})
+    until("the Role to take effect", lambda: not forbidden(plane, site))
+    operator = start()
+    until("the site to report it", lambda: reachable(admin, site) == ("False", "Forbidden"))
+    until("the operator to work", lambda: works(operator.metrics))
+    until("a second check", lambda: re.search(r'code="403".* [2-9]\.0', operator.scrape()))
+    assert "namespace grants access" not in operator.log.read_text()
+    assert "watches stopped" not in operator.log.read_text()
+    assert works(operator.metrics)
 
 
 def forbidden(plane: Any, namespace: str) -> bool:
