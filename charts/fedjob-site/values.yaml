@@ -108,6 +108,8 @@ operator:
     limits: {memory: 384Mi}
   # Additional arguments; `python -m fedjob_operator --help` lists them.
   extraArgs: []
+  # Additional environment variables, with `value` or `valueFrom`. For a proxy, use `proxy` instead.
+  extraEnv: []
 
 # Names of pull secrets for the pods of the site's operator and of jobs. They must exist in the release's namespace.
 imagePullSecrets: []
@@ -115,6 +117,10 @@ imagePullSecrets: []
 # Largest send and receive buffer of a client's connection, in MiB, for a far hub in another cluster: 64 fills 1 Gbit/s
 # at a round trip of 200 ms. Sets sysctls of the pod, which requires Kubernetes 1.32. 0: as on the node.
 tcpBufferMiB: 0
+
+# User and groups of the pods of the site's operator and of jobs: runAsUser, runAsGroup, fsGroup. Each is 65532 unless
+# set, or left out with `omitUserIDs`. Only for a hub in another cluster.
+podSecurityContext: {}
 
 # Set no user and group IDs on the pods of the site's operator and of jobs, for a platform that assigns them, such as
 # OpenShift. Only for a hub in another cluster.

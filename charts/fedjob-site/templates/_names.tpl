@@ -36,6 +36,24 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 {{- define "fedjob-site.codeSecret" -}}{{ .Values.joinCodeSecret | default (printf "%s-join-code" (include "fedjob-site.operator" .)) }}{{- end }}
 
+{{/* The user and group IDs of pods, as JSON. */}}
+{{- define "fedjob-site.ids" -}}
+{{- $ids := ternary (dict) (dict "runAsUser" 65532 "runAsGroup" 65532 "fsGroup" 65532) (not (empty .Values.omitUserIDs)) }}
+{{- range $name, $id := .Values.podSecurityContext }}{{ $_ := set $ids $name $id }}{{ end }}
+{{- toJson $ids }}
+{{- end }}
+
+{{/* The securityContext of the pods of the operator and of `helm test`, which have an fsGroup only on request. */}}
+{{- define "fedjob-site.podSecurity" -}}
+runAsNonRoot: true
+seccompProfile: {type: RuntimeDefault}
+{{- range $name, $id := include "fedjob-site.ids" . | fromJson }}
+{{- if or (ne $name "fsGroup") (hasKey ($.Values.podSecurityContext | default dict) $name) }}
+{{ $name }}: {{ int64 $id }}
+{{- end }}
+{{- end }}
+{{- end }}
+
 {{/* Integers as an argument, separated by commas. */}}
 {{- define "fedjob-site.numbers" -}}
 {{- $found := list }}{{ range . }}{{ $found = append $found (printf "%d" (int64 .)) }}{{ end -}}
@@ -51,6 +69,9 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end -}}
 {{- if and .Values.omitUserIDs (not (include "fedjob-site.remote" .)) -}}
 {{- fail "omitUserIDs: only for a hub in another cluster; in the hub's cluster, set jobs.podSecurityContext of its chart" -}}
+{{- end -}}
+{{- if and .Values.podSecurityContext (not (include "fedjob-site.remote" .)) -}}
+{{- fail "podSecurityContext: only for a hub in another cluster; in the hub's cluster, set jobs.podSecurityContext of its chart" -}}
 {{- end -}}
 {{- if not (or (include "fedjob-site.remote" .) .Values.site.name) -}}
 {{- fail "site.name: must be set: --set site.name=NAME, or joinCode for a hub in another cluster" -}}

@@ -62,13 +62,7 @@ spec:
       serviceAccountName: {{ $name | quote }}
       automountServiceAccountToken: true
       enableServiceLinks: false
-      securityContext:
-        runAsNonRoot: true
-        seccompProfile: {type: RuntimeDefault}
-        {{- if not .Values.omitUserIDs }}
-        runAsUser: 65532
-        runAsGroup: 65532
-        {{- end }}
+      securityContext: {{- include "fedjob-site.podSecurity" . | nindent 8 }}
       {{- $pull := include "fedjob-site.pull" . | fromJson }}
       {{- with $pull.secrets }}
       imagePullSecrets:
@@ -87,8 +81,9 @@ spec:
             {{- $dns := include "fedjob-site.dns" . | fromYaml }}
             - {{ printf "--dns=%s" (toJson $dns.peers | replace "$" "$$") | quote }}
             - {{ printf "--dns-ports=%s" (include "fedjob-site.numbers" $dns.ports) | quote }}
-            {{- if .Values.omitUserIDs }}
-            - '--job-pods={"security": {"fsGroupChangePolicy": "OnRootMismatch"}}'
+            {{- if or .Values.omitUserIDs .Values.podSecurityContext }}
+            {{- $security := set (include "fedjob-site.ids" . | fromJson) "fsGroupChangePolicy" "OnRootMismatch" }}
+            - {{ printf "--job-pods=%s" (toJson (dict "security" $security)) | quote }}
             {{- end }}
             {{- with .Values.networkPolicy.hubCIDRs }}
             - {{ printf "--hub-cidrs=%s" (join "," .) | quote }}
@@ -118,6 +113,9 @@ spec:
             - {name: FEDJOB_PROXY_URL, valueFrom: {secretKeyRef: {name: {{ .Values.proxy.secret | quote }}, key: url}}}
             {{- else if .Values.proxy.url }}
             - {name: FEDJOB_PROXY_URL, value: {{ .Values.proxy.url | quote }}}
+            {{- end }}
+            {{- with .Values.operator.extraEnv }}
+            {{- toYaml . | nindent 12 }}
             {{- end }}
           ports:
             - {name: metrics, containerPort: 8080, protocol: TCP}

@@ -33,6 +33,25 @@ def test_a_site_can_leave_user_and_groups_to_the_platform(helm):
     assert json.loads(given["--job-pods"])["security"].keys() == {"fsGroupChangePolicy"}
 
 
+@pytest.mark.parametrize(
+    ("omit", "others"), [("false", {"runAsGroup": 65532, "fsGroup": 65532}), ("true", {})], ids=["defaults", "omitted"]
+)
+def test_a_site_can_choose_the_user_of_all_its_pods(helm, omit, others):
+    found = helm.template("fedjob-site", REMOTE, f"--set=podSecurityContext.runAsUser=1000680000,omitUserIDs={omit}")
+    pod, given = operator(found)
+    assert pod["securityContext"]["runAsUser"] == 1000680000
+    assert one(found, "Pod")["spec"]["securityContext"] == pod["securityContext"]
+    expected = {"runAsUser": 1000680000, "fsGroupChangePolicy": "OnRootMismatch", **others}
+    assert json.loads(given["--job-pods"])["security"] == expected
+
+
+def test_a_sites_operator_takes_further_variables(helm):
+    pod, _ = operator(
+        helm.template("fedjob-site", REMOTE, '--set-json=operator.extraEnv=[{"name":"TZ","value":"UTC"}]')
+    )
+    assert {"name": "TZ", "value": "UTC"} in pod["containers"][0]["env"]
+
+
 @pytest.mark.parametrize(("cidrs", "reached"), [(None, True), (EARLIER_CIDRS, True), (["10.96.0.0/12"], False)])
 def test_the_gateway_reaches_the_services_of_gke_by_default_also_with_reused_values(helm, cidrs, reached):
     options = [f"--set-json=gateway.serviceCIDRs={json.dumps(cidrs)}"] if cidrs else []
