@@ -68,8 +68,14 @@ async def _told(cluster: Connection, job: Raw) -> int:
         say(await neglect(cluster, job) or f"no answer after {_ANSWER_SECONDS:g} s from: {missing}", err=True)
         return EXIT_TIMEOUT
     accepted = condition(job, "Accepted").get("status") == "True"
-    if not accepted or any(site["state"] not in ("Accepted", REMOVED) for site in job["status"]["sites"]):
+    open_sites = [site for site in job["status"].get("sites") or () if site["state"] not in ("Accepted", REMOVED)]
+    if not accepted or any(site.get("reason") != "NeedsApproval" for site in open_sites):
         say(f"{name} would not run as it is; change it and check again", err=True)
         return 1
-    say(f"every site accepts {name}; start it with: {program()} resume {name} -n {namespace}")
+    start = f"start it with: {program()} resume {name} -n {namespace}"
+    if open_sites:
+        waiting = names_text([site["name"] for site in open_sites])
+        say(f"{name} needs no change, but waits for approval at: {waiting}; {start}", err=True)
+        return 1
+    say(f"every site accepts {name}; {start}")
     return 0

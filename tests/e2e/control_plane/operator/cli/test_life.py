@@ -69,10 +69,16 @@ def test_the_sites_are_asked_before_a_job_starts(
     limits = {"exchange": {"maxRounds": 2}}
     admin.patch(names.SITE_POLICY, namespace, "default", {"spec": {"limits": limits}})
     answers = fedjob("submit", "job.yaml", "--check", code=1).stdout
-    for site in sites_of(namespace):
-        assert re.search(rf"{site} +Refused +Refused: workflow.rounds: 3 exceeds 2", answers)
-    admin.patch(names.SITE_POLICY, namespace, "default", {"spec": {"limits": None}})
+    first, second = sites_of(namespace)
+    assert re.search(rf"{first} +Refused +Refused: workflow.rounds: 3 exceeds 2", answers)
+    assert re.search(rf"{second} +Refused +same as {first}", answers)
+    [rule] = admin.get(names.SITE_POLICY, namespace, "default")["spec"]["rules"]
+    manual = {"limits": None, "rules": [{**rule, "approval": "Manual"}]}
+    admin.patch(names.SITE_POLICY, namespace, "default", {"spec": manual})
     until("the other answer", lambda: "Refused" not in fedjob("status", "digits").stdout)
+    assert "needs no change, but waits for approval" in fedjob("submit", "job.yaml", "--check", code=1).stderr
+    admin.patch(names.SITE_POLICY, namespace, "default", {"spec": {"rules": [rule]}})
+    until("the last answer", lambda: "NeedsApproval" not in fedjob("status", "digits").stdout)
     accepted = fedjob("submit", "job.yaml", "--check", "--format", "json")
     assert "start it with: fedjob resume digits" in accepted.stderr
     assert {site["state"] for site in json.loads(accepted.stdout)["status"]["sites"]} == {"Accepted"}
