@@ -787,3 +787,10 @@ def test_the_names_of_a_sites_jobs_stay_valid_after_any_number_of_runs(nodes):
     assert max(len(name + index) for name in found) <= 63
     assert len(set(found)) == len(found)
     assert found[0] == f"{longest}-c9"
+
+
+@pytest.mark.parametrize(("groups", "mode"), [({"fsGroup": 7}, 0o440), ({}, 0o444)])
+def test_a_server_can_read_its_key_with_and_without_an_fs_group(groups, mode):
+    settings = replace(SETTINGS, job_pods=JobPods(security={"runAsUser": 7, "runAsGroup": 7, **groups}))
+    pod = server.job(replace(of(), settings=settings), 1).manifest["spec"]["template"]["spec"]
+    assert [volume["secret"]["defaultMode"] for volume in pod["volumes"] if "secret" in volume] == [mode]

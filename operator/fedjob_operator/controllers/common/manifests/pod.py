@@ -131,9 +131,12 @@ def empty_folder(resources: Mapping[str, Any]) -> dict[str, Any]:
     return {"emptyDir": {"sizeLimit": limit or _FOLDER_LIMIT}}
 
 
-def volumes(
-    owned: str, state: Mapping[str, Any], resources: Mapping[str, Any], key_mode: int = 0o440
-) -> list[dict[str, Any]]:
+def secret_mode(user: Mapping[str, Any]) -> int:
+    """Return the mode with which a pod of this securityContext can read a Secret. Without an fsGroup, root owns the files."""
+    return 0o440 if "fsGroup" in user else 0o444
+
+
+def volumes(owned: str, state: Mapping[str, Any], resources: Mapping[str, Any], key_mode: int) -> list[dict[str, Any]]:
     """Return the volumes of a pod: configuration and certificate (ConfigMap and Secret `owned`), state, and /tmp."""
     items = [{"key": names.CONFIG_FILE, "path": names.CONFIG_FILE}]
     return [

@@ -9,7 +9,7 @@ from .... import names
 from ....resources.plan import Create, Manifest
 from ...common.manifests import network
 from ...common.manifests.meta import child
-from ...common.manifests.pod import empty_folder, pod, template, volumes
+from ...common.manifests.pod import empty_folder, pod, secret_mode, security, template, volumes
 from . import server
 from .server import ServerContext
 
@@ -52,7 +52,8 @@ def job(of: ServerContext) -> Create:
         "command": ["python", "-m", "fedjob.server.aggregators", *arguments],
         "ports": [port for port in like["ports"] if port["containerPort"] == names.JOB_PORT],
     }
-    made = pod([container], volumes(of.base, empty_folder(like["resources"]), like["resources"]), of.settings)
+    found = volumes(of.base, empty_folder(like["resources"]), like["resources"], secret_mode(security(of.settings)))
+    made = pod([container], found, of.settings)
     spec = {
         "backoffLimit": _ALWAYS,
         "completionMode": "Indexed",

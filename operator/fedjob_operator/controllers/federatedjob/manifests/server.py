@@ -37,6 +37,8 @@ from ...common.manifests.pod import (
     node_loss,
     pod,
     scraped_notes,
+    secret_mode,
+    security,
     template,
     volumes,
 )
@@ -268,7 +270,7 @@ def job(of: ServerContext, run: int) -> Create:
 def _pod(of: ServerContext) -> dict[str, Any]:
     files = of.job.spec.trainer.files
     own = resources(of, of.settings.server_limits)
-    found = volumes(of.base, {"persistentVolumeClaim": {"claimName": of.base}}, own)
+    found = volumes(of.base, {"persistentVolumeClaim": {"claimName": of.base}}, own, secret_mode(security(of.settings)))
     made = pod([main_container(of)], found, of.settings) | placed(of)
     if of.makes_model:
         made["initContainers"] = [_initial_model(of), _taken_over(of)]

@@ -16,7 +16,7 @@ from fedjob.config import TRACKING_VARIABLE
 from .... import names
 from ....destinations import Destination, Tracking
 from ....settings import Settings
-from ...common.manifests.pod import base_variables, container, empty_folder, environment, literal, mount
+from ...common.manifests.pod import base_variables, container, empty_folder, environment, literal, mount, secret_mode
 
 _MOUNTS: Final = "/var/run/fedjob/tracking"
 _REPORT, _SCRATCH = "tracker-report", "tracker-scratch"  # volumes; libraries may write credentials to the latter
@@ -62,7 +62,7 @@ def added_to(pod: Mapping[str, Any], job: FederatedJob, settings: Settings) -> d
     if not places:
         return dict(pod)
     (server,) = pod["containers"]
-    own = [volume for _, place in places for volume in _volumes(place)]
+    own = [volume for _, place in places for volume in _volumes(place, secret_mode(pod["securityContext"]))]
     prepare = {
         **container(names.RUN_FOLDER_MAKER, server["image"], ["python", "-S", "-c", _MAKE_FOLDER], server["resources"]),
         "args": [names.RUN_FOLDER],
@@ -94,10 +94,10 @@ def added_to(pod: Mapping[str, Any], job: FederatedJob, settings: Settings) -> d
     }
 
 
-def _volumes(place: Destination) -> list[dict[str, Any]]:
+def _volumes(place: Destination, mode: int) -> list[dict[str, Any]]:
     found: list[dict[str, Any]] = []
     if place.secret:
-        secret = {"secretName": place.secret, "optional": True, "defaultMode": 0o440}
+        secret = {"secretName": place.secret, "optional": True, "defaultMode": mode}
         found.append({"name": f"{place.type.lower()}-secret", "secret": secret})
     if bundle := place.ca_bundle:
         source = {"name": bundle.config_map, "optional": True, "items": [{"key": bundle.key, "path": names.CA_FILE}]}

@@ -54,6 +54,7 @@ from ...common.manifests.pod import (
     mounts,
     pod,
     scraped_notes,
+    secret_mode,
     security,
     template,
     volumes,
@@ -236,7 +237,7 @@ def job(at: ClientContext, run: int) -> Create:
 def _pod(at: ClientContext, job_name: str) -> dict[str, Any]:
     scheduling, pods = at.spec.scheduling, at.policy.pods
     user = ownership.for_data(security(at.settings), at.policy, at.data)
-    key_mode = 0o440 if "fsGroup" in user else 0o444  # without an fsGroup, the key belongs to root and its group
+    key_mode = secret_mode(user)
     image, secret = mirrored(at.spec.trainer.image, pods.image_mirrors)
     made = pod([_container(at, job_name, image)], _volumes(at, key_mode), at.settings) | {"securityContext": user}
     if is_sent(at.policy, at.spec.privacy):
