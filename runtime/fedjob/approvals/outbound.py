@@ -46,7 +46,8 @@ class Outbound:
     """What leaves the site. A field is None if it depends on a policy that is unknown.
 
     fewest_sites: behind anything that another site receives, if the server is honest.
-    statements: the same facts and the type of the results, as sentences.
+    columns: the names of those that a statistics job summarizes.
+    statements: the other facts and the type of the results, as sentences.
     """
 
     is_masked: bool
@@ -55,6 +56,7 @@ class Outbound:
     sends_metrics: bool | None
     sends_error_messages: bool | None
     sends_script_log: bool | None
+    columns: tuple[str, ...]
     statements: tuple[Statement, ...]
 
 
@@ -62,6 +64,7 @@ def describe_outbound(spec: SiteJobSpec, policy: PolicySpec | None) -> Outbound:
     """Return what leaves the site if a job runs. policy: None if it is unknown."""
     sends_metrics, sends_error_messages, sends_script_log = _find_side_channels(spec, policy)
     fewest = fewest_sites(spec.workflow, len(set(spec.sites)), spec.privacy).sites
+    features = spec.workflow.options.features if isinstance(spec.workflow, Statistics) else ()
     texts = {
         "Results": _describe_results(spec),
         "Server": _describe_server(spec, policy),
@@ -69,7 +72,7 @@ def describe_outbound(spec: SiteJobSpec, policy: PolicySpec | None) -> Outbound:
         "Noise": _describe_noise(spec),
         "Clipping": _describe_clipping(spec),
         "Initial model": _describe_initial_model(spec),
-        "Metrics": _describe_channel(sends_metrics, "scores and logged values, without masks or noise"),
+        "Metrics": _describe_channel(sends_metrics, "scores and logged values, which the server can read"),
         "Errors": _describe_errors(sends_error_messages),
         "Script log": _describe_channel(sends_script_log, "everything that the script prints"),
     }
@@ -80,6 +83,7 @@ def describe_outbound(spec: SiteJobSpec, policy: PolicySpec | None) -> Outbound:
         sends_metrics=sends_metrics,
         sends_error_messages=sends_error_messages,
         sends_script_log=sends_script_log,
+        columns=tuple(feature.name for feature in features),
         statements=tuple(Statement(subject, text) for subject, text in texts.items() if text),
     )
 

@@ -103,11 +103,15 @@ class Resources:
 class Review(Summary):
     """A job in full.
 
+    declared_records: the number of records at this site, for which the job sets its noise.
     changes: since `state.decided`; None if there are none, or if they are unknown. findings: of each limit and rule of
     the policy. settings: together with `code.files`, everything that the digest covers.
     """
 
+    rounds: int
     sites: tuple[str, ...]
+    server_address: str
+    declared_records: int | None
     code: Code
     data: Data | None
     resources: Resources
@@ -129,7 +133,10 @@ def review(job: StoredJob, policy: StoredPolicy, now: datetime) -> Review:
     undecided = decide_without_person(job, policy.spec, now)
     return Review(
         **vars(_summarize(job, policy, undecided, now)),
+        rounds=spec.workflow.rounds,
         sites=spec.sites,
+        server_address=spec.server.address,
+        declared_records=spec.examples,
         code=_describe_code(trainer),
         data=_describe_data(spec, policy.spec),
         resources=Resources(trainer.nodes, trainer.resources.limits, trainer.resources.requests, trainer.gpu_type),

@@ -50,6 +50,7 @@ def hostile_spec(text):
         "submitter": re.sub("[\x00-\x1f\x7f]", "", text)[:500],
         "server": {"address": f"{word}:1", "name": "server"},
         "exchange": {"include": [text[:500]]},
+        "token": text,
         "workflow": {"type": "Custom", "rounds": 1, "file": "a.py", "customOptions": {text[:300]: text}},
     }
 

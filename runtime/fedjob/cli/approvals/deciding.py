@@ -10,12 +10,15 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Final, Literal
 
+import typer
+
 from ...approvals import answers
 from ...approvals.review import Review, Summary, summarize
 from ...approvals.state import ACCEPTED, DENIED, NEEDS_APPROVAL, State
 from ...approvals.stored import StoredJob, UnreadableError
 from ...text.formatting import seconds_text
 from ...text.sanitize import one_line
+from .. import EXIT_INTERRUPTED
 from ..cluster import needs
 from ..cluster.errors import EXIT_CLUSTER, ApiFailure, ClusterError, Unreachable
 from ..cluster.runner import EXIT_TIMEOUT, EXIT_USAGE, refuse
@@ -141,7 +144,11 @@ def _read(request: Request) -> tuple[StoredJob, Review]:
 def _ask(request: Request, shown: Review, question: str, participle: str) -> None:
     """Show a job beside the question, on stderr. Exit unless the answer is yes."""
     showing.print_review(shown, is_full=request.is_full, err=True)
-    if not confirmed(f"\n{question}"):
+    try:
+        is_confirmed = confirmed(f"\n{question}")
+    except typer.Abort:  # its exit code would be that of a refusal
+        refuse(f"\nnothing was {participle}", EXIT_INTERRUPTED)
+    if not is_confirmed:
         refuse(f"nothing was {participle}", EXIT_USAGE)
 
 

@@ -25,7 +25,7 @@ def render_list(summaries: Sequence[Summary], now: datetime) -> str:
     has_namesakes = len({each.job for each in summaries}) < len(summaries)
     rows = [["JOB", "SITEJOB", "SITE", "STATE", "AGE", "WORKFLOW", "DATA", "COST", "SUBMITTER"]]
     for each in summaries:
-        age = seconds_text(max((now - each.created).total_seconds(), 10))
+        age = _format_age(max(int((now - each.created).total_seconds()), 0))
         what = [each.workflow, each.data_name or "-", _describe_cost(each)]
         rows.append(
             [each.job, each.site_job, each.site, _name_state(each), age, *what, _name_submitter(each.submitter)]
@@ -33,6 +33,10 @@ def render_list(summaries: Sequence[Summary], now: datetime) -> str:
     if not has_namesakes:
         rows = [[job, *rest] for job, _, *rest in rows]
     return table.text(rows)
+
+
+def _format_age(seconds: int) -> str:
+    return f"{seconds} s" if seconds < 60 else seconds_text(seconds)  # a creation time has no fraction of a second
 
 
 def _name_state(summary: Summary) -> str:

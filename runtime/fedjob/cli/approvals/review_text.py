@@ -23,8 +23,9 @@ _MOST_DIFF_LINES: Final = 60
 _MOST_MESSAGE_CHARACTERS: Final = 1000
 _MOST_FILES: Final = 64  # of an assignment, so that each is listed
 _MOST_REFERENCES: Final = 128  # the same for variables that read the site's objects
-# Settings that have a row of their own. Any other appears under its path, also one that is added later.
-_WITH_OWN_ROW: Final = re.compile(
+# Settings that have a row of their own, and routine ones. Any other appears under its path, even one added later.
+_ONLY_ON_FULL_PAGE: Final = re.compile(
+    r"server\.(address|name)|serverLostSeconds|restarts\.allowed|examples|workflow\.options\.features\[\d+\]|"
     r"trustDomain|job\.(name|namespace|uid)|site|sites|data|token|workflow\.(type|rounds)"
     r"|trainer\.(image|command|env\[\d+\]|nodes|gpuType|resources\.(limits|requests)(\.\w+)?)"
     r"|privacy\.(secureAggregation|differential\.(unit|epsilon|delta))"
@@ -58,7 +59,6 @@ def _add_files(page: Page, code: Code) -> None:
 
 
 def _add_job(page: Page, review: Review) -> None:
-    rounds = next(setting.value for setting in review.settings if setting.path == "workflow.rounds")
     others = [site for site in review.sites if site != review.site]
     page.add_heading("Job")
     page.add_row("Name", f"{review.job} of the hub {review.hub}")
@@ -66,10 +66,12 @@ def _add_job(page: Page, review: Review) -> None:
     if review.why_policy_unknown:
         page.add_row("Policy", f"UNKNOWN: {review.why_policy_unknown}")
     page.add_row("Submitter", _describe_submitter(page, review.submitter))
-    page.add_row("Workflow", f"{review.workflow}, {plural(rounds, 'round')}")
+    page.add_row("Workflow", f"{review.workflow}, {plural(review.rounds, 'round')}")
     page.add_row("This site", review.site)
     page.add_row("Other sites", "".join(page.shorten(", ".join(others))) or "none")
-    page.add_row("Received", f"{review.created:%Y-%m-%d %H:%M} UTC, as SiteJob {review.site_job}")
+    page.add_row("Server", _format_word(review.server_address))
+    page.add_row("Received", f"{review.created:%Y-%m-%d %H:%M} UTC")
+    page.add_row("SiteJob", review.site_job)
 
 
 def _describe_state(page: Page, state: State) -> Iterator[str]:
@@ -186,10 +188,12 @@ def _add_changed_file(page: Page, file: ChangedFile, most_lines: int) -> int:
 
 def _add_code(page: Page, code: Code) -> None:
     page.add_heading("Code")
-    page.add_row("Image", _format_word(code.image))
     if code.is_pinned:
-        page.add_row("", "pinned by its digest")
+        name, _, image_digest = code.image.partition("@")
+        page.add_row("Image", f"{_format_word(name)}, pinned by the digest")
+        page.add_text(image_digest)  # beside a label, it would not fit on a line
     else:
+        page.add_row("Image", _format_word(code.image))
         page.add_row("", "NOT PINNED: anyone who may push this tag can change what runs, without a new approval")
     page.add_row("Packages", "those of the image, which this command does not inspect; fedjob installs no others")
     command = " ".join(map(_format_word, code.command))
@@ -217,6 +221,10 @@ def _add_access(page: Page, review: Review) -> None:
     config_maps = [_describe_reference(each) for each in variables if each.config_map]
     page.add_heading("What the code can use")
     page.add_row("Data", _describe_data(review.data, is_policy_known=not review.why_policy_unknown))
+    if review.declared_records is not None:
+        page.add_row(
+            "Records", f"{review.declared_records:,} according to the job, which sets its noise by that number"
+        )
     page.add_rows("Secrets", secrets or ["none"], _MOST_REFERENCES)
     page.add_rows("ConfigMaps", config_maps, _MOST_REFERENCES)
     page.add_row("Resources", _describe_resources(review.resources))
@@ -255,6 +263,8 @@ def _add_outbound(page: Page, review: Review) -> None:
     page.add_heading("What leaves the site")
     for statement in review.outbound.statements:
         page.add_row(statement.subject, statement.text)
+    if review.outbound.columns:
+        page.add_row("Columns", page.format_value(review.outbound.columns))
     page.add_text("A script can bypass these protections, so approve only code that you trust.")
 
 
@@ -301,7 +311,11 @@ def _describe_spending(epsilon: float | None, limit: float | None) -> str:
 def _add_settings(page: Page, review: Review) -> None:
     settings = review.settings
     if not page.is_full:
-        settings = tuple(each for each in settings if not each.is_default and not _WITH_OWN_ROW.fullmatch(each.path))
+        settings = tuple(
+            each for each in settings if not each.is_default and not _ONLY_ON_FULL_PAGE.fullmatch(each.path)
+        )
+    if not settings:
+        return
     page.add_heading("All settings" if page.is_full else "Other settings")
     selected = page.select(settings, 30)
     for setting in selected:

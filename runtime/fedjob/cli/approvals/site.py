@@ -104,8 +104,11 @@ async def find_job(cluster: Connection, name: str, digest: str | None = None) ->
 
 
 def _list_namesakes(name: str, jobs: Sequence[StoredJob]) -> str:
-    choices = names_text([f"{job.name} ({job.job} at site {job.site})" for job in jobs], 10)
-    return f"{len(jobs)} jobs are named {name}; use NAMESPACE/NAME, or the name of a SiteJob: {choices}"
+    if len({job.job for job in jobs}) == len(jobs):
+        choices = [job.job for job in jobs]
+    else:
+        choices = [f"{job.name} ({job.job} at site {job.site})" for job in jobs]
+    return f"{len(jobs)} jobs are named {name}; name one of them: {names_text(choices, 10)}"
 
 
 async def reread_job(cluster: Connection, job: StoredJob) -> StoredJob | None:
