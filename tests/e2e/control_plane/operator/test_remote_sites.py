@@ -296,6 +296,42 @@ def test_a_denial_outlasts_the_clean_up_of_a_failed_job(training: TheJob, site: 
     until("the SiteJob to go", lambda: not site.site_jobs())
 
 
+@pytest.mark.nightly
+@pytest.mark.parametrize("release", [None, releases.LATEST])
+def test_a_site_in_another_cluster_decides_with_the_commands(
+    training: TheJob, site: Site, hub: Hub, kubelet: Kubelet, release: str | None, tmp_path: Path
+) -> None:
+    def at_the_site(*arguments: str) -> str:
+        place = "-n", site.namespace, "--kubeconfig", str(site.plane.kubeconfig(ADMIN))
+        done = subprocess.run([hub.cli, *arguments, *place], capture_output=True, text=True, timeout=100, check=False)
+        assert done.returncode == 0, done.stderr
+        return done.stdout
+
+    if release:
+        site.operators[-1].stop()
+        site.start(source=releases.unpack(release, tmp_path / "old"))
+    there = Kubelet(site.admin, site.namespace)
+    rule = {"name": "manual", "images": [{"repository": "example/runtime"}], "inlineCode": "Allow"}
+    site.admin.patch(names.SITE_POLICY, site.namespace, "default", {"spec": {"rules": [rule]}})
+    until("the job to wait", lambda: "NeedsApproval" in at_the_site("approvals"))
+    until("the pod to go", lambda: there.bury() or not there.pods(names.CLIENT))
+    digest = json.loads(at_the_site("approvals", "digits", "-ojson"))["digest"]
+    at_the_hub = hub.run("approve", "digits", "--digest", digest, "-n", training.namespace)
+    assert at_the_hub.returncode == 3
+    assert "this is the hub's copy" in at_the_hub.stderr
+
+    assert "approved by admin" in at_the_site("approve", "digits", "--digest", digest, "--timeout=60s")
+    kubelet.run(names.SERVER, 1)
+    there.run(names.CLIENT, 1)
+    training.edit(cleanPodPolicy="All")
+    at_the_site("deny", "digits", "--reason", "no consent", "--yes", "--timeout=60s")
+    until("the failure", lambda: training.status["state"] == "Failed")
+    assert ("reason: no consent" in str(training.status)) == (release is None)
+    until("the withdrawal", lambda: "Denied (ended)" in at_the_site("approvals", "--all"))
+    at_the_site("approve", "digits", "--digest", digest, "--lift-denial", "--timeout=60s")
+    until("the SiteJob to go", lambda: not site.site_jobs())
+
+
 @pytest.mark.security
 def test_no_script_outlives_the_release_of_the_site(training: TheJob, site: Site) -> None:
     """Uninstalling removes the operator and the policy. This SiteJob is older than the policy."""
