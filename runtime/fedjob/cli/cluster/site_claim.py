@@ -24,8 +24,8 @@ _FIELDS = refusal.Fields(
     {
         **refusal.CLIENT.others,
         "queue": "",
-        "priority class": "spec.limits.pods.priorityClassNames of the SitePolicy",
-        "tolerations": "spec.limits.pods.tolerations of the SitePolicy",
+        "priority class": "spec.limits.pod.priorityClassNames of the SitePolicy",
+        "tolerations": "spec.limits.pod.tolerations of the SitePolicy",
         "image": "--image",
     },
 )

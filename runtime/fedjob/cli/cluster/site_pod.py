@@ -51,7 +51,7 @@ def templates(policy: Raw, defaults: Raw, client: Raw | None) -> list[dict[str, 
 
 def _list_choices(policy: Raw, defaults: Raw) -> Iterator[dict[str, Any]]:
     """Yield what jobs may choose under the policy. Tolerations come first, as the claim may be on a tainted node."""
-    limits = (policy.get("limits") or {}).get("pods") or {}
+    limits = (policy.get("limits") or {}).get("pod") or {}
     devices = {_GPU, *(name for name in limits.get("maxPerJob", ()) if "/" in name)}
     of_devices = [{"key": name, "operator": "Exists", "effect": "NoSchedule"} for name in sorted(devices)]
     allowed = limits.get("tolerations", [])
