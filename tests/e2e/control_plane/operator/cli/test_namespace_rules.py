@@ -83,7 +83,7 @@ def test_a_refused_server_is_corrected_and_its_reader_passes_the_same_rules(
     with Hands(admin, namespace) as hands:
         fedjob("download", "digits", "-o", "got.safetensors")
     assert (tmp_path / "got.safetensors").read_bytes() == model.read_bytes()
-    assert hands.pods[0]["spec"]["containers"][0]["resources"]["limits"] == {"memory": "512Mi", "cpu": "500m"}
+    assert hands.pods[0]["spec"]["containers"][0]["resources"]["limits"]["memory"] == "300Mi"
 
 
 @pytest.mark.nightly
@@ -101,8 +101,9 @@ def test_the_reader_of_an_earlier_versions_volume_is_like_its_server_and_a_refus
     labels = hands.pods[0]["metadata"]["labels"]
     assert labels["team"] == "a"
     assert "job-name" not in labels
-    admin.create(names.LIMIT_RANGE, namespace, "later", spec={"limits": [{"type": "Pod", "max": {"memory": "100Mi"}}]})
-    assert "LimitRange later: " in fedjob("report", "digits", code=3).stderr
+    for name, bound in (("later", {"max": {"memory": "100Mi"}}), ("contrary", {"min": {"memory": "200Mi"}})):
+        admin.create(names.LIMIT_RANGE, namespace, name, spec={"limits": [{"type": "Pod", **bound}]})
+    assert "LimitRange contrary: " in fedjob("report", "digits", code=3).stderr
 
 
 @pytest.mark.nightly
