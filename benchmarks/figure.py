@@ -24,6 +24,7 @@ class Settings:
     exchanges: params/dtype of each job of `traffic`.
     tree_rows, tree_rounds: the two numbers of rows on which boosted trees are trained, and the number of trees.
     table_rows: of the CSV files that `tables` reads.
+    releases: whose operators `placement` compares with; the first one sets the goal.
 
     `run.py --help` describes the other fields.
     """
@@ -65,6 +66,9 @@ class Settings:
     tree_rows: tuple[int, int] = (100_000, 1_000_000)
     tree_rounds: int = 100
     table_rows: int = 1_000_000
+    placed_jobs: int = 1000
+    placements: int = 3
+    releases: tuple[str, ...] = ("20a10a60",)
 
 
 @dataclass(frozen=True)

@@ -31,6 +31,7 @@ import large_round
 import machine
 import many_sites
 import memory
+import placement
 import plot
 import profile_round
 import read_tables
@@ -71,6 +72,7 @@ MEASURES: dict[str, Callable[[Settings], Figure]] = {
     "simulation": simulation.measure,
     "boosted-trees": boosted_trees.measure,
     "tables": read_tables.measure,
+    "placement": placement.measure,
     "profile": profile_round.measure,
 }
 FORMER_NAMES = {
@@ -84,7 +86,7 @@ SMOKE = Settings(
     links=("resets",), round_trip_seconds=0.004, gateway_job=(16 * MIB, 2), remote_job=(4 * MIB, 3),
     far_job=(16 * MIB, 1),
     exchanges=(traffic.INT8,), example_seeds=0, masked_values=1_000_000, simulated_sites=4, simulated_rounds=2,
-    tree_rows=(1000, 4000), tree_rounds=2, table_rows=1000,
+    tree_rows=(1000, 4000), tree_rounds=2, table_rows=1000, placed_jobs=5, placements=1,
 )  # fmt: skip
 
 
@@ -191,6 +193,12 @@ def _parser() -> argparse.ArgumentParser:
         metavar="cubic,bbr",
         help=f"links (high-latency), of {', '.join(high_latency.CASES)}; '' for all; default the first two",
     )
+    parser.add_argument(
+        "--releases",
+        type=_some_of(dict.fromkeys(placement.RELEASES)),
+        metavar="20a10a60,b6b448a9",
+        help="releases to compare with (placement), of which the first sets the goal; default 20a10a60",
+    )
     kinds = {field.name: field for field in fields(Settings)}
     for name, (kind, example, text) in _OPTIONS.items():
         default = _text((kinds[name].default,) if kind is _job else kinds[name].default)
@@ -280,6 +288,8 @@ _OPTIONS: dict[str, tuple[Callable[[str], Any], str, str]] = {
     "masked_values": (int, "N", "parameters of the model whose masking is timed (secure-aggregation)"),
     "simulated_sites": (int, "N", "number of sites (simulation)"),
     "simulated_rounds": (int, "N", "rounds (simulation)"),
+    "placed_jobs": (int, "N", "number of jobs (placement)"),
+    "placements": (int, "N", "runs of each version (placement)"),
 }
 
 
