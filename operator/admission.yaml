@@ -8,6 +8,7 @@ spec:
   matchConstraints:
     resourceRules:
     - {apiGroups: [""], apiVersions: [v1], operations: [CREATE, UPDATE], resources: [secrets, configmaps, services, persistentvolumeclaims]}
+    - {apiGroups: [""], apiVersions: [v1], operations: [DELETE], resources: [configmaps]}
     - {apiGroups: [policy], apiVersions: [v1], operations: [CREATE, UPDATE], resources: [poddisruptionbudgets]}
     - {apiGroups: [networking.k8s.io], apiVersions: [v1], operations: [CREATE, UPDATE], resources: [networkpolicies]}
     - {apiGroups: [batch], apiVersions: [v1], operations: [CREATE, DELETE], resources: [jobs]}
@@ -36,15 +37,19 @@ spec:
       variables.authority || variables.siteKey || request.resource.resource == "sitejobs" || request.operation == "DELETE"
       || variables.written.metadata.?ownerReferences.orValue([]).exists(o, o.apiVersion.startsWith("fedjob.dev/"))
       || variables.audit || variables.ledger
+  - message: the only ConfigMaps that the operator may delete are those of an audit log
+    expression: >-
+      request.operation != "DELETE" || request.resource.resource != "configmaps"
+      || (variables.audit && oldObject.metadata.?labels[?"fedjob.dev/audit"].orValue("") == "true")
   - message: the operator may only append to an audit log, which has no owner
     expression: >-
-      !variables.audit || (object.metadata.?ownerReferences.orValue([]).size() == 0
+      !variables.audit || request.operation == "DELETE" || (object.metadata.?ownerReferences.orValue([]).size() == 0
       && object.metadata.?labels[?"fedjob.dev/audit"].orValue("") == "true"
       && (oldObject == null
       || dyn(object).?data[?"entries.jsonl"].orValue("").startsWith(dyn(oldObject).?data[?"entries.jsonl"].orValue(""))))
   - message: the operator may only append to the ledger of privacy budgets, which has no owner
     expression: >-
-      !variables.ledger || (object.metadata.?ownerReferences.orValue([]).size() == 0
+      !variables.ledger || request.operation == "DELETE" || (object.metadata.?ownerReferences.orValue([]).size() == 0
       && (oldObject == null
       || dyn(object).?data[?"entries.jsonl"].orValue("").startsWith(dyn(oldObject).?data[?"entries.jsonl"].orValue(""))))
 ---
@@ -95,6 +100,23 @@ spec:
       variables.containers.all(c, c.?envFrom.orValue([]).size() == 0 && c.?env.orValue([]).all(e, !has(e.valueFrom)
       || e.valueFrom.?fieldRef.?fieldPath.orValue("") == "status.podIP"
       || object.metadata.?labels[?"fedjob.dev/references"].orValue("") == "true"))
+---
+# A missing SitePolicy counts before the match conditions do, so it must not refuse: a namespace could not be deleted.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata: {name: fedjob-operator-archive}
+spec:
+  failurePolicy: Ignore
+  paramKind: {apiVersion: fedjob.dev/v1alpha1, kind: SitePolicy}
+  matchConstraints:
+    objectSelector: {matchLabels: {fedjob.dev/audit: "true"}}
+    resourceRules:
+    - {apiGroups: [""], apiVersions: [v1], operations: [DELETE], resources: [configmaps]}
+  matchConditions:
+  - {name: operator, expression: 'request.userInfo.username == "system:serviceaccount:fedjob-system:fedjob-operator"'}
+  validations:
+  - message: the operator may only delete from an audit log if the SitePolicy has audit.claim, where it keeps the archive
+    expression: params.spec.?audit.?claim.hasValue()
 ---
 # Selects only Jobs with the label, so that others do not require a SitePolicy.
 apiVersion: admissionregistration.k8s.io/v1

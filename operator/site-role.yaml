@@ -10,6 +10,7 @@ rules:
 - {apiGroups: [batch], resources: [jobs], verbs: [list, watch, create, delete]}
 - {apiGroups: [""], resources: [pods], verbs: [list, watch]}
 - {apiGroups: [""], resources: [services, configmaps], verbs: [list, create, patch]}
+- {apiGroups: [""], resources: [configmaps], verbs: [delete]}  # of the audit log, once they are archived
 - {apiGroups: [""], resources: [secrets], verbs: [get, create, patch]}
 - {apiGroups: [""], resources: [events], verbs: [list, create]}
 - {apiGroups: [""], resources: [limitranges], verbs: [list]}  # to name the one that refuses a pod

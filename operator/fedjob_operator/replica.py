@@ -95,7 +95,9 @@ class Replica:
         self.access = NamespaceAccess(self.store, settings, self.metrics)
         self.relist = Relist(self.cluster, self.store, self.access, self.metrics, self.queue.add)
         self._access_check = AccessCheck(self.cluster, self.relist, self.access)
-        self._audit = AuditLogs(self.cluster, self.store, self.queue.add)
+        # Requests for a log that hangs must not use up the connections of the reconciles, or those of other logs.
+        self._audit_cluster = Cluster(self.metrics, may_write=self.leadership.check)
+        self._audit = AuditLogs(self._audit_cluster, self.store, settings, self.queue.add)
         self._watches = WatchState(time.monotonic)
         self._listed = False
 
@@ -113,6 +115,7 @@ class Replica:
         """Run until `stop` is set. Raises the error of the first task that ends."""
         await self.cluster.open(kubeconfig)
         await self.free.open(kubeconfig)
+        await self._audit_cluster.open(kubeconfig, connections=0)
         self.health.problems += [self._describe_dead_watches, self._watches.why_hopeless]
         self.health.why_not_ready = lambda: self._why_not_working() if self.leadership.leading else ""
         self.health.before_scrape = self._measure
@@ -120,7 +123,7 @@ class Replica:
         self.metrics.observe_store(self.store)
         for series in (
             program.series,
-            lambda _: audit_logs(self._audit.usage()),
+            lambda _: audit_logs(self._audit.health()),
             lambda _: privacy_budgets(budget_spending(self.store)),
         ):
             self.metrics.registry.register(LeaderCollector(lambda: self.leading, series))
@@ -131,7 +134,7 @@ class Replica:
         try:
             await _until_one_ends(
                 self._lead(program),
-                _stopped(stop, program),
+                _stopped(stop, program, self._audit),
                 self.health.beat(),
                 self._log_readiness_for_ever(),
                 *(task() for task in program.always),
@@ -140,6 +143,7 @@ class Replica:
             await self.leadership.release()
             await self.cluster.close()
             await self.free.close()
+            await self._audit_cluster.close()
 
     async def _lead(self, program: Program) -> None:
         """Wait for the lease, then list, watch and reconcile until one of the tasks ends."""
@@ -172,7 +176,7 @@ class Replica:
             self._access_check.follow(),
             children_check.poll_for_ever(self.relist),
             SiteStatusWriter(self.cluster, self.access, statuses).tell_for_ever(),
-            *((*self._audit.tasks(), ledgers.follow()) if SITE in program.controllers else ()),
+            *((self._audit.run(), ledgers.follow()) if SITE in program.controllers else ()),
             *((client_counts.read_for_ever(self.store, self.queue.add),) if SITE in program.controllers else ()),
             *(self.queue.work(one_pass) for _ in range(self.settings.workers)),
             self._resync_for_ever(program.resynced),
@@ -241,10 +245,11 @@ class Replica:
         self.metrics.queue_oldest.set(self.queue.oldest_seconds())
 
 
-async def _stopped(stop: asyncio.Event, program: Program) -> None:
+async def _stopped(stop: asyncio.Event, program: Program, audit: AuditLogs) -> None:
     await stop.wait()
     if program.stopping is not None:
         await program.stopping()
+    await audit.flush()
 
 
 async def _ended(task: asyncio.Task[None]) -> None:

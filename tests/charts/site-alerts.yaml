@@ -15,6 +15,9 @@ tests:
       - {series: 'fedjob_client_connected{namespace="fedjob", job_namespace="t", federated_job="j", site="a"}', values: 1x10 0x10 1x40}
       - {series: 'fedjob_site_audit_log_usage_ratio{site_namespace="fedjob"}', values: 0.79x60}
       - {series: 'fedjob_site_audit_log_usage_ratio{site_namespace="other"}', values: 1x60}
+      - {series: 'fedjob_site_audit_log_store_failing{site_namespace="fedjob"}', values: 0x10 1x3 0x45}
+      - {series: 'fedjob_site_audit_log_archive_failing{site_namespace="fedjob"}', values: 0x10 1x20 0x28}
+      - {series: 'fedjob_site_audit_log_store_failing{site_namespace="other"}', values: 1x60}
       - {series: 'fedjob_site_privacy_budget_epsilon{site_namespace="fedjob", budget="a"}', values: 8x60}
       - {series: 'fedjob_site_privacy_spent_epsilon{site_namespace="fedjob", budget="a"}', values: 6.3x60}
       - {series: 'fedjob_hub_connected{namespace="other"}', values: 0x60}
@@ -126,3 +129,26 @@ tests:
               summary: The audit log in fedjob is 85% full.
               description: When it is full, no script starts.
       - {alertname: FedjobAuditLogNearlyFull, eval_time: 5m, exp_alerts: []}
+
+  - name: the audit log can be neither written nor archived
+    interval: 1m
+    input_series:
+      - {series: 'fedjob_site_audit_log_store_failing{namespace="sys", pod="a", site_namespace="fedjob"}', values: 1x10 0x30}
+      - {series: 'fedjob_site_audit_log_archive_failing{namespace="sys", pod="a", site_namespace="fedjob"}', values: 1x40}
+    alert_rule_test:
+      - alertname: FedjobAuditLogNotStored
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {severity: critical, namespace: fedjob, site_namespace: fedjob}
+            exp_annotations:
+              summary: The operator cannot write the audit log in fedjob.
+              description: Scripts wait for their start to be recorded. The condition Audited of the SitePolicy has the cause.
+      - {alertname: FedjobAuditLogNotStored, eval_time: 12m, exp_alerts: []}
+      - {alertname: FedjobAuditLogNotArchived, eval_time: 29m, exp_alerts: []}
+      - alertname: FedjobAuditLogNotArchived
+        eval_time: 31m
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: fedjob, site_namespace: fedjob}
+            exp_annotations:
+              summary: The operator cannot archive the audit log in fedjob.
+              description: The log grows until it is full. The condition Audited of the SitePolicy has the cause.

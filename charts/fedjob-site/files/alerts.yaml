@@ -51,6 +51,20 @@ groups:
         annotations:
           summary: The audit log in {{ $labels.site_namespace }} is {{ $value | humanizePercentage }} full.
           description: When it is full, no script starts.
+      - alert: FedjobAuditLogNotStored
+        expr: max by (site_namespace) (fedjob_site_audit_log_store_failing{site_namespace="fedjob"}) == 1
+        for: 5m
+        labels: {severity: critical, namespace: "{{ $labels.site_namespace }}"}
+        annotations:
+          summary: The operator cannot write the audit log in {{ $labels.site_namespace }}.
+          description: Scripts wait for their start to be recorded. The condition Audited of the SitePolicy has the cause.
+      - alert: FedjobAuditLogNotArchived
+        expr: max by (site_namespace) (fedjob_site_audit_log_archive_failing{site_namespace="fedjob"}) == 1
+        for: 30m
+        labels: {severity: warning, namespace: "{{ $labels.site_namespace }}"}
+        annotations:
+          summary: The operator cannot archive the audit log in {{ $labels.site_namespace }}.
+          description: The log grows until it is full. The condition Audited of the SitePolicy has the cause.
       - alert: FedjobPrivacyBudgetNearlySpent
         expr: |
           max by (site_namespace, budget) (last_over_time(fedjob_site_privacy_spent_epsilon{site_namespace="fedjob"}[5m]))

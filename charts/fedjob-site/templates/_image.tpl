@@ -1,5 +1,6 @@
-{{/* The operator's image and its pull secrets, as JSON, after the site's mirrors. hack/release writes the default
-registry as an annotation, because `helm upgrade --reuse-values` would keep a default value of the previous chart. */}}
+{{/* The operator's image and its pull secrets, as JSON, after the site's mirrors; source: the image before them.
+hack/release writes the default registry as an annotation, because `helm upgrade --reuse-values` would keep a default
+value of the previous chart. */}}
 {{- define "fedjob-site.pull" -}}
 {{- $image := .Values.operator.image }}
 {{- $registry := $image.registry }}
@@ -14,5 +15,5 @@ registry as an annotation, because `helm upgrade --reuse-values` would keep a de
 {{- end }}
 {{- $version := ternary (printf "@%s" $image.digest) (printf ":%v" ($image.tag | default .Chart.AppVersion)) (not (empty $image.digest)) }}
 {{- $secrets := append (.Values.imagePullSecrets | default list) $found.pullSecret | compact | uniq }}
-{{- dict "image" (print $found.mirror (trimPrefix $found.source $name) $version) "secrets" $secrets | toJson }}
+{{- dict "image" (print $found.mirror (trimPrefix $found.source $name) $version) "source" (print $name $version) "secrets" $secrets | toJson }}
 {{- end }}

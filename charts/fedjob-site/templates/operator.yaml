@@ -78,6 +78,7 @@ spec:
           args:
             - --controllers=site
             - --join-code-file=/etc/fedjob/joinCode
+            - {{ printf "--archive-image=%s" $pull.source | quote }}
             {{- $dns := include "fedjob-site.dns" . | fromYaml }}
             - {{ printf "--dns=%s" (toJson $dns.peers | replace "$" "$$") | quote }}
             - {{ printf "--dns-ports=%s" (include "fedjob-site.numbers" $dns.ports) | quote }}

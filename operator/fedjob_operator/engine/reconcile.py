@@ -121,7 +121,7 @@ class Reconciler:
             self.audit.gone(key)
             await self.controllers[key.controller].gone(key)
             return None
-        plan, held = await self.audit.recorded(key, seen, self._decide(key, seen))
+        plan, held = self.audit.record(key, seen, self._decide(key, seen))
         try:
             unchanged = await self._act(key, seen, plan) or held
         except Outdated:

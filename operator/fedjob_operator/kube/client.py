@@ -74,8 +74,11 @@ class Cluster:
         self._may_write = may_write
         self._client: ApiClient | None = None
 
-    async def open(self, kubeconfig: str = "") -> None:
-        """Connect with the pod's service account, or outside a pod with `kubeconfig` ("": the default locations)."""
+    async def open(self, kubeconfig: str = "", *, connections: int = _CONNECTIONS) -> None:
+        """Connect with the pod's service account, or outside a pod with `kubeconfig` ("": the default locations).
+
+        connections: the most requests at a time, 0 for no limit.
+        """
         configuration = Configuration()
         try:
             if kubeconfig:
@@ -83,7 +86,7 @@ class Cluster:
             load_incluster_config(client_configuration=configuration)
         except ConfigException:
             await load_kube_config(config_file=kubeconfig or None, client_configuration=configuration)
-        configuration.connection_pool_maxsize = _CONNECTIONS
+        configuration.connection_pool_maxsize = connections
         # Looking up .netrc and proxy variables would cost two thread switches per request.
         configuration.client_session_kwargs = {"trust_env": False}
         self._client = ApiClient(configuration)

@@ -13,9 +13,11 @@ from datetime import UTC, datetime
 from prometheus_client.core import GaugeMetricFamily, Metric
 from prometheus_client.registry import Collector
 
+from fedjob.api.limits import AUDIT_SEGMENTS
 from fedjob.api.v1alpha1.budget import PrivacyBudget
 from fedjob.api.v1alpha1.reasons import POLICY_CONDITIONS
 
+from ..resources.audit_health import AuditHealth
 from ..resources.observed import SiteJob, moment
 
 
@@ -64,16 +66,28 @@ def approvals(assigned: Iterable[Assigned], now: datetime) -> Iterator[Metric]:
     yield from (count, age)
 
 
-def audit_logs(usage: Mapping[str, float]) -> Iterator[Metric]:
-    """Yield how full the audit log in each namespace is."""
-    family = GaugeMetricFamily(
+def audit_logs(logs: Mapping[str, AuditHealth]) -> Iterator[Metric]:
+    """Yield how full the audit log in each namespace is, and whether writing or archiving it fails."""
+    usage = GaugeMetricFamily(
         "fedjob_site_audit_log_usage_ratio",
         "How full a site's audit log is; at 1, no script starts.",
         labels=["site_namespace"],
     )
-    for namespace, ratio in usage.items():
-        family.add_metric([namespace], ratio)
-    yield family
+    not_stored = GaugeMetricFamily(
+        "fedjob_site_audit_log_store_failing",
+        "1 while the operator cannot write a site's audit log, else 0.",
+        labels=["site_namespace"],
+    )
+    not_archived = GaugeMetricFamily(
+        "fedjob_site_audit_log_archive_failing",
+        "1 while the operator cannot archive a site's audit log, else 0.",
+        labels=["site_namespace"],
+    )
+    for namespace, health in logs.items():
+        usage.add_metric([namespace], health.segments / AUDIT_SEGMENTS.value)
+        not_stored.add_metric([namespace], bool(health.not_stored))
+        not_archived.add_metric([namespace], bool(health.not_archived))
+    yield from (usage, not_stored, not_archived)
 
 
 def privacy_budgets(spending: Iterable[tuple[str, PrivacyBudget, float]]) -> Iterator[Metric]:

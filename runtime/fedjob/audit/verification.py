@@ -7,8 +7,10 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
+from itertools import pairwise
 
 from ..text.formatting import plural
+from .archives import Archive, Span, named_in
 from .chain import Entry, Head
 from .logs import Finding, Logs
 
@@ -24,18 +26,32 @@ class Verified:
 
 
 def verify(
-    logs: Logs, heads: Collection[str] = (), after: Collection[str] = (), *, all_clients: bool = False
+    logs: Logs,
+    heads: Collection[str] = (),
+    after: Collection[str] = (),
+    *,
+    all_clients: bool = False,
+    without_archives: bool = False,
 ) -> Verified:
     """Verify all chains.
 
     heads: hashes of entries that must be there. after: heads of archives; entries up to them may be missing.
     all_clients: the logs of all clients were read, so a missing one is a problem.
+    without_archives: the archives that the log names were not read, so their entries may be missing.
     """
     problems, notes = list(logs.problems), list(logs.notes)
+    cut = "no entry has this hash; the log was truncated or rewritten, or this head is of another log"
+    archives = list(named_in(logs.entries()))
+    if archives and without_archives:
+        after = {*after, *(span.hash for archive in archives for span in archive.spans)}
+        cut += ", or its entry is in the archive"
+    else:
+        problems += map(describe_loss, find_incomplete(logs, after))
+    for archive in (each for each in archives if each.damaged):
+        notes.append(Finding(f"archive {archive.place}", f"{', '.join(archive.damaged)}: damaged before the copy"))
     for name, entries in sorted(logs.chains.items()):
         problems += (Finding(name, message) for message in _breaks(entries, after))
     hashes = {entry.hash for entries in logs.chains.values() for entry in entries.values()} | {*after}
-    cut = "no entry has this hash; the log was truncated or rewritten, or this head is of another log"
     problems += (Finding(f"head {head}", cut) for head in heads if head not in hashes)
     anchored = {name for name, entries in logs.chains.items() if any(each.hash in heads for each in entries.values())}
     unchecked = 0
@@ -54,9 +70,43 @@ def verify(
     return Verified(last, frozenset(anchored), tuple(problems), tuple(notes))
 
 
+def find_incomplete(logs: Logs, after: Collection[str] = ()) -> list[Archive]:
+    """Return the archives that the logs name, and of which they lack entries. after: see `verify`."""
+    starts = {name: _find_start(entries, after) for name, entries in logs.chains.items()}
+
+    def is_complete(archive: Archive, span: Span) -> bool:
+        first = max(span.first, starts.get(span.chain, 1))
+        if span.hash in after or first > span.last:
+            return True
+        entries = logs.chains.get(span.chain, {})
+        if span.last not in entries or entries[span.last].hash != span.hash:
+            return False
+        return bool(archive.damaged) or _is_unbroken(entries, range(first, span.last + 1))
+
+    return [each for each in named_in(logs.entries()) if not all(is_complete(each, span) for span in each.spans)]
+
+
+def describe_loss(archive: Archive) -> Finding:
+    """Return the problem of an archive whose entries are incomplete."""
+    held = ", ".join(f"entries {span.first} to {span.last} of {span.chain}" for span in archive.spans)
+    return Finding(f"archive {archive.place}", f"missing, truncated or altered; expected {held}")
+
+
+def _is_unbroken(entries: Mapping[int, Entry], numbers: range) -> bool:
+    if not all(number in entries for number in numbers):
+        return False
+    return all(entries[later].previous == entries[earlier].hash for earlier, later in pairwise(numbers))
+
+
+def _find_start(entries: Mapping[int, Entry], after: Collection[str]) -> int:
+    """Return the number of a chain's first entry that must be there."""
+    is_archived = any(entry.hash in after or entry.previous in after for entry in entries.values())
+    return min(entries) if is_archived else 1
+
+
 def _breaks(entries: Mapping[int, Entry], after: Collection[str]) -> Iterator[str]:
     seq, previous = 0, ""
-    archived = any(entry.hash in after or entry.previous in after for entry in entries.values())
+    archived = _find_start(entries, after) > 1
     for entry in (entries[number] for number in sorted(entries)):
         if entry.seq == seq + 1:
             if entry.previous != previous:

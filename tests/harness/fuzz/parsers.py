@@ -77,7 +77,7 @@ from fedjob.wire import wire_pb2 as wire
 from fedjob.wire.frames import read_chunk, read_frame
 from fedjob.workflows.decentralized import origin
 from fedjob_operator import destinations
-from fedjob_operator.controllers.audit import news, segments
+from fedjob_operator.controllers.audit import segments, tail
 from fedjob_operator.controllers.audit.news import News
 from fedjob_operator.kube import site_key
 from fedjob_operator.resources import ledger
@@ -186,7 +186,11 @@ def _audit_segment(data: bytes) -> object:
     recorded, _, text = data.decode("utf-8", "replace").partition("\0")
     metadata = {"name": "fj-audit-000001", "uid": "u", "resourceVersion": "1"}
     last = segments.read({"metadata": metadata, "data": {"entries.jsonl": text, "recorded.json": recorded}}, "c")
-    return last.extended(NOW, news.of_deletions(last.recorded, ()))
+    end = tail.Tail(last)
+    draft = end.draft()
+    for deletion in end.find_deletions(()):
+        draft.add_sighting(NOW, deletion)
+    return segments.manifest("a", end.finish(draft))
 
 
 def _ledger(data: bytes) -> object:

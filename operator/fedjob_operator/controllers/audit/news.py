@@ -1,23 +1,22 @@
 """The entries that a sighting adds to a log, given what the log has recorded.  PURE
 
-A sighting that the log knows adds nothing, so a new leader may repeat all of its predecessor's.
+A sighting that the log knows adds nothing, so a new leader may repeat all of its predecessor's. Each function updates
+`recorded` before it yields an entry, so a caller may stop after any entry and repeat the sighting for the rest.
 """
 
 from __future__ import annotations
 
 import json
-from collections.abc import Collection, Iterator
-from typing import Annotated, NamedTuple
+from collections.abc import Iterator
+from typing import NamedTuple
 
-from pydantic import BaseModel, Field
+from fedjob.audit import archives
 
 from ... import names
-from .sightings import Facts, JobSighting, LedgerSighting, PolicySighting
+from .recorded import JobRecord, Recorded, key_of
+from .sightings import ArchiveSighting, DeletionSighting, Facts, JobSighting, LedgerSighting, PolicySighting, Sighting
 
-_RunFact = Annotated[str, Field(pattern="^(job|jobUID|site|run)$")]
 _MARK_DIGITS = 32
-_UID_DIGITS = 12  # the API server draws them at random
-_LEDGER_ENTRIES = 100  # that a new log repeats: one write must fit into a ConfigMap
 _UNQUOTED = frozenset({"pods.env"})  # may hold a proxy's password, and entries are logged
 
 
@@ -28,29 +27,19 @@ class News(NamedTuple):
     facts: Facts
 
 
-class Recorded(BaseModel):
-    """What a log has recorded last. It is stored with the last entry. Keys of SiteJobs are the ends of their UIDs.
-
-    policy: its version. parts, decisions, anchors: digests. runs: facts of the runs that have started and not ended.
-    ledger: hash of the ledger's last entry.
-    """
-
-    policy: str = ""
-    parts: dict[str, str] = {}
-    decisions: dict[str, str] = {}
-    anchors: dict[str, str] = {}
-    runs: dict[str, dict[_RunFact, str | int]] = {}
-    full: bool = False
-    ledger: str = ""
-
-    def copied(self) -> Recorded:
-        """Return a copy that the functions of this module can update."""
-        return self.model_copy(update={name: dict(getattr(self, name)) for name in ("decisions", "anchors", "runs")})
-
-    def open_run(self, uid: str) -> int:
-        """Return the run of a SiteJob that has a start and no end, 0 if there is none."""
-        run = self.runs.get(uid[-_UID_DIGITS:], {}).get("run")
-        return run if isinstance(run, int) else 0
+def of(recorded: Recorded, sighting: Sighting) -> Iterator[News]:
+    """Yield the entries for any sighting, and update `recorded`."""
+    match sighting:
+        case JobSighting():
+            return of_job(recorded, sighting)
+        case DeletionSighting():
+            return of_deletion(recorded, sighting)
+        case PolicySighting():
+            return of_policy(recorded, sighting)
+        case LedgerSighting():
+            return of_ledger(recorded, sighting)
+        case ArchiveSighting():
+            return of_archive(recorded, sighting)
 
 
 def of_policy(recorded: Recorded, policy: PolicySighting) -> Iterator[News]:
@@ -59,8 +48,8 @@ def of_policy(recorded: Recorded, policy: PolicySighting) -> Iterator[News]:
         return
     before = recorded.policy.partition("/")[0]
     if before and before != policy.uid:
+        recorded.policy, recorded.parts = "", {}
         yield News("policy", {"reason": "Deleted"})
-        recorded.parts = {}
     parts = {path: _mark(text) for path, text in policy.parts.items()}
     changed = sorted(path for path in {*parts, *recorded.parts} if parts.get(path) != recorded.parts.get(path))
     recorded.policy, recorded.parts = policy.version, parts
@@ -74,47 +63,48 @@ def of_ledger(recorded: Recorded, ledger: LedgerSighting) -> Iterator[News]:
     """Yield an entry for each new one of the ledger, and update `recorded`."""
     hashes = [entry.hash for entry in ledger.entries]
     first = hashes.index(recorded.ledger) + 1 if recorded.ledger in hashes else 0
-    for entry in ledger.entries[first:][-_LEDGER_ENTRIES:]:
+    for entry in ledger.entries[first:]:
         recorded.ledger = entry.hash
         yield News(entry.event, {**entry.facts, "entry": entry.seq})
 
 
-def of(recorded: Recorded, sighting: JobSighting | PolicySighting | LedgerSighting) -> Iterator[News]:
-    """Yield the entries for any sighting, and update `recorded`."""
-    if isinstance(sighting, LedgerSighting):
-        return of_ledger(recorded, sighting)
-    return of_job(recorded, sighting) if isinstance(sighting, JobSighting) else of_policy(recorded, sighting)
-
-
 def of_job(recorded: Recorded, job: JobSighting) -> Iterator[News]:
     """Yield the entries for a SiteJob, and update `recorded`. A full log gets only the ends of its runs."""
-    key, runs = job.uid[-_UID_DIGITS:], job.runs
+    key, runs = key_of(job.uid), job.runs
+    record = recorded.jobs.get(key, JobRecord())
     if job.decision is not None and not recorded.full:
         mark = _mark({name: value for name, value in job.decision.items() if name != "policyGeneration"})
-        if recorded.decisions.get(key) != mark:
-            recorded.decisions[key] = mark
+        if record.decision != mark:
+            recorded.jobs[key] = record = record._replace(decision=mark)
             yield News("decision", {**job.identity, **job.decision})
-    run = recorded.open_run(job.uid)
-    if run and run not in (runs.starts, runs.active, runs.awaited):
-        yield News("end", {**recorded.runs.pop(key), **runs.ends.get(run, {"reason": runs.otherwise})})
+    if record.run and record.open_run not in {runs.starts, runs.active, runs.awaited} - {0}:
+        ended = {**record.run, **runs.ends.get(record.open_run, {"reason": runs.otherwise})}
+        recorded.jobs[key] = record = record._replace(run=None)
+        yield News("end", ended)
     if recorded.full:
         return
-    if runs.anchor is not None and recorded.anchors.get(key) != (mark := _mark(runs.anchor[1].hash)):
-        recorded.anchors[key] = mark
+    if runs.anchor is not None and record.anchor != (mark := _mark(runs.anchor[1].hash)):
+        recorded.jobs[key] = record = record._replace(anchor=mark)
         yield News("anchor", {**job.identity, "run": runs.anchor[0], "head": vars(runs.anchor[1])})
-    if (run := runs.starts or runs.active) and key not in recorded.runs:
-        recorded.runs[key] = {**job.identity, "run": run}
-        yield News("start", {**recorded.runs[key], **job.start, "reason": None if runs.starts else "AlreadyRunning"})
+    if (run := runs.starts or runs.active) and not record.run:
+        started = {**job.identity, "run": run}
+        recorded.jobs[key] = record._replace(run=started)
+        yield News("start", {**started, **job.start, "reason": None if runs.starts else "AlreadyRunning"})
 
 
-def of_deletions(recorded: Recorded, uids: Collection[str]) -> Iterator[News]:
-    """Yield the ends of runs whose SiteJob is gone, and forget such SiteJobs. uids: of those that exist."""
-    there = {uid[-_UID_DIGITS:] for uid in uids}
-    for known in (recorded.decisions, recorded.anchors):
-        for key in known.keys() - there:
-            del known[key]
-    for key in sorted(recorded.runs.keys() - there):
-        yield News("end", {**recorded.runs.pop(key), "reason": "Deleted"})
+def of_deletion(recorded: Recorded, deletion: DeletionSighting) -> Iterator[News]:
+    """Yield the end of the run of a SiteJob that is gone, if it has one, and update `recorded`."""
+    record = recorded.jobs.get(deletion.key, JobRecord())
+    if record.run:
+        recorded.jobs[deletion.key] = record._replace(run=None)
+        yield News("end", {**record.run, "reason": "Deleted"})
+
+
+def of_archive(recorded: Recorded, sighting: ArchiveSighting) -> Iterator[News]:
+    """Yield the entry for an archive, and update `recorded`."""
+    if recorded.archive != sighting.archive.place:
+        recorded.archive = sighting.archive.place
+        yield News(archives.EVENT, sighting.archive.facts)
 
 
 def of_room(recorded: Recorded, *, full: bool) -> Iterator[News]:

@@ -11,6 +11,7 @@ from pydantic import ValidationError
 
 from fedjob import earlier_messages
 from fedjob.api import SiteJobSpec
+from fedjob.audit.archives import Archive
 from fedjob.audit.chain import Entry, Head
 from fedjob.policy.approval import assignment_digest
 
@@ -72,6 +73,23 @@ class JobSighting:
     decision: Facts | None
     start: Facts
     runs: Runs
+
+
+@dataclass(frozen=True)
+class DeletionSighting:
+    """A SiteJob that is gone. key: of its record."""
+
+    key: str
+
+
+@dataclass(frozen=True)
+class ArchiveSighting:
+    """An archive that is complete on its claim."""
+
+    archive: Archive
+
+
+Sighting = JobSighting | DeletionSighting | PolicySighting | LedgerSighting | ArchiveSighting
 
 
 def of_policy(raw: Raw | None) -> PolicySighting:

@@ -6,6 +6,7 @@ from datetime import datetime
 
 from fedjob.api.limits import AUDIT_SEGMENTS
 
+from ...resources.audit_health import AuditHealth
 from ...resources.observed import Raw
 from ...resources.plan import Manifest
 from ..common.conditions import FALSE, TRUE, State, settle
@@ -16,16 +17,30 @@ _AUDITED = "Audited"
 NEARLY_FULL = 0.8 * AUDIT_SEGMENTS.value
 
 
-def state(policy: Raw, segments: int, error: str) -> State:
-    """Return the condition. segments: ConfigMaps of the operator's log. error: why its last write failed."""
-    used = f"the operator's log has {segments} of {AUDIT_SEGMENTS.value} ConfigMaps"
-    if error:
-        runs = "no script starts" if segments or required_claim(policy["spec"]) else "scripts start unrecorded"
-        return State(FALSE, "AuditNotStored", f"cannot store the operator's log, and {runs}: {error}")
-    if segments >= AUDIT_SEGMENTS.value:
-        return State(FALSE, "AuditFull", f"{used}; no script starts")
-    if segments >= NEARLY_FULL:
+def may_start_unrecorded(policy: Raw | None, health: AuditHealth) -> bool:
+    """Return whether scripts start without a log: the site has never had one, and asks for none.
+
+    The admission policies of release 0.2.0 refuse every log.
+    """
+    return health.refused and not health.segments and not (policy and required_claim(policy["spec"]))
+
+
+def state(policy: Raw, health: AuditHealth) -> State:
+    """Return the condition."""
+    used = f"the operator's log has {health.segments} of {AUDIT_SEGMENTS.value} ConfigMaps"
+    if health.not_archived:
+        used += f", and cannot be archived: {health.not_archived}"
+    elif not required_claim(policy["spec"]):
+        used += "; set audit.claim, and the operator archives the oldest"
+    if health.not_stored:
+        runs = "scripts start unrecorded" if may_start_unrecorded(policy, health) else "no script starts"
+        return State(FALSE, "AuditNotStored", f"cannot store the operator's log, and {runs}: {health.not_stored}")
+    if health.segments >= AUDIT_SEGMENTS.value:
+        return State(FALSE, "AuditFull", f"no script starts: {used}")
+    if health.segments >= NEARLY_FULL:
         return State(TRUE, "AuditNearlyFull", used)
+    if health.not_archived:
+        return State(TRUE, "AuditNotArchived", used)
     if claim := required_claim(policy["spec"]):
         return State(TRUE, "Audited", f"clients keep their logs on the claim {claim}")
     if claim := (policy["spec"].get("pods") or {}).get("stateClaim"):

@@ -42,8 +42,24 @@ AUDIT_SEGMENTS: Final = Limit(
     "ConfigMaps of the operator's log",
     512,
     "objects",
-    "They hold about 100,000 entries, and a hub can cause entries at will",
-    "No script starts until the site deletes old ones; only policy changes and the ends of runs are recorded",
+    "A hub can cause entries at will. They hold about 100,000 entries; only a site that cannot archive has so many",
+    "No script starts until old ones are archived; only policy changes and the ends of runs are recorded",
+)
+AUDIT_LIVE_SEGMENTS: Final = Limit(
+    _AUDIT,
+    "ConfigMaps of the operator's log at a site with `audit.claim`",
+    128,
+    "objects",
+    "They take space in etcd",
+    "The operator moves the oldest 32 to an archive on the claim",
+)
+AUDIT_CARRIED: Final = Limit(
+    _AUDIT,
+    "Unchanged SiteJobs whose state a ConfigMap of the log repeats",
+    128,
+    "SiteJobs",
+    "A write must not grow with the number of SiteJobs",
+    "A new leader reads one more ConfigMap for each 128, and these ConfigMaps are not archived yet",
 )
 LEDGER_ENTRIES: Final = Limit(
     _AUDIT,

@@ -244,8 +244,9 @@ class SiteAudit(Part):
     claim: DnsName | None = Field(
         default=None,
         description="PersistentVolumeClaim for the logs, with a folder for each SiteJob. With it, a client sends "
-        "nothing that it cannot record, and images of fedjob 0.2.0 and earlier do not run. Default: pods.stateClaim, "
-        "without these guarantees; without either claim, entries are only in the pods' logs.",
+        "nothing that it cannot record, and images of fedjob 0.2.0 and earlier do not run. The operator archives its own "
+        "log there. Default: pods.stateClaim, without these guarantees and without an archive; without either claim, "
+        "the clients' entries are only in the pods' logs.",
     )
 
 

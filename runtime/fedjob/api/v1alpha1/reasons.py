@@ -753,15 +753,20 @@ POLICY_CONDITIONS: Final[Mapping[str, Condition]] = {
                 "The policy names no claim, so the clients' entries are only in the logs of their pods.",
                 "To keep them, set spec.audit.claim.",
             ),
+            "AuditNotArchived": Reason(
+                "The operator cannot move old entries of its log to spec.audit.claim, so the log grows.",
+                "See the message, and `kubectl describe job fj-audit-archive`.",
+            ),
             "AuditNearlyFull": Reason(
-                "The operator's log has reached 80 % of its limit.", "Archive and delete its oldest ConfigMaps."
+                "The operator's log has reached 80 % of its limit.",
+                "Set spec.audit.claim, or see the message for why archiving fails.",
             ),
             "AuditFull": Reason(
                 "The operator's log has reached its limit, and no script starts.",
-                "Archive and delete its oldest ConfigMaps.",
+                "Set spec.audit.claim, or see the message for why archiving fails.",
             ),
             "AuditNotStored": Reason(
-                "The API server rejects a ConfigMap of the log.",
+                "The API server rejects a ConfigMap of the log, or has failed to store it for 10 s.",
                 "See the message. Upgrade the hub's admission policies, or raise the quota of ConfigMaps.",
             ),
         },

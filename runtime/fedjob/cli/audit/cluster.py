@@ -1,4 +1,4 @@
-"""Audit logs in a site's namespace: the operator's ConfigMaps, and the clients' claims through a temporary pod."""
+"""Audit logs in a site's namespace: the operator's ConfigMaps, and archives and clients' logs through a temporary pod."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import tempfile
 
 from ...api.limits import AUDIT_FILE
 from ...api.v1alpha1.names import STATE_FOLDER, VOLUME_CLAIM, Kind
-from ...audit import AUDIT_FOLDER, ENTRIES_KEY, SEGMENT_LABEL
+from ...audit import AUDIT_FOLDER, ENTRIES_KEY, SEGMENT_LABEL, archives, verification
 from ...audit.logs import Finding, Logs
 from ...text.formatting import plural
 from ..cluster import reader_pod
@@ -20,12 +20,13 @@ from .files import read_stream
 _CONFIG_MAP = Kind("ConfigMap", "", "v1", "configmaps")
 _NAME = re.compile("[a-z0-9][a-z0-9.-]*")
 _PAGE = "50"
+_FILES = {"client": "*/*/client.jsonl", "operator": f"{archives.FOLDER}/*{archives.SUFFIX}"}  # by their writer
 # Needs only Python, so that any image with it serves. Scripts can make links and pipes in their folders.
-_ARCHIVE = """
+_AS_TAR = """
 import pathlib, sys, tarfile
 top = pathlib.Path(sys.argv[1])
 with tarfile.open(fileobj=sys.stdout.buffer, mode="w|", dereference=True) as archive:
-    for path in sorted(top.glob("*/*/client.jsonl")):
+    for path in sorted(top.glob(sys.argv[3])):
         if not path.is_symlink() and path.is_file():
             try:
                 file = path.open("rb")
@@ -38,8 +39,8 @@ with tarfile.open(fileobj=sys.stdout.buffer, mode="w|", dereference=True) as arc
 """
 
 
-async def read_operator(logs: Logs, cluster: Connection) -> None:
-    """Add the operator's log of the connection's namespace."""
+async def read_operator(logs: Logs, cluster: Connection) -> str:
+    """Add the live part of the operator's log, and return the connection's namespace."""
     namespace, token = cluster.namespace, ""
     while True:
         query = [("labelSelector", SEGMENT_LABEL), ("limit", _PAGE), ("continue", token)]
@@ -48,21 +49,27 @@ async def read_operator(logs: Logs, cluster: Connection) -> None:
             text = (raw.get("data") or {}).get(ENTRIES_KEY, "").removesuffix("\n")
             logs.read(f"configmap/{raw['metadata']['name']}", (f"{line}\n" for line in text.split("\n")), stored=True)
         if not (token := page["metadata"].get("continue") or ""):
-            return
+            return namespace
+
+
+def claims_with_archives(logs: Logs) -> set[str]:
+    """Return the claims of the archives whose entries are not all in the logs."""
+    return {archive.claim for archive in verification.find_incomplete(logs) if _NAME.fullmatch(archive.claim)}
+
+
+async def read_archives(logs: Logs, cluster: Connection, image: str | None) -> None:
+    """Add the archives that the operator's log names, also in its archived part. image: as for `read_clients`."""
+    done: set[str] = set()
+    while unread := claims_with_archives(logs) - done:
+        for claim in sorted(unread):
+            await _read_claim(logs, cluster, claim, image, "operator")
+        done |= unread
 
 
 async def read_clients(logs: Logs, cluster: Connection, image: str | None) -> None:
     """Add the logs on all claims that the operator's log names. image: of the temporary pods; None: find one."""
     for claim in claims(logs):
-        what = f"get the persistentvolumeclaim {claim} in namespace {cluster.namespace}"
-        try:
-            await cluster.get(VOLUME_CLAIM.path(cluster.namespace, claim), what)
-        except ApiFailure as e:
-            if e.status != 404:
-                raise
-            logs.notes.append(Finding(f"claim {claim}", "does not exist any more"))
-            continue
-        await _read_claim(logs, cluster, claim, image)
+        await _read_claim(logs, cluster, claim, image, "client")
 
 
 def claims(logs: Logs) -> list[str]:
@@ -70,9 +77,13 @@ def claims(logs: Logs) -> list[str]:
     return sorted({claim for claim in _claims_of_runs(logs) if isinstance(claim, str) and _NAME.fullmatch(claim)})
 
 
-def notes(logs: Logs, *, clients_read: bool) -> list[Finding]:
-    """Return where the entries of clients are that were not read."""
+def notes(logs: Logs, *, clients_read: bool, archives_read: bool) -> list[Finding]:
+    """Return where the entries are that were not read."""
     found = []
+    if not archives_read and (holders := claims_with_archives(logs)):
+        found.append(
+            Finding("archive", f"older entries are on the claim {', '.join(sorted(holders))}, and were not read")
+        )
     if without := _claims_of_runs(logs).count(None):
         how = "read one with `kubectl logs POD | fedjob audit show -`, and set audit.claim of the SitePolicy"
         said = f"{plural(without, 'run')} had no claim, so that entries are only in the logs of pods; {how}"
@@ -87,8 +98,17 @@ def _claims_of_runs(logs: Logs) -> list[object]:
     return [entry.facts.get("claim") for entry in starts]
 
 
-async def _read_claim(logs: Logs, cluster: Connection, claim: str, image: str | None) -> None:
-    command = ["python", "-c", _ARCHIVE, f"{STATE_FOLDER}/", str(AUDIT_FILE.value + 1)]
+async def _read_claim(logs: Logs, cluster: Connection, claim: str, image: str | None, writer: str) -> None:
+    """Add the files of one kind of writer from a claim."""
+    what = f"get the persistentvolumeclaim {claim} in namespace {cluster.namespace}"
+    try:
+        await cluster.get(VOLUME_CLAIM.path(cluster.namespace, claim), what)
+    except ApiFailure as e:
+        if e.status != 404:
+            raise
+        logs.notes.append(Finding(f"claim {claim}", "does not exist any more"))
+        return
+    command = ["python", "-c", _AS_TAR, f"{STATE_FOLDER}/", str(AUDIT_FILE.value + 1), _FILES[writer]]
     with tempfile.TemporaryFile() as copy:
         async with reader(cluster, reader_pod.Purpose(claim, folder=AUDIT_FOLDER), image) as pod:
             try:
@@ -101,6 +121,6 @@ async def _read_claim(logs: Logs, cluster: Connection, claim: str, image: str | 
             with tarfile.open(fileobj=copy, mode="r:") as archive:
                 for member in archive:
                     if member.isfile() and (stream := archive.extractfile(member)):
-                        read_stream(logs, f"{claim}/{AUDIT_FOLDER}/{member.name}", stream, stored=True, writer="client")
+                        read_stream(logs, f"{claim}/{AUDIT_FOLDER}/{member.name}", stream, stored=True, writer=writer)
         except tarfile.TarError as e:
             raise ClusterError(f"cannot read the claim {claim}: the pod's output is no archive: {e}") from None

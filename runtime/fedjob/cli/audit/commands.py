@@ -24,7 +24,6 @@ from ..terminal import emit, say
 
 if TYPE_CHECKING:
     from ...audit.logs import Finding, Logs
-    from ..cluster.client import Connection
 
 app = typer.Typer(no_args_is_help=True, help="Show and verify the audit logs of a site.")
 
@@ -50,6 +49,10 @@ Namespace = Annotated[
     ),
 ]
 Clients = Annotated[bool, typer.Option("--clients", help="Also read the clients' claim, through a temporary pod.")]
+NoArchive = Annotated[
+    bool,
+    typer.Option("--no-archive", help="Leave out the operator's archived entries, which take a temporary pod to read."),
+]
 Image = Annotated[
     str | None,
     typer.Option(help="Image of that pod; any with Python serves. Default: the operator's.", show_default=False),
@@ -87,6 +90,7 @@ def show(
     ] = None,
     output: Annotated[Output, OutputOption] = "table",
     clients: Clients = False,
+    no_archive: NoArchive = False,
     image: Image = None,
     namespace: Namespace = None,
     context: Context = None,
@@ -95,13 +99,15 @@ def show(
     """Show decisions, policy changes, starts, ends, and what left the site.
 
     With `-o json`, print each entry whole on a line; without filters, that is an archive which `verify` accepts.
-    Lines that are no intact entries are reported instead of shown; only `verify` looks for missing ones.
+    Damaged lines and incomplete archives are reported; only `verify` looks for other missing entries.
 
     Example: `fedjob audit show -n hospital-a --job digits --clients`
     """
+    from ...audit import verification
     from . import views
 
-    logs = _Sources(paths or [], clients, image, namespace, context, kubeconfig).read()
+    sources = _Sources(paths or [], clients, no_archive, image, namespace, context, kubeconfig)
+    logs = sources.read()
     entries = [
         entry
         for entry in logs.entries()
@@ -118,7 +124,8 @@ def show(
         events = [entry.event for entry in logs.entries()]
         hint = f"; their events are {one_line(', '.join(sorted(set(events))), 200)}" if event else ""
         say(f"none of {len(events)} entries matches{hint}", err=True)
-    _conclude(logs.problems, logs.notes)
+    incomplete = verification.find_incomplete(logs) if sources.has_cluster and not no_archive else []
+    _conclude([*logs.problems, *map(verification.describe_loss, incomplete)], logs.notes)
 
 
 @app.command(epilog=_EXIT_CODES)
@@ -134,6 +141,7 @@ def verify(
     ] = None,
     output: Annotated[Output, OutputOption] = "table",
     clients: Clients = False,
+    no_archive: NoArchive = False,
     image: Image = None,
     namespace: Namespace = None,
     context: Context = None,
@@ -149,8 +157,9 @@ def verify(
     from ...audit import verification
     from . import views
 
-    logs = _Sources(paths or [], clients, image, namespace, context, kubeconfig).read(may_be_empty=bool(head))
-    found = verification.verify(logs, head or (), after or (), all_clients=clients)
+    sources = _Sources(paths or [], clients, no_archive, image, namespace, context, kubeconfig)
+    logs = sources.read(may_be_empty=bool(head))
+    found = verification.verify(logs, head or (), after or (), all_clients=clients, without_archives=no_archive)
     if output == "json":
         emit(json.dumps(views.document(found), indent=1) + "\n")
     elif found.heads:
@@ -177,10 +186,16 @@ class _Sources:
 
     paths: list[Path]
     clients: bool
+    no_archive: bool
     image: str | None
     namespace: str | None
     context: str | None
     kubeconfig: Path | None
+
+    @property
+    def has_cluster(self) -> bool:
+        """Whether a cluster is among the sources."""
+        return bool(not self.paths or self.clients or self.namespace or self.context or self.kubeconfig)
 
     def read(self, *, may_be_empty: bool = False) -> Logs:
         """Return the logs, or exit with an error."""
@@ -191,10 +206,8 @@ class _Sources:
         try:
             for path in self.paths:
                 read_path(logs, path)
-            if not self.paths or self.clients or self.namespace or self.context or self.kubeconfig:
-                work = partial(self._read_cluster, logs)
-                needed = needs.audit_log(clients=self.clients)
-                places.append(from_cluster(self.kubeconfig, self.context, self.namespace, work, "", needs=needed))
+            if self.has_cluster:
+                places.append(f"namespace {self._read_cluster(logs)}")
         except FedJobError as e:
             refuse(one_line(str(e)))
         if not (logs.chains or logs.problems or may_be_empty):
@@ -205,11 +218,17 @@ class _Sources:
             )
         return logs
 
-    async def _read_cluster(self, logs: Logs, connection: Connection) -> str:
+    def _read_cluster(self, logs: Logs) -> str:
+        """Add the logs in a namespace, and return its name."""
         from . import cluster
 
-        await cluster.read_operator(logs, connection)
+        ask = partial(from_cluster, self.kubeconfig, self.context, self.namespace)
+        needed = needs.audit_log(clients=self.clients)
+        namespace = ask(partial(cluster.read_operator, logs), "", needs=needed)
+        if not self.no_archive and (claims := cluster.claims_with_archives(logs)):
+            say(f"reading the archive on the claim {', '.join(sorted(claims))}; --no-archive leaves it out", err=True)
+            ask(partial(cluster.read_archives, logs, image=self.image), "", needs=needs.site_claim())
         if self.clients:
-            await cluster.read_clients(logs, connection, self.image)
-        logs.notes += cluster.notes(logs, clients_read=self.clients)
-        return f"namespace {connection.namespace}"
+            ask(partial(cluster.read_clients, logs, image=self.image), "", needs=needed)
+        logs.notes += cluster.notes(logs, clients_read=self.clients, archives_read=not self.no_archive)
+        return namespace

@@ -15,7 +15,7 @@ from ..cluster import table
 _CELL = 64  # bytes
 _DETAIL = 200
 _IN_COLUMNS = frozenset({"job", "site"})
-_ONLY_IN_JSON = frozenset({"jobUID", "values", "attempt", "hub", "policyGeneration"})
+_ONLY_IN_JSON = frozenset({"jobUID", "values", "attempt", "hub", "policyGeneration", "spans"})
 _DIGEST = re.compile(r"\b([0-9a-f]{12})[0-9a-f]{52}\b")
 _WORD = re.compile(r"[\w.:/@+\[\],…-]+", re.ASCII)
 

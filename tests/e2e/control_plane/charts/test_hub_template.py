@@ -313,8 +313,9 @@ def test_what_the_operator_writes_is_bounded_for_the_releases_own_account(helm: 
     assert [b["policyName"] for b in bindings] == [p["metadata"]["name"] for p in policies]
     assert all(binding["validationActions"] == ["Deny"] for binding in bindings)
     assert [p["metadata"]["name"] for p in policies] == [
-        f"north-fedjob-operator-{part}.hub-1" for part in ("children", "secrets", "jobs", "references")
+        f"north-fedjob-operator-{part}.hub-1" for part in ("children", "secrets", "jobs", "archive", "references")
     ]
+    assert bindings[-2]["paramRef"] == {"name": "default", "parameterNotFoundAction": "Allow"}
     assert bindings[-1]["paramRef"] == {"name": "default", "parameterNotFoundAction": "Deny"}
     for policy, plain in zip(policies, source, strict=True):
         [condition] = policy["spec"]["matchConditions"]

@@ -13,19 +13,21 @@ from fedjob.audit import chain
 from fedjob.policy.approval import assignment_digest
 from fedjob_operator import names
 from fedjob_operator.controllers.audit import news, segments, sightings, status
+from fedjob_operator.controllers.audit.recorded import Recorded, key_of
+from fedjob_operator.resources.audit_health import AuditHealth
 from fedjob_operator.resources.plan import Plan
 from fedjob_operator.settings import SITE
 
 
 def recording(world: Any) -> list[news.News]:
     """Return a list that gets the entries of all later reconciles."""
-    recorded, entries, plan_of = news.Recorded(), [], world.plan
+    recorded, entries, plan_of = Recorded(), [], world.plan
 
     def plan(key: Any) -> Any:
         made = plan_of(key)
         if key.controller == SITE and (seen := world.store.site_job(key)):
             entries.extend(news.of_job(recorded, sightings.of_job(seen, made)))
-            assert not made.create or recorded.open_run(seen.raw["metadata"]["uid"])
+            assert not made.create or recorded.jobs[key_of(seen.raw["metadata"]["uid"])].open_run
         return made
 
     world.plan = plan
@@ -83,7 +85,7 @@ def test_a_changed_assignment_is_a_new_decision_with_its_submitter_and_without_i
 
 
 def test_a_policy_change_names_what_changed_and_quotes_no_variable(world: Any) -> None:
-    recorded, rule = news.Recorded(), {"name": "new", "images": [{"repository": "a"}]}
+    recorded, rule = Recorded(), {"name": "new", "images": [{"repository": "a"}]}
     list(news.of_policy(recorded, sightings.of_policy(change_policy(world))))
     raw = change_policy(world, rules=[rule], pods={"env": [{"name": "HTTPS_PROXY", "value": "http://a:secret@proxy"}]})
     [(_, facts)] = news.of_policy(recorded, sightings.of_policy(raw))
@@ -105,7 +107,7 @@ def test_a_damaged_segment_is_left_as_it_is(world: Any) -> None:
 
 def test_the_policy_says_where_clients_record_and_when_room_runs_out() -> None:
     def reason(count: int = 1, **spec: Any) -> str:
-        return status.state({"spec": spec}, count, "").reason
+        return status.state({"spec": spec}, AuditHealth(count)).reason
 
     assert [reason(), reason(audit={"claim": "a"}), reason(pods={"stateClaim": "a"}), reason(410)] == [
         "ClientsInPodLogs", "Audited", "Audited", "AuditNearlyFull",

@@ -148,6 +148,6 @@ def test_the_metrics_page_lists_exactly_these_series() -> None:
         "fedjob_hub_connected", "fedjob_hub_connection_info", "fedjob_site_approval_wait_seconds",
         "fedjob_site_connected", "fedjob_site_last_contact_timestamp_seconds", "fedjob_site_waiting_approvals",
     }  # fmt: skip
-    page.remove("fedjob_site_audit_log_usage_ratio")  # see cli/test_audit.py
+    page -= {name for name in page if name.startswith("fedjob_site_audit_log_")}  # see cli/test_audit*.py
     page -= {"fedjob_site_privacy_budget_epsilon", "fedjob_site_privacy_spent_epsilon"}  # see operator/test_budgets.py
     assert page == {name.removesuffix("_sum").removesuffix("_count") for name in EXPECTED}
