@@ -7,11 +7,12 @@ that shows all of them refers to the first instead. Only text that the view alre
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
 from dataclasses import dataclass, field
 from os.path import commonprefix
 
 _REFERENCE = "see above"
-_BEFORE_QUOTE = r"(?:^|[:;] | \()"
+_SEPARATORS = (": ", "; ", " (")  # before a quote
 _AFTER_QUOTE = re.compile(r"$|[;,)]| →")
 _ELLIPSIS = re.compile(r" ?…")
 _RECOGNIZABLE_CHARACTERS = 40  # of a quote that ends with an ellipsis
@@ -43,19 +44,35 @@ class Shown:
         for cause, reason in sorted(self._causes, key=lambda each: (-len(each[0]), each)):
             text = _replace_quotes(text, cause, reason)
         for remedy in sorted(self._remedies, key=len, reverse=True):
-            text = re.sub(rf" → {re.escape(remedy.rstrip('.'))}\.?(?=$|;| →)", "", text)
+            text = _remove_remedy(text, remedy)
         return message if text == whole else text
 
 
 def _replace_quotes(text: str, cause: str, reason: str) -> str:
-    """Replace each quote of a cause, together with its reason, its separator and its parentheses."""
-    beginning = re.escape(cause[:_RECOGNIZABLE_CHARACTERS])
-    pattern = re.compile(rf"({_BEFORE_QUOTE})(?:{re.escape(reason)}: )?(?={beginning})")
-    for found in reversed(list(pattern.finditer(text))):
-        end = _find_end(text, found.end(), cause)
-        if end is not None:
-            text = text[: found.start()] + _refer(found[1], text[end:])
+    """Replace each quote of a cause, together with its reason and its separator."""
+    for start in _find_backwards(text, cause[:_RECOGNIZABLE_CHARACTERS]):
+        end = _find_end(text, start, cause)
+        before = text[:start].removesuffix(f"{reason}: ") if reason else text[:start]
+        if end is not None and (not before or before.endswith(_SEPARATORS)):
+            text = _refer(before, text[end:])
     return text
+
+
+def _remove_remedy(text: str, remedy: str) -> str:
+    quote = f" → {remedy.rstrip('.')}"
+    for start in _find_backwards(text, quote):
+        rest = text[start + len(quote) :]
+        if not rest or rest.startswith((";", " →")):
+            text = text[:start] + rest
+    return text
+
+
+def _find_backwards(text: str, part: str) -> Iterator[int]:
+    """Yield where a part occurs, the last place first, so that a change at one place moves no later result."""
+    start = text.rfind(part)
+    while start >= 0:
+        yield start
+        start = text.rfind(part, 0, start)
 
 
 def _find_end(text: str, start: int, cause: str) -> int | None:
@@ -68,13 +85,12 @@ def _find_end(text: str, start: int, cause: str) -> int | None:
     return end if is_long_enough and _AFTER_QUOTE.match(text, end) else None
 
 
-def _refer(separator: str, rest: str) -> str:
-    """Return the reference that replaces a quote after `separator`, followed by the rest of the text."""
-    if not separator:
-        return _REFERENCE + rest
-    if separator == " (":  # the rest closes it
-        return f" ({_REFERENCE}{rest}"
-    return f" ({_REFERENCE}){rest}"
+def _refer(before: str, after: str) -> str:
+    """Join the texts around a quote with a reference, which also replaces the separator."""
+    if not before:
+        return _REFERENCE + after
+    closing = "" if before.endswith("(") else ")"
+    return f"{before[:-2]} ({_REFERENCE}{closing}{after}"
 
 
 def _single_spaced(text: str) -> str:
