@@ -172,7 +172,9 @@ class Volume:
     async def _newest_template(self) -> Mapping[str, Any]:
         """Return the template of the namespace's newest server, which meets rules that were added after this job."""
         claims = await self._list(VOLUME_CLAIM, [("labelSelector", f"{ROLE_LABEL}={SERVER}")])
-        newest = max(claims, key=_creation_time, default={"metadata": {}})
+        if not claims:
+            return {}
+        newest = max(claims, key=_creation_time)
         return _recorded_template(newest["metadata"].get("annotations") or {})
 
     async def _list(self, kind: Kind, query: Sequence[tuple[str, str]] = ()) -> list[Any]:
