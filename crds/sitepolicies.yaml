@@ -981,7 +981,7 @@ spec:
                             maxLength: 256
                       x-kubernetes-list-type: atomic
                     approval:
-                      description: 'How a matching job is approved. Manual: by a person, in spec.approval of its SiteJob. Automatic: immediately.'
+                      description: 'How a matching job is approved. Manual: by a person, with `fedjob approve`. Automatic: immediately.'
                       type: string
                       enum:
                       - Manual

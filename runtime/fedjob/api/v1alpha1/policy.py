@@ -472,7 +472,7 @@ class Rule(Part):
     )
     approval: Literal["Manual", "Automatic"] = Field(
         default="Manual",
-        description="How a matching job is approved. Manual: by a person, in spec.approval of its SiteJob. "
+        description="How a matching job is approved. Manual: by a person, with `fedjob approve`. "
         "Automatic: immediately.",
     )
     valid_until: Timestamp | None = Field(default=None, description="Expiry time of the rule. Default: never.")
