@@ -1460,7 +1460,8 @@ spec:
                 maximum: 2147483647
               ttlSecondsAfterFinished:
                 description: 'Seconds after which a complete or failed job is deleted, with its server''s volume. That deletes the model, or the
-                  checkpoint from which a failed job could continue, even if it is the only copy. Default: never.'
+                  checkpoint from which a failed job could continue, even if it is the only copy. A GitOps tool creates the deleted job again,
+                  which then trains again. Default: never.'
                 type: integer
                 format: int64
                 minimum: 0
@@ -2245,6 +2246,69 @@ spec:
                     minLength: 1
                     maxLength: 64
                     pattern: ^[A-Za-z0-9-]+$
+              adoption:
+                description: The volume that the job has adopted, if any.
+                type: object
+                required:
+                - claim
+                - jobUid
+                - adoptedBy
+                - time
+                properties:
+                  claim:
+                    description: Name of the PersistentVolumeClaim.
+                    type: string
+                    maxLength: 253
+                  jobUid:
+                    description: 'UID of the earlier job. Labels, certificates and sites know this job by it. Allowed: a Kubernetes UID.'
+                    type: string
+                    minLength: 1
+                    maxLength: 64
+                    pattern: ^[A-Za-z0-9-]+$
+                  adoptedBy:
+                    description: 'metadata.uid of this job. A copy of the status in another job has no effect. Allowed: a Kubernetes UID.'
+                    type: string
+                    minLength: 1
+                    maxLength: 64
+                    pattern: ^[A-Za-z0-9-]+$
+                  time:
+                    description: 'Time of the adoption. spec.ttlSecondsAfterFinished counts from then at the earliest. Allowed: an RFC 3339 time,
+                      such as 2026-01-31T12:00:00Z.'
+                    type: string
+                    minLength: 20
+                    maxLength: 35
+                    pattern: ^[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9]{2}:[0-9]{2}:[0-9]{2}(\.[0-9]{1,9})?(Z|[+-][0-9]{2}:[0-9]{2})$
+                    format: date-time
+                  sites:
+                    description: Sites of the earlier job, under differential privacy.
+                    type: array
+                    maxItems: 256
+                    items:
+                      description: A site of the earlier job, under differential privacy.
+                      type: object
+                      required:
+                      - name
+                      - earlierRounds
+                      properties:
+                        name:
+                          description: 'Name of the site. Allowed: lower-case letters, digits and ''-'', starting and ending with a letter or
+                            digit.'
+                          type: string
+                          minLength: 1
+                          maxLength: 63
+                          pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                        earlierRounds:
+                          description: Number of rounds that were complete when the site joined the job.
+                          type: integer
+                          format: int64
+                          minimum: 0
+                    x-kubernetes-list-type: map
+                    x-kubernetes-list-map-keys:
+                    - name
+              restoredClaim:
+                description: PersistentVolumeClaim named by the status with which the job was restored. The job waits for it.
+                type: string
+                maxLength: 253
               model:
                 description: The final model, once the job is complete.
                 type: object

@@ -27,9 +27,10 @@ from .hub_api.series import site_series
 from .hub_api.server import Endpoint
 from .hub_api.sites import SiteApi
 from .kube.deleted_namespaces import DeletedNamespaces
+from .kube.earlier_claims import EarlierClaims
 from .kube.submitters import Submitters
 from .replica import Program, Replica
-from .resources.observed import Raw, SiteJob
+from .resources.observed import Observed, Raw, SiteJob
 from .resources.plan import Issue, Manifest
 from .settings import HUB, SITE, Ports
 from .site_status import policy_statuses
@@ -72,8 +73,13 @@ def program(replica: Replica, ports: Ports) -> Program:
         sites.begin()
 
     submitters = Submitters(replica.cluster, settings.submitter_policy)
+    earlier_claims = EarlierClaims(replica.cluster, store)
+
+    async def complete(seen: Observed) -> Observed:
+        return await submitters.added_to(await earlier_claims.added_to(seen))
+
     controllers: Controllers = {
-        HUB: Controller(store.job, federatedjob.desired_state, orphans.sweep_of, submitters.added_to),
+        HUB: Controller(store.job, federatedjob.desired_state, orphans.sweep_of, complete),
         SITE: Controller(store.site_job, sitejob.desired_state),
     }
     return Program(

@@ -10,6 +10,8 @@ import logging
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
+from fedjob.api.v1alpha1.adoption import job_uid
+
 from .. import names
 from ..kube.cache import Store
 from ..kube.client import ApiError, Cluster
@@ -62,7 +64,7 @@ class Orphans:
 
     async def sweep(self) -> None:
         """Delete all orphans."""
-        jobs = {raw["metadata"]["uid"] for raw in self.store.raws(names.FEDERATED_JOB.name)}
+        jobs = {job_uid(raw) for raw in self.store.raws(names.FEDERATED_JOB.name)}
         await self._sweep(raw for raw in self.store.raws(names.SITE_JOB.name) if raw["spec"]["job"]["uid"] not in jobs)
 
     async def _sweep(self, site_jobs: Iterable[Raw]) -> None:
@@ -80,6 +82,7 @@ class Orphans:
                     await self.cluster.delete(
                         Delete(names.SITE_JOB.name, metadata["namespace"], metadata["name"], metadata["uid"])
                     )
+                    self.store.gone(names.SITE_JOB.name, raw)  # just after the start, no watch may be open yet
             except ApiError as e:
                 place = f"{metadata['namespace']}/{metadata['name']}"
                 facts = {"object": place, "error": str(e)}
@@ -92,4 +95,4 @@ class Orphans:
         if origin["namespace"] in self.store.forbidden:
             return False
         there = await self.cluster.get(names.FEDERATED_JOB, origin["namespace"], origin["name"])
-        return there is None or there["metadata"]["uid"] != origin["uid"]
+        return there is None or job_uid(there) != origin["uid"]

@@ -17,6 +17,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 from fedjob.api import refusal
+from fedjob.api.v1alpha1.adoption import job_uid
 from fedjob.security import certificates
 
 from .. import names
@@ -144,7 +145,7 @@ class Reconciler:
 
     async def _with_certificate(self, key: Key, seen: Any) -> Any:
         raw = seen.raw
-        name = names.secret(raw["kind"], key.name, raw["metadata"]["uid"])
+        name = names.secret(raw["kind"], key.name, job_uid(raw))
         if not keeps(raw):  # also before the first reconcile, which writes the status and then issues one
             self.store.certificates.pop((key.namespace, name), None)
             return replace(seen, certificate=None)
@@ -164,6 +165,8 @@ class Reconciler:
     async def _act(self, key: Key, seen: Snapshot, plan: Plan) -> str:
         """Execute a plan. Return why the existing volume was not changed, if so: pods can start and stop all the same."""
         raw = seen.raw
+        if plan.new_status is not None:
+            await self._replace_status(raw, plan.new_status)
         if plan.status is not None and not await self._write_status(key, raw, plan.status):
             raise Outdated
         known = {(child.kind, child.name) for child in seen.children}
@@ -193,7 +196,28 @@ class Reconciler:
         await gather_all(*(self._delete(key, target) for target in plan.delete))
         if plan.charge is not None and isinstance(seen, ObservedSite):
             await self.ledgers.charge(seen, plan.charge)
+        if plan.record is not None:
+            await self._write_record(key, plan.record)
         return unchanged
+
+    async def _replace_status(self, raw: Raw, status: Manifest) -> None:
+        """Replace the status of the version that was decided for. Raises Outdated if the object has changed."""
+        try:
+            self._wrote(raw["kind"], await self.cluster.replace_status(with_status(raw, status)))
+        except ApiError as e:
+            if e.gone or e.conflict:
+                raise Outdated from e
+            raise
+
+    async def _write_record(self, key: Key, manifest: Manifest) -> None:
+        """Annotate a job's claim. The job runs without that, so a claim that is gone or refuses it stops nothing."""
+        try:
+            self._wrote(manifest["kind"], await self.cluster.apply(manifest, manager=names.RECORD_MANAGER))
+        except ApiError as e:
+            if e.refused:
+                log.warning("cannot record the job on its claim; retrying", extra={"key": str(key), "error": str(e)})
+            elif not (e.gone or e.conflict):
+                raise
 
     async def _look_again(self, kind: str, raw: Raw) -> None:
         """Refresh an object in the store from the API server, as the watch may be slow or dead."""

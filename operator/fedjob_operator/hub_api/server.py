@@ -22,6 +22,7 @@ from datetime import UTC, datetime, timedelta
 from aiohttp import web
 
 from fedjob.api import limits
+from fedjob.api.v1alpha1.adoption import job_uid
 from fedjob.errors import IdentityError
 from fedjob.security import certificates, spiffe
 from fedjob.security.tls import server_context
@@ -202,7 +203,7 @@ class Endpoint:
 
     async def _write(self, namespace: str, name: str, uid: str, report: Status) -> web.Response:
         job = await self.cluster.get(names.FEDERATED_JOB, namespace, name)
-        if job is None or job["metadata"]["uid"] != uid:
+        if job is None or job_uid(job) != uid:
             return self._answer(404, "gone", f"no job {namespace}/{name} has the UID of this certificate")
         try:
             manifest = progress.manifest(job, report, datetime.now(UTC))

@@ -157,7 +157,7 @@ class SiteApi:
             news.clear()
             found = await self._difference(site, asked, held)
             if found is not None or self.clock() >= until or self._waiting.get(site) is not turn:
-                return found or link.Synced(epoch=asked.epoch, unknown=asked.unknown)
+                return found or link.Synced(epoch=asked.epoch, unknown=asked.unknown, paused=asked.paused or ())
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(until - self.clock()):
                     await news.wait()
@@ -235,12 +235,14 @@ class SiteApi:
             there = self.registry.site(site)
             changed = (job for uid, job in jobs.items() if held.get(uid) != _digest(job, asked.features))
             assign = tuple(self._assignments(changed, asked.features))
-        remove, unknown = await self._update_sent_jobs(there, jobs, held.keys())
+            paused = self.registry.store.select_restorable(held.keys() - jobs.keys(), site)
+        remove, unknown = await self._update_sent_jobs(there, jobs, held.keys(), paused)
 
         current_trust = trust(self.registry.authority())
         gateway = self.registry.settings.gateway
         has_old_trust = asked.bundle != names.digest(current_trust.bundle, 16)
-        has_other_jobs = assign or remove or unknown != set(asked.unknown)
+        must_pause = asked.paused is not None and paused != set(asked.paused)
+        has_other_jobs = assign or remove or must_pause or unknown != set(asked.unknown)
         if not (has_other_jobs or has_old_trust or asked.address != gateway):
             return None
         return link.Synced(
@@ -248,21 +250,23 @@ class SiteApi:
             assign=assign,
             remove=tuple(sorted(remove)),
             unknown=tuple(sorted(unknown)),
+            paused=tuple(sorted(paused)),
             trust=current_trust if has_old_trust else None,
             address=gateway,
         )
 
     async def _update_sent_jobs(
-        self, there: Registered, jobs: Mapping[str, SiteJob], held: Set[str]
+        self, there: Registered, jobs: Mapping[str, SiteJob], held: Set[str], paused: Set[str]
     ) -> tuple[Set[str], Set[str]]:
         """Store which jobs a site may have. Return the UIDs that it must remove, and those that the hub never sent.
 
-        jobs: those that the site should have, by UID. held: the UIDs of those that it has.
+        jobs: those that the site should have, by UID. held: the UIDs of those that it has. paused: those of
+        them that it keeps for a restore.
         """
         sent_jobs = there.connection.jobs or ()
         sent = {job.uid: job.namespace for job in sent_jobs}
-        hidden = {job.uid for job in sent_jobs if self._is_hidden(job)}
-        surplus = held - jobs.keys() - hidden
+        hidden = {job.uid for job in sent_jobs if job.uid in paused or self._is_hidden(job)}
+        surplus = held - jobs.keys() - hidden - paused
         remove = surplus & sent.keys()
         unknown = surplus - sent.keys()
 

@@ -21,6 +21,7 @@ from dataclasses import dataclass, field, replace
 from datetime import datetime
 from typing import TypeVar
 
+from fedjob.api.v1alpha1.adoption import awaited_claim, job_uid
 from fedjob.telemetry.site_record import SiteRecord
 
 from .. import names
@@ -33,6 +34,7 @@ from ..resources.observed import (
     BatchJob,
     Certificate,
     Child,
+    EarlierVolume,
     Entry,
     Observed,
     ObservedSite,
@@ -51,6 +53,7 @@ from ..resources.observed import (
 from ..resources.site_key import SiteKey
 from ..resources.usage import seconds
 from ..settings import HUB, SITE
+from .restore_index import RestoreIndex
 from .standings import Standings
 
 Place = tuple[str, str, str]  # kind, namespace, name
@@ -136,6 +139,7 @@ class Store:
     namespace_since: dict[str, str] = field(default_factory=dict)
     _deleted_jobs: deque[str] = field(default_factory=lambda: deque(maxlen=_MOST_DELETED_JOBS))  # UIDs
     _policies: dict[str, str] = field(default_factory=dict)  # as in `Observed`
+    _restores: RestoreIndex = field(default_factory=RestoreIndex)
     site_job_changed: Callable[[str], None] = lambda _: None  # called with the site's name
 
     # ------------------------------------------------------------------------------------------------ in
@@ -168,7 +172,7 @@ class Store:
         place = place_of(kind, raw)
         self.recently_deleted.add(raw["metadata"]["uid"])
         if kind == names.FEDERATED_JOB.name:
-            self._deleted_jobs.append(raw["metadata"]["uid"])
+            self._deleted_jobs.extend({raw["metadata"]["uid"], job_uid(raw)})
         seen = self._objects.get(place)
         if seen is None:
             return keys(kind, raw)
@@ -286,13 +290,13 @@ class Store:
         if place not in self._objects:
             return None
         raw = self._parse(place)
-        uid = raw["metadata"]["uid"]
+        uid = job_uid(raw)
         base = names.base(key.name, uid)
         server = self._find_places(uid, names.SERVER, key.namespace)
         aggregators = self._find_places(uid, names.AGGREGATOR, key.namespace)
         copies = self._find_places(uid, names.COPY, key.namespace)
         assigned = sorted(self._files.get((uid, _ASSIGNED, ""), ()))  # in any namespace
-        children = self._children([*server, *aggregators, *assigned], uid)
+        children = self._children([*server, *aggregators, *assigned], raw["metadata"]["uid"])
         if foreign := self._foreign_owned.get(key):
             children += (foreign,)
         sites = self._find_sites(place)
@@ -323,11 +327,45 @@ class Store:
             standings=self._standings.list_others(key),
             has_room_been_freed=self._standings.has_room_been_freed(key),
             policies=self._find_policies(sites.values(), key.namespace),
+            earlier_volumes=self._find_earlier_volumes(key, raw),
+            has_lost_uid=self._restores.find_holder(uid) != place[1:],
         )
 
-    def _find_places(self, job_uid: str, role: str, namespace: str) -> list[Place]:
+    def _find_earlier_volumes(self, key: Key, job: Raw) -> tuple[EarlierVolume, ...]:
+        """Return the claims that earlier jobs of this name have left."""
+        claims = self._restores.list_unowned_claims((key.namespace, key.name))
+        # A job still owns the claim that it had adopted if its status has been replaced since.
+        awaited = self._objects.get((names.VOLUME_CLAIM.name, key.namespace, awaited_claim(job)))
+        if awaited is not None and isinstance(awaited.record, Claim) and awaited.owner == job["metadata"]["uid"]:
+            claims += [awaited.record] if awaited.record.is_adoptable else []
+        return tuple(self._describe_earlier_volume(key, claim) for claim in claims if claim.job_uid != job_uid(job))
+
+    def _describe_earlier_volume(self, key: Key, claim: Claim) -> EarlierVolume:
+        uid = claim.job_uid
+        server = self._find_places(uid, names.SERVER, key.namespace)
+        aggregators = self._find_places(uid, names.AGGREGATOR, key.namespace)
+        assigned = self._records(SiteJob, sorted(self._files.get((uid, _ASSIGNED, ""), ())))
+        own = tuple(site_job for site_job in assigned if site_job.origin == f"{key.namespace}/{key.name}")
+        return EarlierVolume(
+            claim=claim,
+            is_taken=self._restores.find_holder(uid) is not None or own != assigned,
+            jobs=self._records(BatchJob, [*server, *aggregators]),
+            site_jobs=own,
+            last_run=max([0, *(job.run for job in self._jobs(server)), *(pod.run for pod in self._pods(server))]),
+        )
+
+    def select_restorable(self, uids: set[str], site: str) -> set[str]:
+        """Return those jobs of a site that the hub does not assign now, but may assign again after a restore."""
+        found = self._restores.select_adoptable(uids).difference(self._deleted_jobs)
+        for uid in uids:
+            adopter = self._restores.find_adopter(uid)
+            if adopter is not None and site in self._wanted((names.FEDERATED_JOB.name, *adopter)):
+                found.add(uid)
+        return found
+
+    def _find_places(self, uid: str, role: str, namespace: str) -> list[Place]:
         """Return the places of a FederatedJob's objects of a role at the hub, in its own namespace only."""
-        return [place for place in sorted(self._files.get((job_uid, role, ""), ())) if place[1] == namespace]
+        return [place for place in sorted(self._files.get((uid, role, ""), ())) if place[1] == namespace]
 
     def _find_sites(self, job: Place) -> dict[str, Site]:
         """Return those of a FederatedJob's sites that exist, by name."""
@@ -458,7 +496,8 @@ class Store:
         existed: a time at which the job existed, "" if none is known.
         """
         since = self.namespace_since.get(namespace, "")
-        return uid in self._deleted_jobs or since == GONE or "" < existed < since
+        was_seen_to_go = uid in self._deleted_jobs and self._restores.find_holder(uid) is None
+        return was_seen_to_go or since == GONE or "" < existed < since
 
     def has_lost_policy(self, space: str) -> bool:
         """Whether the SitePolicy of a namespace was seen to go, and has not come back."""
@@ -488,8 +527,7 @@ class Store:
     def _is_assigned(self, site_job: Raw) -> bool:
         origin, site, metadata = site_job["spec"]["job"], site_job["spec"]["site"], site_job["metadata"]
         job = (names.FEDERATED_JOB.name, origin["namespace"], origin["name"])
-        seen = self._objects.get(job)
-        if seen is None or seen.uid != origin["uid"] or site not in self._wanted(job):
+        if self._restores.find_holder(origin["uid"]) != job[1:] or site not in self._wanted(job):
             return False
         found = self._records(Site, (p for p in self._of_kind[names.FEDERATED_SITE.name] if p[2] == site))
         place = next((there.place(origin["namespace"]) for there in found if not there.remote), "")
@@ -624,6 +662,10 @@ class Store:
             self._take_out(place, old.file)
         self._objects[place] = seen
         self._of_kind[kind].add(place)
+        if kind == names.FEDERATED_JOB.name:
+            self._restores.put_job(place[1:], raw)
+        if isinstance(seen.record, Claim):
+            self._restores.put_claim(place[1:], seen.record)
         if isinstance(seen.record, BatchJob) and seen.record.suspended:
             self._deleted_pods.pop(seen.uid, None)  # forget pods that a queue has evicted
         if seen.file is not None:
@@ -637,6 +679,10 @@ class Store:
     def _drop(self, place: Place) -> None:
         seen = self._objects.pop(place, None)
         self._of_kind[place[0]].discard(place)
+        if place[0] == names.FEDERATED_JOB.name:
+            self._restores.drop_job(place[1:])
+        if place[0] == names.VOLUME_CLAIM.name:
+            self._restores.drop_claim(place[1:])
         self._drifted.discard(place)
         if seen is not None and isinstance(seen.record, SiteJob):
             self._remote[seen.record.site].discard(place)

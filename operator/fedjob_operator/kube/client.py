@@ -120,6 +120,12 @@ class Cluster:
         """Return all objects of a namespace. For short lists: `pages` needs less memory."""
         return [raw async for raws, _ in self.pages(kind, namespace, labels) for raw in raws]
 
+    async def cached_objects(self, kind: Kind, namespace: str, labels: Mapping[str, str]) -> list[Raw]:
+        """Return objects as `objects` does, but from the API server's cache, which is cheap and may lag a moment."""
+        query = [("resourceVersion", "0"), ("labelSelector", ",".join(map("=".join, sorted(labels.items()))))]
+        page = await self._call("GET", kind, kind.path(namespace), query)
+        return [{**item, "apiVersion": kind.api_version, "kind": kind.name} for item in page["items"] or ()]
+
     async def pages(
         self,
         kind: Kind,
@@ -162,6 +168,19 @@ class Cluster:
         query = [("fieldManager", manager), ("force", "true" if force else "false")]
         self._may_write()
         written: Raw = await self._call("PATCH", kind, path, query, manifest, _APPLY)
+        return written
+
+    async def replace_status(self, manifest: Manifest) -> Raw:
+        """Replace a whole status, with the fields of all managers. A different resourceVersion is a conflict."""
+        metadata, kind = manifest["metadata"], KINDS[manifest["kind"]]
+        path = f"{kind.path(metadata['namespace'], metadata['name'])}/status"
+        patch = [
+            {"op": "replace", "path": "/metadata/resourceVersion", "value": metadata["resourceVersion"]},
+            {"op": "add", "path": "/status", "value": manifest["status"]},
+        ]
+        query = [("fieldManager", FIELD_MANAGER), ("fieldValidation", "Strict")]
+        self._may_write()
+        written: Raw = await self._call("PATCH", kind, path, query, patch, "application/json-patch+json")
         return written
 
     async def create(self, manifest: Manifest) -> Raw:

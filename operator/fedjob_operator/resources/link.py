@@ -145,7 +145,8 @@ class Sync(Message):
 
     bundle: digest of its trust bundle. address: of the hub, as the site knows it. unknown: jobs that the last reply
     called so. wait: seconds to wait for changes. uninstalled: the site's release or namespace is being deleted.
-    features: what the site understands beyond the first release; `version` does not tell.
+    features: what the site understands beyond the first release; `version` does not tell. paused: jobs that the last
+    reply called so; None from a site of an earlier release.
     """
 
     epoch: Count = 0
@@ -155,6 +156,7 @@ class Sync(Message):
     address: Annotated[str, Field(max_length=512)] = ""
     held: Annotated[tuple[Held, ...], _valid_only(Held, MOST_JOBS)] = ()
     unknown: Jobs = ()
+    paused: Jobs | None = None
     wait: Annotated[float, Field(ge=0, le=60)] = 0
     uninstalled: bool = False
     features: Annotated[tuple[Annotated[str, Field(max_length=64)], ...], Field(max_length=64, fail_fast=True)] = ()
@@ -173,13 +175,14 @@ class Synced(Message):
 
     assign: missing and changed jobs. remove: jobs that have been deleted. unknown: jobs that the hub does not know, as
     after it was restored from a backup. again: jobs whose status the hub could not store. trust: if it has changed.
-    address: at which the site reaches the hub.
+    address: at which the site reaches the hub. paused: jobs to keep without pods, as the hub is restoring them.
     """
 
     epoch: Count
     assign: Annotated[tuple[Assignment, ...], _valid_only(Assignment, 64)] = ()
     remove: Jobs = ()
     unknown: Jobs = ()
+    paused: Jobs = ()
     again: Jobs = ()
     trust: Trust | None = None
     address: Annotated[str, Field(max_length=512)] = ""

@@ -333,6 +333,21 @@ class Entry:
 
 
 @dataclass(frozen=True)
+class EarlierVolume:
+    """The claim that an earlier job of the same name has left, and what else is left of that job.
+
+    is_taken: its UID belongs to a job of another namespace or name. jobs: of its server and aggregators.
+    last_run: the highest run among these Jobs and their pods.
+    """
+
+    claim: Claim
+    is_taken: bool = False
+    jobs: tuple[BatchJob, ...] = ()
+    site_jobs: tuple[SiteJob, ...] = ()
+    last_run: int = 0
+
+
+@dataclass(frozen=True)
 class Observed:
     """The observed state of a FederatedJob. ahead: jobs of its namespace that have pods or precede it in the queue."""
 
@@ -362,6 +377,8 @@ class Observed:
     awaited: bool = False  # another job has yet to copy this one's model
     copy_jobs: tuple[BatchJob, ...] = ()
     copy_pods: tuple[Pod, ...] = ()
+    earlier_volumes: tuple[EarlierVolume, ...] = ()
+    has_lost_uid: bool = False  # another job has adopted the same UID at the same moment, and keeps it
     standings: tuple[Standing, ...] = ()  # of the other jobs that have pods at sites, or wait for room there
     has_room_been_freed: bool = True  # by another job since this one last asked for its sites; True if unknown
 

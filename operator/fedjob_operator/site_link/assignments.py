@@ -141,6 +141,15 @@ def changed(raw: Raw, **fields: Any) -> Manifest:
     return {**parts, "spec": {**spec, **fields}}
 
 
+def keep_forgiven(manifest: Manifest, before: Raw | None) -> Manifest:
+    """Return a SiteJob with no fewer forgiven restarts than before. A restored hub has forgotten them."""
+    restarts = manifest["spec"].get("restarts") or {}
+    forgiven = (before["spec"].get("restarts") or {}).get("forgiven", 0) if before else 0
+    if forgiven <= restarts.get("forgiven", 0):
+        return manifest
+    return {**manifest, "spec": {**manifest["spec"], "restarts": {**restarts, "forgiven": forgiven}}}
+
+
 def withdrawn(raw: Raw) -> Manifest:
     """Return a SiteJob that stays only for its denial: suspended, and not reported until it is assigned again."""
     manifest = changed(raw, suspend=True)

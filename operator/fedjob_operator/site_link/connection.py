@@ -372,6 +372,7 @@ class HubLink:
             address=self._announced or known.address,
             held=report.held,
             unknown=self.jobs.unknown(),
+            paused=self.jobs.paused,
             wait=wait,
             uninstalled=uninstalled,
             features=link.FEATURES,

@@ -47,6 +47,7 @@ class SiteJobs:
     _reported: dict[str, str] = field(default_factory=dict)  # by job: digest of the status that the hub has
     _unknown: dict[str, float] = field(default_factory=dict)  # jobs that the hub does not know, and since when
     _writes: Rate = field(default_factory=lambda: Rate(limits.ASSIGNMENT_WRITES.value, limits.ASSIGNMENTS.value))
+    paused: tuple[str, ...] = ()  # jobs that the hub is restoring
     inventory: Inventory = field(init=False)
 
     def __post_init__(self) -> None:
@@ -91,6 +92,7 @@ class SiteJobs:
         for job in gone:
             self._refused.pop(job, None)
         await self._delete(lambda item: item.held.job in gone)
+        await self._pause(reply.paused)
         for given in {assignments.job_uid(given): given for given in reply.assign}.values():
             try:
                 await self._assign(given, known)
@@ -108,6 +110,20 @@ class SiteJobs:
     async def stop(self) -> None:
         """Delete the SiteJobs of a revoked site that may still have pods. Finished ones stay, with their logs."""
         await self._delete(lambda item: condition(self.inventory.raw(item) or {}, "Finished")[0] != TRUE)
+
+    async def _pause(self, jobs: tuple[str, ...]) -> None:
+        """Stop the pods of jobs that the hub is restoring. Their SiteJobs stay, with their approvals and folders."""
+        self.paused, wanted = jobs, set(jobs)
+        for item in self.inventory.items():
+            raw = self.inventory.raw(item) if item.held.job in wanted else None
+            if raw is None or raw["spec"].get("suspend"):
+                continue
+            facts = {"object": item.name, "peer": "hub"}
+            try:
+                await self._apply(assignments.changed(raw, suspend=True))
+                log.info("suspended a SiteJob whose job the hub is restoring", extra=facts)
+            except ApiError as e:
+                log.warning("cannot suspend a SiteJob; retrying", extra={**facts, "error": str(e)})
 
     async def _assign(self, given: link.Assignment, known: Registration) -> None:
         uid, items = assignments.job_uid(given), self.inventory.items()
@@ -128,7 +144,7 @@ class SiteJobs:
             self._refuse(given, before, why, _now() + _AGAIN_SECONDS)
             return
         try:
-            await self._store(manifest)
+            await self._store(assignments.keep_forgiven(manifest, before))
         except ApiError as e:
             if unknown := refusal.unknown_field(e.message):
                 why = f"{unknown}: the site's CustomResourceDefinitions lack this field; upgrade them"

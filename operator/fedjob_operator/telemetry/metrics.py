@@ -19,6 +19,7 @@ from prometheus_client.process_collector import ProcessCollector
 from prometheus_client.registry import Collector
 
 from fedjob import __version__
+from fedjob.api.v1alpha1.adoption import job_uid
 
 from .. import names
 from ..resources import deprecated
@@ -200,7 +201,7 @@ class JobCollector(Collector):
         )
         for raw in jobs:
             whose = [raw["metadata"]["namespace"], raw["metadata"]["name"]]
-            used = self._store.usage(raw["metadata"]["uid"], now)
+            used = self._store.usage(job_uid(raw), now)
             for site in (raw.get("status") or {}).get("sites") or ():
                 cpu, gpu = used.get(site["name"], (site.get("cpuSeconds", 0), site.get("gpuSeconds", 0)))
                 for family, value in ((cpus, cpu), (gpus, gpu)):

@@ -15,6 +15,7 @@ from typing import Any
 import pytest
 
 from fedjob.api import SiteJobSpec
+from fedjob.api.v1alpha1.adoption import RECORD_ANNOTATION
 from fedjob_operator import names
 from fedjob_operator.ca import pki
 from fedjob_operator.controllers.federatedjob import decide as hub
@@ -244,6 +245,8 @@ class World:
     def steps(self, key: Key, plan: Plan) -> Iterator[Callable[[], None]]:
         """Yield the calls of a plan in order; a crash may precede each of them."""
         kind = names.FEDERATED_JOB if key.controller == HUB else names.SITE_JOB
+        if plan.new_status is not None:
+            yield lambda: self.put(kind, key.namespace, key.name, status=plan.new_status)
         if plan.status is not None:
             yield lambda: self._status(kind, key, plan.status or {})
         for issue in plan.issue:
@@ -258,6 +261,8 @@ class World:
             yield lambda create=create: self._create(create)
         for target in plan.delete:
             yield lambda target=target: self._delete(target)
+        if plan.record is not None:
+            yield lambda: self._annotate(plan.record)
 
     def one_pass(self, key: Key, *, crash_after: int | None = None) -> int:
         """Reconcile a key up to a crash; return the number of calls made."""
@@ -345,10 +350,20 @@ class World:
         self._wrote(f"apply {manifest['kind']}")
         parts = {key: value for key, value in manifest.items() if key not in ("apiVersion", "kind")}
         old = self.objects.get((manifest["kind"], metadata["namespace"], metadata["name"])) or {}
+        if record := old.get("metadata", {}).get("annotations", {}).get(RECORD_ANNOTATION):  # of another manager
+            parts["metadata"] = {**metadata, "annotations": {**metadata["annotations"], RECORD_ANNOTATION: record}}
         if approval := (old.get("spec") or {}).get("approval"):
             parts["spec"] = {**parts["spec"], "approval": approval}  # a field set by a person
         raw = self.put(names.KINDS[manifest["kind"]], metadata["namespace"], metadata["name"], **parts)
         self.store.wrote(manifest["kind"], raw)
+
+    def _annotate(self, manifest: Any) -> None:
+        given = manifest["metadata"]
+        if raw := self.objects.get((manifest["kind"], given["namespace"], given["name"])):
+            annotations = {**raw["metadata"]["annotations"], **given["annotations"]}
+            self._wrote("record")
+            metadata = {**raw["metadata"], **given, "annotations": annotations}
+            self.put(names.KINDS[manifest["kind"]], given["namespace"], given["name"], metadata=metadata)
 
     def _create(self, create: Any) -> None:
         metadata = create.manifest["metadata"]

@@ -14,6 +14,7 @@ from .manifests import site_job as manifests
 from .manifests.server import ServerContext
 from .persisted import PersistedState
 from .sites import SiteView
+from .volume_record import adopted_earlier_rounds
 
 
 def build(
@@ -38,7 +39,8 @@ def build(
 def _build_site_job(context: Context, manifest_input: ServerContext, view: SiteView, *, suspend: bool) -> Manifest:
     """Return one site's SiteJob, in the form that its kind of site needs."""
     site = context.seen.sites[view.name]
-    earlier_rounds = manifests.earlier_rounds(view.name, context.seen.site_jobs, context.completed_rounds)
+    joined_after = adopted_earlier_rounds(context.seen.job).get(view.name, context.completed_rounds)
+    earlier_rounds = manifests.earlier_rounds(view.name, context.seen.site_jobs, joined_after)
     if site.remote:
         return manifests.remote_site_job(
             manifest_input, view.name, forgiven=view.forgiven, suspend=suspend, earlier=earlier_rounds

@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 from datetime import datetime
 
 from fedjob.api import FederatedJob, JobSpec
+from fedjob.api.v1alpha1.adoption import job_uid
 
 from ...resources.observed import Observed, Raw
 from ...resources.plan import Manifest, Plan
@@ -45,8 +46,8 @@ class Context:
 
     @property
     def uid(self) -> str:
-        """The job's UID."""
-        return str(self.seen.job["metadata"]["uid"])
+        """The UID under which the job runs: that of an earlier job if it has adopted its volume."""
+        return job_uid(self.seen.job)
 
     @property
     def status(self) -> Raw:
@@ -100,6 +101,7 @@ class Context:
         return ServerContext(
             job=self.job,
             uid=self.uid,
+            owner_uid=self.seen.job["metadata"]["uid"],
             attempt=memory.attempt,
             settings=settings,
             quorum=memory.quorum,

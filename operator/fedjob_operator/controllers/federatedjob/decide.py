@@ -2,7 +2,11 @@
 
     being deleted? ──► delete its SiteJobs
       │
+    status of another object? ──► discard it                               phases/restoring.py
+      │
     invalid spec? ──► report it, change nothing
+      │
+    volume of an earlier job? ──► wait for a person, or adopt it           phases/restoring.py
       │
     failed, and asked to continue? ──► lift the failure                    phases/resuming.py
       │
@@ -38,11 +42,11 @@ from ...resources.plan import NOTHING, Plan
 from ...resources.trust import Trust
 from ...settings import Settings
 from ..common.conditions import FALSE, State
-from . import acceptance, assignments, continuation, sites
+from . import acceptance, adoption, assignments, continuation, sites, volume_record
 from .context import Context
 from .initial_model import InitialStep
 from .persisted import PersistedState, remember
-from .phases import ended, pending, resuming, running, suspended
+from .phases import ended, pending, restoring, resuming, running, suspended
 from .status import StatusInput, compose
 
 
@@ -51,6 +55,9 @@ def desired_state(seen: Observed, now: datetime, settings: Settings, trust: Trus
     if "deletionTimestamp" in seen.job["metadata"]:
         # The garbage collector deletes the rest, but no SiteJobs in other namespaces, and a finalizer may hold it up.
         return Plan(delete=assignments.delete_all(seen))
+
+    if claim := adoption.find_foreign_claim(seen):
+        return restoring.discard_status(claim)
 
     now = now.replace(microsecond=0)  # the status has whole seconds
     version = deprecated.compatibility_version(seen.job, settings.compatibility_version)
@@ -62,7 +69,16 @@ def desired_state(seen: Observed, now: datetime, settings: Settings, trust: Trus
 
     context = Context(seen, job, now, replace(settings, compatibility_version=version), trust)
     memory = _recall_state(context)
-    if continuation.is_requested(seen.job, memory):
+    if problem := adoption.check(context, memory):
+        return restoring.wait(context, memory, problem)
+    if volume := adoption.find_requested(context, memory):
+        return restoring.adopt(context, memory, volume)
+    return volume_record.added_to(_plan_job(context, memory), context, memory)
+
+
+def _plan_job(context: Context, memory: PersistedState) -> Plan:
+    """Return the plan for a job whose volume is settled."""
+    if continuation.is_requested(context.seen.job, memory):
         return resuming.lift_failure(context, memory)
     if memory.verdict is not None:
         return ended.plan(context, memory)

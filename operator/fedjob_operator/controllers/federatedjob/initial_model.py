@@ -11,6 +11,7 @@ import re
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 
+from fedjob.api.v1alpha1.adoption import job_uid
 from fedjob.api.v1alpha1.fields import byte_count
 from fedjob.api.v1alpha1.names import upload_place
 from fedjob.api.v1alpha1.workflows import traits_of
@@ -116,7 +117,7 @@ def _find_source(seen: Observed, known: InitialModel) -> Raw | None:
     source = seen.source
     if source is None or "deletionTimestamp" in source["metadata"]:
         return None
-    return source if known.job_uid in ("", _uid(source)) else None
+    return source if known.job_uid in ("", job_uid(source)) else None
 
 
 def _has_reached_source_volume(seen: Observed) -> bool:
@@ -129,7 +130,7 @@ def _copy_from_source(
 ) -> InitialStep:
     """Return the next step while the earlier job exists: refuse it, wait for its end, or copy its model."""
     is_complete = condition(source, "Complete")[0] == TRUE
-    known = replace(known, job_uid=_uid(source))
+    known = replace(known, job_uid=job_uid(source))
     if is_complete and not known.digest:
         known = replace(known, digest=_digest(source))
     if why := _unusable(of, seen, source, known):
@@ -144,10 +145,6 @@ def _copy_from_source(
 
 def _name_source(known: InitialModel) -> str:
     return f"spec.model.initial.fromJob: {known.job}"
-
-
-def _uid(job: Raw) -> str:
-    return str(job["metadata"]["uid"])
 
 
 def _final_model(job: Raw) -> Raw:

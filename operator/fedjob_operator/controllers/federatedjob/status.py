@@ -8,6 +8,7 @@ from datetime import datetime
 from typing import Any
 
 from fedjob.api import FederatedJob
+from fedjob.api.v1alpha1.adoption import job_uid
 from fedjob.api.v1alpha1.reasons import REMOVED
 from fedjob.text.formatting import seconds_text
 
@@ -39,6 +40,7 @@ _SITE_KEYS = (
     "gpuSeconds", "remote",
 )  # fmt: skip
 _KEYS = (
+    "adoption", "restoredClaim",
     "observedGeneration", "operatorNamespace", "state", "attempt", "runtimeImage", "quorum", "startTime", "runningTime",
     "completionTime", "duration", "failure", "suspendedTime", "suspendedSeconds", "waitingTime", "waitingSeconds",
     "conditions", "server", "sites", "siteSummary", "certificates", "compatibilityVersion", "initialModel",
@@ -226,6 +228,8 @@ def _numbers(facts: StatusInput) -> dict[str, Any]:
         "waitingTime": _time(memory.waiting_since),
         "waitingSeconds": int(memory.waited_seconds),
         "initialModel": memory.initial.status or None,
+        "adoption": _before(facts).get("adoption"),
+        "restoredClaim": _before(facts).get("restoredClaim"),
         "server": _server(facts),
         "sites": (_sites(facts) if judged else _sites_before(facts)) or None,
         "siteSummary": _summary(facts.views) if judged else _before(facts).get("siteSummary"),
@@ -275,6 +279,7 @@ def _hindrance(facts: StatusInput) -> str:
 def _server(facts: StatusInput) -> dict[str, Any]:
     memory, server, ready = facts.memory, facts.memory.server, facts.server
     metadata, told = facts.seen.job["metadata"], _before(facts).get("server") or {}
+    uid = job_uid(facts.seen.job)
     return {
         "run": server.run,
         "ready": ready.status == TRUE if ready is not None else facts.job is None and bool(told.get("ready")),
@@ -284,9 +289,8 @@ def _server(facts: StatusInput) -> dict[str, Any]:
         "countedRound": server.budget.at_round,
         **({"completedRounds": memory.completed_rounds} if memory.completed_rounds else {}),
         **({"continuedAfter": memory.continued_after} if memory.continued_after else {}),
-        "job": names.server_job(metadata["name"], metadata["uid"], server.run) if server.run else "",
-        "endpoint": f"{names.service_host(names.base(metadata['name'], metadata['uid']), metadata['namespace'])}"
-        f":{names.JOB_PORT}",
+        "job": names.server_job(metadata["name"], uid, server.run) if server.run else "",
+        "endpoint": f"{names.service_host(names.base(metadata['name'], uid), metadata['namespace'])}:{names.JOB_PORT}",
         "lastTermination": server.last,
         **({"aggregatorRestarts": server.aggregator_restarts} if server.aggregator_restarts else {}),
         **({"image": memory.server_image} if memory.server_image else {}),

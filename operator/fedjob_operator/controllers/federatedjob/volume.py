@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from fedjob.api.result import JobResult
+from fedjob.api.v1alpha1.adoption import job_uid
 from fedjob.text.formatting import plural
 
 from ... import names
@@ -36,7 +37,7 @@ def trouble(seen: Observed) -> State | None:
     claim, metadata = seen.claim, seen.job["metadata"]
     if (claim is not None and claim.mountable) or not _was_used(seen.job):
         return None
-    what = f"PersistentVolumeClaim {names.base(metadata['name'], metadata['uid'])}"
+    what = f"PersistentVolumeClaim {names.base(metadata['name'], job_uid(seen.job))}"
     rounds = plural(completed_rounds(seen.job) or 0, "completed round")
     held = f"the final model and {rounds}" if condition(seen.job, "Complete")[0] == TRUE else f"the state of {rounds}"
     if claim is None:

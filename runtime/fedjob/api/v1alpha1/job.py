@@ -683,7 +683,7 @@ class JobSpec(Part):
         le=MAX_SECONDS,
         description="Seconds after which a complete or failed job is deleted, with its server's volume. That deletes "
         "the model, or the checkpoint from which a failed job could continue, even if it is the only copy. "
-        "Default: never.",
+        "A GitOps tool creates the deleted job again, which then trains again. Default: never.",
     )
     clean_pod_policy: Literal["Running", "All", "None"] = Field(
         default="Running",

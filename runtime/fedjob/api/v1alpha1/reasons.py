@@ -217,6 +217,22 @@ JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
                 "Follow the message.",
                 promise="The job then resumes automatically.",
             ),
+            "EarlierVolumeFound": Reason(
+                "An earlier job of this name has left its volume, as after a restore. The job has no pods until a "
+                "person decides.",
+                "To continue from that volume, run `fedjob resume JOB --adopt`. To train from the start, run "
+                "`fedjob resume JOB --start-over`. Without the CLI, set the job's annotation fedjob.dev/adopt-volume "
+                "or fedjob.dev/ignore-volumes to the claim's name.",
+            ),
+            "EarlierVolumeMissing": Reason(
+                "The claim that the job is asked to adopt, or that its restored status names, is not available.",
+                "Restore the claim without its ownerReferences, or correct the job's annotation "
+                "fedjob.dev/adopt-volume. To train from the start, run `fedjob resume JOB --start-over`.",
+            ),
+            "EarlierVolumeUnusable": Reason(
+                "The job cannot adopt the claim in its annotation fedjob.dev/adopt-volume. The volume is unchanged.",
+                "Follow the message. To train from the start, run `fedjob resume JOB --start-over`.",
+            ),
             "NameConflict": Reason(
                 "An object that the job needs already exists and has another owner.",
                 "Rename the job, or delete that object.",

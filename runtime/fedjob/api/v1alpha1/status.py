@@ -19,6 +19,7 @@ from fedjob.api.v1alpha1.fields import (
     Word,
 )
 
+ClaimName = Annotated[str, Field(max_length=253, title="text")]
 Amount = Annotated[str, Field(max_length=32, pattern=r"^[0-9]+(\.[0-9]+)?(e[-+][0-9]+)?$", title="a number in quotes")]
 
 
@@ -149,6 +150,27 @@ class InitialModelState(Part):
     job_uid: Uid | None = Field(default=None, description="UID of that job when it was first seen.")
     claim_uid: Uid | None = Field(
         default=None, description="UID of the PersistentVolumeClaim that has the model. Unset until it has arrived."
+    )
+
+
+class AdoptedSite(Part):
+    """A site of the earlier job, under differential privacy."""
+
+    name: DnsLabel = Field(description="Name of the site.")
+    earlier_rounds: Count = Field(description="Number of rounds that were complete when the site joined the job.")
+
+
+class Adoption(Part):
+    """The volume of an earlier job that this job has taken over."""
+
+    claim: ClaimName = Field(description="Name of the PersistentVolumeClaim.")
+    job_uid: Uid = Field(description="UID of the earlier job. Labels, certificates and sites know this job by it.")
+    adopted_by: Uid = Field(description="metadata.uid of this job. A copy of the status in another job has no effect.")
+    time: Timestamp = Field(
+        description="Time of the adoption. spec.ttlSecondsAfterFinished counts from then at the earliest."
+    )
+    sites: tuple[AdoptedSite, ...] | None = Field(
+        default=None, strict=False, max_length=256, description="Sites of the earlier job, under differential privacy."
     )
 
 
@@ -371,6 +393,11 @@ class JobStatus(Status):
     )
     initial_model: InitialModelState | None = Field(
         default=None, description="The model of spec.model.initial.path or fromJob."
+    )
+    adoption: Adoption | None = Field(default=None, description="The volume that the job has adopted, if any.")
+    restored_claim: ClaimName | None = Field(
+        default=None,
+        description="PersistentVolumeClaim named by the status with which the job was restored. The job waits for it.",
     )
     model: FinalModel | None = Field(default=None, description="The final model, once the job is complete.")
     server: ServerState | None = Field(default=None, description="State of the job's server.")

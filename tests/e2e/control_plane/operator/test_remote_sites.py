@@ -21,6 +21,7 @@ from typing import Any
 import pytest
 import yaml
 
+from fedjob.api.v1alpha1.adoption import ADOPT_ANNOTATION
 from fedjob.local.ports import reserve_port
 from fedjob.security import join_code
 from fedjob.telemetry.records import read_history
@@ -413,6 +414,40 @@ def test_a_job_that_a_restored_hub_does_not_know_continues_for_a_while(
     assert site.site_jobs(), "the hub may have lost it by mistake"
     site.start("--unknown-job-seconds", "1")
     until("the SiteJob to go", lambda: not site.site_jobs())
+
+
+@pytest.mark.nightly
+def test_a_site_pauses_a_job_that_its_hub_may_adopt_and_continues_it_in_the_same_site_job(
+    plane, admin, kubelet, training, site, hub
+):
+    job, at_site = training, Kubelet(site.admin, site.namespace)
+    spec, [before] = job.raw["spec"], site.site_jobs()
+    hub.operators[-1].kill()
+    plane.kubectl("delete", "federatedjob", job.name, "--namespace", job.namespace, "--cascade=orphan")
+    # The site is further than the backup.
+    further = {"job": {"attempt": 3}, "restarts": {"forgiven": 2}}
+    site.admin.patch(names.SITE_JOB, site.namespace, before["metadata"]["name"], {"spec": further})
+
+    hub.start()
+    until("the site to pause the job", lambda: site.site_jobs()[0]["spec"].get("suspend"), 120)
+    until("its pods to go", lambda: at_site.bury() or not at_site.live(names.CLIENT))
+
+    [claim] = admin.list(names.VOLUME_CLAIM, job.namespace)
+    metadata = {"annotations": {ADOPT_ANNOTATION: claim["metadata"]["name"]}}
+    admin.create(names.FEDERATED_JOB, job.namespace, job.name, metadata=metadata, spec=spec)
+    until("the adoption", lambda: kubelet.bury() or job.status.get("attempt") == 101)
+    until(
+        "the earlier server to go",
+        lambda: kubelet.bury() or all(pod["status"]["phase"] == "Pending" for pod in kubelet.pods(names.SERVER)),
+    )
+    kubelet.run(names.SERVER, 1)
+    at_site.run(names.CLIENT, 1)
+    [after] = site.site_jobs()
+    assert after["metadata"]["uid"] == before["metadata"]["uid"]
+    assert (after["spec"]["job"]["attempt"], after["spec"]["restarts"]["forgiven"]) == (101, 2)
+
+    admin.delete(names.FEDERATED_JOB, job.namespace, job.name)
+    until("the SiteJob to go with the job", lambda: not site.site_jobs())
 
 
 def test_a_join_code_works_for_one_key_and_a_copied_identity_in_one_place(

@@ -36,7 +36,16 @@ def child(
     kind: Kind, name: str, owner: Owner, tags: Mapping[str, str], notes: Mapping[str, str] | None = None, **parts: Any
 ) -> Manifest:
     """Return an object in its owner's namespace. notes: annotations in addition to the digest."""
-    reference = {
+    reference = owner_reference(owner)
+    metadata = {"name": name, "namespace": owner.namespace, "labels": dict(tags), "ownerReferences": [reference]}
+    if notes:
+        metadata["annotations"] = dict(notes)
+    return signed({"apiVersion": kind.api_version, "kind": kind.name, "metadata": metadata, **parts})
+
+
+def owner_reference(owner: Owner) -> Manifest:
+    """Return the entry of a child's ownerReferences."""
+    return {
         "apiVersion": owner.kind.api_version,
         "kind": owner.kind.name,
         "name": owner.name,
@@ -44,10 +53,6 @@ def child(
         "controller": True,
         "blockOwnerDeletion": True,
     }
-    metadata = {"name": name, "namespace": owner.namespace, "labels": dict(tags), "ownerReferences": [reference]}
-    if notes:
-        metadata["annotations"] = dict(notes)
-    return signed({"apiVersion": kind.api_version, "kind": kind.name, "metadata": metadata, **parts})
 
 
 def signed(manifest: Manifest) -> Manifest:

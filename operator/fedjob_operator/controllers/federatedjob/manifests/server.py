@@ -65,6 +65,7 @@ class ServerContext:
     blocks_drains: bool = True  # False while the server has no round to interrupt
     continued_after: int = 0  # see `PersistedState`
     initial: InitialModel = NO_INITIAL_MODEL
+    owner_uid: str = ""  # metadata.uid, which differs from `uid` after an adoption; "" for the same
 
     @property
     def makes_model(self) -> bool:
@@ -79,7 +80,9 @@ class ServerContext:
     @property
     def owner(self) -> Owner:
         """The FederatedJob as owner of its objects."""
-        return Owner(names.FEDERATED_JOB, self.job.metadata.namespace, self.job.metadata.name, self.uid)
+        return Owner(
+            names.FEDERATED_JOB, self.job.metadata.namespace, self.job.metadata.name, self.owner_uid or self.uid
+        )
 
     @property
     def labels(self) -> dict[str, str]:

@@ -5,7 +5,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
+from fedjob.api.v1alpha1.adoption import adoption_of
+
 from ....names import ENDED_ANNOTATION, FEDERATED_JOB, REMOTE_LABEL
+from ....resources.observed import moment
 from ....resources.plan import Delete, Manifest, Plan
 from ...common import sidecars
 from ...common.conditions import State
@@ -51,14 +54,16 @@ def _seconds_until_deletion(context: Context, memory: PersistedState) -> float |
         return None
     if context.seen.awaited and _is_complete(memory):
         return None  # until another job has copied its model
-    return ttl_seconds - _seconds_since_end(context, memory)
+    seconds = _seconds_since_end(context, memory)
+    if adopted_at := moment(adoption_of(context.seen.job).get("time")):  # or a restored model would go at once
+        seconds = min(seconds, (context.now - adopted_at).total_seconds())
+    return ttl_seconds - seconds
 
 
 def _delete_job(context: Context) -> Plan:
+    uid = context.seen.job["metadata"]["uid"]
     version = context.seen.job["metadata"]["resourceVersion"]  # a precondition, as the job may be resumed by now
-    return Plan(
-        delete=(Delete(FEDERATED_JOB.name, context.namespace, context.job.metadata.name, context.uid, version),)
-    )
+    return Plan(delete=(Delete(FEDERATED_JOB.name, context.namespace, context.job.metadata.name, uid, version),))
 
 
 def _view_sites(context: Context) -> tuple[SiteView, ...]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from fedjob.api.v1alpha1 import adoption
 from fedjob.api.v1alpha1.reasons import JOB_CONDITIONS, POLICY_CONDITIONS, SITE_CONDITIONS
 
 from . import ends, hub, pods, refusals, rounds, sites
@@ -33,7 +34,9 @@ _SOURCE: Final = "it takes a second job: tests/unit/operator/federatedjob/test_i
 _CHECKS: Final = "no job shows it: tests/e2e/control_plane/operator/test_acceptance.py"
 _RESUME: Final = "it follows a failure: tests/e2e/control_plane/operator/cli/test_resume.py"
 _VOLUME: Final = "it follows trouble with the volume: tests/unit/operator/federatedjob/test_volume.py"
+_RESTORE: Final = "it takes an earlier job: tests/e2e/control_plane/operator/cli/test_adoption.py"
 NOT_HERE: Final = {
+    **{Told("FederatedJob", "Accepted", reason): _RESTORE for reason in adoption.REASONS},
     **dict.fromkeys((admitted("WaitingForUpload"), admitted("WaitingForJob")), _INITIAL),
     Told("FederatedJob", "Failed", "InitialModelInvalid"): _INITIAL,
     Told("FederatedJob", "Accepted", "InitialJobNotFound"): _INITIAL,
