@@ -10,7 +10,7 @@ compatibilityVersion: ""
 controllers: null
 
 # Replicas of the operator. The one that holds the Lease reconciles; all of them receive progress reports
-# from servers.
+# from servers. 0 keeps the operator stopped during a restore.
 replicas: 2
 
 # Labels for every object of the release, such as a cost center, in addition to the chart's own.

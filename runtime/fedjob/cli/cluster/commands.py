@@ -15,7 +15,7 @@ import typer
 
 from ..options import BestOption, OptionalJobFile, Output, OutputOption, Overrides, choose_job_file
 from ..terminal import confirmed, emit, say
-from . import needs, site_commands
+from . import hub_commands, needs, site_commands
 from .options import EXIT_CODES, Context, Format, Image, JobName, Kubeconfig, Namespace, parse_duration
 from .runner import on_cluster, program, refuse
 
@@ -33,6 +33,7 @@ def register(app: typer.Typer) -> None:
     for function in (submit, upload, get, status, logs, suspend, resume, download, cancel):
         command(epilog=EXIT_CODES, rich_help_panel=_PANEL)(function)
     app.add_typer(site_commands.app, name="site", rich_help_panel=_PANEL)
+    app.add_typer(hub_commands.app, name="hub", rich_help_panel=_PANEL)
 
 
 # `submit` starts training at the sites, so it has no default file.
@@ -323,20 +324,45 @@ def suspend(name: JobName, namespace: Namespace = None, context: Context = None,
     on_cluster(kubeconfig, context, namespace, work, needs=needs.job(name, "patch"))
 
 
-def resume(name: JobName, namespace: Namespace = None, context: Context = None, kubeconfig: Kubeconfig = None) -> None:
+def resume(
+    name: JobName,
+    namespace: Namespace = None,
+    context: Context = None,
+    kubeconfig: Kubeconfig = None,
+    adopt: Annotated[
+        bool, typer.Option("--adopt", help="Continue from the volume that an earlier job of this name has left.")
+    ] = False,
+    claim: Annotated[
+        str, typer.Option(metavar="NAME", help="With --adopt: the claim, if there are several.", show_default=False)
+    ] = "",
+    start_over: Annotated[
+        bool, typer.Option("--start-over", help="Train from the start, and leave such a volume as it is.")
+    ] = False,
+) -> None:
     """Resume a suspended or failed job after its last completed round.
 
     Example: `fedjob resume digits`
 
     With other code, resources or sites: `fedjob submit job.yaml --resume`
+
+    A job that was created again after a restore: `fedjob resume digits --adopt`
     """
+    if adopt and start_over:
+        refuse("--adopt continues from an earlier volume and --start-over leaves it alone; use one of them")
+    if claim and not adopt:
+        refuse("--claim: needs --adopt")
 
     async def work(cluster: Connection) -> int:
+        from . import earlier_volumes
         from .resume import resume
 
+        if adopt:
+            return await earlier_volumes.adopt(cluster, name, claim)
+        if start_over:
+            return await earlier_volumes.start_over(cluster, name)
         return await resume(cluster, name)
 
-    on_cluster(kubeconfig, context, namespace, work, needs=needs.job(name, "patch"))
+    on_cluster(kubeconfig, context, namespace, work, needs=needs.resume(name, lists_claims=adopt or start_over))
 
 
 def download(

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from ...api import JobSpec
-from ...api.v1alpha1.adoption import job_uid
+from ...api.v1alpha1.adoption import REASONS, job_uid
 from ...api.v1alpha1.fields import byte_count
 from ...api.v1alpha1.names import (
     FEDERATED_JOB,
@@ -41,7 +41,7 @@ from .views import obstacles
 
 _MANAGER = "fedjob-upload"  # owns the annotation alone, so that no apply of the job removes it
 _CLAIM_SECONDS = 30.0
-_WITHOUT_VOLUME = ("Invalid", "NameConflict", "ServerNotAllowed")  # reasons of the condition Accepted
+_WITHOUT_VOLUME = ("Invalid", "NameConflict", "ServerNotAllowed", *REASONS)  # reasons of the condition Accepted
 
 
 def with_digest(source: Source) -> Source:

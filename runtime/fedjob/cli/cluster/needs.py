@@ -42,6 +42,12 @@ def submit(name: str, *, creates: bool, watch: bool, uploads: bool) -> list[Righ
     return [*needed, *SERVER_VOLUME] if uploads else needed
 
 
+def resume(name: str, *, lists_claims: bool) -> list[Right]:
+    """Return the permissions of `fedjob resume`."""
+    needed = job(name, "patch")
+    return [*needed, Right("list", "persistentvolumeclaims")] if lists_claims else needed
+
+
 def job_files(name: str, verbs: str = "", *, watch: bool = False) -> list[Right]:
     """Return the permissions of `job`, and those to reach the volume of the job's server."""
     return [*job(name, verbs, watch=watch), *SERVER_VOLUME]

@@ -11,6 +11,7 @@ from ...api.v1alpha1.names import Kind
 from ...text.sanitize import lines
 from ..terminal import emit, say
 from .client import Connection
+from .errors import ApiFailure
 
 
 async def listed(cluster: Connection, kind: Kind, namespace: str, what: str) -> Any:
@@ -18,6 +19,18 @@ async def listed(cluster: Connection, kind: Kind, namespace: str, what: str) -> 
     found = await cluster.get(kind.path(namespace), what)
     items = [{"apiVersion": kind.api_version, "kind": kind.name, **item} for item in found["items"]]
     return {"apiVersion": "v1", "kind": "List", "items": items}
+
+
+async def find_object(cluster: Connection, kind: Kind, namespace: str, name: str) -> dict[str, Any] | None:
+    """Return an object, None if it does not exist. namespace: "" for a kind without one."""
+    place = f" in namespace {namespace}" if namespace else ""
+    try:
+        found: dict[str, Any] = await cluster.get(kind.path(namespace, name), f"get {kind.name} {name}{place}")
+    except ApiFailure as e:
+        if e.status != 404:
+            raise
+        return None
+    return found
 
 
 def print_objects(found: Any, output: str) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from ...api.v1alpha1 import adoption
 from ...earlier_messages import forbids_other_sites
 from ...jobfile import JobFileError, site_state
 from ...jobfile.changes import Change
@@ -84,6 +85,8 @@ async def _tell(cluster: Connection, before: Raw, job: Raw, *, from_start: bool 
     done = 0 if from_start else _completed(job)  # the last report may have come after the failure
     total = job["spec"]["workflow"]["rounds"]
     place = f"at round {done + 1} of {total}" if done < total else "after its last round"
+    if adoption.adoption_of(job) and not (done or from_start):
+        place = "from the checkpoint on its volume"  # only its server can read the round
     say(f"{name} resumed {place}; watch it with: {call('status', job)} -w")
     if _has_failed(before) and done and stored(job).spec.workflow.traits.models_stay_at_sites:
         say("its model is at the sites: it continues only if one has kept it on its pods.stateClaim", err=True)
@@ -112,6 +115,9 @@ def _check(job: Raw) -> None:
             f"{name} has already ended ({one_line(end[1])}); cannot resume it. To train its model further, submit a "
             f"job of another name with spec.model.initial.fromJob: {name}"
         )
+    if (accepted := condition(job, "Accepted")).get("reason") in adoption.REASONS:
+        ways = f"{call('resume', job)} --adopt continues from that volume, and --start-over trains from the start"
+        raise ClusterError(f"{name} waits: {one_line(accepted['message'])}; {ways}")
     if (lost := condition(job, "VolumeReady")).get("status") == "False":
         todo = "restore the claim, or submit a new job, which starts from its initial model"
         raise ClusterError(f"{name} cannot continue: {one_line(lost['message'])}; {todo}")

@@ -1,0 +1,127 @@
+"""A job that is created again and finds its earlier volume, and `fedjob hub backup` and `restore`."""
+
+from __future__ import annotations
+
+import json
+import random
+
+import pytest
+
+from e2e.control_plane.operator.cli.conftest import CLI_SECONDS, COMPLETE
+from e2e.control_plane.operator.cli.test_results import Hands
+from e2e.control_plane.operator.conftest import SYSTEM
+from fedjob.api.v1alpha1.adoption import RECORD_ANNOTATION
+from fedjob_operator import names
+from fedjob_operator.names import CLIENT, SERVER
+from harness.kubernetes.control_plane import ADMIN
+from harness.kubernetes.kube import until
+
+pytestmark = pytest.mark.timeout(CLI_SECONDS)
+
+
+def claims(job):
+    return job.kube.list(names.VOLUME_CLAIM, job.namespace)
+
+
+def train(job, kubelet):
+    """Bring a job into its second round, and wait until its claim has the record."""
+    [server] = kubelet.run(SERVER, 1)
+    kubelet.run(CLIENT, 2)
+    job.report()
+    until("the record", lambda: RECORD_ANNOTATION in claims(job)[0]["metadata"]["annotations"])
+    return server
+
+
+def delete(job, plane, kubelet, cascade):
+    plane.kubectl("delete", "federatedjob", job.name, "--namespace", job.namespace, f"--cascade={cascade}")
+    kubelet.bury()
+
+
+def test_a_job_that_is_created_again_waits_and_then_adopts_its_volume_or_starts_over(
+    plane, admin, start_operator, submit, kubelet, scientist, fedjob
+):
+    start_operator()
+    job = submit()
+    kubelet.end(train(job, kubelet), 0, COMPLETE)
+    until("the result on the claim", lambda: "RoundsCompleted" in str(claims(job)[0]["metadata"]["annotations"]))
+    [claim], status = (each["metadata"]["name"] for each in claims(job)), job.status
+    delete(job, plane, kubelet, "orphan")
+
+    def has_own_jobs():
+        owners = (raw["metadata"].get("ownerReferences") or () for raw in admin.list(names.JOB, job.namespace))
+        return any(owner["uid"] == job.raw["metadata"]["uid"] for each in owners for owner in each)
+
+    submit().wait("Accepted", "False", "EarlierVolumeFound")
+    said = fedjob("status", job.name).stdout
+    assert all(words in " ".join(said.split()) for words in (claim, "--adopt", "--start-over"))
+    assert "--adopt" in fedjob("resume", job.name, code=3).stderr
+    assert claim in fedjob("resume", job.name, "--adopt", "--claim", "other", code=3).stderr
+    assert "is complete, and trains nothing" in fedjob("resume", job.name, "--adopt").stdout
+    until("the claim to be the job's", lambda: job.raw["metadata"]["uid"] in str(claims(job)[0]["metadata"]))
+    assert (job.condition("Complete"), has_own_jobs()) == (("True", "RoundsCompleted"), False)
+
+    # With the status of the first job, as Velero can restore it.
+    delete(job, plane, kubelet, "orphan")
+    submit().wait("Accepted", "False", "EarlierVolumeFound")
+    admin.patch(names.FEDERATED_JOB, job.namespace, job.name, {"status": status}, "/status")
+    until(
+        "the status to be replaced",
+        lambda: (job.status.get("restoredClaim"), job.status.get("state")) == (claim, "EarlierVolumeFound"),
+    )
+    assert "progress" not in job.status
+    fedjob("resume", job.name, "--start-over")
+    until("a server", has_own_jobs)
+    assert len(claims(job)) == 2
+
+    admin.delete(names.VOLUME_CLAIM, job.namespace, claim)
+    delete(job, plane, kubelet, "background")
+    submit()
+    until("a server, as the last claim goes with its job", has_own_jobs)
+
+
+def test_a_backup_brings_back_a_running_job_with_the_files_of_its_volume(
+    plane, admin, start_operator, submit, kubelet, fedjob, node, namespace, tmp_path
+):
+    def hub(*words, code=0):
+        return fedjob("hub", *words, "--kubeconfig", str(plane.kubeconfig(ADMIN)), "-n", SYSTEM, where=False, code=code)
+
+    files = {"state/checkpoint/checkpoint.json": b"{}", "run/history.jsonl": random.Random(7).randbytes(3_000_001)}
+    for name, content in {**files, "state/recycled/1": b"unused"}.items():
+        (tmp_path / "lost" / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / "lost" / name).write_bytes(content)
+    node.folders[names.STATE_FOLDER] = tmp_path / "lost"
+    operator = start_operator()
+    job = submit()
+    train(job, kubelet)
+    uid = job.raw["metadata"]["uid"]
+    node.cut_after = [100_000]
+    with Hands(admin, namespace):
+        [saved] = json.loads(hub("backup", "saved", "-o", "json").stdout)["jobs"]
+    assert saved["volumeBytes"] > 3_000_000
+    assert "is not an empty folder" in hub("backup", "saved", code=2).stderr
+
+    operator.stop()
+    delete(job, plane, kubelet, "background")
+    until(
+        "everything of the job to go", lambda: kubelet.bury() or not (claims(job) or admin.list(names.POD, namespace))
+    )
+    [archive] = (tmp_path / "saved").glob("*.tar")
+    whole = archive.read_bytes()
+    archive.write_bytes(whole[:-1] + b"x")
+    assert "damaged" in hub("restore", "saved", code=2).stderr
+    assert job.raw is None
+    archive.write_bytes(whole)
+    (new := tmp_path / "new").mkdir()
+    node.folders[names.STATE_FOLDER] = new
+    with Hands(admin, namespace, "writer"):
+        assert f"fedjob resume {job.name} -n {namespace}" in hub("restore", "saved").stderr
+    assert {str(path.relative_to(new)): path.read_bytes() for path in new.rglob("*") if path.is_file()} == files
+    assert "its volume exists, and stays as it is" in hub("restore", "saved").stderr
+
+    start_operator()
+    job.wait("Admitted", "False", "Suspended")
+    assert not admin.list(names.JOB, namespace)
+    assert "resumed from the checkpoint on its volume" in fedjob("resume", job.name, token=ADMIN).stdout
+    [server] = kubelet.run(SERVER, 1)
+    assert server["metadata"]["labels"][names.UID_LABEL] == uid != job.raw["metadata"]["uid"]
+    kubelet.run(CLIENT, 2)
