@@ -48,7 +48,7 @@ def test_the_documented_command_removes_a_deleted_jobs_leftovers(
     admin.delete(names.FEDERATED_JOB, job.namespace, job.name)
     until("the job's own namespace to be empty", lambda: not left(job.namespace))
     assert left(hospital.namespace) == {kind.name for kind in KINDS}
-    [command] = re.findall(r"^kubectl (delete sitejobs .*)$", pages.read("guides/hub-admin/maintenance.md"), re.M)
+    [command] = re.findall(r"^kubectl (delete sitejobs .*)$", pages.read("guides/hub-admin/deletion.md"), re.M)
     plane.kubectl(*shlex.split(command))
     until("the site's namespace to be empty", lambda: not left(hospital.namespace))
 
