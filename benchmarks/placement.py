@@ -17,6 +17,7 @@ import time
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
+from datetime import datetime
 from pathlib import Path
 from typing import Any
 
@@ -26,7 +27,7 @@ from figure import MIB, Figure, Settings
 from folders import ROOT, emptied
 from processes import MeasureError
 
-from fedjob.audit import ENTRIES_KEY, SEGMENT_LABEL
+from fedjob.audit import ENTRIES_KEY, SEGMENT_LABEL, SEGMENT_PREFIX
 from fedjob_operator import names
 
 sys.path.append(str(ROOT / "tests"))  # the control plane and the releases are those of the tests
@@ -44,7 +45,6 @@ _NAMESPACE = "study"
 _SITES = ("a", "b", "c", "d")
 _ACCEPTING = frozenset({"Accepted", "Starting"})  # states of a site whose policy has accepted a job
 _PATIENCE_SECONDS = 1800.0
-_WRITES = ("create", "update", "patch", "delete")
 
 
 def measure(settings: Settings) -> Figure:
@@ -93,15 +93,17 @@ def _run_once(binaries: Path, source: Path, jobs: int, log: Path) -> dict[str, A
             pids = {"operator": operator.pid} | {Path(each.args[0]).name: each.pid for each in plane.processes.started}
             cpu_before = {name: proc.cpu_seconds(pid) for name, pid in pids.items()}
             seconds = _place(admin, jobs, operator)
+            requests = [each for each in plane.audit("operator") if each["verb"] != "watch" and "objectRef" in each]
             return {
                 "seconds": round(seconds, 1),
                 "cpu_seconds": {name: round(proc.cpu_seconds(pid) - cpu_before[name], 1) for name, pid in pids.items()},
                 "worker_seconds": _sum_samples(
                     operator.scrape(), "fedjob_reconcile_duration_seconds_sum", "controller"
                 ),
-                "operator_mib": round(proc.memory_bytes(operator.pid, "VmHWM") / MIB),
+                "peak_mib": {name: round(proc.memory_bytes(pid, "VmHWM") / MIB) for name, pid in pids.items()},
                 "written_mib": _sum_written(admin),
-                "writes": _count_writes(plane),
+                "requests": _count_requests(requests),
+                "slowest_lease_seconds": max(_duration(each) for each in requests if _target(each) == "leases"),
                 "audit_entries": _await_audit_log(admin, jobs),
             }
     except AssertionError as e:  # of the tests' harness
@@ -206,15 +208,20 @@ def _await_audit_log(admin: Kube, jobs: int) -> int:
     return read().count("\n")
 
 
-def _count_writes(plane: ControlPlane) -> dict[str, int]:
-    """Return the operator's writes by resource, with those of the audit log apart."""
-    counts: collections.Counter[str] = collections.Counter()
-    for event in plane.audit("operator"):
-        if event["verb"] in _WRITES:
-            target = event["objectRef"]
-            is_audit = target["resource"] == "configmaps" and target.get("name", "").startswith("fj-audit-")
-            counts["audit log" if is_audit else target["resource"]] += 1
-    return dict(counts.most_common())
+def _count_requests(requests: list[Any]) -> dict[str, int]:
+    """Return the number of requests by verb and target. requests: events of the API server's own audit log."""
+    return dict(collections.Counter(f"{each['verb']} {_target(each)}" for each in requests).most_common())
+
+
+def _target(request: Any) -> str:
+    """Return the resource of a request, with the site's audit log apart from other ConfigMaps."""
+    resource, name = request["objectRef"]["resource"], request["objectRef"].get("name", "")
+    return "audit log" if resource == "configmaps" and name.startswith(SEGMENT_PREFIX) else str(resource)
+
+
+def _duration(request: Any) -> float:
+    began, ended = (datetime.fromisoformat(request[key]) for key in ("requestReceivedTimestamp", "stageTimestamp"))
+    return round((ended - began).total_seconds(), 2)
 
 
 def _sum_written(admin: Kube) -> dict[str, float]:
