@@ -576,11 +576,12 @@ SITE_JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
                 "If the hub did not create this SiteJob, or its job no longer exists, delete it.",
             ),
             "NeedsApproval": Reason(
-                "The policy requires an approval; the message has the value of spec.approval.",
-                "Have an administrator of the site decide.",
+                "The policy requires a person's approval.",
+                "Have an administrator of the site run `fedjob approve JOB` there.",
             ),
             "Denied": Reason(
-                "An administrator of the site denied the job.", "To change the decision, set spec.approval again."
+                "An administrator of the site denied the job.",
+                "To lift the denial, they can run `fedjob approve JOB` at the site.",
             ),
             "SiteSuspended": Reason("The site is suspended.", "Set spec.suspend of its SitePolicy to false."),
             "DataNotFound": Reason(
