@@ -69,7 +69,11 @@ def test_only_keys_are_closed_to_whom_the_umask_lets_in() -> None:
     assert (
         offenders(
             private.findall,
-            (p for p in SOURCES if p.name not in ("certificates.py", "processes.py", "identity.py", "sign.py")),
+            (
+                p
+                for p in SOURCES
+                if p.name not in ("certificates.py", "processes.py", "identity.py", "sign.py", "hub_backup.py")
+            ),
         )
         == {}
     )

@@ -29,6 +29,7 @@ INSPECTORS = {
     "runtime/fedjob/server/model_from_code.py": "the literal arguments in spec.model.initial.object",
     "runtime/fedjob/cli/cluster/checkpoint.py": "fedjob's own source, which it runs in a pod",
     "runtime/fedjob/cli/cluster/site_download.py": "the same",
+    "runtime/fedjob/cli/cluster/volume_copy.py": "the same",
 }
 INTERFACES = [
     "fedjob.client.after_loop",

@@ -13,6 +13,7 @@ WAYS_OUT = {"terminal.py", "screen.py", "logs.py"}
 EXEMPT = {
     "runtime/fedjob/cli/cluster/read_file.py",  # a file's bytes to a program
     "runtime/fedjob/cli/cluster/read_outputs.py",  # the same
+    "runtime/fedjob/cli/cluster/volume_archive.py",  # an archive and its errors, to a program that filters them
     "runtime/fedjob/server/initial_file.py",  # counts and our own words to a program
     "runtime/fedjob/cli/image/install.py",  # inside a build, whose lines `image build` filters
     "runtime/fedjob/jobfile/reference.py",  # pages made from our own schema

@@ -16,6 +16,8 @@ WRITERS = {
     "runtime/fedjob/server/__main__.py": "the termination message, for a process that lives",
     "runtime/fedjob/telemetry/tracker_condition.py": "for a process that lives",
     "runtime/fedjob/cli/cluster/mirror.py": "a temporary copy",
+    "runtime/fedjob/cli/cluster/volume_copy.py": "an archive, forced to disk before the backup's index names it",
+    "runtime/fedjob/cli/cluster/volume_archive.py": "a restored volume, forced to disk before its claim can be adopted",
     "runtime/fedjob/state/journal.py": "for a process that is killed; a loss of power costs answers, which are asked again",
     "runtime/fedjob/telemetry/records.py": "history is forced to disk with the state (`checkpoint`); the status is written again at once",
     "runtime/fedjob/objects/partial.py": "chunks of an answer: each has a digest, and what is damaged is asked again",

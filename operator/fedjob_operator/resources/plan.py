@@ -118,7 +118,7 @@ class Plan:
 
     status: all fields that the operator owns, None for no change. again: maximum seconds until the next reconcile.
     charge: to store in the site's ledger. A plan with one starts nothing; the next finds it there.
-    new_status: replaces the whole status, whoever wrote its fields. record: metadata to apply to the job's claim.
+    new_status: replaces the whole status, with the fields of all managers. record: metadata to apply to the job's claim.
     """
 
     status: Manifest | None = None

@@ -100,7 +100,7 @@ def digest_spec(job: FederatedJob) -> dict[str, str]:
 def select_status(status: Raw) -> Manifest:
     """Return the fields of a status that an adopting job inherits.
 
-    The server's image is not among them: whoever may edit a claim must not choose what runs as a server.
+    The server's image is not among them: a user who may edit a claim must not choose what runs as a server.
     """
     selected = {key: status[key] for key in _OF_EVERY_JOB if key in status}
     conditions = status.get("conditions") or ()
