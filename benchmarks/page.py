@@ -211,6 +211,18 @@ def _tables(result: dict[str, Any]) -> str:
     return _table([f"{detail['rows']:,} rows", *head], rows)
 
 
+def _placement(result: dict[str, Any]) -> str:
+    if not (detail := result.get("placement", {}).get("detail")):
+        return _ABSENT
+    rows = []
+    for version, runs in detail["runs"].items():
+        run = sorted(runs, key=lambda each: each["seconds"])[len(runs) // 2]
+        cpu = [f"{run['cpu_seconds'][process]:.0f} s" for process in ("operator", "kube-apiserver", "etcd")]
+        rows.append([version, f"{run['seconds']:.0f} s", *cpu, f"{run['peak_mib']['operator']} MiB"])
+    head = ["Placed after", "Operator's CPU", "API server's CPU", "etcd's CPU", "Operator's memory"]
+    return _table([f"{detail['jobs']:,} jobs of 4 sites", *head], rows)
+
+
 def _transfer(result: dict[str, Any]) -> str:
     detail = result["transfer"]["detail"]
     rates = detail["gib_per_second"]
@@ -296,7 +308,7 @@ _BLOCKS: dict[str, Callable[[dict[str, Any]], str]] = {
     "large-object": _large_object, "memory": _memory, "secure-sums": _secure_sums, "masked-jobs": _masked_jobs,
     "simulation": _simulation, "boosted-trees": _boosted_trees, "profile": _profile, "startup": _startup,
     "first-rounds": partial(_runs, "round"), "far-round": partial(_runs, "far-round"), "high-latency": _high_latency,
-    "gateway": _gateway, "disk": _disk, "tables": _tables,
+    "gateway": _gateway, "disk": _disk, "tables": _tables, "placement": _placement,
 }  # fmt: skip
 
 

@@ -80,7 +80,7 @@ def measure(settings: Settings) -> Figure:
 def _find_binaries() -> Path:
     if given := os.environ.get("FEDJOB_CONTROL_PLANE"):
         return Path(given)
-    return Path(subprocess.check_output([ROOT / "hack/control-plane"], text=True).strip())
+    return Path(subprocess.check_output([ROOT / "hack/control-plane"], encoding="utf-8").strip())
 
 
 def _run_once(binaries: Path, source: Path, jobs: int, log: Path) -> dict[str, Any]:

@@ -1,7 +1,7 @@
 """Many jobs at once: the time until the operator is idle again, and the CPU and memory that this takes.
 
 The audit log is on, the test stands in for the kubelets, and all share the machine's cores, so their CPU
-time is recorded with the result.
+time is recorded with the result. The goal for the time is that of the benchmark `placement`.
 """
 
 from __future__ import annotations
@@ -190,13 +190,7 @@ def test_many_jobs_start(
         "calls_placed": placed_calls, "calls": _calls(operator),
     }  # fmt: skip
     if jobs >= 1000:
-        measured(
-            round(placed, 1),
-            "s until all is placed",
-            "<= 120, <= 250 MiB",
-            placed <= 120.0 and memory <= 250.0,
-            **detail,
-        )
+        measured(round(memory), "MiB of the operator", "<= 250", memory <= 250.0, **detail)
     else:
         measured(jobs, "jobs come up", str(jobs), True, **detail)
     assert "fedjob_reconcile_panics_total{" not in operator.scrape()
