@@ -3,7 +3,7 @@
 A replica opens its ports, waits for the lease, lists all objects, then watches and reconciles. If any of its tasks
 ends, the process exits and the kubelet restarts it: a relist restores all its state.
 
-A replica on standby is ready, or a rolling update would wait for ever. A leader is ready while its watches are established.
+A replica on standby is ready, or a rolling update would never end. A leader is ready while its watches are established.
 If they stay down, it fails its liveness probe and releases the lease on its way out.
 """
 
