@@ -20,6 +20,7 @@ from .. import names
 from ..controllers.audit import archive_job, archiving, segments
 from ..controllers.audit.archiving import Batch
 from ..controllers.audit.sightings import ArchiveSighting, required_claim
+from ..controllers.common.conditions import TRUE
 from ..kube.cache import POLICY_NAME, Store
 from ..kube.client import ApiError, Cluster
 from ..kube.lease import LeadershipLost
@@ -107,7 +108,9 @@ class Archiver:
     async def _describe_job(self, policy: Raw, archive: Archive, numbers: list[int]) -> Manifest:
         limit_ranges = await self._cluster.objects(names.LIMIT_RANGE, self._namespace)
         try:
-            return archive_job.manifest(policy, archive, numbers, limit_ranges, self._settings)
+            return archive_job.manifest(
+                policy, archive, numbers, limit_ranges, self._settings, self._find_newest_site_job()
+            )
         except ValidationError:
             raise NotArchived("the SitePolicy has fields that this operator does not know") from None
 
@@ -162,6 +165,15 @@ class Archiver:
 
     def _find_job(self) -> BatchJob | None:
         return self._store.batch_job(self._namespace, archive_job.NAME)[0]
+
+    def _find_newest_site_job(self) -> Raw | None:
+        """Return the newest SiteJob that the site has accepted."""
+        here = [job for job in self._store.site_jobs() if job.namespace == self._namespace and not job.remote]
+        accepted = [job for job in here if job.accepted[0] == TRUE]
+        if not accepted:
+            return None
+        newest = max(accepted, key=lambda job: (job.created, job.name))
+        return self._store.raw(names.SITE_JOB.name, self._namespace, newest.name)
 
     def _find_policy(self) -> Raw | None:
         if self._namespace in self._store.forbidden:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
 _PROBES: Final = ("startupProbe", "readinessProbe", "livenessProbe")
@@ -17,6 +17,14 @@ def probes_like(container: Mapping[str, Any]) -> dict[str, Any]:
 def is_device(resource: str) -> bool:
     """Return whether a resource is a GPU, another extended resource or huge pages, none of which a helper needs."""
     return "/" in resource or resource.startswith("hugepages-")
+
+
+def tolerate_devices(resources: Iterable[str]) -> list[dict[str, str]]:
+    """Return tolerations for the nodes that have these devices. Nodes with MIG partitions are tainted as GPU nodes."""
+    keys = set(resources)
+    if any(key.startswith("nvidia.com/mig-") for key in keys):
+        keys.add("nvidia.com/gpu")
+    return [{"key": key, "operator": "Exists", "effect": "NoSchedule"} for key in sorted(keys)]
 
 
 def without_devices(resources: Mapping[str, Any]) -> dict[str, dict[str, str]]:

@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from fedjob.api import PolicySpec, pod_resources
+from fedjob.api.helper_pod import tolerate_devices
 from fedjob.audit import AUDIT_FOLDER, ENTRIES_KEY, SEGMENT_PREFIX, archives
 from fedjob.audit.archives import Archive
 
@@ -29,12 +30,23 @@ _SEGMENTS_MOUNT: Final = "/var/run/fedjob/segments"
 
 
 def manifest(
-    policy: Raw, archive: Archive, numbers: Sequence[int], limit_ranges: Sequence[Raw], settings: Settings
+    policy: Raw,
+    archive: Archive,
+    numbers: Sequence[int],
+    limit_ranges: Sequence[Raw],
+    settings: Settings,
+    site_job: Raw | None = None,
 ) -> Manifest:
-    """Return the Job. The SitePolicy owns it. Raises ValidationError if that has unknown fields."""
+    """Return the Job. The SitePolicy owns it. Raises ValidationError if that has unknown fields.
+
+    site_job: an accepted SiteJob, whose priority and tolerations the pod gets.
+    """
     spec, owner = PolicySpec.model_validate(policy["spec"], by_name=False), policy["metadata"]
     tags = {names.MANAGED_BY: names.MANAGER, names.ROLE_LABEL: ROLE, names.UID_LABEL: owner["uid"]}
     made = _pod(spec, archive, numbers, pod_resources.least(limit_ranges), settings)
+    if site_job is not None:
+        made = _schedule_like(site_job["spec"], made, spec)
+    pod_tags = {**tags, names.JOB_LABEL: ""}  # a rule may exempt the pods that have this label
     reference = {"apiVersion": names.API_VERSION, "kind": policy["kind"], "name": owner["name"], "uid": owner["uid"]}
     return signed(
         {
@@ -46,10 +58,21 @@ def manifest(
                 "completions": 1,
                 "parallelism": 1,
                 "podReplacementPolicy": "Failed",
-                "template": template(tags, made, settings, spec.pods, UNSCRAPED_NOTES),
+                "template": template(pod_tags, made, settings, spec.pods, UNSCRAPED_NOTES),
             },
         }
     )
+
+
+def _schedule_like(assignment: Raw, made: Raw, policy: PolicySpec) -> dict[str, Any]:
+    """Return a pod with a client's tolerations, as the claim may be on a tainted node, and its priority class."""
+    scheduling = assignment.get("scheduling") or {}
+    limits = (assignment["trainer"].get("resources") or {}).get("limits") or {}
+    tolerated = tolerate_devices(name for name in limits if "/" in name)
+    scheduled = {**made, "tolerations": [*made["tolerations"], *tolerated, *scheduling.get("tolerations", ())]}
+    if scheduling.get("priorityClassName") in policy.limits.pod.priority_class_names:
+        scheduled["priorityClassName"] = scheduling["priorityClassName"]
+    return scheduled
 
 
 def _pod(

@@ -10,6 +10,7 @@ import itertools
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
+from ...api.helper_pod import tolerate_devices
 from ...api.v1alpha1.names import JOB_LABEL, SITE_LABEL, USER
 
 Raw = Mapping[str, Any]
@@ -53,9 +54,8 @@ def _list_choices(policy: Raw, defaults: Raw) -> Iterator[dict[str, Any]]:
     """Yield what jobs may choose under the policy. Tolerations come first, as the claim may be on a tainted node."""
     limits = (policy.get("limits") or {}).get("pod") or {}
     devices = {_GPU, *(name for name in limits.get("maxPerJob", ()) if "/" in name)}
-    of_devices = [{"key": name, "operator": "Exists", "effect": "NoSchedule"} for name in sorted(devices)]
     allowed = limits.get("tolerations", [])
-    tolerations = _distinct([[*allowed, *of_devices], allowed, []])
+    tolerations = _distinct([[*allowed, *tolerate_devices(devices)], allowed, []])
     usual = defaults.get("securityContext", USER)
     users = _distinct([usual, *({**usual, **_get_user(data)} for data in policy.get("data", ()))])
     priorities = ["", *limits.get("priorityClassNames", ())]

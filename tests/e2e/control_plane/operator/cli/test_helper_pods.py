@@ -10,13 +10,17 @@ from typing import Any
 import pytest
 
 from e2e.control_plane.operator.cli.conftest import CLI_SECONDS, Fedjob
+from e2e.control_plane.operator.cli.test_audit_storage import store_old_segments
 from e2e.control_plane.operator.cli.test_namespace_rules import quota
 from e2e.control_plane.operator.cli.test_permissions import CLAIM, create_account, may, write_kubeconfig
 from e2e.control_plane.operator.cli.test_results import Hands, finished, volume  # noqa: F401 - a fixture
 from e2e.control_plane.operator.conftest import ADMISSION, sites_of
+from fedjob.api.limits import AUDIT_LIVE_SEGMENTS
+from fedjob.audit import SEGMENT_LABEL
 from fedjob.cli.cluster import reader_pod
 from fedjob.objects.tensor_file import file_digest
 from fedjob_operator import names
+from fedjob_operator.controllers.audit import archive_job
 from fedjob_operator.names import CLIENT, SERVER
 from harness.kubernetes.control_plane import ADMIN, ControlPlane
 from harness.kubernetes.kube import Kube, RefusedError, until
@@ -172,6 +176,31 @@ def test_a_rule_that_is_newer_than_a_job_admits_its_reader_and_the_copy_of_its_m
     with Hands(admin, namespace) as hands:
         fedjob("download", "digits", token=ADMIN)
     assert hands.pods[0]["metadata"]["labels"][names.JOB_LABEL] == "digits"
+
+
+@pytest.mark.nightly
+@pytest.mark.usefixtures("classes")
+def test_the_pod_that_archives_the_audit_log_passes_the_rules_for_clients(
+    admin: Kube, start_operator: Any, submit: Any, kubelet: Any, demand: Any, namespace: str
+) -> None:
+    store_old_segments(admin, namespace, AUDIT_LIVE_SEGMENTS.value + 4)
+    limits = {"pod": {"priorityClassNames": ["research"], "tolerations": [POOL]}}
+    admin.patch(names.SITE_POLICY, namespace, "default", {"spec": {"limits": limits}})
+    demand(
+        "'fedjob.dev/job' in object.metadata.labels && object.spec.priorityClassName == 'research'",
+        "object.spec.tolerations.exists(t, t.key == 'example.com/pool')",
+        exempt=SERVER,
+    )
+    try:
+        start_operator()
+        submit(scheduling={"priorityClassName": "research", "tolerations": [POOL]})
+        kubelet.run(SERVER, 1)
+        kubelet.run(CLIENT, 2)
+        admin.create(names.VOLUME_CLAIM, namespace, "kept", spec=CLAIM)
+        admin.patch(names.SITE_POLICY, namespace, "default", {"spec": {"audit": {"claim": "kept"}}})
+        kubelet.run(archive_job.ROLE, 1)
+    finally:  # later operators would list them
+        admin.call("DELETE", names.CONFIG_MAP.path(namespace), labelSelector=SEGMENT_LABEL)
 
 
 @pytest.mark.nightly
