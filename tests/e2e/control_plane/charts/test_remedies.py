@@ -26,6 +26,7 @@ from e2e.control_plane.operator.conftest import Kubelet, TheJob
 from fedjob.objects.tensor_file import file_digest, open_tensor_file, read_values, write_values
 from fedjob.state import checkpoint
 from fedjob_operator import names
+from fedjob_operator.controllers.audit import archive_job
 from harness.kubernetes import remedies
 from harness.kubernetes.chart_operator import Replica
 from harness.kubernetes.control_plane import ADMIN, ControlPlane, control_plane
@@ -79,7 +80,7 @@ class Installation:
             r"\bNODE\b": NODE,
             r"\bDIR\b": "events",
             r"submit FILE\b": "submit job.yaml",
-            r"\bPOD\b": pods[0] if pods else "",
+            r"\bPOD\b|\{holder\}": pods[0] if pods else "",
             r"fj-digits-0a1b2c3d": names.base("digits", (self.job.raw or {"metadata": {"uid": ""}})["metadata"]["uid"]),
         }
         for pattern, value in values.items():
@@ -193,6 +194,9 @@ def _prepare(there: Installation, installer: Helm) -> None:
     given = ("-f", str(there.folder / "site.yaml"), "--set-file", f"joinCode={there.folder / 'code'}")
     image = ("--set", "operator.image.registry=registry.example.com")
     installer.run("install", "site", str(ROOT / "charts" / "fedjob-site"), "-n", SITE, *given, *image)
+    idle = {"restartPolicy": "Never", "containers": [{"name": "archive", "image": "archive"}]}
+    for space in (SITE, TEAM):  # as while an audit log is archived; one page relies on the context's namespace
+        admin.create(names.JOB, space, archive_job.NAME, spec={"suspend": True, "template": {"spec": idle}})
     admin.create(names.LEASE, SITE, names.OPERATOR_LEASE, spec={})
     local = {"approved": True, "allowedNamespaces": [TEAM], "local": {"namespace": SITE}}
     admin.create(names.FEDERATED_SITE, HUB, "hospital-a", spec=local)
