@@ -14,10 +14,12 @@ from ...objects.files import atomic_write
 from ...text.formatting import bytes_text, plural
 from ...text.sanitize import one_line
 from ..terminal import emit, say
+from . import needs
+from .access_review import explain
 from .backup_contents import INDEX_FILE, SECRET, Backup, SavedJob, SavedVolume, archive_name, claim_name, has_trained
 from .claim import mountable
 from .client import Connection
-from .errors import EXIT_CLUSTER, ApiFailure, ClusterError, explained
+from .errors import EXIT_CLUSTER, ApiFailure, ClusterError
 from .jobs import Raw, condition
 from .objects import find_object, listed
 from .volume_copy import VolumeSource
@@ -62,7 +64,7 @@ async def _save_job(cluster: Connection, job: dict[str, Any], folder: Path) -> S
     try:
         return SavedJob(job=job, volume=await _save_volume(cluster, job, folder))
     except ApiFailure as e:
-        why = explained(e, cluster.server)
+        why = await explain(cluster, e, needs.volume_backup())
     except ClusterError as e:
         why = str(e)
     say(f"{name}: its volume is not saved: {one_line(why)}", err=True)

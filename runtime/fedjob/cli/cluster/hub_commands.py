@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from ..options import Output, OutputOption
+from . import needs
 from .options import EXIT_CODES, Context, Kubeconfig
 from .runner import on_cluster, refuse
 from .site_commands import HubNamespace
@@ -45,7 +46,7 @@ def backup(
         except OSError as e:
             refuse(f"cannot write the backup to {folder}: {e.strerror}")
 
-    on_cluster(kubeconfig, context, namespace, work)
+    on_cluster(kubeconfig, context, namespace, work, needs=needs.hub_backup(namespace))
 
 
 @app.command(epilog=EXIT_CODES)

@@ -24,14 +24,16 @@ from ...api.v1alpha1.names import (
 from ...text.formatting import names_text
 from ...text.sanitize import one_line
 from ..terminal import say
-from . import backup_contents
+from . import backup_contents, needs
+from .access_review import explain
 from .backup_contents import INDEX_FILE, SECRET, Backup, SavedJob, SavedVolume
 from .client import APPLY, FIELD_MANAGER, MERGE, Connection
-from .errors import ClusterError
+from .errors import ApiFailure, ClusterError
 from .hub_backup import print_summary
 from .jobs import Raw
 from .next_steps import call
 from .objects import find_object
+from .rights import Right
 from .volume_copy import VolumeTarget
 
 _NAMESPACE: Final = Kind("Namespace", "", "v1", "namespaces")
@@ -65,6 +67,21 @@ def _verify(archive: Path, volume: SavedVolume) -> None:
 
 async def restore(cluster: Connection, backup: Backup, folder: Path, output: str) -> int:
     """Restore a backup, with the connection's namespace as the hub's."""
+    try:
+        return await _restore_all(cluster, backup, folder, output)
+    except ApiFailure as e:
+        raise ClusterError(await explain(cluster, e, _list_needs(backup, cluster.namespace))) from e
+
+
+def _list_needs(backup: Backup, hub: str) -> list[Right]:
+    jobs = []
+    for saved in backup.jobs:
+        claim = saved.volume.claim["metadata"]["name"] if saved.volume else ""
+        jobs.append((saved.job["metadata"]["namespace"], saved.job["metadata"]["name"], claim))
+    return needs.hub_restore(hub, [site["metadata"]["name"] for site in backup.sites], jobs)
+
+
+async def _restore_all(cluster: Connection, backup: Backup, folder: Path, output: str) -> int:
     await _check_definitions(cluster)
     await _check_namespaces(cluster, backup)
     await _check_authority(cluster, backup)

@@ -5,12 +5,15 @@ A command passes its list to `on_cluster`. docs/reference/permissions.md has the
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final
 
+from ...api.v1alpha1.names import AUTHORITY_SECRET
 from .rights import Right, rights
 
 _JOBS: Final = "federatedjobs.fedjob.dev"
 _SITES: Final = "federatedsites.fedjob.dev"
+_APPLY: Final = "get create patch"
 
 POD_LOGS: Final = (Right("list", "pods"), Right("get", "pods/log"))
 # The Jobs and LimitRanges tell which pod the namespace admits. The pod's name is generated, so no rule can name it.
@@ -74,3 +77,33 @@ def approvals(*, decides: bool = False) -> list[Right]:
     """Return the permissions to review the jobs of a site, and optionally to approve and deny them."""
     policy = Right("get", "sitepolicies.fedjob.dev", "default")
     return [*rights("list patch" if decides else "list", "sitejobs.fedjob.dev"), policy]
+
+
+def hub_backup(hub: str) -> list[Right]:
+    """Return the permissions of `fedjob hub backup` that are known before it has listed the jobs."""
+    return [
+        Right("get", "secrets", AUTHORITY_SECRET, hub),
+        Right("list", _SITES, "", hub),
+        Right("list", _JOBS, "", ""),
+    ]
+
+
+def volume_backup() -> list[Right]:
+    """Return the permissions of `fedjob hub backup` in the namespace of a job that has a volume."""
+    return [Right("get", "persistentvolumeclaims"), *SERVER_VOLUME]
+
+
+def hub_restore(hub: str, sites: Sequence[str], jobs: Sequence[tuple[str, str, str]]) -> list[Right]:
+    """Return the permissions of `fedjob hub restore`. jobs: namespace, name, and name of the claim or "" of each."""
+    needed = [Right("get", "customresourcedefinitions.apiextensions.k8s.io", _JOBS, "")]
+    needed += [Right("get", "namespaces", name, "") for name in (hub, *(namespace for namespace, _, _ in jobs))]
+    at_the_hub = rights(_APPLY, "secrets", AUTHORITY_SECRET)
+    for name in sites:
+        at_the_hub += [*rights(_APPLY, _SITES, name), Right("patch", f"{_SITES}/status", name)]
+    needed += [right.within(hub) for right in at_the_hub]
+    for namespace, name, claim in jobs:
+        of_job = rights(_APPLY, _JOBS, name)
+        if claim:
+            of_job += [*rights(_APPLY, "persistentvolumeclaims", claim), *SERVER_VOLUME]
+        needed += [right.within(namespace) for right in of_job]
+    return list(dict.fromkeys(needed))

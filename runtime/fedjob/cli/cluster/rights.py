@@ -12,7 +12,7 @@ import json
 import re
 import shlex
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from ...text.sanitize import one_line
 
@@ -31,7 +31,7 @@ _SIDE_EFFECTS = (
     ("pods/exec", {"get", "create"}, "run commands in any pod there"),
     ("pods", {"delete"}, "stop any pod there"),
     ("pods/log", {"get"}, "read the log of any pod there"),
-    ("secrets", {"get", "list", "watch"}, "read the keys and passwords in Secrets"),
+    ("secrets", {"get", "list", "watch"}, "read secret keys, such as that of the hub's CA"),
     ("configmaps", {"list", "watch"}, "read every ConfigMap there, including the code of jobs"),
     ("federatedsites.fedjob.dev", {"create", "patch"}, "approve, revoke and redefine the site"),
     ("sitejobs.fedjob.dev", {"patch"}, "approve jobs and edit their SiteJobs"),
@@ -40,14 +40,20 @@ _SIDE_EFFECTS = (
 
 @dataclass(frozen=True)
 class Right:
-    """A permission in a namespace.
+    """A permission.
 
     resource: as kubectl names it, e.g. pods/log or federatedjobs.fedjob.dev. name: of one object, "" for all.
+    namespace: "" for the whole cluster; None for the one in which the command works.
     """
 
     verb: str
     resource: str
     name: str = ""
+    namespace: str | None = None
+
+    def within(self, namespace: str) -> Right:
+        """Return the permission in a namespace, unless it names its own."""
+        return replace(self, namespace=namespace) if self.namespace is None else self
 
 
 @dataclass(frozen=True)
@@ -67,11 +73,12 @@ class Denial:
 
 @dataclass(frozen=True)
 class _Rule:
-    """Every verb on every resource, which is all that one `kubectl create role` can grant."""
+    """Every verb on every resource, for all objects or the named ones, as `kubectl create role` can grant."""
 
+    namespace: str
     verbs: tuple[str, ...]
     resources: tuple[str, ...]
-    name: str
+    names: tuple[str, ...]
 
 
 def rights(verbs: str, resource: str, name: str = "") -> list[Right]:
@@ -108,30 +115,42 @@ def remedy(denial: Denial, lacking: Sequence[Right] = ()) -> str:
     """
     if denial.user == _ANONYMOUS:  # a binding would apply to everyone who reaches the API server
         return "you are not logged in; log in, or choose another --context"
-    denied = denial.right
-    covering = {denied, Right(denied.verb, denied.resource)}
-    wanted = [*lacking] if covering & set(lacking) else [denied, *lacking]
+    wanted = [right.within(denial.namespace) for right in lacking]
+    denied = denial.right.within(denial.namespace)
+    if not any(_covers(right, denied) for right in wanted):
+        wanted.insert(0, denied)
     rules = _group(wanted)
-    parts = [f"needs {' and '.join(map(_describe, rules))}"]
+    parts = [f"needs {' and '.join(_describe(rule, denial.namespace) for rule in rules)}"]
     if effects := _find_side_effects(wanted):
         parts.append(f"this also lets you {', '.join(effects)}")
-    commands = " && ".join(_write_commands(rule, denial) for rule in rules)
+    commands = " && ".join(_write_commands(rule, denial.user) for rule in rules)
     return "; ".join([*parts, f"an administrator can grant it with: {commands}"])
 
 
+def _covers(right: Right, other: Right) -> bool:
+    is_same_access = (right.verb, right.resource) == (other.verb, other.resource)
+    return is_same_access and right.name in ("", other.name) and right.namespace in ("", other.namespace)
+
+
 def _group(wanted: Sequence[Right]) -> list[_Rule]:
-    """Return rules that grant exactly these permissions. Resources share a rule only if their verbs are the same."""
-    verbs_by_target: dict[tuple[str, str], list[str]] = {}
+    """Return few rules that grant exactly these permissions. Rules merge only if they differ in a single list."""
+    verbs: dict[tuple[str, str, str], list[str]] = {}
     for right in dict.fromkeys(wanted):
-        verbs_by_target.setdefault((right.resource, right.name), []).append(right.verb)
-    resources_by_access: dict[tuple[tuple[str, ...], str], list[str]] = {}
-    for (resource, name), verbs in verbs_by_target.items():
-        resources_by_access.setdefault((tuple(verbs), name), []).append(resource)
-    return [_Rule(verbs, tuple(resources), name) for (verbs, name), resources in resources_by_access.items()]
+        verbs.setdefault((right.namespace or "", right.resource, right.name), []).append(right.verb)
+    names: dict[tuple[str, str, tuple[str, ...]], list[str]] = {}
+    for (namespace, resource, name), own in verbs.items():
+        names.setdefault((namespace, resource, tuple(own)), []).append(name)
+    resources: dict[tuple[str, tuple[str, ...], tuple[str, ...]], list[str]] = {}
+    for (namespace, resource, access), own in names.items():
+        resources.setdefault((namespace, access, () if "" in own else tuple(own)), []).append(resource)
+    return [_Rule(namespace, access, tuple(own), named) for (namespace, access, named), own in resources.items()]
 
 
-def _describe(rule: _Rule) -> str:
-    return one_line(f"{','.join(rule.verbs)} {','.join(rule.resources)} {rule.name}".strip())
+def _describe(rule: _Rule, usual_namespace: str) -> str:
+    words = [",".join(each) for each in (rule.verbs, rule.resources, rule.names) if each]
+    if rule.namespace != usual_namespace:
+        words.append(f"in namespace {rule.namespace}" if rule.namespace else "cluster-wide")
+    return one_line(" ".join(words))
 
 
 def _find_side_effects(wanted: Sequence[Right]) -> list[str]:
@@ -142,16 +161,15 @@ def _find_side_effects(wanted: Sequence[Right]) -> list[str]:
     ]
 
 
-def _write_commands(rule: _Rule, denial: Denial) -> str:
+def _write_commands(rule: _Rule, user: str) -> str:
     """Return the commands that create a role with one rule, and bind it to the user."""
-    name = _name_role(rule, denial.user)
-    kind = "role" if denial.namespace else "clusterrole"
-    place = f" -n {_quote(denial.namespace)}" if denial.namespace else ""
+    name = _name_role(rule, user)
+    kind = "role" if rule.namespace else "clusterrole"
+    place = f" -n {_quote(rule.namespace)}" if rule.namespace else ""
     access = f"--verb={_quote(','.join(rule.verbs))} --resource={_quote(','.join(rule.resources))}"
-    if rule.name:
-        access += f" --resource-name={_quote(rule.name)}"
-    account = _ACCOUNT.fullmatch(denial.user)
-    subject = f"--serviceaccount={_quote(account[1])}" if account else f"--user={_quote(denial.user)}"
+    access += "".join(f" --resource-name={_quote(each)}" for each in rule.names)
+    account = _ACCOUNT.fullmatch(user)
+    subject = f"--serviceaccount={_quote(account[1])}" if account else f"--user={_quote(user)}"
     return (
         f"kubectl create {kind} {name}{place} {access} && "
         f"kubectl create {kind}binding {name}{place} --{kind}={name} {subject}"
@@ -162,7 +180,7 @@ def _name_role(rule: _Rule, user: str) -> str:
     """Return a name that shows whose role it is, and that no other user or rule has."""
     words = re.findall("[a-z0-9]+", user.removeprefix("system:serviceaccount:").lower())
     legible = "-".join(["fedjob", *words])[:40].rstrip("-")
-    digest = hashlib.sha256(json.dumps([user, rule.verbs, rule.resources, rule.name]).encode()).hexdigest()
+    digest = hashlib.sha256(json.dumps([user, rule.verbs, rule.resources, rule.names]).encode()).hexdigest()
     return f"{legible}-{digest[:10]}"
 
 

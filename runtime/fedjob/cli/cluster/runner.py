@@ -11,7 +11,7 @@ import typer
 
 from .. import EXIT_INTERRUPTED
 from ..terminal import say
-from .errors import ApiFailure, ClusterError, explained
+from .errors import ApiFailure, ClusterError
 from .rights import Right
 
 if TYPE_CHECKING:
@@ -53,7 +53,7 @@ def from_cluster(
     import asyncio  # here, as local commands do not need it
 
     try:
-        from .access_review import find_lacking
+        from .access_review import explain
         from .client import Where, connected
     except ModuleNotFoundError as e:
         refuse(f"{program()} needs the package {e.name} for this command: pip install 'fedjob[cluster]'")
@@ -63,8 +63,7 @@ def from_cluster(
             try:
                 return await work(cluster)
             except ApiFailure as e:
-                lacking = await find_lacking(cluster, e.denial, needs) if e.denial else []
-                raise ClusterError(explained(e, cluster.server, lacking)) from e
+                raise ClusterError(await explain(cluster, e, needs)) from e
 
     try:
         return asyncio.run(run())

@@ -21,6 +21,7 @@ from e2e.control_plane.operator.cli.conftest import CLI_SECONDS, COMPLETE, Fedjo
 from e2e.control_plane.operator.cli.test_results import Hands, volume  # noqa: F401 - a fixture
 from e2e.control_plane.operator.conftest import RBAC, SYSTEM, sites_of
 from e2e.control_plane.operator.test_acceptance import MANUAL, WAIT, accepted, decide
+from fedjob.api.v1alpha1.adoption import RESTORING_ANNOTATION
 from fedjob.cli.cluster.rights import parse_denial, remedy
 from fedjob.objects.tensor_file import write_values
 from fedjob_operator import names
@@ -53,7 +54,7 @@ def write_kubeconfig(plane: ControlPlane, token: str, path: Path) -> str:
 
 def grant(plane: ControlPlane, message: str, folder: Path) -> None:
     """Paste the commands of a message into an administrator's shell, and wait until the last one has taken effect."""
-    (commands,) = re.findall("an administrator can grant it with: (.*)", message)
+    (commands,) = set(re.findall("an administrator can grant it with: (.*)", message))
     path = f"{plane.binaries}:{os.environ['PATH']}"
     environment = {"PATH": path, "HOME": str(plane.folder), "KUBECONFIG": str(plane.kubeconfig(ADMIN))}
     done = subprocess.run(["bash", "-c", commands], cwd=folder, env=environment, capture_output=True, text=True)
@@ -209,6 +210,37 @@ def test_one_remedy_suffices_for_an_approver(newcomers: Newcomers, admin: Kube, 
     assert reason() == "Accepted"
     newcomers.run("deny asks --yes --reason later")
     assert reason() == "Denied"
+
+
+@pytest.mark.nightly
+def test_remedies_across_namespaces_suffice_to_back_up_and_restore_a_hub(
+    newcomers: Newcomers, plane: ControlPlane, admin: Kube, fedjob: Fedjob, namespace: str, tmp_path: Path
+) -> None:
+    def hub(user: str, *words: str, code: int = 0) -> str:
+        where = ("--kubeconfig", str(tmp_path / user))
+        return fedjob("hub", *words, *where, where=False, code=code).stderr
+
+    for user in ("saver", "restorer"):
+        write_kubeconfig(plane, create_account(admin, namespace, user), tmp_path / user)
+    denied = hub("saver", "backup", "none", code=3)
+    assert "that of the hub's CA" in denied
+    grant(plane, denied, tmp_path)
+    grant(plane, hub("saver", "backup", "without-volumes", code=3), tmp_path)
+    hub("saver", "backup", "whole")
+
+    site = sites_of(namespace)[0]
+    admin.delete(names.FEDERATED_SITE, SYSTEM, site)
+    grant(plane, hub("restorer", "restore", "whole", code=3), tmp_path)
+    (claim,) = admin.list(names.VOLUME_CLAIM, namespace, f"{names.ROLE_LABEL}={SERVER}")
+    unfilled = {"metadata": {"annotations": {RESTORING_ANNOTATION: "true"}}}  # as after an interrupted restore
+    admin.patch(names.VOLUME_CLAIM, namespace, claim["metadata"]["name"], unfilled)
+    assert "restoring the volume" in hub("restorer", "restore", "whole")
+    assert admin.get(names.FEDERATED_SITE, SYSTEM, site)
+    for user in ("saver", "restorer"):
+        account = f"system:serviceaccount:{namespace}:{user}"
+        assert not may(admin, account, SYSTEM, "create", "", "pods")
+        assert not may(admin, account, SYSTEM, "get", "", "secrets", "another")
+        assert not may(admin, account, namespace, "patch", "fedjob.dev", "federatedjobs", "another")
 
 
 @pytest.mark.nightly
