@@ -149,8 +149,7 @@ def verify(
 ) -> None:
     """Find edited, missing and reordered entries, and print the head of each chain.
 
-    A log that was cut at its end, or rewritten, shows only against a head: keep the printed ones elsewhere, and name
-    them in `--head` next time.
+    To detect a truncated or rewritten log, save the printed heads elsewhere, and pass them with `--head` next time.
 
     Example: `fedjob audit verify -n hospital-a --clients`
     """
