@@ -91,7 +91,11 @@ def test_a_job_with_a_remote_site_gives_the_bytes_of_a_local_run(cluster, hub, f
     expected = job_fixture.local_model(path, tmp_path)
 
     job = job_fixture.applied(cluster, path)
-    job.round_reached(1)
+    clients = f"{names.ROLE_LABEL}={names.CLIENT}"
+    until(
+        "both clients",
+        lambda: job.pods(names.CLIENT) and far.cluster.admin.list(names.POD, remote_site.NAMESPACE, clients),
+    )
     assert users(cluster, SYSTEM) == {("fedjob-operator", ID), ("fedjob-gateway", ID), ("fedjob-test", ID)}
     assert users(cluster, TEAM) == {(names.SERVER, ID), (names.CLIENT, ID)}
     of_site = {("fedjob-site-operator", ID), ("fedjob-site-test", ID), (names.CLIENT, ID)}
