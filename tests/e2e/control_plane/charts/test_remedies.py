@@ -5,6 +5,7 @@ A new command is collected by itself. If it changes something, it needs a step b
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import signal
@@ -23,6 +24,7 @@ from e2e.conftest import install
 from e2e.control_plane.operator.cli.conftest import COMPLETE, place
 from e2e.control_plane.operator.cli.test_results import Hands, volume  # noqa: F401 - a fixture
 from e2e.control_plane.operator.conftest import Kubelet, TheJob
+from e2e.control_plane.operator.test_acceptance import accepted
 from fedjob.objects.tensor_file import file_digest, open_tensor_file, read_values, write_values
 from fedjob.state import checkpoint
 from fedjob_operator import names
@@ -37,7 +39,7 @@ from harness.kubernetes.kube import PATIENCE_SECONDS, Kube, until
 HUB, TEAM, SITE, REMOTE, KEY = "fedjob-system", "team-a", "fedjob", "far", "ab" * 32
 NODE = TEAM  # `place` binds a pod to the node that is named like a namespace
 JOB = {"workflow": {"rounds": 3}, "trainer": {"files": {"train.py": "print()"}}, "sites": [{"name": "hospital-a"}]}
-_NAME_ONLY = r"^(?!fedjob (get|site list))(kubectl|helm|fedjob)( image| policy| site)? [a-z]+( --?[a-z-]+| yaml)*$"  # `kubectl drain`
+_NAME_ONLY = r"^(?!fedjob (get|site list))(kubectl|helm|fedjob)( hub| image| policy| site)? [a-z]+( --?[a-z-]+| yaml)*$"  # `kubectl drain`
 _READS = (
     r"^(kubectl (-n \S+ )?(get|describe|logs|auth whoami|config get-contexts)|helm (-n \S+ )?(status|list|history|get)"
     r"|fedjob (get|status|logs|report|manifest|site list|audit show))\b(?!.*--wait)"
@@ -227,7 +229,10 @@ def _change_the_job(there: Installation) -> None:
     for run in there.each(r'patch .*"size": "100Gi"'):
         run()
         until("the claim to grow", lambda: "100Gi" in str(admin.list(names.VOLUME_CLAIM, TEAM)[0]["spec"]))
-    pauses, resumes = there.each(r'"suspend": true|fedjob suspend'), there.each(r'"suspend": false|fedjob resume')
+    pauses, resumes = (
+        there.each(r'"suspend": true|fedjob suspend'),
+        there.each(r'"suspend": false|fedjob resume(?!.*--(adopt|start-over))'),
+    )
     for runs, suspended in ((pauses, True), (resumes, False)):
         for run in runs:
             job.edit(suspend=not suspended)
@@ -262,6 +267,38 @@ def _upload_a_model(there: Installation) -> None:
             there.run(command.replace("JOB FILE", f"{job.name} {file.path.name}"), there.left.pop(command))
     assert until("the model", lambda: job.raw["status"].get("initialModel"))["digest"] == file.digest
     there.admin.delete(names.FEDERATED_JOB, TEAM, job.name)
+
+
+def _approve_a_job(there: Installation) -> None:
+    admin = there.admin
+    (rule,) = admin.get(names.SITE_POLICY, SITE, "default")["spec"]["rules"]
+    admin.patch(names.SITE_POLICY, SITE, "default", {"spec": {"rules": [{**rule, "approval": "Manual"}]}})
+    admin.create(names.FEDERATED_JOB, TEAM, "asks", spec={**JOB, "suspend": True})
+
+    def verdict() -> Any:
+        found = admin.list(names.SITE_JOB, SITE, f"{names.JOB_LABEL}=asks")
+        return (accepted(found[0]) or {}).get("reason") if found else None
+
+    until("the question", lambda: verdict() == "NeedsApproval")
+    for run in there.each(r"fedjob approvals"):
+        assert "asks" in run()
+    digest = json.loads(there.run(f"fedjob approvals asks -n {SITE} -o json"))["digest"]
+    for command in [command for command in there.left if command.startswith("fedjob approve ")]:
+        there.run(f"{command.replace('JOB', 'asks')} -n {SITE} --digest {digest}", there.left.pop(command))
+        assert verdict() == "Accepted"
+    admin.delete(names.FEDERATED_JOB, TEAM, "asks")
+    admin.patch(names.SITE_POLICY, SITE, "default", {"spec": {"rules": [rule]}})
+
+
+def _create_the_job_again(there: Installation) -> None:
+    for option, is_complete in (("--adopt", True), ("--start-over", False)):
+        for run in there.each(rf"fedjob resume .*{option}"):
+            there.plane.kubectl("delete", "federatedjob", "digits", "-n", TEAM, "--cascade=orphan")
+            there.admin.create(names.FEDERATED_JOB, TEAM, "digits", spec=JOB)
+            there.job.wait("Accepted", "False", "EarlierVolumeFound")
+            run()
+            there.job.wait("Accepted", "True", "Accepted")
+            assert (there.job.condition("Complete")[0] == "True") is is_complete
 
 
 def _change_sites(there: Installation) -> None:
@@ -355,6 +392,8 @@ def test_every_command_of_a_remedy_works(there: Installation, node: KubeletPort,
         assert "successfully" in run()
     _end_the_job(there, volume / "run" / "model.safetensors")
     _upload_a_model(there)
+    _approve_a_job(there)
+    _create_the_job_again(there)
     _change_sites(there)
     _lose_the_node(there)
     assert there.left == {}, "add a step that runs these commands and checks their effect"
