@@ -16,7 +16,7 @@ from .shortage import Shortage, read_shortage
 CONDITION: Final = "SitesAvailable"
 BACKING_OFF: Final = "BackingOff"
 
-_ACCEPTED_STATES: Final = frozenset({"Starting", "Running", "Finished"})
+_ACCEPTED_STATES: Final = frozenset({"Accepted", "Starting", "Running", "Finished"})
 # Reasons of a site's condition Running.
 _NO_POD_YET: Final = frozenset({"", "NotStarted", "Suspended"})
 _HEALTHY_POD: Final = frozenset({"Pending", "Restarting", "OOMKilled", "Evicted"})

@@ -477,7 +477,7 @@ class Machine:
         self._effects.append(Wait(due))
 
     def _hold(self, event: Hold, now: float) -> None:
-        """Begin or end a wait. After it, open tasks have their whole time again, as the scripts may start anew."""
+        """Begin or end a wait. After it, open tasks have their whole time again, as the scripts may restart."""
         if event.is_held != self._is_held:
             self._is_held = event.is_held
             self._restart_timers(now)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import json
-import time
 
 import pytest
 import yaml
@@ -139,7 +138,6 @@ def test_jobs_hold_no_gpu_before_their_approval_and_then_train_one_after_the_oth
             "one to wait", lambda: next((job for job in jobs if job.condition("SitesAvailable")[0] == "False"), None)
         )
         shown = far.paste(hub, tmp_path, f"fedjob status {waiting.name} -n {TEAM} || true")
-        print(shown)  # noqa: T201
         assert "waiting for hospital-" in shown
         for job in jobs:
             job.complete()
@@ -152,12 +150,9 @@ def test_five_jobs_over_three_sites_all_complete(far, tmp_path):
     shapes = [(A, B, FAR), (A, FAR), (B, FAR), (A, B), (A, B, FAR)]
     documents = [build_job(f"five-{number}", sites) for number, sites in enumerate(shapes)]
     expected = [run_locally(document, tmp_path / document["metadata"]["name"]) for document in documents]
-    began = time.monotonic()
     jobs = [job_fixture.submit(far.hub, document) for document in documents]
     for job in jobs:
         job.complete(1200.0)
-    seconds = {job.name: (job.raw["status"]["waitingSeconds"], job.raw["status"]["duration"]) for job in jobs}
-    print(f"all complete after {time.monotonic() - began:.0f} s; waited and ran: {seconds}")  # noqa: T201
     assert [job.model() for job in jobs] == expected
 
 

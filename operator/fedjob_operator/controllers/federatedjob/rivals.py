@@ -104,7 +104,7 @@ def _is_overtaken(job: Standing, others: Sequence[Standing]) -> bool:
 
 
 def _find_blocking(job: Standing, reservations: dict[str, list[_Reservation]]) -> list[Rival]:
-    """Return who has reserved each of a job's sites, if its other sites are too few for a round."""
+    """Return the first reservation of each of a job's sites, if its other sites are too few for a round."""
     reserved: dict[str, Rival] = {}
     for placement in job.placements:
         for reservation in reservations.get(placement.site, ()):

@@ -191,7 +191,7 @@ def unenforced(views: Sequence[SiteView], overdue: Mapping[str, Raw]) -> tuple[S
 
 
 def without_pods(views: Iterable[SiteView]) -> tuple[SiteView, ...]:
-    """Return the views for a suspended job: a site that would start pods has accepted the job."""
+    """Return the views for a job that is suspended or waits: a site that would start pods has accepted the job."""
     return tuple(
         replace(view, state="Accepted", reason="") if (view.state, view.reason) == ("Starting", "Suspended") else view
         for view in views

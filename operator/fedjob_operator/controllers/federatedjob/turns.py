@@ -3,8 +3,8 @@
 The condition SitesAvailable is the state of this decision. A job that has never lacked room does not have it.
 
     False     The job waits. It has no running pods. Where it lacks room, its pending pods stay, so that the site's
-              scheduler tells when there is room; behind an older job in line, and after a second
-              failed attempt, it has none at all.
+              scheduler tells when there is room; behind an older job in line, and after a second failed attempt, it
+              has none at all.
     Unknown   The job has some of its sites or is about to, and tries to get the others.
     True      The job has its sites.
 
@@ -215,9 +215,9 @@ def _describe_shortages(job: Standing, occupants: Sequence[Rival]) -> str:
 def _describe_rivals(job: Standing, found: Sequence[Rival], predicate: str) -> str:
     """Return for which sites a job waits, and for which job.
 
-    Whoever can read this job's status can read the jobs of its namespace, but perhaps no others.
+    A user that can read this job's status can read the jobs of its namespace, but perhaps no others.
     """
     sites = named(sorted({rival.site for rival in found}))
     first = found[0].job
-    who = f"job {first.name}" if first.namespace == job.namespace else "a job of another namespace"
-    return f"waiting for {sites}: {who} {predicate}"
+    subject = f"job {first.name}" if first.namespace == job.namespace else "a job of another namespace"
+    return f"waiting for {sites}: {subject} {predicate}"

@@ -63,6 +63,8 @@ def obstacles(job: Raw) -> list[Obstacle]:
             continue
         if reason == "WaitingForSites" and not _ready(job):
             continue  # sites cannot connect before the server is ready
+        if reason == "NoSiteYet" and _waits_for_its_turn(job):
+            continue
         todo = remedy(kind, reason, ended=_has_ended(job))
         found.append(Obstacle(kind, reason, one_line(condition.get("message") or ""), todo))
     said = {obstacle.message for obstacle in found}
@@ -96,6 +98,11 @@ def remedy(kind: str, reason: str, conditions: Mapping[str, Condition] = JOB_CON
 
 def _has_ended(job: Raw) -> bool:
     return (job.get("status") or {}).get("state") in ("Complete", "Failed")
+
+
+def _waits_for_its_turn(job: Raw) -> bool:
+    """Return whether other jobs keep the job from its sites, where it then has nothing to correct."""
+    return (job.get("status") or {}).get("state") == "WaitingForSite"
 
 
 def _ready(job: Raw) -> bool:
@@ -153,7 +160,9 @@ def render(job: Raw) -> RenderableType:
     if course := _course(_progress(job)):
         parts.append(Text(f"last round: {'  '.join(course)}"))
     if sites := _sites(job):
-        parts += [Text(""), _site_table(sites), *_site_remedies(job, sites)]
+        parts += [Text(""), _site_table(sites)]
+        if not _waits_for_its_turn(job):
+            parts += _site_remedies(job, sites)
     if protected := _privacy(job):
         parts += [Text(""), *(Text(one_line(line)) for line in protected)]
     if found := _obstacles_below_sites(job, remedies=True):

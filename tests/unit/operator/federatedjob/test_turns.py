@@ -8,6 +8,7 @@ from datetime import timedelta
 
 import pytest
 
+from fedjob.cli.cluster.views import obstacles
 from fedjob_operator import names
 from fedjob_operator.names import CLIENT, SERVER
 from fedjob_operator.resources.keys import Key
@@ -193,6 +194,9 @@ def test_an_older_job_frees_its_other_site_while_a_younger_one_trains(sites):
     sites.run()
     assert sites.holders() == [("young", "b")]
     assert sites.turn("old") == ("WaitingForSite", "waiting for b: job young is using the resources")
+    job = sites.world.objects[(names.FEDERATED_JOB.name, "team-a", "old")]
+    assert [site["state"] for site in job["status"]["sites"]] == ["Accepted", "Starting"]
+    assert [obstacle.kind for obstacle in obstacles(job)] == ["SitesAvailable"], "what `fedjob status` shows"
 
 
 def test_the_status_does_not_name_a_job_of_another_namespace(sites):

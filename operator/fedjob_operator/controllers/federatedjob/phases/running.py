@@ -53,6 +53,8 @@ def plan(context: Context, memory: PersistedState, accepted: State) -> Plan:
     certificate = server_certificate.NOT_NEEDED if server.is_idle else server_certificate.step(context, memory)
     site_jobs = assignments.build(context, memory, views, with_pods=_choose_sites_with_pods(memory, views, wait))
     views = assignments.drop_stale_refusals(context.seen, views, site_jobs)
+    if server.is_idle and wait.pauses_deadlines:
+        views = sites.without_pods(views)
 
     # End the job, or bring its objects up to date.
     facts = replace(_collect_findings(context, memory, accepted, server, certificate, views), turn=wait.turn)
