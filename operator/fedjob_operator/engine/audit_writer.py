@@ -39,8 +39,8 @@ log = logging.getLogger(__name__)
 RETRY_SECONDS = 15.0
 SLOW_SECONDS = 10.0  # without a successful write, after which the statuses say so
 _UNSURE = 8  # earlier writes have timed out at the API server
-# Each write replaces a segment, so a busy site collects its entries for half a second. A quiet one writes at once.
-_WRITES_PER_SECOND = 2.0
+# Each write replaces a segment, so a busy site collects its entries for a second. A quiet one writes at once.
+_WRITES_PER_SECOND = 1.0
 _WRITES_AT_ONCE = 20
 
 

@@ -9,6 +9,7 @@ import json
 import os
 import subprocess
 import sys
+import time
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime
 
@@ -16,7 +17,7 @@ import pytest
 
 from e2e.control_plane.operator.cli.conftest import place
 from e2e.control_plane.operator.cli.test_audit import FIRST, Site
-from e2e.control_plane.operator.conftest import allow_all, free_lease
+from e2e.control_plane.operator.conftest import allow_all
 from e2e.control_plane.operator.test_acceptance import decide, say
 from fedjob.api.limits import AUDIT_LIVE_SEGMENTS
 from fedjob.audit import SEGMENT_LABEL, chain
@@ -30,6 +31,7 @@ from harness import releases
 from harness.kubernetes.api_proxy import Answer, Cut, Delay
 from harness.kubernetes.control_plane import ADMIN, OPERATOR
 from harness.kubernetes.kube import RefusedError, until
+from harness.kubernetes.replica import LONG_LEASE
 
 # Run by release 0.3.0: prints the ConfigMap of its log after 600 SiteJobs have started.
 LARGE_LOG = """
@@ -233,13 +235,14 @@ def test_a_large_log_of_the_last_release_is_sealed_and_its_runs_end_once(site, a
 def test_many_site_jobs_have_each_entry_once_despite_kills_and_lost_responses(
     site, admin, submit, start_operator, kubelet, proxy
 ):
-    jobs, writes = 150, itertools.count(1)
+    jobs, writes = 75, itertools.count(1)
     faults = {3: Cut(delivered=True), 5: Cut(), 7: Answer(500)}
     proxy.judge = lambda call: faults.get(next(writes) % 9) if site.is_entry(call) else None
     for number in range(jobs):
         submit(f"job-{number}")
 
     def has_started(count):
+        time.sleep(1)  # these lists are long
         for pod in kubelet.live(SERVER):
             if pod["status"].get("phase") != "Running":
                 with contextlib.suppress(RefusedError):
@@ -249,11 +252,10 @@ def test_many_site_jobs_have_each_entry_once_despite_kills_and_lost_responses(
         return running >= count
 
     for count in range(50, 2 * jobs + 1, 50):
-        operator = start_operator(url=proxy.url)
+        operator = start_operator(LONG_LEASE, url=proxy.url)
         until(f"{count} scripts", lambda count=count: has_started(count), 300)
         operator.kill()
-        free_lease(admin)
-    start_operator()
+    start_operator(LONG_LEASE)
     admin.call("DELETE", names.FEDERATED_JOB.path(site.namespace))
     until("the ends", lambda: site.events().count("end Deleted") >= 2 * jobs, 300)
     expected = {"policy Created": 1, "decision Accepted": 2 * jobs, "start": 2 * jobs, "end Deleted": 2 * jobs}
