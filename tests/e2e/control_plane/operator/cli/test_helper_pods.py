@@ -218,3 +218,22 @@ def test_a_sites_reader_fits_a_quota(
     with Hands(admin, namespace):
         done = fedjob("site", "download", "digits", "--claim", "kept", "--image", "python", token=ADMIN)
     assert "waiting" not in done.stderr
+
+
+@pytest.mark.nightly
+def test_without_published_images_a_sites_reader_is_like_the_sites_own_operator(
+    admin: Kube, fedjob: Fedjob, volume: Path, namespace: str  # noqa: F811
+) -> None:  # fmt: skip
+    admin.create(names.VOLUME_CLAIM, namespace, "kept", spec=CLAIM)
+    (volume / "outputs" / "digits" / "team.20260101T000000Z.a" / "script").mkdir(parents=True)
+    download = ("site", "download", "digits", "--claim", "kept")
+    assert "--image" in fedjob(*download, token=ADMIN, code=3).stderr
+    own = {"imagePullSecrets": [{"name": "own"}], "securityContext": {"runAsUser": 7}, **BARE["spec"]}
+    (operator, *_) = reader_pod.candidates(reader_pod.Purpose("kept"), "site-operator:1", {"spec": own})
+    metadata = {"name": "operator", "labels": {"app.kubernetes.io/name": "fedjob-site-operator"}}
+    admin.call("POST", names.POD.path(namespace), {**operator, "metadata": metadata})
+    with Hands(admin, namespace) as hands:
+        fedjob(*download, token=ADMIN)
+    (spec,) = (pod["spec"] for pod in hands.pods)
+    assert spec["containers"][0]["image"] == "site-operator:1"
+    assert (spec["imagePullSecrets"], spec["securityContext"]["runAsUser"]) == (own["imagePullSecrets"], 7)
