@@ -6,7 +6,6 @@ policies also return 403, but with other messages, and no permission would help.
 
 from __future__ import annotations
 
-import ast
 import hashlib
 import json
 import re
@@ -93,9 +92,9 @@ def parse_denial(message: str) -> Denial | None:
         return None
     verb = found[3]
     try:
-        name = ast.literal_eval(found[1] or '""')  # Go quotes a string as Python does
-        user, resource, group, namespace = (_unquote(found[number] or '""') for number in (2, 4, 5, 6))
-    except (SyntaxError, ValueError):
+        name = _unquote(found[1] or "")
+        user, resource, group, namespace = (_unescape_html(_unquote(found[number] or "")) for number in (2, 4, 5, 6))
+    except ValueError:
         return None
     plural, slash, subresource = resource.partition("/")
     qualified = f"{plural}.{group}" if group else plural
@@ -103,8 +102,12 @@ def parse_denial(message: str) -> Denial | None:
 
 
 def _unquote(quoted: str) -> str:
-    """Return a string from the reason of a denial, in which the API server also escapes HTML."""
-    text: str = ast.literal_eval(quoted)
+    """Return a string that Go has quoted, with escapes that Python has too. Raises ValueError."""
+    return quoted[1:-1].encode("ascii", "backslashreplace").decode("unicode_escape")
+
+
+def _unescape_html(text: str) -> str:
+    """Undo the three replacements that the API server makes in the reason of a denial."""
     return text.replace("&lt;", "<").replace("&gt;", ">").replace("&amp;", "&")
 
 
