@@ -154,7 +154,7 @@ async def _restore_job(cluster: Connection, saved: SavedJob, folder: Path) -> Ra
         return job
     say(f"restoring the volume of {name}", err=True)
     async with VolumeTarget(cluster, _as_adopter(job, claim)) as volume:
-        await volume.fill(folder / saved.volume.file)
+        await volume.fill(folder / saved.volume.file, saved.volume.size)
     path = VOLUME_CLAIM.path(claim["metadata"]["namespace"], claim["metadata"]["name"])
     body = {"metadata": {"annotations": {RESTORING_ANNOTATION: None}}}
     await cluster.call(

@@ -1,4 +1,4 @@
-"""The remote end of `fedjob hub backup` and `restore`: `python -c THIS pack|unpack FOLDER` in a pod that has the volume.
+"""The remote end of `fedjob hub backup` and `restore`: `python -c THIS pack FOLDER`, or `unpack FOLDER SIZE`.
 
 A server may be training meanwhile. `pack` therefore makes a hard link to every file while one checkpoint is the newest,
 and sends those: a server reuses no file that has a second link. The archive is what a killed server would have left.
@@ -6,6 +6,7 @@ It is sent as text, as the image may be of an earlier release.
 """
 
 import contextlib
+import io
 import os
 import shutil
 import sys
@@ -118,13 +119,57 @@ def _send(archive: tarfile.TarFile, file: _File, first_name: str) -> None:
         raise ChangedError
 
 
-def unpack(root: Path) -> None:
+class _Input(io.RawIOBase):
+    """The first bytes of standard input, whose end the protocol of `exec` cannot signal."""
+
+    def __init__(self, size_bytes: int) -> None:
+        self._left = size_bytes
+
+    def read(self, size: int = -1) -> bytes:
+        data = sys.stdin.buffer.read(self._left if size < 0 else min(size, self._left))
+        self._left -= len(data)
+        return data
+
+
+def unpack(root: Path, size_bytes: int) -> None:
     """Fill a volume from the archive on standard input, in place of what an interrupted call has left."""
-    for name in ("run", "state", "initial"):
-        shutil.rmtree(root / name, ignore_errors=True)
-    # The input never ends, so no read may ask for more than the archive's last record.
-    with tarfile.open(fileobj=sys.stdin.buffer, mode="r|", bufsize=tarfile.RECORDSIZE) as archive:
-        archive.extractall(root, filter="data")
+    source = _Input(size_bytes)
+    try:
+        for name in ("run", "state", "initial"):
+            shutil.rmtree(root / name, ignore_errors=True)
+        with tarfile.open(fileobj=source, mode="r|", bufsize=_BLOCK_BYTES) as archive:
+            for entry in archive:
+                _extract(archive, entry, root)
+    finally:
+        # Unread input would reset the connection, and the exit code and its message would be lost.
+        while source.read(_BLOCK_BYTES):
+            pass
+    _sync(root)
+
+
+def _extract(archive: tarfile.TarFile, entry: tarfile.TarInfo, root: Path) -> None:
+    """Write a file or a hard link. The filters of `extractall` need Python 3.11.4, which Debian 12 lacks."""
+    target = _resolve(root, entry.name)
+    target.parent.mkdir(parents=True, exist_ok=True)
+    target.unlink(missing_ok=True)
+    if entry.islnk():
+        target.hardlink_to(_resolve(root, entry.linkname))
+        return
+    content = archive.extractfile(entry) if entry.isfile() else None
+    if content is None:
+        raise tarfile.TarError(f"{entry.name!r} is not a regular file")
+    with target.open("wb") as file:
+        shutil.copyfileobj(content, file, _BLOCK_BYTES)
+
+
+def _resolve(root: Path, name: str) -> Path:
+    path = (root / name).resolve()
+    if not path.is_relative_to(root.resolve()):
+        raise tarfile.TarError(f"{name!r} is outside the volume")
+    return path
+
+
+def _sync(root: Path) -> None:
     files = list(_walk(root))
     for path in {*files, *(folder for file in files for folder in file.parents if folder.is_relative_to(root))}:
         descriptor = os.open(path, os.O_RDONLY)
@@ -134,9 +179,11 @@ def unpack(root: Path) -> None:
 
 def main() -> int:
     """Do what the command line asks for; return the exit code."""
-    action = {"pack": pack, "unpack": unpack}[sys.argv[1]]
     try:
-        action(Path(sys.argv[2]))
+        if sys.argv[1] == "pack":
+            pack(Path(sys.argv[2]))
+        else:
+            unpack(Path(sys.argv[2]), int(sys.argv[3]))
     except ChangedError:
         return EXIT_CHANGED
     except (OSError, tarfile.TarError) as e:

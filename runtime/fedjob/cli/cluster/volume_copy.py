@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import base64
 import contextlib
 import hashlib
 import inspect
 import os
+import zlib
 from collections.abc import AsyncGenerator
 from pathlib import Path
 
@@ -60,18 +62,24 @@ class VolumeSource(Volume):
 class VolumeTarget(WritableVolume):
     """A new volume that no server has used."""
 
-    async def fill(self, archive: Path) -> None:
+    async def fill(self, archive: Path, size_bytes: int) -> None:
         """Unpack an archive on the volume. Raises ClusterError."""
         pod = await self._writer()
+        command = [*_command("unpack"), str(size_bytes)]
         try:
-            async for _ in self.cluster.execute(self._namespace, pod, READER, _command("unpack"), _read(archive)):
+            async for _ in self.cluster.execute(self._namespace, pod, READER, command, _read(archive)):
                 pass
         except ExecFailed as e:
             raise ClusterError(f"cannot unpack {archive}: exit code {e.exit_code}: {one_line(e.words)}") from None
+        except StreamCut as e:
+            raise ClusterError(f"cannot upload {archive}: {e}; run the command again") from None
 
 
 def _command(action: str) -> list[str]:
-    return ["python", "-c", inspect.getsource(volume_archive), action, STATE_FOLDER]
+    # The command travels in a URL, which many proxies limit to 8 KiB.
+    packed = base64.b64encode(zlib.compress(inspect.getsource(volume_archive).encode())).decode()
+    program = f"import base64, zlib; exec(zlib.decompress(base64.b64decode('{packed}')))"
+    return ["python", "-c", program, action, STATE_FOLDER]
 
 
 async def _read(archive: Path) -> AsyncGenerator[bytes]:

@@ -48,7 +48,9 @@ def test_every_archive_of_a_training_server_has_a_whole_checkpoint(tmp_path):
         while len(rounds) < 5:
             (copy := tmp_path / "copy").mkdir(exist_ok=True)
             archive = subprocess.run([*PROGRAM, "pack", str(volume)], capture_output=True, check=True).stdout
-            with subprocess.Popen([*PROGRAM, "unpack", str(copy)], stdin=subprocess.PIPE) as unpacking:
+            with subprocess.Popen(
+                [*PROGRAM, "unpack", str(copy), str(len(archive))], stdin=subprocess.PIPE
+            ) as unpacking:
                 unpacking.stdin.write(archive)
                 unpacking.stdin.flush()
                 assert unpacking.wait() == 0, "it ends although its input stays open"
