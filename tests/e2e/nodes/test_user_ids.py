@@ -96,7 +96,7 @@ def test_a_job_with_a_remote_site_gives_the_bytes_of_a_local_run(cluster, hub, f
         "both clients",
         lambda: job.pods(names.CLIENT) and far.cluster.admin.list(names.POD, remote_site.NAMESPACE, clients),
     )
-    assert users(cluster, SYSTEM) == {("fedjob-operator", ID), ("fedjob-gateway", ID), ("fedjob-test", ID)}
+    assert users(cluster, SYSTEM) == {("fedjob-operator", ID), ("gateway", ID), ("fedjob-test", ID)}
     assert users(cluster, TEAM) == {(names.SERVER, ID), (names.CLIENT, ID)}
     of_site = {("fedjob-site-operator", ID), ("fedjob-site-test", ID), (names.CLIENT, ID)}
     assert users(far.cluster, remote_site.NAMESPACE) == of_site
