@@ -49,7 +49,7 @@ runAsNonRoot: true
 seccompProfile: {type: RuntimeDefault}
 {{- range $name, $id := include "fedjob-site.ids" . | fromJson }}
 {{- if or (ne $name "fsGroup") (hasKey ($.Values.podSecurityContext | default dict) $name) }}
-{{ $name }}: {{ int64 $id }}
+{{ $name | quote }}: {{ int64 $id }}
 {{- end }}
 {{- end }}
 {{- end }}

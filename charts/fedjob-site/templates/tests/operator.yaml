@@ -34,7 +34,7 @@ spec:
         - {name: PYTHONDONTWRITEBYTECODE, value: "1"}
       {{- /* For rules that demand probes. The pod ends before they run. */}}
       {{- range list "startupProbe" "readinessProbe" "livenessProbe" }}
-      {{ . }}: {exec: {command: [python, -S, -c, pass]}, initialDelaySeconds: 600}
+      {{ . | quote }}: {exec: {command: [python, -S, -c, pass]}, initialDelaySeconds: 600}
       {{- end }}
       resources: {{- toYaml .Values.operator.resources | nindent 8 }}
       securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}

@@ -78,7 +78,7 @@ spec:
         - {name: PYTHONDONTWRITEBYTECODE, value: "1"}
       {{- /* For rules that demand probes. The pod ends before they run. */}}
       {{- range list "startupProbe" "readinessProbe" "livenessProbe" }}
-      {{ . }}: {exec: {command: [python, -S, -c, pass]}, initialDelaySeconds: 600}
+      {{ . | quote }}: {exec: {command: [python, -S, -c, pass]}, initialDelaySeconds: 600}
       {{- end }}
       resources: {{- toYaml .Values.resources | nindent 8 }}
       securityContext: {{- include "fedjob.containerSecurity" . | nindent 8 }}

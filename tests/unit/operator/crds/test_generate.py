@@ -36,6 +36,15 @@ def nodes(node: Any, path: str = "") -> Iterator[tuple[str, dict[str, Any]]]:
             yield from nodes(node[keyword], f"{path}[]")
 
 
+FREE_FORM = {
+    ".spec.workflow.customOptions",
+    # Copies of chart values, which a stricter schema could keep the operator from writing.
+    ".status.podDefaults.labels",
+    ".status.podDefaults.annotations",
+    ".status.podDefaults.securityContext",
+}
+
+
 @every_kind
 def test_a_schema_is_structural(resource: Resource) -> None:
     for path, node in nodes(schema(resource)):
@@ -43,7 +52,7 @@ def test_a_schema_is_structural(resource: Resource) -> None:
         assert typed != node.get("x-kubernetes-int-or-string", False), path
         assert not typed or node["type"] in ("object", "array", "string", "integer", "number", "boolean"), path
         assert not node.keys() & {"$ref", "$defs", "anyOf", "oneOf", "const", "title", "propertyNames"}, path
-        assert ("x-kubernetes-preserve-unknown-fields" in node) == (path == ".spec.workflow.customOptions"), path
+        assert ("x-kubernetes-preserve-unknown-fields" in node) == (path in FREE_FORM), path
 
 
 @every_kind
