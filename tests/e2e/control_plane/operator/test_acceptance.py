@@ -19,6 +19,7 @@ RULE: dict[str, Any] = {
 }
 MANUAL = {**RULE, "approval": "Manual"}
 WAIT = {"onQuorumLost": "Wait"}  # so that a refusal does not end the job
+ANY_SITE = {"type": "FedAvg", "rounds": 3, "quorum": 1}  # else no site gets pods while two have not accepted the job
 
 
 def decide(admin: Any, namespace: str, **spec: Any) -> None:
@@ -87,7 +88,7 @@ def asking(
     """A job with a ready server, whose sites wait for an approval."""
     decide(admin, namespace, rules=[MANUAL])
     start_operator()
-    job = submit(failurePolicy=WAIT, sites=sites)
+    job = submit(workflow=ANY_SITE, failurePolicy=WAIT, sites=sites)
     released(kubelet, job)
     until("both sites to need an approval", lambda: all_say(admin, namespace, "NeedsApproval"))
     return job
@@ -106,7 +107,7 @@ def test_nothing_of_a_job_comes_to_a_site_that_does_not_take_it(
 ) -> None:  # fmt: skip
     decide(admin, namespace, **policy)
     start_operator()
-    job = submit(failurePolicy=WAIT, sites=sites)
+    job = submit(workflow=ANY_SITE, failurePolicy=WAIT, sites=sites)
     released(kubelet, job)
     until(f"both sites to report {reason}", lambda: all_say(admin, namespace, reason))
     assert at_the_sites(admin, namespace) == {}
