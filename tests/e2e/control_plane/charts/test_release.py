@@ -79,7 +79,9 @@ def test_the_operator_of_a_site_comes_from_its_mirror(helm: Helm) -> None:
     values = f"operator.image.registry=a.example/team,operator.image.digest={digest}"
     option = f"--set-json=policy.pods.imageMirrors={json.dumps(mirrors)}"
     found = rendered(helm, str(ROOT / "charts/fedjob-site"), values, option)
-    assert images(found) == {f"m.example/team/fedjob-operator@{digest}"}
+    archive = f"--archive-image=a.example/team/fedjob-operator@{digest}"  # the operator applies the mirrors itself
+    assert archive in found
+    assert images(found.replace(archive, "")) == {f"m.example/team/fedjob-operator@{digest}"}
     assert re.search(r'imagePullSecrets:\s+- name: "login"', found)
 
 
