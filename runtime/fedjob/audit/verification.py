@@ -54,20 +54,30 @@ def verify(
     hashes = {entry.hash for entries in logs.chains.values() for entry in entries.values()} | {*after}
     problems += (Finding(f"head {head}", cut) for head in heads if head not in hashes)
     anchored = {name for name, entries in logs.chains.items() if any(each.hash in heads for each in entries.values())}
+    confirmed, lost, unchecked = _check_anchors(logs, hashes, all_clients=all_clients)
+    anchored |= confirmed
+    problems += lost
+    if unchecked:
+        notes.append(Finding("anchors", f"{plural(unchecked, 'anchor')} not checked, for lack of the clients' logs"))
+    last = tuple(entries[max(entries)].head for _, entries in sorted(logs.chains.items()))
+    return Verified(last, frozenset(anchored), tuple(problems), tuple(notes))
+
+
+def _check_anchors(logs: Logs, hashes: Collection[str], *, all_clients: bool) -> tuple[set[str], list[Finding], int]:
+    """Return the chains that anchors confirm, the problems of the others, and how many anchors could not be checked."""
+    confirmed: set[str] = set()
+    problems: list[Finding] = []
     unchecked = 0
     jobs = {_without_suffix(name) for name in logs.chains}
     for anchor, head in _anchors(logs):
         if head.hash in hashes:
-            anchored.add(head.chain)
+            confirmed.add(head.chain)
         elif all_clients or _without_suffix(head.chain) in jobs:
             said = f"entry {anchor.seq} of {anchor.chain} names entry {head.seq} with hash {head.hash}"
             problems.append(Finding(head.chain, f"truncated, rewritten or deleted: {said}"))
         else:
             unchecked += 1
-    if unchecked:
-        notes.append(Finding("anchors", f"{plural(unchecked, 'anchor')} not checked, for lack of the clients' logs"))
-    last = tuple(entries[max(entries)].head for _, entries in sorted(logs.chains.items()))
-    return Verified(last, frozenset(anchored), tuple(problems), tuple(notes))
+    return confirmed, problems, unchecked
 
 
 def find_incomplete(logs: Logs, after: Collection[str] = ()) -> list[Archive]:
