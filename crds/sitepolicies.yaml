@@ -513,9 +513,9 @@ spec:
                 properties:
                   claim:
                     description: 'PersistentVolumeClaim for the logs, with a folder for each SiteJob. With it, a client sends nothing that it
-                      cannot record, and images of fedjob 0.2.0 and earlier do not run. The operator archives its own log there. Default: pods.stateClaim,
-                      without these guarantees and without an archive; without either claim, the clients'' entries are only in the pods'' logs.
-                      Allowed: a DNS name of lower-case letters, digits, ''-'' and ''.''.'
+                      cannot record, and images of fedjob 0.2.0 and earlier do not run. The operator archives its own log there. Default: clients
+                      use pods.stateClaim without these guarantees, or else only their pods'' logs, and the operator creates the claim fj-audit-archive
+                      when it needs one. Allowed: a DNS name of lower-case letters, digits, ''-'' and ''.''.'
                     type: string
                     minLength: 1
                     maxLength: 253

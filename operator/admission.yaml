@@ -23,6 +23,8 @@ spec:
     expression: request.resource.resource == "secrets" && variables.written.metadata.name == "fedjob-site-key"
   - name: audit
     expression: request.resource.resource == "configmaps" && variables.written.metadata.name.matches("^fj-audit-[0-9]{6}$")
+  - name: auditArchive
+    expression: request.resource.resource == "persistentvolumeclaims" && variables.written.metadata.name == "fj-audit-archive"
   - name: ledger
     expression: request.resource.resource == "configmaps" && variables.written.metadata.name in ["fj-ledger", "fj-ledger-head"]
   validations:
@@ -36,7 +38,7 @@ spec:
     expression: >-
       variables.authority || variables.siteKey || request.resource.resource == "sitejobs" || request.operation == "DELETE"
       || variables.written.metadata.?ownerReferences.orValue([]).exists(o, o.apiVersion.startsWith("fedjob.dev/"))
-      || variables.audit || variables.ledger
+      || variables.audit || variables.auditArchive || variables.ledger
   - message: the only ConfigMaps that the operator may delete are those of an audit log
     expression: >-
       request.operation != "DELETE" || request.resource.resource != "configmaps"
@@ -100,23 +102,6 @@ spec:
       variables.containers.all(c, c.?envFrom.orValue([]).size() == 0 && c.?env.orValue([]).all(e, !has(e.valueFrom)
       || e.valueFrom.?fieldRef.?fieldPath.orValue("") == "status.podIP"
       || object.metadata.?labels[?"fedjob.dev/references"].orValue("") == "true"))
----
-# A missing SitePolicy counts before the match conditions do, so it must not refuse: a namespace could not be deleted.
-apiVersion: admissionregistration.k8s.io/v1
-kind: ValidatingAdmissionPolicy
-metadata: {name: fedjob-operator-archive}
-spec:
-  failurePolicy: Ignore
-  paramKind: {apiVersion: fedjob.dev/v1alpha1, kind: SitePolicy}
-  matchConstraints:
-    objectSelector: {matchLabels: {fedjob.dev/audit: "true"}}
-    resourceRules:
-    - {apiGroups: [""], apiVersions: [v1], operations: [DELETE], resources: [configmaps]}
-  matchConditions:
-  - {name: operator, expression: 'request.userInfo.username == "system:serviceaccount:fedjob-system:fedjob-operator"'}
-  validations:
-  - message: the operator may only delete from an audit log if the SitePolicy has audit.claim, where it keeps the archive
-    expression: params.spec.?audit.?claim.hasValue()
 ---
 # Selects only Jobs with the label, so that others do not require a SitePolicy.
 apiVersion: admissionregistration.k8s.io/v1

@@ -46,8 +46,8 @@ policy:
   # Sites of this cluster with which clients of the same job may connect directly (namespaces), and pinned keys
   # of other sites (keys). Empty: none.
   peers: {}
-  # Storage of the clients' audit logs and of the operator's archive (claim), such as an entry of `claims`. Empty: no
-  # archive; clients use `pods.stateClaim`, and without it only the logs of the pods.
+  # Storage of the clients' audit logs and of the operator's archive (claim), such as an entry of `claims`. Empty:
+  # clients use `pods.stateClaim`, or else only the logs of the pods, and the operator creates a claim when it needs one.
   audit: {}
   # Storage of each job's final model and of its script's files (claim), such as an entry of `claims`. Empty: the site
   # keeps neither.

@@ -8,8 +8,7 @@
 {{- $policy := $text | fromYaml }}
 {{- $name := printf "%s.%s" ($policy.metadata.name | replace "fedjob-operator" (include "fedjob.operator" $)) $.Release.Namespace }}
 {{- $binding := dict "policyName" $name "validationActions" (list "Deny") }}
-{{- $withoutParameter := ternary "Deny" "Allow" (eq $policy.spec.failurePolicy "Fail") }}
-{{- if $policy.spec.paramKind }}{{ $_ := set $binding "paramRef" (dict "name" "default" "parameterNotFoundAction" $withoutParameter) }}{{ end }}
+{{- if $policy.spec.paramKind }}{{ $_ := set $binding "paramRef" (dict "name" "default" "parameterNotFoundAction" "Deny") }}{{ end }}
 {{- $metadata := dict "name" $name "labels" $labels }}
 ---
 {{ dict "apiVersion" $policy.apiVersion "kind" $policy.kind "metadata" $metadata "spec" $policy.spec | toYaml }}

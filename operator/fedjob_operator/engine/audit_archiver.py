@@ -1,4 +1,4 @@
-"""The archiver of one site's audit log: a task that moves the oldest segments to the claim that the policy names.
+"""The archiver of one site's audit log: a task that moves the oldest segments to a claim of the site.
 
     read and verify the segments ──► a Job copies them ──► store the entry `archive` ──► delete them, and the Job
 
@@ -19,7 +19,7 @@ from fedjob.audit.archives import Archive
 from .. import names
 from ..controllers.audit import archive_job, archiving, segments
 from ..controllers.audit.archiving import Batch
-from ..controllers.audit.sightings import ArchiveSighting, required_claim
+from ..controllers.audit.sightings import ArchiveSighting
 from ..controllers.common.conditions import TRUE
 from ..kube.cache import POLICY_NAME, Store
 from ..kube.client import ApiError, Cluster
@@ -69,15 +69,16 @@ class Archiver:
 
     async def _archive_oldest(self, policy: Raw | None) -> bool:
         """Move the oldest segments to an archive if that is due and possible. Return whether it was."""
-        claim = required_claim(policy["spec"]) if policy is not None else None
-        numbers = archiving.choose(self._writer.numbers, await self._writer.find_oldest_needed()) if claim else []
-        if policy is None or claim is None or not numbers:
+        numbers = archiving.choose(self._writer.numbers, await self._writer.find_oldest_needed()) if policy else []
+        if policy is None or not numbers:
             await self._delete_job()
             return False
         batch, originals = await self._read(numbers)
         if not originals:
             return False
-        archive = batch.archive_on(claim)
+        archive = batch.archive_on(archiving.choose_claim(policy))
+        if archive.claim == archiving.DEFAULT_CLAIM:
+            await self._provide_default_claim()
         if not await self._copy(policy, await self._describe_job(policy, archive, batch.numbers)):
             return False
         self._writer.add(ArchiveSighting(archive))
@@ -104,6 +105,11 @@ class Archiver:
             uid, version = raw["metadata"]["uid"], raw["metadata"]["resourceVersion"]
             originals.append(Delete(names.CONFIG_MAP.name, self._namespace, name, uid, version))
         return batch, originals
+
+    async def _provide_default_claim(self) -> None:
+        # A quota would refuse the creation before the API server notices that the claim exists.
+        if await self._cluster.find(names.VOLUME_CLAIM, self._namespace, archiving.DEFAULT_CLAIM) is None:
+            await self._cluster.create(archiving.describe_default_claim(self._namespace))
 
     async def _describe_job(self, policy: Raw, archive: Archive, numbers: list[int]) -> Manifest:
         limit_ranges = await self._cluster.objects(names.LIMIT_RANGE, self._namespace)

@@ -8,7 +8,11 @@ import json
 import pytest
 import yaml
 
+from fedjob.api.limits import AUDIT_LIVE_SEGMENTS
+from fedjob.audit import SEGMENT_LABEL
 from fedjob_operator import names
+from fedjob_operator.controllers.audit import segments
+from harness.kubernetes.audit_log import store_old_segments
 from harness.kubernetes.cluster import installation, job_fixture, remote_site
 from harness.kubernetes.cluster.cluster import running
 from harness.kubernetes.cluster.installation import SYSTEM
@@ -105,6 +109,22 @@ def test_a_job_with_a_remote_site_gives_the_bytes_of_a_local_run(cluster, hub, f
     assert (job.run / "model.safetensors").stat().st_uid == ID
     far.paste(cluster, tmp_path, f"fedjob download stranger -n {TEAM} --output downloaded.safetensors")
     assert hashlib.sha256((tmp_path / "downloaded.safetensors").read_bytes()).hexdigest() == expected
+
+
+def test_a_site_archives_its_audit_log_on_a_claim_of_its_own_and_reads_it_back(far, tmp_path):
+    site, namespace = far.cluster, remote_site.NAMESPACE
+    operator = "app.kubernetes.io/name=fedjob-site-operator"
+    site.plane.kubectl("scale", "deployment/site-operator", "-n", namespace, "--replicas=0")
+    until("the operator to stop", lambda: not site.admin.list(names.POD, namespace, operator))
+    site.admin.call("DELETE", names.CONFIG_MAP.path(namespace), labelSelector=SEGMENT_LABEL)
+    hashes = store_old_segments(site.admin, namespace, AUDIT_LIVE_SEGMENTS.value)
+    site.plane.kubectl("scale", "deployment/site-operator", "-n", namespace, "--replicas=1")
+
+    until("32 segments to go", lambda: not site.admin.get(names.CONFIG_MAP, namespace, segments.name_of(32)), 180.0)
+    assert site.admin.get(names.VOLUME_CLAIM, namespace, "fj-audit-archive")["status"]["phase"] == "Bound"
+    far.paste(site, tmp_path, f"fedjob audit verify -n {namespace} --head {hashes[0]}")
+    shown = far.paste(site, tmp_path, f"fedjob audit show -n {namespace} -o json")
+    assert [json.loads(line)["hash"] for line in shown.splitlines()][: len(hashes)] == hashes
 
 
 def forbid_watches_of_pods(cluster, path):

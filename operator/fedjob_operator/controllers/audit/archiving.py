@@ -1,4 +1,4 @@
-"""Archiving of a log: which segments go into the next archive, and whether its copy has succeeded.  PURE"""
+"""Archiving of a log: which segments go to which claim, and whether their copy has succeeded.  PURE"""
 
 from __future__ import annotations
 
@@ -8,15 +8,20 @@ from dataclasses import dataclass, field, replace
 from typing import Final
 
 from fedjob.api.limits import AUDIT_LIVE_SEGMENTS
-from fedjob.audit import archives, chain
+from fedjob.audit import SEGMENT_PREFIX, archives, chain
 from fedjob.audit.archives import Archive, Span
 from fedjob.text.sanitize import one_line
 
-from ...resources.observed import BatchJob, Pod
+from ... import names
+from ...resources.observed import BatchJob, Pod, Raw
+from ...resources.plan import Manifest
 from ..common.conditions import TRUE, State
 from ..common.run import run_condition
 from . import segments
+from .sightings import required_claim
 
+DEFAULT_CLAIM: Final = f"{SEGMENT_PREFIX}archive"
+_DEFAULT_CLAIM_SIZE: Final = "1Gi"
 _SEGMENTS: Final = 32  # of an archive
 _DIGEST_DIGITS: Final = 12  # in the name of its file
 _STARTING: Final = ("Running", "Pending", "NotStarted")
@@ -32,6 +37,21 @@ def choose(numbers: Collection[int], oldest_needed: int) -> list[int]:
     """Return the segments for the next archive, none if too few are older than those that the writer needs."""
     old = sorted(number for number in numbers if number < oldest_needed)
     return old[:_SEGMENTS] if len(old) >= _SEGMENTS else []
+
+
+def choose_claim(policy: Raw) -> str:
+    """Return the claim for a site's archives. Never pods.stateClaim, which scripts can mount if it also holds data."""
+    return required_claim(policy["spec"]) or DEFAULT_CLAIM
+
+
+def describe_default_claim(namespace: str) -> Manifest:
+    """Return the claim that the operator creates for a site without audit.claim. Like the log, it has no owner."""
+    return {
+        "apiVersion": names.VOLUME_CLAIM.api_version,
+        "kind": names.VOLUME_CLAIM.name,
+        "metadata": {"name": DEFAULT_CLAIM, "namespace": namespace, "labels": {names.MANAGED_BY: names.MANAGER}},
+        "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": _DEFAULT_CLAIM_SIZE}}},
+    }
 
 
 @dataclass

@@ -30,8 +30,6 @@ def state(policy: Raw, health: AuditHealth) -> State:
     used = f"the operator's log has {health.segments} of {AUDIT_SEGMENTS.value} ConfigMaps"
     if health.not_archived:
         used += f", and cannot be archived: {health.not_archived}"
-    elif not required_claim(policy["spec"]):
-        used += "; set audit.claim, and the operator archives the oldest"
     if health.not_stored:
         runs = "scripts start unrecorded" if may_start_unrecorded(policy, health) else "no script starts"
         return State(FALSE, "AuditNotStored", f"cannot store the operator's log, and {runs}: {health.not_stored}")

@@ -47,11 +47,11 @@ AUDIT_SEGMENTS: Final = Limit(
 )
 AUDIT_LIVE_SEGMENTS: Final = Limit(
     _AUDIT,
-    "ConfigMaps of the operator's log at a site with `audit.claim`",
+    "ConfigMaps of the operator's log before it is archived",
     128,
     "objects",
     "They take space in etcd",
-    "The operator moves the oldest 32 to an archive on the claim",
+    "The operator moves the oldest 32 to a file on a claim of the site",
 )
 AUDIT_CARRIED: Final = Limit(
     _AUDIT,

@@ -245,8 +245,8 @@ class SiteAudit(Part):
         default=None,
         description="PersistentVolumeClaim for the logs, with a folder for each SiteJob. With it, a client sends "
         "nothing that it cannot record, and images of fedjob 0.2.0 and earlier do not run. The operator archives its own "
-        "log there. Default: pods.stateClaim, without these guarantees and without an archive; without either claim, "
-        "the clients' entries are only in the pods' logs.",
+        "log there. Default: clients use pods.stateClaim without these guarantees, or else only their pods' logs, and "
+        "the operator creates the claim fj-audit-archive when it needs one.",
     )
 
 

@@ -771,16 +771,16 @@ POLICY_CONDITIONS: Final[Mapping[str, Condition]] = {
                 "To keep them, set spec.audit.claim.",
             ),
             "AuditNotArchived": Reason(
-                "The operator cannot move old entries of its log to spec.audit.claim, so the log grows.",
+                "The operator cannot move old entries of its log to the archive, so the log grows.",
                 "See the message, and `kubectl describe job fj-audit-archive`.",
             ),
             "AuditNearlyFull": Reason(
                 "The operator's log has reached 80 % of its limit.",
-                "Set spec.audit.claim, or see the message for why archiving fails.",
+                "See the message for why archiving fails.",
             ),
             "AuditFull": Reason(
                 "The operator's log has reached its limit, and no script starts.",
-                "Set spec.audit.claim, or see the message for why archiving fails.",
+                "See the message for why archiving fails.",
             ),
             "AuditNotStored": Reason(
                 "The API server rejects a ConfigMap of the log, or has failed to store it for 10 s.",

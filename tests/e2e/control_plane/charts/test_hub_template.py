@@ -313,9 +313,8 @@ def test_what_the_operator_writes_is_bounded_for_the_releases_own_account(helm: 
     assert [b["policyName"] for b in bindings] == [p["metadata"]["name"] for p in policies]
     assert all(binding["validationActions"] == ["Deny"] for binding in bindings)
     assert [p["metadata"]["name"] for p in policies] == [
-        f"north-fedjob-operator-{part}.hub-1" for part in ("children", "secrets", "jobs", "archive", "references")
+        f"north-fedjob-operator-{part}.hub-1" for part in ("children", "secrets", "jobs", "references")
     ]
-    assert bindings[-2]["paramRef"] == {"name": "default", "parameterNotFoundAction": "Allow"}
     assert bindings[-1]["paramRef"] == {"name": "default", "parameterNotFoundAction": "Deny"}
     for policy, plain in zip(policies, source, strict=True):
         [condition] = policy["spec"]["matchConditions"]
@@ -412,7 +411,7 @@ def test_a_package_holds_what_the_links_lead_to(helm: Helm, tmp_path: Path) -> N
     rendered = yaml.safe_load_all(helm.run("template", "fedjob", str(archive)))
     kinds = [found["kind"] for found in rendered if found]
     assert kinds.count("CustomResourceDefinition") == 4
-    assert kinds.count("ValidatingAdmissionPolicy") == 6
+    assert kinds.count("ValidatingAdmissionPolicy") == 5
     assert "ClusterRole" in kinds
 
 

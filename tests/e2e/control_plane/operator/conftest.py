@@ -55,8 +55,7 @@ def grant_rights(admin: Kube, source: Path) -> None:
         metadata = {"name": policy["metadata"]["name"]}
         spec: dict[str, Any] = {"policyName": metadata["name"], "validationActions": ["Deny"]}
         if "paramKind" in policy["spec"]:  # the SitePolicy of the Job's own namespace
-            without = "Deny" if policy["spec"]["failurePolicy"] == "Fail" else "Allow"
-            spec["paramRef"] = {"name": "default", "parameterNotFoundAction": without}
+            spec["paramRef"] = {"name": "default", "parameterNotFoundAction": "Deny"}
         admin.call("POST", f"{ADMISSION}/validatingadmissionpolicybindings", {"metadata": metadata, "spec": spec})
 
 

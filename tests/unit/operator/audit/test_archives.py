@@ -143,4 +143,3 @@ def test_the_condition_names_what_keeps_a_log_from_being_archived():
     found = [status.state(with_claim, AuditHealth(count, not_archived=failure)) for count in (130, 410, 512)]
     assert [each.reason for each in found] == ["AuditNotArchived", "AuditNearlyFull", "AuditFull"]
     assert all(failure in each.message for each in found)
-    assert "set audit.claim" in status.state({"spec": {}}, AuditHealth(410)).message

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import collections
 import contextlib
+import gzip
 import itertools
 import json
 import os
@@ -11,7 +12,6 @@ import subprocess
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
-from datetime import UTC, datetime
 
 import pytest
 
@@ -20,15 +20,15 @@ from e2e.control_plane.operator.cli.test_audit import FIRST, Site
 from e2e.control_plane.operator.conftest import allow_all
 from e2e.control_plane.operator.test_acceptance import decide, say
 from fedjob.api.limits import AUDIT_LIVE_SEGMENTS
-from fedjob.audit import SEGMENT_LABEL, chain
+from fedjob.audit import SEGMENT_LABEL, archives
 from fedjob.audit.verification import verify
 from fedjob_operator import names
 from fedjob_operator.controllers.audit import archive_job, segments
-from fedjob_operator.controllers.audit.news import News
 from fedjob_operator.names import CLIENT, CONFIG_MAP, SERVER
 from fedjob_operator.resources.observed import condition
 from harness import releases
 from harness.kubernetes.api_proxy import Answer, Cut, Delay
+from harness.kubernetes.audit_log import store_old_segments
 from harness.kubernetes.control_plane import ADMIN, OPERATOR
 from harness.kubernetes.kube import RefusedError, until
 from harness.kubernetes.replica import LONG_LEASE
@@ -118,18 +118,6 @@ def run_archive_pod(admin, kubelet, claim, folder):
     kubelet.end(pod, done.returncode, done.stderr)
 
 
-def store_old_segments(admin, namespace, count):
-    """Store a log with one entry in each segment, and return the hashes."""
-    made = [segments.Segment(0, chain.Head("operator/a/1"))]
-    for number in range(1, count + 1):
-        segment = segments.Segment(number, made[-1].head, sealed=True)
-        made.append(segment.extended(datetime.now(UTC), [News("decision", {"job": f"old-{number}"})]))
-    with ThreadPoolExecutor(4) as pool:
-        bodies = (segments.manifest(namespace, each) for each in made[1:])
-        list(pool.map(lambda body: admin.call("POST", CONFIG_MAP.path(namespace), body), bodies))
-    return [each.head.hash for each in made[1:]]
-
-
 @pytest.mark.security
 def test_old_segments_move_to_the_claim_once_their_copy_is_verified_and_the_command_reads_both(
     site, admin, plane, start_operator, kubelet, proxy, fedjob, node, tmp_path
@@ -137,8 +125,6 @@ def test_old_segments_move_to_the_claim_once_their_copy_is_verified_and_the_comm
     namespace, claim = site.namespace, tmp_path / "claim"
     hashes = store_old_segments(admin, namespace, AUDIT_LIVE_SEGMENTS.value + 4)
     admin.create(CONFIG_MAP, namespace, "fj-code", metadata={"labels": segments.LABELS})
-    with pytest.raises(RefusedError, match=r"has audit\.claim"):
-        plane.user(OPERATOR).delete(CONFIG_MAP, namespace, FIRST)
     bounds = [{"type": "Container", "min": {"cpu": "250m"}}]
     admin.create(names.LIMIT_RANGE, namespace, "least", spec={"limits": bounds})
     storage = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
@@ -192,8 +178,24 @@ def test_old_segments_move_to_the_claim_once_their_copy_is_verified_and_the_comm
     shown = audit("show", "-ojson", "--event=decision", code=1)
     assert f"archive {oldest.name} on the claim logs: missing" in shown.stderr
     assert [json.loads(line)["hash"] for line in shown.stdout.splitlines()] == hashes[3:]
+    assert [raw["metadata"]["name"] for raw in admin.list(names.VOLUME_CLAIM, namespace)] == ["logs"]
 
-    admin.delete(names.SITE_POLICY, namespace, "default")  # the fixture deletes the log without it
+
+def test_a_site_without_a_claim_gets_one_for_its_archive(site, admin, start_operator, kubelet, tmp_path):
+    namespace, claim = site.namespace, tmp_path / "claim"
+    (claim / "audit" / "_operator").mkdir(parents=True)
+    hashes = store_old_segments(admin, namespace, AUDIT_LIVE_SEGMENTS.value)
+    start_operator()
+    run_archive_pod(admin, kubelet, claim, tmp_path)
+    until("the Job to go", lambda: not admin.get(names.JOB, namespace, archive_job.NAME))
+
+    (made,) = admin.list(names.VOLUME_CLAIM, namespace)
+    assert (made["metadata"]["name"], made["metadata"].get("ownerReferences")) == ("fj-audit-archive", None)
+    (archive,) = archives.named_in(site.logs().entries())
+    assert archive.claim == "fj-audit-archive"
+    lines = gzip.decompress((claim / "audit" / "_operator" / archive.file).read_bytes()).splitlines()
+    assert [json.loads(line)["hash"] for line in lines] == hashes[:32]
+    assert not admin.get(CONFIG_MAP, namespace, segments.name_of(32))
 
 
 def test_the_log_of_the_last_release_continues(site, admin, start_operator, kubelet, tmp_path):

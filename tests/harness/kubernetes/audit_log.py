@@ -1,0 +1,23 @@
+"""An operator's audit log that is long enough to be archived."""
+
+from __future__ import annotations
+
+from concurrent.futures import ThreadPoolExecutor
+from datetime import UTC, datetime
+
+from fedjob.audit import chain
+from fedjob_operator.controllers.audit import segments
+from fedjob_operator.controllers.audit.news import News
+from fedjob_operator.names import CONFIG_MAP
+
+
+def store_old_segments(admin, namespace, count):
+    """Store a log with one entry in each segment, and return the hashes."""
+    made = [segments.Segment(0, chain.Head("operator/a/1"))]
+    for number in range(1, count + 1):
+        segment = segments.Segment(number, made[-1].head, sealed=True)
+        made.append(segment.extended(datetime.now(UTC), [News("decision", {"job": f"old-{number}"})]))
+    with ThreadPoolExecutor(4) as pool:
+        bodies = (segments.manifest(namespace, each) for each in made[1:])
+        list(pool.map(lambda body: admin.call("POST", CONFIG_MAP.path(namespace), body), bodies))
+    return [each.head.hash for each in made[1:]]
