@@ -167,7 +167,7 @@ class Writer:
                 log.warning("cannot store the audit log; retrying", extra=facts)
             self.error = error
             pause_seconds = RETRY_SECONDS if error.refused else pause_seconds
-            await asyncio.sleep(max(pause_seconds * random.uniform(0.8, 1.2), min(error.retry_after, RETRY_SECONDS)))
+            await asyncio.sleep(max(pause_seconds * random.uniform(1.0, 1.2), min(error.retry_after, RETRY_SECONDS)))
             pause_seconds = min(2 * pause_seconds, RETRY_SECONDS)
 
     # -------------------------------------------------------------------------------------------------- within
