@@ -28,6 +28,7 @@ _KEYS: Final = "no job shows it: tests/e2e/control_plane/operator/test_site_keys
 _DELETION: Final = "it takes several steps: tests/e2e/control_plane/operator/test_deletion.py"
 _AUDIT: Final = "it concerns no job: tests/e2e/control_plane/operator/cli/test_audit.py"
 _LEDGER: Final = "a job shows it as LedgerNotReady: tests/unit/policy/test_budgets.py"
+_TURNS: Final = "it takes a second job: tests/e2e/nodes/test_turns.py"
 _TRACKER: Final = "it holds up no job: tests/e2e/nodes/test_tracking.py"
 _INITIAL: Final = "it takes a file or a second job: tests/e2e/nodes/test_initial_model.py"
 _SOURCE: Final = "it takes a second job: tests/unit/operator/federatedjob/test_initial_model.py"
@@ -41,7 +42,7 @@ NOT_HERE: Final = {
     Told("FederatedJob", "Failed", "InitialModelInvalid"): _INITIAL,
     Told("FederatedJob", "Accepted", "InitialJobNotFound"): _INITIAL,
     Told("FederatedJob", "Accepted", "InitialJobUnusable"): _SOURCE,
-    Told("FederatedJob", "SitesAvailable", "WaitingForSite"): "it takes a second job: tests/e2e/nodes/test_turns.py",
+    **{Told("FederatedJob", "SitesAvailable", reason): _TURNS for reason in JOB_CONDITIONS["SitesAvailable"].reasons},
     admitted("CopyingModel"): _SOURCE,
     admitted("CopyFailed"): _SOURCE,
     **{Told("SitePolicy", "ChecksValid", reason): _CHECKS for reason in POLICY_CONDITIONS["ChecksValid"].reasons},
