@@ -20,6 +20,7 @@ import yaml
 from kubernetes.aio.client import ApiClient, Configuration
 from kubernetes.aio.config import ConfigException, load_incluster_config, load_kube_config
 
+from . import impersonation
 from .errors import ApiFailure, ClusterError, StreamCut, Unreachable, unreachable
 
 APPLY = "application/apply-patch+yaml"  # JSON is YAML
@@ -46,6 +47,14 @@ class Where:
     kubeconfig: Path | None = None
     context: str | None = None
     namespace: str | None = None
+
+
+@dataclass(frozen=True)
+class _Login:
+    """namespace: of the context. headers: for every request, beside the credentials."""
+
+    namespace: str
+    headers: Sequence[tuple[str, str]] = ()
 
 
 @dataclass(frozen=True)
@@ -78,7 +87,7 @@ class Connection:
     Methods raise ApiFailure for an HTTP error and Unreachable if there is no response.
     """
 
-    def __init__(self, client: ApiClient, namespace: str, log_in: Callable[[], Awaitable[str]]) -> None:
+    def __init__(self, client: ApiClient, namespace: str, log_in: Callable[[], Awaitable[object]]) -> None:
         self._client = client
         self._log_in = log_in
         self._logged_in_at = time.monotonic()
@@ -93,6 +102,10 @@ class Connection:
     def server(self) -> str:
         """The API server's address."""
         return str(self._client.configuration.host)
+
+    def add_headers(self, headers: Sequence[tuple[str, str]]) -> None:
+        """Send headers with every request. A name may occur several times."""
+        self._session().headers.extend(headers)
 
     async def call(
         self,
@@ -260,35 +273,39 @@ async def connected(where: Where) -> AsyncIterator[Connection]:
     """Connect to a cluster. Raises ClusterError if the kubeconfig or the context cannot be used."""
     configuration = Configuration()
 
-    def log_in() -> Awaitable[str]:
+    def log_in() -> Awaitable[_Login]:
         return _configure(where, configuration)
 
     try:
-        namespace = await log_in()
+        login = await log_in()
     except (ConfigException, yaml.YAMLError, OSError, ValueError) as e:
         raise ClusterError(_no_cluster(where, e)) from e
     configuration.connection_pool_maxsize = 0  # unlimited: following logs takes one connection per container
     client = ApiClient(configuration)
     try:
-        yield Connection(client, where.namespace or namespace, log_in)
+        connection = Connection(client, where.namespace or login.namespace, log_in)
+        connection.add_headers(login.headers)
+        yield connection
     finally:
         await client.close()
 
 
-async def _configure(where: Where, configuration: Configuration) -> str:
-    """Fill in `configuration` and return the context's namespace.
+async def _configure(where: Where, configuration: Configuration) -> _Login:
+    """Fill in `configuration`, and return the settings of the context that it has no field for.
 
     Raises ConfigException, and the errors of reading the file.
     """
     named = str(where.kubeconfig or os.environ.get("KUBECONFIG") or "")
     if not named and not _USUAL.exists() and _IN_CLUSTER_NAMESPACE.exists():
         load_incluster_config(client_configuration=configuration)
-        return _IN_CLUSTER_NAMESPACE.read_text(encoding="utf-8").strip()
+        return _Login(_IN_CLUSTER_NAMESPACE.read_text(encoding="utf-8").strip())
     paths = named or str(_USUAL)
     if not any(Path(path).expanduser().exists() for path in paths.split(os.pathsep) if path):
         raise ConfigException("no such file")
     loader = await load_kube_config(paths, where.context, configuration, persist_config=False)
-    return str(loader.current_context["context"].get("namespace") or "default")
+    namespace = str(loader.current_context["context"].get("namespace") or "default")
+    user = loader._user.value if loader._user is not None else {}
+    return _Login(namespace, impersonation.build_headers(user))
 
 
 def _no_cluster(where: Where, error: Exception) -> str:

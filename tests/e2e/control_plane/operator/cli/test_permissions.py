@@ -276,3 +276,17 @@ def test_a_users_name_stays_a_name(plane: ControlPlane, namespace: str, tmp_path
     grant(plane, remedy(parse_denial(refused.value.message)), tmp_path)
     assert kube.list(names.POD, namespace) == []
     assert not list(tmp_path.iterdir())
+
+
+@pytest.mark.security
+def test_a_kubeconfig_that_impersonates_a_user_has_only_that_users_rights(plane, namespace, fedjob, tmp_path):
+    def get_jobs(fields, code):
+        content = yaml.safe_load(plane.kubeconfig(ADMIN).read_text())
+        content["users"][0]["user"] |= fields
+        (tmp_path / "as.yaml").write_text(yaml.safe_dump(content))
+        return fedjob("get", "-n", namespace, "--kubeconfig", "as.yaml", where=False, code=code).stderr
+
+    user = {"as": "auditor", "as-uid": "7", "as-user-extra": {"example.org/scopes": ["read"]}}
+    assert "--user=auditor" in get_jobs(user, code=3)
+    get_jobs({**user, "as-groups": ["first", "system:masters", "last"]}, code=0)
+    assert "need the name of a user" in get_jobs({"as-groups": ["first"]}, code=3)
