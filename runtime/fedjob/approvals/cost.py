@@ -6,6 +6,7 @@ to the ledger. A figure that they lack is None, never 0.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import dataclass
 
 from ..api import PolicySpec, SiteJobSpec
@@ -29,6 +30,26 @@ class Cost:
     spent: float | None
     total: float | None
     is_charged: bool | None
+
+
+@dataclass(frozen=True)
+class UnchargedJob:
+    """An accepted job that is charged when its script starts. job: NAMESPACE/NAME. epsilon: of that job alone."""
+
+    job: str
+    epsilon: float
+
+
+def find_uncharged(job: StoredJob, budget: str, others: Iterable[StoredJob]) -> tuple[UnchargedJob, ...]:
+    """Return the other jobs that may be charged to a budget before this one."""
+    found = []
+    for other in others:
+        quoted: Raw = other.status.get("budget") or {}
+        is_accepted = other.condition("Accepted").get("status") == "True"
+        may_start = is_accepted and not other.has_ended and not other.is_remote
+        if may_start and other.name != job.name and quoted.get("name") == budget and not quoted["charged"]:
+            found.append(UnchargedJob(other.job, quoted["cost"]))
+    return tuple(found)
 
 
 def read_cost(job: StoredJob, policy: StoredPolicy) -> Cost | None:

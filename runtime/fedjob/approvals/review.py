@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from datetime import datetime
 from typing import Final
@@ -15,7 +16,7 @@ from ..policy.decision import Decision
 from ..policy.explanation import Finding
 from ..text.reveal import count_hidden, split_lines
 from .changes import Changes, find_changes
-from .cost import Cost, read_cost
+from .cost import Cost, UnchargedJob, find_uncharged, read_cost
 from .outbound import Outbound, describe_outbound
 from .settings import Setting, list_settings
 from .state import State, Submitter, decide_without_person, identify_submitter, read_state
@@ -106,6 +107,7 @@ class Review(Summary):
     declared_records: the number of records at this site, for which the job sets its noise.
     changes: since `state.decided`; None if there are none, or if they are unknown. findings: of each limit and rule of
     the policy. settings: together with `code.files`, everything that the digest covers.
+    uncharged_jobs: others under the same budget, which `cost` does not include.
     """
 
     rounds: int
@@ -119,6 +121,7 @@ class Review(Summary):
     changes: Changes | None
     findings: tuple[Finding, ...]
     settings: tuple[Setting, ...]
+    uncharged_jobs: tuple[UnchargedJob, ...]
 
 
 def summarize(job: StoredJob, policy: StoredPolicy, now: datetime) -> Summary:
@@ -126,13 +129,14 @@ def summarize(job: StoredJob, policy: StoredPolicy, now: datetime) -> Summary:
     return _summarize(job, policy, decide_without_person(job, policy.spec, now), now)
 
 
-def review(job: StoredJob, policy: StoredPolicy, now: datetime) -> Review:
-    """Return the full description of a job. Raises UnreadableError."""
+def review(job: StoredJob, policy: StoredPolicy, now: datetime, others: Iterable[StoredJob] = ()) -> Review:
+    """Return the full description of a job. others: the site's jobs. Raises UnreadableError."""
     spec = job.spec
     trainer = spec.trainer
     undecided = decide_without_person(job, policy.spec, now)
+    summary = _summarize(job, policy, undecided, now)
     return Review(
-        **vars(_summarize(job, policy, undecided, now)),
+        **vars(summary),
         rounds=spec.workflow.rounds,
         sites=spec.sites,
         server_address=spec.server.address,
@@ -144,6 +148,7 @@ def review(job: StoredJob, policy: StoredPolicy, now: datetime) -> Review:
         changes=find_changes(job),
         findings=_explain(spec, policy.spec, undecided),
         settings=list_settings(spec),
+        uncharged_jobs=find_uncharged(job, summary.cost.budget, others) if summary.cost else (),
     )
 
 

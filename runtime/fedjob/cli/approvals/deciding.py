@@ -233,8 +233,16 @@ def _describe_verdict(request: Request, outcome: Outcome) -> tuple[str, int]:
             EXIT_CLUSTER,
         )
     if outcome.decision == "Approved" and state.reason == ACCEPTED:
-        ended = "; the job has ended, so it runs only if its author resumes it" if state.has_ended else ""
-        return f"the site's operator accepts the job: {message}{ended}", 0
+        return f"the site's operator accepts the job: {message}{_describe_proviso(summary)}", 0
     if outcome.decision == "Denied" or state.reason in (NEEDS_APPROVAL, DENIED):
         return f"the decision is not in force; the site's operator reports {state.reason}: {message}", EXIT_CLUSTER
     return f"the site's operator refuses the job despite the approval: {state.reason}: {message}", EXIT_REFUSED
+
+
+def _describe_proviso(summary: Summary) -> str:
+    """Return what may still keep an accepted job from running, "" if nothing does."""
+    if summary.state.has_ended:
+        return "; the job has ended, so it runs only if its author resumes it"
+    if summary.cost is not None and not summary.cost.is_charged:
+        return "; this reserves no privacy budget, so the job is refused if others spend too much before it starts"
+    return ""

@@ -289,6 +289,11 @@ def _add_cost(page: Page, review: Review) -> None:
         return
     page.add_row("This job", f"{epsilon}, charged in full before its script starts, and never refunded")
     page.add_row("With this job", _describe_total(cost))
+    uncharged = [
+        f"{each.job}, ε {shown(each.epsilon)}: accepted, and charged when its script starts"
+        for each in review.uncharged_jobs
+    ]
+    page.add_rows("NOT INCLUDED", uncharged)
 
 
 def _describe_total(cost: Cost) -> str:

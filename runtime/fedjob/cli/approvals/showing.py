@@ -138,8 +138,9 @@ async def read_review(cluster: Connection, *, name: str) -> tuple[StoredJob, Rev
     """Return the SiteJob with this name, and its description. Raises ClusterError."""
     job = await site.find_job(cluster, name)
     policy = await site.get_policy(cluster)
+    others = [each async for each in site.list_jobs(cluster) if "budget" in each.status]
     try:
-        return job, review(job, policy, site.read_time(cluster))
+        return job, review(job, policy, site.read_time(cluster), others)
     except UnreadableError as e:
         raise ClusterError(f"cannot read the SiteJob {job.name}: {e}") from None
 

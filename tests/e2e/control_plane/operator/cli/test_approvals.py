@@ -264,10 +264,14 @@ def test_an_approval_overrides_neither_a_budget_nor_the_policy(site: Site, start
         "budget": "patients", "limit": 3.5, "delta": 1e-5, "spent": 0, "isCharged": False,
         "epsilon": pytest.approx(3, abs=0.01), "total": pytest.approx(3, abs=0.01),
     }  # fmt: skip
-    site.run("approve", "first", "--digest", first["digest"], PATIENT)
+    assert "reserves no privacy budget" in site.run("approve", "first", "--digest", first["digest"], PATIENT).stdout
+    uncharged = [{"job": f"{site.namespace}/first", "epsilon": pytest.approx(3, abs=0.01)}]
+    assert (site.view("second")["unchargedJobs"], site.view("first")["unchargedJobs"]) == (uncharged, [])
+    assert "NOT INCLUDED" in site.run("approvals", "second").stdout
     site.kubelet.run(SERVER, 1)
     site.kubelet.run(CLIENT, 1)
     until("the charge", lambda: site.view("second")["cost"]["spent"])
+    until("the status of the charged job", lambda: not site.view("second")["unchargedJobs"])
 
     second = "approve", "second", "--digest", site.view("second")["digest"], PATIENT
     assert "refuses the job despite the approval" in site.run(*second, "--lift-denial", code=1).stderr
