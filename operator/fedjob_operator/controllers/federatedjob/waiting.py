@@ -124,7 +124,28 @@ def _take_turns(context: Context, memory: PersistedState, job: Standing) -> Wait
             wait = replace(wait, has_server=True, again=soonest(wait.again, seconds_left))
         return replace(wait, sites_until_release=_find_active_sites(context))
 
+    if job.is_stuck and not turn.pauses_deadlines and memory.running_at is None:
+        return _await_repair(context, memory, job, wait)
+
     wait = replace(wait, can_train=not job.is_stuck and not turn.pauses_deadlines)
+    return _start_pods(context, memory, job, wait)
+
+
+def _await_repair(context: Context, memory: PersistedState, job: Standing, wait: Wait) -> Wait:
+    """Return what a job may keep whose first round lacks a site, for a cause that is not another job.
+
+    It fails at its start deadline, which may be hours away. After the idle time, only the sites that it lacks keep their
+    pods, which show when the cause is gone.
+    """
+    seconds_left = context.settings.server_idle_seconds - memory.active_seconds(context.now)
+    if seconds_left > 0:
+        return _start_pods(context, memory, job, replace(wait, again=soonest(wait.again, seconds_left)))
+    lacking = (each.site for each in job.placements if each.has_fault or each.shortage is not None)
+    return replace(wait, sites_until_release=frozenset(lacking))
+
+
+def _start_pods(context: Context, memory: PersistedState, job: Standing, wait: Wait) -> Wait:
+    """Return what a job may keep that asks for its server and all its sites."""
     if job.names_queue:
         # A queue admits only Jobs that exist, so the sites come first, and the server follows the first admission.
         is_admitted = any(each.works or each.has_fault for each in job.placements)
@@ -132,4 +153,5 @@ def _take_turns(context: Context, memory: PersistedState, job: Standing) -> Wait
         return replace(wait, has_server=memory.released or is_admitted, sites_until_release=everywhere)
     if job.turn in (FALSE, UNKNOWN):  # the pods that it has waited for stay while its server starts
         return replace(wait, has_server=True, sites_until_release=_find_active_sites(context))
-    return replace(wait, has_server=True)
+    repaired = frozenset(placement.site for placement in job.placements if placement.occupies)
+    return replace(wait, has_server=True, sites_until_release=repaired & _find_active_sites(context))

@@ -277,6 +277,33 @@ def test_a_job_that_can_never_fit_fails_with_its_cause_and_holds_up_no_other(sit
     assert status["sites"][0]["reason"] == ("QuotaExceeded" if sites.by_quota else "Unschedulable")
 
 
+@pytest.mark.parametrize("is_repaired", [False, True])
+def test_a_job_that_does_not_fit_one_site_frees_the_others_long_before_its_deadline(sites, is_repaired):
+    sites.gpus["b"] = 0
+    sites.submit("stuck", "ab", startDeadlineSeconds=86_400)
+    sites.run()
+    sites.submit("fits", "a")
+    sites.run()
+    assert sites.holders() == [("stuck", "a")]
+    sites.wait(timedelta(seconds=600))
+    sites.run()
+    assert (sites.holders(), sites.find_server("stuck")) == ([("fits", "a")], None)
+    assert sites.state("stuck") == ("QuotaExceeded" if sites.by_quota else "Unschedulable")
+    sites.finish("fits")
+    sites.run()
+    assert sites.holders() == []
+
+    if is_repaired:
+        sites.gpus["b"] = 1
+        sites.run(10)
+        assert sites.state("stuck") == "Training"
+    else:
+        sites.wait(timedelta(days=1))
+        status = sites.world.status(sites.keys["stuck"])
+        assert status["failure"] == "StartDeadlineExceeded"
+        assert GPU in next(each["message"] for each in status["conditions"] if each["type"] == "Failed")
+
+
 def test_a_job_fails_with_its_cause_if_the_site_stays_full_without_other_jobs(sites):
     sites.submit("trains", "a")
     sites.run()
