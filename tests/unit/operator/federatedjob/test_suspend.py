@@ -50,6 +50,21 @@ def test_resuming_before_the_server_stops_keeps_the_attempt(world: Any) -> None:
     assert world.condition(key, "Failed")[0] == "False"
 
 
+def test_a_job_that_is_suspended_in_its_last_round_delivers_its_model_and_completes(world):
+    key = world.submit()
+    world.up(key)
+    world.edit(key, suspend=True)
+    world.settle()
+    world.report(key, "Complete", completed=3)
+    world.settle()
+    assert (len(world.live_servers()), len(world.jobs(CLIENT))) == (1, 2)
+    world.end_pod(world.pods(SERVER)[0], 0)
+    world.settle()
+    assert world.condition(key, "Complete") == ("True", "RoundsCompleted")
+    assert (world.status(key)["state"], world.status(key)["attempt"]) == ("Complete", 1)
+    assert world.condition(key, "Suspended")[0] == "False"
+
+
 def test_an_overlong_round_is_interrupted(world: Any) -> None:
     key = world.submit(workflow={"type": "FedAvg", "rounds": 3, "roundTimeoutSeconds": 100})
     world.up(key)

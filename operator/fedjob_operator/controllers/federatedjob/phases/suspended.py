@@ -13,7 +13,19 @@ from .... import names
 from ....resources.plan import Manifest, Plan
 from ...common.conditions import FALSE, TRUE, State
 from ...common.diff import soonest
-from .. import absences, acceptance, assignments, persisted, server_certificate, server_jobs, sites, tracking
+from .. import (
+    absences,
+    acceptance,
+    assignments,
+    delivery,
+    outcome,
+    persisted,
+    server_certificate,
+    server_jobs,
+    server_run,
+    sites,
+    tracking,
+)
 from ..context import Context
 from ..manifests import server as server_manifests
 from ..persisted import PersistedState
@@ -25,6 +37,8 @@ _CAUSE: Final = "spec.suspend is true"
 
 def plan(context: Context, memory: PersistedState, accepted: State) -> Plan:
     """Return the plan for a suspended job."""
+    if completion := _complete(context, memory, accepted):
+        return completion
     memory = persisted.suspended(memory, context.now)
     views = sites.without_pods(sites.views(context.spec, context.seen, context.completed_rounds))
     accepted = acceptance.check_server(context, memory) or accepted
@@ -35,15 +49,29 @@ def plan(context: Context, memory: PersistedState, accepted: State) -> Plan:
     return _stop_pods(context, facts)
 
 
+def _complete(context: Context, memory: PersistedState, accepted: State) -> Plan | None:
+    """Return the plan that completes a job whose open round was its last, None if its server has no such result."""
+    step = server_run.step(memory.server, context.seen, context.spec, context.completed_rounds, context.now)
+    if step.verdict is None or not step.verdict.complete:
+        return None
+    memory = persisted.resumed(memory, context.now, active=True)  # within the same attempt
+    views = sites.views(context.spec, context.seen, context.completed_rounds)
+    facts = replace(context.gather_facts(memory, accepted), server=step.ready, views=views)
+    return outcome.record(context, facts, step.verdict)
+
+
 def _seconds_to_finish_round(context: Context, memory: PersistedState) -> float:
     """Return the seconds that the open round has left, 0 or less if there is no round to wait for."""
     assert memory.suspended_since is not None
-    if context.reported_state != "Running" or not server_jobs.find_active(context):
+    if not server_jobs.find_active(context):
         return 0.0
-    if not any(pod.ready and pod.run == memory.server.run for pod in context.seen.pods):
-        return 0.0  # only a ready server learns of the suspension
     elapsed = (context.now - memory.suspended_since).total_seconds()
-    return context.round_seconds + _ROUND_END_SLACK_SECONDS - elapsed
+    seconds_left = context.round_seconds + _ROUND_END_SLACK_SECONDS - elapsed
+    if delivery.has_begun(context.progress, memory.attempt):
+        return seconds_left + context.spec.delivery_seconds
+    # Only a ready server learns of the suspension.
+    is_ready = any(pod.ready and pod.run == memory.server.run for pod in context.seen.pods)
+    return seconds_left if is_ready and context.reported_state == "Running" else 0.0
 
 
 def _let_round_finish(context: Context, facts: StatusInput, seconds_left: float) -> Plan:
