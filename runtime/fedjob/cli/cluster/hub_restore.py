@@ -86,17 +86,31 @@ async def _restore_all(cluster: Connection, backup: Backup, folder: Path, output
     await _check_namespaces(cluster, backup)
     await _check_authority(cluster, backup)
 
-    for site in backup.sites:
-        await _restore_site(cluster, site)
-    jobs = [await _restore_job(cluster, saved, folder) for saved in backup.jobs]
-    # Last, because remote sites cannot connect without it: a hub that lacks their registration would stop their jobs.
-    await _ensure(cluster, SECRET, backup_contents.restored_authority(backup.authority, cluster.namespace))
+    try:
+        jobs = await _restore_objects(cluster, backup, folder)
+    except (ApiFailure, ClusterError):
+        say("the restore is incomplete; keep the operator stopped, fix the error below, and run it again", err=True)
+        raise
 
-    print_summary(backup, output, f"restored {{}} as of {one_line(backup.time)}")
+    print_summary(backup, output, f"the hub has {{}} of the backup of {one_line(backup.time)}")
     for job in jobs:
         if job["spec"].get("suspend"):
-            say(f"once the operator runs, continue with: {call('resume', job)}", err=True)
+            say(f"with the operator running, continue with: {call('resume', job)}", err=True)
     return 0
+
+
+async def _restore_objects(cluster: Connection, backup: Backup, folder: Path) -> list[Raw]:
+    """Create what the cluster lacks, and return the jobs."""
+    for site in backup.sites:
+        await _restore_site(cluster, site)
+    # All claims come first: the pod that fills an old job's volume may need the settings that a newer one records.
+    jobs = [await _ensure(cluster, FEDERATED_JOB, backup_contents.restored_job(saved)) for saved in backup.jobs]
+    claims = [await _restore_claim(cluster, saved) for saved in backup.jobs]
+    for saved, job, claim in zip(backup.jobs, jobs, claims, strict=True):
+        await _fill_volume(cluster, saved, job, claim, folder)
+    # Last, because remote sites cannot connect without it: a hub that lacks their registration would stop their jobs.
+    await _ensure(cluster, SECRET, backup_contents.restored_authority(backup.authority, cluster.namespace))
+    return jobs
 
 
 async def _check_definitions(cluster: Connection) -> None:
@@ -140,18 +154,23 @@ async def _restore_site(cluster: Connection, saved: Raw) -> None:
     await cluster.call("PATCH", path, what, query=[("fieldManager", _OPERATOR_MANAGER)], body=enrolment, content=APPLY)
 
 
-async def _restore_job(cluster: Connection, saved: SavedJob, folder: Path) -> Raw:
-    """Create a job and its claim, and fill the volume. Return the job."""
-    job = await _ensure(cluster, FEDERATED_JOB, backup_contents.restored_job(saved))
-    name = f"{job['metadata']['namespace']}/{job['metadata']['name']}"
+async def _restore_claim(cluster: Connection, saved: SavedJob) -> Raw | None:
+    """Return the claim of a job, None if the backup lacks its volume."""
     if saved.volume is None:
+        return None
+    return await _ensure(cluster, VOLUME_CLAIM, backup_contents.restored_claim(saved))
+
+
+async def _fill_volume(cluster: Connection, saved: SavedJob, job: Raw, claim: Raw | None, folder: Path) -> None:
+    """Copy the saved files of a job to its volume, unless that has them."""
+    name = f"{job['metadata']['namespace']}/{job['metadata']['name']}"
+    if saved.volume is None or claim is None:
         if backup_contents.has_trained(saved.job):
             say(f"{name}: the backup lacks its volume; the job waits for it", err=True)
-        return job
-    claim = await _ensure(cluster, VOLUME_CLAIM, backup_contents.restored_claim(saved))
+        return
     if RESTORING_ANNOTATION not in (claim["metadata"].get("annotations") or {}):
         say(f"{name}: its volume exists, and stays as it is", err=True)
-        return job
+        return
     say(f"restoring the volume of {name}", err=True)
     async with VolumeTarget(cluster, _as_adopter(job, claim)) as volume:
         await volume.fill(folder / saved.volume.file, saved.volume.size)
@@ -160,7 +179,6 @@ async def _restore_job(cluster: Connection, saved: SavedJob, folder: Path) -> Ra
     await cluster.call(
         "PATCH", path, f"release the volume of {name} (patch persistentvolumeclaims)", body=body, content=MERGE
     )
-    return job
 
 
 def _as_adopter(job: Raw, claim: Raw) -> Raw:

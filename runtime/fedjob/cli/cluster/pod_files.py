@@ -153,8 +153,7 @@ class Volume:
             raise ClusterError(f"volume {claim['name']} does not record the server's image; name one with --image")
         owner = self.job["metadata"]
         purpose = Purpose(claim["name"], owner["name"], job_uid(self.job), writes=self.writes, owner_uid=owner["uid"])
-        own, newest = await self._template(notes, query), await self._newest_template()
-        templates = [own, newest] if newest and newest != own else [own]
+        templates = reader_pod.choose_templates([await self._template(notes, query), *await self._other_templates()])
         ranges = await self._list(LIMIT_RANGE)
         pods = [pod for template in templates for pod in reader_pod.candidates(purpose, image, template, ranges)]
         share = None if self.writes else self._share_reader
@@ -169,13 +168,12 @@ class Volume:
         jobs = sorted(await self._list(JOB, query), key=_creation_time)
         return jobs[-1]["spec"]["template"] if jobs else reader_pod.former_template(self.job, notes)
 
-    async def _newest_template(self) -> Mapping[str, Any]:
-        """Return the template of the namespace's newest server, which meets rules that were added after this job."""
+    async def _other_templates(self) -> list[Mapping[str, Any]]:
+        """Return the templates of the namespace's servers, newest first. One may meet a rule that was added later."""
         claims = await self._list(VOLUME_CLAIM, [("labelSelector", f"{ROLE_LABEL}={SERVER}")])
-        if not claims:
-            return {}
-        newest = max(claims, key=_creation_time)
-        return _recorded_template(newest["metadata"].get("annotations") or {})
+        claims.sort(key=_creation_time, reverse=True)
+        recorded = (_recorded_template(claim["metadata"].get("annotations") or {}) for claim in claims)
+        return [template for template in recorded if template]
 
     async def _list(self, kind: Kind, query: Sequence[tuple[str, str]] = ()) -> list[Any]:
         return await temporary_pod.list_if_allowed(self.cluster, kind, self._namespace, query)

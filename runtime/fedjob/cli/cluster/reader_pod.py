@@ -15,10 +15,12 @@ from ...api import pod_resources
 from ...api.helper_pod import probes_like
 from ...api.v1alpha1.names import (
     FEDERATED_JOB,
+    GROUP,
     JOB_LABEL,
     PLACEMENT_ANNOTATION,
     POD,
     ROLE_LABEL,
+    RUN_LABEL,
     SECURITY_ANNOTATION,
     SERVER,
     STATE_FOLDER,
@@ -30,6 +32,7 @@ Raw = Mapping[str, Any]
 
 READER: Final = "reader"  # the name of the container, and the role of a pod that only reads
 WRITER: Final = "writer"
+_MOST_TEMPLATES: Final = 8
 _LIFE_SECONDS: Final = 4 * 3600  # of a pod whose command was killed before it could delete it
 _SERVER_DEFAULTS: Final = {"requests": {"cpu": "100m", "memory": "512Mi"}, "limits": {"memory": "1Gi"}}  # the chart's
 _OF_THE_JOB_CONTROLLER: Final = ("batch.kubernetes.io/", "controller-uid", "job-name")
@@ -82,6 +85,19 @@ def former_template(job: Raw, notes: Mapping[str, str]) -> dict[str, Any]:
         "containers": [{"name": SERVER, "resources": resources}],
     }
     return {"spec": spec}
+
+
+def choose_templates(templates: Sequence[Raw]) -> list[Raw]:
+    """Return the first few templates that differ in more than their job, in the same order."""
+    distinct: dict[str, Raw] = {}
+    for template in templates:
+        pods = candidates(Purpose("any", "any", "any"), "any", template)
+        for pod in pods:
+            notes = pod["metadata"]["annotations"]
+            pod["metadata"]["annotations"] = {key: text for key, text in notes.items() if not key.startswith(GROUP)}
+            pod["metadata"]["labels"].pop(RUN_LABEL, None)
+        distinct.setdefault(json.dumps(pods, sort_keys=True), template)
+    return list(distinct.values())[:_MOST_TEMPLATES]
 
 
 def candidates(purpose: Purpose, image: str, template: Raw, ranges: Sequence[Raw] = ()) -> list[dict[str, Any]]:

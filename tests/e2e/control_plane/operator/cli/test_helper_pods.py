@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -173,6 +174,10 @@ def test_a_rule_that_is_newer_than_a_job_admits_its_reader_and_the_copy_of_its_m
     start_operator("--job-pods", json.dumps({"labels": {"team": "a"}}))
     submit("tuned", model={"initial": {"fromJob": "digits"}})
     kubelet.run(names.COPY, 1)
+    older = next(raw for raw in admin.list(names.VOLUME_CLAIM, namespace) if "digits" in raw["metadata"]["name"])
+    time.sleep(1.1)  # creation times have whole seconds
+    copy = {"labels": {names.ROLE_LABEL: names.SERVER}, "annotations": older["metadata"]["annotations"]}
+    admin.create(names.VOLUME_CLAIM, namespace, "restored-last", metadata=copy, spec=older["spec"])
     with Hands(admin, namespace) as hands:
         fedjob("download", "digits", token=ADMIN)
     assert hands.pods[0]["metadata"]["labels"][names.JOB_LABEL] == "digits"
