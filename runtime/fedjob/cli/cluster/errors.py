@@ -93,14 +93,16 @@ def unreachable(server: str, why: str) -> str:
     return f"cannot reach {server}: {one_line(why)}; check that the cluster is up, or choose another --context"
 
 
-def not_found(name: str, namespace: str, there: Collection[str], elsewhere: Collection[str]) -> str:
+def not_found(name: str, namespace: str, there: Collection[str] | None, elsewhere: Collection[str]) -> str:
     """Return the message for a missing job.
 
-    there: the namespace's jobs. elsewhere: namespaces that have a job of this name.
+    there: the namespace's jobs, None if they are unknown. elsewhere: namespaces that have a job of this name.
     """
     said = f"no job {name} in namespace {namespace}"
     if elsewhere:
         return f"{said}; there is one in {', '.join(sorted(elsewhere)[:3])}: use -n"
+    if there is None:
+        return said
     near = difflib.get_close_matches(name, there, n=3, cutoff=0.6)
     if near:
         return f"{said}; did you mean {' or '.join(near)}?"

@@ -27,19 +27,18 @@ async def find(cluster: Connection, name: str) -> Raw:
         if e.status != 404 or e.no_such_kind:
             raise
         there = await _names(cluster, cluster.namespace)
-        elsewhere = {namespace for namespace, other in await _names(cluster, "") if other == name}
-        raise ClusterError(
-            not_found(name, cluster.namespace, [other for _, other in there], elsewhere - {cluster.namespace})
-        ) from None
+        here = None if there is None else [other for _, other in there]
+        elsewhere = {namespace for namespace, other in await _names(cluster, "") or () if other == name}
+        raise ClusterError(not_found(name, cluster.namespace, here, elsewhere - {cluster.namespace})) from None
     return job
 
 
-async def _names(cluster: Connection, namespace: str) -> list[tuple[str, str]]:
-    """Return (namespace, name) of the namespace's jobs; nothing if listing them is not allowed."""
+async def _names(cluster: Connection, namespace: str) -> list[tuple[str, str]] | None:
+    """Return (namespace, name) of the namespace's jobs; None if listing them is not allowed."""
     try:
         found = await cluster.get(FEDERATED_JOB.path(namespace), "list jobs", [("limit", "500")])
     except ApiFailure:
-        return []
+        return None
     return [(raw["metadata"]["namespace"], raw["metadata"]["name"]) for raw in found["items"]]
 
 

@@ -193,6 +193,7 @@ def test_a_broken_rule_does_not_read_like_a_missing_right():
         (["digit", "mnist"], [], "no job digits in namespace n; did you mean digit?"),
         (["mnist", "cxr"], [], "no job digits in namespace n; it has cxr, mnist"),
         (["digit"], ["team-b"], "no job digits in namespace n; there is one in team-b: use -n"),
+        (None, [], "no job digits in namespace n"),
         ([], [], "no job digits in namespace n, which has no jobs; list those of all namespaces with: fedjob get -A"),
     ],
 )
