@@ -88,7 +88,10 @@ def submit(
     watch: Annotated[bool, typer.Option("--watch", "-w", help="Watch the job until it ends.")] = False,
     check: Annotated[
         bool,
-        typer.Option("--check", help="Ask the sites whether they accept the job, and leave it suspended."),
+        typer.Option(
+            "--check",
+            help="Ask the sites whether they accept the job, and leave it suspended. Exits with 1 unless all do.",
+        ),
     ] = False,
     output: Annotated[Output, OutputOption] = "table",
     namespace: Namespace = None,
