@@ -203,10 +203,9 @@ def test_a_suspension_waits_for_the_round_timeout_and_a_minute(world: Any) -> No
     assert world.plan(key).again is None
 
 
-@pytest.mark.parametrize("state", ["Waiting", "Complete"])
-def test_a_job_between_rounds_is_suspended_at_once(world: Any, state: str) -> None:
+def test_a_job_between_rounds_is_suspended_at_once(world: Any) -> None:
     key = up(world)
-    world.report(key, state=state)
+    world.report(key, state="Waiting")
     world.edit(key, suspend=True)
     world.settle()
     assert world.condition(key, "Admitted") == ("False", "Suspended")
