@@ -37,7 +37,7 @@ JOB_SPEC: dict[str, Any] = {
     }
 }
 
-RULES = {f"fedjob-operator-{rule}" for rule in ("children", "secrets", "jobs", "archive", "references")}
+RULES = {f"fedjob-operator-{rule}" for rule in ("children", "secrets", "jobs", "references")}
 
 
 @pytest.fixture
