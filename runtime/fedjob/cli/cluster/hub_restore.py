@@ -92,7 +92,7 @@ async def _restore_all(cluster: Connection, backup: Backup, folder: Path, output
         say("the restore is incomplete; keep the operator stopped, fix the error below, and run it again", err=True)
         raise
 
-    print_summary(backup, output, f"the hub has {{}} of the backup of {one_line(backup.time)}")
+    print_summary(backup, output, f"the hub has everything in the backup of {one_line(backup.time)}: {{}}")
     for job in jobs:
         if job["spec"].get("suspend"):
             say(f"with the operator running, continue with: {call('resume', job)}", err=True)

@@ -58,8 +58,8 @@ def unseen(job: Raw, waited: float, namespace: str) -> str:
     where = f"kubectl -n {namespace or 'fedjob-system'} get pods"
     return (
         f"no operator has picked up {metadata['name']} for {seconds_text(waited)}: none is running, or none watches "
-        f"namespace {metadata['namespace']}; an administrator can check its log for denied access, and its pods "
-        f"with: {where}"
+        f"namespace {metadata['namespace']}; an administrator can look for denied access in the operator's log, and "
+        f"check its pods with: {where}"
     )
 
 
