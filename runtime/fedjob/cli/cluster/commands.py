@@ -90,7 +90,7 @@ def submit(
         bool,
         typer.Option(
             "--check",
-            help="Ask the sites whether they accept the job, and leave it suspended. Exits with 1 unless all do.",
+            help="Ask the sites whether they accept the job, and leave it suspended. Exits with 0 only if all do.",
         ),
     ] = False,
     output: Annotated[Output, OutputOption] = "table",
