@@ -24,12 +24,14 @@ from fedjob.telemetry.logs import as_json
 
 from . import hub, site
 from .ca.pki import NoAuthorityError
+from .kube.backend import KubernetesBackend
 from .kube.certificate_secret import UnknownFormatError
-from .kube.client import ApiError
+from .kube.cluster import ApiError
 from .kube.lease import LeadershipLost
 from .options import read
 from .replica import Replica
 from .settings import HUB, Ports, Settings
+from .telemetry.metrics import Metrics
 
 log = logging.getLogger("fedjob_operator")
 
@@ -65,9 +67,10 @@ async def _run(settings: Settings, ports: Ports, kubeconfig: str) -> None:
     stop = asyncio.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, stop.set)
-    replica = Replica(settings)
+    metrics = Metrics()
+    replica = Replica(settings, metrics, KubernetesBackend(settings, metrics, kubeconfig))
     program = hub.program(replica, ports) if HUB in settings.controllers else site.program(replica)
-    await replica.run(program, ports.metrics, kubeconfig, stop)
+    await replica.run(program, stop, ports.metrics)
 
 
 def _allow_connections() -> None:

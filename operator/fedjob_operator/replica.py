@@ -21,16 +21,16 @@ from typing import Any
 from prometheus_client.core import Metric
 
 from . import names
+from .backend import Backend
 from .engine.audit import AuditLogs
 from .engine.controller import Controllers, Signer
 from .engine.ledgers import Ledgers
 from .engine.reconcile import Reconciler
 from .engine.workqueue import WorkQueue
-from .kube import children_check, client_counts, watch
+from .kube import children_check, client_counts
 from .kube.access_check import AccessCheck
 from .kube.cache import Store
-from .kube.client import ApiError, Cluster
-from .kube.lease import Leadership
+from .kube.cluster import ApiError
 from .kube.namespace_access import NamespaceAccess
 from .kube.relist import Relist
 from .kube.unbound_claims import UnboundClaims
@@ -78,26 +78,23 @@ class Program:
 class Replica:
     """The components of a replica. Call `run` with its program."""
 
-    def __init__(self, settings: Settings) -> None:
+    def __init__(self, settings: Settings, metrics: Metrics, backend: Backend) -> None:
         self.settings = settings
-        self.metrics = Metrics()
+        self.metrics = metrics
         self.store = Store(settings.jobs_at_once, settings.namespace)
         self.queue: WorkQueue[Key] = WorkQueue(
             time.monotonic, lambda: random.uniform(0.8, 1.2), QueueGauges(self.metrics)
         )
-        self.free = Cluster(self.metrics, may_write=lambda: None)  # for writes that do not depend on leadership
-        self.leadership = Leadership(
-            self.free, settings.namespace, settings.identity, settings.lease_seconds, time.monotonic, (ApiError,),
-            self._why_not_working,
-        )  # fmt: skip
-        self.cluster = Cluster(self.metrics, may_write=self.leadership.check)
+        self._backend = backend
+        self.cluster = backend.cluster
+        self.free = backend.free
+        self.leadership = backend.leader
+        self.leadership.why_not_ready = self._why_not_working
         self.health = Health(self.metrics, time.monotonic)
         self.access = NamespaceAccess(self.store, settings, self.metrics)
         self.relist = Relist(self.cluster, self.store, self.access, self.metrics, self.queue.add)
         self._access_check = AccessCheck(self.cluster, self.relist, self.access)
-        # Requests for a log that hangs must not use up the connections of the reconciles, or those of other logs.
-        self._audit_cluster = Cluster(self.metrics, may_write=self.leadership.check)
-        self._audit = AuditLogs(self._audit_cluster, self.store, settings, self.queue.add)
+        self._audit = AuditLogs(backend.audit_cluster, self.store, settings, self.queue.add)
         self._watches = WatchState(time.monotonic)
         self._listed = False
 
@@ -111,11 +108,11 @@ class Replica:
         for key in self.store.all_keys():
             self.queue.add(key)
 
-    async def run(self, program: Program, metrics_port: int, kubeconfig: str, stop: asyncio.Event) -> None:
-        """Run until `stop` is set. Raises the error of the first task that ends."""
-        await self.cluster.open(kubeconfig)
-        await self.free.open(kubeconfig)
-        await self._audit_cluster.open(kubeconfig, connections=0)
+    async def run(
+        self, program: Program, stop: asyncio.Event, metrics_port: int, metrics_host: str | None = None
+    ) -> None:
+        """Run until `stop` is set. Raises the error of the first task that ends. metrics_host: None for every address."""
+        await self._backend.open()
         self.health.problems += [self._describe_dead_watches, self._watches.why_hopeless]
         self.health.why_not_ready = lambda: self._why_not_working() if self.leadership.leading else ""
         self.health.before_scrape = self._measure
@@ -127,7 +124,7 @@ class Replica:
             lambda _: privacy_budgets(budget_spending(self.store)),
         ):
             self.metrics.registry.register(LeaderCollector(lambda: self.leading, series))
-        port = await self.health.serve(metrics_port)
+        port = await self.health.serve(metrics_port, metrics_host)
         await program.start()
         self.health.ready = True
         log.info("listening", extra={"metrics": port, "identity": self.settings.identity})
@@ -141,9 +138,7 @@ class Replica:
             )
         finally:  # release the lease, so that another replica can lead at once
             await self.leadership.release()
-            await self.cluster.close()
-            await self.free.close()
-            await self._audit_cluster.close()
+            await self._backend.close()
 
     async def _lead(self, program: Program) -> None:
         """Wait for the lease, then list, watch and reconcile until one of the tasks ends."""
@@ -171,7 +166,7 @@ class Replica:
 
         await _until_one_ends(
             _ended(hold),
-            watch.watch(self.access, self._watches, self._hear, self.metrics.watch_restarts.inc),
+            self._backend.watch(self.access, self._watches, self._hear),
             self.relist.follow(),
             self._access_check.follow(),
             children_check.poll_for_ever(self.relist),

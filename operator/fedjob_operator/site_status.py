@@ -18,7 +18,7 @@ from .controllers.common.conditions import State
 from .controllers.sitepolicy.budgets import spending
 from .controllers.sitepolicy.status import policy_status
 from .kube.cache import POLICY_NAME, Place, Store, place_of
-from .kube.client import ApiError, Cluster
+from .kube.cluster import ApiError, Cluster
 from .kube.namespace_access import NamespaceAccess
 from .kube.site_key import SiteKeys
 from .resources.observed import Raw, SiteJob

@@ -26,7 +26,7 @@ SEARCHES = {
     OPERATOR + "engine/reconcile.py": FOREIGN,
     OPERATOR + "hub_api/server.py": FOREIGN,
     OPERATOR + "install_check.py": FOREIGN,
-    OPERATOR + "kube/client.py": FOREIGN,
+    OPERATOR + "kube/cluster.py": FOREIGN,
     OPERATOR + "kube/site_key.py": REPETITION,
     OPERATOR + "resources/observed.py": FOREIGN,
     OPERATOR + "resources/shortage.py": FOREIGN,

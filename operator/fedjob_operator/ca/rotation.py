@@ -17,7 +17,7 @@ from fedjob.text.formatting import cause
 from .. import names
 from ..kube import events
 from ..kube.cache import Store
-from ..kube.client import ApiError, Cluster
+from ..kube.cluster import ApiError, Cluster
 from ..resources.observed import Raw
 from ..resources.plan import Event, Manifest
 from ..settings import Settings

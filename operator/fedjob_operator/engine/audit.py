@@ -21,7 +21,7 @@ from ..controllers.audit import segments, sightings, status
 from ..controllers.audit.recorded import key_of
 from ..controllers.audit.sightings import DeletionSighting, LedgerSighting
 from ..kube.cache import POLICY_NAME, Store
-from ..kube.client import Cluster
+from ..kube.cluster import Cluster
 from ..kube.lease import LeadershipLost
 from ..resources.audit_health import AuditHealth
 from ..resources.keys import Key

@@ -22,7 +22,7 @@ from ..controllers.audit.archiving import Batch
 from ..controllers.audit.sightings import ArchiveSighting
 from ..controllers.common.conditions import TRUE
 from ..kube.cache import POLICY_NAME, Store
-from ..kube.client import ApiError, Cluster
+from ..kube.cluster import ApiError, Cluster
 from ..kube.lease import LeadershipLost
 from ..resources.observed import BatchJob, Raw
 from ..resources.plan import Delete, Manifest

@@ -29,7 +29,7 @@ from ..controllers.audit.segments import Segment
 from ..controllers.audit.sightings import Sighting
 from ..controllers.audit.tail import Draft, Tail
 from ..kube.cache import Store
-from ..kube.client import METADATA, ApiError, Cluster
+from ..kube.cluster import METADATA, ApiError, Cluster
 from ..kube.lease import LeadershipLost
 from ..rate import Rate
 from ..resources.observed import Raw

@@ -17,7 +17,7 @@ from fedjob.policy.budgets import Quote, rounded_up
 
 from .. import names
 from ..kube.cache import POLICY_NAME, Store
-from ..kube.client import ApiError, Cluster
+from ..kube.cluster import ApiError, Cluster
 from ..resources import ledger
 from ..resources.keys import Key
 from ..resources.ledger import Ledger

@@ -14,7 +14,7 @@ from fedjob.api.v1alpha1.adoption import job_uid
 
 from .. import names
 from ..kube.cache import Store
-from ..kube.client import ApiError, Cluster
+from ..kube.cluster import ApiError, Cluster
 from ..kube.deleted_namespaces import DeletedNamespaces
 from ..kube.namespace_access import NamespaceAccess
 from ..resources.keys import Key

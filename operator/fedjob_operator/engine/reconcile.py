@@ -23,7 +23,7 @@ from fedjob.security import certificates
 from .. import names
 from ..kube import certificate_secret, events, limit_ranges, peer_key
 from ..kube.cache import Store
-from ..kube.client import ApiError, Cluster
+from ..kube.cluster import ApiError, Cluster
 from ..kube.concurrency import gather_all
 from ..kube.lease import LeadershipLost
 from ..resources.keys import Key

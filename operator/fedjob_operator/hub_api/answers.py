@@ -17,7 +17,7 @@ from fedjob.text.sanitize import one_line
 
 from ..ca.keys import UNAVAILABLE
 from ..ca.transit import KmsError
-from ..kube.client import ApiError
+from ..kube.cluster import ApiError
 from ..kube.lease import LeadershipLost
 from ..resources import link
 from ..resources.plan import KMS_UNAVAILABLE

@@ -27,7 +27,7 @@ from ..ca.keys import Keys
 from ..controllers.federatedsite import enrolment
 from ..controllers.federatedsite.enrolment import Decision, Peer
 from ..kube.cache import Store
-from ..kube.client import ApiError, Cluster
+from ..kube.cluster import ApiError, Cluster
 from ..resources import link
 from ..resources.observed import Raw, moment
 from ..resources.plan import with_status

@@ -33,7 +33,7 @@ from .. import connections, names
 from ..ca import pki
 from ..ca.keys import Keys
 from ..ca.transit import RETRY_SECONDS, KmsError
-from ..kube.client import ApiError, Cluster
+from ..kube.cluster import ApiError, Cluster
 from ..resources import link
 from ..resources.plan import Manifest
 from ..telemetry.metrics import Metrics

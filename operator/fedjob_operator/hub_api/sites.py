@@ -22,7 +22,7 @@ from fedjob.text.sanitize import one_line
 from .. import names
 from ..controllers.common.conditions import FALSE, TRUE, State
 from ..controllers.federatedsite.enrolment import Peer
-from ..kube.client import ApiError
+from ..kube.cluster import ApiError
 from ..resources import link
 from ..resources.keys import Key
 from ..resources.observed import Raw, SiteJob, read_site_job

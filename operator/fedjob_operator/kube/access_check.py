@@ -9,7 +9,7 @@ from dataclasses import dataclass
 
 from .. import names
 from .cache import watched
-from .client import ApiError, Cluster
+from .cluster import ApiError, Cluster
 from .namespace_access import NamespaceAccess
 from .relist import Relist
 

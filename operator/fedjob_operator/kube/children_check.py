@@ -8,7 +8,7 @@ import logging
 
 from .. import names
 from .cache import children
-from .client import ApiError
+from .cluster import ApiError
 from .relist import Relist
 
 log = logging.getLogger(__name__)

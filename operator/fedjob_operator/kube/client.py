@@ -9,7 +9,6 @@ from __future__ import annotations
 import json
 import time
 from collections.abc import AsyncIterator, Callable, Mapping
-from dataclasses import dataclass
 from typing import Any, Protocol
 
 import aiohttp
@@ -19,44 +18,12 @@ from kubernetes.aio.config import ConfigException, load_incluster_config, load_k
 from ..names import EVENT, FIELD_MANAGER, KINDS, Kind
 from ..resources.observed import Raw
 from ..resources.plan import Delete, Manifest
+from .cluster import JSON, ApiError
 
-JSON = "application/json"
-METADATA = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1"
 _APPLY = "application/apply-patch+yaml"  # JSON is YAML
 _PAGE = 200
 _TIMEOUT_SECONDS = 30.0
 _CONNECTIONS = 32
-
-
-@dataclass
-class ApiError(Exception):
-    """A failed API request. status: HTTP status code, 0 without a response. what: such as "PATCH services"."""
-
-    status: int
-    reason: str
-    message: str
-    what: str
-    retry_after: float = 0.0
-
-    def __str__(self) -> str:
-        return f"{self.what}: {self.status or 'no response'} {self.reason}: {self.message}"
-
-    @property
-    def gone(self) -> bool:
-        """Whether the object does not exist."""
-        return self.status == 404
-
-    @property
-    def conflict(self) -> bool:
-        """Whether the object has changed or exists already, or another manager owns a field."""
-        return self.status == 409
-
-    @property
-    def refused(self) -> bool:
-        """Whether a retry is pointless until permissions, a quota, an admission rule or the namespace changes."""
-        writes = self.what.startswith(("PATCH", "POST"))  # their 404 means that the namespace is missing
-        no_webhook = self.status == 500 and "failed calling webhook" in self.message
-        return self.status in (401, 403, 422) or (writes and (self.status in (400, 404) or no_webhook))
 
 
 class Calls(Protocol):
@@ -66,8 +33,8 @@ class Calls(Protocol):
         """Count a request that ended with an HTTP status code, or with 0 for no response."""
 
 
-class Cluster:
-    """Client of one cluster's API server. Objects are plain JSON. Every method raises ApiError."""
+class ApiServer:
+    """Client of one cluster's API server. Implements `Cluster`."""
 
     def __init__(self, calls: Calls, may_write: Callable[[], None]) -> None:
         self._calls = calls
@@ -97,7 +64,7 @@ class Cluster:
             await self._client.close()
 
     async def get(self, kind: Kind, namespace: str, name: str) -> Raw | None:
-        """Return an object, None if it does not exist."""
+        """See `Cluster.get`."""
         try:
             found: Raw = await self._call("GET", kind, kind.path(namespace, name))
             return found
@@ -107,7 +74,7 @@ class Cluster:
             raise
 
     async def find(self, kind: Kind, namespace: str, name: str) -> Raw | None:
-        """Return an object as `get` does, but with the permission to list instead."""
+        """See `Cluster.find`."""
         page = await self._call("GET", kind, kind.path(namespace), [("fieldSelector", f"metadata.name={name}")])
         return next(({"apiVersion": kind.api_version, "kind": kind.name, **item} for item in page["items"]), None)
 
@@ -117,7 +84,7 @@ class Cluster:
         await self._call("GET", kind, kind.path(namespace), query, discard=True)
 
     async def objects(self, kind: Kind, namespace: str, labels: Mapping[str, str] | None = None) -> list[Raw]:
-        """Return all objects of a namespace. For short lists: `pages` needs less memory."""
+        """See `Cluster.objects`."""
         return [raw async for raws, _ in self.pages(kind, namespace, labels) for raw in raws]
 
     async def cached_objects(self, kind: Kind, namespace: str, labels: Mapping[str, str]) -> list[Raw]:
@@ -135,10 +102,7 @@ class Cluster:
         fields: Mapping[str, str] | None = None,
         accept: str = JSON,
     ) -> AsyncIterator[tuple[list[Raw], int]]:
-        """Yield all objects of a namespace ("": of all), page by page, each with the list's resource version.
-
-        accept: JSON, or METADATA for objects without spec and status, at a fraction of the cost.
-        """
+        """See `Cluster.pages`."""
         query = [("limit", str(_PAGE))]
         for selector, wanted in (("labelSelector", labels), ("fieldSelector", fields)):
             if wanted:
@@ -158,11 +122,7 @@ class Cluster:
     async def apply(
         self, manifest: Manifest, *, status: bool = False, force: bool = True, manager: str = FIELD_MANAGER
     ) -> Raw:
-        """Apply an object, or only its status, with server-side apply. Return the result.
-
-        Without `force`, a field that another manager owns is a conflict. A resourceVersion in the metadata
-        is a precondition; a UID is not when a status is applied (seen with Kubernetes 1.35).
-        """
+        """See `Cluster.apply`."""
         metadata, kind = manifest["metadata"], KINDS[manifest["kind"]]
         path = kind.path(metadata["namespace"], metadata["name"]) + ("/status" if status else "")
         query = [("fieldManager", manager), ("force", "true" if force else "false")]
@@ -171,7 +131,7 @@ class Cluster:
         return written
 
     async def replace_status(self, manifest: Manifest) -> Raw:
-        """Replace a whole status, with the fields of all managers. A different resourceVersion is a conflict."""
+        """See `Cluster.replace_status`."""
         metadata, kind = manifest["metadata"], KINDS[manifest["kind"]]
         path = f"{kind.path(metadata['namespace'], metadata['name'])}/status"
         patch = [
@@ -184,7 +144,7 @@ class Cluster:
         return written
 
     async def create(self, manifest: Manifest) -> Raw:
-        """Create an object. An existing one of the same name is a conflict."""
+        """See `Cluster.create`."""
         kind = KINDS[manifest["kind"]]
         self._may_write()
         path = kind.path(manifest["metadata"]["namespace"])
@@ -192,14 +152,14 @@ class Cluster:
         return made
 
     async def replace(self, manifest: Manifest) -> Raw:
-        """Replace an object. A different resourceVersion on the server is a conflict."""
+        """See `Cluster.replace`."""
         self._may_write()
         metadata, kind = manifest["metadata"], KINDS[manifest["kind"]]
         written: Raw = await self._call("PUT", kind, kind.path(metadata["namespace"], metadata["name"]), (), manifest)
         return written
 
     async def delete(self, target: Delete) -> None:
-        """Delete an object by its UID. A missing object is a success, another one of the same name a conflict."""
+        """See `Cluster.delete`."""
         kind = KINDS[target.kind]
         same = {"uid": target.uid, **({"resourceVersion": target.version} if target.version else {})}
         options = {"propagationPolicy": "Background", "preconditions": same}
@@ -211,7 +171,7 @@ class Cluster:
                 raise
 
     async def record(self, event: Manifest) -> None:
-        """Post an event. An existing one of the same name is a success: a retry after a lost response."""
+        """See `Cluster.record`."""
         self._may_write()
         try:
             await self._call("POST", EVENT, EVENT.path(event["metadata"]["namespace"]), (), event)
@@ -232,7 +192,7 @@ class Cluster:
         discard: bool = False,
     ) -> Any:
         if self._client is None:
-            raise RuntimeError("call Cluster.open first")
+            raise RuntimeError("call ApiServer.open first")
         what, began, code = f"{verb} {kind.plural}", time.monotonic(), 0
         try:
             headers = {"Accept": accept, "Content-Type": content_type}

@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from .. import names
 from ..resources.keys import Key
 from .cache import GONE, Store
-from .client import ApiError, Cluster
+from .cluster import ApiError, Cluster
 
 log = logging.getLogger(__name__)
 

@@ -12,7 +12,7 @@ from ..resources.keys import Key
 from ..resources.observed import Observed
 from ..settings import HUB
 from .cache import Store
-from .client import Cluster
+from .cluster import Cluster
 
 
 @dataclass(frozen=True)

@@ -9,7 +9,7 @@ from .. import names
 from ..resources.observed import Raw
 from ..resources.plan import Event, digest
 from ..telemetry.metrics import Metrics
-from .client import ApiError, Cluster
+from .cluster import ApiError, Cluster
 
 log = logging.getLogger(__name__)
 

@@ -7,7 +7,7 @@ import logging
 from fedjob.api import refusal
 
 from .. import names
-from .client import ApiError, Cluster
+from .cluster import ApiError, Cluster
 
 log = logging.getLogger(__name__)
 

@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from ..settings import Settings
 from ..telemetry.metrics import Metrics
 from .cache import Store
-from .client import ApiError
+from .cluster import ApiError
 
 log = logging.getLogger(__name__)
 

@@ -16,7 +16,7 @@ from ..resources.observed import Raw
 from ..resources.plan import Manifest, PeerKey
 from . import site_key
 from .certificate_secret import encoded
-from .client import Cluster
+from .cluster import Cluster
 
 log = logging.getLogger(__name__)
 

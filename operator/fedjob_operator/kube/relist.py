@@ -25,7 +25,7 @@ from ..resources.observed import Raw, read_mount_failure, read_refusal
 from ..telemetry.metrics import Metrics
 from . import limit_ranges
 from .cache import Place, Store, children, place_of, watched
-from .client import JSON, METADATA, ApiError, Cluster
+from .cluster import JSON, METADATA, ApiError, Cluster
 from .concurrency import gather_all
 from .namespace_access import NamespaceAccess
 

@@ -22,7 +22,7 @@ from ..resources.observed import Raw
 from ..resources.plan import Manifest
 from ..resources.site_key import INVALID, REFUSED, SiteKey
 from .certificate_secret import FORMAT, UnknownFormatError, check_format, encoded
-from .client import ApiError, Cluster
+from .cluster import ApiError, Cluster
 
 log = logging.getLogger(__name__)
 

@@ -11,7 +11,7 @@ from datetime import datetime, timedelta
 
 from .. import names
 from ..resources.observed import Observed, Raw
-from .client import ApiError, Cluster
+from .cluster import ApiError, Cluster
 
 log = logging.getLogger(__name__)
 

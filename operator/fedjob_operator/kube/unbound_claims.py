@@ -10,7 +10,7 @@ from ..resources.keys import Key
 from ..resources.observed import Raw
 from ..resources.provisioning import unbound
 from .cache import Store
-from .client import ApiError, Cluster
+from .cluster import ApiError, Cluster
 
 _PATIENCE = 3  # checks: a provisioner that works takes some seconds too
 _PODS_PER_CHECK = 200  # with more that wait, the events are read less often, so that the load stays the same

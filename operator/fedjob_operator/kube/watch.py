@@ -25,7 +25,8 @@ import uvloop
 from .. import names
 from ..names import Kind
 from .cache import watched
-from .client import ApiError, read_error
+from .client import read_error
+from .cluster import ApiError
 from .namespace_access import NamespaceAccess
 from .watch_state import Watch, WatchState
 

@@ -30,7 +30,7 @@ from .. import names
 from ..controllers.common.certificate import renewal_time
 from ..controllers.common.conditions import FALSE, TRUE, State
 from ..kube import certificate_secret
-from ..kube.client import ApiError, Cluster
+from ..kube.cluster import ApiError, Cluster
 from ..rate import Rate
 from ..resources import link
 from ..resources.plan import KMS_UNAVAILABLE, Issue, NotSigned

@@ -14,7 +14,7 @@ from fedjob.text.sanitize import one_line
 from .. import names
 from ..controllers.common.conditions import TRUE
 from ..kube.cache import POLICY_NAME, Store
-from ..kube.client import ApiError, Cluster
+from ..kube.cluster import ApiError, Cluster
 from ..rate import Rate
 from ..resources import link
 from ..resources.keys import Key

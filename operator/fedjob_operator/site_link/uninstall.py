@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from .. import names
 from ..kube.cache import Store
-from ..kube.client import ApiError, Cluster
+from ..kube.cluster import ApiError, Cluster
 
 
 async def is_uninstalled(cluster: Cluster, store: Store, namespace: str, *, ending: bool) -> bool:

@@ -19,7 +19,7 @@ from fedjob.security import certificates
 from fedjob_operator import names
 from fedjob_operator.ca import pki
 from fedjob_operator.kube.cache import Store
-from fedjob_operator.kube.client import Cluster
+from fedjob_operator.kube.client import ApiServer
 from fedjob_operator.resources.trust import Trust
 from fedjob_operator.settings import SITE, Settings
 from fedjob_operator.site_link import registration
@@ -45,7 +45,7 @@ def write(folder: Path, sites: Sequence[str], authority: pki.Authority, address:
 async def run(kubeconfig: str, folder: Path) -> None:
     """Keep all sites connected."""
     metrics = Metrics()
-    cluster = Cluster(metrics, may_write=lambda: None)
+    cluster = ApiServer(metrics, may_write=lambda: None)
     await cluster.open(kubeconfig)
     links = []
     for file in sorted(folder.iterdir()):

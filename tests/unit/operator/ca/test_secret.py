@@ -16,7 +16,7 @@ from fedjob_operator import names
 from fedjob_operator.ca import pki, rotation
 from fedjob_operator.ca.rotation import Rotation
 from fedjob_operator.kube.cache import Store
-from fedjob_operator.kube.client import ApiError, Cluster
+from fedjob_operator.kube.cluster import ApiError, Cluster
 from fedjob_operator.resources.plan import Issue
 from fedjob_operator.settings import Settings
 from fedjob_operator.telemetry.metrics import Metrics

@@ -7,7 +7,7 @@ from datetime import timedelta
 from typing import Any
 
 from fedjob_operator import names
-from fedjob_operator.kube.client import ApiError
+from fedjob_operator.kube.cluster import ApiError
 from fedjob_operator.names import CLIENT, SERVER
 
 

@@ -20,7 +20,7 @@ from fedjob.server.hub_reporter import push
 from fedjob.telemetry.records import JobRef, Status
 from fedjob_operator.ca import pki
 from fedjob_operator.hub_api.server import Endpoint
-from fedjob_operator.kube.client import Cluster
+from fedjob_operator.kube.client import ApiServer
 from fedjob_operator.telemetry.metrics import Metrics
 
 UID = "uid-1"
@@ -34,7 +34,7 @@ class Hub:
         self.authority = pki.create("fedjob.local", datetime.now(UTC), 24 * HOUR)
         self.folder = folder
         metrics = Metrics()
-        free = Cluster(metrics, may_write=lambda: None)
+        free = ApiServer(metrics, may_write=lambda: None)
         self.endpoint = Endpoint(
             free, metrics, lambda: self.authority, "hub.test", "fedjob.local", HOUR, time.monotonic
         )

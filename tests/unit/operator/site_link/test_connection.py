@@ -12,7 +12,7 @@ from fedjob_operator import names
 from fedjob_operator.ca import pki
 from fedjob_operator.hub_api import answers, sites
 from fedjob_operator.kube.cache import Store
-from fedjob_operator.kube.client import ApiError
+from fedjob_operator.kube.cluster import ApiError
 from fedjob_operator.resources import link
 from fedjob_operator.resources.plan import Issue, NotSigned
 from fedjob_operator.site_link import checks, connection, registration

@@ -22,7 +22,7 @@ from fedjob.cli.cluster.submitter import apply_as_submitter
 from fedjob.policy import signing
 from fedjob_operator import names
 from fedjob_operator.kube.cache import Store
-from fedjob_operator.kube.client import Cluster
+from fedjob_operator.kube.client import ApiServer
 from fedjob_operator.resources import link
 from fedjob_operator.resources.trust import Trust
 from fedjob_operator.settings import Settings
@@ -199,7 +199,7 @@ def test_definitions_of_an_earlier_release_lose_the_submitter_and_refuse_a_token
 
         async def assign(**fields: Any) -> str:
             """Return what a site's operator of this version reports of an assignment."""
-            cluster = Cluster(Metrics(), lambda: None)
+            cluster = ApiServer(Metrics(), lambda: None)
             await cluster.open(str(kubeconfig))
             jobs = SiteJobs(cluster, Store(), Settings("default", "", "site"), lambda _: None)
             spec = {key: value for key, value in sample("SiteJob")["spec"].items() if key != "approval"}
