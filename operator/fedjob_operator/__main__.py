@@ -69,7 +69,10 @@ async def _run(settings: Settings, ports: Ports, kubeconfig: str) -> None:
         asyncio.get_running_loop().add_signal_handler(number, stop.set)
     metrics = Metrics()
     replica = Replica(settings, metrics, KubernetesBackend(settings, metrics, kubeconfig))
-    program = hub.program(replica, ports) if HUB in settings.controllers else site.program(replica)
+    if HUB in settings.controllers:
+        program = hub.program(replica, ports)
+    else:
+        program = site.program(replica, site.link_to_hub(replica))
     await replica.run(program, stop, ports.metrics)
 
 

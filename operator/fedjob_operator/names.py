@@ -63,6 +63,7 @@ MANAGED_BY: Final = "app.kubernetes.io/managed-by"
 MANAGER: Final = "fedjob"
 QUEUE_LABEL: Final = "kueue.x-k8s.io/queue-name"
 METRICS_LABEL: Final = f"{GROUP}/metrics"  # of pods whose metrics may be scraped
+ACTIVITY_CONDITION: Final = f"{GROUP}/Activity"  # of a running pod: its message says what the pod waits for or does
 HASH_ANNOTATION: Final = f"{GROUP}/desired-hash"
 COPY: Final = "copy"  # role of the pod that copies the model of spec.model.initial.fromJob
 CLAIM_ANNOTATION: Final = f"{GROUP}/claim-uid"  # of its Job: the claim that it copies to

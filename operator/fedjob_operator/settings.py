@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from datetime import timedelta
 from pathlib import Path
 from typing import Any
 
+from fedjob.api import SiteJobSpec
 from fedjob.api.v1alpha1.site import SiteChart
 
+from . import names
 from .bounds import ServerBounds
 from .destinations import Tracking
 
@@ -66,6 +68,20 @@ def job_pods(text: str) -> JobPods:
             '{"labels": {"team": "a"}, "env": [{"name": "N", "value": "V"}]}'
         ) from None
     return found
+
+
+@dataclass(frozen=True)
+class Containers:
+    """The containers of scripts at this site. The defaults describe Kubernetes.
+
+    termination_file: where a container leaves its termination message.
+    relay: the Unix socket through which a container without a network reaches its server; None if it has a network.
+    find_obstacles: returns why an assignment cannot run here, whatever the policy allows. The hub reads the texts.
+    """
+
+    termination_file: str = names.TERMINATION_FILE
+    relay: Path | None = None
+    find_obstacles: Callable[[SiteJobSpec], Iterable[str]] = lambda _: ()
 
 
 @dataclass(frozen=True)
@@ -125,6 +141,7 @@ class Settings:
     server_idle_seconds: how long a job keeps its pods while it waits for people or a queue at a site.
     compatibility_version: the earlier version whose defaults and reasons new jobs get, "" for none.
     submitter_policy: name of the admission policy that verifies the submitters of jobs, "" for none.
+    containers: what the containers of scripts have, and what they cannot do.
     """
 
     namespace: str
@@ -170,6 +187,7 @@ class Settings:
     server_idle_seconds: float = 600.0
     compatibility_version: str = ""
     submitter_policy: str = ""
+    containers: Containers = field(default_factory=Containers)
 
     @property
     def in_hub_cluster(self) -> bool:

@@ -21,12 +21,17 @@ from .site_status import policy_statuses
 from .telemetry.sites import Assigned, approvals, hub_connection
 
 
-def program(replica: Replica) -> Program:
+def link_to_hub(replica: Replica) -> HubLink:
+    """Return the site's connection to its hub, which the program opens."""
+    jobs = SiteJobs(replica.cluster, replica.store, replica.settings, replica.queue.add)
+    hub = HubLink(replica.cluster, replica.settings, jobs, replica.reconcile_all, replica.metrics.ends)
+    replica.store.site_job_changed = hub.site_job_changed
+    return hub
+
+
+def program(replica: Replica, hub: HubLink) -> Program:
     """Return the site's program."""
     settings, store = replica.settings, replica.store
-    jobs = SiteJobs(replica.cluster, store, settings, replica.queue.add)
-    hub = HubLink(replica.cluster, settings, jobs, replica.reconcile_all, replica.metrics.ends)
-    store.site_job_changed = hub.site_job_changed
 
     def series(now: datetime) -> Iterator[Metric]:
         yield from hub_connection(connected=hub.state.status == TRUE, reason=hub.state.reason)

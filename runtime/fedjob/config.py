@@ -31,7 +31,7 @@ from .api import Exchange, FederatedJob, Filter, PolicySpec, Privacy, Workflow
 from .api.v1alpha1.privacy import PeerKey, has_keys
 from .api.v1alpha1.traits import Traits
 from .api.v1alpha1.workflows import traits_of
-from .environment import MALLOC_BYTES
+from .environment import MALLOC_BYTES, UNIX_SCHEME
 from .environment import MALLOC_ENVIRONMENT as MALLOC_ENVIRONMENT
 from .environment import OWN_PREFIX as OWN_PREFIX
 from .environment import inherited as inherited
@@ -179,6 +179,7 @@ class SiteConfig(_Config):
     filters: tuple[Filter, ...] = ()  # what an update passes before it leaves
     server: str  # host:port
     server_name: str  # in the server's certificate
+    relay: AnyPath | None = None  # Unix socket that leads to the server, in a container without a network
     tls: AnyPath
     work: AnyPath  # scratch folder shared by the site's processes
     server_lost_seconds: float
@@ -196,6 +197,11 @@ class SiteConfig(_Config):
     masking: Masking | None = None
     noise: Noise | None = None
     privacy_folder: AnyPath | None = None  # from PRIVACY_VARIABLE; default: `work`
+
+    @property
+    def address(self) -> str:
+        """What the client dials to reach the server: host:port, or unix:PATH."""
+        return self.server if self.relay is None else f"{UNIX_SCHEME}{self.relay}"
 
     @property
     def traits(self) -> Traits:

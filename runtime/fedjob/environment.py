@@ -7,6 +7,7 @@ import re
 from collections.abc import Mapping
 
 OWN_PREFIX = "FEDJOB_"
+UNIX_SCHEME = "unix:"  # of an address that is the path of a socket, as in gRPC
 # Variables with which launchers describe a process's rank, and others that torchrun reads.
 _PLACES = re.compile(
     "(LOCAL_|GROUP_|ROLE_|NODE_)?RANK|((LOCAL|GROUP|ROLE)_)?WORLD_SIZE|ROLE_NAME|MASTER_(ADDR|PORT)|TORCHELASTIC_.*|PET_.*"

@@ -19,6 +19,7 @@ from fedjob.text.last_error import last_error
 from fedjob.text.sanitize import one_line
 
 from ..names import (
+    ACTIVITY_CONDITION,
     FEDERATED_JOB,
     HASH_ANNOTATION,
     OUTPUTS_ANNOTATION,
@@ -87,6 +88,7 @@ class Pod:
     deleted: deleted before its process ended. out_of_memory: one of fedjob's containers was OOM-killed.
     mounting: its volumes or its network are not ready. audit_head: the last audit entry in its termination message.
     record: a client's, in that message. address: its own IP address, "" without one.
+    activity: what a running pod waits for or does, if its launcher says so.
     """
 
     name: str
@@ -117,6 +119,7 @@ class Pod:
     tracker: Sidecar | None = None
     record: site_record.SiteRecord | None = None
     address: str = ""
+    activity: str = ""
 
     @property
     def live(self) -> bool:
@@ -549,6 +552,7 @@ def read_pod(raw: Raw) -> Pod:
         leaving="deletionTimestamp" in metadata,
         node=node,
         address=address or "",
+        activity=one_line(conditions.get(ACTIVITY_CONDITION, {}).get("message", ""), _MAX_WORDS),
         claims=() if node else diagnosis.claims(raw),
         awaited=inside.awaited,
         holding=_holding(raw, conditions.get("PodScheduled", {}), containers.ended(inside.own)),

@@ -65,6 +65,7 @@ class HubLink:
 
     cluster: writes only while this replica leads. changed: called when the hub's trust bundle has changed.
     ends: receives the expiry of the site's certificate and of the hub's CA. state: the condition Connected, for people.
+    reached: called after each exchange, with the address at which the hub has just proved its identity.
     """
 
     cluster: Cluster
@@ -73,6 +74,7 @@ class HubLink:
     changed: Callable[[], None]
     ends: dict[str, float] = field(default_factory=dict)
     state: State = field(default_factory=lambda: State(FALSE, "Connecting"))
+    reached: Callable[[str], None] = lambda _: None
     _known: Registration | None = None
     _joining: Registration | None = None
     _join_at: float = 0.0
@@ -342,6 +344,7 @@ class HubLink:
         known = await self._renewed(self._known)
         reply = await self._sync(known, self.jobs.wait_seconds() if self._online else 0.0)
         self._epoch, self._online = reply.epoch, True
+        self.reached(known.address)
         skew = self._client_of(known).skew_seconds
         off = f"; this machine's clock is off by {abs(skew):.0f} s" if abs(skew) > _SKEW_SECONDS else ""
         joining = f"; new join code: {self._not_joined.message}" if self._not_joined else ""

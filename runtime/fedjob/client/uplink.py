@@ -60,7 +60,7 @@ def connect(config: SiteConfig, resources: ExitStack) -> Uplink:
     key = own_key(config, credentials) if config.has_keys else None
     outputs = site_outputs()
     connection = ServerConnection(
-        config.server,
+        config.address,
         config.server_name,
         credentials,
         config.attempt,

@@ -24,6 +24,7 @@ from pathlib import Path
 from cryptography import x509
 
 from ..environment import SERVER_ENVIRONMENT as SERVER_ENVIRONMENT
+from ..environment import UNIX_SCHEME
 from .certificates import CA_FILE, CERT_FILE, KEY_FILE, Credentials, problems, write
 
 _ALERTS = {
@@ -48,13 +49,13 @@ NAME_ERRORS = frozenset({_HOSTNAME_MISMATCH, _IP_MISMATCH})
 def diagnose(address: str, credentials: Credentials, server_name: str, *, timeout_seconds: float = 3.0) -> str:
     """Attempt a TLS 1.3 handshake with the server and return why it fails, as a sentence; "" if it succeeds.
 
-    address: "host:port", with IPv6 as "[::1]:port"; contacted directly, not through a proxy.
+    address: "host:port", with IPv6 as "[::1]:port", or "unix:PATH"; contacted directly, not through a proxy.
     server_name: DNS name or IP address that the server's certificate must have; also sent as SNI.
     timeout_seconds: for each of connecting, the handshake and the server's first frame. Name resolution has
     its own timeout.
     """
     host, _, port = address.rpartition(":")
-    if not host or not port.isdecimal():
+    if not (address.startswith(UNIX_SCHEME) or (host and port.isdecimal())):
         return f"invalid server address {address!r}: expected host:port."
     try:
         context = client_context(credentials)
@@ -64,7 +65,7 @@ def diagnose(address: str, credentials: Credentials, server_name: str, *, timeou
             _own_problem(credentials) or f"OpenSSL cannot load {KEY_FILE}, {CERT_FILE} and {CA_FILE}. Issue them again."
         )
     try:
-        connection = socket.create_connection((host.strip("[]"), int(port)), timeout_seconds)
+        connection = _connect(address, timeout_seconds)
     except socket.gaierror as exc:
         return _unresolved(host, exc)
     except (OSError, OverflowError) as exc:
@@ -81,6 +82,20 @@ def diagnose(address: str, credentials: Credentials, server_name: str, *, timeou
             return _verdict(tls, address, credentials)
 
 
+def _connect(address: str, timeout_seconds: float) -> socket.socket:
+    if not address.startswith(UNIX_SCHEME):
+        host, _, port = address.rpartition(":")
+        return socket.create_connection((host.strip("[]"), int(port)), timeout_seconds)
+    connection = socket.socket(socket.AF_UNIX)
+    try:
+        connection.settimeout(timeout_seconds)
+        connection.connect(address.removeprefix(UNIX_SCHEME))
+    except OSError:
+        connection.close()
+        raise
+    return connection
+
+
 def look_up(address: str, slow: Callable[[str], None]) -> str:
     """Resolve the host of "host:port" and return why that fails, as a sentence; "" if it succeeds.
 
@@ -88,6 +103,8 @@ def look_up(address: str, slow: Callable[[str], None]) -> str:
     resolver has its own timeout, 5 s per query and attempt. So has gRPC's, but it reports nothing until it
     gives up.
     """
+    if address.startswith(UNIX_SCHEME):
+        return ""
     host = address.rpartition(":")[0]
     told = threading.Timer(
         _SLOW_SECONDS, slow, [f"still resolving the server's host name {host}: the name servers are slow"]
@@ -180,6 +197,8 @@ def _handshake_failure(exc: OSError, address: str, server_name: str, dates: Call
             f"the server at {address} accepts connections but does not respond to the TLS handshake. Check its health."
         )
     if isinstance(exc, ssl.SSLEOFError | ssl.SSLZeroReturnError | ConnectionError):  # by the version of Python
+        if address.startswith(UNIX_SCHEME):
+            return "the site's relay cannot reach the hub, or the hub's gateway has no route to this job's server yet."
         return (
             f"{address} closed the connection during the TLS handshake. "
             "It is probably not this job's server but a proxy or gateway without a route to it."
@@ -195,10 +214,9 @@ def _dates(context: ssl.SSLContext, address: str, server_name: str, timeout_seco
     Connects without verification. Nothing is sent over this connection, and only the dates are used.
     """
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-    host, _, port = address.rpartition(":")
     try:
         with (
-            socket.create_connection((host.strip("[]"), int(port)), timeout_seconds) as connection,
+            _connect(address, timeout_seconds) as connection,
             context.wrap_socket(connection, server_hostname=server_name) as tls,
         ):
             shown = x509.load_der_x509_certificate(tls.getpeercert(binary_form=True) or b"")

@@ -14,10 +14,12 @@ from fedjob.jobfile.errors import dotted
 from fedjob.jobfile.schema import as_written
 from fedjob.policy.approval import with_denial_reason
 from fedjob.policy.decision import Decision, decide
+from fedjob.policy.verdict import Verdict
 from fedjob.security.spiffe import Identity
 
 from ... import names
 from ...resources.observed import ObservedSite, moment
+from ...settings import Containers
 from ..common.conditions import FALSE, State
 from .policy import pruned
 
@@ -67,3 +69,12 @@ def ask_policy(seen: ObservedSite, spec: SiteJobSpec, policy: PolicySpec | None,
     decision = decide(policy, spec, now, seen.kept_approval, created, account)
     reason = (metadata.get("annotations") or {}).get(names.DENIAL_REASON_ANNOTATION, "")
     return replace(decision, verdict=with_denial_reason(decision.verdict, reason))
+
+
+def check_containers(decision: Decision, spec: SiteJobSpec, containers: Containers) -> Decision:
+    """Refuse an assignment that the policy allows but the site cannot run, before a person approves or pays for it."""
+    if decision.verdict.status == FALSE or decision.rule is None:
+        return decision
+    if obstacles := list(containers.find_obstacles(spec)):
+        return Decision(Verdict("False", "Refused", "; ".join(obstacles)))
+    return decision

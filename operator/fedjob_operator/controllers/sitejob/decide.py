@@ -66,6 +66,7 @@ def _plan_assignment(seen: ObservedSite, now: datetime, settings: Settings, trus
 
     seen = _adapt_to_earlier_releases(seen, spec, settings)
     decision = acceptance.ask_policy(seen, spec, policy, now)
+    decision = acceptance.check_containers(decision, spec, settings.containers)
     if decision.quote is not None and seen.ledger is None:
         return NOTHING  # reading the ledger queues the SiteJob
     seen = replace(seen, decided_by=decided_by(decision), signed_by=signed_by(decision), cost=cost(decision))

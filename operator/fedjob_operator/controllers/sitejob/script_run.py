@@ -135,11 +135,12 @@ def _await_job(script: Script, seen: ObservedSite, *, is_gone: bool) -> SiteStep
 
 def _observe_run(script: Script, job: BatchJob, seen: ObservedSite, spec: SiteJobSpec) -> SiteStep:
     """Report on a run that has not ended. It names the last failure until the hub has forgiven that."""
-    message = ""
+    pods = _select_pods(seen, script.run)
+    notes = [pod.activity for pod in pods if pod.activity]
     if script.last and script.restarts > spec.restarts.forgiven:
-        message = f"restarted: {script.last}"
-    if_ready = State(TRUE, "Running", message)
-    running = run_condition(job, _select_pods(seen, script.run), if_ready, present(seen.site_job, "Running"))
+        notes.append(f"restarted: {script.last}")
+    if_ready = State(TRUE, "Running", "; ".join(notes))
+    running = run_condition(job, pods, if_ready, present(seen.site_job, "Running"))
     return SiteStep(script, running)
 
 

@@ -111,7 +111,7 @@ class _Link:
         held = certificates.read(self._config.tls)
         if self._open is not None and self._open[0] != held:
             self._close()
-        self._open = self._open or (held, Channel(self._config.server, self._config.server_name, held, proxy_url()))
+        self._open = self._open or (held, Channel(self._config.address, self._config.server_name, held, proxy_url()))
         try:
             for _ in self._open[1].attend(iter([wire.Upward(script_log=batch)])):
                 pass

@@ -124,6 +124,7 @@ def supporting_objects(at: ClientContext) -> list[Manifest]:
 def config_map(at: ClientContext) -> Manifest:
     """Return the ConfigMap with the client's configuration and the script's files."""
     spec = at.spec
+    relay = at.settings.containers.relay
     config = SiteConfig(
         job=spec.job.name,
         uid=spec.job.uid,
@@ -138,11 +139,12 @@ def config_map(at: ClientContext) -> Manifest:
         **restrictions(spec.workflow, spec.privacy, at.policy),
         server=spec.server.address,
         server_name=spec.server.name,
+        relay=relay,
         tls=Path(names.TLS_FOLDER),
         work=Path(names.STATE_FOLDER),
         server_lost_seconds=spec.server_lost_seconds,
         peer_port=names.PEER_PORT if at.peer_namespaces else None,
-        metrics=names.METRICS_LISTEN,
+        metrics=names.METRICS_LISTEN if relay is None else None,
         log="json",
     )
     data = {names.CONFIG_FILE: text(config), **code.data(spec.trainer.files)}
@@ -316,7 +318,7 @@ def _audit_mounts(at: ClientContext) -> list[dict[str, Any]]:
 
 def _audit_variables(at: ClientContext) -> dict[str, str]:
     file = {AUDIT_VARIABLE: f"{names.AUDIT_MOUNT}/client.jsonl" if at.audit_claim else ""}
-    return {**file, AUDIT_HEAD_VARIABLE: names.TERMINATION_FILE} if at.policy.audit.claim else file
+    return {**file, AUDIT_HEAD_VARIABLE: at.settings.containers.termination_file} if at.policy.audit.claim else file
 
 
 def _container(at: ClientContext, job_name: str, image: str) -> dict[str, Any]:
@@ -389,14 +391,15 @@ def _collect_own_variables(at: ClientContext) -> dict[str, str]:
     trainer = at.spec.trainer
     variables = dict(expected_gpu(trainer.resources.limits))
     if trainer.processes_per_node * trainer.nodes > 1:
-        variables[TERMINATION_VARIABLE] = names.TERMINATION_FILE
+        variables[TERMINATION_VARIABLE] = at.settings.containers.termination_file
     variables[CONFIG_VARIABLE] = f"{names.CONFIG_FOLDER}/{names.CONFIG_FILE}"
     variables[NAMESPACE_VARIABLE] = at.spec.job.namespace
     variables |= _audit_variables(at)
     if _privacy_mounts(at):
         variables[PRIVACY_VARIABLE] = names.PRIVACY_MOUNT
-    variables |= outputs.variables(at.policy, at.progress)
-    if at.settings.proxy_url and not at.settings.proxy_secret:
+    variables |= outputs.variables(at.policy, at.progress, at.settings.containers.termination_file)
+    dials_proxy = at.settings.proxy_url and at.settings.containers.relay is None
+    if dials_proxy and not at.settings.proxy_secret:
         variables[PROXY_VARIABLE] = at.settings.proxy_url
     if at.data is not None:
         variables[DATA_VARIABLE] = names.DATA_FOLDER

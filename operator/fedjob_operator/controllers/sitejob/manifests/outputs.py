@@ -55,11 +55,11 @@ def mounts(policy: PolicySpec, path: str) -> list[dict[str, Any]]:
     return [mount(_volume(policy), at, read_only=False, sub_path=sub_path) for at, sub_path in paths.items()]
 
 
-def variables(policy: PolicySpec, progress: Raw | None) -> dict[str, str]:
+def variables(policy: PolicySpec, progress: Raw | None, termination_file: str) -> dict[str, str]:
     """Return the variables of the client. progress: from the SiteJob's status."""
     return {
         OUTPUT_VARIABLE: _SCRIPT_MOUNT,
-        RECORD_FILE_VARIABLE: names.TERMINATION_FILE,
+        RECORD_FILE_VARIABLE: termination_file,
         **({MODEL_FOLDER_VARIABLE: names.OUTPUTS_MOUNT} if policy.outputs.claim else {}),
         **({RECORD_VARIABLE: json.dumps(progress, sort_keys=True)} if progress else {}),
     }
