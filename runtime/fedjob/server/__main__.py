@@ -168,7 +168,9 @@ def _heed(run: JobRun, calls: OpenCalls, answer: hub_reporter.HubReply) -> None:
         with contextlib.suppress(OSError):  # a full disk delays only the record
             coordinator.revoke(answer.revoked)
         _refuse_revoked(run, calls)
-    coordinator.pausing |= answer.pause
+    if answer.pause and not coordinator.pausing:
+        log.info("the job is suspended; finishing the open round")
+        coordinator.pausing = True
     with contextlib.suppress(OSError):  # a full disk delays only the record
         coordinator.hold(held=answer.waiting)
     for site in set(answer.gone) & set(coordinator.clients):
