@@ -15,8 +15,7 @@ from pathlib import Path
 import pytest
 
 from fedjob.cli.cluster import read_outputs, site_download
-from fedjob.cli.cluster.client import ExecFailed
-from fedjob.cli.cluster.errors import ClusterError
+from fedjob.cli.cluster.errors import ClusterError, ExecFailed
 from fedjob.cli.cluster.output_files import SOURCE_FILE, Unpacker
 from fedjob.objects.tensor_file import file_digest
 

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import re
 import sys
-from typing import Annotated
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
@@ -12,7 +13,9 @@ from ...text.sanitize import one_line
 from ..cluster.options import Context, Kubeconfig, parse_duration
 from ..cluster.runner import refuse
 from ..options import Output, OutputOption
-from .place import Place
+
+if TYPE_CHECKING:
+    from .site import Place
 
 _EXIT_CODES = (
     "Exit codes: 0 success, 1 the site refuses the job despite an approval, 2 invalid option, ambiguous name or "
@@ -24,7 +27,7 @@ _LIST_EXIT_CODES = (
     "not found, 130 interrupted."
 )
 _JOB_HELP = "The job's name, NAMESPACE/NAME with its namespace at the hub, or the name of its SiteJob."
-_TIMEOUT = "15s"
+DEFAULT_TIMEOUT = "15s"
 _PANEL = "At a site"
 
 
@@ -47,16 +50,23 @@ Digest = Annotated[
         "--digest",
         parser=_parse_digest,
         metavar="DIGEST",
-        help="Do not ask; act only if the job still has this digest, from `fedjob approvals JOB`.",
+        help="Do not ask; act only if the job still has this digest, which the command `approvals JOB` shows.",
         show_default=False,
     ),
 ]
+OptionalJob = Annotated[str | None, typer.Argument(metavar="JOB", help=_JOB_HELP, show_default=False)]
+Everything = Annotated[bool, typer.Option("--all", help="Also list the jobs that do not wait.")]
+LiftDenial = Annotated[bool, typer.Option("--lift-denial", help="With --digest: approve the job even if it is denied.")]
+Reason = Annotated[
+    str, typer.Option(metavar="TEXT", help="Why, for the job's author and the audit log.", show_default=False)
+]
+Yes = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask; deny the job as it is now.")]
 Timeout = Annotated[str, typer.Option(metavar="TIME", help="How long to wait for the site's operator.")]
 
 
 def approvals(
-    job: Annotated[str | None, typer.Argument(metavar="JOB", help=_JOB_HELP, show_default=False)] = None,
-    everything: Annotated[bool, typer.Option("--all", help="Also list the jobs that do not wait.")] = False,
+    job: OptionalJob = None,
+    everything: Everything = False,
     full: Full = False,
     output: Annotated[Output, OutputOption] = "table",
     namespace: Namespace = None,
@@ -71,27 +81,15 @@ def approvals(
 
     One job with its code: `fedjob approvals digits -n hospital-a --full`
     """
-    if job is None and full:
-        refuse("--full: needs JOB, as in: fedjob approvals digits --full")
-    if job is not None and everything:
-        refuse("--all: lists jobs; remove it, or remove JOB")
-    place = Place(kubeconfig, context, namespace)
-    from . import showing
-
-    if job is None:
-        showing.show_list(place, output, everything=everything)
-    else:
-        showing.show_job(place, job, output, is_full=full)
+    run_approvals(_find_place(kubeconfig, context, namespace), job, output, everything=everything, full=full)
 
 
 def approve(
     job: Job,
     digest: Digest = None,
-    lift_denial: Annotated[
-        bool, typer.Option("--lift-denial", help="With --digest: approve the job even if it is denied.")
-    ] = False,
+    lift_denial: LiftDenial = False,
     full: Full = False,
-    timeout: Timeout = _TIMEOUT,
+    timeout: Timeout = DEFAULT_TIMEOUT,
     output: Annotated[Output, OutputOption] = "table",
     namespace: Namespace = None,
     context: Context = None,
@@ -104,25 +102,17 @@ def approve(
 
     Example: `fedjob approve digits -n hospital-a --full`
     """
-    seconds = parse_duration("--timeout", timeout) or 0
-    if digest is None and not sys.stdin.isatty():
-        refuse("no terminal to ask for confirmation; pass --digest with the digest from `fedjob approvals JOB`")
-    place = Place(kubeconfig, context, namespace)
-    from . import deciding
-
-    request = deciding.Request(place, job, digest, full, seconds, output)
-    raise typer.Exit(deciding.approve(request, lifts_denial=lift_denial))
+    place = _find_place(kubeconfig, context, namespace)
+    run_approve(place, job, digest, timeout, output, full=full, lift_denial=lift_denial)
 
 
 def deny(
     job: Job,
-    reason: Annotated[
-        str, typer.Option(metavar="TEXT", help="Why, for the job's author and the audit log.", show_default=False)
-    ],
+    reason: Reason,
     digest: Digest = None,
-    yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask; deny the job as it is now.")] = False,
+    yes: Yes = False,
     full: Full = False,
-    timeout: Timeout = _TIMEOUT,
+    timeout: Timeout = DEFAULT_TIMEOUT,
     output: Annotated[Output, OutputOption] = "table",
     namespace: Namespace = None,
     context: Context = None,
@@ -134,8 +124,42 @@ def deny(
 
     Example: `fedjob deny digits -n hospital-a --reason "not covered by the ethics approval"`
     """
+    run_deny(_find_place(kubeconfig, context, namespace), job, reason, digest, timeout, output, full=full, yes=yes)
+
+
+def run_approvals(place: Place, job: str | None, output: Output, *, everything: bool, full: bool) -> None:
+    """Carry out `approvals` at any kind of site."""
+    if job is None and full:
+        refuse(f"--full: needs JOB, as in: {place.write_command('approvals', 'digits', '--full')}")
+    if job is not None and everything:
+        refuse("--all: lists jobs; remove it, or remove JOB")
+    from . import showing
+
+    if job is None:
+        showing.show_list(place, output, everything=everything)
+    else:
+        showing.show_job(place, job, output, is_full=full)
+
+
+def run_approve(
+    place: Place, job: str, digest: str | None, timeout: str, output: Output, *, full: bool, lift_denial: bool
+) -> None:
+    """Carry out `approve` at any kind of site."""
     seconds = parse_duration("--timeout", timeout) or 0
-    place = Place(kubeconfig, context, namespace)
+    if digest is None and not sys.stdin.isatty():
+        review = place.write_command("approvals", "JOB")
+        refuse(f"no terminal to ask for confirmation; pass --digest with the digest from `{review}`")
+    from . import deciding
+
+    request = deciding.Request(place, job, digest, full, seconds, output)
+    raise typer.Exit(deciding.approve(request, lifts_denial=lift_denial))
+
+
+def run_deny(
+    place: Place, job: str, reason: str, digest: str | None, timeout: str, output: Output, *, full: bool, yes: bool
+) -> None:
+    """Carry out `deny` at any kind of site."""
+    seconds = parse_duration("--timeout", timeout) or 0
     from ...approvals.answers import check_reason
     from . import deciding
 
@@ -147,6 +171,12 @@ def deny(
         refuse("no terminal to ask for confirmation; pass --digest, or --yes to deny the job as it is now")
     request = deciding.Request(place, job, digest, full, seconds, output)
     raise typer.Exit(deciding.deny(request, reason, asks=digest is None and not yes))
+
+
+def _find_place(kubeconfig: Path | None, context: str | None, namespace: str | None) -> Place:
+    from .cluster_site import ClusterPlace
+
+    return ClusterPlace(kubeconfig, context, namespace)
 
 
 def register(app: typer.Typer) -> None:

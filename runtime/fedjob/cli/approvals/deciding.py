@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING, Final, Literal
+from typing import Final, Literal
 
 import typer
 
@@ -19,17 +19,13 @@ from ...approvals.stored import StoredJob, UnreadableError
 from ...text.formatting import seconds_text
 from ...text.sanitize import one_line
 from .. import EXIT_INTERRUPTED
-from ..cluster import needs
 from ..cluster.errors import EXIT_CLUSTER, ApiFailure, ClusterError, Unreachable
 from ..cluster.runner import EXIT_TIMEOUT, EXIT_USAGE, refuse
 from ..options import Output
 from ..terminal import confirmed, say
-from . import showing, site
+from . import showing
 from .list_text import to_document
-from .place import Place
-
-if TYPE_CHECKING:
-    from ..cluster.client import Connection
+from .site import Place, Site, await_verdict, find_job, record
 
 EXIT_REFUSED: Final = 1
 _MOST_MESSAGE_BYTES: Final = 1000
@@ -138,7 +134,7 @@ def _explain_change(request: Request) -> str:
 
 
 def _read(request: Request) -> tuple[StoredJob, Review]:
-    return request.place.run(partial(showing.read_review, name=request.name), needs.approvals(decides=True))
+    return request.place.run(partial(showing.read_review, name=request.name), decides=True)
 
 
 def _ask(request: Request, shown: Review, question: str, participle: str) -> None:
@@ -155,33 +151,31 @@ def _ask(request: Request, shown: Review, question: str, participle: str) -> Non
 def _decide(request: Request, shown_job: StoredJob | None, decision: Decision, build_patch: BuildPatch) -> Outcome:
     """Record a decision on the SiteJob that was shown, or else on the named one. Raises AnswerError."""
 
-    async def work(cluster: Connection) -> Outcome:
-        job = shown_job or await site.find_job(cluster, request.name, request.digest)
+    async def work(site: Site) -> Outcome:
+        job = shown_job or await find_job(site, request.name, request.digest)
         try:
-            return await _record_and_wait(cluster, job, decision, build_patch, request.timeout_seconds)
+            return await _record_and_wait(site, job, decision, build_patch, request.timeout_seconds)
         except UnreadableError as e:
             raise ClusterError(f"cannot read the SiteJob {job.name}: {e}") from None
 
-    return request.place.run(work, needs.approvals(decides=True))
+    return request.place.run(work, decides=True)
 
 
 async def _record_and_wait(
-    cluster: Connection, job: StoredJob, decision: Decision, build_patch: BuildPatch, timeout_seconds: int
+    site: Site, job: StoredJob, decision: Decision, build_patch: BuildPatch, timeout_seconds: int
 ) -> Outcome:
-    from ..cluster.identity import look_up_user
-
-    by = await look_up_user(cluster)
-    policy = await site.get_policy(cluster)
+    by = await site.look_up_user()
+    policy = await site.get_policy()
 
     def summarize_now(current: StoredJob) -> Summary:
-        return summarize(current, policy, site.read_time(cluster))
+        return summarize(current, policy, site.read_time())
 
-    stored, is_recorded = await site.record(cluster, job, lambda each: build_patch(each, summarize_now(each).state, by))
+    stored, is_recorded = await record(site, job, lambda each: build_patch(each, summarize_now(each).state, by))
     if is_recorded and by is None:
         say("the decision is recorded without your name: the cluster does not answer `kubectl auth whoami`", err=True)
     before = summarize_now(stored).state
     try:
-        judged = await site.await_verdict(cluster, stored, timeout_seconds)
+        judged = await await_verdict(site, stored, timeout_seconds)
     except (ApiFailure, Unreachable):
         judged = stored  # the decision stands, which an error would hide
     summary = None if judged is None else summarize_now(judged)

@@ -8,24 +8,19 @@ import sys
 from dataclasses import dataclass, field
 from datetime import datetime
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from ...approvals import answers
 from ...approvals.review import Review, Summary, review, summarize
 from ...approvals.state import NEEDS_APPROVAL, State
 from ...approvals.stored import StoredJob, StoredPolicy, UnreadableError
 from ...text.formatting import names_text, plural
-from ..cluster import needs
 from ..cluster.errors import ClusterError
 from ..options import Output
 from ..terminal import emit, say
-from . import site
 from .list_text import render_list, to_document
-from .place import Place
 from .review_text import render_review
-
-if TYPE_CHECKING:
-    from ..cluster.client import Connection
+from .site import Place, Site, find_job
 
 _USUAL_COLUMNS: Final = 80
 _FEWEST_COLUMNS: Final = 40
@@ -34,13 +29,13 @@ _MOST_COLUMNS: Final = 120
 
 @dataclass
 class _Listing:
-    """The jobs of a namespace.
+    """The jobs of a site.
 
-    unreadable: why, by the name of the SiteJob. hidden: the number of jobs that do not wait. remote_sites: those in
+    where: see `Site.where`. unreadable: why, by the name of the SiteJob. hidden: the number of jobs that do not wait. remote_sites: those in
     other clusters, for which the namespace has the hub's copies.
     """
 
-    namespace: str
+    where: str
     now: datetime
     policy: StoredPolicy
     summaries: list[Summary] = field(default_factory=list)
@@ -51,7 +46,7 @@ class _Listing:
 
 def show_list(place: Place, output: Output, *, everything: bool) -> None:
     """Print the jobs that wait at a site, the oldest first. everything: the others too."""
-    listing = place.run(partial(_read_listing, everything=everything), needs.approvals())
+    listing = place.run(partial(_read_listing, everything=everything))
     summaries = sorted(listing.summaries, key=lambda each: (each.created, each.site_job))
     if output == "json":
         print_json({"jobs": [to_document(each) for each in summaries], "unreadable": listing.unreadable})
@@ -62,16 +57,16 @@ def show_list(place: Place, output: Output, *, everything: bool) -> None:
         say(f"\nreview a job with: {place.write_command('approvals', 'JOB')}", err=True)
 
 
-async def _read_listing(cluster: Connection, *, everything: bool) -> _Listing:
-    policy = await site.get_policy(cluster)
-    listing = _Listing(cluster.namespace, site.read_time(cluster), policy)
-    async for job in site.list_jobs(cluster):
+async def _read_listing(site: Site, *, everything: bool) -> _Listing:
+    policy = await site.get_policy()
+    listing = _Listing(site.where, site.read_time(), policy)
+    async for job in site.list_jobs():
         if job.is_remote:
             listing.remote_sites.add(job.site)
         else:
             _add_job(listing, job, everything=everything)
     if not (listing.summaries or listing.unreadable or listing.hidden):
-        await site.require_site(cluster, policy)
+        await site.require_site(policy)
     return listing
 
 
@@ -95,14 +90,14 @@ def _print_notes(listing: _Listing, place: Place, *, everything: bool) -> None:
     """Say what the list lacks, on stderr."""
     notes = [f"cannot read the SiteJob {name}: {why}" for name, why in listing.unreadable.items()]
     if not (listing.summaries or listing.unreadable):
-        notes.append(f"no job {'is assigned' if everything else 'waits for approval'} in namespace {listing.namespace}")
+        notes.append(f"no job {'is assigned' if everything else 'waits for approval'} {listing.where}")
     if listing.hidden:
         others = plural(listing.hidden, "other job")
         notes.append(f"to include {others}, use: {place.write_command('approvals', '--all')}")
     if listing.policy.why_unknown:
         notes.append(f"the site's policy is unknown: {listing.policy.why_unknown}")
     elif listing.policy.spec is None:
-        notes.append(f"namespace {listing.namespace} has no SitePolicy, so no job can run or be approved")
+        notes.append(f"there is no SitePolicy {listing.where}, so no job can run or be approved")
     if listing.remote_sites:
         notes.append(f"sites in other clusters decide there: {names_text(sorted(listing.remote_sites))}")
     for note in notes:
@@ -111,7 +106,7 @@ def _print_notes(listing: _Listing, place: Place, *, everything: bool) -> None:
 
 def show_job(place: Place, name: str, output: Output, *, is_full: bool) -> None:
     """Print one job, and the commands that decide on exactly this version."""
-    _, found = place.run(partial(read_review, name=name), needs.approvals())
+    _, found = place.run(partial(read_review, name=name))
     if output == "json":
         print_json(to_document(found))
         return
@@ -134,13 +129,13 @@ def _can_approve(state: State) -> bool:
         return False
 
 
-async def read_review(cluster: Connection, *, name: str) -> tuple[StoredJob, Review]:
+async def read_review(site: Site, *, name: str) -> tuple[StoredJob, Review]:
     """Return the SiteJob with this name, and its description. Raises ClusterError."""
-    job = await site.find_job(cluster, name)
-    policy = await site.get_policy(cluster)
-    others = [each async for each in site.list_jobs(cluster) if "budget" in each.status]
+    job = await find_job(site, name)
+    policy = await site.get_policy()
+    others = [each async for each in site.list_jobs() if "budget" in each.status]
     try:
-        return job, review(job, policy, site.read_time(cluster), others)
+        return job, review(job, policy, site.read_time(), others)
     except UnreadableError as e:
         raise ClusterError(f"cannot read the SiteJob {job.name}: {e}") from None
 

@@ -8,19 +8,18 @@ import tempfile
 
 from ...api.limits import AUDIT_FILE
 from ...api.v1alpha1.names import STATE_FOLDER, VOLUME_CLAIM, Kind
-from ...audit import AUDIT_FOLDER, ENTRIES_KEY, SEGMENT_LABEL, archives, verification
+from ...audit import AUDIT_FOLDER, SEGMENT_LABEL, verification
 from ...audit.logs import Finding, Logs
 from ...text.formatting import plural
 from ..cluster import reader_pod
-from ..cluster.client import Connection, ExecFailed
-from ..cluster.errors import ApiFailure, ClusterError
+from ..cluster.client import Connection
+from ..cluster.errors import ApiFailure, ClusterError, ExecFailed
 from ..cluster.site_claim import reader
-from .files import read_stream
+from .files import FILES_ON_CLAIM, read_segment, read_stream
 
 _CONFIG_MAP = Kind("ConfigMap", "", "v1", "configmaps")
 _NAME = re.compile("[a-z0-9][a-z0-9.-]*")
 _PAGE = "50"
-_FILES = {"client": "*/*/client.jsonl", "operator": f"{archives.FOLDER}/*{archives.SUFFIX}"}  # by their writer
 # Needs only Python, so that any image with it serves. Scripts can make links and pipes in their folders.
 _AS_TAR = """
 import pathlib, sys, tarfile
@@ -46,8 +45,7 @@ async def read_operator(logs: Logs, cluster: Connection) -> str:
         query = [("labelSelector", SEGMENT_LABEL), ("limit", _PAGE), ("continue", token)]
         page = await cluster.get(_CONFIG_MAP.path(namespace), f"list configmaps in namespace {namespace}", query)
         for raw in page["items"]:
-            text = (raw.get("data") or {}).get(ENTRIES_KEY, "").removesuffix("\n")
-            logs.read(f"configmap/{raw['metadata']['name']}", (f"{line}\n" for line in text.split("\n")), stored=True)
+            read_segment(logs, f"configmap/{raw['metadata']['name']}", raw)
         if not (token := page["metadata"].get("continue") or ""):
             return namespace
 
@@ -108,7 +106,7 @@ async def _read_claim(logs: Logs, cluster: Connection, claim: str, image: str | 
             raise
         logs.notes.append(Finding(f"claim {claim}", "does not exist any more"))
         return
-    command = ["python", "-c", _AS_TAR, f"{STATE_FOLDER}/", str(AUDIT_FILE.value + 1), _FILES[writer]]
+    command = ["python", "-c", _AS_TAR, f"{STATE_FOLDER}/", str(AUDIT_FILE.value + 1), FILES_ON_CLAIM[writer]]
     with tempfile.TemporaryFile() as copy:
         async with reader(cluster, reader_pod.Purpose(claim, folder=AUDIT_FOLDER), image) as pod:
             try:

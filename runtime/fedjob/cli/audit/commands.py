@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING, Annotated, Protocol
 
 import typer
 
@@ -78,16 +78,41 @@ def _time(text: str) -> str:
     return found.replace(tzinfo=None).isoformat(timespec="milliseconds")
 
 
+JobFilter = Annotated[str | None, typer.Option(help="Only entries of the job with this name or UID.")]
+SiteFilter = Annotated[str | None, typer.Option(help="Only entries of this site.")]
+EventFilter = Annotated[list[str] | None, typer.Option(help="Only this event, such as decision. Repeatable.")]
+Since = Annotated[
+    str | None,
+    typer.Option(parser=_time, metavar="TIME", help="Only entries from this time on, by default in UTC."),
+]
+Heads = Annotated[
+    list[str] | None,
+    typer.Option(callback=_hashes, metavar="HASH", help="Hash of an entry that must be there. Repeatable."),
+]
+After = Annotated[
+    list[str] | None,
+    typer.Option(callback=_hashes, metavar="HASH", help="Head of an archive; earlier entries may be missing."),
+]
+
+
+class Sources(Protocol):
+    """Where a command finds logs."""
+
+    @property
+    def has_archives(self) -> bool:
+        """Whether the sources include all archives of the operator's log."""
+
+    def read(self, *, may_be_empty: bool = False) -> Logs:
+        """Return the logs, or exit with an error."""
+
+
 @app.command(epilog=_EXIT_CODES)
 def show(
     paths: Paths = None,
-    job: Annotated[str | None, typer.Option(help="Only entries of the job with this name or UID.")] = None,
-    site: Annotated[str | None, typer.Option(help="Only entries of this site.")] = None,
-    event: Annotated[list[str] | None, typer.Option(help="Only this event, such as decision. Repeatable.")] = None,
-    since: Annotated[
-        str | None,
-        typer.Option(parser=_time, metavar="TIME", help="Only entries from this time on, by default in UTC."),
-    ] = None,
+    job: JobFilter = None,
+    site: SiteFilter = None,
+    event: EventFilter = None,
+    since: Since = None,
     output: Annotated[Output, OutputOption] = "table",
     clients: Clients = False,
     no_archive: NoArchive = False,
@@ -103,10 +128,17 @@ def show(
 
     Example: `fedjob audit show -n hospital-a --job digits --clients`
     """
+    sources = _Sources(paths or [], clients, no_archive, image, namespace, context, kubeconfig)
+    run_show(sources, output, job=job, site=site, event=event, since=since)
+
+
+def run_show(
+    sources: Sources, output: Output, *, job: str | None, site: str | None, event: list[str] | None, since: str | None
+) -> None:
+    """Carry out `audit show` at any kind of site."""
     from ...audit import verification
     from . import views
 
-    sources = _Sources(paths or [], clients, no_archive, image, namespace, context, kubeconfig)
     logs = sources.read()
     entries = [
         entry
@@ -124,21 +156,15 @@ def show(
         events = [entry.event for entry in logs.entries()]
         hint = f"; their events are {one_line(', '.join(sorted(set(events))), 200)}" if event else ""
         say(f"none of {len(events)} entries matches{hint}", err=True)
-    incomplete = verification.find_incomplete(logs) if sources.has_cluster and not no_archive else []
+    incomplete = verification.find_incomplete(logs) if sources.has_archives else []
     _conclude([*logs.problems, *map(verification.describe_loss, incomplete)], logs.notes)
 
 
 @app.command(epilog=_EXIT_CODES)
 def verify(
     paths: Paths = None,
-    head: Annotated[
-        list[str] | None,
-        typer.Option(callback=_hashes, metavar="HASH", help="Hash of an entry that must be there. Repeatable."),
-    ] = None,
-    after: Annotated[
-        list[str] | None,
-        typer.Option(callback=_hashes, metavar="HASH", help="Head of an archive; earlier entries may be missing."),
-    ] = None,
+    head: Heads = None,
+    after: After = None,
     output: Annotated[Output, OutputOption] = "table",
     clients: Clients = False,
     no_archive: NoArchive = False,
@@ -153,10 +179,23 @@ def verify(
 
     Example: `fedjob audit verify -n hospital-a --clients`
     """
+    sources = _Sources(paths or [], clients, no_archive, image, namespace, context, kubeconfig)
+    run_verify(sources, output, head=head, after=after, clients=clients, no_archive=no_archive)
+
+
+def run_verify(
+    sources: Sources,
+    output: Output,
+    *,
+    head: list[str] | None,
+    after: list[str] | None,
+    clients: bool,
+    no_archive: bool,
+) -> None:
+    """Carry out `audit verify` at any kind of site."""
     from ...audit import verification
     from . import views
 
-    sources = _Sources(paths or [], clients, no_archive, image, namespace, context, kubeconfig)
     logs = sources.read(may_be_empty=bool(head))
     found = verification.verify(logs, head or (), after or (), all_clients=clients, without_archives=no_archive)
     if output == "json":
@@ -181,7 +220,7 @@ def _conclude(problems: Iterable[Finding], notes: Iterable[Finding]) -> None:
 
 @dataclass(frozen=True)
 class _Sources:
-    """Where a command finds logs. With paths, it reads a cluster only if an option asks for that."""
+    """The `Sources` of `fedjob audit`. With paths, it reads a cluster only if an option asks for that."""
 
     paths: list[Path]
     clients: bool
@@ -196,8 +235,13 @@ class _Sources:
         """Whether a cluster is among the sources."""
         return bool(not self.paths or self.clients or self.namespace or self.context or self.kubeconfig)
 
+    @property
+    def has_archives(self) -> bool:
+        """See `Sources.has_archives`."""
+        return self.has_cluster and not self.no_archive
+
     def read(self, *, may_be_empty: bool = False) -> Logs:
-        """Return the logs, or exit with an error."""
+        """See `Sources.read`."""
         from ...audit.logs import Logs
         from .files import read_path
 

@@ -8,17 +8,19 @@ import gzip
 import io
 import sys
 import zlib
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import IO, Any
 
 from ...api.limits import AUDIT_ENTRY, AUDIT_FILE
-from ...audit import AUDIT_FOLDER
+from ...audit import AUDIT_FOLDER, ENTRIES_KEY, archives
 from ...audit.logs import Finding, Logs
 from ...errors import ConfigError
 from ...local.run_folder import is_run
 from ...telemetry.records import STATUS_FILE, read_status
 
+FILES_ON_CLAIM = {"client": "*/*/client.jsonl", "operator": f"{archives.FOLDER}/*{archives.SUFFIX}"}
+"""Patterns of the logs in the audit folder of a site's claim, by their writer."""
 _SUFFIXES = (".jsonl", ".jsonl.gz")
 _GZIP = b"\x1f\x8b"
 _LINE = 2 * AUDIT_ENTRY.value + 1  # what is longer is no entry
@@ -56,6 +58,12 @@ def _below(folder: Path) -> list[Path]:
             f"{folder}: this run has no folder {AUDIT_FOLDER}; no site has joined, or it is of fedjob 0.2.0"
         )
     return own or found
+
+
+def read_segment(logs: Logs, source: str, config_map: Mapping[str, Any]) -> None:
+    """Add a segment of the operator's log."""
+    text = (config_map.get("data") or {}).get(ENTRIES_KEY, "").removesuffix("\n")
+    logs.read(source, (f"{line}\n" for line in text.split("\n")), stored=True)
 
 
 def read_stream(logs: Logs, source: str, stream: IO[bytes], *, stored: bool, writer: str = "") -> None:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import json
 import os
-import signal
 import time
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import aclosing, asynccontextmanager
@@ -21,7 +20,7 @@ from kubernetes.aio.client import ApiClient, Configuration
 from kubernetes.aio.config import ConfigException, load_incluster_config, load_kube_config
 
 from . import impersonation
-from .errors import ApiFailure, ClusterError, StreamCut, Unreachable, unreachable
+from .errors import ApiFailure, ClusterError, ExecFailed, StreamCut, Unreachable, unreachable
 
 APPLY = "application/apply-patch+yaml"  # JSON is YAML
 MERGE = "application/merge-patch+json"
@@ -66,19 +65,6 @@ class _Request:
     body: Any = None
     content: str = JSON
     accept: str = JSON
-
-
-@dataclass
-class ExecFailed(Exception):  # noqa: N818 - an event
-    """A command in a pod failed. words: the end of its stderr."""
-
-    exit_code: int
-    words: str
-
-    @property
-    def killed(self) -> bool:
-        """Whether the command was killed, as it is when its pod is deleted."""
-        return self.exit_code == 128 + signal.SIGKILL
 
 
 class Connection:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import difflib
+import signal
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
@@ -27,6 +28,19 @@ class Unreachable(ClusterError):  # noqa: N818 - a state
 
 class StreamCut(ClusterError):  # noqa: N818 - an event
     """A stream ended before it was complete. A retry may resume it."""
+
+
+@dataclass
+class ExecFailed(Exception):  # noqa: N818 - an event
+    """A command in a pod failed. words: the end of its stderr."""
+
+    exit_code: int
+    words: str
+
+    @property
+    def killed(self) -> bool:
+        """Whether the command was killed, as it is when its pod is deleted."""
+        return self.exit_code == 128 + signal.SIGKILL
 
 
 @dataclass

@@ -96,7 +96,7 @@ class Page:
         name = line.source.ljust(max(map(len, self.sources), default=0))
         if not self.terminal:
             return f"{name}  {lines(line.text)}"
-        return f"\x1b[{self._colour(line.source)}m{name}\x1b[0m  {lines(_said(line.text))}"
+        return f"\x1b[{self._colour(line.source)}m{name}\x1b[0m  {lines(shorten(line.text))}"
 
     def _colour(self, source: str) -> int:
         role = source.partition("/")[0]
@@ -106,7 +106,7 @@ class Page:
         return _COLOURS[sites.index(role) % len(_COLOURS)] if role in sites else _COLOURS[0]
 
 
-def _said(text: str) -> str:
+def shorten(text: str) -> str:
     """Return level, message and last line of the error of a JSON record that fedjob wrote; other text as it is."""
     if not text.startswith("{"):
         return text

@@ -29,8 +29,8 @@ from ...api.v1alpha1.names import (
 )
 from . import reader_pod, temporary_pod
 from .claim import mountable
-from .client import Connection, ExecFailed
-from .errors import ApiFailure, ClusterError, StreamCut
+from .client import Connection
+from .errors import ApiFailure, ClusterError, ExecFailed, StreamCut
 from .read_file import EXIT_NO_FILE
 from .reader_pod import READER, Purpose
 from .temporary_pod import await_reader, has_ended, runs

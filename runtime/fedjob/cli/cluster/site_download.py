@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from ...api.limits import OUTPUT_FILES
 from ...api.v1alpha1.names import SITE_POLICY, STATE_FOLDER, VOLUME_CLAIM
@@ -20,12 +21,14 @@ from ...text.formatting import bytes_text, plural
 from ...text.sanitize import one_line
 from ..progress import bar
 from ..terminal import say
-from . import download, read_outputs, site_claim
-from .client import Connection, ExecFailed
-from .errors import ApiFailure, ClusterError, StreamCut
+from . import download, read_outputs
+from .errors import ApiFailure, ClusterError, ExecFailed, StreamCut
 from .output_files import Unpacker, reserve
 from .read_file import SIZE_BYTES
 from .reader_pod import READER, Purpose
+
+if TYPE_CHECKING:  # `copy` also serves a site on one machine, which lacks the Kubernetes client
+    from .client import Connection
 
 Run = Callable[..., AsyncGenerator[bytes]]  # takes the arguments of `read_outputs` after TOP
 _NAMES_BYTES = 1 << 20
@@ -51,6 +54,8 @@ class Request:
 
 async def run(cluster: Connection, asked: Request) -> int:
     """Copy a job's folder; return the exit code."""
+    from . import site_claim
+
     claim = asked.claim or await _claim_of_policy(cluster)
     await cluster.get(VOLUME_CLAIM.path(cluster.namespace, claim), f"get the persistentvolumeclaim {claim}")
     async with site_claim.reader(cluster, Purpose(claim, asked.job), asked.image) as pod:

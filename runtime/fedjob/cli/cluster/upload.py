@@ -16,8 +16,7 @@ from ...server.initial_file import BLOCK_BYTES, COUNT_BYTES, EXIT_CUT, EXIT_DAMA
 from ...text.formatting import bytes_text
 from ..progress import bar
 from ..terminal import say
-from .client import ExecFailed
-from .errors import ApiFailure, ClusterError, StreamCut, Unreachable
+from .errors import ApiFailure, ClusterError, ExecFailed, StreamCut, Unreachable
 from .pod_files import Volume
 from .reader_pod import READER, WRITER
 

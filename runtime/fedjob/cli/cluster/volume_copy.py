@@ -16,8 +16,7 @@ from ...api.v1alpha1.names import STATE_FOLDER
 from ...text.sanitize import one_line
 from ..progress import bar
 from . import volume_archive
-from .client import ExecFailed
-from .errors import ClusterError, StreamCut
+from .errors import ClusterError, ExecFailed, StreamCut
 from .next_steps import call
 from .pod_files import Volume
 from .reader_pod import READER

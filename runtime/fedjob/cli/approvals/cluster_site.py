@@ -1,0 +1,140 @@
+"""A site on a cluster: a namespace of an API server."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import AsyncIterator, Awaitable, Callable
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import TYPE_CHECKING, Final, TypeVar
+
+from ...api.v1alpha1.names import SITE_JOB, SITE_POLICY
+from ...api.v1alpha1.policy import POLICY_NAME
+from ...approvals.answers import Patch
+from ...approvals.stored import StoredJob, StoredPolicy, read_policy
+from ...text.formatting import names_text
+from ..cluster import needs
+from ..cluster.errors import ApiFailure, ClusterError, Unreachable
+from ..cluster.runner import from_cluster, program
+from .site import Site
+
+if TYPE_CHECKING:  # imported late, so that a missing package is reported on connecting
+    from ..cluster.client import Connection
+
+_Result = TypeVar("_Result")
+_PAGE_SIZE: Final = "100"
+
+
+@dataclass(frozen=True)
+class ClusterPlace:
+    """A cluster and a namespace. None: the kubeconfig's default. Implements `Place`."""
+
+    kubeconfig: Path | None
+    context: str | None
+    namespace: str | None
+
+    def run(self, work: Callable[[Site], Awaitable[_Result]], *, decides: bool = False) -> _Result:
+        """See `Place.run`."""
+
+        def work_on(cluster: Connection) -> Awaitable[_Result]:
+            return work(ClusterSite(cluster))
+
+        needed = needs.approvals(decides=decides)
+        return from_cluster(self.kubeconfig, self.context, self.namespace, work_on, "", needs=needed)
+
+    def write_command(self, *words: str) -> str:
+        """See `Place.write_command`."""
+        options = {"-n": self.namespace, "--context": self.context, "--kubeconfig": self.kubeconfig}
+        given = [word for option, value in options.items() if value is not None for word in (option, str(value))]
+        return f"{program()} {shlex.join([*words, *given])}"
+
+
+@dataclass(frozen=True)
+class ClusterSite:
+    """Implements `Site`."""
+
+    cluster: Connection
+
+    @property
+    def where(self) -> str:
+        """See `Site.where`."""
+        return f"in namespace {self.cluster.namespace}"
+
+    def read_time(self) -> datetime:
+        """See `Site.read_time`."""
+        return datetime.fromtimestamp(self.cluster.now(), UTC)
+
+    async def list_jobs(self, name: str | None = None) -> AsyncIterator[StoredJob]:
+        """See `Site.list_jobs`. All reads are lists, so that `list` is the only permission they need."""
+        cluster = self.cluster
+        query = [] if name is None else [("fieldSelector", f"metadata.name={name}")]
+        token = ""
+        while True:
+            paged = [*query, ("limit", _PAGE_SIZE), ("continue", token)]
+            try:
+                page = await cluster.get(SITE_JOB.path(cluster.namespace), f"list the SiteJobs {self.where}", paged)
+            except ApiFailure as e:
+                if e.no_such_kind:
+                    raise ClusterError(f"{cluster.server} has no fedjob site; choose its cluster with --context") from e
+                raise
+            for raw in page["items"]:
+                yield StoredJob(raw)
+            token = page["metadata"].get("continue") or ""
+            if not token:
+                return
+
+    async def get_policy(self) -> StoredPolicy:
+        """See `Site.get_policy`."""
+        namespace = self.cluster.namespace
+        path = SITE_POLICY.path(namespace, POLICY_NAME)
+        try:
+            return read_policy(await self.cluster.get(path, f"get the SitePolicy of namespace {namespace}"))
+        except ApiFailure as e:
+            if e.status == 404:
+                return StoredPolicy()
+            if e.status == 403:
+                return StoredPolicy(why_unknown="you may not read the SitePolicy (get sitepolicies.fedjob.dev)")
+            raise
+
+    async def require_site(self, policy: StoredPolicy) -> None:
+        """See `Site.require_site`."""
+        if policy.spec is not None or policy.why_unknown:
+            return
+        try:
+            found = await self.cluster.get(SITE_POLICY.path(""), "list SitePolicies", [("limit", _PAGE_SIZE)])
+        except ApiFailure:
+            found = {"items": []}  # only a hint
+        namespaces = sorted(raw["metadata"]["namespace"] for raw in found["items"])
+        hint = f"; there are sites in {names_text(namespaces)}" if namespaces else ""
+        raise ClusterError(
+            f"namespace {self.cluster.namespace} has no site, as it has no SitePolicy; name the site's namespace with "
+            f"-n, and its cluster with --context{hint}"
+        )
+
+    async def patch(self, job: StoredJob, patch: Patch) -> StoredJob | None:
+        """See `Site.patch`."""
+        from ..cluster.client import FIELD_MANAGER, MERGE
+
+        what = f"record a decision on the SiteJob {job.name} {self.where}"
+        path = SITE_JOB.path(self.cluster.namespace, job.name)
+        query = [("fieldManager", FIELD_MANAGER), ("fieldValidation", "Strict")]
+        try:
+            _, patched = await self.cluster.call("PATCH", path, what, query=query, body=patch, content=MERGE)
+        except ApiFailure as e:
+            if e.status not in (404, 409):
+                raise
+            return None
+        except Unreachable as e:
+            raise ClusterError(f"{e}; the decision may have been recorded, so repeat this command") from e
+        return StoredJob(patched)
+
+    async def look_up_user(self) -> str | None:
+        """See `Site.look_up_user`."""
+        from ..cluster.identity import look_up_user
+
+        return await look_up_user(self.cluster)
+
+    def write_listing_command(self) -> str:
+        """See `Site.write_listing_command`."""
+        return f"{program()} approvals --all -n {self.cluster.namespace}"
