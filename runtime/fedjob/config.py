@@ -56,6 +56,7 @@ GPU_VARIABLE = "FEDJOB_GPU"  # nvidia or amd, if the pod has requested such a GP
 TURNS_VARIABLE = "FEDJOB_TURNS"  # in a local run with --sites: the folder through which sites take turns
 SCRIPT_LOG_VARIABLE = "FEDJOB_SCRIPT_LOG"  # ScriptLogSettings as JSON, if the script runs behind the relay of its log
 SCRIPT_LOG_PERMIT = "script-log"  # file beside the configuration, as a job's command could set any variable
+TASK_VARIABLE = "FEDJOB_TASK"  # the folder of the one task for which a script is started; see `per_task`
 _SESSION_VARIABLE = "FEDJOB_SESSION"  # ID of the process that has joined the job; its child processes inherit it
 _sessions: list[int] = []  # the process of each open session; a fork inherits those of its parent
 LogFormat = Literal["text", "json"]
@@ -278,7 +279,30 @@ def read_site(path: str | None = None) -> SiteConfig:
             "a server, and this script for each site"
         )
     found, folder = _read(SiteConfig, Path(name)), os.environ.get(PRIVACY_VARIABLE)
+    if task_folder() is not None:
+        found = found.model_copy(update={"work": script_work(found.work)})
     return found.model_copy(update={"privacy_folder": Path(folder)}) if folder else found
+
+
+def task_folder() -> Path | None:
+    """Return the folder of the one task for which this script was started, None if it talks to its server."""
+    return Path(folder) if (folder := os.environ.get(TASK_VARIABLE)) else None
+
+
+def script_work(work: Path) -> Path:
+    """Return the work folder of a script that is started for each task. work: that of its resident client."""
+    return work / "script"
+
+
+def is_for_task(variable: str) -> bool:
+    """Return whether a script that is started for one task gets this variable of its resident client."""
+    own = (CONFIG_VARIABLE, DATA_VARIABLE, OUTPUT_VARIABLE, NAMESPACE_VARIABLE, GPU_VARIABLE)
+    return variable in own or not variable.startswith(OWN_PREFIX)
+
+
+def task_environment(folder: Path) -> dict[str, str]:
+    """Return the environment for a script that this process starts for the task in a folder."""
+    return {name: value for name, value in os.environ.items() if is_for_task(name)} | {TASK_VARIABLE: str(folder)}
 
 
 def is_site() -> bool:

@@ -152,6 +152,10 @@ def run(
         bool,
         typer.Option("--in-place", help="Run all scripts in the job file's folder, instead of a copy for each site."),
     ] = False,
+    per_task: Annotated[
+        bool,
+        typer.Option("--per-task", help="Start each script again for every task, as a site with Slurm does."),
+    ] = False,
     output: Annotated[Output, OutputOption] = "table",
 ) -> None:
     """Run a job on this machine: a server and one training process per site, connected over mTLS.
@@ -175,6 +179,8 @@ def run(
         _refuse("--runs '': not a folder; for the current folder, use --runs .")
     job = choose_job_file(job)
     parsed = _load(job, overrides or [], sites)
+    if per_task:
+        _check_per_task(parsed, is_pooled=sites is not None)
     where = _data(data or [], parsed)
     try:
         policies = policy_commands.for_run(policy or [], parsed)
@@ -182,10 +188,22 @@ def run(
             folder = (run_folder.latest if resume else run_folder.claim)(_expanded(Path(runs)), parsed.metadata.name)
             this = Run(parsed, folder.resolve(), job.resolve().parent, where, metrics, in_place, policies)
             this.pooled, this.standby = sites is not None, ctx.obj
+            this.per_task = per_task
     except (FedJobError, JobFileError) as e:
         _refuse(str(e))
     _note_unused(parsed)
+    if per_task:
+        say_error("each task starts the script again; if it loses state, the model differs from a plain run's")
     raise typer.Exit(run_and_show(this, output, resume=resume))
+
+
+def _check_per_task(job: FederatedJob, *, is_pooled: bool) -> None:
+    from ..policy.per_task import find_obstacles
+
+    if is_pooled:
+        _refuse("--per-task: cannot be combined with --sites, whose sites share one process's imports")
+    if obstacles := list(find_obstacles(job.spec.workflow, job.spec.privacy)):
+        _refuse(f"--per-task: {'; '.join(obstacles)}")
 
 
 @app.command(epilog=EXIT_CODES)

@@ -32,11 +32,12 @@ if TYPE_CHECKING:
 class Stack:
     """The layers of a site, from the server up to the script.
 
-    gate: one of them; code that runs beside the script sends through it. keyring: None if the job has no keys.
+    gate: one of them; code that runs beside the script sends through it. None in a script that is started for
+    one task, whose resident client has the gate. keyring: None if the job has no keys.
     """
 
     layers: tuple[Layer, ...]
-    gate: Gate
+    gate: Gate | None
     keyring: Keyring | None
 
 
@@ -103,14 +104,26 @@ def assemble_observers(
     config: SiteConfig, stack: Stack, warn: Warn, warnings: SiteWarnings, module_watch: ModuleWatch, offered: Any
 ) -> list[Observer]:
     """Return the observers of rank 0, in the order in which they get each event. offered: the script's initial model."""
-    observers: list[Observer] = [
+    checks = assemble_script_checks(config, warn, warnings, module_watch, offered)
+    return [*checks, *assemble_exchange_observers(config, stack)]  # the time of the checks is no part of the upload
+
+
+def assemble_script_checks(
+    config: SiteConfig, warn: Warn, warnings: SiteWarnings, module_watch: ModuleWatch, offered: Any
+) -> list[Observer]:
+    """Return the observers that look at the script's models."""
+    return [
         LostStateCheck(config, warn),
         LocalModelCheck(config, warn, offered),
         BufferCheck(warn),
         IntegerCheck(warn),
         TrainingCheck(config, warnings, module_watch),
-        Metrics(config, stack.gate.counters),  # after the checks, whose time is no part of the upload
     ]
+
+
+def assemble_exchange_observers(config: SiteConfig, stack: Stack) -> list[Observer]:
+    """Return the observers of what the site exchanges with its server."""
+    observers: list[Observer] = [Metrics(config, stack.layers[0].counters)]
     if config.int8_diff:
         observers.append(ResidualCleanup(config))
     return observers
@@ -122,6 +135,7 @@ def assemble_host_observers(config: SiteConfig, stack: Stack, uplink: Uplink, of
     if outputs := site_outputs():
         from .outputs import Outputs
 
+        assert stack.gate is not None
         observers.append(Outputs(config, outputs, stack.gate, uplink.end))
     if folder := turns_folder():
         from .turn import Turn

@@ -99,6 +99,7 @@ class Client:
         self._session.observe(self._warnings)
 
     def _join(self) -> None:
+        from ..config import task_folder
         from ..state import formats
 
         if self.ranks.rank == 0:
@@ -109,7 +110,13 @@ class Client:
             from .distributed import RankGroup
 
             self.group = RankGroup(self.ranks, self.config.work, self.warn)
-        if self.ranks.rank == 0:
+        if self.ranks.rank != 0:
+            return
+        if (folder := task_folder()) is not None:
+            from .single_task import take_task
+
+            take_task(self.config, folder, self._session, self.warn, self._warnings, self._module_watch)
+        else:
             self._connect()
 
     def _connect(self) -> None:

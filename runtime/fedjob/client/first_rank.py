@@ -210,6 +210,7 @@ class FirstRank(Rank):
     def serve(self, kind: str, handler: Handler, if_gone: Mapping[str, str]) -> None:
         from .peers.site_peers import SitePeers
 
+        assert self._gate is not None  # no workflow with such handlers starts its script for each task
         SitePeers(self._gate, self._config).serve(kind, handler, if_gone=if_gone)
 
     @override

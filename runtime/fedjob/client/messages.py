@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterator, Mapping, MutableMapping, Sequence
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
-from typing import Any, BinaryIO, Protocol
+from typing import IO, Any, BinaryIO, Protocol
 
 from .. import __version__
 from ..config import SiteConfig
@@ -22,6 +22,7 @@ from ..model.description import listed
 from ..model.header import Cutback, Header, read_header
 from ..model.task_kinds import ADDED, CONTROL, DESCRIBE, EVALUATE, FOR_SCRIPTS, SUBMIT, TRAIN
 from ..objects.chunks import whole_digest
+from ..objects.files import atomic_writer
 from ..objects.tensor_file import TensorFile
 from ..tensors import int8, model_buffers, precision, ties
 from ..tensors.dtypes import Bytes
@@ -56,7 +57,8 @@ class Result:
     forms: of the script's tensors; encoding a result updates them. received: what the script got for the task, and
     may have changed in place since; `open_base` has the original in a job that exchanges differences.
     whole_bytes: size of the model that the params are a part of, for the report. added: tensors for the global model to
-    take on. scores: the packed counts of a pooled evaluation; "" without any.
+    take on. scores: the packed counts of a pooled evaluation; "" without any. has_steps_in_meta: another process has
+    trained, and has reported its steps.
     """
 
     task: wire.Task
@@ -67,6 +69,11 @@ class Result:
     whole_bytes: int = 0
     added: Mapping[str, Any] | None = None
     scores: str = ""
+    has_steps_in_meta: bool = False
+
+    def report_steps(self) -> dict[str, Any]:
+        """Return what the workflow needs in the meta about the local steps. Raises as `local_rule.report` does."""
+        return {} if self.has_steps_in_meta else local_rule.report(self.task, self.received, self.config)
 
     @property
     def is_of_training(self) -> bool:
@@ -108,8 +115,7 @@ def download(
     If the job exchanges differences, the received model is their base: it is kept in a file, not in memory.
     """
     trees, stateful = {}, local_rule.has_state(task, config)
-    compares = config.params_type == ParamsType.DIFF or config.min_sites > 1
-    needs_base = stateful or (compares and task.key.kind == TRAIN.name)
+    needs_base = _needs_base(task, config)
     try:
         for part in task.parts:
             fetched = _smallest_file(part, config)
@@ -126,8 +132,7 @@ def download(
                 _take_part(connection, fetched, decoder.write_at, config.work)
             trees[part.name] = decoder.tree()
             if part.name == "params" and decoder.layout is not None:
-                known[BUFFERS] = dict.fromkeys(model_buffers.floats(decoder.layout.expanded), "")
-                known[_RECEIVED] = dict.fromkeys(decoder.layout.by_name, "")
+                _note_received(known, decoder.layout)
     except (Gone, JobOver):
         connection.done(task.key)
         return None
@@ -138,6 +143,37 @@ def download(
     if (state := kept_state.load(config.work, task.counted)) is not None:
         trees["keep"] = state
     return trees
+
+
+def store(connection: Source, task: wire.Task, known: Forms, config: SiteConfig, paths: Sequence[Path]) -> bool:
+    """Download the parts of a task into files, for another process to train on. Return False if the task is over.
+
+    paths: one for each part. An existing file stays, as that process may be reading it.
+    """
+    try:
+        for part, path in zip(task.parts, paths, strict=True):
+            with ExitStack() as stack:
+                files = [] if path.exists() else [stack.enter_context(atomic_writer(path))]
+                if part.name == "params" and _needs_base(task, config):
+                    files.append(stack.enter_context(_new_base(config, part.digest)))
+                if files:
+                    _take_part(connection, _smallest_file(part, config), partial(_take_into, files), config.work)
+            if part.name == "params":
+                _note_received(known, _read_layout(path))
+    except (Gone, JobOver):
+        connection.done(task.key)
+        return False
+    return True
+
+
+def _needs_base(task: wire.Task, config: SiteConfig) -> bool:
+    compares = config.params_type == ParamsType.DIFF or config.min_sites > 1
+    return local_rule.has_state(task, config) or (compares and task.key.kind == TRAIN.name)
+
+
+def _note_received(known: Forms, layout: Layout) -> None:
+    known[BUFFERS] = dict.fromkeys(model_buffers.floats(layout.expanded), "")
+    known[_RECEIVED] = dict.fromkeys(layout.by_name, "")
 
 
 def _smallest_file(part: wire.Part, config: SiteConfig) -> wire.Part:
@@ -173,7 +209,12 @@ def _take_both(decoder: Decoder, base: BinaryIO, offset: int, data: Bytes) -> No
     _take_base(base, offset, data)
 
 
-def _take_base(base: BinaryIO, offset: int, data: Bytes) -> None:
+def _take_into(files: Sequence[IO[bytes]], offset: int, data: Bytes) -> None:
+    for file in files:
+        _take_base(file, offset, data)
+
+
+def _take_base(base: IO[bytes], offset: int, data: Bytes) -> None:
     base.seek(offset)
     base.write(data)
 
@@ -236,6 +277,8 @@ def _include(patterns: Sequence[str], pattern: str) -> str:
 
 def flatten_part(part: str, tree: Any, include: Sequence[str] = ()) -> Encoder:
     """Flatten a part of a model. Raises CodecError, which names the part, the tensor and possible fixes."""
+    if isinstance(tree, Encoder):  # flattened by the process that has trained it
+        return tree
     try:
         return flatten(tree, precision.chooser(include))
     except CodecError as e:
@@ -267,7 +310,7 @@ def encode(result: Result) -> tuple[Header, dict[str, Encoder]]:
             "send(model): " + ("an evaluation needs metrics" if evaluating else "neither params nor metrics are set")
         )
     given = result.received
-    report = local_rule.report(task, given, config)
+    report = result.report_steps()
     if model.keep is not None:
         kept_state.save(config.work, task.key, model.keep)
     parts = {} if evaluating else _parts_of(task, model, known, config)
@@ -398,12 +441,16 @@ def open_base(config: SiteConfig, digest: str) -> Tree:
     """Return the task's model as received, from its file. Raises LocalProtocolError if it was not received."""
     path = base_path(config, digest)
     try:
-        with path.open("rb") as file:
-            prefix = file.read(8)
-            layout = parse(prefix + file.read(header_length(prefix) - 8))
+        layout = _read_layout(path)
     except FileNotFoundError:
         raise LocalProtocolError(
             "the model of this round was not received: call fedjob.receive() before fedjob.send() in each round, "
             "because updates are sent as the difference from it (spec.model.exchange.params: Diff)"
         ) from None
     return ties.expanded(TensorFile(path, layout, digest, b""))
+
+
+def _read_layout(path: Path) -> Layout:
+    with path.open("rb") as file:
+        prefix = file.read(8)
+        return parse(prefix + file.read(header_length(prefix) - 8))

@@ -45,6 +45,8 @@ SITES = "sites"
 SPOOLS = Path("state", "aggregators")
 TARGETS_FILE = "targets.json"
 _KEYS_PREFIX = "fedjob-"
+# Kills descendants in sessions of their own, which would outlive the script.
+_HOLDING = subreaper.COMMAND if sys.platform == "linux" else ()
 log = logging.getLogger("fedjob.local")
 
 
@@ -381,6 +383,8 @@ def _site_process(run: Run, site: Site, directory: Path) -> Process:
     budget = Budget(policy.site_restarts, policy.refill_on_rounds)
     _check_program(spec.trainer.command[0], directory, environment)
     command = _command(spec.trainer, site)
+    if run.per_task:
+        command = [*_HOLDING, sys.executable, "-m", "fedjob.per_task", *command[len(_HOLDING) :]]
     return Process(site.name, command, directory, environment, budget, withholds_words=config.withhold_words)
 
 
@@ -419,14 +423,11 @@ def _check_program(program: str, directory: Path, environment: Mapping[str, str]
 
 def _command(trainer: Trainer, site: Site) -> list[str]:
     """Return a site's command. `python` becomes this interpreter, or torchrun if there are several processes."""
-    holding = (
-        subreaper.COMMAND if sys.platform == "linux" else ()
-    )  # kills descendants in sessions of their own, which would outlive the script
     program, *arguments = map(_as_utf8, (*trainer.command, *site.args))
     if program not in ("python", "python3"):
-        return [*holding, program, *arguments]
+        return [*_HOLDING, program, *arguments]
     if trainer.processes_per_node == 1:
-        return [*holding, sys.executable, *arguments]
+        return [*_HOLDING, sys.executable, *arguments]
     # --no-python, as the arguments may start with options of the interpreter, which torchrun would not accept.
     torchrun = [
         "-m",
@@ -435,7 +436,7 @@ def _command(trainer: Trainer, site: Site) -> list[str]:
         f"--nproc-per-node={trainer.processes_per_node}",
         "--no-python",
     ]
-    return [*holding, sys.executable, *torchrun, sys.executable, *arguments]
+    return [*_HOLDING, sys.executable, *torchrun, sys.executable, *arguments]
 
 
 def _as_utf8(text: str) -> str:

@@ -47,6 +47,7 @@ class Run:
     in_place: bool = False  # whether scripts run in the job file's folder, and not each in a copy
     policies: Mapping[str, PolicyFile] = field(default_factory=dict)  # by site
     pooled: bool = False  # whether the sites share memory and take turns, as with --sites
+    per_task: bool = False  # whether each script starts once for each task, as under Slurm
     quorum_of_one: bool = False  # whether the run began when the default quorum was 1
     on_prepared: Callable[[], None] = lambda: None  # called once the run holds its folder
     uid: str = ""

@@ -23,6 +23,10 @@ NO_MODEL = "the script offers no model: call fedjob.init(model.state_dict()), or
 UNDER_NOISE = "the text stays in the site's log, as it is outside epsilon (spec.privacy.metrics)"
 NO_OFFER = "a model that a site offers could depend on its data; with differential privacy, set spec.model.initial"
 NO_OPTIMIZER = "under differential privacy an update has only params; omit optimizer_params, or send them as keep"
+STARTS_PER_TASK = (
+    "this site uses Slurm, and starts the script again for every task: only state in FLModel(keep=…) survives a "
+    "round, and a fixed seed repeats in each; try the script that way with `fedjob run --per-task`"
+)
 NOT_ALLOWED = "NotAllowed"
 SCRIPT_WARNING = "ScriptWarning"
 _UNTRUSTED = frozenset({
@@ -33,7 +37,7 @@ WARNINGS = _UNTRUSTED | frozenset({
     "MetricReplaced", "MetricsWithheld", "NoTrainingStep", "NotEncrypted", "NotFinalModel", "NotPrivate",
     "OptimizerReset", "StateNotRestored", "StateUnwritable", "TensorsNotExchanged", "TensorsNotIncluded",
     "TooManyWarnings", "TrainedAgain", "UnknownBuffers", "WeightsReplaced", "ScoresLeftOut", "UpdateUnchanged",
-    "ModelNotLoaded", "PenaltyIgnored", "ProbesSkipped",
+    "ModelNotLoaded", "PenaltyIgnored", "ProbesSkipped", "StartsPerTask",
 })  # fmt: skip
 """Reasons of the warnings that fedjob itself gives at a site."""
 WARNINGS_UNDER_NOISE = dict.fromkeys([*_UNTRUSTED, "GpuUnusable", "NotEncrypted", "StateUnwritable"], UNDER_NOISE) | {
@@ -41,6 +45,7 @@ WARNINGS_UNDER_NOISE = dict.fromkeys([*_UNTRUSTED, "GpuUnusable", "NotEncrypted"
     "IntegersUnchanged": "the site returns integer tensors as it received them, because no noise covers them; make a "
     "tensor a float if it must be trained",
     "ProbesSkipped": PROBES_SKIPPED,
+    "StartsPerTask": STARTS_PER_TASK,
 }
 """Those of them that no data can cause, each with the text that leaves."""
 _REASONS = _UNTRUSTED | frozenset({

@@ -11,7 +11,6 @@ from typing_extensions import override
 from ...client import messages
 from ...client.layer import Layer, Offer
 from ...client.messages import Announcement, Result
-from ...client.outbound import local_rule
 from ...client.outbound.gate import Gate
 from ...client.outbound.private_training import PrivateTraining
 from ...client.outbound.withheld import NO_OFFER
@@ -110,7 +109,7 @@ class Noiser(Layer):
     def _store_update(self, result: Result) -> None:
         """Noise an update, count its training, and store it with its header and the script's state."""
         model = result.model
-        report = local_rule.report(result.task, result.received, self._config)
+        report = result.report_steps()
         parts = messages.flatten_parts(model, PARTS, self._config)
         result.forms["params"] = forms(parts["params"].layout)
 

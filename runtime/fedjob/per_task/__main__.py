@@ -1,0 +1,47 @@
+"""The process of a resident client: `python -m fedjob.per_task [COMMAND...]`.
+
+With a command, it runs that for each task. Without one, the site's service submits a batch job for each task.
+"""
+
+from __future__ import annotations
+
+import logging
+import sys
+import traceback
+from collections.abc import Sequence
+
+from ..client import signals
+from ..client.outbound.withheld import STARTS_PER_TASK
+from ..config import read_site
+from ..errors import FedJobError
+from ..telemetry import logs
+from .resident import NoAnswerError, ResidentClient, choose_exit_code
+from .runners import ChildRunner, QueueRunner, Runner
+
+log = logging.getLogger("fedjob")
+_TASKS_FOLDER = "tasks"
+
+
+def main(command: Sequence[str]) -> int:
+    """Take part in the job, and return the exit code that the script would have."""
+    logs.show_info(log)
+    signals.handle_sigterm_as_pid1()
+    try:
+        runner: Runner = ChildRunner(read_site().work / _TASKS_FOLDER, command) if command else QueueRunner()
+        client = ResidentClient(runner)
+        with client:
+            if not command:  # otherwise the job's author has asked for it
+                client.warn("StartsPerTask", STARTS_PER_TASK)
+            client.take_part()
+    except NoAnswerError as e:
+        if e.ending.problem:  # otherwise the script's own error says more
+            traceback.print_exception(e, limit=-1)  # the job's status shows the last traceback of a log
+        return choose_exit_code(e)
+    except FedJobError as e:
+        log.error("%s: %s", type(e).__name__, e)
+        return e.exit_code
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))
