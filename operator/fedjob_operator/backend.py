@@ -15,11 +15,12 @@ from .resources.observed import Raw
 class Leader(Protocol):
     """The right to write, which one process has at a time. See `kube.lease.Leadership`."""
 
-    why_not_ready: Callable[[], str]
-
     @property
     def leading(self) -> bool:
         """Whether this process may act."""
+
+    def publish(self, why_not_ready: Callable[[], str]) -> None:
+        """Let others see what keeps this process from working while it leads."""
 
     async def acquire(self) -> None:
         """Return once this process leads."""
@@ -50,7 +51,7 @@ class Backend(Protocol):
     def audit_cluster(self) -> Cluster:
         """As `cluster`, for requests that may hang without delaying any other."""
 
-    async def open(self) -> None:
+    async def connect(self) -> None:
         """Connect."""
 
     async def close(self) -> None:

@@ -89,7 +89,7 @@ class Replica:
         self.cluster = backend.cluster
         self.free = backend.free
         self.leadership = backend.leader
-        self.leadership.why_not_ready = self._why_not_working
+        self.leadership.publish(self._why_not_working)
         self.health = Health(self.metrics, time.monotonic)
         self.access = NamespaceAccess(self.store, settings, self.metrics)
         self.relist = Relist(self.cluster, self.store, self.access, self.metrics, self.queue.add)
@@ -112,7 +112,7 @@ class Replica:
         self, program: Program, stop: asyncio.Event, metrics_port: int, metrics_host: str | None = None
     ) -> None:
         """Run until `stop` is set. Raises the error of the first task that ends. metrics_host: None for every address."""
-        await self._backend.open()
+        await self._backend.connect()
         self.health.problems += [self._describe_dead_watches, self._watches.why_hopeless]
         self.health.why_not_ready = lambda: self._why_not_working() if self.leadership.leading else ""
         self.health.before_scrape = self._measure

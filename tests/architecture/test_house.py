@@ -64,7 +64,7 @@ def test_nothing_is_dispatched_through_strings() -> None:
 
 
 def test_only_keys_are_closed_to_whom_the_umask_lets_in() -> None:
-    """Of files that stay, that is: a temporary folder is its process's own."""
+    """Of files that stay, that is: a temporary folder is its process's own. All folders of a machine's site are closed."""
     private = re.compile(r"0o[67]00\b|mkstemp|NamedTemporaryFile")
     assert (
         offenders(
@@ -73,6 +73,7 @@ def test_only_keys_are_closed_to_whom_the_umask_lets_in() -> None:
                 p
                 for p in SOURCES
                 if p.name not in ("certificates.py", "processes.py", "identity.py", "sign.py", "hub_backup.py")
+                and "fedjob_site" not in p.parts
             ),
         )
         == {}

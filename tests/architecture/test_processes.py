@@ -23,6 +23,14 @@ STARTERS = {
     "runtime/fedjob/differential_privacy/training/fork.py": "a copy of the script, which is waited for and dies with it",
     "runtime/fedjob/sidecar/supervisor.py": "senders, which it kills, and which end with its container",
     "runtime/fedjob/local/processes.py": "the first model's code, which is waited for and has a deadline",
+    "runtime/fedjob/per_task/runners.py": "the script, behind the subreaper",
+    "operator/fedjob_site/cli/commands.py": "the service, which replaces the command",
+    "operator/fedjob_site/cli/job_files.py": "the reader of outputs, which is killed when the copy ends",
+    "operator/fedjob_site/engines/programs.py": "commands of engines and Slurm, each with a deadline",
+    "operator/fedjob_site/folders.py": "du, chmod and rm, which end by themselves",
+    "operator/fedjob_site/launcher/supervised.py": "a supervisor, which outlives the service on purpose",
+    "operator/fedjob_site/launcher/supervisor.py": "the engine, which it ends; the launcher ends what a killed one leaves",
+    "operator/fedjob_site/service.py": "itself, with new settings",
 }
 _OF_OS = ("exec", "fork", "popen", "posix_spawn", "spawn", "startfile", "system")
 _CALLS = {"Popen", "create_subprocess_exec", "create_subprocess_shell", "check_call", "check_output", "getoutput"}

@@ -66,6 +66,18 @@ WRITERS = {
     "runtime/fedjob/cli/cluster/results.py": "copies of what a cluster has",
     "runtime/fedjob/cli/cluster/download.py": "a copy of what a cluster has, checked by its digest",
     "operator/fedjob_operator/crds/generate.py": "the resource definitions, for the repository",
+    "runtime/fedjob/client/task_folder.py": "logged values and warnings; a torn line is not taken",
+    "runtime/fedjob/per_task/runners.py": "the standard error",
+    "operator/fedjob_site/home.py": "a lock",
+    "operator/fedjob_site/trial.py": "an empty image, in a temporary folder",
+    "operator/fedjob_site/engines/apptainer.py": "an image, synced before it takes its name",
+    "operator/fedjob_site/engines/engine.py": "of a container that is being started",
+    "operator/fedjob_site/launcher/cleanup.py": "a marker; without it, the wait starts again",
+    "operator/fedjob_site/launcher/pod_run.py": "the termination message, for a service that lives",
+    "operator/fedjob_site/launcher/supervised.py": "of a container, which a loss of power ends too",
+    "operator/fedjob_site/launcher/supervisor.py": "a log, and an exit code without which the container counts as lost",
+    "operator/fedjob_site/slurm/batches.py": "written again for each container",
+    "operator/fedjob_site/slurm/commands.py": "scripts of a batch job, which fails without them and is repeated",
 }
 _METHODS = {"write_text", "write_bytes", "touch", "rename"}
 

@@ -32,7 +32,14 @@ def known() -> set[str]:
     return {name for name in found if name.startswith("fedjob_")}
 
 
-_NO_SERIES = {"fedjob_ties", "fedjob_operator", "fedjob_origin", "fedjob_sealed_task", "fedjob_sealed_result"}
+_NO_SERIES = {
+    "fedjob_ties",
+    "fedjob_operator",
+    "fedjob_site",
+    "fedjob_origin",
+    "fedjob_sealed_task",
+    "fedjob_sealed_result",
+}
 
 
 def named(text: str) -> set[str]:

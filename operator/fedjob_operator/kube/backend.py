@@ -28,8 +28,8 @@ class KubernetesBackend:
         # Requests for a log that hangs must not use up the connections of the reconciles, or those of other logs.
         self.audit_cluster = ApiServer(metrics, may_write=self.leader.check)
 
-    async def open(self) -> None:
-        """See `Backend.open`."""
+    async def connect(self) -> None:
+        """See `Backend.connect`."""
         await self.cluster.open(self._kubeconfig)
         await self.free.open(self._kubeconfig)
         await self.audit_cluster.open(self._kubeconfig, connections=0)

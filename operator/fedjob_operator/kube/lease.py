@@ -82,6 +82,10 @@ class Leadership:
         if not self.leading:
             raise LeadershipLost("the lease could not be renewed in time; another replica may lead by now")
 
+    def publish(self, why_not_ready: Callable[[], str]) -> None:
+        """Set `why_not_ready`."""
+        self.why_not_ready = why_not_ready
+
     async def acquire(self) -> None:
         """Return once this process leads."""
         while True:

@@ -122,10 +122,13 @@ def _scope(scope: str) -> str:
 
 
 def _section(title: str, what: str, model: type[BaseModel], root: str) -> str:
-    rows = (
-        _row((root, *path), node, required) for path, node, required in fields(inlined(model)) if _is_common(path, node)
-    )
-    return f"\n## {title}\n\n{what}\n\n{_TABLE_HEAD}{''.join(rows)}"
+    return f"\n## {title}\n\n{what}\n\n{field_table(model, (root,))}"
+
+
+def field_table(model: type[BaseModel], above: FieldPath = ()) -> str:
+    """Return a Markdown table with every field of a model. above: the path of the model in its file."""
+    common = [(path, node, required) for path, node, required in fields(inlined(model)) if _is_common(path, node)]
+    return _TABLE_HEAD + "".join(_row((*above, *path), node, required) for path, node, required in common)
 
 
 def _row(path: FieldPath, node: Schema, required: bool) -> str:

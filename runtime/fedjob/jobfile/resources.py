@@ -11,7 +11,7 @@ from typing import Any, TypeVar
 from pydantic import BaseModel, ValidationError
 
 from fedjob.api import API_VERSION, POLICY_NAME, PolicySpec
-from fedjob.jobfile import empty_fields, errors
+from fedjob.jobfile import empty_fields, errors, machine_values
 from fedjob.jobfile.errors import JobFileError, Problem, Spot, shown
 from fedjob.jobfile.load import text_of
 from fedjob.jobfile.parse import READERS, read_yaml
@@ -53,13 +53,13 @@ class Document:
 
 
 def load_policy(path: Path) -> PolicySpec:
-    """Return the policy in a file: a SitePolicy, its spec, or the values of the site's chart. Raises JobFileError."""
+    """Return the policy in a file: a SitePolicy, its spec, or the values of a site. Raises JobFileError."""
     return policy_in(text_of(path), str(path))
 
 
 def policy_in(text: str, source: str) -> PolicySpec:
     """See `load_policy`."""
-    found = [replace(each, fields=_without_nulls(each.fields)) for each in documents(text, source)]
+    found = [replace(each, fields=without_nulls(each.fields)) for each in documents(text, source)]
     plain = [each for each in found if "kind" not in each.fields and each.fields]
     resource = only(found, "SitePolicy")
     if stray := plain[0 if resource else 1 :]:
@@ -73,6 +73,8 @@ def policy_in(text: str, source: str) -> PolicySpec:
         if unknown := resource.fields.keys() - {"apiVersion", "kind", "metadata", "spec", "status"}:
             raise resource.refuse("unknown field; the fields of a policy go under spec", min(unknown))
         return resource.part(PolicySpec, "spec")
+    if len(plain) == 1 and "engine" in plain[0].fields:
+        return _of_values(replace(plain[0], fields=machine_values.as_chart_values(plain[0].fields)))
     if len(plain) != 1 or not plain[0].fields.keys() & {"policy", "rules"}:
         kinds = ", ".join(sorted({str(each.fields.get("kind", "a mapping")) for each in found})) or "nothing"
         expected = "one SitePolicy, or the values of the chart fedjob-site with `policy`"
@@ -132,8 +134,8 @@ def _below(spots: Mapping[FieldPath, Spot], path: FieldPath) -> dict[FieldPath, 
     return {place[len(path) :]: spot for place, spot in spots.items() if place[: len(path)] == path}
 
 
-def _without_nulls(value: Any) -> Any:
+def without_nulls(value: Any) -> Any:
     """Drop the fields without a value, as Helm and the API server do."""
     if isinstance(value, dict):
-        return {name: _without_nulls(each) for name, each in value.items() if each is not None}
-    return [_without_nulls(each) for each in value] if isinstance(value, list) else value
+        return {name: without_nulls(each) for name, each in value.items() if each is not None}
+    return [without_nulls(each) for each in value] if isinstance(value, list) else value

@@ -22,7 +22,7 @@ _MESSAGE_CHARACTERS = 400
 # The script runs, starts or has ended: such a site is absent only if it misses rounds.
 _UNDER_WAY = frozenset({
     "", "Accepted", "NotStarted", "Pending", "Running", "Restarting", "OOMKilled", "Evicted", "Suspended", "Finished",
-    "Succeeded", "JobEnded",
+    "Succeeded", "JobEnded", "BatchJobs",
 })  # fmt: skip
 _LATE = "DeadlineExceeded"  # a straggler: connected, without a result when the round closed
 

@@ -16,7 +16,7 @@ _DOCKER_HUB = "docker.io"
 def mirrored(image: str, mirrors: Sequence[ImageMirror]) -> tuple[str, str | None]:
     """Return the reference to pull, with the image's tag and digest, and the pull secret of its mirror, if any."""
     repository = repository_of(image)
-    name = _in_full(repository)
+    name = in_full(repository)
     for entry in sorted(mirrors, key=lambda entry: len(entry.source), reverse=True):
         if f"{name}/".startswith(f"{entry.source}/"):
             there = entry.mirror + name.removeprefix(entry.source)
@@ -25,7 +25,7 @@ def mirrored(image: str, mirrors: Sequence[ImageMirror]) -> tuple[str, str | Non
     return image, None
 
 
-def _in_full(repository: str) -> str:
+def in_full(repository: str) -> str:
     """Return a repository as container runtimes read it: python is docker.io/library/python."""
     host, slash, path = repository.partition("/")
     if not (slash and ("." in host or ":" in host or host == "localhost" or host != host.lower())):

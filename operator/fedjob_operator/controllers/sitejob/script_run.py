@@ -137,9 +137,10 @@ def _observe_run(script: Script, job: BatchJob, seen: ObservedSite, spec: SiteJo
     """Report on a run that has not ended. It names the last failure until the hub has forgiven that."""
     pods = _select_pods(seen, script.run)
     notes = [pod.activity for pod in pods if pod.activity]
+    reason = "BatchJobs" if notes else "Running"  # a hub takes any message of the reason Running for a failure
     if script.last and script.restarts > spec.restarts.forgiven:
         notes.append(f"restarted: {script.last}")
-    if_ready = State(TRUE, "Running", "; ".join(notes))
+    if_ready = State(TRUE, reason, "; ".join(notes))
     running = run_condition(job, pods, if_ready, present(seen.site_job, "Running"))
     return SiteStep(script, running)
 

@@ -583,7 +583,10 @@ SITE_JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
                 "An administrator of the site denied the job.",
                 "To lift the denial, they can run `fedjob approve JOB` at the site.",
             ),
-            "SiteSuspended": Reason("The site is suspended.", "Set spec.suspend of its SitePolicy to false."),
+            "SiteSuspended": Reason(
+                "The site is suspended.",
+                "Set spec.suspend of its SitePolicy to false, or run `fedjob-site resume` on its machine.",
+            ),
             "DataNotFound": Reason(
                 "The policy has no data of the job's name and version.",
                 "Add them to spec.data of the SitePolicy, or change spec.sites of the job.",
@@ -598,6 +601,7 @@ SITE_JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
         "The site's script is running.",
         {
             "Running": Reason("The script is running."),
+            "BatchJobs": Reason("The site runs each task as a batch job. The message has its time in the queue."),
             "NotStarted": Reason("The script has no pod yet."),
             "Pending": Reason("The script's pod is starting."),
             **_PODS,

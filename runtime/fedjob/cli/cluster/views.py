@@ -334,8 +334,8 @@ def _why(site: Raw) -> str:
 def _cause(site: Raw) -> tuple[str, str]:
     """Return the reason and the message to show for a site; either may be ""."""
     if site.get("state") == "Running":
-        last_failure = site.get("message") if site.get("training") == "Lost" else ""
-        return "", one_line(site.get("trainingMessage") or last_failure or "")
+        is_current = site.get("training") == "Lost" or site.get("reason") == "BatchJobs"  # else of a past failure
+        return "", one_line(site.get("trainingMessage") or (site.get("message") if is_current else "") or "")
     reason = site.get("reason") or ""
     if reason in ("", "NotStarted", "Pending", "Suspended", "Succeeded") and not site.get("message"):
         return "", ""

@@ -1,0 +1,1 @@
+"""The command `fedjob-site`."""

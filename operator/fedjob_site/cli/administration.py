@@ -1,0 +1,105 @@
+"""Suspension of a site, its images, and the rotation of its key."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from pathlib import Path
+from typing import Final
+
+from fedjob.cli.cluster.runner import EXIT_TIMEOUT
+from fedjob.cli.terminal import say
+from fedjob.errors import ConfigError
+from fedjob.security.cards import fingerprint
+from fedjob.text.formatting import plural
+from fedjob_operator import names
+from fedjob_operator.kube import site_key
+from fedjob_operator.kube.certificate_secret import encoded
+
+from .. import site_policy
+from ..config import Config
+from ..engines import images
+from ..engines.choice import choose_engine
+from ..home import NAMESPACE, Home
+from ..launcher.supervised import Supervised
+from ..slurm.batch import Batch
+from ..store.backend import SqliteCluster
+from .approvals import write_command
+
+_STOP_SECONDS: Final = 90.0  # a script's grace period, and Slurm's
+_LOOK_SECONDS: Final = 0.5
+
+
+def suspend(home: Home) -> int:
+    """Suspend the site, wait until no script runs, and return the exit code."""
+    config = home.read_config()
+    with contextlib.closing(home.open_database()) as database:
+        site_policy.suspend(database, is_suspended=True)
+    left = asyncio.run(_stop_scripts(home, config))
+    if left:
+        say(f"the site is suspended, but {plural(left, 'script')} still run; repeat this command", err=True)
+        return EXIT_TIMEOUT
+    say(f"the site is suspended, and no script runs; to continue: {write_command(home, 'resume')}")
+    return 0
+
+
+async def _stop_scripts(home: Home, config: Config) -> int:
+    """Return how many containers and batch jobs are left after the wait. Without the service, end them here."""
+    batches: dict[Path, Batch] = {}
+    deadline = time.monotonic() + _STOP_SECONDS
+    while True:
+        await asyncio.sleep(_LOOK_SECONDS)  # first, as the service may be starting a container
+        containers = [each for each in map(Supervised, home.pods.glob("*")) if each.is_alive]
+        queued = [record.parent for record in (config.folder / "batches").glob("*/job.json")]
+        if not (containers or queued) or time.monotonic() > deadline:
+            return len(containers) + len(queued)
+        if not home.has_service():
+            for container in containers:
+                container.stop()
+            for folder in queued:
+                await batches.setdefault(folder, Batch(folder)).withdraw()
+
+
+def resume(home: Home) -> None:
+    """Lift a suspension. Raises ConfigError if the settings have one too."""
+    with contextlib.closing(home.open_database()) as database:
+        policy = site_policy.suspend(database, is_suspended=False)
+    if policy["spec"].get("suspend"):
+        command = write_command(home, "apply", "site.yaml")
+        raise ConfigError(f"the site's settings have policy.suspend: true; remove that, and run: {command}")
+    say("the site runs jobs again" if home.has_service() else "the site runs jobs again once its service runs")
+
+
+def load_image(home: Home, archive: Path, name: str) -> None:
+    """Store the image of an archive under a name."""
+    config = home.read_config()
+    qualified = images.qualify(name)
+    if images.is_moving(qualified) or "@" in qualified:
+        why = "latest is pulled for every run, and only a registry can vouch for a digest"
+        raise ConfigError(f"IMAGE: got {name}, expected a name with another tag; {why}")
+
+    say(f"loading {archive}; a large image takes minutes", err=True)
+    asyncio.run(choose_engine(config).load_image(archive, qualified))
+    say(f"stored {qualified}")
+
+
+def rotate_key(home: Home, *, finishes: bool) -> None:
+    """Create the next site key unless it exists, or let it replace the present one."""
+    with contextlib.closing(home.open_database()) as database:
+        cluster = SqliteCluster(database)
+        keys = asyncio.run(site_key.load(cluster, NAMESPACE))
+        secret = database.get(names.SECRET.name, NAMESPACE, names.SITE_KEY_SECRET)
+        assert secret is not None
+        if finishes and site_key.NEXT_KEY not in keys:
+            raise ConfigError(f"there is no next key; create one with: {write_command(home, 'rotate-key')}")
+        if finishes:
+            database.replace({**secret, "data": {site_key.KEY: secret["data"][site_key.NEXT_KEY]}})
+        elif site_key.NEXT_KEY not in keys:
+            database.replace({**secret, "data": secret["data"] | encoded({site_key.NEXT_KEY: site_key.generate()})})
+        keys = asyncio.run(site_key.load(cluster, NAMESPACE))
+
+    say(f"site key       {fingerprint(keys[site_key.KEY].public_key())}")
+    if not finishes:
+        say(f"next site key  {fingerprint(keys[site_key.NEXT_KEY].public_key())}")
+        say(f"once the other sites have pinned both, run: {write_command(home, 'rotate-key', '--finish')}", err=True)

@@ -1,0 +1,106 @@
+"""A site on this machine, for the commands that review and decide on jobs."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import pwd
+import shlex
+from collections.abc import AsyncIterator, Awaitable, Callable
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from typing import TypeVar
+
+from fedjob.approvals.answers import Patch
+from fedjob.approvals.stored import StoredJob, StoredPolicy, read_policy
+from fedjob.cli.approvals.site import Site
+from fedjob_operator import names
+from fedjob_operator.kube.cluster import ApiError
+
+from .. import site_policy
+from ..home import NAMESPACE, Home, find_default_home
+from ..store.database import Database
+
+_Result = TypeVar("_Result")
+_MANAGER = "fedjob-cli"
+
+
+def write_command(home: Home, *words: str) -> str:
+    """Return a command of `fedjob-site` for a site, for the user to copy."""
+    place = [] if home.path == find_default_home() else ["--home", str(home.path)]
+    return shlex.join(["fedjob-site", *words, *place])
+
+
+@dataclass(frozen=True)
+class MachinePlace:
+    """Implements `Place`."""
+
+    home: Home
+
+    def run(self, work: Callable[[Site], Awaitable[_Result]], *, decides: bool = False) -> _Result:  # noqa: ARG002
+        """See `Place.run`. The account of the site may do everything."""
+
+        async def work_on(database: Database) -> _Result:
+            return await work(MachineSite(self.home, database))
+
+        with contextlib.closing(self.home.open_database()) as database:
+            return asyncio.run(work_on(database))
+
+    def write_command(self, *words: str) -> str:
+        """See `Place.write_command`."""
+        return write_command(self.home, *words)
+
+
+@dataclass(frozen=True)
+class MachineSite:
+    """Implements `Site`."""
+
+    home: Home
+    database: Database
+    where = "on this machine"
+
+    def read_time(self) -> datetime:
+        """See `Site.read_time`."""
+        return datetime.now(UTC)
+
+    async def list_jobs(self, name: str | None = None) -> AsyncIterator[StoredJob]:
+        """See `Site.list_jobs`."""
+        for raw in self.database.select(names.SITE_JOB.name, NAMESPACE):
+            if name in (None, raw["metadata"]["name"]):
+                yield StoredJob(raw)
+
+    async def get_policy(self) -> StoredPolicy:
+        """See `Site.get_policy`."""
+        raw = site_policy.read(self.database)
+        return StoredPolicy() if raw is None else read_policy(raw)
+
+    async def require_site(self, policy: StoredPolicy) -> None:
+        """See `Site.require_site`. Only a site has such a store."""
+
+    async def patch(self, job: StoredJob, patch: Patch) -> StoredJob | None:
+        """See `Site.patch`."""
+        try:
+            return StoredJob(self.database.patch(job.raw, patch, _MANAGER))
+        except ApiError as e:
+            if not (e.conflict or e.gone):
+                raise
+            return None
+
+    async def look_up_user(self) -> str:
+        """Return the account's name, after that of the person who has reached it by sudo."""
+        account = find_account()
+        person = os.environ.get("SUDO_USER", account)
+        return account if person == account else f"{person} as {account}"
+
+    def write_listing_command(self) -> str:
+        """See `Site.write_listing_command`."""
+        return write_command(self.home, "approvals", "--all")
+
+
+def find_account() -> str:
+    """Return the name of this process's account, or its number if it has none."""
+    try:
+        return pwd.getpwuid(os.geteuid()).pw_name
+    except KeyError:
+        return str(os.geteuid())

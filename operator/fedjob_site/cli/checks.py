@@ -1,0 +1,181 @@
+"""The checks of `join` and `apply`: whether this machine can run a site with given settings, and else the remedy."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import shutil
+import socket
+from collections.abc import Iterator
+from pathlib import Path
+
+from fedjob.cli.terminal import say
+from fedjob.text.formatting import seconds_text
+
+from .. import trial
+from ..config import Config, find_overlaps
+from ..engines.choice import choose_engine
+from ..engines.engine import EngineError
+from ..engines.programs import call
+from ..home import Home
+from ..launcher.pod_spec import CPU, MEMORY
+from ..trial import Finding, Trial
+from .approvals import find_account
+
+_PROGRAMS = {
+    "Podman": {"podman": "sudo apt install podman uidmap, or sudo dnf install podman"},
+    "Docker": {"docker": "install Docker, or choose engine: Podman"},
+    "Apptainer": {"apptainer": "install Apptainer, or load its module"},
+    "Slurm": {
+        "apptainer": "install Apptainer, or load its module",
+        **dict.fromkeys(("sbatch", "squeue", "scancel", "scontrol"), "run the site where you submit batch jobs"),
+    },
+}
+_USER_NAMESPACES = {
+    "/proc/sys/user/max_user_namespaces": ("0", "sudo sysctl user.max_user_namespaces=15000"),
+    "/proc/sys/kernel/unprivileged_userns_clone": ("0", "sudo sysctl kernel.unprivileged_userns_clone=1"),
+    "/proc/sys/kernel/apparmor_restrict_unprivileged_userns": (
+        "1",
+        "install the engine from the distribution's or its maker's package, which has an AppArmor profile",
+    ),
+}
+
+
+async def check_machine(config: Config, home: Home, before: Config | None, queue_seconds: float) -> list[Finding]:
+    """Return what is wrong, and print what is tried. before: the settings in force."""
+    findings = [
+        *_check_programs(config),
+        *_check_folders(config, home),
+        *_check_changes(config, home, before),
+        *_check_port(config, home, before),
+    ]
+    if any(finding.is_fatal for finding in findings):
+        return findings
+    say("starting a trial container", err=True)
+    try:
+        async with trial.prepared(config, home, choose_engine(config)) as trials:
+            return findings + await _run_trials(trials, queue_seconds)
+    except EngineError as e:
+        remedies = "".join(f"; {remedy}" for remedy in _find_remedies(config))
+        return [*findings, Finding(f"{config.file.engine} cannot run a container: {e}{remedies}")]
+
+
+async def _run_trials(trials: Trial, queue_seconds: float) -> list[Finding]:
+    engine = trials.config.file.engine
+    findings = await trials.check_container()
+    findings += await trials.check_gpus()
+    if unenforced := sorted({CPU, MEMORY} - await trials.find_enforced()):
+        needs = "task/cgroup in slurm.conf" if engine == "Slurm" else "cgroups v2 with these controllers delegated"
+        what = f"{engine} does not enforce limits on {' and '.join(unenforced)} here, so the site refuses jobs that set one"
+        findings.append(Finding(f"{what}; enforcing them needs {needs}", is_fatal=False))
+    if engine == "Apptainer" and trials.config.file.gpus:
+        why = (
+            "Apptainer assigns GPUs by CUDA_VISIBLE_DEVICES, which a script can override; Podman and Slurm isolate them"
+        )
+        findings.append(Finding(why, is_fatal=False))
+    if engine == "Podman" and (await call("podman", "info", "--format={{.Store.GraphDriverName}}")).strip() == "vfs":
+        how = 'set driver = "overlay" in ~/.config/containers/storage.conf, and run `podman system reset`'
+        findings.append(Finding(f"Podman's storage driver vfs copies an image for each container; {how}", False))
+    if engine == "Slurm" and queue_seconds:
+        findings += await _run_batch_trial(trials, queue_seconds)
+    return findings
+
+
+async def _run_batch_trial(trials: Trial, seconds: float) -> list[Finding]:
+    say(f"submitting a trial batch job; waiting up to {seconds_text(seconds)} for it", err=True)
+    try:
+        return await trials.check_batch_job(seconds)
+    except TimeoutError:
+        return [
+            Finding("the trial batch job is still queued; raise --queue-timeout, or set it to 0s to skip the trial")
+        ]
+    except EngineError as e:
+        fields = "slurm.partition, slurm.account and slurm.setup, and that the compute nodes have the data"
+        return [Finding(f"the trial batch job has failed: {e}; check {fields}")]
+
+
+def _check_programs(config: Config) -> Iterator[Finding]:
+    for program, remedy in _PROGRAMS[config.file.engine].items():
+        if shutil.which(program) is None:
+            yield Finding(f"{program} is not in PATH; {remedy}")
+
+
+def _check_folders(config: Config, home: Home) -> Iterator[Finding]:
+    yield from map(Finding, find_overlaps(config, home.path))
+    needed = {f"secrets {each.name}": Path(each.path) for each in config.file.secrets}
+    needed |= {f"configMaps {each.name}": Path(each.path) for each in config.file.config_maps}
+    if config.file.engine != "Slurm":  # whose trial runs on a compute node
+        needed |= {
+            f"data {each.name}": config.claims[each.claim] / (each.sub_path or "") for each in config.policy.data
+        }
+    for name, path in needed.items():
+        try:
+            with os.scandir(path):
+                pass
+        except PermissionError:
+            how = f"let {find_account()} enter the folders above it, and run: sudo setfacl -R -m u:{find_account()}:rX {path}"
+            yield Finding(f"{name}: this account cannot read {path}; {how}")
+        except OSError as e:
+            yield Finding(f"{name}: {path}: {e.strerror}; expected a folder")
+    for name, path in {"folder": config.folder, **config.own_claims}.items():
+        existing = next(each for each in (path, *path.parents) if os.path.lexists(each))
+        if not (existing.is_dir() and os.access(existing, os.W_OK | os.X_OK)):
+            yield Finding(
+                f"{name}: this account cannot write to {existing}; run: sudo install -d -o {find_account()} {path}"
+            )
+
+
+def _check_changes(config: Config, home: Home, before: Config | None) -> Iterator[Finding]:
+    """Yield the changes that would lose track of a container, of spent privacy budget, or of audit logs."""
+    if before is None:
+        return
+    has_containers = any(home.pods.glob("*")) or any((before.folder / "batches").glob("*/job.json"))
+    if has_containers and (config.file.engine, config.folder) != (before.file.engine, before.folder):
+        yield Finding("engine and folder cannot change while scripts run; run `fedjob-site suspend` first")
+    moves = {
+        "state": (before.state_folder, config.state_folder),
+        "audit logs": (before.audit_folder, config.audit_folder),
+    }
+    for what, (old, new) in moves.items():
+        if any(old.glob("*")) and not any(new.glob("*")):
+            yield Finding(f"the {what} of jobs would be left behind; suspend the site, and copy {old} to {new} first")
+
+
+def _check_port(config: Config, home: Home, before: Config | None) -> Iterator[Finding]:
+    metrics = config.file.metrics
+    if before is not None and before.file.metrics.port == metrics.port and home.has_service():
+        return
+    family = socket.AF_INET6 if ":" in metrics.address else socket.AF_INET
+    try:
+        socket.create_server((metrics.address, metrics.port), family=family).close()
+    except OSError as e:
+        why = os.strerror(e.errno or 0)
+        yield Finding(f"metrics: cannot listen on port {metrics.port} of {metrics.address}: {why}; set metrics.port")
+
+
+def _find_remedies(config: Config) -> Iterator[str]:
+    """Yield what this machine lacks for unprivileged containers."""
+    account = find_account()
+    if config.file.engine == "Docker":
+        yield f"start Docker, and let the account use it, which makes it root: sudo usermod -aG docker {account}"
+        return
+    for path, (blocking, remedy) in _USER_NAMESPACES.items():
+        with contextlib.suppress(OSError):
+            if Path(path).read_text(encoding="ascii").strip() == blocking:
+                yield f"this machine restricts user namespaces: {remedy}"
+    if config.file.engine != "Podman":
+        return
+    if not _has_subordinate_ids(account):
+        yield f"run: sudo usermod --add-subuids 200000-265535 --add-subgids 200000-265535 {account}, with an unused range"
+    if shutil.which("newuidmap") is None:
+        yield "install newuidmap: sudo apt install uidmap"
+    if not os.environ.get("XDG_RUNTIME_DIR"):
+        yield f"log in as {account} with ssh or `machinectl shell`, as sudo and su start no user session"
+
+
+def _has_subordinate_ids(account: str) -> bool:
+    try:
+        lines = Path("/etc/subuid").read_text(encoding="utf-8").splitlines()
+    except OSError:
+        return False
+    return any(line.partition(":")[0] in (account, str(os.geteuid())) for line in lines)

@@ -1,0 +1,190 @@
+"""`fedjob-site join` and `fedjob-site apply`. Neither changes a site until all checks have passed."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import sys
+from pathlib import Path
+from typing import Final
+
+from fedjob.cli.terminal import say
+from fedjob.errors import ConfigError, FedJobError, IdentityError
+from fedjob.jobfile import JobFileError, resources
+from fedjob.jobfile.load import text_of
+from fedjob.objects.files import atomic_write, make_folder
+from fedjob.security import certificates, join_code
+from fedjob.security.join_code import JoinCode
+from fedjob_operator import names
+from fedjob_operator.resources import link
+from fedjob_operator.site_link import registration
+from fedjob_operator.site_link.client import HubClient, HubError
+from fedjob_operator.site_link.registration import Registration
+
+from .. import config as configuration
+from .. import site_policy, systemd
+from ..config import Config
+from ..engines.engine import EngineError
+from ..engines.programs import call
+from ..home import NAMESPACE, Home
+from ..launcher import relay
+from ..service import refuse_root
+from ..store.database import Database
+from .approvals import find_account, write_command
+from .checks import check_machine
+
+_EXIT_FAILED: Final = 1
+_CODE_START: Final = "fedjob1."
+_LINGER_FOLDER: Final = Path("/var/lib/systemd/linger")
+_NO_ROUTE: Final = ("HubUnreachable", "ProxyRefused")
+
+
+def join(home: Home, given_code: str, policy: Path | None, queue_seconds: float) -> int:
+    """Join a hub, and return the exit code."""
+    refuse_root()
+    code_text = _read_code(given_code)
+    code = join_code.read(code_text)
+    if policy is None and not home.config_file.exists():
+        raise ConfigError("--policy: missing; name a file with at least the line `engine: Podman`")
+    policy = policy or home.config_file
+    text, config = _read_settings(policy, home)
+    home.create()
+    if not _passes_checks(config, home, queue_seconds):
+        return _EXIT_FAILED
+
+    with contextlib.closing(Database(home.database_file)) as database:
+        try:
+            key = asyncio.run(_ask_to_join(database, code, config))
+        except HubError as e:
+            say(f"error: {e}", err=True)
+            hint = "; if the machine needs a proxy to reach the hub, set proxy.url" if e.reason in _NO_ROUTE else ""
+            say(f"nothing was changed{hint}", err=True)
+            return _EXIT_FAILED
+        is_running = home.has_service()
+        _store_settings(home, database, text, config, code_text)
+
+    steps = [] if is_running else [_describe_start(home)]
+    if key:
+        steps.append(f"Send this line to the hub's administrator, by another way than the code came:\n  {key}")
+    steps.append(f"Check the connection:\n  {write_command(home, 'status')}")
+    say(f"\nThis machine is ready to be the site {code.site}.")
+    say("\n".join(f"{number}. {step}" for number, step in enumerate(steps, 1)))
+    return 0
+
+
+def apply(home: Home, policy: Path, queue_seconds: float) -> int:
+    """Put new settings in force, and return the exit code."""
+    with contextlib.closing(home.open_database()) as database:
+        text, config = _read_settings(policy, home)
+        if not _passes_checks(config, home, queue_seconds):
+            return _EXIT_FAILED
+        _store_settings(home, database, text, config)
+    when = "the service puts them in force now" if home.has_service() else "they apply once the service runs"
+    say(f"stored the settings; {when}")
+    return 0
+
+
+def _read_code(given: str) -> str:
+    if given == "-":
+        return sys.stdin.read()
+    if given.lstrip().startswith(_CODE_START):
+        return given
+    if not os.path.lexists(given):  # not repeated, as it may be most of a code
+        raise IdentityError(f"CODE: neither a file nor a join code, which starts with {_CODE_START}")
+    return text_of(given)
+
+
+def _read_settings(policy: Path, home: Home) -> tuple[str, Config]:
+    text = text_of(policy)
+    config = configuration.parse(text, str(policy), home.path)
+    if policy.suffix.lower() == ".toml":
+        raise ConfigError(f"{policy}: expected YAML or JSON")
+    for line in resources.unset_policy_fields(text, str(policy)):
+        say(f"warning: {line}", err=True)
+    if not config.policy.rules:
+        say("note: the policy has no rules, so the site connects but runs no job", err=True)
+    return text, config
+
+
+def _passes_checks(config: Config, home: Home, queue_seconds: float) -> bool:
+    try:
+        before = home.read_config()
+    except (FedJobError, JobFileError):
+        before = None
+    findings = asyncio.run(check_machine(config, home, before, queue_seconds))
+    for finding in sorted(findings, key=lambda finding: finding.is_fatal):
+        say(f"{'error' if finding.is_fatal else 'warning'}: {finding.message}", err=True)
+    if any(finding.is_fatal for finding in findings):
+        say("nothing was changed", err=True)
+        return False
+    return True
+
+
+async def _ask_to_join(database: Database, code: JoinCode, config: Config) -> str:
+    """Return the command with which the hub approves the site's key, "" if it has. Raises HubError.
+
+    The service repeats this request with the same key, and stores the certificate.
+    """
+    known = _read_registration(database, names.SITE_SECRET)
+    if known is not None and known.code == code.digest:
+        return ""
+    say(f"contacting the hub at {code.address}", err=True)
+    await _check_route(code, config)
+    joining = _read_registration(database, names.JOINING_SECRET)
+    if joining is None or joining.code != code.digest:
+        joining = registration.first(code)
+        database.apply(registration.to_secret(joining, NAMESPACE, names.JOINING_SECRET))
+    installation = database.get(names.NAMESPACE.name, "", NAMESPACE)
+    assert installation is not None
+    request = joining.next_request.decode()
+    asked = link.Enrol(site=code.site, secret=code.secret, request=request, cluster=installation["metadata"]["uid"])
+    client = HubClient(code.address, code.trust_domain, config.file.proxy.url.rstrip("/"))
+    try:
+        await client.introduce(link.ENROL, asked, code.ca_bundle, link.Issued)
+    except HubError as e:
+        if e.reason != "NeedsApproval":
+            raise
+        return f"fedjob site approve {code.site} {certificates.requested_key_digest(joining.next_request)}"
+    finally:
+        await client.close()
+    return ""
+
+
+async def _check_route(code: JoinCode, config: Config) -> None:
+    """Raise HubError unless a relay could connect. The service's own connection is not bound to hubCIDRs."""
+    if blocks := config.file.network_policy.hub_cidrs:
+        route = relay.Route(code.address, config.file.proxy.url.rstrip("/"), blocks)
+        try:
+            (await asyncio.to_thread(relay.dial, route)).close()
+        except OSError as e:
+            raise HubError("HubUnreachable", f"cannot reach the hub at {code.address}: {e.strerror or e}") from e
+
+
+def _read_registration(database: Database, name: str) -> Registration | None:
+    raw = database.get(names.SECRET.name, NAMESPACE, name)
+    return None if raw is None else registration.from_secret(raw)
+
+
+def _store_settings(home: Home, database: Database, text: str, config: Config, code_text: str = "") -> None:
+    if not home.has_service():  # else the service stores it when it starts over, together with the new folders
+        site_policy.store(database, config.policy)
+    atomic_write(home.config_file, text.encode())
+    if code_text:
+        atomic_write(home.join_code_file, code_text.encode())
+    unit = systemd.name_unit_file(home)
+    make_folder(unit.parent)
+    atomic_write(unit, systemd.describe_unit(home, os.environ).encode())
+
+
+def _describe_start(home: Home) -> str:
+    if not systemd.is_running():
+        return f"Start the service. This machine has no systemd, so have its supervisor run:\n  {write_command(home, 'run')}"
+    account = find_account()
+    if not (_LINGER_FOLDER / account).exists():
+        with contextlib.suppress(EngineError):
+            asyncio.run(call("loginctl", "--no-ask-password", "enable-linger", account))
+    commands = [f"systemctl --user enable --now {systemd.name_unit(home)}"]
+    if not (_LINGER_FOLDER / account).exists():
+        commands.insert(0, f"sudo loginctl enable-linger {account}   # or the service ends when you log out")
+    return "Start the service, now and at each boot:" + "".join(f"\n  {command}" for command in commands)

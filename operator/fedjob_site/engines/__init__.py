@@ -1,0 +1,1 @@
+"""Container engines: Podman, Docker and Apptainer."""

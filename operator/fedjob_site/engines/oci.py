@@ -1,0 +1,168 @@
+"""Podman and Docker, whose commands differ in few options."""
+
+from __future__ import annotations
+
+import os
+import re
+from abc import ABC, abstractmethod
+from pathlib import Path
+
+from . import images
+from .engine import EngineError, Image, Invocation, Launch
+from .programs import call
+
+_VISIBLE_GPUS = "NVIDIA_VISIBLE_DEVICES"
+_LINE_BYTES = 60_000  # the engines read lines of at most 64 KiB from a file of variables
+_LOADED = re.compile(r"Loaded image(?:\(s\)| ID)?: (\S+)")
+
+
+class _OciEngine(ABC):
+    """Implements `Engine`."""
+
+    program: str
+
+    @abstractmethod
+    def _own_options(self, launch: Launch) -> list[str]:
+        """Return the options of `run` that the other engine lacks."""
+
+    @abstractmethod
+    async def _pull(self, name: str) -> None:
+        """Pull an image by its qualified name."""
+
+    async def provide_image(self, name: str) -> Image:
+        """See `Engine.provide_image`."""
+        name = images.qualify(name)
+        if not images.is_moving(name):
+            try:
+                return await self._find_image(name)
+            except EngineError:
+                pass  # the pull tells why, unless the image is just missing
+        await self._pull(name)
+        return await self._find_image(name)
+
+    async def load_image(self, archive: Path, name: str) -> Image:
+        """See `Engine.load_image`."""
+        name = images.qualify(name)
+        images.find_transport(archive)
+        loaded = _LOADED.findall(await call(self.program, "load", "--input", str(archive), seconds=images.PULL_SECONDS))
+        if len(loaded) != 1:
+            raise EngineError(f"{archive} has {len(loaded)} images, expected one")
+        await call(self.program, "tag", loaded[0], name)
+        return await self._find_image(name)
+
+    async def _find_image(self, name: str) -> Image:
+        # By its ID, so that a later pull of the tag changes no container that is about to start.
+        found = await call(self.program, "image", "inspect", "--format={{.Id}}", name)
+        return Image(found.strip())
+
+    def describe(self, launch: Launch, folder: Path) -> Invocation:
+        """See `Engine.describe`."""
+        # In a file, as every account can read a command line. Its format has no escapes.
+        lines = [f"{name}={value}" for name, value in self._list_variables(launch).items()]
+        in_file = [line for line in lines if _fits_line(line)]
+        file = folder / "variables"
+        arguments = [
+            self.program,
+            "run",
+            f"--name={launch.name}",
+            "--pull=never",
+            f"--user={os.getuid()}:{os.getgid()}",
+            "--network=none",
+            "--read-only",
+            "--cap-drop=all",
+            "--security-opt=no-new-privileges",
+            "--security-opt=label=disable",  # else SELinux would have to relabel the site's data
+            "--log-driver=none",
+            "--no-healthcheck",
+            "--entrypoint=",
+            f"--env-file={file}",
+            *(f"--env={line}" for line in lines if not _fits_line(line)),
+            *_list_mounts(launch),
+            *_list_resources(launch),
+            *([f"--workdir={launch.working_folder}"] if launch.working_folder else []),
+            *self._own_options(launch),
+            launch.image.reference,
+            *launch.command,
+        ]
+        text = "".join(f"{line}\n" for line in in_file)
+        return Invocation(tuple(arguments), files={file: text}, kill=(self.program, "kill", launch.name))
+
+    def _list_variables(self, launch: Launch) -> dict[str, str]:
+        # NVIDIA's images ask for all GPUs in this variable, and a machine may have a runtime that obeys.
+        return {**launch.variables, _VISIBLE_GPUS: "void"}
+
+    async def remove(self, name: str) -> bool:
+        """See `Engine.remove`."""
+        listed = await call(self.program, "ps", "--all", "--quiet", f"--filter=name={name}")
+        if not listed.strip():
+            return False
+        killed = await call(self.program, "container", "inspect", "--format={{.State.OOMKilled}}", name)
+        await call(self.program, "rm", "--force", "--volumes", *self._removal_options(), name)
+        return killed.strip() == "true"
+
+    def _removal_options(self) -> list[str]:
+        return []
+
+
+class Podman(_OciEngine):
+    """Rootless Podman. GPUs need NVIDIA's CDI specification."""
+
+    program = "podman"
+
+    def _own_options(self, launch: Launch) -> list[str]:
+        return [
+            "--userns=keep-id",
+            "--group-add=keep-groups",  # only crun keeps them
+            "--read-only-tmpfs=false",
+            "--image-volume=ignore",
+            "--http-proxy=false",
+            "--sdnotify=ignore",
+            "--systemd=false",
+            *(f"--device=nvidia.com/gpu={gpu}" for gpu in launch.gpus),
+        ]
+
+    def _removal_options(self) -> list[str]:
+        return ["--time=0"]
+
+    async def _pull(self, name: str) -> None:
+        await call(self.program, "pull", "--quiet", f"docker://{name}", seconds=images.PULL_SECONDS)
+
+
+class Docker(_OciEngine):
+    """Docker, through a daemon that runs as root. GPUs need NVIDIA's container toolkit."""
+
+    program = "docker"
+
+    def _own_options(self, launch: Launch) -> list[str]:
+        groups = [f"--group-add={group}" for group in os.getgroups()]
+        return [*groups, *([f'--gpus="device={",".join(launch.gpus)}"'] if launch.gpus else [])]
+
+    def _list_variables(self, launch: Launch) -> dict[str, str]:
+        # Docker copies the proxies of its client's configuration, with their passwords, unless a variable is given.
+        proxies = [f"{scheme}_proxy" for scheme in ("http", "https", "ftp", "all")]
+        unset = dict.fromkeys([*proxies, *map(str.upper, proxies)], "")
+        return unset | {**launch.variables, _VISIBLE_GPUS: ",".join(launch.gpus) or "void"}
+
+    async def _pull(self, name: str) -> None:
+        await call(self.program, "pull", "--quiet", name, seconds=images.PULL_SECONDS)
+
+
+def _fits_line(line: str) -> bool:
+    return "\n" not in line and "\r" not in line and len(line.encode()) < _LINE_BYTES
+
+
+def _list_mounts(launch: Launch) -> list[str]:
+    return [
+        f"--mount=type=bind,source={bind.source},target={bind.target}{',readonly' if bind.read_only else ''}"
+        for bind in launch.binds
+    ]
+
+
+def _list_resources(launch: Launch) -> list[str]:
+    options = {
+        "--shm-size": launch.shared_memory_bytes,
+        "--memory": launch.memory_bytes,
+        "--memory-swap": launch.memory_bytes,  # memory and swap together, so no swap
+        "--cpus": launch.cpus,
+    }
+    return [f"{option}={amount}" for option, amount in options.items() if amount]

@@ -1,0 +1,274 @@
+"""The life of one pod: wait for room, pull the image, start the container, follow it, and report its end.
+
+Each step finds out from the store and the pod's folder whether it is done, so a restarted service adopts the container.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import sys
+import time
+from collections.abc import Coroutine
+from dataclasses import replace
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any, Final, TypeVar
+
+from fedjob.api.backoff import backoff_seconds
+from fedjob.objects.files import make_folder
+from fedjob.text.formatting import bytes_text
+from fedjob_operator import names
+from fedjob_operator.controllers.audit import archive_job
+from fedjob_operator.resources.observed import Raw, label
+from fedjob_operator.resources.plan import Manifest
+
+from .. import folders
+from ..engines.engine import Bind, EngineError, Image, Invocation, Launch
+from ..home import NAMESPACE
+from . import scheduling, statuses, supervisor
+from .machine import RELAY_SOCKET, TERMINATION_FILE, Machine, name_container
+from .pod_spec import CPU, MEMORY, PodSpec, read_pod_spec, unescape
+from .scheduling import NoRoom, Placement
+from .statuses import GPUS_ANNOTATION, End
+from .supervised import Supervised
+from .volumes import MissingError, Volumes
+
+log = logging.getLogger(__name__)
+
+T = TypeVar("T")
+_MANAGER: Final = f"{names.GROUP}/launcher"
+_TICK_SECONDS: Final = 0.5
+_RETRY_SECONDS: Final = 5.0
+_LONGEST_PULL_PAUSE_SECONDS: Final = 300.0
+_DISK_CHECK_SECONDS: Final = 30.0
+_MESSAGE_BYTES: Final = 4096  # as in a kubelet
+_KILLED: Final = 137
+_LOST: Final = "the site's machine has restarted, or the container's supervisor was killed"
+
+
+class _DeletedError(Exception):
+    """The pod is deleted before its container has started."""
+
+
+class PodRun:
+    """One pod. Its coroutines raise ApiError, EngineError and OSError, after which `run` can be called again."""
+
+    def __init__(self, machine: Machine, pod: Raw) -> None:
+        self._machine = machine
+        self._pod = pod
+        self._uid = str(pod["metadata"]["uid"])
+        self._folder = machine.home.pods / self._uid
+        self._container = Supervised(self._folder)
+        self._is_archiver = label(pod, names.ROLE_LABEL) == archive_job.ROLE
+        self._spec = reduce_spec(machine, pod)
+        self._delegate = None if self._is_archiver else machine.delegate
+
+    async def run(self) -> None:
+        """Take the pod to its end. One that is being deleted is then removed from the store."""
+        if not statuses.has_ended(self._read()):
+            with contextlib.suppress(_DeletedError):
+                if not (self._container.has_started or statuses.is_running(self._pod)):
+                    await self._start()
+                await self._follow()
+                self._write_status(statuses.ended(self._read(), await self._conclude(), _now()))
+        await folders.delete_tree(self._machine.scratch / self._uid)
+        await folders.delete_tree(self._folder)
+        if self._is_deleted():
+            self._machine.database.remove(self._pod)
+
+    # --------------------------------------------------------------------------------------------------- starting
+
+    async def _start(self) -> None:
+        gpus = await self._await_room()
+        image = Image("") if self._is_archiver else await self._await_image()
+        while True:
+            try:
+                invocation = self._prepare(image, gpus)
+                break
+            except (MissingError, OSError) as e:
+                log.warning("cannot start a container: %s; retrying", e, extra={"object": self._name})
+                why = f"cannot prepare its folders: {e.strerror}" if isinstance(e, OSError) else str(e)
+                self._write_status(statuses.waiting(self._read(), "CreateContainerConfigError", why, _now()))
+                await self._unless_deleted(asyncio.sleep(_RETRY_SECONDS))
+        if self._is_deleted():
+            raise _DeletedError
+        route_file = None if self._is_archiver else self._machine.home.hub_file
+        grace_seconds = self._spec.termination_grace_period_seconds
+        await self._container.start(invocation, grace_seconds, self._machine.name_log(self._pod), route_file)
+        log.info("started a container", extra={"object": self._name, "gpus": gpus})
+
+    async def _await_room(self) -> tuple[str, ...]:
+        """Return the pod's GPUs once it is placed. Nothing else runs between the check and the record."""
+        while (placement := find_placement(self._machine, self._read())) is None:
+            pods = self._machine.database.select(names.POD.name, NAMESPACE)
+            placed = [found for pod in pods if (found := find_placement(self._machine, pod)) is not None]
+            result = scheduling.place(self._spec.container.resources, placed, self._machine.capacity)
+            if isinstance(result, NoRoom):
+                self._write_status(statuses.unschedulable(result.message))
+                await self._unless_deleted(asyncio.sleep(2 * _TICK_SECONDS))
+            else:
+                annotations = {GPUS_ANNOTATION: ",".join(result.gpus)}
+                self._machine.database.apply(self._identify(annotations=annotations), manager=_MANAGER)
+        self._write_status(statuses.waiting(self._read(), statuses.CREATING, "", _now()))
+        return placement.gpus
+
+    async def _await_image(self) -> Image:
+        log.info("getting the image %s", self._spec.container.image, extra={"object": self._name})
+        failures = 0
+        while True:
+            try:
+                return await self._unless_deleted(self._machine.engine.provide_image(self._spec.container.image))
+            except EngineError as e:
+                failures += 1
+                log.warning("cannot pull an image: %s; retrying", e, extra={"object": self._name})
+                self._write_status(statuses.waiting(self._read(), "ErrImagePull", str(e), _now()))
+            pause = backoff_seconds(failures, first=_RETRY_SECONDS, longest=_LONGEST_PULL_PAUSE_SECONDS)
+            await self._unless_deleted(asyncio.sleep(pause))
+
+    def _prepare(self, image: Image, gpus: tuple[str, ...]) -> Invocation:
+        """Create the pod's folders, and return how to run it. Raises MissingError too."""
+        machine = self._machine
+        make_folder(self._folder, 0o700)
+        make_folder(machine.name_log(self._pod).parent, 0o700)
+        binds = machine.volumes.bind(self._spec, self._folder / "volumes", machine.scratch / self._uid)
+        if self._is_archiver:
+            return _describe_archiver(self._spec, binds)
+
+        relay_folder = (self._folder / supervisor.SOCKET_FILE).parent
+        make_folder(relay_folder)
+        self._termination_file.touch()
+        binds += [Bind(relay_folder, str(RELAY_SOCKET.parent)), Bind(self._termination_file, TERMINATION_FILE, False)]
+        if self._delegate is not None:
+            binds += self._delegate.connect(self._pod, image)
+        launch = describe_launch(name_container(self._uid), self._spec, image, binds, machine.volumes)
+        return machine.engine.describe(replace(launch, gpus=gpus), self._folder)
+
+    async def _unless_deleted(self, work: Coroutine[Any, Any, T]) -> T:
+        task = asyncio.ensure_future(work)
+        try:
+            while not (await asyncio.wait([task], timeout=_TICK_SECONDS))[0]:
+                if self._is_deleted():
+                    raise _DeletedError
+            return task.result()
+        finally:
+            task.cancel()
+
+    # ---------------------------------------------------------------------------------------------------- running
+
+    async def _follow(self) -> None:
+        """Return once the container's supervisor has ended."""
+        disk_check = asyncio.create_task(self._enforce_disk_limit())
+        version = 0
+        try:
+            while self._container.is_alive:
+                if self._is_deleted():
+                    self._container.stop()
+                activity = self._delegate.describe_activity(self._pod) if self._delegate is not None else ""
+                self._write_status(statuses.running(self._pod, activity, _now()))
+                if version != (version := self._machine.database.version()):
+                    with contextlib.suppress(MissingError):  # they are deleted together with the pod
+                        self._machine.volumes.write_files(self._spec, self._folder / "volumes")
+                await asyncio.sleep(_TICK_SECONDS)
+        finally:
+            disk_check.cancel()
+
+    async def _enforce_disk_limit(self) -> None:
+        limit_bytes = self._spec.find_size_limit(in_memory=False)
+        while limit_bytes is not None:
+            began = time.monotonic()
+            if await folders.measure_bytes(self._machine.scratch / self._uid, self._termination_file) > limit_bytes:
+                # In a kubelet's words, for which the controller knows the field to raise.
+                self._container.stop(f'Usage of EmptyDir volume "scratch" exceeds the limit {bytes_text(limit_bytes)}')
+            await asyncio.sleep(max(_DISK_CHECK_SECONDS, 10 * (time.monotonic() - began)))
+
+    async def _conclude(self) -> End:
+        """Make sure that nothing is left of the container, before the controller may start the next one."""
+        self._container.kill_leftovers()
+        out_of_memory = not self._is_archiver and await self._machine.engine.remove(name_container(self._uid))
+        recorded = self._container.read_exit()
+        if recorded is None:
+            return End(_KILLED, interruption=_LOST)
+        message = folders.read_end(self._termination_file, _MESSAGE_BYTES)
+        if recorded.exit_code and not message:
+            message = folders.read_end(self._machine.name_log(self._pod), _MESSAGE_BYTES)
+        log.info("a container has ended", extra={"object": self._name, "exit_code": recorded.exit_code})
+        return End(
+            exit_code=recorded.exit_code,
+            message=message.decode(errors="replace"),
+            out_of_memory=out_of_memory,
+            interruption="the site's machine has stopped the container" if recorded.is_interrupted else "",
+            eviction=self._container.read_stop_note(),
+        )
+
+    # ------------------------------------------------------------------------------------------------------ store
+
+    @property
+    def _name(self) -> str:
+        return str(self._pod["metadata"]["name"])
+
+    @property
+    def _termination_file(self) -> Path:
+        return self._folder / "termination-log"
+
+    def _read(self) -> Raw:
+        self._pod = self._machine.database.get(names.POD.name, NAMESPACE, self._name) or self._pod
+        return self._pod
+
+    def _is_deleted(self) -> bool:
+        return "deletionTimestamp" in self._read()["metadata"]
+
+    def _identify(self, **more: Any) -> Manifest:
+        metadata = {"name": self._name, "namespace": NAMESPACE, "uid": self._uid, **more}
+        return {"apiVersion": names.POD.api_version, "kind": names.POD.name, "metadata": metadata}
+
+    def _write_status(self, status: Manifest) -> None:
+        if status != self._pod.get("status"):
+            self._pod = self._machine.database.replace({**self._identify(), "status": status}, status=True)
+
+
+def reduce_spec(machine: Machine, pod: Raw) -> PodSpec:
+    """Return what runs of a pod on this machine. Raises UnsupportedError."""
+    spec = read_pod_spec(pod["spec"])
+    is_client = label(pod, names.ROLE_LABEL) == names.CLIENT
+    return machine.delegate.reduce(spec) if machine.delegate is not None and is_client else spec
+
+
+def find_placement(machine: Machine, pod: Raw) -> Placement | None:
+    """Return what a pod holds of the machine, None if it is not placed or has ended."""
+    gpus = (pod["metadata"].get("annotations") or {}).get(GPUS_ANNOTATION)
+    if gpus is None or statuses.has_ended(pod):
+        return None
+    return Placement(reduce_spec(machine, pod).container.resources, tuple(filter(None, gpus.split(","))))
+
+
+def describe_launch(name: str, spec: PodSpec, image: Image, binds: list[Bind], volumes: Volumes) -> Launch:
+    """Return the container of a pod, without GPUs. Raises MissingError."""
+    container = spec.container
+    return Launch(
+        name=name,
+        image=image,
+        command=tuple(map(unescape, container.command)),
+        variables=volumes.resolve(container.env),
+        binds=tuple(sorted(binds, key=lambda bind: bind.target)),
+        working_folder=container.working_dir,
+        shared_memory_bytes=spec.find_size_limit(in_memory=True),
+        memory_bytes=int(container.resources.limit(MEMORY)) or None,
+        cpus=container.resources.limit(CPU) or None,
+    )
+
+
+def _describe_archiver(spec: PodSpec, binds: list[Bind]) -> Invocation:
+    """Return the Job that archives the audit log as a plain process: it is fedjob's own code, and has no image here."""
+
+    def translate(word: str) -> str:
+        bind = next((bind for bind in binds if word.startswith(f"{bind.target}/")), None)
+        return word if bind is None else f"{bind.source}{word.removeprefix(bind.target)}"
+
+    _, *arguments = spec.container.command
+    return Invocation((sys.executable, "-P", *map(translate, arguments)))
+
+
+def _now() -> datetime:
+    return datetime.now(UTC)

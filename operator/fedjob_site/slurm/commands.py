@@ -1,0 +1,134 @@
+"""Slurm's commands, and the files of a batch job. Every coroutine raises EngineError."""
+
+from __future__ import annotations
+
+import math
+import os
+import shlex
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from fedjob.api.quantity import number
+
+from ..config import Slurm
+from ..engines.apptainer import VARIABLE_PREFIX
+from ..engines.engine import Invocation
+from ..engines.programs import call
+from ..launcher.pod_spec import CPU, GPU, MEMORY, Resources
+
+STARTED: Final = "started"  # a folder, which the batch job creates first
+EXIT_FILE: Final = "exit"
+_SCRIPT, _RUN = "batch.sh", "run.sh"
+_ENDED: Final = frozenset({
+    "BOOT_FAIL", "CANCELLED", "COMPLETED", "DEADLINE", "FAILED", "NODE_FAIL", "OUT_OF_MEMORY", "PREEMPTED", "TIMEOUT",
+})  # fmt: skip
+_MIB: Final = 1 << 20
+
+
+@dataclass(frozen=True)
+class QueueEntry:
+    """A batch job as squeue shows it. state: such as PENDING. reason: why it is pending."""
+
+    state: str
+    reason: str
+
+    @property
+    def has_ended(self) -> bool:
+        """Whether none of its processes is left."""
+        return self.state in _ENDED
+
+
+def list_options(settings: Slurm, resources: Resources) -> list[str]:
+    """Return the options of sbatch for a task. Only amounts come from the job."""
+    cpus = resources.limit(CPU) or resources.request(CPU) or settings.cpus
+    memory_bytes = resources.limit(MEMORY) or resources.request(MEMORY) or float(number(settings.memory or "0"))
+    gpus = int(resources.request(GPU))
+    options = {
+        "--partition": settings.partition,
+        "--account": settings.account,
+        "--time": settings.time_limit_minutes,
+        "--cpus-per-task": math.ceil(cpus),
+        "--mem": f"{math.ceil(memory_bytes / _MIB)}M" if memory_bytes else None,
+        "--gres": f"{settings.gres}:{gpus}" if gpus else None,
+    }
+    return [*(f"{option}={value}" for option, value in options.items() if value), *settings.options]
+
+
+def write_scripts(folder: Path, settings: Slurm, invocation: Invocation) -> None:
+    """Write the scripts of a batch job. Slurm stores the first, so only the second has the job's variables.
+
+    That one starts without Slurm's variables, from which PyTorch and Lightning would take ranks and numbers of GPUs,
+    and without those with which a cluster's modules add mounts to Apptainer.
+    """
+    place = shlex.quote(str(folder))
+    batch = [
+        "#!/bin/bash -l",
+        f"cd {place} && mkdir {STARTED} || exit 1",  # a second submission would not run the task again
+        *settings.setup,
+        'env -i PATH="$PATH" HOME="$HOME" LD_LIBRARY_PATH="${LD_LIBRARY_PATH-}" GPUS="${CUDA_VISIBLE_DEVICES-}"'
+        f" /bin/sh {place}/{_RUN}",
+        f"code=$?; cd {place} && echo $code >{EXIT_FILE}.new && mv {EXIT_FILE}.new {EXIT_FILE}; exit $code",
+    ]
+    run = [
+        *(f"export {name}={shlex.quote(value)}" for name, value in invocation.variables.items()),
+        f'export {VARIABLE_PREFIX}CUDA_VISIBLE_DEVICES="$GPUS"',
+        f'export PATH="$PATH":{shlex.quote(os.environ.get("PATH", ""))}',  # for an Apptainer that only the service finds
+        f"exec {shlex.join(invocation.arguments)}",
+    ]
+    invocation.write_files()
+    for name, lines in ((_SCRIPT, batch), (_RUN, run)):
+        (folder / name).write_text("\n".join([*lines, ""]), encoding="utf-8")
+
+
+async def submit(name: str, folder: Path, log: Path, options: list[str]) -> None:
+    """Submit the batch job whose scripts are in a folder. After an error, it may exist all the same."""
+    fixed = [
+        f"--job-name={name}",
+        "--nodes=1",
+        "--ntasks=1",
+        "--no-requeue",
+        "--export=NONE",
+        f"--chdir={folder}",
+        f"--output={log}",
+        f"--error={log}",
+    ]
+    await call("sbatch", *options, *fixed, str(folder / _SCRIPT))  # the last of two options counts
+
+
+async def look_up(name: str) -> QueueEntry | None:
+    """Return the batch job with a name. None if Slurm has none, as some minutes after its end."""
+    listed = await call("squeue", "--noheader", "--states=all", *_select(name), "--format=%T|%r")
+    entries = [QueueEntry(*line.strip().split("|", 1)) for line in listed.splitlines() if "|" in line]
+    return min(entries, key=lambda entry: entry.has_ended, default=None)
+
+
+async def cancel(name: str) -> None:
+    """Cancel the batch job with a name, if there is one. Its processes end a moment later."""
+    await call("scancel", *_select(name))
+
+
+def read_exit_code(folder: Path) -> int | None:
+    """Return the exit code that a batch job has recorded, None without one. Raises OSError."""
+    if EXIT_FILE not in {path.name for path in folder.iterdir()}:  # unlike a lookup, a listing refreshes NFS's cache
+        return None
+    text = (folder / EXIT_FILE).read_text(encoding="ascii").strip()
+    return int(text) if text.isdecimal() else None
+
+
+async def find_enforced() -> frozenset[str]:
+    """Return the resources to whose allocation Slurm confines a batch job."""
+    lines = (await call("scontrol", "show", "config")).lower().splitlines()
+    settings = {name.strip(): value.strip() for name, _, value in (line.partition("=") for line in lines)}
+    plugins = settings.get("taskplugin", "")
+    has_cgroups = "cgroup" in plugins
+    kills_on_overuse = "overmemorykill" in settings.get("jobacctgatherparams", "").split(",")
+    enforced = {
+        CPU: "affinity" in plugins or (has_cgroups and settings.get("constraincores") == "yes"),
+        MEMORY: kills_on_overuse or (has_cgroups and settings.get("constrainramspace") == "yes"),
+    }
+    return frozenset(name for name, is_enforced in enforced.items() if is_enforced)
+
+
+def _select(name: str) -> list[str]:
+    return [f"--name={name}", f"--user={os.getuid()}"]

@@ -1,0 +1,251 @@
+"""The trial container, which finds out by its effect what an engine does on this machine.
+
+Its image is empty, and it mounts the machine's own programs, so it needs no registry.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import hashlib
+import io
+import json
+import os
+import platform
+import secrets
+import tarfile
+from collections.abc import AsyncIterator, Iterator, Mapping
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from typing import Final
+
+from fedjob.objects.files import make_folder
+from fedjob.text.sanitize import one_line
+from fedjob_operator import names
+
+from .config import Config
+from .engines.engine import Bind, Engine, EngineError, Image, Launch
+from .engines.programs import call
+from .folders import delete_tree, read_end
+from .home import Home
+from .launcher.pod_spec import CPU, MEMORY, Resources
+from .slurm import commands
+
+IMAGE: Final = "localhost/fedjob-site-trial:1"
+_PROGRAM_FOLDERS: Final = ("/usr", "/bin", "/lib", "/lib64")
+_MEMORY_BYTES: Final = 256 << 20
+_CPUS: Final = 0.5
+_CPU_QUOTA: Final = "50000"  # microseconds of each 100,000
+_SECONDS: Final = 300.0
+_LOG_BYTES: Final = 1 << 16
+_ARCHITECTURES: Final = {"x86_64": "amd64", "aarch64": "arm64"}
+# Prints lines of a key and a value. $1: the site's store.
+_SCRIPT: Final = r"""
+echo "interfaces $(sed -n 's/^ *\([^ :]*\):.*/\1/p' /proc/net/dev | tr '\n' ' ')"
+echo "routes $(sed 1d /proc/net/route | wc -l)"
+sed -n 's/^\(Seccomp\|NoNewPrivs\|CapEff\):\s*/\1 /p' /proc/self/status
+test -e "$1" && echo "sees-keys yes"
+touch /tmp/written && echo "writes yes"
+for top in /sys/fs/cgroup "/sys/fs/cgroup$(sed -n 's/^0:://p' /proc/self/cgroup)"; do
+  echo "memory $(cat "$top/memory.max" "$top/memory/memory.limit_in_bytes" 2>/dev/null | tr '\n' ' ')"
+  echo "cpu $(cat "$top/cpu.max" "$top/cpu/cpu.cfs_quota_us" 2>/dev/null | tr '\n' ' ')"
+done
+for folder in /data/*; do
+  test -d "$folder" || continue
+  name=${folder#/data/}
+  test -x "$folder" && ls "$folder" >/dev/null 2>&1 || { echo "closed/$name yes"; continue; }
+  test -n "$(ls -A "$folder" | head -n 1)" || echo "empty/$name yes"
+  echo "unreadable/$name $(timeout 20 find "$folder" -name lost+found -prune -o ! -readable -printf '%P' -quit 2>/dev/null)"
+  grep -q "^[^ ]* [^ ]* [^ ]* [^ ]* $folder\(/[^ ]*\)\? rw" /proc/self/mountinfo && echo "writable/$name yes"
+done
+echo "done yes"
+"""
+
+
+@dataclass(frozen=True)
+class Finding:
+    """What is wrong, and the remedy. is_fatal: no job may run like this."""
+
+    message: str
+    is_fatal: bool = True
+
+
+@dataclass(frozen=True)
+class Trial:
+    """Trial containers of a site. Its coroutines raise EngineError if the engine starts none, and OSError."""
+
+    config: Config
+    home: Home
+    engine: Engine
+    image: Image
+    folder: Path
+    data: Mapping[str, Path] = field(default_factory=dict)
+
+    async def check_container(self) -> list[Finding]:
+        """Run a container on this machine. With Slurm, it has no data, as the resident client has none."""
+        data = {} if self.config.file.engine == "Slurm" else self.data
+        return list(_judge(await self._run(self._describe(data)), data, self.config.file.engine))
+
+    async def find_enforced(self) -> frozenset[str]:
+        """Return the resources whose limits take effect. Podman only warns if it ignores one."""
+        if self.config.file.engine == "Slurm":
+            return await commands.find_enforced()
+        await self._run(self._describe({}))  # so that a broken engine is not taken for one without limits
+        trials = {
+            MEMORY: (replace(self._describe({}), memory_bytes=_MEMORY_BYTES), str(_MEMORY_BYTES)),
+            CPU: (replace(self._describe({}), cpus=_CPUS), _CPU_QUOTA),
+        }
+        enforced = set()
+        for name, (launch, expected) in trials.items():
+            with contextlib.suppress(EngineError):
+                if expected in (await self._run(launch)).get(name, "").split():
+                    enforced.add(name)
+        return frozenset(enforced)
+
+    async def check_gpus(self) -> list[Finding]:
+        """Run a container with the site's GPUs. A failure is no proof, as this image lacks what NVIDIA's hooks expect."""
+        gpus = self.config.file.gpus
+        try:
+            if gpus:
+                await self._run(replace(self._describe({}), gpus=gpus))
+        except EngineError as e:
+            remedy = _GPU_REMEDIES[self.config.file.engine]
+            return [Finding(f"a container with the GPUs {', '.join(gpus)} does not start: {e}; {remedy}", False)]
+        return []
+
+    async def check_batch_job(self, seconds: float) -> list[Finding]:
+        """Run a container with the data on a compute node. Raises TimeoutError if it waits in the queue for longer."""
+        settings = self.config.file.slurm
+        name, log = f"fedjob-trial-{secrets.token_hex(4)}", self.folder / "log"
+        commands.write_scripts(self.folder, settings, self.engine.describe(self._describe(self.data), self.folder))
+        try:
+            await commands.submit(name, self.folder, log, [*commands.list_options(settings, Resources()), "--time=5"])
+            async with asyncio.timeout(seconds):
+                await _await_batch_job(name, self.folder)
+        finally:
+            with contextlib.suppress(EngineError):
+                await commands.cancel(name)
+        output = read_end(log, _LOG_BYTES).decode(errors="replace")
+        if not (self.folder / commands.STARTED).exists():
+            why = f"the batch job has not reached {self.config.folder}; set `folder` to one that the compute nodes have"
+            return [Finding(why)]
+        return list(_judge(_parse(output), self.data, "Slurm"))
+
+    def _describe(self, data: Mapping[str, Path]) -> Launch:
+        binds = [
+            *(Bind(Path(folder), folder) for folder in _PROGRAM_FOLDERS if Path(folder).exists()),
+            *(Bind(path, f"{names.DATA_FOLDER}/{name}") for name, path in data.items()),
+            Bind(self.folder / "tmp", names.SCRATCH_FOLDER, read_only=False),
+        ]
+        command = ("/bin/sh", "-c", _SCRIPT, "trial", str(self.home.database_file))
+        return Launch(f"fedjob-trial-{secrets.token_hex(8)}", self.image, command, {"PATH": "/usr/bin:/bin"}, (*binds,))
+
+    async def _run(self, launch: Launch) -> dict[str, str]:
+        invocation = self.engine.describe(launch, self.folder)
+        invocation.write_files()
+        try:
+            return _parse(await call(*invocation.arguments, variables=invocation.variables, seconds=_SECONDS))
+        finally:
+            with contextlib.suppress(EngineError):
+                await self.engine.remove(launch.name)
+
+
+_GPU_REMEDIES: Final = {
+    "Podman": "install the NVIDIA Container Toolkit, then run: sudo nvidia-ctk cdi generate --output=/etc/cdi/nvidia.yaml",
+    "Docker": "install the NVIDIA Container Toolkit, then run: sudo nvidia-ctk runtime configure --runtime=docker",
+    "Apptainer": "check that `nvidia-smi -L` lists them",
+}
+
+
+@contextlib.asynccontextmanager
+async def prepared(config: Config, home: Home, engine: Engine) -> AsyncIterator[Trial]:
+    """Yield the trials of a site. Raises EngineError and OSError."""
+    make_folder(config.folder, 0o700)
+    folder = config.folder / f"trial-{secrets.token_hex(4)}"
+    try:
+        (folder / "tmp").mkdir(parents=True)
+        _write_empty_image(folder / "image.tar")
+        image = await engine.load_image(folder / "image.tar", IMAGE)
+        data = {
+            each.name: Path(os.path.realpath(config.claims[each.claim] / (each.sub_path or "")))
+            for each in config.policy.data
+        }
+        yield Trial(config, home, engine, image, folder, data)
+    finally:
+        await delete_tree(folder)
+
+
+async def _await_batch_job(name: str, folder: Path) -> None:
+    pause_seconds = 0.5
+    while commands.read_exit_code(folder) is None:
+        await asyncio.sleep(pause_seconds)
+        pause_seconds = min(1.5 * pause_seconds, 10.0)
+        entry = await commands.look_up(name)
+        if entry is None or entry.has_ended:
+            return
+
+
+def _parse(output: str) -> dict[str, str]:
+    """Return the values that the script has printed. Raises EngineError unless it has run to its end."""
+    found: dict[str, str] = {}
+    for line in output.splitlines():
+        key, _, value = line.partition(" ")
+        found[key] = f"{found.get(key, '')} {value}".strip()
+    if "done" not in found:
+        raise EngineError(one_line(" ".join(output.strip().splitlines()[-2:]), 600) or "the container printed nothing")
+    return found
+
+
+def _judge(seen: Mapping[str, str], data: Mapping[str, Path], engine: str) -> Iterator[Finding]:
+    """Yield what a container could do that it must not, and what it could not do."""
+    broken = {
+        "has a network": seen["routes"] != "0" or "lo" not in seen["interfaces"].split(),
+        "sees the site's keys": "sees-keys" in seen,
+        "has no seccomp filter": seen.get("Seccomp") != "2",
+        "can gain privileges": seen.get("NoNewPrivs") != "1" or int(seen.get("CapEff", "1"), 16) != 0,
+    }
+    for what in (what for what, is_broken in broken.items() if is_broken):
+        yield Finding(f"a container {what}; check the machine's configuration of {engine} for such a default")
+    if "writes" not in seen:
+        yield Finding(
+            "a container cannot write to its own folder; set `folder` to a file system that the engine can use"
+        )
+    for name, path in data.items():
+        yield from _judge_data(seen, name, path, engine)
+
+
+def _judge_data(seen: Mapping[str, str], name: str, path: Path, engine: str) -> Iterator[Finding]:
+    grant = f"sudo setfacl -R -m u:{os.getuid()}:rX {path}"
+    groups = "; access through a supplementary group needs the runtime crun" if engine == "Podman" else ""
+    if f"closed/{name}" in seen:
+        yield Finding(f"data {name}: a container cannot read {path}; allow it with: {grant}{groups}")
+    if f"writable/{name}" in seen:
+        yield Finding(f"data {name}: a file system below {path} stays writable; mount that one read-only")
+    if f"empty/{name}" in seen:
+        yield Finding(f"data {name}: {path} is empty; check that its file system is mounted", is_fatal=False)
+    if file := seen.get(f"unreadable/{name}"):
+        why = (
+            "a link that leaves the folder; copy the file" if (path / file).is_symlink() else f"allow it with: {grant}"
+        )
+        yield Finding(f"data {name}: a container cannot read {one_line(file, 200)} in {path}: {why}", is_fatal=False)
+
+
+def _write_empty_image(archive: Path) -> None:
+    """Write an image without files, as `docker save` would."""
+    layer = io.BytesIO()
+    with tarfile.open(fileobj=layer, mode="w") as tar:
+        for name in ("etc", "tmp"):
+            entry = tarfile.TarInfo(name)
+            entry.type, entry.mode = tarfile.DIRTYPE, 0o755
+            tar.addfile(entry)
+    root = {"type": "layers", "diff_ids": [f"sha256:{hashlib.sha256(layer.getvalue()).hexdigest()}"]}
+    architecture = _ARCHITECTURES.get(platform.machine(), platform.machine())
+    settings = json.dumps({"architecture": architecture, "os": "linux", "config": {}, "rootfs": root}).encode()
+    settings_file = f"{hashlib.sha256(settings).hexdigest()}.json"
+    manifest = [{"Config": settings_file, "RepoTags": [IMAGE], "Layers": ["layer.tar"]}]
+    files = {"layer.tar": layer.getvalue(), settings_file: settings, "manifest.json": json.dumps(manifest).encode()}
+    with tarfile.open(archive, "w") as tar:
+        for name, content in files.items():
+            entry = tarfile.TarInfo(name)
+            entry.size = len(content)
+            tar.addfile(entry, io.BytesIO(content))

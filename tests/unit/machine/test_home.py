@@ -1,0 +1,85 @@
+"""What a machine stores: the format of its state, its systemd unit, and the cleanup of old folders."""
+
+import asyncio
+import contextlib
+import shutil
+import sqlite3
+import subprocess
+import time
+from types import SimpleNamespace
+
+import pytest
+
+from fedjob.errors import StateError
+from fedjob_operator import names
+from fedjob_site import config, folders, systemd
+from fedjob_site.home import NAMESPACE, Home
+from fedjob_site.launcher import cleanup
+from fedjob_site.store.database import FORMAT, Database
+
+DAY = 86_400
+
+
+def test_a_newer_store_is_refused_unchanged(tmp_path):
+    path = tmp_path / "site.db"
+    Database(path).close()
+    with contextlib.closing(sqlite3.connect(path)) as connection:
+        assert connection.execute("PRAGMA user_version").fetchone() == (FORMAT,) == (1,)
+        connection.execute("PRAGMA user_version = 2")
+    before = path.read_bytes()
+    with pytest.raises(StateError, match=r"site\.db.*2"):
+        Database(path)
+    assert path.read_bytes() == before
+
+
+def test_a_damaged_store_is_named(tmp_path):
+    (tmp_path / "site.db").write_text("not a database" * 100)
+    with pytest.raises(StateError, match=r"site\.db: file is not a database"):
+        Database(tmp_path / "site.db")
+
+
+@pytest.mark.integration
+@pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="needs systemd-analyze: hack/packages systemd")
+def test_systemd_accepts_the_unit(tmp_path):
+    environment = {"PATH": '/opt/my "tools":/usr/bin', "https_proxy": "http://a:p%40@proxy:1", "TOKEN": "secret"}
+    text = systemd.describe_unit(Home(tmp_path / "a $site"), environment)
+    (unit := tmp_path / "fedjob-site.service").write_text(text)
+    done = subprocess.run(["systemd-analyze", "verify", unit], capture_output=True, text=True, check=False)
+    assert (done.returncode, [line for line in done.stderr.splitlines() if "fedjob" in line]) == (0, [])
+    assert "secret" not in text
+
+
+def test_only_the_state_and_logs_of_long_deleted_jobs_are_cleaned_up(tmp_path):
+    home = Home(tmp_path / "site")
+    home.create()
+    settings = config.parse("engine: Podman", "site.yaml", home.path)
+    present, deleted = (settings.state_folder / name / "kept" for name in ("fj-present", "fj-deleted"))
+    never = [settings.state_folder / names.PRIVACY_FOLDER / "spent", settings.audit_folder / "fj-deleted" / "log"]
+    never += [settings.claims["outputs"] / "fj-deleted" / "model", tmp_path / "data" / "scan"]
+    logs = [home.logs / job / "run.log" for job in ("present", "deleted")]
+    for path in (present, deleted, *never, *logs):
+        path.parent.mkdir(parents=True)
+        path.touch()
+    deleted.with_name("link").symlink_to(tmp_path / "data")
+    deleted.parent.chmod(0o500)
+    metadata = {"name": "fj-present", "namespace": NAMESPACE, "labels": {names.JOB_LABEL: "present"}}
+
+    with contextlib.closing(Database(home.database_file)) as database:
+        database.apply({"apiVersion": names.API_VERSION, "kind": names.SITE_JOB.name, "metadata": metadata})
+        machine = SimpleNamespace(config=settings, home=home, database=database)
+        for days, is_left in ((0, True), (13, True), (15, False)):
+            asyncio.run(cleanup.clean(machine, time.time() + days * DAY))
+            assert (deleted.exists(), logs[1].exists()) == (is_left, is_left)
+    assert all(path.exists() for path in (present, logs[0], *never))
+
+
+@pytest.mark.security
+def test_no_mount_is_prepared_through_a_link_that_a_script_has_left(tmp_path):
+    (tmp_path / "state").mkdir()
+    (tmp_path / "state" / "job").symlink_to(tmp_path)
+    (tmp_path / "key").write_text("private")
+    (tmp_path / "state" / "message").symlink_to(tmp_path / "key")
+    with pytest.raises(OSError, match="job"):
+        folders.make_below(tmp_path / "state", "job/work")
+    assert not (tmp_path / "work").exists()
+    assert folders.read_end(tmp_path / "state" / "message", 100) == b""
