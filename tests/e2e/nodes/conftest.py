@@ -18,6 +18,8 @@ from harness.kubernetes.cluster.cluster import Cluster, failure, running
 from harness.kubernetes.cluster.images import Images
 from harness.kubernetes.helm import Helm
 from harness.kubernetes.kube import Kube, until
+from harness.machine.consortium import Consortium, founded
+from harness.machine.site import MachineSite
 
 NAME = os.environ.get("FEDJOB_CLUSTER", "e2e")  # set another name for a second run at the same time
 START_SECONDS = 600  # for up to two clusters and the import of images, within the first test that needs them
@@ -84,6 +86,13 @@ def hub(cluster: Cluster, images: Images) -> Helm:
     return helm
 
 
+@pytest.fixture(scope="module")
+def consortium(cluster: Cluster, hub: Helm, images: Images) -> Iterator[Consortium]:
+    """The hub, open to sites on one machine."""
+    with founded(cluster, hub, images) as made:
+        yield made
+
+
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_makereport(item: pytest.Item) -> Any:
     """Add the cluster's diagnostics to the report of a failed test, as the cluster is removed after the run."""
@@ -91,6 +100,8 @@ def pytest_runtest_makereport(item: pytest.Item) -> Any:
     if report.failed:
         clusters = (found for found in getattr(item, "funcargs", {}).values() if isinstance(found, Cluster))
         report.sections.extend(("the cluster", failure(made)) for made in clusters)
+        sites = (found for found in getattr(item, "funcargs", {}).values() if isinstance(found, MachineSite))
+        report.sections.extend((site.name, site.describe()) for site in sites)
     return report
 
 

@@ -61,6 +61,11 @@ def import_image(node: Node, archive: Path) -> None:
         raise RuntimeError(f"cannot import {archive}: {done.stderr.strip()}")
 
 
+def tag(node: Node, image: str, name: str) -> None:
+    """Give an image a further name."""
+    _ctr(node, "images", "tag", "--force", image, name).check_returncode()
+
+
 def images(node: Node) -> set[str]:
     """Return the names of the imported images."""
     return set(_ctr(node, "images", "list", "--quiet").stdout.split())

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import subprocess
+from collections.abc import Iterator
 
 from .addresses import SERVICES, WAN, Layout, Machine, Node
 
@@ -59,6 +60,18 @@ table ip fedjob {{
     _run(node, "nft", "--file", "-", given=rules)
     ip("-n", node.namespace, "route", "add", of.outside, "via", of.control.address)  # this machine reaches pods
     _forward(node)
+
+
+@contextlib.contextmanager
+def beside(of: Layout, index: int) -> Iterator[Machine]:
+    """Yield a machine outside the cluster that reaches its nodes. index: above that of every node."""
+    machine = Machine(of.name, of.number, index)
+    delete_machine(machine)  # of a killed run
+    _add(of, machine)
+    try:
+        yield machine
+    finally:
+        delete_machine(machine)
 
 
 def _add(of: Layout, machine: Machine) -> None:

@@ -1,0 +1,178 @@
+"""Hospitals without Kubernetes: one with rootless Podman and one with Slurm, each an unprivileged account."""
+
+import json
+import re
+from functools import partial
+
+import pytest
+
+from harness.kubernetes.kube import until
+from harness.machine import daemons
+from harness.machine.consortium import CURIOUS, IMAGE, IN_CLUSTER, STEADY, train_locally
+from harness.machine.host import UID
+from harness.machine.site import BUDGETED_DATA, DATA, SERVICE, describe_job
+
+PODMAN, SLURM = "hospital-p", "hospital-s"  # as long as IN_CLUSTER, which gives them equal weights in STEADY
+MASKS = {"secureAggregation": "Masks"}
+SCRIPT_PROCESS, RESIDENT_PROCESS = "python train.py", "fedjob.per_task"
+
+
+@pytest.fixture(scope="module")
+def podman(consortium):
+    with consortium.prepare(PODMAN, "Podman", 8) as site:
+        site.join()
+        yield site
+
+
+@pytest.fixture(scope="module")
+def slurm(consortium):
+    with consortium.prepare(SLURM, "Slurm", 9) as site:
+        site.join(slurm={"partition": "main", "gpus": 1})
+        yield site
+
+
+@pytest.mark.timeout(1500)
+def test_a_masked_job_gives_the_bytes_of_a_local_run_although_containers_and_services_are_killed(
+    consortium, podman, slurm, tmp_path
+):
+    sites = {IN_CLUSTER: None, PODMAN: DATA, SLURM: DATA}
+    document = describe_job("machines", IMAGE, STEADY, sites, workflow={"rounds": 3}, privacy=MASKS)
+    for each in document["spec"]["sites"]:
+        each["args"] = ["--keep"]
+    expected = train_locally(document, tmp_path)
+    earlier_batch_jobs = len(daemons.list_batch_jobs(slurm.host, "all"))
+
+    with consortium.submit(document) as job:
+        # Round 1: the services die. Container and batch job go on, and are adopted.
+        for site in (podman, slurm):
+            site.await_training(job, 0)
+            site.host.kill(SERVICE)
+            site.start_service()
+        slurm.gate.let(1)
+        until("an empty queue while the site waits for others", lambda: not daemons.list_batch_jobs(slurm.host))
+        job.wait("to show the time in the queue", lambda: "in the Slurm queue" in str(job.raw["status"]["sites"]))
+        assert job.completed_rounds == 0
+        podman.gate.let(1)
+
+        # Round 2: the containers die. The batch job goes on.
+        for site, process in ((podman, SCRIPT_PROCESS), (slurm, RESIDENT_PROCESS)):
+            site.await_training(job, 1)
+            assert site.count_starts(job, 0) == 1
+            site.host.kill(process)
+        podman.await_training(job, 1, starts=2)
+        for site in (podman, slurm):
+            site.gate.let(2)
+
+        # Round 3: both die.
+        for site, process in ((podman, SCRIPT_PROCESS), (slurm, RESIDENT_PROCESS)):
+            site.await_training(job, 2)
+            site.host.kill(SERVICE)
+            site.host.kill(process)
+            site.gate.let(3)
+            site.start_service()
+        job.complete()
+        assert job.model() == expected
+        assert "intact" in podman.run_at_hub("audit", "verify", "-n", job.namespace)  # of the site in the cluster
+        assert "StartsPerTask" in podman.run_at_hub("status", job.name, "-n", job.namespace)
+
+    batch_jobs = daemons.list_batch_jobs(slurm.host, "all")[earlier_batch_jobs:]
+    assert len([each for each in batch_jobs if "train" in each]) == 3, batch_jobs
+    for site in (podman, slurm):
+        assert "training round 2" in site.run("logs", job.name)
+        assert "intact" in site.run("audit", "verify")
+    until("the containers to go", lambda: not [*podman.home.glob("pods/*"), *slurm.home.glob("pods/*")])
+
+
+@pytest.mark.security
+def test_a_script_reaches_neither_the_key_nor_other_jobs_nor_the_network(consortium, podman, slurm):
+    document = describe_job("curious", IMAGE, CURIOUS, {PODMAN: DATA, SLURM: DATA})
+    for site, entry in zip((podman, slurm), document["spec"]["sites"], strict=True):
+        entry["args"] = ["9780", consortium.address, str(site.home / "site.db")]
+        for folder in ("state", "outputs", "audit"):
+            site.host.write(f"{site.home}/jobs/{folder}/other-job/of-another-job", "private")
+    with consortium.submit(document) as job:
+        job.complete()
+
+    for site in (podman, slurm):
+        site.run("download", job.name, "-o", "curious")
+        [found] = (site.host.home / "curious").rglob("facts.json")
+        assert not (found.parent / "link").exists()
+        facts = json.loads(found.read_text())
+        assert facts["data"] == "age\n61\n"
+        assert not [path for path in facts["files"] if re.search("site.db|join-code|of-another-job|records", path)]
+        assert facts["writable"] == ["/tmp"]
+        assert (facts["interfaces"], facts["reached"]) == (["lo"], [])
+        assert not [command for command in facts["processes"] if "fedjob_site" in command]
+        assert not [name for name in facts["variables"] if name.startswith("SLURM")]
+        assert facts["user"] == UID
+        assert facts["keys"] == ([] if site is slurm else ["/run/fedjob/tls/tls.key"])  # that of this job
+
+
+_NOISED = """
+import os, time
+import fedjob
+fedjob.init()
+while (model := fedjob.receive()) is not None:
+    print("training round", model.current_round, flush=True)
+    while model.current_round and not os.path.exists(os.environ["FEDJOB_DATA"] + "/open"):
+        time.sleep(0.05)
+    fedjob.send(fedjob.FLModel(params={"w": model.params["w"] + 1}))
+"""
+
+
+@pytest.mark.security
+def test_a_job_under_a_budget_waits_for_approval_and_is_charged_once_although_the_power_fails(consortium, podman):
+    files = {"train.py": _NOISED, "first.py": "import numpy as np\nmodel = {'w': np.zeros(1000, np.float32)}"}
+    document = describe_job(
+        "budgeted", IMAGE, _NOISED, {PODMAN: BUDGETED_DATA},
+        workflow={"rounds": 2}, trainer={"files": files}, model={"initial": {"object": "first:model"}},
+        privacy={"differential": {"unit": "Site", "epsilon": 3, "clip": 1}},
+    )  # fmt: skip
+    document["spec"]["sites"][0]["examples"] = 100
+
+    with consortium.submit(document) as job:
+        job.wait("to wait for approval", lambda: "NeedsApproval" in str(job.raw.get("status")))
+        assert not any((podman.home / "pods").glob("*"))
+        [digest] = set(re.findall(r"--digest (\w+)", podman.run("approvals", job.name)))
+        podman.run("approve", job.name, "--digest", digest)
+        podman.await_training(job, 1)
+        podman.reboot()
+        podman.await_training(job, 1, starts=2)
+        (podman.host.folder / BUDGETED_DATA / "open").touch()
+        job.complete()
+        assert podman.count_starts(job, 0) == 1
+        assert job.raw["status"]["sites"][0].get("restarts", 0) == 0
+    assert "ε 3/8" in podman.read_status()["budgets"]
+    assert "intact" in podman.run("audit", "verify")
+
+
+def test_slurm_refuses_by_name_and_a_deleted_job_leaves_no_batch_job(consortium, slurm):
+    refused = describe_job("corrected", IMAGE, STEADY, {SLURM: DATA, IN_CLUSTER: None}, workflow={"type": "SCAFFOLD"})
+    with consortium.submit(refused) as job:
+        until("the refusal", lambda: "SCAFFOLD needs the client's correction" in str(job.raw.get("status")))
+
+    daemons.set_partition(slurm.host, "DOWN")
+    try:
+        with consortium.submit(describe_job("queued", IMAGE, STEADY, {SLURM: DATA})) as job:
+            shown = partial(slurm.run_at_hub, "status", job.name, "-n", job.namespace)
+            job.wait("to be queued", lambda: "(PartitionDown)" in str(job.raw.get("status")))
+            assert "in the Slurm queue for" in " ".join(shown().split())
+            assert len(daemons.list_batch_jobs(slurm.host)) == 1
+        until("an empty queue", lambda: not daemons.list_batch_jobs(slurm.host))
+    finally:
+        daemons.set_partition(slurm.host, "UP")
+
+
+@pytest.mark.security
+def test_a_revoked_machine_stops_training_and_is_not_healthy(consortium, podman):
+    podman.gate.let(0)
+    document = describe_job("revoked", IMAGE, STEADY, {PODMAN: DATA, IN_CLUSTER: None}, workflow={"quorum": 1})
+    with consortium.submit(document) as job:
+        podman.await_training(job, 0)
+        assert "fedjob_operator" in podman.fetch("/metrics")[1]
+        podman.run_at_hub("site", "revoke", PODMAN)
+        until("the script to end", lambda: not podman.host.find_processes(SCRIPT_PROCESS), 90)
+        status, why = podman.fetch("/healthz")
+        assert (status, "NotApproved" in why) == (500, True)
+        until("the status", lambda: not podman.read_status()["isConnected"])
+        assert "NotApproved" in podman.run("status", code=1)
