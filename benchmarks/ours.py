@@ -208,7 +208,7 @@ def _manifest(job: Job, variables: dict[str, str]) -> dict[str, Any]:
         "spec": {
             "workflow": {"type": job.workflow, "options": job.options, "rounds": job.work.rounds},
             "model": model,
-            "privacy": job.privacy,
+            **({"privacy": job.privacy} if job.privacy else {}),
             "trainer": {"command": ["python", job.script, *job.arguments], "env": env},
             "sites": sites,
         },

@@ -137,6 +137,17 @@ def _gateway(result: dict[str, Any]) -> str:
     )
 
 
+def _relay(result: dict[str, Any]) -> str:
+    found = result.get("relay", {}).get("detail")
+    if not found:
+        return _ABSENT
+    rows = [
+        [d["link"], *(f"{d[way]['median']:.1f} s" for way in ("direct", "relayed")), f"{d['ratio']:.2f}"]
+        for d in (found["near"], found["far"])
+    ]
+    return _table([f"Round with {found['size']}", "Direct", "Through the relay", "Ratio"], rows)
+
+
 def _share(transfer: dict[str, float]) -> str:
     return f"{transfer['share']:.2f} ({transfer['steady_share']:.2f})"
 
@@ -308,7 +319,7 @@ _BLOCKS: dict[str, Callable[[dict[str, Any]], str]] = {
     "large-object": _large_object, "memory": _memory, "secure-sums": _secure_sums, "masked-jobs": _masked_jobs,
     "simulation": _simulation, "boosted-trees": _boosted_trees, "profile": _profile, "startup": _startup,
     "first-rounds": partial(_runs, "round"), "far-round": partial(_runs, "far-round"), "high-latency": _high_latency,
-    "gateway": _gateway, "disk": _disk, "tables": _tables, "placement": _placement,
+    "gateway": _gateway, "relay": _relay, "disk": _disk, "tables": _tables, "placement": _placement,
 }  # fmt: skip
 
 

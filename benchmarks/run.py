@@ -35,6 +35,7 @@ import placement
 import plot
 import profile_round
 import read_tables
+import relayed_round
 import scaling
 import secure_aggregation
 import simulation
@@ -63,6 +64,7 @@ MEASURES: dict[str, Callable[[Settings], Figure]] = {
     "high-latency": high_latency.measure,
     "gateway": gateway.measure,
     "remote-sites": gateway.measure_memory,
+    "relay": relayed_round.measure,
     "far-round": far_round.measure,
     "disk": disk.measure,
     "traffic": traffic.measure,
