@@ -12,6 +12,7 @@ import yaml
 
 from fedjob.api import SitePolicy
 from fedjob.jobfile import validate
+from fedjob_site import config
 
 ROOT = Path(__file__).parents[2]
 PAGES = [*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md"), *(ROOT / "charts").rglob("*.md")]
@@ -44,6 +45,8 @@ def test_resources_are_valid(text: str) -> None:
     for document in yaml.safe_load_all(text.replace("sha256:…", f"sha256:{64 * '0'}")):
         if document.get("kind") == "FederatedJob":
             validate(document)
+        elif "engine" in document:
+            config.parse(text, "site.yaml", Path("/home/fedjob/site"))
         elif "policy" in document:  # values of a site's chart
             metadata = {"name": "default", "namespace": "hospital-a"}
             spec = {**document["policy"], "data": document.get("data", [])}

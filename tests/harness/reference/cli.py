@@ -1,4 +1,4 @@
-"""docs/reference/cli.md, from the commands as Typer has parsed them."""
+"""docs/reference/cli.md and site-cli.md, from the commands as Typer has parsed them."""
 
 from __future__ import annotations
 
@@ -20,16 +20,36 @@ Every command of `fedjob`, with its arguments and options. `fedjob COMMAND --hel
 
 [Exit codes](exit-codes.md) and [environment variables](environment.md) have pages of their own.
 """
+_SITE_INTRODUCTION = """\
+# fedjob-site reference
+
+<!-- Generated from the commands' help by `make references`. -->
+
+Every command of a [site on one machine](../guides/site-admin/one-machine.md). Run them under the site's account.
+[Exit codes](exit-codes.md#fedjob-site) has a section on them.
+"""
 
 
 def page() -> str:
-    """Return the page: a table of the commands, then a section for each."""
+    """Return the page of `fedjob`."""
     from fedjob.cli.commands import app
 
-    commands = dict(leaves("fedjob", typer.main.get_command(app)))
+    return _describe("fedjob", app, _INTRODUCTION)
+
+
+def site_page() -> str:
+    """Return the page of `fedjob-site`."""
+    from fedjob_site.cli.commands import app
+
+    return _describe("fedjob-site", app, _SITE_INTRODUCTION)
+
+
+def _describe(program: str, app: typer.Typer, introduction: str) -> str:
+    """Return a table of the commands, then a section for each."""
+    commands = dict(leaves(program, typer.main.get_command(app)))
     rows = (f"| [`{path}`](#{path.replace(' ', '-')}) | {summary(each.help)} |" for path, each in commands.items())
     table = "\n".join(["| Command | What it does |", "|---|---|", *rows])
-    return "\n".join([_INTRODUCTION, table, *(_section(*each) for each in commands.items())]) + "\n"
+    return "\n".join([introduction, table, *(_section(*each) for each in commands.items())]) + "\n"
 
 
 def leaves(path: str, command: Any) -> Iterator[tuple[str, Any]]:

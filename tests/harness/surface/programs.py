@@ -24,11 +24,13 @@ _ROUTE = re.compile(r"(?:web\.|router\.add_)(get|post|put|delete)")
 
 
 def commands() -> Iterator[Entry]:
-    """Yield the commands of `fedjob` and the flags of the operator."""
+    """Yield the commands of `fedjob` and `fedjob-site`, and the flags of the operator."""
     from fedjob.cli.commands import app
     from fedjob_operator.options import _parser
+    from fedjob_site.cli.commands import app as site_app
 
     yield from _command("command fedjob", typer.main.get_command(app))
+    yield from _command("command fedjob-site", typer.main.get_command(site_app))
     actions = _parser()._actions
     yield "operator", {"required": [action.option_strings[0] for action in actions if action.required]}
     yield from ((f"operator {flag}", {}) for action in actions for flag in action.option_strings)
