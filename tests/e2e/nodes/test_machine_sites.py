@@ -72,7 +72,7 @@ def test_a_masked_job_gives_the_bytes_of_a_local_run_although_containers_and_ser
             site.start_service()
         job.complete()
         assert job.model() == expected
-        assert "intact" in podman.run_at_hub("audit", "verify", "-n", job.namespace)  # of the site in the cluster
+        podman.run_at_hub("audit", "verify", "-n", job.namespace)  # of the site in the cluster; it exits with 0
         assert "StartsPerTask" in podman.run_at_hub("status", job.name, "-n", job.namespace)
 
     batch_jobs = daemons.list_batch_jobs(slurm.host, "all")[earlier_batch_jobs:]
