@@ -54,6 +54,10 @@ def completed(result: dict[str, Any], recorded: dict[str, Any]) -> dict[str, Any
     """Return a result with the recorded figures in place of those that are absent, skipped or failed."""
     same = all(result["machine"][key] == recorded["machine"][key] for key in ("processor", "cores"))
     taken = {name: figure for name, figure in result.items() if name == "machine" or figure.get("detail")}
+    if "relay" in taken:
+        taken["relay"] = {**taken["relay"], "processor": result["machine"]["processor"]}
+    if not same and taken.keys() == {"machine", "relay"}:  # a ratio within one run, whose table names its processor
+        return recorded | {"relay": taken["relay"]}
     return recorded | taken if same else taken
 
 
@@ -145,7 +149,8 @@ def _relay(result: dict[str, Any]) -> str:
         [d["link"], *(f"{d[way]['median']:.1f} s" for way in ("direct", "relayed")), f"{d['ratio']:.2f}"]
         for d in (found["near"], found["far"])
     ]
-    return _table([f"Round with {found['size']}", "Direct", "Through the relay", "Ratio"], rows)
+    table = _table([f"Round with {found['size']}", "Direct", "Through the relay", "Ratio"], rows)
+    return f"{table}\n\nMeasured on this processor: {result['relay']['processor']}."
 
 
 def _share(transfer: dict[str, float]) -> str:

@@ -33,6 +33,14 @@ def test_recorded_figures_complete_a_result_of_the_same_machine_only(benchmark):
     assert "round" not in completed({**result, "machine": {**RECORDED["machine"], "cores": 999}}, RECORDED)
 
 
+def test_the_relay_is_recorded_from_another_machine_with_its_processor(benchmark):
+    page = benchmark("page")
+    result = {"machine": {**RECORDED["machine"], "processor": "Other"}, "relay": RECORDED["relay"]}
+    completed = page.completed(result, RECORDED)
+    assert completed == {**RECORDED, "relay": {**RECORDED["relay"], "processor": "Other"}}
+    assert "Measured on this processor: Other." in page.filled(page.PAGES[0].read_text("utf-8"), completed)
+
+
 def test_the_readme_repeats_the_round_times_of_the_page(benchmark):
     readme = (ROOT / "README.md").read_text("utf-8")
     for label, bars in benchmark("plot").round_times(RECORDED):
