@@ -4,7 +4,9 @@ import contextlib
 import json
 import re
 
+import numpy as np
 import pytest
+from safetensors.numpy import load_file
 
 from fedjob.api.limits import AUDIT_LIVE_SEGMENTS
 from fedjob.audit import SEGMENT_LABEL
@@ -14,7 +16,7 @@ from fedjob_site.home import NAMESPACE
 from fedjob_site.store.database import Database
 from harness import proc
 from harness.kubernetes.audit_log import describe_old_segments
-from harness.kubernetes.cluster.job_fixture import TEAM
+from harness.kubernetes.cluster.job_fixture import HOSPITALS, TEAM
 from harness.kubernetes.kube import until
 from harness.machine import daemons
 from harness.machine.consortium import CURIOUS, IMAGE, IN_CLUSTER, STEADY, train_locally
@@ -132,6 +134,39 @@ def test_slurm_gives_a_task_its_gpu_and_cancels_it_when_its_round_closes(consort
         assert len(daemons.list_batch_jobs(site.host)) == 1
         job.complete()
         until("an empty queue", lambda: not daemons.list_batch_jobs(site.host))
+
+
+@with_engines("Slurm")
+@pytest.mark.timeout(1500)
+def test_a_machine_joins_a_suspended_job_with_masks(consortium, site):
+    site.join()
+    rounds, masks = 6, {"secureAggregation": "Masks"}
+    site.gate.let(rounds)
+    slow = {"env": [{"name": "ROUND_SECONDS", "value": "5"}]}
+    document = describe_job(
+        "joined", IMAGE, STEADY, dict.fromkeys(HOSPITALS), workflow={"rounds": rounds}, trainer=slow, privacy=masks
+    )
+    with consortium.submit(document) as job:
+        place = names.FEDERATED_JOB, TEAM, job.name
+        job.round_reached(1)
+        job.kube.patch(*place, {"spec": {"suspend": True}})
+        job.wait("to be suspended", lambda: job.condition("Suspended")[0] == "True")
+        earlier_rounds = job.completed_rounds
+        sites = [*document["spec"]["sites"], {"name": NAME, "data": DATA}]
+        job.kube.patch(*place, {"spec": {"sites": sites, "workflow": {"quorum": len(sites)}}})
+        job.kube.patch(*place, {"spec": {"suspend": False}})
+        job.complete()
+        model = load_file(job.run / "model.safetensors")
+
+    assert earlier_rounds < rounds
+    expected = np.zeros(250_000)
+    for number in range(rounds):
+        trained = HOSPITALS if number < earlier_rounds else (*HOSPITALS, NAME)
+        steps = [
+            np.random.default_rng([number, *name.encode()]).standard_normal(250_000, np.float32) for name in trained
+        ]
+        expected = 0.9 * expected + np.mean(steps, axis=0)
+    np.testing.assert_allclose(model["w"], expected, atol=1e-4)
 
 
 @with_engines("Podman")
