@@ -12,7 +12,7 @@ from rich.console import Console
 from fedjob import JobFailed, testing
 from fedjob.api import FedAvg, ModelSpec
 from fedjob.api.v1alpha1.status import Progress
-from fedjob.cli.cluster import views
+from fedjob.cli.cluster import job_view, views
 from fedjob.differential_privacy.accounting import Mechanism, epsilon
 from fedjob.differential_privacy.server import spent_epsilon
 from fedjob.differential_privacy.server.spent_epsilon import SpentEpsilon
@@ -121,7 +121,7 @@ def test_the_hub_shows_the_whole_epsilon_if_it_has_missed_rounds():
     last = final_report.read('{"progress": {"state": "Complete", "completedRounds": 9}}')
     assert last.over(before)["progress"]["privacy"]["spent"] == [{"site": "a", "epsilon": "8.0"}]
     for state, spent in (("Training", 2.5), ("Failed", 8.0)):
-        assert views._privacy({"status": {**before, "state": state}})[-1].endswith(f"a {spent}")
+        assert job_view.describe_privacy({"status": {**before, "state": state}})[-1].endswith(f"a {spent}")
 
 
 def test_the_server_warns_of_noise_that_drowns_the_model_and_of_a_large_delta(served):

@@ -32,12 +32,12 @@ from ...text.formatting import bytes_text
 from ..terminal import say
 from .client import MERGE, Connection
 from .errors import ClusterError
+from .job_view import obstacles
 from .jobs import Raw, condition, find, verdict
 from .lifecycle import existing
 from .manifest import Refused, Source, stored
 from .operator_health import neglect, observed
 from .upload import LocalModel, WritableVolume, send
-from .views import obstacles
 
 _MANAGER = "fedjob-upload"  # owns the annotation alone, so that no apply of the job removes it
 _CLAIM_SECONDS = 30.0

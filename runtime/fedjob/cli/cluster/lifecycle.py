@@ -10,12 +10,13 @@ from ..terminal import say
 from . import next_steps
 from .client import FIELD_MANAGER, MERGE, Connection
 from .errors import ApiFailure, ClusterError
+from .job_view import obstacles
 from .jobs import Raw, find, publishes, verdict
 from .manifest import code_text
 from .operator_health import neglect, observed
 from .runner import EXIT_USAGE, program
 from .submitter import apply_as_submitter
-from .views import line, obstacles
+from .views import line
 
 _TRIES = 5
 

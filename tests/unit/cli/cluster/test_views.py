@@ -9,8 +9,9 @@ from rich.console import Console
 
 from fedjob.cli.cluster import table
 from fedjob.cli.cluster.errors import ApiFailure, explained, not_found
+from fedjob.cli.cluster.job_view import obstacles
 from fedjob.cli.cluster.jobs import verdict
-from fedjob.cli.cluster.views import lines, obstacles, render
+from fedjob.cli.cluster.views import lines, render
 
 
 def condition(kind: str, status: str, reason: str, message: str = "") -> dict[str, str]:
