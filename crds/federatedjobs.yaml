@@ -966,6 +966,25 @@ spec:
                 x-kubernetes-list-type: map
                 x-kubernetes-list-map-keys:
                 - name
+              study:
+                description: 'What the job is for. Sites show it to the people who approve the job, and their approval covers it. Default: none.'
+                type: object
+                required:
+                - title
+                properties:
+                  title:
+                    description: Title of the study.
+                    type: string
+                    minLength: 1
+                    maxLength: 200
+                  purpose:
+                    description: 'What the study asks, and why it needs the sites'' data. Default: none.'
+                    type: string
+                    maxLength: 4000
+                  ethicsReference:
+                    description: 'Ethics approval or other legal basis, such as a committee''s name and file number. Default: none.'
+                    type: string
+                    maxLength: 200
               model:
                 description: The model that the sites train together.
                 type: object
@@ -2610,7 +2629,7 @@ spec:
             dyn(s.?data), dyn(s.?dataVersion), dyn(s.?examples), dyn(s.?args.orValue([])), dyn(s.?env.orValue([])), dyn(s.?resources.?limits.orValue({})),
             dyn(s.?resources.?requests.orValue({})), dyn(s.?gpuType), dyn(s.?token), dyn(has(s.resources))])]'
           message: 'spec: the job has ended and cannot run again; create a job with another name, whose model.initial.fromJob may name this one.
-            Its workflow, trainer, sites, model, privacy, scheduling and server (except server.storage.size) are fixed'
+            Its study, workflow, trainer, sites, model, privacy, scheduling and server (except server.storage.size) are fixed'
         - rule: self.spec == oldSelf.spec || !(has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
             && oldSelf.status.conditions.exists(c, c.type == 'Failed' && c.status == 'True' || c.type == 'Admitted' && c.reason in ['Suspended',
             'Resuming'])) || has(oldSelf.status) && has(oldSelf.status.startTime) && true) || [self.spec.?workflow.?type.orValue('FedAvg')] ==
@@ -2629,9 +2648,9 @@ spec:
           messageExpression: 'has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
             && oldSelf.status.conditions.exists(c, c.type == ''Failed'' && c.status == ''True'' || c.type == ''Admitted'' && c.reason in [''Suspended'',
             ''Resuming''])) ? ''spec: the job has ended and cannot run again; create a job with another name, whose model.initial.fromJob may
-            name this one. Its workflow, trainer, sites, model, privacy, scheduling and server (except server.storage.size) are fixed'' : ''spec:
-            workflow.type, model, server.aggregators and server.storage.storageClassName cannot be changed once the job has started; create a
-            new job'''
+            name this one. Its study, workflow, trainer, sites, model, privacy, scheduling and server (except server.storage.size) are fixed''
+            : ''spec: workflow.type, model, server.aggregators and server.storage.storageClassName cannot be changed once the job has started;
+            create a new job'''
         - rule: self.spec == oldSelf.spec || !(has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
             && oldSelf.status.conditions.exists(c, c.type == 'Failed' && c.status == 'True' || c.type == 'Admitted' && c.reason in ['Suspended',
             'Resuming'])) || has(oldSelf.status) && has(oldSelf.status.startTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions) &&
@@ -2642,9 +2661,9 @@ spec:
           messageExpression: 'has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
             && oldSelf.status.conditions.exists(c, c.type == ''Failed'' && c.status == ''True'' || c.type == ''Admitted'' && c.reason in [''Suspended'',
             ''Resuming''])) ? ''spec: the job has ended and cannot run again; create a job with another name, whose model.initial.fromJob may
-            name this one. Its workflow, trainer, sites, model, privacy, scheduling and server (except server.storage.size) are fixed'' : ''spec.sites:
-            sites can only be added or removed while the job is stopped; set suspend to true, wait until its state is Suspended, change the sites,
-            then resume it (fedjob suspend; fedjob submit --resume)'''
+            name this one. Its study, workflow, trainer, sites, model, privacy, scheduling and server (except server.storage.size) are fixed''
+            : ''spec.sites: sites can only be added or removed while the job is stopped; set suspend to true, wait until its state is Suspended,
+            change the sites, then resume it (fedjob suspend; fedjob submit --resume)'''
         - rule: self.spec == oldSelf.spec || !(has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
             && oldSelf.status.conditions.exists(c, c.type == 'Failed' && c.status == 'True' || c.type == 'Admitted' && c.reason in ['Suspended',
             'Resuming'])) || has(oldSelf.status) && has(oldSelf.status.startTime) && (self.spec.?privacy.?differential.hasValue() || oldSelf.spec.?privacy.?differential.hasValue()))
@@ -2659,8 +2678,9 @@ spec:
           messageExpression: 'has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
             && oldSelf.status.conditions.exists(c, c.type == ''Failed'' && c.status == ''True'' || c.type == ''Admitted'' && c.reason in [''Suspended'',
             ''Resuming''])) ? ''spec: the job has ended and cannot run again; create a job with another name, whose model.initial.fromJob may
-            name this one. Its workflow, trainer, sites, model, privacy, scheduling and server (except server.storage.size) are fixed'' : ''spec.privacy:
-            with privacy.differential, only its epsilon and calibration can be changed once the job has started; create a new job'''
+            name this one. Its study, workflow, trainer, sites, model, privacy, scheduling and server (except server.storage.size) are fixed''
+            : ''spec.privacy: with privacy.differential, only its epsilon and calibration can be changed once the job has started; create a new
+            job'''
         - rule: self.spec == oldSelf.spec || !(has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
             && oldSelf.status.conditions.exists(c, c.type == 'Failed' && c.status == 'True' || c.type == 'Admitted' && c.reason in ['Suspended',
             'Resuming'])) || has(oldSelf.status) && has(oldSelf.status.startTime) && true) || !(self.spec.?privacy.?differential.hasValue() &&
@@ -2670,8 +2690,8 @@ spec:
           messageExpression: 'has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
             && oldSelf.status.conditions.exists(c, c.type == ''Failed'' && c.status == ''True'' || c.type == ''Admitted'' && c.reason in [''Suspended'',
             ''Resuming''])) ? ''spec: the job has ended and cannot run again; create a job with another name, whose model.initial.fromJob may
-            name this one. Its workflow, trainer, sites, model, privacy, scheduling and server (except server.storage.size) are fixed'' : ''spec:
-            with privacy.differential, workflow.rounds and epsilon can only be raised once the job has started'''
+            name this one. Its study, workflow, trainer, sites, model, privacy, scheduling and server (except server.storage.size) are fixed''
+            : ''spec: with privacy.differential, workflow.rounds and epsilon can only be raised once the job has started'''
         - rule: self.spec == oldSelf.spec || !(has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
             && oldSelf.status.conditions.exists(c, c.type == 'Failed' && c.status == 'True' || c.type == 'Admitted' && c.reason in ['Suspended',
             'Resuming'])) || has(oldSelf.status) && has(oldSelf.status.startTime) && true) || !(self.spec.?privacy.?differential.hasValue() &&
@@ -2683,9 +2703,9 @@ spec:
           messageExpression: 'has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
             && oldSelf.status.conditions.exists(c, c.type == ''Failed'' && c.status == ''True'' || c.type == ''Admitted'' && c.reason in [''Suspended'',
             ''Resuming''])) ? ''spec: the job has ended and cannot run again; create a job with another name, whose model.initial.fromJob may
-            name this one. Its workflow, trainer, sites, model, privacy, scheduling and server (except server.storage.size) are fixed'' : ''spec.privacy.differential.calibration:
-            must have the epsilon and workflow.rounds that the job began with, because they set the noise; fedjob submit then names the epsilon
-            that more rounds need'''
+            name this one. Its study, workflow, trainer, sites, model, privacy, scheduling and server (except server.storage.size) are fixed''
+            : ''spec.privacy.differential.calibration: must have the epsilon and workflow.rounds that the job began with, because they set the
+            noise; fedjob submit then names the epsilon that more rounds need'''
         - rule: self.spec == oldSelf.spec || !(has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
             && oldSelf.status.conditions.exists(c, c.type == 'Failed' && c.status == 'True' || c.type == 'Admitted' && c.reason in ['Suspended',
             'Resuming'])) || has(oldSelf.status) && has(oldSelf.status.startTime) && (self.spec.?privacy.?differential.hasValue() || oldSelf.spec.?privacy.?differential.hasValue()))
@@ -2694,8 +2714,8 @@ spec:
           messageExpression: 'has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
             && oldSelf.status.conditions.exists(c, c.type == ''Failed'' && c.status == ''True'' || c.type == ''Admitted'' && c.reason in [''Suspended'',
             ''Resuming''])) ? ''spec: the job has ended and cannot run again; create a job with another name, whose model.initial.fromJob may
-            name this one. Its workflow, trainer, sites, model, privacy, scheduling and server (except server.storage.size) are fixed'' : "spec.sites[].examples:
-            cannot be changed once the job has started, because it sets the site''s noise"'
+            name this one. Its study, workflow, trainer, sites, model, privacy, scheduling and server (except server.storage.size) are fixed''
+            : "spec.sites[].examples: cannot be changed once the job has started, because it sets the site''s noise"'
         - rule: 'self.spec == oldSelf.spec || !(has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
             && oldSelf.status.conditions.exists(c, c.type == ''Failed'' && c.status == ''True'' || c.type == ''Admitted'' && c.reason in [''Suspended'',
             ''Resuming''])) || has(oldSelf.status) && has(oldSelf.status.startTime) && true) || !(self.spec.?privacy.?secureAggregation.orValue('''')
@@ -2709,9 +2729,9 @@ spec:
           messageExpression: 'has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
             && oldSelf.status.conditions.exists(c, c.type == ''Failed'' && c.status == ''True'' || c.type == ''Admitted'' && c.reason in [''Suspended'',
             ''Resuming''])) ? ''spec: the job has ended and cannot run again; create a job with another name, whose model.initial.fromJob may
-            name this one. Its workflow, trainer, sites, model, privacy, scheduling and server (except server.storage.size) are fixed'' : ''spec.workflow.quorum:
-            must be more than half of the sites in a round and one colluding site together, or the masks would no longer withstand that site (privacy.colludingSites);
-            raise it'''
+            name this one. Its study, workflow, trainer, sites, model, privacy, scheduling and server (except server.storage.size) are fixed''
+            : ''spec.workflow.quorum: must be more than half of the sites in a round and one colluding site together, or the masks would no longer
+            withstand that site (privacy.colludingSites); raise it'''
         - rule: 'self.spec == oldSelf.spec || !(has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
             && oldSelf.status.conditions.exists(c, c.type == ''Failed'' && c.status == ''True'' || c.type == ''Admitted'' && c.reason in [''Suspended'',
             ''Resuming''])) || has(oldSelf.status) && has(oldSelf.status.startTime) && true) || !(oldSelf.spec.workflow.type == ''BoostedTrees'')
@@ -2723,8 +2743,8 @@ spec:
           messageExpression: 'has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
             && oldSelf.status.conditions.exists(c, c.type == ''Failed'' && c.status == ''True'' || c.type == ''Admitted'' && c.reason in [''Suspended'',
             ''Resuming''])) ? ''spec: the job has ended and cannot run again; create a job with another name, whose model.initial.fromJob may
-            name this one. Its workflow, trainer, sites, model, privacy, scheduling and server (except server.storage.size) are fixed'' : ''spec.workflow.options:
-            objective, classes and bins cannot be changed once the job has started; create a new job'''
+            name this one. Its study, workflow, trainer, sites, model, privacy, scheduling and server (except server.storage.size) are fixed''
+            : ''spec.workflow.options: objective, classes and bins cannot be changed once the job has started; create a new job'''
         - rule: self.spec == oldSelf.spec || !(has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
             && oldSelf.status.conditions.exists(c, c.type == 'Failed' && c.status == 'True' || c.type == 'Admitted' && c.reason in ['Suspended',
             'Resuming'])) || has(oldSelf.status) && has(oldSelf.status.startTime) && true) || !(oldSelf.spec.workflow.type == 'BoostedTrees' &&
@@ -2739,9 +2759,9 @@ spec:
           messageExpression: 'has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
             && oldSelf.status.conditions.exists(c, c.type == ''Failed'' && c.status == ''True'' || c.type == ''Admitted'' && c.reason in [''Suspended'',
             ''Resuming''])) ? ''spec: the job has ended and cannot run again; create a job with another name, whose model.initial.fromJob may
-            name this one. Its workflow, trainer, sites, model, privacy, scheduling and server (except server.storage.size) are fixed'' : ''spec:
-            BoostedTrees with secure aggregation keeps its sites, privacy.metrics and its options except learningRate and maxDepth, because a
-            site answers each sum once; create a new job'''
+            name this one. Its study, workflow, trainer, sites, model, privacy, scheduling and server (except server.storage.size) are fixed''
+            : ''spec: BoostedTrees with secure aggregation keeps its sites, privacy.metrics and its options except learningRate and maxDepth,
+            because a site answers each sum once; create a new job'''
         - rule: 'self.spec == oldSelf.spec || !(has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
             && oldSelf.status.conditions.exists(c, c.type == ''Failed'' && c.status == ''True'' || c.type == ''Admitted'' && c.reason in [''Suspended'',
             ''Resuming''])) || has(oldSelf.status) && has(oldSelf.status.startTime) && !(self.spec.suspend && oldSelf.spec.suspend || (has(oldSelf.status)
@@ -2801,8 +2821,9 @@ spec:
             && [self.spec.?privacy.?differential.?clip.orValue(1.0)] == [oldSelf.spec.?privacy.?differential.?clip.orValue(1.0)] && [self.spec.?privacy.?differential.?batchSize]
             == [oldSelf.spec.?privacy.?differential.?batchSize] && [self.spec.?privacy.?differential.?stepsPerRound] == [oldSelf.spec.?privacy.?differential.?stepsPerRound]
             && [self.spec.?privacy.?differential.?calibration.?epsilon] == [oldSelf.spec.?privacy.?differential.?calibration.?epsilon] && [self.spec.?privacy.?differential.?calibration.?rounds]
-            == [oldSelf.spec.?privacy.?differential.?calibration.?rounds] && [self.spec.?trainer.?image] == [oldSelf.spec.?trainer.?image] &&
-            [self.spec.?trainer.?files.orValue({})] == [oldSelf.spec.?trainer.?files.orValue({})] && [self.spec.?trainer.?command.orValue([''python'',
+            == [oldSelf.spec.?privacy.?differential.?calibration.?rounds] && [self.spec.?study.?title] == [oldSelf.spec.?study.?title] && [self.spec.?study.?purpose]
+            == [oldSelf.spec.?study.?purpose] && [self.spec.?study.?ethicsReference] == [oldSelf.spec.?study.?ethicsReference] && [self.spec.?trainer.?image]
+            == [oldSelf.spec.?trainer.?image] && [self.spec.?trainer.?files.orValue({})] == [oldSelf.spec.?trainer.?files.orValue({})] && [self.spec.?trainer.?command.orValue([''python'',
             ''train.py''])] == [oldSelf.spec.?trainer.?command.orValue([''python'', ''train.py''])] && [self.spec.?trainer.?env.orValue([])] ==
             [oldSelf.spec.?trainer.?env.orValue([])] && [self.spec.?trainer.?gpuType] == [oldSelf.spec.?trainer.?gpuType] && [self.spec.?trainer.?processesPerNode.orValue(1)]
             == [oldSelf.spec.?trainer.?processesPerNode.orValue(1)] && [self.spec.?trainer.?nodes.orValue(1)] == [oldSelf.spec.?trainer.?nodes.orValue(1)]
@@ -2824,14 +2845,14 @@ spec:
             == [oldSelf.spec.?server.?resources.?requests.orValue({})] && [self.spec.?server.?scheduling.?nodeSelector.orValue({})] == [oldSelf.spec.?server.?scheduling.?nodeSelector.orValue({})]
             && [self.spec.?server.?scheduling.?tolerations.orValue([])] == [oldSelf.spec.?server.?scheduling.?tolerations.orValue([])] && [self.spec.?server.?scheduling.?priorityClassName]
             == [oldSelf.spec.?server.?scheduling.?priorityClassName])'
-          message: 'spec: workflow, privacy, trainer, scheduling and server (except server.storage.size) can only be changed while the job is
-            paused; set suspend to true first'
+          message: 'spec: study, workflow, privacy, trainer, scheduling and server (except server.storage.size) can only be changed while the
+            job is paused; set suspend to true first'
           messageExpression: 'has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
             && oldSelf.status.conditions.exists(c, c.type == ''Failed'' && c.status == ''True'' || c.type == ''Admitted'' && c.reason in [''Suspended'',
             ''Resuming''])) ? ''spec: the job has ended and cannot run again; create a job with another name, whose model.initial.fromJob may
-            name this one. Its workflow, trainer, sites, model, privacy, scheduling and server (except server.storage.size) are fixed'' : ''spec:
-            workflow, privacy, trainer, scheduling and server (except server.storage.size) can only be changed while the job is paused; set suspend
-            to true first'''
+            name this one. Its study, workflow, trainer, sites, model, privacy, scheduling and server (except server.storage.size) are fixed''
+            : ''spec: study, workflow, privacy, trainer, scheduling and server (except server.storage.size) can only be changed while the job
+            is paused; set suspend to true first'''
     subresources:
       status: {}
     additionalPrinterColumns:

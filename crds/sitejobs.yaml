@@ -139,6 +139,25 @@ spec:
                 description: 'Deprecated: has no effect.'
                 type: string
                 maxLength: 65536
+              study:
+                description: What the job is for, in its author's words.
+                type: object
+                required:
+                - title
+                properties:
+                  title:
+                    description: Title of the study.
+                    type: string
+                    minLength: 1
+                    maxLength: 200
+                  purpose:
+                    description: 'What the study asks, and why it needs the sites'' data. Default: none.'
+                    type: string
+                    maxLength: 4000
+                  ethicsReference:
+                    description: 'Ethics approval or other legal basis, such as a committee''s name and file number. Default: none.'
+                    type: string
+                    maxLength: 200
               workflow:
                 description: Algorithm of the job.
                 type: object

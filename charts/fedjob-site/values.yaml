@@ -111,6 +111,52 @@ operator:
   # Additional environment variables, with `value` or `valueFrom`. For a proxy, use `proxy` instead.
   extraEnv: []
 
+# The web console in which people approve jobs, behind your OpenID Connect login. It has the image of `operator`.
+console:
+  # Address at which people open the console, such as https://fedjob.example.org. Register URL/login as the client's
+  # redirect URI. Empty: no console is installed.
+  url: ""
+  # Issuer of your OpenID Connect provider, exactly as in its tokens.
+  issuer: ""
+  # Groups whose members may read, approve, deny and stop jobs. No other person can log in.
+  approvers: []
+  # ID of the console's client at the provider.
+  clientId: fedjob-console
+  # Secret in the release's namespace with the client's secret under the key clientSecret. Empty: a public client.
+  secret: ""
+  # Scopes to request beside openid. Some providers need groups, or offline_access to renew a login.
+  scopes: [email, profile]
+  # Claim with the person's name. With email, an address that is marked as unverified is refused.
+  usernameClaim: email
+  # Claim of the ID token with the person's groups.
+  groupsClaim: groups
+  caBundle:
+    # ConfigMap in the release's namespace with the CAs of the provider. Empty: the CAs of the image.
+    configMap: ""
+    # Key that holds the certificates.
+    key: ca.crt
+  # Secret of the type kubernetes.io/tls for `console.url`. Without an Ingress, the console serves TLS with it.
+  # Empty: the default certificate of the ingress controller, or else plain HTTP for a proxy of your own.
+  tlsSecret: ""
+  ingress:
+    # Create an Ingress for `console.url`, unless its host is localhost.
+    enabled: true
+    # Class of the Ingress. Empty: the cluster's default.
+    className: ""
+    # Annotations of the Ingress, such as those of cert-manager.
+    annotations: {}
+  service:
+    # Type of the Service: ClusterIP, NodePort or LoadBalancer.
+    type: ClusterIP
+    # Port on the nodes. 0: assigned by the cluster.
+    nodePort: 0
+  # Requests and limits of the console.
+  resources:
+    requests: {cpu: 20m, memory: 128Mi}
+    limits: {memory: 512Mi}
+  # Additional environment variables, such as HTTPS_PROXY for the provider, with NO_PROXY for the API server.
+  extraEnv: []
+
 # Names of pull secrets for the pods of the site's operator and of jobs. They must exist in the release's namespace.
 imagePullSecrets: []
 
@@ -119,11 +165,11 @@ imagePullSecrets: []
 tcpBufferMiB: 0
 
 # User and groups of the pods of the site's operator and of jobs: runAsUser, runAsGroup, fsGroup. Each is 65532 unless
-# set, or left out with `omitUserIDs`. Only for a hub in another cluster.
+# set, or left out with `omitUserIDs`. In the hub's cluster, only for the console.
 podSecurityContext: {}
 
 # Set no user and group IDs on the pods of the site's operator and of jobs, for a platform that assigns them, such as
-# OpenShift. Only for a hub in another cluster.
+# OpenShift. In the hub's cluster, only for the console.
 omitUserIDs: false
 
 proxy:

@@ -241,6 +241,57 @@ gateway:
     requests: {cpu: 100m, memory: 64Mi}
     limits: {memory: 512Mi}
 
+# The read-only web console for the leads of studies, behind your OpenID Connect login.
+console:
+  # Address at which people open the console, such as https://fedjob.example.org. Register URL/login as the client's
+  # redirect URI. Empty: no console is installed.
+  url: ""
+  # Issuer of your OpenID Connect provider, exactly as in its tokens.
+  issuer: ""
+  # The namespaces whose jobs the members of each group may see, such as {cardiology: [team-a]}. They must exist: the
+  # chart creates a Role in each.
+  viewers: {}
+  # ID of the console's client at the provider.
+  clientId: fedjob-console
+  # Secret in the release's namespace with the client's secret under the key clientSecret. Empty: a public client.
+  secret: ""
+  # Scopes to request beside openid. Some providers need groups, or offline_access to renew a login.
+  scopes: [email, profile]
+  # Claim with the person's name. With email, an address that is marked as unverified is refused.
+  usernameClaim: email
+  # Claim of the ID token with the person's groups.
+  groupsClaim: groups
+  caBundle:
+    # ConfigMap in the release's namespace with the CAs of the provider. Empty: the CAs of the image.
+    configMap: ""
+    # Key that holds the certificates.
+    key: ca.crt
+  # Secret of the type kubernetes.io/tls for `console.url`. Without an Ingress, the console serves TLS with it.
+  # Empty: the default certificate of the ingress controller, or else plain HTTP for a proxy of your own.
+  tlsSecret: ""
+  ingress:
+    # Create an Ingress for `console.url`, unless its host is localhost.
+    enabled: true
+    # Class of the Ingress. Empty: the cluster's default.
+    className: ""
+    # Annotations of the Ingress, such as those of cert-manager.
+    annotations: {}
+  service:
+    # Type of the Service: ClusterIP, NodePort or LoadBalancer.
+    type: ClusterIP
+    # Port on the nodes. 0: assigned by the cluster.
+    nodePort: 0
+  # Requests and limits of the console.
+  resources:
+    requests: {cpu: 20m, memory: 128Mi}
+    limits: {memory: 512Mi}
+  # Additional environment variables, such as HTTPS_PROXY for the provider, with NO_PROXY for the API server.
+  extraEnv: []
+
+# Store the records of each job as a JobReport, which the role view can read. It has each site's scores and logged
+# values, unless the site withholds them. False: the console has no curves, and `fedjob report` needs to create pods.
+storeReports: true
+
 # Maximum number of jobs per namespace that have pods and assignments at the same time. Later jobs wait,
 # oldest first. 0: no limit. Lower it where a quota has room for the pods of only a few jobs, so that
 # servers do not take the quota of the sites that they wait for. It also bounds the code that a namespace

@@ -41,6 +41,8 @@ async def serve(
     most: int,
     context: ssl.SSLContext | None = None,
     identify: Identify = lambda _: STRANGERS,
+    *,
+    most_headers: int = limits.HTTP_HEADERS.value,
 ) -> int:
     """Listen, by default on every address. Return the port.
 
@@ -49,7 +51,7 @@ async def serve(
     application.middlewares.append(_tracked)
     runner = web.AppRunner(
         application, access_log=None, logger=log, handler_cancellation=True, auto_decompress=False,
-        read_bufsize=_BUFFER_BYTES, max_headers=limits.HTTP_HEADERS.value,
+        read_bufsize=_BUFFER_BYTES, max_headers=most_headers,
     )  # fmt: skip
     await runner.setup()
     assert runner.server is not None

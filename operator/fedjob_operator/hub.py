@@ -56,6 +56,7 @@ def program(replica: Replica, ports: Ports) -> Program:
     endpoint = Endpoint(
         replica.free, metrics, authority, settings.hub_name, settings.trust_domain, settings.certificate_life,
         time.monotonic, sites.routes() if settings.gateway else (), EnrolmentApi(registry).routes(), keys,
+        settings.stores_reports,
     )  # fmt: skip
     listener = Listener(endpoint, ports, bool(settings.gateway))
     replica.health.serving = lambda: listener.listening

@@ -70,6 +70,12 @@ def _parser() -> argparse.ArgumentParser:
         help="whether jobs' pods have Prometheus annotations; no, if a PodMonitor selects them",
     )
     add(
+        "--store-reports",
+        choices=("yes", "no"),
+        default="yes",
+        help="whether the hub stores the records of each job as a JobReport",
+    )
+    add(
         "--server-requests",
         type=_amounts,
         default=SERVER_REQUESTS,
@@ -204,6 +210,7 @@ def read(arguments: Sequence[str]) -> tuple[Settings, Ports, str]:
         job_pods=given.job_pods,
         tcp_buffer_mib=given.tcp_buffer_mib,
         scrape_annotations=given.scrape_annotations == "yes",
+        stores_reports=given.store_reports == "yes",
         server_requests=given.server_requests,
         server_limits=given.server_limits,
         storage_class=given.storage_class,

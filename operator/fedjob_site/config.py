@@ -19,6 +19,7 @@ from fedjob.jobfile import machine_values, resources
 from fedjob.jobfile.errors import JobFileError, Problem
 from fedjob.jobfile.resources import Document
 from fedjob.policy.limits import sections
+from fedjob_console.settings import SiteConsole
 
 # Engines separate the parts of a mount by commas and colons, and sbatch expands % in a path.
 FOLDER_PATTERN = r"^/[^\x00-\x1f,:\"%\\]*$"
@@ -174,6 +175,9 @@ class SiteFile(Part):
     proxy: Proxy = Field(default_factory=Proxy, description="The way to the hub.")
     network_policy: NetworkPolicy = Field(default_factory=NetworkPolicy, description="Where containers may connect.")
     metrics: Metrics = Field(default_factory=Metrics, description="The port for Prometheus and for health checks.")
+    console: SiteConsole | None = Field(
+        default=None, description="The web console for the site's approvers. Default: only `fedjob-site console`."
+    )
     keep_days: int = Field(
         default=14,
         ge=1,
@@ -264,6 +268,9 @@ def find_overlaps(config: Config, home: Path) -> Iterator[str]:
         **{f"the claim {name}": path for name, path in config.own_claims.items()},
         **{f"the secret {each.name}": Path(each.path) for each in config.file.secrets},
     }
+    if (console := config.file.console) is not None:
+        files = {"clientSecretFile": console.client_secret_file, "keyFile": console.key_file}
+        hidden |= {f"console.{field}": Path(path) for field, path in files.items() if path is not None}
     for name, (path, _) in data.items():
         for other, other_path in hidden.items():
             if _overlap(path, other_path):

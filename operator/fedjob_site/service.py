@@ -53,6 +53,7 @@ log = logging.getLogger("fedjob_site")
 _LOCK_SECONDS: Final = 3.0  # a command holds the lock for a moment to see whether the service runs
 _LOOK_SECONDS: Final = 1.0
 _NOTIFY_SECONDS: Final = 2.0
+_CONSOLE_RETRY_SECONDS: Final = 10.0
 
 
 def main(home: Home) -> int:
@@ -127,6 +128,8 @@ async def _serve(home: Home, database: Database) -> bool:
     own_tasks: list[Task] = [Launcher(machine).run, partial(cleanup.clean_for_ever, machine)]
     if machine.delegate is not None:
         own_tasks.append(machine.delegate.follow)
+    if config.file.console is not None:
+        own_tasks.append(partial(_run_console_for_ever, home))
     own_tasks += [watch_settings, partial(_notify_for_ever, hub)]
     metrics = config.file.metrics
     await replica.run(replace(program, start=start, always=tuple(own_tasks)), stop, metrics.port, metrics.address)
@@ -184,6 +187,20 @@ async def _notify_for_ever(hub: HubLink) -> None:
     while True:
         systemd.notify("WATCHDOG=1", f"STATUS={_describe_disconnection(hub) or hub.state.message}")
         await asyncio.sleep(_NOTIFY_SECONDS)
+
+
+async def _run_console_for_ever(home: Home) -> None:
+    """Keep the console running, in a process of its own so that no visitor can stall the site. It ends with the pipe."""
+    command = sys.executable, "-P", "-m", "fedjob_site.cli.console", str(home.path)
+    while True:
+        console = await asyncio.create_subprocess_exec(*command, stdin=asyncio.subprocess.PIPE)
+        assert console.stdin is not None
+        try:
+            exit_code = await console.wait()
+        finally:
+            console.stdin.close()
+        log.error("the console has exited with code %d; restarting it in %.0f s", exit_code, _CONSOLE_RETRY_SECONDS)
+        await asyncio.sleep(_CONSOLE_RETRY_SECONDS)
 
 
 class _RouteWriter:

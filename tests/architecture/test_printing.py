@@ -28,7 +28,7 @@ EXEMPT = {
 _CALLS = {"echo", "secho", "confirm", "prompt", "basicConfig", "StreamHandler"}
 SOURCES = sorted(
     p
-    for room in ("runtime/fedjob", "operator/fedjob_operator", "operator/fedjob_site")
+    for room in ("runtime/fedjob", "operator")
     for p in (ROOT / room).rglob("*.py")
     if p.name not in WAYS_OUT and str(p.relative_to(ROOT)) not in EXEMPT and not p.is_relative_to(TEMPLATES)
 )

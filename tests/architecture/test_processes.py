@@ -30,7 +30,7 @@ STARTERS = {
     "operator/fedjob_site/folders.py": "du, chmod and rm, which end by themselves",
     "operator/fedjob_site/launcher/supervised.py": "a supervisor, which outlives the service on purpose",
     "operator/fedjob_site/launcher/supervisor.py": "the engine, which it ends; the launcher ends what a killed one leaves",
-    "operator/fedjob_site/service.py": "itself, with new settings",
+    "operator/fedjob_site/service.py": "itself, with new settings; the console, which ends when its input closes",
 }
 _OF_OS = ("exec", "fork", "popen", "posix_spawn", "spawn", "startfile", "system")
 _CALLS = {"Popen", "create_subprocess_exec", "create_subprocess_shell", "check_call", "check_output", "getoutput"}

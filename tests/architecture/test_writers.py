@@ -43,6 +43,7 @@ WRITERS = {
     "runtime/fedjob/security/certificates.py": "keys of a local run; those of a cluster are in Secrets",
     "runtime/fedjob/server/best_model.py": "synced before its record names it",
     "runtime/fedjob/report/layout.py": "a page that the next report makes again",
+    "runtime/fedjob/telemetry/stored_report.py": "a temporary copy",
     "runtime/fedjob/trackers/__main__.py": "a pipe",
     "runtime/fedjob/trackers/companion.py": "a log",
     "runtime/fedjob/bridge/folder.py": "a lock",

@@ -29,6 +29,8 @@ spec:
 {{/* "yes" if the hub is in another cluster, so that the site has an operator of its own. */}}
 {{- define "fedjob-site.remote" -}}{{ if or .Values.joinCode .Values.joinCodeSecret }}yes{{ end }}{{- end }}
 
+{{- define "fedjob-site.hasConsole" -}}{{ if (.Values.console | default dict).url }}yes{{ end }}{{- end }}
+
 {{- define "fedjob-site.operator" -}}{{ .Release.Name | trunc 44 | trimSuffix "-" }}-operator{{- end }}
 {{- define "fedjob-site.selector" -}}
 app.kubernetes.io/name: fedjob-site-operator
@@ -67,10 +69,10 @@ seccompProfile: {type: RuntimeDefault}
 {{- if and .Values.tcpBufferMiB (not (include "fedjob-site.remote" .)) -}}
 {{- fail "tcpBufferMiB: only for a hub in another cluster; in the hub's cluster, set jobs.tcpBufferMiB of its chart" -}}
 {{- end -}}
-{{- if and .Values.omitUserIDs (not (include "fedjob-site.remote" .)) -}}
+{{- if and .Values.omitUserIDs (not (include "fedjob-site.remote" .)) (not (include "fedjob-site.hasConsole" .)) -}}
 {{- fail "omitUserIDs: only for a hub in another cluster; in the hub's cluster, set jobs.podSecurityContext of its chart" -}}
 {{- end -}}
-{{- if and .Values.podSecurityContext (not (include "fedjob-site.remote" .)) -}}
+{{- if and .Values.podSecurityContext (not (include "fedjob-site.remote" .)) (not (include "fedjob-site.hasConsole" .)) -}}
 {{- fail "podSecurityContext: only for a hub in another cluster; in the hub's cluster, set jobs.podSecurityContext of its chart" -}}
 {{- end -}}
 {{- if not (or (include "fedjob-site.remote" .) .Values.site.name) -}}

@@ -48,6 +48,9 @@ spec:
             - {{ printf "--jobs-at-once=%d" (int64 .) | quote }}
             {{- end }}
             - {{ printf "--scrape-annotations=%s" (include "fedjob.annotated" (list .Values .Values.metrics.podMonitor) | default "no") | quote }}
+            {{- if eq (toString .Values.storeReports) "false" }}
+            - --store-reports=no
+            {{- end }}
             - {{ printf "--server-requests=%s" (include "fedjob.amounts" .Values.server.resources.requests) | quote }}
             - {{ printf "--server-limits=%s" (include "fedjob.amounts" .Values.server.resources.limits) | quote }}
             - {{ printf "--server-bounds=%s" (include "fedjob.serverBounds" .) | quote }}

@@ -92,7 +92,7 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-view: "true"
 rules:
 - apiGroups: [fedjob.dev]
-  resources: [federatedjobs, federatedsites, sitejobs, sitepolicies]
+  resources: [federatedjobs, federatedsites, jobreports, sitejobs, sitepolicies]
   verbs: [get, list, watch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1

@@ -26,11 +26,12 @@ from fedjob.api import (
     SitePolicy,
     SiteStatus,
 )
+from fedjob.api.v1alpha1.job_report import JobReport
 from fedjob.jobfile import inlined
 from fedjob.jobfile.schema import takes_integers, type_of
 from fedjob.jobfile.variants import VARIANTS
 
-from ..names import FEDERATED_JOB, FEDERATED_SITE, GROUP, SITE_JOB, SITE_POLICY, Kind
+from ..names import FEDERATED_JOB, FEDERATED_SITE, GROUP, JOB_REPORT, SITE_JOB, SITE_POLICY, Kind
 from . import cel_rules
 from .cel_rules import Rule
 from .workflow_rules import workflow_rules
@@ -67,11 +68,11 @@ class Column:
 
 @dataclass(frozen=True)
 class Resource:
-    """A kind, and what its definition is generated from."""
+    """A kind, and what its definition is generated from. status: None if it has none."""
 
     kind: Kind
     model: type[BaseModel]
-    status: type[BaseModel]
+    status: type[BaseModel] | None
     short: str
     rules: Mapping[str, tuple[Rule, ...]]
     columns: tuple[Column, ...]
@@ -164,6 +165,7 @@ RESOURCES: Final = (
             Column("Trust", ".status.peerTrust", wide=True),
         ),
     ),
+    Resource(JOB_REPORT, JobReport, None, "fjr", {}, (Column("Extent", ".spec.extent"),)),
 )
 
 
@@ -187,7 +189,7 @@ def definition(resource: Resource) -> Schema:
         "served": True,
         "storage": True,
         "schema": {"openAPIV3Schema": schema(resource)},
-        "subresources": {"status": {}},
+        **({"subresources": {"status": {}}} if resource.status else {}),
         "additionalPrinterColumns": [_column(column) for column in (*resource.columns, _AGE)],
     }
     return {
@@ -210,9 +212,12 @@ def schema(resource: Resource) -> Schema:
     """Return the structural schema of a resource. Raises ValueError for a rule about a field that does not exist."""
     made = _Structural(resource.rules)
     model = inlined(resource.model)
-    status = made.part({**inlined(resource.status), "description": "Observed state. Written by fedjob."}, "status")
+    observed: dict[str, Schema] = {}
+    if resource.status is not None:
+        described = {**inlined(resource.status), "description": "Observed state. Written by fedjob."}
+        observed["status"] = made.part(described, "status")
     if resource.kind in _AWAITED:
-        status["default"] = {"observedGeneration": -1}
+        observed["status"]["default"] = {"observedGeneration": -1}
     found = {
         "type": "object",
         "description": model["description"],
@@ -222,7 +227,7 @@ def schema(resource: Resource) -> Schema:
             "kind": {"type": "string", "description": "Kind of the resource."},
             "metadata": {"type": "object"},  # Kubernetes defines its fields
             "spec": made.part(model["properties"]["spec"], "spec"),
-            "status": status,
+            **observed,
         },
         **made.rules(""),
     }

@@ -29,6 +29,9 @@ class Allowance:
     writes: Rate = field(default_factory=lambda: _rate(limits.HUB_WRITES.value))
     signatures: Rate = field(default_factory=lambda: _rate(limits.HUB_SIGNATURES.value))
     renewals: Rate = field(default_factory=lambda: Rate(limits.HUB_RENEWALS.value / 60, limits.HUB_RENEWALS.value))
+    report_bytes: Rate = field(
+        default_factory=lambda: Rate(limits.STORED_REPORT_RATE.value, 3 * limits.STORED_REPORT.value)
+    )
     syncs: int = 0
     _signed: dict[str, float] = field(default_factory=dict)  # by job: when it had its last free signature
 

@@ -23,6 +23,7 @@ from aiohttp import web
 
 from fedjob.api import limits
 from fedjob.api.v1alpha1.adoption import job_uid
+from fedjob.api.v1alpha1.job_report import JobReportSpec
 from fedjob.errors import IdentityError
 from fedjob.security import certificates, spiffe
 from fedjob.security.tls import server_context
@@ -37,15 +38,17 @@ from ..kube.cluster import ApiError, Cluster
 from ..resources import link
 from ..resources.plan import Manifest
 from ..telemetry.metrics import Metrics
-from . import progress
+from . import job_report, progress
 from .allowance import Allowance
 from .answers import Refusal, body
 
 log = logging.getLogger(__name__)
 
 ROUTE = "/v1alpha1/namespaces/{namespace}/federatedjobs/{name}/progress"
+REPORT_ROUTE = "/v1alpha1/namespaces/{namespace}/federatedjobs/{name}/report"
 _NAME = re.compile("[a-z0-9-]{1,63}")
 _TRIES = 5
+_MOST_REPORT_VALUES = 16
 _MOST_SITES = 256  # of a job
 _LEAST_SECONDS = 1.0  # minimum interval between two reports of one job
 
@@ -55,7 +58,7 @@ class Endpoint:
     """The endpoint of one replica.
 
     authority: returns the hub's CA. life: lifetime of the endpoint's certificate. clock: monotonic seconds.
-    sites, enrolment: the routes for sites in other clusters.
+    sites, enrolment: the routes for sites in other clusters. stores_reports: servers may send their records.
     """
 
     cluster: Cluster
@@ -68,6 +71,7 @@ class Endpoint:
     sites: Sequence[web.RouteDef] = ()
     enrolment: Sequence[web.RouteDef] = ()
     keys: Keys = field(default_factory=Keys)
+    stores_reports: bool = False
     _held: certificates.Credentials | None = None
     _due: asyncio.Event = field(default_factory=asyncio.Event)  # the KMS has to sign a new certificate
     _last: dict[str, tuple[float, int]] = field(default_factory=dict)  # job's UID: time and attempt of its last report
@@ -82,6 +86,8 @@ class Endpoint:
         """
         application = web.Application()
         application.router.add_put(ROUTE, self.report)
+        if self.stores_reports:
+            application.router.add_put(REPORT_ROUTE, self.store_report)
         application.add_routes(self.sites)
         await self._certify()
         assert self._context is not None
@@ -189,8 +195,7 @@ class Endpoint:
 
     async def _read(self, request: web.Request, uid: str) -> Status:
         """Return the report in a request. Raises Refusal, and what Python raises for invalid or nested values."""
-        allowance = self._allowances.setdefault(uid, Allowance())
-        self._last.setdefault(uid, (self.clock() - 2 * _LEAST_SECONDS, 0))  # so that `_forget` finds it
+        allowance = self._find_allowance(uid)
         await allowance.requests.wait()
         text = await body(request, progress.MAX_BYTES)
         await allowance.milliseconds.wait(0)
@@ -200,6 +205,10 @@ class Endpoint:
             if len(report.sites) > _MOST_SITES:
                 raise ValueError(f"sites has {len(report.sites)} entries, expected at most {_MOST_SITES}")
             return report
+
+    def _find_allowance(self, uid: str) -> Allowance:
+        self._last.setdefault(uid, (self.clock() - 2 * _LEAST_SECONDS, 0))  # so that `_forget` finds it
+        return self._allowances.setdefault(uid, Allowance())
 
     async def _write(self, namespace: str, name: str, uid: str, report: Status) -> web.Response:
         job = await self.cluster.get(names.FEDERATED_JOB, namespace, name)
@@ -213,7 +222,44 @@ class Endpoint:
             self.metrics.reports.labels(await self._apply(manifest)).inc()
         else:
             self.metrics.reports.labels("unchanged").inc()
-        return web.json_response(progress.answer(job, report.job.attempt))
+        wishes = {"storesReports": True} if self.stores_reports else {}
+        return web.json_response(progress.answer(job, report.job.attempt) | wishes)
+
+    async def store_report(self, request: web.Request) -> web.Response:
+        """Store the records of a server as its job's JobReport. The errors are those of `report`."""
+        try:
+            await self._store_report(request)
+        except IdentityError as e:
+            return _describe_error(403, str(e))
+        except Refusal as e:
+            return _describe_error(e.status, e.message)
+        except ValueError as e:
+            return _describe_error(400, str(e))
+        except ApiError as e:
+            job = f"{request.match_info['namespace']}/{request.match_info['name']}"
+            log.warning("cannot store a JobReport: %s; the server will retry", e, extra={"job": job})
+            return _describe_error(503, f"the API server answers {e.status}; upgrade the CRDs and the operator's Roles")
+        return web.json_response({})
+
+    async def _store_report(self, request: web.Request) -> None:
+        uid = self._job_of(request)
+        namespace, name = request.match_info["namespace"], request.match_info["name"]
+        if not (_NAME.fullmatch(namespace) and _NAME.fullmatch(name)):
+            raise ValueError("the path has an invalid namespace or name")
+        allowance = self._find_allowance(uid)
+        await allowance.requests.wait()
+        text = await body(request, job_report.MOST_BYTES)
+        if not allowance.report_bytes.take(max(len(text), limits.STORED_REPORT_RATE.value)):
+            raise Refusal(429, "TooOften", f"send at most {limits.STORED_REPORT_RATE.value} bytes per second")
+        link.check_values(text, _MOST_REPORT_VALUES)
+        spec = JobReportSpec.model_validate_json(text)
+
+        job = await self.cluster.get(names.FEDERATED_JOB, namespace, name)
+        if job is None or job_uid(job) != uid:
+            raise Refusal(404, "Gone", f"no job {namespace}/{name} has the UID of this certificate")
+        if spec.attempt < (job.get("status") or {}).get("attempt", 1):
+            raise Refusal(409, "Stale", f"attempt {spec.attempt} is over")
+        await self.cluster.apply(job_report.manifest(job, spec))
 
     async def _apply(self, manifest: Manifest) -> str:
         """Write a report, if need be without its metrics. Return the result.
@@ -267,8 +313,12 @@ class Endpoint:
 
     def _answer(self, code: int, result: str, text: str) -> web.Response:
         self.metrics.reports.labels(result).inc()
-        headers = {"Retry-After": "1"} if code in (429, 503) else None
-        return web.json_response({"error": one_line(text, 512)}, status=code, headers=headers)
+        return _describe_error(code, text)
+
+
+def _describe_error(code: int, text: str) -> web.Response:
+    headers = {"Retry-After": "1"} if code in (429, 503) else None
+    return web.json_response({"error": one_line(text, 512)}, status=code, headers=headers)
 
 
 def _identity(transport: asyncio.Transport | None) -> spiffe.Identity:

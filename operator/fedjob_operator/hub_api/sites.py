@@ -325,7 +325,12 @@ class SiteApi:
 
 def _digest(job: SiteJob, features: Collection[str]) -> str:
     """Return the digest of an assignment as a site gets it. A site whose features change gets it again."""
-    return names.digest(f"{job.digest} unnamed", 64) if job.named and link.SUBMITTER not in features else job.digest
+    digest = job.digest
+    if job.named and link.SUBMITTER not in features:
+        digest = names.digest(f"{digest} unnamed", 64)
+    if job.described and link.STUDY not in features:
+        digest = names.digest(f"{digest} undescribed", 64)
+    return digest
 
 
 def _running(jobs: list[SiteJob]) -> Iterator[SiteJob]:

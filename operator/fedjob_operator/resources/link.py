@@ -24,7 +24,8 @@ ENROL, RENEW, SYNC, SIGN = "/v1/enrol", "/v1/renew", "/v1/sync", "/v1/sign"
 MOST_JOBS = 2048  # in one message
 SUBMITTER = "Submitter"  # a feature: the site takes spec.submitter
 DELIVER_MODEL = "DeliverModel"  # and spec.deliverModel
-FEATURES = (SUBMITTER, DELIVER_MODEL)
+STUDY = "Study"  # and spec.study
+FEATURES = (SUBMITTER, DELIVER_MODEL, STUDY)
 
 Jobs = Annotated[tuple[Uid, ...], Field(max_length=MOST_JOBS, fail_fast=True)]
 Pem = Annotated[str, Field(max_length=16_384)]
@@ -192,9 +193,9 @@ def assignment(name: str, digest: str, spec: SiteJobSpec, features: Collection[s
     """Return a SiteJob for its site, without the decision of the site's administrator. digest: changes with the spec.
 
     Default values are left out, so that an older version at the site does not refuse fields that the job does not use.
-    So are the submitter and deliverModel, unless they are among the site's features: nothing there depends on them.
+    So are the submitter, deliverModel and the study, unless they are among the site's features: they only inform.
     """
-    optional = {SUBMITTER: "submitter", DELIVER_MODEL: "deliver_model"}
+    optional = {SUBMITTER: "submitter", DELIVER_MODEL: "deliver_model", STUDY: "study"}
     unsent = {"approval", *(field for feature, field in optional.items() if feature not in features)}
     plain = spec.model_dump(mode="json", exclude_defaults=True, exclude=unsent)
     plain["workflow"]["type"] = spec.workflow.type  # also the default, as in earlier versions

@@ -286,7 +286,7 @@ class SiteJob:
     forgiven: restarts that the hub has forgiven.
     origin: namespace/name of its FederatedJob. over: whether that job has ended.
     judged_at: last transition of `accepted`. remote: its site is in another cluster.
-    job: UID of its FederatedJob. digest: of its manifest. named: it has a submitter.
+    job: UID of its FederatedJob. digest: of its manifest. named: it has a submitter. described: and a study.
     attempt, suspended: in its spec.
     """
 
@@ -308,6 +308,7 @@ class SiteJob:
     created: str = ""
     usage: Usage = NOTHING_USED
     named: bool = False
+    described: bool = False
     earlier_rounds: int = 0
     attempt: int = 1
     denied: bool = False
@@ -788,6 +789,7 @@ def read_site_job(raw: Raw) -> SiteJob:
         created=str(metadata.get("creationTimestamp") or ""),
         usage=read_usage(raw),
         named="submitter" in spec,
+        described="study" in spec,
         earlier_rounds=int(job.get("earlierRounds") or 0),
         attempt=int(job.get("attempt") or 1),
         denied=is_denied(raw),

@@ -17,12 +17,13 @@ from fedjob.api.v1alpha1.fields import Sha256Hex, Uid
 from fedjob.errors import IdentityError
 from fedjob.jobfile.errors import dotted
 from fedjob.jobfile.schema import as_written
+from fedjob.policy.approval import assignment_digest
 from fedjob.security.spiffe import Identity
 from fedjob.text.sanitize import one_line
 
 from .. import names
 from ..resources.link import Assignment, Held, check_values
-from ..resources.observed import Raw, stamp
+from ..resources.observed import Raw, condition, stamp
 from ..resources.plan import Manifest
 
 _UID = TypeAdapter[str](Uid)
@@ -148,6 +149,26 @@ def keep_forgiven(manifest: Manifest, before: Raw | None) -> Manifest:
     if forgiven <= restarts.get("forgiven", 0):
         return manifest
     return {**manifest, "spec": {**manifest["spec"], "restarts": {**restarts, "forgiven": forgiven}}}
+
+
+def keep_accepted(manifest: Manifest, before: Raw | None) -> Manifest:
+    """Return a SiteJob without its study if the site has accepted or approved exactly that.
+
+    The hub sends a study once the site is upgraded. A new digest would stop the job, and charge its budget again.
+    """
+    if before is None or "study" in before["spec"] or "study" not in manifest["spec"]:
+        return manifest
+    is_approved = (before["spec"].get("approval") or {}).get("decision") == "Approved"
+    if not (is_approved or condition(before, "Accepted")[0] == "True"):
+        return manifest
+    spec = {key: value for key, value in manifest["spec"].items() if key != "study"}
+    try:
+        digests = {
+            assignment_digest(SiteJobSpec.model_validate(each, by_name=False)) for each in (spec, before["spec"])
+        }
+    except ValidationError:
+        return manifest
+    return {**manifest, "spec": spec} if len(digests) == 1 else manifest
 
 
 def withdrawn(raw: Raw) -> Manifest:

@@ -144,7 +144,7 @@ class SiteJobs:
             self._refuse(given, before, why, _now() + _AGAIN_SECONDS)
             return
         try:
-            await self._store(assignments.keep_forgiven(manifest, before))
+            await self._store(assignments.keep_accepted(assignments.keep_forgiven(manifest, before), before))
         except ApiError as e:
             if unknown := refusal.unknown_field(e.message):
                 why = f"{unknown}: the site's CustomResourceDefinitions lack this field; upgrade them"
@@ -163,7 +163,7 @@ class SiteJobs:
         except ApiError as e:
             unknown = refusal.unknown_field(e.message)
             spec = {key: value for key, value in manifest["spec"].items() if f"spec.{key}" != unknown}
-            if unknown not in ("spec.submitter", "spec.deliverModel") or spec == manifest["spec"]:
+            if unknown not in ("spec.submitter", "spec.deliverModel", "spec.study") or spec == manifest["spec"]:
                 raise
             await self._store({**manifest, "spec": spec})
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import os
 import sys
@@ -31,6 +32,7 @@ from fedjob.cli.audit.commands import After, EventFilter, Heads, JobFilter, Sinc
 from fedjob.cli.cluster.errors import EXIT_CLUSTER, ClusterError
 from fedjob.cli.cluster.options import parse_duration
 from fedjob.cli.cluster.runner import refuse
+from fedjob.cli.console import Port
 from fedjob.cli.options import Output, OutputOption
 from fedjob.cli.terminal import say
 from fedjob.errors import FedJobError
@@ -227,6 +229,18 @@ def deny(
     """
     with _site(home) as site:
         approval_commands.run_deny(MachinePlace(site), job, reason, digest, timeout, output, full=full, yes=yes)
+
+
+@app.command(epilog=_EXIT_CODES, rich_help_panel=_JOBS)
+def console(port: Port = 0, home: HomeOption = None) -> None:
+    """Serve the web console on this machine, and print a link that logs in once, as the site's account.
+
+    Example: `fedjob-site console --port 9782`
+    """
+    from .console import serve_account
+
+    with _site(home) as site:
+        asyncio.run(serve_account(site, port))
 
 
 @app.command(epilog=_EXIT_CODES, rich_help_panel=_JOBS)

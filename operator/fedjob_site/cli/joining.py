@@ -31,6 +31,7 @@ from ..home import NAMESPACE, Home
 from ..launcher import relay
 from ..service import refuse_root
 from ..store.database import Database
+from . import console
 from .approvals import find_account, write_command
 from .checks import check_machine
 
@@ -100,6 +101,8 @@ def _read_settings(policy: Path, home: Home) -> tuple[str, Config]:
     config = configuration.parse(text, str(policy), home.path)
     if policy.suffix.lower() == ".toml":
         raise ConfigError(f"{policy}: expected YAML or JSON")
+    if config.file.console is not None:
+        console.check_files(config.file.console)
     for line in resources.unset_policy_fields(text, str(policy)):
         say(f"warning: {line}", err=True)
     if not config.policy.rules:

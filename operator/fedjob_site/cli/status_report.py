@@ -76,7 +76,7 @@ def _read_report(home: Home, database: Database) -> Report:
     failing = [each for each in status.get("conditions", ()) if each["status"] == "False"]
     pods = database.select(names.POD.name, NAMESPACE)
     return Report(
-        site=_find_name(database),
+        site=find_site_name(database),
         engine=home.read_config().file.engine,
         is_connected=connected == "True",
         connection=f"{reason}: {message}".rstrip(": ") or "Starting",
@@ -88,7 +88,8 @@ def _read_report(home: Home, database: Database) -> Report:
     )
 
 
-def _find_name(database: Database) -> str:
+def find_site_name(database: Database) -> str:
+    """Return the site's name at the hub, "" if it has none yet."""
     for name in (names.SITE_SECRET, names.JOINING_SECRET):
         secret = database.get(names.SECRET.name, NAMESPACE, name)
         if secret is not None and (found := registration.from_secret(secret)) is not None:

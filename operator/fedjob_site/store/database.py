@@ -108,6 +108,10 @@ class Database:
         found = (_assemble(*row) for row in rows)
         return [raw for raw in found if (labels or {}).items() <= (raw["metadata"].get("labels") or {}).items()]
 
+    def list_uids(self, kind: str) -> list[str]:
+        """Return the UIDs of all objects of a kind, without reading the objects."""
+        return [uid for (uid,) in self._query("SELECT uid FROM objects WHERE kind = ?", kind)]
+
     def changed_since(self, version: int, kind: str) -> list[Manifest]:
         """Return the objects of a kind that were written after a resource version."""
         rows = self._query("SELECT metadata, body FROM objects WHERE version > ? AND kind = ?", version, kind)

@@ -37,6 +37,7 @@ from fedjob.api.v1alpha1.privacy import Calibration, Differential, Privacy
 from fedjob.api.v1alpha1.site import FederatedSite, SiteSpec, SiteStatus
 from fedjob.api.v1alpha1.site_job import SiteJob, SiteJobSpec, SiteJobStatus
 from fedjob.api.v1alpha1.status import JobStatus
+from fedjob.api.v1alpha1.study import Study
 from fedjob.api.v1alpha1.tracking import Tracker
 from fedjob.api.v1alpha1.workflow import StopWhen, Workflow
 from fedjob.api.v1alpha1.workflows import CLASSES as _CLASSES
@@ -127,6 +128,7 @@ __all__ = [
     "Status",
     "StopWhen",
     "Storage",
+    "Study",
     "Swarm",
     "Toleration",
     "Tracker",

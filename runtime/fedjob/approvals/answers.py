@@ -64,6 +64,14 @@ def needs_approval(state: State) -> bool:
     return state.reason != ACCEPTED or state.reason_if_undecided == NEEDS_APPROVAL
 
 
+def can_approve(state: State) -> bool:
+    """Return whether an approval is possible, and would change anything."""
+    try:
+        return needs_approval(state)
+    except AnswerError:
+        return False
+
+
 def needs_denial(state: State) -> bool:
     """Return whether a denial would change anything. Any job can be denied, even one that has ended and may resume."""
     decided = state.decided

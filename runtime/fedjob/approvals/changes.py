@@ -1,4 +1,4 @@
-"""What has changed in an assignment since a person decided on it.  PURE
+"""What has changed in an assignment since a person decided on it, or since the last approved job.  PURE
 
 A decision is stored with a copy of the assignment. Anyone who may edit the SiteJob can replace the copy, so it counts
 only if it has the digest of that decision.
@@ -12,6 +12,7 @@ import json
 import zlib
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from datetime import datetime
 from typing import Any, Final, Literal
 
 from ..api import SiteJobSpec
@@ -20,10 +21,11 @@ from ..api.v1alpha1.names import REVIEWED_ANNOTATION
 from ..policy.approval import assignment_digest
 from ..text.reveal import split_lines
 from .settings import list_settings
-from .stored import StoredJob
+from .stored import StoredJob, UnreadableError
 
 _MOST_JSON_BYTES: Final = 2**20  # beside a larger spec, the copy could exceed the size of an object in etcd
 _CONTEXT_LINES: Final = 2
+_OF_ONE_JOB: Final = ("job.name", "job.uid", "server.address", "server.name", "token")  # differ between any two
 
 
 @dataclass(frozen=True)
@@ -61,6 +63,16 @@ class Changes:
     files: tuple[ChangedFile, ...]
 
 
+@dataclass(frozen=True)
+class Precedent:
+    """Another job that a person has approved. job: NAMESPACE/NAME. changes: since the version that was approved."""
+
+    job: str
+    created: datetime
+    by: str | None
+    changes: Changes
+
+
 def encode_copy(spec: SiteJobSpec) -> str | None:
     """Return the copy of an assignment to store with a decision, None if it is too large."""
     text = spec.model_dump_json(exclude_defaults=True, exclude={"approval"}).encode()
@@ -73,12 +85,47 @@ def find_changes(job: StoredJob) -> Changes | None:
     decided = job.spec.approval
     if decided is None or decided.digest == job.digest:
         return None
-    before = _decode_copy(job.annotation(REVIEWED_ANNOTATION) or "")
-    if before is None or assignment_digest(before) != decided.digest:
+    before = _read_decided_spec(job)
+    return None if before is None else _compare(before, job.spec)
+
+
+def find_precedent(job: StoredJob, others: Sequence[StoredJob]) -> Precedent | None:
+    """Return the newest approved job of the site: of the same name if there is one, else of the same namespace."""
+    if job.spec.approval is not None:
         return None
+
+    def rank(other: StoredJob) -> tuple[bool, bool, datetime]:
+        return other.job == job.job, other.job.partition("/")[0] == job.spec.job.namespace, other.created
+
+    of_site = (other for other in others if other.site == job.site and not other.is_remote)
+    approved = [other for other in of_site if (other.raw["spec"].get("approval") or {}).get("decision") == "Approved"]
+    for other in sorted(approved, key=rank, reverse=True):
+        try:
+            before = _read_decided_spec(other)
+        except UnreadableError:
+            continue
+        if before is not None:
+            changes = _compare(before, job.spec)
+            settings = tuple(each for each in changes.settings if each.path not in _OF_ONE_JOB)
+            by = other.raw["spec"]["approval"].get("by")
+            return Precedent(other.job, other.created, by, Changes(settings, changes.files))
+    return None
+
+
+def _read_decided_spec(job: StoredJob) -> SiteJobSpec | None:
+    """Return the assignment that spec.approval is for, None if the site has no copy of it."""
+    assert job.spec.approval is not None
+    digest = job.spec.approval.digest
+    if digest == job.digest:
+        return job.spec
+    copy = _decode_copy(job.annotation(REVIEWED_ANNOTATION) or "")
+    return copy if copy is not None and assignment_digest(copy) == digest else None
+
+
+def _compare(before: SiteJobSpec, after: SiteJobSpec) -> Changes:
     return Changes(
-        settings=tuple(_compare_settings(before, job.spec)),
-        files=tuple(_compare_files(before.trainer.files, job.spec.trainer.files)),
+        settings=tuple(_compare_settings(before, after)),
+        files=tuple(_compare_files(before.trainer.files, after.trainer.files)),
     )
 
 

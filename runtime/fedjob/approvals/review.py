@@ -3,24 +3,25 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
 from typing import Final
 
-from ..api import PolicySpec, SiteJobSpec
+from ..api import PolicySpec, SiteJobSpec, Study
 from ..api.v1alpha1.job import EnvVar
 from ..api.v1alpha1.site_job import AssignedTrainer
 from ..policy import explanation
 from ..policy.decision import Decision
 from ..policy.explanation import Finding
 from ..text.reveal import count_hidden, split_lines
-from .changes import Changes, find_changes
+from .changes import Changes, Precedent, find_changes, find_precedent
 from .cost import Cost, UnchargedJob, find_uncharged, read_cost
 from .outbound import Outbound, describe_outbound
 from .settings import Setting, list_settings
-from .state import State, Submitter, decide_without_person, identify_submitter, read_state
+from .state import Activity, State, Submitter, decide_without_person, identify_submitter, read_activity, read_state
 from .stored import StoredJob, StoredPolicy
+from .study import Description
 
 _PINNED_IMAGE: Final = re.compile("[^@]+@sha256:[0-9a-f]{64}")
 
@@ -39,10 +40,12 @@ class Summary:
     site: str
     created: datetime
     digest: str
+    study: Description | None
     workflow: str
     data_name: str | None
     submitter: Submitter
     state: State
+    activity: Activity
     cost: Cost | None
     why_policy_unknown: str | None
 
@@ -108,6 +111,7 @@ class Review(Summary):
     changes: since `state.decided`; None if there are none, or if they are unknown. findings: of each limit and rule of
     the policy. settings: together with `code.files`, everything that the digest covers.
     uncharged_jobs: others under the same budget, which `cost` does not include.
+    precedent: the last other job that a person has approved; None if there is none, or if this one has a decision.
     """
 
     rounds: int
@@ -119,6 +123,7 @@ class Review(Summary):
     resources: Resources
     outbound: Outbound
     changes: Changes | None
+    precedent: Precedent | None
     findings: tuple[Finding, ...]
     settings: tuple[Setting, ...]
     uncharged_jobs: tuple[UnchargedJob, ...]
@@ -129,7 +134,7 @@ def summarize(job: StoredJob, policy: StoredPolicy, now: datetime) -> Summary:
     return _summarize(job, policy, decide_without_person(job, policy.spec, now), now)
 
 
-def review(job: StoredJob, policy: StoredPolicy, now: datetime, others: Iterable[StoredJob] = ()) -> Review:
+def review(job: StoredJob, policy: StoredPolicy, now: datetime, others: Sequence[StoredJob] = ()) -> Review:
     """Return the full description of a job. others: the site's jobs. Raises UnreadableError."""
     spec = job.spec
     trainer = spec.trainer
@@ -146,6 +151,7 @@ def review(job: StoredJob, policy: StoredPolicy, now: datetime, others: Iterable
         resources=Resources(trainer.nodes, trainer.resources.limits, trainer.resources.requests, trainer.gpu_type),
         outbound=describe_outbound(spec, policy.spec),
         changes=find_changes(job),
+        precedent=find_precedent(job, others),
         findings=_explain(spec, policy.spec, undecided),
         settings=list_settings(spec),
         uncharged_jobs=find_uncharged(job, summary.cost.budget, others) if summary.cost else (),
@@ -160,13 +166,19 @@ def _summarize(job: StoredJob, policy: StoredPolicy, undecided: Decision, now: d
         site=job.site,
         created=job.created,
         digest=job.digest,
+        study=_describe_study(job.spec.study),
         workflow=job.spec.workflow.type,
         data_name=job.spec.data,
         submitter=identify_submitter(job, undecided),
         state=read_state(job, policy, undecided, now),
+        activity=read_activity(job),
         cost=read_cost(job, policy),
         why_policy_unknown=policy.why_unknown or None,
     )
+
+
+def _describe_study(study: Study | None) -> Description | None:
+    return None if study is None else Description(study.title, study.purpose, study.ethics_reference)
 
 
 def _describe_code(trainer: AssignedTrainer) -> Code:

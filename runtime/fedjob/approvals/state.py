@@ -60,6 +60,20 @@ class State:
 
 
 @dataclass(frozen=True)
+class Activity:
+    """What a job's script does at the site.
+
+    reason: of the condition Running. outcome: that of Finished; "" while the script has not ended. message: of the
+    outcome if there is one, else of the reason. rounds: in which the site's update was accepted; None if unknown.
+    """
+
+    reason: str
+    outcome: str
+    message: str
+    rounds: int | None
+
+
+@dataclass(frozen=True)
 class Submitter:
     """Who asks for a job.
 
@@ -98,6 +112,18 @@ def read_state(job: StoredJob, policy: StoredPolicy, undecided: Decision, now: d
         decided=_read_decision(job),
         is_running=job.condition("Running").get("status") == "True",
         has_ended=job.has_ended,
+    )
+
+
+def read_activity(job: StoredJob) -> Activity:
+    """Return what a job's script does, by its status."""
+    running, finished = job.condition("Running"), job.condition("Finished")
+    has_finished = finished.get("status") == "True"
+    return Activity(
+        reason=running.get("reason", ""),
+        outcome=finished["reason"] if has_finished else "",
+        message=(finished if has_finished else running).get("message", ""),
+        rounds=(job.status.get("progress") or {}).get("rounds"),
     )
 
 

@@ -16,6 +16,7 @@ from .. import FedJobError, __version__
 from ..api import FederatedJob
 from ..jobfile import JobFileError, cluster_only, json_schema, load, parse_override, reason
 from . import EXIT_INTERRUPTED, bridge, export, sign, track
+from . import console as console_command
 from . import policy as policy_commands
 from .approvals import commands as approval_commands
 from .audit import commands as audit_commands
@@ -32,7 +33,7 @@ EXIT_CODES = """Exit codes: 0 success, 1 the job failed, 2 invalid job file or o
 _HELP_ORDER = (
     "new", "validate", "run", "report", "data", "track", "export", "image", "manifest", "sign", "policy", "audit",
     "bridge", "schema", "digest", "submit", "status", "logs", "get", "download", "suspend", "resume", "cancel",
-    "approvals", "approve", "deny",
+    "approvals", "approve", "deny", "console",
 )  # fmt: skip
 
 
@@ -307,6 +308,7 @@ app.command(epilog=bridge.EXIT_CODES)(bridge.bridge)
 app.command(epilog=export.EXIT_CODES)(export.export)
 cluster_commands.register(app)
 approval_commands.register(app)
+app.command(epilog=console_command.EXIT_CODES, rich_help_panel="Web console")(console_command.console)
 app.command(epilog=sign.EXIT_CODES)(sign.sign)
 app.add_typer(data_commands.app, name="data")
 app.add_typer(image_commands.app, name="image")

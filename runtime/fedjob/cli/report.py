@@ -132,9 +132,7 @@ def _download(job: str, folder: Path, where: Cluster) -> Path:
         await download_records(cluster, job, folder, where.image)
 
     folder.mkdir()
-    from_cluster(
-        where.kubeconfig, where.context, where.namespace, work, _not_here(job, where), needs=needs.job_files(job)
-    )
+    from_cluster(where.kubeconfig, where.context, where.namespace, work, _not_here(job, where), needs=needs.report(job))
     return folder
 
 

@@ -11,6 +11,7 @@ import sys
 from pydantic import BaseModel
 
 from fedjob.api.limits import table
+from fedjob.api.v1alpha1.job_report import JobReportSpec
 from fedjob.api.v1alpha1.policy import PolicySpec, PolicyStatus
 from fedjob.api.v1alpha1.site import SiteSpec, SiteStatus
 from fedjob.api.v1alpha1.site_job import SiteJobSpec, SiteJobStatus
@@ -70,6 +71,13 @@ _SECTIONS: tuple[tuple[str, str, type[BaseModel], str], ...] = (
         "spec",
     ),
     ("SiteJob status", "Observed state of an assignment.", SiteJobStatus, "status"),
+    (
+        "JobReport",
+        "Records of the job with the same name, for `fedjob report` and the web console. The hub writes it, and it is "
+        "deleted with the job. Listed by `kubectl get fjr`.",
+        JobReportSpec,
+        "spec",
+    ),
 )
 
 

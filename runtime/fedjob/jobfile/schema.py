@@ -49,7 +49,7 @@ class _Generator(GenerateJsonSchema):
 def json_schema(model: type[BaseModel] = FederatedJob) -> Schema:
     """Return the JSON schema (draft 2020-12) of a model, with camelCase names and a description of every field."""
     schema = model.model_json_schema(schema_generator=_Generator)
-    for part in (schema, *schema["$defs"].values()):
+    for part in (schema, *schema.get("$defs", {}).values()):
         part.pop("title", None)
         for field in part["properties"].values():
             if field.get("default", ...) is None:
@@ -60,7 +60,7 @@ def json_schema(model: type[BaseModel] = FederatedJob) -> Schema:
 def inlined(model: type[BaseModel]) -> Schema:
     """Return the JSON schema of a model with all references inlined, and the types of workflow merged."""
     schema = json_schema(model)
-    definitions: dict[str, Schema] = schema.pop("$defs")
+    definitions: dict[str, Schema] = schema.pop("$defs", {})
 
     def inline(node: Any) -> Any:
         if isinstance(node, list):

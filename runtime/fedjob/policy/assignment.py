@@ -26,6 +26,7 @@ def requested(spec: JobSpec, site: str, default_image: str, forgiven: int = 0) -
         "serverLostSeconds": spec.failure_policy.server_lost_seconds,
         **entry.model_dump(by_alias=True, include={"data", "data_version", "examples", "token"}, exclude_none=True),
         **spec.model_dump(by_alias=True, include={"privacy"}, exclude_defaults=True),
+        **spec.model_dump(by_alias=True, include={"study"}, exclude_none=True),
         **({"deliverModel": False} if spec.model.deliver is False else {}),
     }
 

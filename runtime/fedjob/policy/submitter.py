@@ -66,11 +66,12 @@ def _by_token(issuers: Sequence[Issuer], spec: SiteJobSpec, at: datetime, now: d
         if claims["nonce"] != tokens.nonce(spec):
             raise InvalidToken("is for another job, namespace or site, or the job has changed; sign the job again")
         tokens.check_times(claims, at, now)
-        return Submitter(_name(issuer, claims), issuer.name, claims)
+        return Submitter(read_name(issuer, claims), issuer.name, claims)
     raise refusal
 
 
-def _name(issuer: Issuer, claims: Mapping[str, Any]) -> str:
+def read_name(issuer: Issuer, claims: Mapping[str, Any]) -> str:
+    """Return the person's name in the claims of a verified token. Raises InvalidToken."""
     claim = issuer.username_claim
     if claim == "email":  # at some providers, users choose their address
         for flag in _EMAIL_FLAGS:

@@ -29,6 +29,7 @@ _UNSIGNED: Final[dict[str, Any]] = {
     "restarts": {"forgiven"},
     "server": True,
     "server_lost_seconds": True,  # its default differs among hubs
+    "study": True,  # a site of 0.3.0 is not sent it, and has to verify the same token
     "submitter": True,
     "suspend": True,
     "token": True,
@@ -36,7 +37,6 @@ _UNSIGNED: Final[dict[str, Any]] = {
 }
 # PyJWT would judge times by the clock; see `check_times`.
 _OPTIONS: Final[Any] = {
-    "require": ["iss", "aud", "exp", "nonce"],
     "verify_exp": False,
     "verify_iat": False,
     "verify_nbf": False,
@@ -73,16 +73,17 @@ def unverified(token: str) -> Mapping[str, Any]:
 
 
 @lru_cache(maxsize=256)  # each rule of each reconcile asks again
-def verified(token: str, issuer: Issuer) -> Mapping[str, Any]:
+def verified(token: str, issuer: Issuer, *, needs_nonce: bool = True) -> Mapping[str, Any]:
     """Return the claims of a token that `issuer` has signed for its audience, whatever its times. Raises InvalidToken."""
     unverified(token)
     header = jwt.get_unverified_header(token.strip())
     if header.get("alg") not in ALGORITHMS:
         raise InvalidToken(f"has another algorithm than {', '.join(ALGORITHMS)}")
+    options: Any = {**_OPTIONS, "require": ["iss", "aud", "exp", *(["nonce"] if needs_nonce else [])]}
     for key in _keys(issuer, header["alg"], header.get("kid")):
         try:
             return jwt.decode(
-                token.strip(), key, [header["alg"]], _OPTIONS, audience=issuer.audience, issuer=issuer.issuer
+                token.strip(), key, [header["alg"]], options, audience=issuer.audience, issuer=issuer.issuer
             )
         except jwt.MissingRequiredClaimError as e:
             raise InvalidToken(f"lacks the claim {e.claim}") from None

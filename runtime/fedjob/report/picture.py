@@ -1,4 +1,4 @@
-"""Charts of lines, markers and bars as one static SVG picture, for notebooks.
+"""Charts of lines, markers and bars as one static SVG picture, for notebooks and the web console.
 
 plotly needs a browser to draw, and its script would add megabytes to every cell.
 """
@@ -32,6 +32,7 @@ _COLOURS = {
 _COLOURS |= {f"--site-{at}": colour for at, colour in enumerate(_SITES)}
 _COLOURS |= {f"--value-{at}": colour for at, colour in enumerate(("#3d3a94", "#cdb85c", "#44aa99", "#cc6677"))}
 _SOFT = "#59636e"
+_GRID = "#dfe3e8"
 
 
 @dataclass(frozen=True)
@@ -49,8 +50,8 @@ class Axis:
         return round(self.start + (_bounded(value) - self.low) / (self.high - self.low) * (self.end - self.start), 1)
 
 
-def svg(charts: Sequence[Chart]) -> str | None:
-    """Return the first charts in rows of two; None without one."""
+def svg(charts: Sequence[Chart], name: str = "") -> str | None:
+    """Return the first charts in rows of two; None without one. name: for screen readers."""
     shown, parts, top = charts[:_CHARTS], [], 0
     for row in (shown[at : at + 2] for at in range(0, len(shown), 2)):
         heads = [_head(chart) for chart in row]
@@ -60,11 +61,22 @@ def svg(charts: Sequence[Chart]) -> str | None:
         top += below + _HEIGHT + 48
     width = _WIDTH * min(len(shown), 2)
     size = f'width="{width}" height="{top}"'
+    role = f'role="img" aria-label="{escape(one_line(name))}"' if name else 'role="img"'
     return (
         f'<svg xmlns="http://www.w3.org/2000/svg" {size} viewBox="0 0 {width} {top}" font-family="sans-serif" '
-        f'font-size="11" role="img"><rect {size} fill="#fff"/>{"".join(parts)}</svg>'
+        f'font-size="11" {role}><rect {size} fill="#fff"/>{"".join(parts)}</svg>'
         if shown
         else None
+    )
+
+
+def write_theme_rules(container: str) -> str:
+    """Return CSS that gives the pictures within a selector the report's colours, in light and dark mode."""
+    palette = {**_COLOURS, "--soft": _SOFT, "--line": _GRID}
+    return "\n".join(
+        f'{container} [{paint}="{colour}"] {{ {paint}: var({variable}); }}'
+        for variable, colour in palette.items()
+        for paint in ("fill", "stroke")
     )
 
 
@@ -96,7 +108,7 @@ def _plot(chart: Chart, top: int) -> Iterator[str]:
     left = 18 + _LETTER * max((len(label) for _, label in y.ticks), default=0)
     x = _axis(data, "x", across, left, _WIDTH - 16)
     for value, label in y.ticks:
-        yield f'<path d="M{left:.0f} {y.at(value)}H{x.end}" stroke="#dfe3e8"/>' * up.get("showgrid", True)
+        yield f'<path d="M{left:.0f} {y.at(value)}H{x.end}" stroke="{_GRID}"/>' * up.get("showgrid", True)
         yield _text(left - 6, y.at(value) + 4, label, 'text-anchor="end"')
     for value, label in x.ticks:
         yield _text(x.at(value), top + _HEIGHT + 15, label, 'text-anchor="middle"')

@@ -49,6 +49,7 @@ from .aggregators.root_service import RootService
 from .conclusion import conclude, give_up
 from .job_run import JobRun, algorithm_of, limits_of, new_run
 from .logged import drain
+from .report_publisher import ReportPublisher
 from .script_logs import ScriptLogs
 from .servicer import JobService
 from .status import JobProgress, status
@@ -94,7 +95,9 @@ async def _run(config: ServerConfig) -> int:
     service, sharers = _service(run, script_logs), config.job.spec.server.aggregators or 1
     _show(run, watcher)
     calls = OpenCalls()
-    tasks = await _follow_hub(run, calls)
+    _refuse_revoked(run, calls)
+    publisher = None if config.report is None else ReportPublisher(config.report, config.tls, config.run)
+    tasks = [] if publisher is None else await _follow_hub(run, calls, publisher)
     grpc_server, port = await server.serve(service, config.listen, watcher.current(), watcher.current, sharers, calls)
     log.info("job %s attempt %d: listening on port %d", config.job.metadata.name, config.attempt, port)
     for number in (signal.SIGTERM, signal.SIGINT):
@@ -113,7 +116,7 @@ async def _run(config: ServerConfig) -> int:
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
-        await _say_how_it_ended(config, progress, coordinator)
+        await _say_how_it_ended(config, progress, coordinator, publisher)
         if isinstance(coordinator, RootCoordinator):
             coordinator.dismiss()
         with contextlib.suppress(Exception):
@@ -137,17 +140,21 @@ def _service(run: JobRun, script_logs: ScriptLogs) -> server.Service:
     )
 
 
-async def _follow_hub(run: JobRun, calls: OpenCalls) -> list[asyncio.Task[None]]:
-    """Start the reports to the hub, if there is one. Its first reply may revoke a site before that can call."""
-    config, tried = run.config, asyncio.Event()
-    _refuse_revoked(run, calls)
-    if config.report is None:
-        return []
-    current, heed = lambda: _with_tracking(status(run.progress, run.coordinator)), partial(_heed, run, calls)
-    reports = asyncio.create_task(hub_reporter.report_for_ever(config.report, config.tls, current, heed, tried))
+async def _follow_hub(run: JobRun, calls: OpenCalls, publisher: ReportPublisher) -> list[asyncio.Task[None]]:
+    """Start the reports to the hub. Its first reply may revoke a site before that can call."""
+
+    def current() -> Status:
+        return _with_tracking(status(run.progress, run.coordinator))
+
+    def heed(answer: hub_reporter.HubReply) -> None:
+        publisher.is_wanted = answer.stores_reports
+        _heed(run, calls, answer)
+
+    tried = asyncio.Event()
+    reports = asyncio.create_task(hub_reporter.report_for_ever(publisher.report, publisher.tls, current, heed, tried))
     with contextlib.suppress(TimeoutError):
         await asyncio.wait_for(tried.wait(), _FIRST_REPLY_SECONDS)
-    return [reports]
+    return [reports, asyncio.create_task(publisher.publish_for_ever(current))]
 
 
 def _with_tracking(now: Status) -> Status:
@@ -271,7 +278,9 @@ async def _watch_certificate(watcher: CertWatcher, folder: Path, conditions: Con
         await asyncio.sleep(_CERTIFICATE_SECONDS)
 
 
-async def _say_how_it_ended(config: ServerConfig, progress: JobProgress, coordinator: Coordinator) -> None:
+async def _say_how_it_ended(
+    config: ServerConfig, progress: JobProgress, coordinator: Coordinator, publisher: ReportPublisher | None
+) -> None:
     """Write the final status and the termination message, and send a last report. None decides the job's result."""
     coordinator.warnings.save()
     last = status(progress, coordinator)
@@ -283,9 +292,10 @@ async def _say_how_it_ended(config: ServerConfig, progress: JobProgress, coordin
         write_status(config.run / STATUS_FILE, last)
     except OSError as e:
         log.error("cannot write the final status: %s", e)
-    if config.report is not None:
+    if publisher is not None:
         try:
-            await hub_reporter.report_end(config.report, config.tls, _with_tracking(last))
+            farewell = hub_reporter.report_end(publisher.report, publisher.tls, _with_tracking(last))
+            await asyncio.gather(farewell, publisher.publish_end(last))
         except Exception:
             log.exception("cannot send the final report")
 

@@ -16,7 +16,7 @@ import socket
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from urllib.parse import urlsplit
+from urllib.parse import urljoin, urlsplit
 
 from .. import earlier_messages
 from ..api.limits import HUB_METRICS, HUB_REPORT, NAME, SENTENCE
@@ -35,7 +35,7 @@ _RETRY_SECONDS = 1.0  # after one failure, so that a revocation is not a whole p
 _TIMEOUT_SECONDS = 10.0
 _FAREWELL_TRIES = 3
 _METRICS_BYTES = 1500  # of the 4 KiB that a termination message may have
-_FAILURES = (OSError, http.client.HTTPException, ValueError, IdentityError)
+FAILURES = (OSError, http.client.HTTPException, ValueError, IdentityError)
 _TRY_AGAIN = frozenset({429, 500, 502, 503, 504})
 
 
@@ -46,12 +46,14 @@ class HubReply:
     pause: whether the job should pause. waiting: whether sites that the job needs are still held by a queue
     or an approval.
     gone: sites that have departed, and why. revoked: all sites that may not take part; None if the hub does not say.
+    stores_reports: the hub wants the job's records.
     """
 
     pause: bool = False
     waiting: bool = False
     gone: Mapping[str, Failure] = field(default_factory=dict)
     revoked: frozenset[str] | None = None
+    stores_reports: bool = field(default=False, compare=False)
 
 
 async def report_for_ever(
@@ -64,7 +66,7 @@ async def report_for_ever(
         try:
             heed(await asyncio.to_thread(push, report, tls, status()))
             quiet = False
-        except _FAILURES as e:
+        except FAILURES as e:
             if not quiet:  # log an outage once
                 log.warning("cannot report progress to %s: %s; retrying", report.url, e)
                 pause = _RETRY_SECONDS
@@ -76,7 +78,7 @@ async def report_for_ever(
 async def report_end(report: Report, tls: Path, status: Status) -> None:
     """Send the last report, with a few retries."""
     for _ in range(_FAREWELL_TRIES):
-        with contextlib.suppress(*_FAILURES):
+        with contextlib.suppress(*FAILURES):
             await asyncio.to_thread(push, report, tls, status)
             return
         await asyncio.sleep(1.0)
@@ -159,7 +161,12 @@ def push(report: Report, tls: Path, status: Status) -> HubReply:
     Raises OSError if the hub is unreachable or fails authentication, ValueError if it refuses the report or
     its reply is not JSON, and IdentityError if the certificate cannot be read.
     """
-    url = urlsplit(report.url)
+    return _read(put(report, tls, body(status)))
+
+
+def put(report: Report, tls: Path, content: bytes, path: str = "") -> object:
+    """Send JSON to the hub, and return the reply. path: relative to that of progress. Raises as `push` does."""
+    url = urlsplit(urljoin(report.url, path))
     context = client_context(certificates.read(tls))
     address = (url.hostname or "", url.port or 443)
     with (
@@ -169,14 +176,14 @@ def push(report: Report, tls: Path, status: Status) -> HubReply:
         connection = http.client.HTTPConnection(*address, timeout=_TIMEOUT_SECONDS)
         connection.sock = secured
         headers = {"Content-Type": "application/json", "Connection": "close"}
-        connection.request("PUT", url.path, body(status), headers)
+        connection.request("PUT", url.path, content, headers)
         answer = connection.getresponse()
         text = answer.read(HUB_REPORT.value)
     if answer.status in _TRY_AGAIN:
         raise ConnectionError(f"{answer.status} {text[:200].decode(errors='replace')}")
     if answer.status != 200:
         raise ValueError(f"the hub refused the report: {answer.status} {text[:200].decode(errors='replace')}")
-    return _read(json.loads(text))
+    return json.loads(text)
 
 
 def _read(said: object) -> HubReply:
@@ -185,7 +192,8 @@ def _read(said: object) -> HubReply:
     told = _read_departures(found.get("gone"), found.get("goneReasons"))
     named = found.get("revoked")
     revoked = frozenset(site for site in named if isinstance(site, str)) if isinstance(named, list) else None
-    return HubReply(found.get("suspend") is True, found.get("waiting") is True, told, revoked)
+    stores_reports = found.get("storesReports") is True
+    return HubReply(found.get("suspend") is True, found.get("waiting") is True, told, revoked, stores_reports)
 
 
 def _read_departures(texts: object, reasons: object) -> dict[str, Failure]:

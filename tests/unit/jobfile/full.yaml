@@ -7,6 +7,7 @@ metadata:
   labels: {example.com/team: a}
   annotations: {note: "two\nlines"}
 spec:
+  study: {title: Digits, purpose: Read handwritten digits., ethicsReference: EC 17/26}
   workflow:
     type: FedAvg
     rounds: 10

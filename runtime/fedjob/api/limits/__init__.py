@@ -5,8 +5,9 @@ may want to change is a field of a resource instead.
 `python -m fedjob.jobfile.reference limits > docs/reference/limits.md` prints the page.
 """
 
-from . import connections, hub, jobs, policies, reports, results, site_records, sites, workflows
+from . import connections, console, hub, jobs, policies, reports, results, site_records, sites, workflows
 from .connections import *  # noqa: F403
+from .console import *  # noqa: F403
 from .hub import *  # noqa: F403
 from .jobs import *  # noqa: F403
 from .limit import Limit as Limit
@@ -27,6 +28,7 @@ _SUBJECTS = (
     reports,
     policies,
     site_records,
+    console,
 )  # in the order of the page
 
 

@@ -77,6 +77,30 @@ HUB_REPORT: Final = Limit(
     "Enough for 256 sites with a sentence each, and some reserve",
     "The server truncates texts and names until the report fits; the hub rejects a larger one (413)",
 )
+STORED_REPORT: Final = Limit(
+    _PEOPLE,
+    "Records in a JobReport, compressed and encoded",
+    393_216,
+    "bytes",
+    "Objects of the API server must be small",
+    "Logged values are left out, then everything but the global metrics; the server's volume has all",
+)
+STORED_REPORT_TEXT: Final = Limit(
+    _PEOPLE,
+    "The same records, unpacked",
+    8 * 2**20,
+    "bytes",
+    "The server and each reader hold them in memory",
+    "As above",
+)
+STORED_REPORT_RATE: Final = Limit(
+    _PEOPLE,
+    "Updates of a JobReport, per second, in bursts of three reports of the largest size",
+    4096,
+    "bytes",
+    "etcd keeps every version for some minutes. A request counts as at least 4 KiB",
+    "The server updates a large report less often; the hub rejects further requests (429)",
+)
 SUMMARY_SITES: Final = Limit(
     _PEOPLE,
     "Sites in the summary table of a run",

@@ -50,6 +50,7 @@ from fedjob.api.v1alpha1.privacy import (
     broken_privacy_rules,
     least_updates,
 )
+from fedjob.api.v1alpha1.study import Study
 from fedjob.api.v1alpha1.submitter import Token, Username
 from fedjob.api.v1alpha1.tracking import Tracker, broken_tracking_rules
 from fedjob.api.v1alpha1.workflow import broken_round_rules
@@ -650,6 +651,11 @@ class JobSpec(Part):
         description="Participating sites, each name once. Sites may be added and removed while the job is suspended or "
         "has failed.",
     )
+    study: Study | None = Field(
+        default=None,
+        description="What the job is for. Sites show it to the people who approve the job, and their approval covers "
+        "it. Default: none.",
+    )
     model: ModelSpec = Field(default_factory=ModelSpec, description="The model that the sites train together.")
     server: Server = Field(default_factory=Server, description="The process that runs the job's workflow.")
     failure_policy: FailurePolicy = Field(
@@ -864,11 +870,11 @@ class FederatedJob(Part):
         return self.model_copy(update={"spec": self.spec.model_copy(update={"model": model})})
 
     def untracked(self) -> "FederatedJob":
-        """Return the same job without trackers and resumeAfterAttempt, for its server.
+        """Return the same job without trackers, study and resumeAfterAttempt, for its server.
 
         They change no result, and earlier servers reject them.
         """
-        spec = self.spec.model_copy(update={"tracking": None, "resume_after_attempt": None})
+        spec = self.spec.model_copy(update={"tracking": None, "study": None, "resume_after_attempt": None})
         return self.model_copy(update={"spec": spec})
 
     def anonymous(self) -> "FederatedJob":

@@ -27,6 +27,7 @@ from fedjob.api.v1alpha1.fields import (
 from fedjob.api.v1alpha1.job import EnvVar, Exchange, FailureRule, Resources, Scheduling
 from fedjob.api.v1alpha1.metadata import ObjectMetadata
 from fedjob.api.v1alpha1.privacy import Privacy
+from fedjob.api.v1alpha1.study import Study
 from fedjob.api.v1alpha1.submitter import Signer, Token, Username
 from fedjob.api.v1alpha1.workflows import AnyWorkflow
 
@@ -131,6 +132,7 @@ class SiteJobSpec(Part):
     authorities: str | None = Field(
         default=None, max_length=65_536, title="text", description="Deprecated: has no effect."
     )
+    study: Study | None = Field(default=None, description="What the job is for, in its author's words.")
     workflow: AnyWorkflow = Field(description="Algorithm of the job.")
     exchange: Exchange = Field(
         default_factory=Exchange, description="Tensors that the site and the server exchange, and their format."

@@ -7,10 +7,11 @@ import re
 from collections.abc import Iterator
 from typing import Final
 
-from ...approvals.changes import ChangedFile, Changes
+from ...approvals.changes import ChangedFile, Changes, Precedent
 from ...approvals.cost import Cost
 from ...approvals.review import Code, Data, Resources, Review, Variable
 from ...approvals.state import ACCEPTED, DENIED, NEEDS_APPROVAL, UNKNOWN, Decided, State, Submitter
+from ...approvals.study import Description
 from ...policy.budgets import rounded_up, shown
 from ...policy.explanation import Finding
 from ...text.formatting import plural
@@ -26,7 +27,7 @@ _MOST_REFERENCES: Final = 128  # the same for variables that read the site's obj
 # Settings that have a row of their own, and routine ones. Any other appears under its path, even one added later.
 _ONLY_ON_FULL_PAGE: Final = re.compile(
     r"server\.(address|name)|serverLostSeconds|restarts\.allowed|examples|workflow\.options\.features\[\d+\]|"
-    r"trustDomain|job\.(name|namespace|uid)|site|sites|data|token|workflow\.(type|rounds)"
+    r"trustDomain|job\.(name|namespace|uid)|site|sites|data|token|study\.\w+|workflow\.(type|rounds)"
     r"|trainer\.(image|command|env\[\d+\]|nodes|gpuType|resources\.(limits|requests)(\.\w+)?)"
     r"|privacy\.(secureAggregation|differential\.(unit|epsilon|delta))"
 )
@@ -38,8 +39,10 @@ def render_review(review: Review, columns: int, *, is_full: bool) -> str:
     if is_full:
         _add_files(page, review.code)  # first, so that the summary stays on the screen
     _add_job(page, review)
+    _add_study(page, review.study)
     _add_findings(page, review)
     _add_changes(page, review.state.decided, review.changes)
+    _add_precedent(page, review.precedent)
     _add_code(page, review.code)
     _add_access(page, review)
     _add_outbound(page, review)
@@ -72,6 +75,19 @@ def _add_job(page: Page, review: Review) -> None:
     page.add_row("Server", _format_word(review.server_address))
     page.add_row("Received", f"{review.created:%Y-%m-%d %H:%M} UTC")
     page.add_row("SiteJob", review.site_job)
+
+
+def _add_study(page: Page, study: Description | None) -> None:
+    if study is None:
+        return
+    page.add_heading("Study, as its author describes it")
+    page.add_row("Title", page.format_value(study.title))
+    if study.purpose:
+        page.add_row(
+            "Purpose", "".join(page.shorten(json.dumps(study.purpose, ensure_ascii=False), _MOST_MESSAGE_CHARACTERS))
+        )
+    if study.ethics_reference:
+        page.add_row("Ethics", page.format_value(study.ethics_reference))
 
 
 def _describe_state(page: Page, state: State) -> Iterator[str]:
@@ -156,6 +172,18 @@ def _add_changes(page: Page, decided: Decided | None, changes: Changes | None) -
     if changes is None:
         page.add_row("Changes", "UNKNOWN, as the site has no copy of that version; review the whole job")
         return
+    _add_differences(page, changes)
+
+
+def _add_precedent(page: Page, precedent: Precedent | None) -> None:
+    if precedent is None:
+        return
+    page.add_heading("Differences from the last approved job")
+    page.add_row("Job", f"{precedent.job}, received {precedent.created:%Y-%m-%d %H:%M} UTC")
+    _add_differences(page, precedent.changes)
+
+
+def _add_differences(page: Page, changes: Changes) -> None:
     settings = [
         f"{each.path}: {_format_setting(page, each.before)} -> {_format_setting(page, each.after)}"
         for each in changes.settings

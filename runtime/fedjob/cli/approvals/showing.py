@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from ...approvals import answers
 from ...approvals.review import Review, Summary, review, summarize
-from ...approvals.state import NEEDS_APPROVAL, State
+from ...approvals.state import NEEDS_APPROVAL
 from ...approvals.stored import StoredJob, StoredPolicy, UnreadableError
 from ...text.formatting import names_text, plural
 from ..cluster.errors import ClusterError
@@ -113,7 +113,7 @@ def show_job(place: Place, name: str, output: Output, *, is_full: bool) -> None:
     print_review(found, is_full=is_full, err=False)
     decided_on = (found.job, "--digest", found.digest)
     commands = []
-    if _can_approve(found.state):
+    if answers.can_approve(found.state):
         lifting = ["--lift-denial"] if found.state.is_denied else []
         commands.append(f"To approve: {place.write_command('approve', *decided_on, *lifting)}")
     if answers.needs_denial(found.state) and not found.state.has_ended:
@@ -122,18 +122,11 @@ def show_job(place: Place, name: str, output: Output, *, is_full: bool) -> None:
         say("\n".join(["", *commands]))
 
 
-def _can_approve(state: State) -> bool:
-    try:
-        return answers.needs_approval(state)
-    except answers.AnswerError:
-        return False
-
-
 async def read_review(site: Site, *, name: str) -> tuple[StoredJob, Review]:
     """Return the SiteJob with this name, and its description. Raises ClusterError."""
     job = await find_job(site, name)
     policy = await site.get_policy()
-    others = [each async for each in site.list_jobs() if "budget" in each.status]
+    others = [each async for each in site.list_jobs() if "budget" in each.status or "approval" in each.raw["spec"]]
     try:
         return job, review(job, policy, site.read_time(), others)
     except UnreadableError as e:

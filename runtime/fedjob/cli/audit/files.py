@@ -16,7 +16,6 @@ from ...api.limits import AUDIT_ENTRY, AUDIT_FILE
 from ...audit import AUDIT_FOLDER, ENTRIES_KEY, archives
 from ...audit.logs import Finding, Logs
 from ...errors import ConfigError
-from ...local.run_folder import is_run
 from ...telemetry.records import STATUS_FILE, read_status
 
 FILES_ON_CLAIM = {"client": "*/*/client.jsonl", "operator": f"{archives.FOLDER}/*{archives.SUFFIX}"}
@@ -33,12 +32,18 @@ def read_path(logs: Logs, path: Path) -> None:
             read_stream(logs, "stdin", sys.stdin.buffer, stored=False)
             return
         in_folder = path.is_dir()
-        logs.notes.extend(_missing(path) if in_folder and is_run(path) else ())
+        logs.notes.extend(_missing(path) if in_folder and _is_run(path) else ())
         for file in _below(path) if in_folder else [path]:
             with file.open("rb") as stream:
                 read_stream(logs, str(file), stream, stored=in_folder)
     except OSError as e:
         raise ConfigError(f"{e.filename or path}: {e.strerror or e}") from e
+
+
+def _is_run(folder: Path) -> bool:
+    from ...local.run_folder import is_run  # needs packages that the image of the web console lacks
+
+    return is_run(folder)
 
 
 def _missing(run: Path) -> Iterator[Finding]:
@@ -53,7 +58,7 @@ def _below(folder: Path) -> list[Path]:
     """Return the logs of a folder: those in folders named audit, if it has any. Scripts can make links and pipes."""
     found = sorted(p for p in folder.rglob("*") if p.name.endswith(_SUFFIXES) and p.is_file() and not p.is_symlink())
     own = [p for p in found if AUDIT_FOLDER in p.relative_to(folder).parts]
-    if not own and is_run(folder):
+    if not own and _is_run(folder):
         raise ConfigError(
             f"{folder}: this run has no folder {AUDIT_FOLDER}; no site has joined, or it is of fedjob 0.2.0"
         )

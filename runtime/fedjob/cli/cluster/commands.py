@@ -444,7 +444,7 @@ def report(
 
         return await results.report(cluster, name, output or Path(f"{name}.html"), image)
 
-    on_cluster(kubeconfig, context, namespace, work, before, needs=needs.job_files(name))
+    on_cluster(kubeconfig, context, namespace, work, before, needs=needs.report(name))
 
 
 __all__ = ["program", "register", "report"]

@@ -12,6 +12,7 @@ from ...api.v1alpha1.names import AUTHORITY_SECRET
 from .rights import Right, rights
 
 _JOBS: Final = "federatedjobs.fedjob.dev"
+_REPORTS: Final = "jobreports.fedjob.dev"
 _SITES: Final = "federatedsites.fedjob.dev"
 _APPLY: Final = "get create patch"
 
@@ -56,6 +57,11 @@ def job_files(name: str, verbs: str = "", *, watch: bool = False) -> list[Right]
     return [*job(name, verbs, watch=watch), *SERVER_VOLUME]
 
 
+def report(name: str) -> list[Right]:
+    """Return the permissions of `fedjob report` for a job whose report the hub has stored."""
+    return [*job(name), Right("get", _REPORTS, name)]
+
+
 def site(name: str, verbs: str) -> list[Right]:
     """Return the permissions to get one FederatedSite, and to apply further verbs to it."""
     return rights(f"get {verbs}", _SITES, name)
@@ -77,6 +83,16 @@ def approvals(*, decides: bool = False) -> list[Right]:
     """Return the permissions to review the jobs of a site, and optionally to approve and deny them."""
     policy = Right("get", "sitepolicies.fedjob.dev", "default")
     return [*rights("list patch" if decides else "list", "sitejobs.fedjob.dev"), policy]
+
+
+def site_console() -> list[Right]:
+    """Return the permissions of `fedjob console` at a site."""
+    return [*approvals(decides=True), Right("watch", "sitejobs.fedjob.dev"), *audit_log(clients=False)]
+
+
+def hub_console() -> list[Right]:
+    """Return the permissions of `fedjob console` in a namespace of jobs."""
+    return [*rights("get list watch", _JOBS), Right("get", _REPORTS)]
 
 
 def hub_backup(hub: str) -> list[Right]:

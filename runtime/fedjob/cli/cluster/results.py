@@ -13,6 +13,7 @@ import yaml
 from ...api.v1alpha1.names import FEDERATED_JOB
 from ...errors import StateError
 from ...report.page import build
+from ...telemetry import stored_report
 from ...telemetry.records import (
     BEST_FILE,
     HISTORY_FILE,
@@ -25,13 +26,16 @@ from ...telemetry.records import (
 )
 from ..progress import bar
 from ..terminal import say
+from . import needs
+from .access_review import explain
 from .client import Connection
 from .download import fetch, part_of, settle
-from .errors import ClusterError
+from .errors import ApiFailure, ClusterError
 from .jobs import Raw, find, publishes, verdict
 from .next_steps import call, has_checkpoint
 from .pod_files import NoSuchFile, Volume
 from .runner import EXIT_USAGE, program
+from .stored_report import read_stored_report
 from .views import line
 
 MODEL_FILE = "model.safetensors"
@@ -88,7 +92,7 @@ async def download_run(cluster: Connection, name: str, runs: Path, image: str, *
     folder.mkdir(parents=True, exist_ok=True)
     formats.mark(folder, formats.RESULTS)
     say(f"downloading {name} to {folder}", err=True)
-    (folder / "job.yaml").write_text(_job_text(job), encoding="utf-8")
+    (folder / "job.yaml").write_text(write_job_text(job), encoding="utf-8")
     (folder / IMAGES_FILE).write_text(json.dumps(_images(job)), encoding="utf-8")
     async with Volume(cluster, job, image) as volume:
         for file in (HISTORY_FILE, STATUS_FILE):
@@ -182,8 +186,41 @@ def _is(path: Path, model: FinalModel) -> bool:
 
 
 async def download_records(cluster: Connection, name: str, folder: Path, image: str) -> None:
-    """Download a job's spec and the records that its server has written so far, as in a run folder."""
+    """Download a job's spec and the records that its server has written so far, as in a run folder.
+
+    The volume has all records. A user who may not reach it gets those of the job's JobReport.
+    """
     job = await find(cluster, name)
+    try:
+        await _bring_records(cluster, job, folder, image)
+    except ApiFailure as e:
+        if e.denial is None:
+            raise
+        if why := await _bring_stored_records(cluster, job, folder):
+            remedy = await explain(cluster, e, needs.job_files(name))
+            raise ClusterError(f"{why}, and the server's volume is out of reach: {remedy}") from None
+    (folder / "job.yaml").write_text(write_job_text(job), encoding="utf-8")
+
+
+async def _bring_stored_records(cluster: Connection, job: Raw, folder: Path) -> str:
+    """Write the records of the job's JobReport. Return why they make no report, "" if they do."""
+    name = job["metadata"]["name"]
+    stored = await read_stored_report(cluster, job)
+    if stored is None:
+        return f"the hub has stored no report of {name} ({line(job)})"
+    if stored.extent == "GlobalMetrics":
+        return f"the report of {name} is too large for the hub to store"
+    try:
+        stored_report.unpack(stored, folder)
+    except ValueError as e:
+        return f"{name}: {e}"
+    if stored.extent == "WithoutLoggedValues":
+        say(f"the report of {name} lacks the logged values, which are only on the server's volume", err=True)
+    return ""
+
+
+async def _bring_records(cluster: Connection, job: Raw, folder: Path, image: str) -> None:
+    name = job["metadata"]["name"]
     async with Volume(cluster, job, image) as volume:
         try:
             await _bring(volume, folder / STATUS_FILE)
@@ -194,7 +231,6 @@ async def download_records(cluster: Connection, name: str, folder: Path, image: 
                 await _bring(volume, folder / file)
             except NoSuchFile:
                 (folder / file).touch()  # written with the first round or the first logged value
-    (folder / "job.yaml").write_text(_job_text(job), encoding="utf-8")
 
 
 async def report(cluster: Connection, name: str, target: Path, image: str) -> int:
@@ -215,7 +251,7 @@ async def _bring(volume: Volume, path: Path) -> None:
     await fetch(lambda offset: volume.read(path.name, offset), path, lambda *_: None)
 
 
-def _job_text(job: Raw) -> str:
+def write_job_text(job: Raw) -> str:
     """Return the job as YAML, without the fields that the cluster adds."""
     metadata = {key: job["metadata"][key] for key in ("name", "namespace")}
     document = {

@@ -1,0 +1,1 @@
+../../fedjob/templates/_console.tpl

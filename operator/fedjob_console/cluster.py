@@ -1,0 +1,80 @@
+"""A console over a Kubernetes cluster: a site in a namespace, and the errors of the API server."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass
+
+from fedjob.api.v1alpha1.names import SITE_JOB
+from fedjob.approvals.stored import StoredPolicy
+from fedjob.audit.logs import Logs
+from fedjob.cli.approvals.cluster_site import ClusterSite
+from fedjob.cli.audit import cluster as cluster_audit
+from fedjob.cli.cluster import access_review
+from fedjob.cli.cluster.client import Connection
+from fedjob.cli.cluster.errors import ApiFailure, ClusterError
+from fedjob.cli.cluster.rights import Right
+
+from . import inbox
+from .hub_pages import HubPages
+from .login import Login
+from .mirror import Mirror
+from .problems import Problem
+from .server import Console, Route
+from .site_pages import SitePages
+from .site_source import AuditLogs
+
+
+def create_console(
+    cluster: Connection, login: Login, title: str, *, shows_site: bool, shows_hub: bool, needs: Sequence[Right] = ()
+) -> Console:
+    """Return a console. Its site is the connection's namespace. needs: for the remedy after a denied request."""
+    errors = _Errors(cluster, needs)
+    routes: list[Route] = []
+    if shows_site:
+        routes += SitePages(_ClusterSource(cluster)).list_routes()
+    if shows_hub:
+        routes += HubPages(cluster, errors.explain).list_routes()
+    return Console(login, title, routes, errors.explain)
+
+
+class _ClusterSource:
+    """Implements `SiteSource`."""
+
+    def __init__(self, cluster: Connection) -> None:
+        self.site = ClusterSite(cluster)
+        self._jobs = Mirror(cluster, SITE_JOB, cluster.namespace, inbox.create_entry)
+
+    async def list_entries(self) -> Collection[inbox.Entry]:
+        return await self._jobs.read()
+
+    def describe_link(self, policy: StoredPolicy) -> inbox.Link:
+        return inbox.describe_link(policy)
+
+    async def read_audit_logs(self) -> AuditLogs:
+        logs = Logs()
+        await cluster_audit.read_operator(logs, self.site.cluster)
+        return AuditLogs(logs, is_whole=False)
+
+
+@dataclass(frozen=True)
+class _Errors:
+    cluster: Connection
+    needs: Sequence[Right]
+
+    async def explain(self, error: Exception) -> Problem | None:
+        """See `Console.explain`."""
+        if isinstance(error, ApiFailure):
+            detail = await access_review.explain(self.cluster, error, self.needs)
+        elif isinstance(error, ClusterError):
+            detail = str(error)
+        else:
+            return None
+        if isinstance(error, ApiFailure) and error.denial:
+            advice = "Nothing was changed. Send the details below to the administrator of the cluster."
+            return Problem(403, "A permission is missing", advice, detail)
+        advice = (
+            "Try again in a minute. If you have just sent a decision, check on the job's page whether it was recorded. "
+            "If this lasts, send the details below to your administrator."
+        )
+        return Problem(503, "The cluster does not answer as expected", advice, detail)

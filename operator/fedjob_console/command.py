@@ -1,0 +1,57 @@
+"""`fedjob console`: a console on loopback, with the rights of the user's kubeconfig."""
+
+from __future__ import annotations
+
+from fedjob.api.v1alpha1.names import FEDERATED_JOB, SITE_JOB
+from fedjob.cli.approvals.cluster_site import ClusterSite
+from fedjob.cli.cluster import access_review, needs
+from fedjob.cli.cluster.client import Connection
+from fedjob.cli.cluster.errors import ApiFailure, ClusterError
+from fedjob.cli.cluster.runner import program
+
+from .cluster import create_console
+from .login import LinkLogin
+from .serving import serve_on_loopback
+from .sessions import ALL_NAMESPACES, Person
+
+
+async def serve(cluster: Connection, port: int, *, all_namespaces: bool) -> None:
+    """Serve the site and the jobs that the user may see. Raises ClusterError, ApiFailure and ConfigError."""
+    site = ClusterSite(cluster)
+    namespace = ALL_NAMESPACES if all_namespaces else cluster.namespace
+    has_policy = (await site.get_policy()).spec is not None
+    site_failure = await _try_listing(cluster, SITE_JOB.path(cluster.namespace), f"the SiteJobs {site.where}")
+    hub_failure = await _try_listing(cluster, FEDERATED_JOB.path(namespace), "the jobs (federatedjobs.fedjob.dev)")
+    shows_site = has_policy and site_failure is None
+    if hub_failure is not None and (all_namespaces or not shows_site):
+        raise ClusterError(await _explain_failure(cluster, hub_failure, site_failure, has_policy=has_policy))
+
+    shows_hub = hub_failure is None
+    needed = [*(needs.site_console() if shows_site else ()), *(needs.hub_console() if shows_hub else ())]
+    login = LinkLogin(Person(await site.look_up_user(), (namespace,)), f"{program()} console")
+    title = "All teams" if all_namespaces else cluster.namespace
+    console = create_console(cluster, login, title, shows_site=shows_site, shows_hub=shows_hub, needs=needed)
+    await serve_on_loopback(console, login, port)
+
+
+async def _try_listing(cluster: Connection, path: str, what: str) -> ApiFailure | None:
+    try:
+        await cluster.get(path, f"list {what}", [("limit", "1")])
+    except ApiFailure as e:
+        if e.status not in (403, 404):
+            raise
+        return e
+    return None
+
+
+async def _explain_failure(
+    cluster: Connection, of_hub: ApiFailure, of_site: ApiFailure | None, *, has_policy: bool
+) -> str:
+    """Return why there is nothing to show. The namespace may be that of a site, of jobs, or of neither."""
+    if of_site is None and of_hub.no_such_kind:
+        return f"namespace {cluster.namespace} has no site, and the cluster has no hub; name the site with -n"
+    for_lead = await access_review.explain(cluster, of_hub, needs.hub_console())
+    if of_site is None or of_site.denial is None:
+        return for_lead
+    for_approver = await access_review.explain(cluster, of_site, needs.site_console())
+    return for_approver if has_policy else f"to follow studies: {for_lead}\nto approve jobs: {for_approver}"

@@ -1,0 +1,80 @@
+"""The charts and the full report of a job, from the records that the hub has stored."""
+
+from __future__ import annotations
+
+import tempfile
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from markupsafe import Markup
+
+from fedjob.api.limits import CONSOLE_CHARTS
+from fedjob.api.v1alpha1.job_report import Extent, JobReportSpec
+from fedjob.report import page, picture
+from fedjob.report.plots import Chart
+from fedjob.report.privacy_plots import epsilon_charts
+from fedjob.report.statistics import histogram
+from fedjob.report.summary import Outcome, read_outcome
+from fedjob.report.time_plots import time_charts
+from fedjob.report.value_plots import logged_charts, score_charts
+from fedjob.telemetry import stored_report
+from fedjob.telemetry.records import RoundRecord
+
+_MOST_TABLE_ROUNDS = 10
+_MOST_TABLE_METRICS = 8
+
+
+@dataclass(frozen=True)
+class Curves:
+    """pictures: as SVG. left_out: further charts. rounds, metrics: the newest global scores, for a table."""
+
+    extent: Extent
+    pictures: tuple[Markup, ...]
+    left_out: int
+    rounds: tuple[RoundRecord, ...]
+    metrics: tuple[str, ...]
+
+
+def draw_curves(report: JobReportSpec) -> Curves:
+    """Return the charts of a job. Raises ValueError if its records are damaged."""
+    outcome = _read(report)
+    charts = _choose_charts(outcome, report.extent)
+    shown = [_fit_legend(chart) for chart in charts[: CONSOLE_CHARTS.value]]
+    scored = [record for record in outcome.records if record.metrics]
+    return Curves(
+        extent=report.extent,
+        pictures=tuple(Markup(picture.svg([chart], f"Chart of {chart.title}")) for chart in shown),  # it escapes texts
+        left_out=len(charts) - len(shown),
+        rounds=tuple(scored[-_MOST_TABLE_ROUNDS:]),
+        metrics=tuple(outcome.metrics)[:_MOST_TABLE_METRICS],
+    )
+
+
+def write_report(report: JobReportSpec) -> str:
+    """Return the page of `fedjob report`, without the job file, which can have tokens. Raises ValueError."""
+    return page.render(_read(report))
+
+
+def _read(report: JobReportSpec) -> Outcome:
+    with tempfile.TemporaryDirectory() as folder:
+        stored_report.unpack(report, Path(folder))
+        return read_outcome(Path(folder))
+
+
+def _fit_legend(chart: Chart) -> Chart:
+    """Return a chart whose legend has only sites with values, marked by the circles that the picture draws."""
+    without_values = {trace.get("name") for trace in chart.figure["data"] if not trace["x"]}
+    keys = (key for key in chart.keys if key.label not in without_values)
+    return replace(
+        chart, keys=tuple(replace(key, mark="●") if key.colour.startswith("--site") else key for key in keys)
+    )
+
+
+def _choose_charts(outcome: Outcome, extent: Extent) -> list[Chart]:
+    if not outcome.records:
+        return []
+    if extent == "GlobalMetrics":  # without the sites' parts, a note on them would be wrong
+        return [replace(chart, note="") for chart in score_charts(outcome)]
+    histograms = [histogram(feature, feature.histogram) for feature in outcome.statistics if feature.histogram]
+    charts = [*histograms, *score_charts(outcome), *epsilon_charts(outcome), *logged_charts(outcome)]
+    return charts or time_charts(outcome)[:1]
