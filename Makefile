@@ -6,7 +6,7 @@ PIPENV := $(if $(WHEELS),PIP_FIND_LINKS="$(abspath $(WHEELS)) $$PIP_FIND_LINKS" 
 unexport PYTHONDONTWRITEBYTECODE  # tests start thousands of processes; each would compile every module
 
 .DEFAULT_GOAL := help
-.PHONY: help demo cluster-demo cluster-demo-down test test-gpu integration trainers nightly nightly-status nightly-reset e2e docs tutorial wheel images release cluster-up cluster-down bench chaos fuzz mutants lint surface references lock clean
+.PHONY: help demo cluster-demo cluster-demo-down test test-gpu integration trainers nightly nightly-status nightly-reset e2e docs tutorial screenshots wheel images release cluster-up cluster-down bench chaos fuzz mutants lint surface references lock clean
 
 help:  ## show this help
 	@grep -hE '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 19
@@ -18,6 +18,10 @@ $(VENV)/.installed: pyproject.toml hack/constraints.txt
 
 $(VENV)/.trainers: $(VENV)/.installed
 	$(PIPENV) hack/install $(VENV) dev trainers
+	touch $@
+
+$(VENV)/.browser: $(VENV)/.installed
+	$(PIPENV) hack/install $(VENV) browser
 	touch $@
 
 demo: $(VENV)/.installed  ## train a model on MNIST with three hospitals as local processes
@@ -45,7 +49,7 @@ trainers: $(VENV)/.trainers  ## run the tests with trainers of Lightning and Hug
 	OMP_NUM_THREADS=1 $(VENV)/bin/pytest -m trainers -n 2 --dist worksteal --durations 5 \
 	  --junitxml build/durations/trainers.xml tests/trainers
 
-nightly: $(VENV)/.trainers  ## run the parts of the long tests that have not passed on this commit, or PART=examples, or ONLY=kueue
+nightly: $(VENV)/.trainers $(VENV)/.browser  ## run the parts of the long tests that have not passed on this commit, or PART=examples, or ONLY=kueue
 	$(if $(WHEELS),UV_FIND_LINKS=$(abspath $(WHEELS))) hack/nightly $(VENV)/bin
 
 nightly-status: $(VENV)/.installed  ## list the nightly parts with their state on this commit and their last duration
@@ -65,6 +69,10 @@ docs: $(VENV)/.installed  ## build the documentation as a site in build/site
 
 tutorial: $(VENV)/.trainers  ## rewrite the diffs and outputs of the notebooks, with chromium: make tutorial ONLY=2,3
 	PYTHONPATH=tests $(PY) -m harness.tutorial $(ONLY)
+
+screenshots: $(VENV)/.browser  ## retake the screenshots of the web console, on a cluster with Keycloak and Chromium
+	hack/e2e $(VENV)/bin nightly -k test_in_a_browser
+	for picture in docs/images/console-*.png; do cp "build/console/$${picture##*/console-}" "$$picture"; done
 
 wheel: $(VENV)/.installed  ## build a wheel in build/wheel
 	$(PY) -m pip wheel --quiet --disable-pip-version-check --no-deps --wheel-dir build/wheel .

@@ -10,6 +10,10 @@ import pytest
 import yaml
 from safetensors.numpy import load_file
 
+from fedjob.api.v1alpha1.job_report import JobReportSpec
+from fedjob.api.v1alpha1.names import JOB_REPORT
+from fedjob.report.summary import read_outcome
+from fedjob.telemetry import stored_report
 from fedjob_operator import names
 from harness.kubernetes.cluster import busybox, job_fixture
 from harness.kubernetes.cluster.cluster import Cluster
@@ -35,6 +39,10 @@ def test_the_file_of_the_example_gives_the_same_bytes_to_kubectl_under_restricte
     job.complete()
     assert job.completed_rounds == ROUNDS
     assert job.model() == expected
+    stored = team.admin.get(JOB_REPORT, job.namespace, job.name)["spec"]
+    stored_report.unpack(JobReportSpec.model_validate(stored), tmp_path)
+    assert read_outcome(tmp_path).records == read_outcome(job.run).records
+    assert read_outcome(tmp_path).status.state == "Complete"
 
 
 DATA = """

@@ -1,0 +1,70 @@
+"""The home of a site on one machine without its service, in whose store a test plays hub and operator."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any
+
+import yaml
+
+from fedjob.approvals.stored import StoredJob
+from fedjob.audit import ENTRIES_KEY, SEGMENT_LABEL, chain
+from fedjob_operator import names
+from fedjob_site import site_policy
+from fedjob_site.home import NAMESPACE, Home
+from fedjob_site.store.database import Database
+from harness.approvals import MANUAL
+from harness.policies import SPEC
+
+
+@dataclass(frozen=True)
+class StoredSite:
+    """A site with a Manual rule, the dataset scans, and the dataset records under a budget."""
+
+    home: Home
+    database: Database
+
+    def assign(self, name: str, reason: str = "NeedsApproval", message: str = "", **spec: Any) -> StoredJob:
+        """Store a SiteJob with this name, or change it, and judge it."""
+        spec = {**SPEC, "job": {**SPEC["job"], "name": name, "uid": name}, "data": "scans", **spec}
+        metadata = {"name": name, "namespace": NAMESPACE}
+        raw = self.database.apply({"apiVersion": names.API_VERSION, "kind": "SiteJob", "metadata": metadata, "spec": spec})  # fmt: skip
+        condition = {"type": "Accepted", "status": str(reason == "Accepted"), "reason": reason, "message": message}
+        status = {"observedGeneration": raw["metadata"]["generation"], "conditions": [condition]}
+        return StoredJob(self.database.replace({**raw, "status": status}, status=True))
+
+    def read(self, name: str) -> StoredJob:
+        """Return a SiteJob."""
+        return StoredJob(self.database.get(names.SITE_JOB.name, NAMESPACE, name))
+
+    def read_approval(self, name: str) -> dict[str, str] | None:
+        """Return the decision on a job."""
+        return self.read(name).raw["spec"].get("approval")
+
+    def write_audit_log(self, *entries: dict[str, Any], edit: tuple[str, str] = ("", "")) -> None:
+        """Store decisions with these facts as the operator's log. edit: a text to replace in it afterwards."""
+        head, text = chain.Head("operator/fedjob/1"), ""
+        for facts in entries:
+            entry = chain.following(head, datetime.now(UTC), "decision", facts)
+            head, text = entry.head, text + entry.line
+        metadata = {"name": "fj-audit-000001", "namespace": NAMESPACE, "labels": {SEGMENT_LABEL: "true"}}
+        data = {ENTRIES_KEY: text.replace(*edit)}
+        self.database.apply({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": data})
+
+
+@contextlib.contextmanager
+def created(folder: Path, **settings: Any) -> Iterator[StoredSite]:
+    """Yield a new site. settings: further sections of site.yaml."""
+    home = Home(folder / "home")
+    home.create()
+    data = [{"name": "scans", "path": "/srv/scans"}, {"name": "records", "path": "/srv/records", "budget": "patients"}]
+    rule = {**MANUAL, "data": ["scans", "records"], "env": ["NOTE"]}
+    policy = {"rules": [rule], "budgets": [{"name": "patients", "epsilon": 8}]}
+    home.config_file.write_text(yaml.safe_dump({"engine": "Podman", "policy": policy, "data": data, **settings}))
+    with contextlib.closing(home.open_database()) as database:
+        site_policy.store(database, home.read_config().policy)
+        yield StoredSite(home, database)
