@@ -68,6 +68,7 @@ class Settings:
     table_rows: int = 1_000_000
     placed_jobs: int = 1000
     placements: int = 3
+    listed_jobs: int = 1000
     releases: tuple[str, ...] = ("20a10a60",)
 
 

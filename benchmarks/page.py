@@ -25,6 +25,7 @@ SUBJECTS = (
     "transfer", "round", "empty-round", "startup", "memory", "large-object", "scaling", "many-sites",
     "secure-aggregation", "profile",
 )  # fmt: skip
+_RATIOS = ("relay", "console")  # within one run, so they may be of another machine; their tables name it
 _BLOCK = re.compile(r"(<!-- benchmarks/page\.py: ([a-z-]+) -->\n).*?(<!-- end -->)", re.DOTALL)
 _WEIGHTS = {"copied": "`receive()`, then `load_state_dict`", "into": "`receive(into=model)`"}
 _SUMS = {
@@ -54,11 +55,10 @@ def completed(result: dict[str, Any], recorded: dict[str, Any]) -> dict[str, Any
     """Return a result with the recorded figures in place of those that are absent, skipped or failed."""
     same = all(result["machine"][key] == recorded["machine"][key] for key in ("processor", "cores"))
     taken = {name: figure for name, figure in result.items() if name == "machine" or figure.get("detail")}
-    if "relay" in taken:
-        taken["relay"] = {**taken["relay"], "processor": result["machine"]["processor"]}
-    if not same and taken.keys() == {"machine", "relay"}:  # a ratio within one run, whose table names its processor
-        return recorded | {"relay": taken["relay"]}
-    return recorded | taken if same else taken
+    ratios = {name: {**taken[name], "processor": result["machine"]["processor"]} for name in _RATIOS if name in taken}
+    if not same and taken.keys() == {"machine", *ratios}:
+        return recorded | ratios
+    return (recorded | taken if same else taken) | ratios
 
 
 def filled(text: str, result: dict[str, Any]) -> str:
@@ -151,6 +151,16 @@ def _relay(result: dict[str, Any]) -> str:
     ]
     table = _table([f"Round with {found['size']}", "Direct", "Through the relay", "Ratio"], rows)
     return f"{table}\n\nMeasured on this processor: {result['relay']['processor']}."
+
+
+def _console(result: dict[str, Any]) -> str:
+    found = result.get("console", {}).get("detail")
+    if not found:
+        return _ABSENT
+    times = found["milliseconds"].items()
+    rows = [[page, f"{few:.0f} ms", f"{many:.0f} ms", f"{many / few:.2f}"] for page, (few, many) in times]
+    table = _table(["Page", *(f"{count:,} jobs" for count in found["jobs"]), "Ratio"], rows)
+    return f"{table}\n\nMeasured on this processor: {result['console']['processor']}."
 
 
 def _share(transfer: dict[str, float]) -> str:
@@ -324,7 +334,7 @@ _BLOCKS: dict[str, Callable[[dict[str, Any]], str]] = {
     "large-object": _large_object, "memory": _memory, "secure-sums": _secure_sums, "masked-jobs": _masked_jobs,
     "simulation": _simulation, "boosted-trees": _boosted_trees, "profile": _profile, "startup": _startup,
     "first-rounds": partial(_runs, "round"), "far-round": partial(_runs, "far-round"), "high-latency": _high_latency,
-    "gateway": _gateway, "relay": _relay, "disk": _disk, "tables": _tables, "placement": _placement,
+    "gateway": _gateway, "relay": _relay, "disk": _disk, "tables": _tables, "placement": _placement, "console": _console,
 }  # fmt: skip
 
 

@@ -53,7 +53,7 @@ def measure(settings: Settings) -> Figure:
         return Figure("skipped: etcd is not installed", 0.0, "", "", False)
     if not settings.releases:
         raise MeasureError("--releases is empty; name at least one release to compare with")
-    folder, binaries = emptied(settings.folder / "placement"), _find_binaries()
+    folder, binaries = emptied(settings.folder / "placement"), find_binaries()
     sources = {release: releases.unpack(release, folder / release) for release in settings.releases} | {OURS: ROOT}
     runs: dict[str, list[dict[str, Any]]] = {version: [] for version in sources}
     for turn in range(settings.placements):
@@ -77,7 +77,7 @@ def measure(settings: Settings) -> Figure:
     )
 
 
-def _find_binaries() -> Path:
+def find_binaries() -> Path:
     if given := os.environ.get("FEDJOB_CONTROL_PLANE"):
         return Path(given)
     return Path(subprocess.check_output([ROOT / "hack/control-plane"], encoding="utf-8").strip())

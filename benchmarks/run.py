@@ -20,6 +20,7 @@ from typing import Any
 
 import aggregators
 import boosted_trees
+import console_lists
 import disk
 import empty_round
 import encryption
@@ -75,6 +76,7 @@ MEASURES: dict[str, Callable[[Settings], Figure]] = {
     "boosted-trees": boosted_trees.measure,
     "tables": read_tables.measure,
     "placement": placement.measure,
+    "console": console_lists.measure,
     "profile": profile_round.measure,
 }
 FORMER_NAMES = {
@@ -88,7 +90,7 @@ SMOKE = Settings(
     links=("resets",), round_trip_seconds=0.004, gateway_job=(16 * MIB, 2), remote_job=(4 * MIB, 3),
     far_job=(16 * MIB, 1),
     exchanges=(traffic.INT8,), example_seeds=0, masked_values=1_000_000, simulated_sites=4, simulated_rounds=2,
-    tree_rows=(1000, 4000), tree_rounds=2, table_rows=1000, placed_jobs=5, placements=1,
+    tree_rows=(1000, 4000), tree_rounds=2, table_rows=1000, placed_jobs=5, placements=1, listed_jobs=20,
 )  # fmt: skip
 
 
@@ -291,6 +293,7 @@ _OPTIONS: dict[str, tuple[Callable[[str], Any], str, str]] = {
     "simulated_sites": (int, "N", "number of sites (simulation)"),
     "simulated_rounds": (int, "N", "rounds (simulation)"),
     "placed_jobs": (int, "N", "number of jobs (placement)"),
+    "listed_jobs": (int, "N", "larger number of jobs (console)"),
     "placements": (int, "N", "runs of each version (placement)"),
 }
 
