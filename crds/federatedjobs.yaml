@@ -966,25 +966,6 @@ spec:
                 x-kubernetes-list-type: map
                 x-kubernetes-list-map-keys:
                 - name
-              study:
-                description: 'What the job is for. Sites show it to the people who approve the job, and their approval covers it. Default: none.'
-                type: object
-                required:
-                - title
-                properties:
-                  title:
-                    description: Title of the study.
-                    type: string
-                    minLength: 1
-                    maxLength: 200
-                  purpose:
-                    description: 'What the study asks, and why it needs the sites'' data. Default: none.'
-                    type: string
-                    maxLength: 4000
-                  ethicsReference:
-                    description: 'Ethics approval or other legal basis, such as a committee''s name and file number. Default: none.'
-                    type: string
-                    maxLength: 200
               model:
                 description: The model that the sites train together.
                 type: object
@@ -1705,6 +1686,25 @@ spec:
                 minLength: 1
                 maxLength: 512
                 pattern: ^[^\x00-\x1f\x7f]+$
+              study:
+                description: 'What the job is for. Sites show it to the people who approve the job, and their approval covers it. Default: none.'
+                type: object
+                required:
+                - title
+                properties:
+                  title:
+                    description: Title of the study.
+                    type: string
+                    minLength: 1
+                    maxLength: 200
+                  purpose:
+                    description: 'What the study asks, and why it needs the sites'' data. Default: none.'
+                    type: string
+                    maxLength: 4000
+                  ethicsReference:
+                    description: 'Ethics approval or other legal basis, such as a committee''s name and file number. Default: none.'
+                    type: string
+                    maxLength: 200
             x-kubernetes-validations:
             - rule: '!has(self.workflow.quorum) || self.workflow.quorum <= size(self.sites)'
               message: 'workflow.quorum: must be at most the number of sites'

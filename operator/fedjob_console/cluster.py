@@ -20,14 +20,14 @@ from .hub_pages import HubPages
 from .login import Login
 from .mirror import Mirror
 from .problems import Problem
-from .server import Console, Route
+from .server import ConsoleServer, Route
 from .site_pages import SitePages
 from .site_source import AuditLogs
 
 
 def create_console(
     cluster: Connection, login: Login, title: str, *, shows_site: bool, shows_hub: bool, needs: Sequence[Right] = ()
-) -> Console:
+) -> ConsoleServer:
     """Return a console. Its site is the connection's namespace. needs: for the remedy after a denied request."""
     errors = _Errors(cluster, needs)
     routes: list[Route] = []
@@ -35,7 +35,7 @@ def create_console(
         routes += SitePages(_ClusterSource(cluster)).list_routes()
     if shows_hub:
         routes += HubPages(cluster, errors.explain).list_routes()
-    return Console(login, title, routes, errors.explain)
+    return ConsoleServer(login, title, routes, errors.explain)
 
 
 class _ClusterSource:
@@ -63,7 +63,7 @@ class _Errors:
     needs: Sequence[Right]
 
     async def explain(self, error: Exception) -> Problem | None:
-        """See `Console.explain`."""
+        """See `ConsoleServer.explain`."""
         if isinstance(error, ApiFailure):
             detail = await access_review.explain(self.cluster, error, self.needs)
         elif isinstance(error, ClusterError):

@@ -26,9 +26,13 @@ _MOST_TABLE_METRICS = 8
 
 @dataclass(frozen=True)
 class Curves:
-    """pictures: as SVG. left_out: further charts. rounds, metrics: the newest global scores, for a table."""
+    """pictures: as SVG. left_out: further charts. rounds, metrics: the newest global scores, for a table.
+
+    completed_rounds: that the records have.
+    """
 
     extent: Extent
+    completed_rounds: int
     pictures: tuple[Markup, ...]
     left_out: int
     rounds: tuple[RoundRecord, ...]
@@ -43,6 +47,7 @@ def draw_curves(report: JobReportSpec) -> Curves:
     scored = [record for record in outcome.records if record.metrics]
     return Curves(
         extent=report.extent,
+        completed_rounds=outcome.rounds[-1].round + 1 if outcome.rounds else 0,
         pictures=tuple(Markup(picture.svg([chart], f"Chart of {chart.title}")) for chart in shown),  # it escapes texts
         left_out=len(charts) - len(shown),
         rounds=tuple(scored[-_MOST_TABLE_ROUNDS:]),

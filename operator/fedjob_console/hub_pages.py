@@ -51,7 +51,7 @@ def _create_row(raw: Raw) -> Row:
 
 @dataclass
 class HubPages:
-    """explain: as that of `Console`."""
+    """explain: as that of `ConsoleServer`."""
 
     cluster: Connection
     explain: Callable[[Exception], Awaitable[Problem | None]]

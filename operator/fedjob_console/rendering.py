@@ -16,7 +16,7 @@ from jinja2 import Environment, PackageLoader, StrictUndefined
 from fedjob.policy.budgets import shown
 from fedjob.report import picture
 from fedjob.text.formatting import bytes_text, count_text, metric_text, names_text, plural, seconds_text
-from fedjob.text.reveal import reveal, reveal_line, split_lines
+from fedjob.text.reveal import reveal, reveal_line, reveal_prose, split_lines
 
 from . import wording
 
@@ -53,12 +53,13 @@ def _create_environment() -> Environment:
         trim_blocks=True,
         lstrip_blocks=True,
     )
-    environment.globals["static_version"] = hashlib.sha256(repr(read_static_files()).encode()).hexdigest()[:12]
+    environment.globals["static_version"] = hashlib.sha256(repr(read_static_files()).encode()).hexdigest()
     environment.globals["wording"] = wording
     environment.filters |= {
         "bytes": bytes_text,
         "command": shlex.join,
         "count": count_text,
+        "exact": reveal,
         "epsilon": shown,
         "json": _write_json,
         "line": reveal_line,
@@ -73,12 +74,12 @@ def _create_environment() -> Environment:
 
 
 def _reveal_text(value: object) -> object:
-    """Make the hidden characters of a text visible. What a macro returns has been through here."""
-    return reveal(value) if type(value) is str else value
+    """Make the hidden characters of a text visible. Code needs a stricter filter first: `exact`, `line` or `json`."""
+    return reveal_prose(value) if type(value) is str else value
 
 
 def _write_json(value: object) -> str:
-    return json.dumps(value, ensure_ascii=False)
+    return reveal(json.dumps(value, ensure_ascii=False))
 
 
 def _write_time(time: datetime) -> str:

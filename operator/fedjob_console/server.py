@@ -1,4 +1,4 @@
-"""The console's HTTP server. A request reaches a page only through the checks of `Console._visit`."""
+"""The console's HTTP server. A request reaches a page only through the checks of `ConsoleServer._visit`."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ _MOST_FORM_FIELDS: Final = 16
 class Visit:
     """A request of a logged-in person. form: its fields, if it is a POST."""
 
-    console: Console
+    console: ConsoleServer
     request: web.Request
     session: Session
     form: Mapping[str, str]
@@ -96,7 +96,7 @@ class Route:
 
 
 @dataclass
-class Console:
+class ConsoleServer:
     """title: at the top of each page. explain: turns an expected error of a store into a problem, else returns None."""
 
     login: Login

@@ -14,7 +14,7 @@ from fedjob.errors import ConfigError
 from fedjob.telemetry import logs
 
 from .login import LinkLogin
-from .server import Console
+from .server import ConsoleServer
 from .settings import TeamSettings
 
 log = logging.getLogger(__name__)
@@ -22,7 +22,7 @@ log = logging.getLogger(__name__)
 _CERTIFICATE_SECONDS: Final = 60.0
 
 
-async def serve_on_loopback(console: Console, login: LinkLogin, port: int) -> None:
+async def serve_on_loopback(console: ConsoleServer, login: LinkLogin, port: int) -> None:
     """Print the link that logs in, and serve. port: 0 for any free one. Raises ConfigError."""
     logs.as_text(logging.WARNING, "%(asctime)s %(message)s")
     try:
@@ -36,7 +36,7 @@ async def serve_on_loopback(console: Console, login: LinkLogin, port: int) -> No
     await asyncio.Event().wait()
 
 
-async def serve_team(console: Console, settings: TeamSettings) -> None:
+async def serve_team(console: ConsoleServer, settings: TeamSettings) -> None:
     """Serve, and follow the renewals of the certificate. Raises ConfigError."""
     current = create_tls(settings)
     listening = create_tls(settings)

@@ -149,7 +149,7 @@ def _build_patch(visit: Visit, job: StoredJob, state: State) -> answers.Patch | 
 
 def _identify_decision(state: State) -> str:
     """Return a text that changes with the decision on a job, so that a form lifts only the denial that it has shown."""
-    return hashlib.sha256(repr(state.decided).encode()).hexdigest()[:16]
+    return hashlib.sha256(repr(state.decided).encode()).hexdigest()
 
 
 def _read_reason(given: str) -> str:

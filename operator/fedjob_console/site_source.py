@@ -22,7 +22,7 @@ class AuditLogs:
 
 
 class SiteSource(Protocol):
-    """A site. Its methods raise what `Console.explain` knows."""
+    """A site. Its methods raise what `ConsoleServer.explain` knows."""
 
     @property
     def site(self) -> Site:

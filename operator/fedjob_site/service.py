@@ -199,6 +199,8 @@ async def _run_console_for_ever(home: Home) -> None:
             exit_code = await console.wait()
         finally:
             console.stdin.close()
+            with contextlib.suppress(TimeoutError):  # so that its port is free when the service starts over
+                await asyncio.wait_for(console.wait(), _CONSOLE_RETRY_SECONDS)
         log.error("the console has exited with code %d; restarting it in %.0f s", exit_code, _CONSOLE_RETRY_SECONDS)
         await asyncio.sleep(_CONSOLE_RETRY_SECONDS)
 

@@ -34,6 +34,7 @@ def known() -> set[str]:
 
 _NO_SERIES = {
     "fedjob_ties",
+    "fedjob_console",
     "fedjob_operator",
     "fedjob_site",
     "fedjob_origin",

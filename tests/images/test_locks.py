@@ -87,7 +87,8 @@ def test_a_lock_contains_exactly_the_requirements_and_their_dependencies(
     names: list[str], texts: Iterable[str]
 ) -> None:
     found = {name for lock in names for name in pins(ROOT / "images" / f"{lock}.txt")}
-    assert found == closure(texts), "run make lock PART=hashes"
+    # colorama is locked for Windows only.
+    assert found - {"colorama"} == closure(texts), "run make lock PART=hashes"
     versions = {name: pin[0] for lock in names for name, pin in pins(ROOT / "images" / f"{lock}.txt").items()}
     for text in texts:
         requirement = Requirement(text)

@@ -1,5 +1,5 @@
 {{- if include "fedjob-site.hasConsole" . }}
-{{- if not .Values.console.approvers }}{{ fail "console.approvers: must list the groups whose members may approve jobs, such as [data-governance]" }}{{ end }}
+{{- if not .Values.console.approvers }}{{ $_ := fail "console.approvers: must list the groups whose members may approve jobs, such as [data-governance]" }}{{ end }}
 {{- $rules := list
   (dict "apiGroups" (list "fedjob.dev") "resources" (list "sitejobs") "verbs" (list "list" "watch" "patch"))
   (dict "apiGroups" (list "fedjob.dev") "resources" (list "sitepolicies") "resourceNames" (list "default") "verbs" (list "get"))

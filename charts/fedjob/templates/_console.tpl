@@ -120,7 +120,7 @@ spec:
   selector: {{ toJson $selector }}
   ports:
     - name: web
-      port: {{ ternary 443 80 (not (empty $servesTls)) }}
+      port: {{ ternary 443 80 (not (empty $servesTls)) | int64 }}
       targetPort: web
       protocol: TCP
       {{- with dig "service" "nodePort" 0 $console }}

@@ -2,7 +2,7 @@
 {{- if (.Values.console | default dict).url }}
 {{- $namespaces := list }}
 {{- range .Values.console.viewers }}{{ $namespaces = concat $namespaces . }}{{ end }}
-{{- if not $namespaces }}{{ fail "console.viewers: must map a group to the namespaces whose jobs it may see, such as {cardiology: [team-a]}" }}{{ end }}
+{{- if not $namespaces }}{{ $_ := fail "console.viewers: must map a group to the namespaces whose jobs it may see, such as {cardiology: [team-a]}" }}{{ end }}
 {{- range include "fedjob.deletedNamespaces" . | fromJsonArray }}{{ $namespaces = without $namespaces . }}{{ end }}
 {{- $rules := list
   (dict "apiGroups" (list "fedjob.dev") "resources" (list "federatedjobs") "verbs" (list "get" "list" "watch"))

@@ -18,7 +18,7 @@ from fedjob.telemetry.logs import as_json
 from fedjob_console import inbox
 from fedjob_console.login import LinkLogin, Login
 from fedjob_console.problems import Problem
-from fedjob_console.server import Console
+from fedjob_console.server import ConsoleServer
 from fedjob_console.serving import create_tls, serve_on_loopback, serve_team
 from fedjob_console.sessions import Person
 from fedjob_console.settings import SiteConsole
@@ -65,9 +65,9 @@ class _MachineSource:
         return AuditLogs(logs, is_whole=True)
 
 
-def _create_console(home: Home, database: Database, login: Login) -> Console:
+def _create_console(home: Home, database: Database, login: Login) -> ConsoleServer:
     pages = SitePages(_MachineSource(MachineSite(home, database)))
-    return Console(login, find_site_name(database), pages.list_routes(), _explain)
+    return ConsoleServer(login, find_site_name(database), pages.list_routes(), _explain)
 
 
 async def _explain(error: Exception) -> Problem | None:

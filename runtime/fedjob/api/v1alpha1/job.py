@@ -651,11 +651,6 @@ class JobSpec(Part):
         description="Participating sites, each name once. Sites may be added and removed while the job is suspended or "
         "has failed.",
     )
-    study: Study | None = Field(
-        default=None,
-        description="What the job is for. Sites show it to the people who approve the job, and their approval covers "
-        "it. Default: none.",
-    )
     model: ModelSpec = Field(default_factory=ModelSpec, description="The model that the sites train together.")
     server: Server = Field(default_factory=Server, description="The process that runs the job's workflow.")
     failure_policy: FailurePolicy = Field(
@@ -711,6 +706,11 @@ class JobSpec(Part):
         default=None,
         description="Kubernetes user who submits the job, written by `fedjob submit`. Only this user may set it, or "
         "change what the sites are asked to run. Default: sites are told no name.",
+    )
+    study: Study | None = Field(
+        default=None,
+        description="What the job is for. Sites show it to the people who approve the job, and their approval covers "
+        "it. Default: none.",
     )
 
     @property

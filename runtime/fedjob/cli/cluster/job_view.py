@@ -112,10 +112,11 @@ class JobView(Headline):
 def summarize(job: Raw) -> Headline:
     """Return the summary of a FederatedJob, as the API server returns it."""
     status, progress = job.get("status") or {}, _progress(job)
-    study = job["spec"].get("study")
+    metadata = job.get("metadata") or {}
+    study = (job.get("spec") or {}).get("study")
     return Headline(
-        name=job["metadata"]["name"],
-        namespace=job["metadata"].get("namespace", ""),
+        name=metadata.get("name", ""),
+        namespace=metadata.get("namespace", ""),
         study=Description(study["title"], study.get("purpose"), study.get("ethicsReference")) if study else None,
         state=str(status.get("state") or "Pending"),
         completed_rounds=progress.get("completedRounds") or 0,

@@ -23,6 +23,7 @@ from ...telemetry.records import (
     FinalModel,
     Status,
     from_json,
+    read_history,
 )
 from ..progress import bar
 from ..terminal import say
@@ -31,6 +32,7 @@ from .access_review import explain
 from .client import Connection
 from .download import fetch, part_of, settle
 from .errors import ApiFailure, ClusterError
+from .job_view import summarize
 from .jobs import Raw, find, publishes, verdict
 from .next_steps import call, has_checkpoint
 from .pod_files import NoSuchFile, Volume
@@ -212,8 +214,11 @@ async def _bring_stored_records(cluster: Connection, job: Raw, folder: Path) -> 
         return f"the report of {name} is too large for the hub to store"
     try:
         stored_report.unpack(stored, folder)
+        stored_rounds = sum(record.kind == "Train" for record in read_history(folder / HISTORY_FILE))
     except ValueError as e:
         return f"{name}: {e}"
+    if stored_rounds < (completed := summarize(job).completed_rounds):
+        say(f"the stored report of {name} has {stored_rounds} of its {completed} completed rounds", err=True)
     if stored.extent == "WithoutLoggedValues":
         say(f"the report of {name} lacks the logged values, which are only on the server's volume", err=True)
     return ""

@@ -76,7 +76,7 @@ def test_a_definition_is_small_and_has_status_and_columns(resource: Resource) ->
     printed = definition(resource)
     assert len(text(printed)) < MAX_BYTES
     version = printed["spec"]["versions"][0]
-    assert version["subresources"] == {"status": {}}
+    assert version.get("subresources") == (None if resource.kind.name == "JobReport" else {"status": {}})
     assert [column["name"] for column in version["additionalPrinterColumns"]][-1] == "Age"
     assert printed["spec"]["names"]["categories"] == ["fedjob"]
 

@@ -66,6 +66,7 @@ def asked() -> dict[str, Any]:
     spec |= {"dataVersion": "v3", "submitter": "author@uni.example", "token": "e30.e30.e30", "deliverModel": False}
     for name, kind, source in (("TOKEN", "secretKeyRef", "tracking"), ("WARD", "configMapKeyRef", "ward")):
         spec["trainer"]["env"].append({"name": name, "valueFrom": {kind: {"name": source, "key": "value"}}})
+    spec["study"] = {"title": "Digits", "purpose": "Read handwriting", "ethicsReference": "EC 17/26"}
     del spec["approval"]
     return spec
 
