@@ -167,8 +167,13 @@ class Reconciler:
         raw = seen.raw
         if plan.new_status is not None:
             await self._replace_status(raw, plan.new_status)
-        if plan.status is not None and not await self._write_status(key, raw, plan.status):
-            raise Outdated
+        try:
+            if plan.status is not None and not await self._write_status(key, raw, plan.status):
+                raise Outdated
+        except ApiError:
+            if plan.must_delete:
+                await gather_all(*(self._delete(key, target) for target in plan.delete))
+            raise
         known = {(child.kind, child.name) for child in seen.children}
         refused: dict[str, str] = {}
         unchanged = ""

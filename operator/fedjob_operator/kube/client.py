@@ -15,12 +15,13 @@ import aiohttp
 from kubernetes.aio.client import ApiClient, Configuration
 from kubernetes.aio.config import ConfigException, load_incluster_config, load_kube_config
 
+from fedjob.api import server_side_apply
+
 from ..names import EVENT, FIELD_MANAGER, KINDS, Kind
 from ..resources.observed import Raw
 from ..resources.plan import Delete, Manifest
 from .cluster import JSON, ApiError
 
-_APPLY = "application/apply-patch+yaml"  # JSON is YAML
 _PAGE = 200
 _TIMEOUT_SECONDS = 30.0
 _CONNECTIONS = 32
@@ -126,8 +127,9 @@ class ApiServer:
         metadata, kind = manifest["metadata"], KINDS[manifest["kind"]]
         path = kind.path(metadata["namespace"], metadata["name"]) + ("/status" if status else "")
         query = [("fieldManager", manager), ("force", "true" if force else "false")]
+        body = server_side_apply.encode(manifest)
         self._may_write()
-        written: Raw = await self._call("PATCH", kind, path, query, manifest, _APPLY)
+        written: Raw = await self._call("PATCH", kind, path, query, body, server_side_apply.CONTENT_TYPE)
         return written
 
     async def replace_status(self, manifest: Manifest) -> Raw:

@@ -119,6 +119,7 @@ class Plan:
     status: all fields that the operator owns, None for no change. again: maximum seconds until the next reconcile.
     charge: to store in the site's ledger. A plan with one starts nothing; the next finds it there.
     new_status: replaces the whole status, with the fields of all managers. record: metadata to apply to the job's claim.
+    must_delete: the deletions withdraw access to data, so they happen also if the status cannot be written.
     """
 
     status: Manifest | None = None
@@ -131,6 +132,7 @@ class Plan:
     again: float | None = None
     new_status: Manifest | None = None
     record: Manifest | None = None
+    must_delete: bool = False
 
 
 NOTHING = Plan()

@@ -44,7 +44,8 @@ def _may_keep_running(seen: ObservedSite) -> bool:
 
 def plan_unaccepted(seen: ObservedSite, accepted: State, now: datetime) -> Plan:
     """Return the plan for an assignment that the site has not accepted. accepted: the condition that says why."""
-    return _stop_pods(seen, script_run.halt(seen, NOT_STARTED), accepted, now)
+    stopped = _stop_pods(seen, script_run.halt(seen, NOT_STARTED), accepted, now)
+    return replace(stopped, must_delete=bool(stopped.delete))
 
 
 def plan_suspended(context: Context) -> Plan:

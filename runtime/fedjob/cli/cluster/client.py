@@ -19,10 +19,11 @@ import yaml
 from kubernetes.aio.client import ApiClient, Configuration
 from kubernetes.aio.config import ConfigException, load_incluster_config, load_kube_config
 
+from ...api import server_side_apply
 from . import impersonation
 from .errors import ApiFailure, ClusterError, ExecFailed, StreamCut, Unreachable, unreachable
 
-APPLY = "application/apply-patch+yaml"  # JSON is YAML
+APPLY = server_side_apply.CONTENT_TYPE
 MERGE = "application/merge-patch+json"
 JSON = "application/json"
 FIELD_MANAGER = "fedjob-cli"
@@ -204,7 +205,8 @@ class Connection:
                 request.verb, request.path, query_params=list(request.query), header_params=headers, body=request.body,
                 auth_settings=["BearerToken"],
             )  # fmt: skip
-            answer = await self._client.call_api(verb, url, headers, body, _request_timeout=request.timeout)
+            sent: Any = server_side_apply.encode(body) if request.content == APPLY else body
+            answer = await self._client.call_api(verb, url, headers, sent, _request_timeout=request.timeout)
         except (aiohttp.ClientError, TimeoutError, OSError) as e:
             raise Unreachable(unreachable(self.server, _why(e))) from e
         response: aiohttp.ClientResponse = answer.response

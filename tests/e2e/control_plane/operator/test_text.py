@@ -8,7 +8,7 @@ from typing import Any
 from fedjob_operator import names
 from fedjob_operator.names import CLIENT, SERVER
 
-ODD = "a$b $$ $(HOME) $$(HOME) $(X \"q\" 'q' ü \u2028 \t #: {}"
+ODD = "a$b $$ $(HOME) $$(HOME) $(X \"q\" 'q' ü \u2028 \x85 \x7f \ufeff 🫀 𠮷 \\ud83e \t #: {}"
 FILES = {"train.py": "print('x')\r\ny = 1\rz\n\n---\n", "blank.txt": "  lead and trail  \n", "dollar.sh": f"{ODD}\n"}
 ENV = {"ODD": ODD, "NUMBER": "0o17", "YES": "yes", "EMPTY": ""}
 

@@ -76,7 +76,7 @@ def fedjob(plane: ControlPlane, namespace: str, cli: Path, tmp_path: Path) -> Fe
 def job_file(namespace: str, tmp_path: Path) -> Path:
     """A job file with its script, for the test's two sites."""
     (tmp_path / "train.py").write_text("import net\n")
-    (tmp_path / "net.py").write_text("x = 1\n")
+    (tmp_path / "net.py").write_text("x = 1  # 🫀\n", encoding="utf-8")
     (tmp_path / "patients.csv").write_text("name\n")
     spec = {
         "workflow": {"rounds": 3},

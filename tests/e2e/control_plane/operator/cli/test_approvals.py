@@ -17,7 +17,7 @@ import pytest
 import yaml
 
 from e2e.control_plane.operator.cli.conftest import CLI_SECONDS, may_list
-from e2e.control_plane.operator.conftest import RBAC, ROOT, SYSTEM, Kubelet, sites_of
+from e2e.control_plane.operator.conftest import ADMISSION, RBAC, ROOT, SYSTEM, Kubelet, sites_of
 from e2e.control_plane.operator.test_acceptance import MANUAL, RULE, WAIT, accepted, decide
 from e2e.control_plane.operator.test_budgets import DATA, POLICY
 from fedjob.policy import signing
@@ -26,7 +26,7 @@ from fedjob_operator.names import CLIENT, SERVER
 from harness import releases
 from harness.kubernetes.control_plane import ADMIN, LIMITED, ControlPlane
 from harness.kubernetes.helm import Helm
-from harness.kubernetes.kube import Kube, until
+from harness.kubernetes.kube import MERGE, Kube, RefusedError, until
 
 pytestmark = pytest.mark.timeout(CLI_SECONDS)
 
@@ -141,16 +141,16 @@ def test_an_approver_approves_exactly_what_was_shown_and_denies_a_running_job(si
     site.kubelet.run(CLIENT, 1)
     until("the script to run", lambda: "'reason': 'Running'" in str(site.site_job()["status"]))
 
-    denied = site.ask("deny", "digits", "--reason", "no consent", answer="y")
+    denied = site.ask("deny", "digits", "--reason", "no consent 🛑", answer="y")
     assert "stops the job's script, and tells the hub: denied by limited; reason: no consent" in denied
     until("the pod to go", lambda: site.kubelet.bury() or not site.kubelet.pods(CLIENT))
-    until("the author to be told", lambda: "reason: no consent" in str(job.status["sites"]))
+    until("the author to be told", lambda: "reason: no consent 🛑" in str(job.status["sites"]))
     by_a_person = [each for each in site.decisions() if each.get("approver")]
     assert [(each["reason"], each["approver"], each["digest"]) for each in by_a_person] == [
         ("Accepted", "limited", digest),
         ("Denied", "limited", digest),
     ]
-    assert by_a_person[1]["message"].endswith("no consent")
+    assert by_a_person[1]["message"].endswith("no consent 🛑")
 
 
 @pytest.mark.security
@@ -341,3 +341,38 @@ def test_namesakes_and_wrong_places(site: Site, start_operator: Any, fedjob: Any
         assert "needs list,patch sitejobs.fedjob.dev" in elsewhere(LIMITED, "deny", "digits", "--reason=x", "--yes")
     finally:
         admin.delete(names.FEDERATED_JOB, other, "digits")
+
+
+@pytest.mark.security
+def test_a_denial_stops_a_job_whose_status_the_api_server_rejects(site, start_operator, admin, namespace):
+    start_operator()
+    site.submit()
+    site.run("approve", "digits", "--digest", site.view()["digest"], PATIENT)
+    site.kubelet.run(SERVER, 1)
+    site.kubelet.run(CLIENT, 1)
+    name = site.site_job()["metadata"]["name"]
+
+    def rejects_status():
+        try:
+            admin.call("PATCH", f"{names.SITE_JOB.path(namespace, name)}/status", {}, MERGE, dryRun="All")
+        except RefusedError as e:
+            return "ValidatingAdmissionPolicy" in e.message
+        return False
+
+    rule = {"apiGroups": ["*"], "apiVersions": ["*"], "operations": ["UPDATE"], "resources": ["sitejobs/status"]}
+    selector = {"matchLabels": {"kubernetes.io/metadata.name": namespace}}
+    constraints = {"resourceRules": [rule], "namespaceSelector": selector}
+    specs = {
+        "policies": {"matchConstraints": constraints, "validations": [{"expression": "false"}]},
+        "policybindings": {"policyName": namespace, "validationActions": ["Deny"]},
+    }
+    for kind, spec in specs.items():
+        admin.call("POST", f"{ADMISSION}/validatingadmission{kind}", {"metadata": {"name": namespace}, "spec": spec})
+    try:
+        until("the policy to take effect", rejects_status)
+        admin.patch(names.SITE_JOB, namespace, name, {"spec": {"approval": {"decision": "Denied"}}})
+        until("the pod to go", lambda: site.kubelet.bury() or not site.kubelet.pods(CLIENT))
+        assert accepted(site.site_job())["reason"] == "Accepted"
+    finally:
+        for kind in specs:
+            admin.call("DELETE", f"{ADMISSION}/validatingadmission{kind}/{namespace}")

@@ -87,14 +87,21 @@ class Newcomers:
     folder: Path
     numbers: Iterator[int] = field(default_factory=itertools.count)
 
-    def run(self, command: str, *, pods: bool = False, code: int = 0) -> str:
-        """Run a command, its remedy, and the command again; return its output. pods: whether it needs to create one."""
+    def run(self, command: str, *, pods: bool = False, code: int = 0, narrow_first: bool = False) -> str:
+        """Run a command, its remedy, and the command again; return its output. pods: whether it needs to create one.
+
+        narrow_first: it first suggests permissions without pods, which do not suffice for this job.
+        """
         account = f"user-{next(self.numbers)}"
         token = create_account(self.admin, self.namespace, account)
         words = [*shlex.split(command), "--kubeconfig", write_kubeconfig(self.plane, token, self.folder / account)]
         if "-n" not in words:
             words += ["-n", self.namespace]
         denied = self.fedjob(*words, where=False, code=3).stderr
+        if narrow_first:
+            assert "read every Secret" not in denied
+            grant(self.plane, denied, self.folder)
+            denied = self.fedjob(*words, where=False, code=3).stderr
         assert "--clusterrole=" not in denied or "-A" in words
         assert ("read every Secret" in denied) == pods, denied
         grant(self.plane, denied, self.folder)
@@ -163,7 +170,7 @@ def test_one_remedy_suffices_for_every_other_command(
     for command in ("get", "get -A", "get done", "get done -o json", "status done"):
         assert "done" in run(command)
     assert "listening" in run("logs done --server -f")
-    run("report done", pods=True)
+    run("report done", pods=True, narrow_first=True)
     run("download done --checkpoint", pods=True)
     run("track done --tensorboard events", pods=True)
     with registry(tmp_path / "registry") as host:
