@@ -20,6 +20,7 @@ from fedjob.cli.audit.views import is_of_job
 from .paging import read_search, select_page
 from .server import Visit
 from .site_source import AuditLogs, SiteSource
+from .wording import describe_entry
 
 _REUSE_PER_SECOND_OF_READING: Final = 20
 _ENTRIES_PER_WRITE: Final = 256
@@ -44,11 +45,10 @@ class AuditPage:
     _reusable_until: float = field(default=-math.inf, init=False)
 
     async def show(self, visit: Visit) -> web.Response:
-        """Show the newest entries, of all jobs or of one."""
+        """Show the newest entries, or those of one job, or those whose description contains the search."""
         audit = await self._read()
         search = read_search(visit.request.query)
-        job = search.rpartition("/")[2]
-        entries = [entry for entry in reversed(audit.entries) if not job or is_of_job(entry, job)]
+        entries = await asyncio.to_thread(_search, audit.entries, search)
         return visit.show("audit", audit=audit, page=select_page(entries, visit.request.query), search=search)
 
     async def download(self, visit: Visit) -> web.StreamResponse:
@@ -66,6 +66,15 @@ class AuditPage:
         audit = await asyncio.to_thread(_verify, await self.source.read_audit_logs())
         self._reusable_until = began + _REUSE_PER_SECOND_OF_READING * (time.monotonic() - began)
         return audit
+
+
+def _search(entries: Sequence[Entry], search: str) -> list[Entry]:
+    """Return the entries that match, the newest first."""
+    if not search:
+        return list(reversed(entries))
+    wanted = search.casefold()
+    job = search.rpartition("/")[2]
+    return [entry for entry in reversed(entries) if is_of_job(entry, job) or wanted in describe_entry(entry).casefold()]
 
 
 def _verify(read: AuditLogs) -> Audit:

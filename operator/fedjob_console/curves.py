@@ -20,6 +20,8 @@ from fedjob.report.value_plots import logged_charts, score_charts
 from fedjob.telemetry import stored_report
 from fedjob.telemetry.records import RoundRecord
 
+from .result_tables import ResultTable, list_result_tables
+
 _MOST_TABLE_ROUNDS = 10
 _MOST_TABLE_METRICS = 8
 
@@ -28,7 +30,7 @@ _MOST_TABLE_METRICS = 8
 class Curves:
     """pictures: as SVG. left_out: further charts. rounds, metrics: the newest global scores, for a table.
 
-    completed_rounds: that the records have.
+    completed_rounds: that the records have. tables: results that are not a series of scores.
     """
 
     extent: Extent
@@ -37,6 +39,7 @@ class Curves:
     left_out: int
     rounds: tuple[RoundRecord, ...]
     metrics: tuple[str, ...]
+    tables: tuple[ResultTable, ...]
 
 
 def draw_curves(report: JobReportSpec) -> Curves:
@@ -52,6 +55,7 @@ def draw_curves(report: JobReportSpec) -> Curves:
         left_out=len(charts) - len(shown),
         rounds=tuple(scored[-_MOST_TABLE_ROUNDS:]),
         metrics=tuple(outcome.metrics)[:_MOST_TABLE_METRICS],
+        tables=list_result_tables(outcome),
     )
 
 
@@ -82,4 +86,6 @@ def _choose_charts(outcome: Outcome, extent: Extent) -> list[Chart]:
         return [replace(chart, note="") for chart in score_charts(outcome)]
     histograms = [histogram(feature, feature.histogram) for feature in outcome.statistics if feature.histogram]
     charts = [*histograms, *score_charts(outcome), *epsilon_charts(outcome), *logged_charts(outcome)]
-    return charts or time_charts(outcome)[:1]
+    if charts or outcome.statistics or outcome.tables:
+        return charts
+    return time_charts(outcome)[:1]

@@ -24,10 +24,10 @@ from .mirror import Mirror
 from .paging import read_search, select_page
 from .problems import Problem, not_found
 from .server import Route, Visit
+from .wording import ENDED_STATES
 
 _NAME: Final = "[a-z0-9][a-z0-9-]{0,62}"
 _STUDY: Final = f"studies/{{namespace:{_NAME}}}/{{name:{_NAME}}}"
-_ENDED: Final = ("Complete", "Failed")
 
 _draw_curves = lru_cache(maxsize=32)(curves.draw_curves)  # an open page asks again every few seconds
 
@@ -46,7 +46,7 @@ def _create_row(raw: Raw) -> Row:
     job = job_view.summarize(raw)
     created = datetime.fromisoformat(raw["metadata"]["creationTimestamp"])
     words = f"{job.namespace}/{job.name} {job.study.title if job.study else ''}".casefold()
-    return Row(job, created, (job.state in _ENDED, -created.timestamp(), words), words)
+    return Row(job, created, (job.state in ENDED_STATES, -created.timestamp(), words), words)
 
 
 @dataclass

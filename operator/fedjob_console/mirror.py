@@ -11,14 +11,14 @@ from typing import Any, Final, Generic, TypeVar
 
 from fedjob.api.v1alpha1.names import Kind
 from fedjob.cli.cluster.client import Connection
-from fedjob.cli.cluster.errors import ApiFailure, StreamCut
+from fedjob.cli.cluster.errors import ApiFailure, StreamCut, Unreachable, unreachable
 
 log = logging.getLogger(__name__)
 
 _Item = TypeVar("_Item")
 _PAGE_SIZE: Final = "100"
-_WATCH_SECONDS: Final = 60  # also bounds how long a dead connection goes unnoticed
-_GRACE_SECONDS: Final = 15
+_WATCH_SECONDS: Final = 20  # also bounds how long a dead connection goes unnoticed
+_GRACE_SECONDS: Final = 10
 _PAUSE_SECONDS: Final = 0.5
 _RETRY_SECONDS: Final = 3.0
 
@@ -39,13 +39,13 @@ class Mirror(Generic[_Item]):
     async def read(self) -> Collection[_Item]:
         """Return the objects. The first call starts the watch. Raises ClusterError and ApiFailure while that fails."""
         if self._task is None:
-            self._task = asyncio.create_task(self._follow_for_ever())
+            self._task = asyncio.create_task(self._follow())
         await self._has_tried.wait()
         if self._error is not None:
             raise self._error.with_traceback(None)
         return self._items.values()
 
-    async def _follow_for_ever(self) -> None:
+    async def _follow(self) -> None:
         while True:
             try:
                 version: str | None = await self._list()
@@ -91,8 +91,10 @@ class Mirror(Generic[_Item]):
                     if event["type"] == "ERROR":  # the version has expired
                         return None
                     version = self._apply(event["type"], event["object"])
-        except (StreamCut, TimeoutError):
+        except StreamCut:
             return None
+        except TimeoutError:
+            raise Unreachable(unreachable(self.cluster.server, "timed out")) from None
         except ApiFailure as e:
             if e.status != 410:
                 raise

@@ -162,7 +162,8 @@ class ConsoleServer:
             if request.method == "GET" and _REFRESH_HEADER not in request.headers:
                 return await self.login.begin(request)
             advice = "Nothing was changed. Log in again, and repeat what you wanted to do."
-            raise Problem(401, "Your login has ended", advice, link=("Log in again", ""))
+            page = request.path.removeprefix(self.login.base)  # a form is sent to the path of its page
+            raise Problem(401, "Your login has ended", advice, link=("Log in again", "" if page == "logout" else page))
         connections.admitted(request, f"person {session.proof.subject}")
         if not session.requests.take():
             raise Problem(429, "Too many requests", "Close some of the console's tabs, and try again in a moment.")

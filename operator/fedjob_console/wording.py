@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final, Literal
 
@@ -29,6 +28,7 @@ class Standing:
 # ------------------------------------------------------------------------------------------------------- at a site
 
 _ASK_ADMINISTRATOR: Final = "An approval cannot change this. Ask the site's administrator if the job should run."
+_NOT_ALLOWED: Final = ("Not allowed", "The site's policy does not allow this job.")
 _BLOCKED: Final = {
     "SiteSuspended": ("Site suspended", "An administrator has suspended this site, so no job runs."),
     "DataNotFound": ("Data not found", "This site does not offer the data that the job asks for."),
@@ -47,6 +47,19 @@ OUTBOUND_LABELS: Final = {
     "Script log": "The program's printed output",
 }
 
+_TERMS: Final = {
+    "model update": "a list of numbers that the program has learned from the data",
+    "round": "one exchange with the hub",
+    "script": "the study's program",
+    "secure aggregation": "a method that hides a single site's results from the hub",
+}
+
+
+def explain_terms(texts: Iterable[str]) -> dict[str, str]:
+    """Return the meaning of each technical term that occurs in some texts."""
+    words = " ".join(texts).casefold()
+    return {term: meaning for term, meaning in _TERMS.items() if f" {term}" in f" {words}"}
+
 
 def describe_job_at_site(job: Summary) -> Standing:
     """Return where a job stands at a site."""
@@ -60,7 +73,7 @@ def describe_job_at_site(job: Summary) -> Standing:
     if state.reason == UNKNOWN:
         return Standing("Not checked yet", "warn", "The site has not yet compared this job with its policy.")
     if state.reason != ACCEPTED:
-        label, text = _BLOCKED.get(state.reason, ("Not allowed", "The site's policy does not allow this job."))
+        label, text = _BLOCKED.get(state.reason, _NOT_ALLOWED)
         return Standing(label, "bad", f"{text} {_ASK_ADMINISTRATOR}", state.message)
     return _describe_run(job)
 
@@ -82,6 +95,9 @@ def _describe_end(job: Summary) -> Standing:
         return Standing("Finished", "good", f"This site has done its part. {_describe_permission(job.state)}")
     if activity.outcome:
         return Standing("Failed", "bad", "The study's program has failed at this site.", activity.message)
+    if job.state.reason not in (ACCEPTED, NEEDS_APPROVAL, UNKNOWN):
+        label, text = _BLOCKED.get(job.state.reason, _NOT_ALLOWED)
+        return Standing(label, "soft", f"{text} The hub has ended the job.", job.state.message)
     return Standing("Ended", "soft", "The hub has ended the job. It needs no decision.")
 
 
@@ -111,12 +127,21 @@ def _describe_permission(state: State) -> str:
 
 # ------------------------------------------------------------------------------------------------------ at the hub
 
+ENDED_STATES: Final = ("Complete", "Failed")
 _STATES: Final[Mapping[str, tuple[str, Tone]]] = {
     "Complete": ("Complete", "good"),
     "Failed": ("Failed", "bad"),
     "Training": ("Training", "busy"),
     "Starting": ("Starting", "busy"),
     "Pending": ("Starting", "busy"),
+    "Assigning": ("Being asked", "busy"),
+    "Assigned": ("Being asked", "busy"),
+    "Restarting": ("Restarting", "warn"),
+    "Resuming": ("Resuming", "busy"),
+    "CopyingModel": ("Copying its starting model", "busy"),
+    "Declined": ("Skips this round", "soft"),
+    "Left": ("Disconnected", "soft"),
+    "Stopped": ("Stopped", "soft"),
     "Running": ("Running", "busy"),
     "Waiting": ("Waiting", "busy"),
     "Downloading": ("Receiving the model", "busy"),
@@ -130,6 +155,10 @@ _STATES: Final[Mapping[str, tuple[str, Tone]]] = {
     "Removed": ("Removed", "soft"),
     "NeedsApproval": ("Waiting for approval", "warn"),
     "WaitingForSite": ("Waiting for its turn", "warn"),
+    "WaitingForTurn": ("Waiting for its turn", "warn"),
+    "WaitingForQueue": ("Waiting for computers", "warn"),
+    "WaitingForUpload": ("Waiting for its starting model", "warn"),
+    "WaitingForJob": ("Waiting for another study", "warn"),
     "Denied": ("Denied", "bad"),
     "Refused": ("Refused", "bad"),
     "Lost": ("Connection lost", "bad"),
@@ -150,6 +179,14 @@ _SITE_MEANINGS: Final = {
     "RoundsMissed": "This site's results do not arrive in time, or are not accepted.",
     "SiteNotApproved": "The hub's administrator has excluded this site.",
     "JobEnded": "The study ended before this site had finished.",
+}
+_LAST_WAITS: Final = {
+    "NeedsApproval": "The study ended while it waited for an approval at this site.",
+    "Suspended": "The study ended while this site was waiting for it.",
+    "Pending": "The study ended while its program was starting at this site.",
+    "Restarting": "The study's program failed at this site, and the study ended before it ran again.",
+    "WaitingForQueue": "The study ended while this site's computers were busy with other work.",
+    "Unschedulable": "The study ended while this site had no free computer for it.",
 }
 _OTHER_TROUBLE: Final = "The study does not run at this site. Show the details to your data scientist."
 _TOO_FEW_SITES: Final = "Too few sites are ready to train. The list below says why for each site."
@@ -181,13 +218,14 @@ _OTHER_OBSTACLE: Final = "A technical problem at the hub holds the study up."
 
 def describe_state(word: str) -> Standing:
     """Return the state of a job at the hub, or of a site in it."""
-    spaced = re.sub("(?<=[a-z])(?=[A-Z])", " ", word).capitalize()
-    label, tone = _STATES.get(word, (spaced, "warn"))
+    label, tone = _STATES.get(word, ("Held up", "warn"))
     return Standing(label, tone)
 
 
-def describe_site(site: SiteView) -> Standing:
+def describe_site(site: SiteView, job_state: str) -> Standing:
     """Return what a site does in a job, and why if it does not train."""
+    if job_state in ENDED_STATES and site.reason in _LAST_WAITS:
+        return Standing("Ended", "soft", _LAST_WAITS[site.reason], site.why)
     state = describe_state(site.reason if site.reason in (NEEDS_APPROVAL, DENIED) else site.state)
     if site.reason in ("", "Succeeded"):
         return Standing(state.label, state.tone, detail=site.message)

@@ -18,7 +18,7 @@ from harness.patience import wait_until
 from harness.policies import TRAINER
 
 pytestmark = pytest.mark.security
-STUDY = {"title": "Heart failure", "purpose": "Predict readmission.\nWithin 30 days.", "ethicsReference": "EC 17/26"}
+STUDY = {"title": "Heart\nfailure\n", "purpose": "Predict readmission.\nWithin 30 days.", "ethicsReference": "EC 17/26"}
 MARKUP = "\"'><img src=x onerror=alert(1)></textarea></title><script>alert(1)</script>{{7*7}}\u202e\x1b"
 REVEALED = MARKUP.replace("\u202e\x1b", "<U+202E><U+001B>")
 
@@ -59,6 +59,7 @@ def test_an_approver_logs_in_reads_a_job_and_approves_exactly_it(site, visitor):
     job = site.assign("first", study=STUDY, trainer={**TRAINER, "files": files}, submitter="lead")
     inbox = visitor.get()
     assert "Heart failure" in inbox.text
+    assert "U+000A" not in inbox.text
     assert "Not connected" in inbox.text
     [link] = {each for each in inbox.list_links() if each.endswith("/first")}
     page = visitor.get(link)
@@ -187,7 +188,9 @@ def test_a_logout_ends_the_session_at_the_server(site, visitor):
     site.assign("left")
     page = visitor.get("inbox/left")
     assert "logged out" in visitor.submit(page.forms[0]).text
-    assert visitor.submit(page.find_form("Approved")).status == 401
+    ended = visitor.submit(page.find_form("Approved"))
+    assert ended.status == 401
+    assert page.url in ended.list_links()
 
 
 def test_markup_and_hidden_characters_in_every_field_of_the_hub_stay_visible_text(site, visitor):
@@ -228,6 +231,8 @@ def test_the_audit_page_reports_an_edited_entry_and_its_download_verifies(site, 
     page = wait_until(lambda: "no change in 30 entries" in (found := visitor.get("audit")).text and found, pause=0.2)
     assert ("Approved by person-29." in page.text, "person-4." in page.text) == (True, False)
     assert "Approved by person-4." in visitor.get("audit?page=2").text
+    found = visitor.get("audit", params={"search": "Person-17"}).text
+    assert ("Approved by person-17." in found, "person-18" in found) == (True, False)
     logs = Logs()
     logs.read("download", visitor.get("audit/download").response.text.splitlines(keepends=True), stored=True)
     assert [(found := verification.verify(logs)).problems, found.heads[0].seq] == [(), 30]

@@ -21,7 +21,7 @@ from .outbound import Outbound, describe_outbound
 from .settings import Setting, list_settings
 from .state import Activity, State, Submitter, decide_without_person, identify_submitter, read_activity, read_state
 from .stored import StoredJob, StoredPolicy
-from .study import Description
+from .study import Description, describe_study
 
 _PINNED_IMAGE: Final = re.compile("[^@]+@sha256:[0-9a-f]{64}")
 
@@ -178,7 +178,7 @@ def _summarize(job: StoredJob, policy: StoredPolicy, undecided: Decision, now: d
 
 
 def _describe_study(study: Study | None) -> Description | None:
-    return None if study is None else Description(study.title, study.purpose, study.ethics_reference)
+    return None if study is None else describe_study(study.title, study.purpose, study.ethics_reference)
 
 
 def _describe_code(trainer: AssignedTrainer) -> Code:

@@ -16,6 +16,7 @@ _LINE: Final = re.compile(r"[^\r\n]*(?:\r\n|\r|\n)|[^\r\n]+")
 _UNUSUAL: Final = re.compile(r"[^\t\x20-\x7e]")
 # Printable according to Python, yet without a glyph: variation selectors, which can encode data, and a blank.
 _WITHOUT_GLYPH: Final = re.compile("[\ufe00-\ufe0f\U000e0100-\U000e01ef\u2800]")
+_SOFT_HYPHEN: Final = "\u00ad"
 _EMOJI_SELECTOR: Final = "\ufe0f"
 _OF_SPELLING: Final = f"\u200c\u200d{_EMOJI_SELECTOR}"  # of Persian, the scripts of India, and emoji
 
@@ -36,7 +37,8 @@ def reveal(text: str) -> str:
 def reveal_prose(text: str) -> str:
     """Return a sentence as `reveal` does, but with what its spelling needs: it is read, not run.
 
-    Unusual blanks become spaces. A joiner or an emoji's selector stays if it follows a visible character beyond ASCII.
+    Unusual blanks become spaces. A joiner or an emoji's selector stays if it follows a visible character beyond ASCII,
+    and a soft hyphen if it follows a letter.
     """
     return _UNUSUAL.sub(_reveal_in_prose, text)
 
@@ -45,6 +47,8 @@ def _reveal_in_prose(found: re.Match[str]) -> str:
     character = found[0]
     if unicodedata.category(character) == "Zs":
         return " "
+    if character == _SOFT_HYPHEN and found.string[found.start() - 1 : found.start()].isalpha():
+        return character
     before = found.string[max(found.start() - 2, 0) : found.start()] if character in _OF_SPELLING else ""
     base = before.removesuffix(_EMOJI_SELECTOR)[-1:] if character != _EMOJI_SELECTOR else before[-1:]
     if base and not base.isascii() and not _is_hidden(base):

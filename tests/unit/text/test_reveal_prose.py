@@ -5,7 +5,9 @@ import pytest
 from fedjob.text.reveal import reveal_prose
 
 
-@pytest.mark.parametrize("text", ["پیش\u200cبینی", "👩\u200d⚕\ufe0f", "❤\ufe0f\u200d🩹", "ന്\u200d", "Größe, 心力衰竭"])
+@pytest.mark.parametrize(
+    "text", ["پیش\u200cبینی", "👩\u200d⚕\ufe0f", "❤\ufe0f\u200d🩹", "ന്\u200d", "Herz\xadinsuffizienz"]
+)
 def test_spelling_stays(text):
     assert reveal_prose(text) == text
 
@@ -14,6 +16,7 @@ def test_spelling_stays(text):
     ("text", "shown"),
     [
         ("30\xa0jours\u202f?", "30 jours ?"),
+        ("Größe, 心力衰竭 \xada\xad\xad", "Größe, 心力衰竭 <U+00AD>a\xad<U+00AD>"),
         ("ad\u200dmin", "ad<U+200D>min"),
         ("\u200cé\u200c\u200c", "<U+200C>é\u200c<U+200C>"),
         ("é\ufe0f\ufe0f\ufe00", "é\ufe0f<U+FE0F><U+FE00>"),

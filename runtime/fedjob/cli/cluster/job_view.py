@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from ...api.v1alpha1.reasons import DERIVED, JOB_CONDITIONS, SITE_JOB_CONDITIONS, SITE_REASONS, Condition
-from ...approvals.study import Description
+from ...approvals.study import Description, describe_study
 from ...telemetry import contribution, privacy
 from ...telemetry.records import Contribution, InitialModel, PrivacyStatus, from_json
 from ...text.formatting import warning_text
@@ -117,7 +117,7 @@ def summarize(job: Raw) -> Headline:
     return Headline(
         name=metadata.get("name", ""),
         namespace=metadata.get("namespace", ""),
-        study=Description(study["title"], study.get("purpose"), study.get("ethicsReference")) if study else None,
+        study=describe_study(study["title"], study.get("purpose"), study.get("ethicsReference")) if study else None,
         state=str(status.get("state") or "Pending"),
         completed_rounds=progress.get("completedRounds") or 0,
         total_rounds=progress.get("totalRounds") or job["spec"]["workflow"]["rounds"],

@@ -1,0 +1,70 @@
+"""The results of a study that are tables: federated statistics, and what a workflow has published.  PURE"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from fedjob.report import statistics
+from fedjob.report.summary import Outcome
+from fedjob.report.tables import cells
+from fedjob.telemetry import coverage
+from fedjob.telemetry.records import FeatureStatistics, Table
+from fedjob.text.formatting import count_text, metric_text, plural
+
+_MOST_ROWS: Final = 50
+
+
+@dataclass(frozen=True)
+class ResultTable:
+    """A table as text. row_names: empty if its rows have none."""
+
+    title: str
+    columns: Sequence[str]
+    row_names: Sequence[str]
+    rows: Sequence[Sequence[str]]
+    notes: Sequence[str]
+
+
+def list_result_tables(outcome: Outcome) -> tuple[ResultTable, ...]:
+    """Return the tables of a job, each with its first rows."""
+    tables = tuple(map(_tabulate_published, outcome.tables))
+    return (_tabulate_statistics(outcome.statistics), *tables) if outcome.statistics else tables
+
+
+def _tabulate_statistics(features: Sequence[FeatureStatistics]) -> ResultTable:
+    shown = features[:_MOST_ROWS]
+    return ResultTable(
+        title="Statistics of the sites together",
+        columns=("Values", "Mean", "Standard deviation"),
+        row_names=[statistics.title(feature) for feature in shown],
+        rows=[_write_moments(feature) for feature in shown],
+        notes=[*coverage.notes(shown), *_note_further_rows(len(features))],
+    )
+
+
+def _write_moments(feature: FeatureStatistics) -> tuple[str, str, str]:
+    moments = feature.overall
+    if moments is None:
+        return "unknown", "unknown", "unknown"
+    return count_text(moments.count), metric_text(moments.mean), metric_text(math.sqrt(moments.variance))
+
+
+def _tabulate_published(table: Table) -> ResultTable:
+    columns = cells(table, _MOST_ROWS)
+    notes = [table.note] if table.note else []
+    return ResultTable(
+        title=table.title,
+        columns=list(columns),
+        row_names=table.rows[:_MOST_ROWS],
+        rows=list(zip(*columns.values(), strict=True)),
+        notes=[*notes, *_note_further_rows(table.length)],
+    )
+
+
+def _note_further_rows(length: int) -> list[str]:
+    if length <= _MOST_ROWS:
+        return []
+    return [f"{plural(length - _MOST_ROWS, 'more row')} not shown here; see the full report."]
