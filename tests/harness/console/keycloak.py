@@ -6,6 +6,7 @@ import contextlib
 import json
 import os
 import shutil
+import signal
 import subprocess
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -101,11 +102,15 @@ def running(
     environment["JAVA_OPTS_APPEND"] = "-Xmx768m -XX:TieredStopAtLevel=1"
     keycloak = Keycloak(f"{url}/realms/{_REALM}", f"https://{addresses[1]}:{PORT}", folder / "ca.crt")
     log = folder / "keycloak.log"
-    with log.open("wb") as out, subprocess.Popen(command, env=environment, stdout=out, stderr=out) as process:
+    with (
+        log.open("wb") as out,
+        subprocess.Popen(command, env=environment, stdout=out, stderr=out, start_new_session=True) as process,
+    ):
         try:
             wait_until(lambda: process.poll() is not None or keycloak.is_ready(), 240, 1.0)
             assert process.poll() is None, log.read_text()
             yield keycloak
         finally:
-            process.kill()
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)  # kc.sh starts Java as its child
             shutil.rmtree(home, ignore_errors=True)

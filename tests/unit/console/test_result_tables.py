@@ -2,6 +2,7 @@
 
 from dataclasses import replace
 
+from fedjob.cli.cluster import job_view
 from fedjob.telemetry import stored_report
 from fedjob.telemetry.records import (
     HISTORY_FILE,
@@ -14,6 +15,7 @@ from fedjob.telemetry.records import (
     read_status,
 )
 from fedjob_console import curves
+from fedjob_console.rendering import render
 from harness.reports import record_round, write_run
 
 
@@ -47,3 +49,15 @@ def test_a_long_table_of_a_workflow_says_how_many_rows_are_missing(tmp_path):
     ).tables
     assert (table.columns, len(table.rows), table.rows[1]) == (["day", "at risk"], 50, ("1", "51"))
     assert table.notes[0].startswith("2 more rows")
+
+
+def test_the_page_of_an_ended_study_has_its_table_as_text_and_no_stale_advice(tmp_path):
+    drawn = draw(tmp_path / "run", tables=(Table("<b>", {"<i>": [0.25]}, rows=["<u>"], note="<s>"),))
+    site = {"name": "a", "state": "Stopped", "reason": "NeedsApproval", "message": "it waited"}
+    job = job_view.describe({"spec": {"workflow": {"rounds": 1}}, "status": {"state": "Complete", "sites": [site]}})
+    frame = {"base": "/", "path": "", "console_title": "", "tabs": [], "person": None, "is_refresh": False}
+    page = render("study", {**frame, "job": job, "curves": drawn, "failure": None})
+    assert all(f"&lt;{tag}&gt;" in page for tag in "bius")
+    assert "0.2500" in page
+    assert "ended while it waited for an approval" in page
+    assert "Remind" not in page
