@@ -690,7 +690,7 @@ CONDITIONS = [
 ]  # fmt: skip
 
 
-@every_kind
+@pytest.mark.parametrize("resource", [each for each in RESOURCES if each.status], ids=lambda each: each.kind.name)
 def test_status_is_applied_whole_and_apart_from_spec(admin: Kube, namespace: str, resource: Resource) -> None:
     """The status subresource accepts every field of the status, and status and spec do not affect each other."""
     kind, document = resource.kind, sample(resource.kind.name)
@@ -768,6 +768,7 @@ COLUMNS = {
     "FederatedJob": {"STATE": "Training", "ROUND": "4", "OF": "10", "SITES": "2/2", "RESTARTS": "2", "ETA": "61",
                      "DEGRADED": "False", "FAILURE": ""},
     "FederatedSite": {"TYPE": "Local", "APPROVED": "true", "ORGANISATION": "Hospital A"},
+    "JobReport": {"EXTENT": "Complete"},
     "SiteJob": {"JOB": "digits", "FROM": "team-a", "ACCEPTED": "True", "RUNNING": "True", "FINISHED": "NotFinished",
                 "RESTARTS": "0", "SITE": "hospital-a", "WHY": "why"},
     "SitePolicy": {"SUSPENDED": "false", "RULES": "trial-42"},
@@ -780,10 +781,11 @@ def test_kubectl_get_tells_how_things_stand(
 ) -> None:
     kind, document = resource.kind, sample(resource.kind.name)
     make(admin, namespace, document)
-    status = {**STATUS[kind.name], "conditions": CONDITIONS}
+    status = {**STATUS.get(kind.name, {}), "conditions": CONDITIONS}
     if kind == FEDERATED_JOB:
         status["progress"] = {"completedRounds": 4, "totalRounds": 10, "etaSeconds": 61}
-    admin.patch(kind, namespace, document["metadata"]["name"], {"status": status}, "/status")
+    if resource.status:
+        admin.patch(kind, namespace, document["metadata"]["name"], {"status": status}, "/status")
     row = columns(plane.kubectl("get", resource.short, "-n", namespace, "-o", "wide"))
     assert {name: row[name] for name in COLUMNS[kind.name]} == COLUMNS[kind.name]
     assert row["NAME"] == document["metadata"]["name"]
