@@ -76,6 +76,7 @@ spec:
                     - NormClipping
                     - Statistics
                     - BoostedTrees
+                    - Regression
                     - Custom
                     default: FedAvg
                   rounds:
@@ -437,6 +438,81 @@ spec:
                           minimum: 0
                           exclusiveMinimum: true
                         x-kubernetes-list-type: atomic
+                      family:
+                        description: 'Regression: Linear: least squares. Logistic: an outcome of 0 or 1, with odds ratios. Poisson: a count, with
+                          rate ratios.'
+                        type: string
+                        enum:
+                        - Linear
+                        - Logistic
+                        - Poisson
+                      outcome:
+                        description: 'Regression: Name of the column to explain. Allowed: a column name on one line.'
+                        type: string
+                        minLength: 1
+                        maxLength: 128
+                        pattern: ^[^\x00\t\n\r]+$
+                      predictors:
+                        description: 'Regression: Columns that explain it, besides an intercept.'
+                        type: array
+                        minItems: 1
+                        maxItems: 128
+                        items:
+                          description: 'Regression: A column that explains the outcome.'
+                          type: object
+                          required:
+                          - name
+                          properties:
+                            name:
+                              description: 'Regression: Name of the column in the table that the script passes to fit_regression. Allowed: a column
+                                name on one line.'
+                              type: string
+                              minLength: 1
+                              maxLength: 128
+                              pattern: ^[^\x00\t\n\r]+$
+                            categories:
+                              description: 'Regression: All values of a categorical column, such as ["never", "former", "current"] or ["1", "2"].
+                                The first is the reference. Default: the column is a number.'
+                              type: array
+                              minItems: 2
+                              maxItems: 64
+                              items:
+                                type: string
+                                minLength: 1
+                                maxLength: 128
+                                pattern: ^[^\x00\t\n\r]+$
+                              x-kubernetes-list-type: atomic
+                        x-kubernetes-list-type: atomic
+                      exposure:
+                        description: 'Regression: For Poisson: the column with each row''s time at risk, such as person-years. Its logarithm is
+                          the offset. Default: none. Allowed: a column name on one line.'
+                        type: string
+                        minLength: 1
+                        maxLength: 128
+                        pattern: ^[^\x00\t\n\r]+$
+                      siteEffects:
+                        description: 'Regression: Whether each site gets a fixed effect. The server then learns each site''s number of rows and
+                          column totals, even with secure aggregation.'
+                        type: boolean
+                      confidence:
+                        description: 'Regression: Level of the confidence intervals.'
+                        type: number
+                        minimum: 0.5
+                        maximum: 1
+                        exclusiveMaximum: true
+                      maxIterations:
+                        description: 'Regression: Most steps of Newton''s method.'
+                        type: integer
+                        format: int64
+                        minimum: 2
+                        maximum: 200
+                      minCategoryRows:
+                        description: 'Regression: A site declines if a category, or the rarer value of a binary column, has fewer rows but not
+                          0.'
+                        type: integer
+                        format: int64
+                        minimum: 3
+                        maximum: 1000000
                   file:
                     description: 'Custom: Python file of the workflow, among the files of the trainer. Allowed: a relative path of letters, digits,
                       ''_'', ''-'', ''.'' and ''/'', without ''..''.'
@@ -452,8 +528,8 @@ spec:
                 x-kubernetes-validations:
                 - rule: self.rounds > 0 || self.type in ['CrossSiteEvaluation', 'PeerCrossSiteEvaluation']
                   message: 'spec.workflow.rounds: must be at least 1 unless type is CrossSiteEvaluation or PeerCrossSiteEvaluation'
-                - rule: (has(self.options)) || !(self.type in ['Statistics'])
-                  message: 'options: must be set if type is Statistics'
+                - rule: (has(self.options)) || !(self.type in ['Statistics', 'Regression'])
+                  message: 'options: must be set if type is Statistics or Regression'
                 - rule: '!(has(self.file)) || self.type in [''Custom'']'
                   message: 'file: must not be set unless type is Custom'
                 - rule: (has(self.file)) || !(self.type in ['Custom'])
@@ -557,6 +633,28 @@ spec:
                   message: 'options.minSplitLoss: must not be set unless type is BoostedTrees'
                 - rule: '!(has(self.options) && has(self.options.classWeights)) || self.type in [''BoostedTrees'']'
                   message: 'options.classWeights: must not be set unless type is BoostedTrees'
+                - rule: '!(has(self.options) && has(self.options.family)) || self.type in [''Regression'']'
+                  message: 'options.family: must not be set unless type is Regression'
+                - rule: (has(self.options) && has(self.options.family)) || !(self.type in ['Regression'])
+                  message: 'options.family: must be set if type is Regression'
+                - rule: '!(has(self.options) && has(self.options.outcome)) || self.type in [''Regression'']'
+                  message: 'options.outcome: must not be set unless type is Regression'
+                - rule: (has(self.options) && has(self.options.outcome)) || !(self.type in ['Regression'])
+                  message: 'options.outcome: must be set if type is Regression'
+                - rule: '!(has(self.options) && has(self.options.predictors)) || self.type in [''Regression'']'
+                  message: 'options.predictors: must not be set unless type is Regression'
+                - rule: (has(self.options) && has(self.options.predictors)) || !(self.type in ['Regression'])
+                  message: 'options.predictors: must be set if type is Regression'
+                - rule: '!(has(self.options) && has(self.options.exposure)) || self.type in [''Regression'']'
+                  message: 'options.exposure: must not be set unless type is Regression'
+                - rule: '!(has(self.options) && has(self.options.siteEffects)) || self.type in [''Regression'']'
+                  message: 'options.siteEffects: must not be set unless type is Regression'
+                - rule: '!(has(self.options) && has(self.options.confidence)) || self.type in [''Regression'']'
+                  message: 'options.confidence: must not be set unless type is Regression'
+                - rule: '!(has(self.options) && has(self.options.maxIterations)) || self.type in [''Regression'']'
+                  message: 'options.maxIterations: must not be set unless type is Regression'
+                - rule: '!(has(self.options) && has(self.options.minCategoryRows)) || self.type in [''Regression'']'
+                  message: 'options.minCategoryRows: must not be set unless type is Regression'
               trainer:
                 description: The training script and its environment at every site.
                 type: object
@@ -1561,7 +1659,7 @@ spec:
                     - Withhold
                   secureAggregation:
                     description: 'Masks: sites mask their updates, so that the server learns only their weighted mean. For FedAvg, FedProx, FedAvgM,
-                      FedOpt, BoostedTrees, with 3 to 32 sites a round. Updates are differences.'
+                      FedOpt, BoostedTrees, Regression, with 3 to 32 sites a round. Updates are differences.'
                     type: string
                     enum:
                     - None
@@ -1748,14 +1846,15 @@ spec:
                 Split, PeerCrossSiteEvaluation, Custom, or any with secure aggregation'
             - rule: 'self.?privacy.?metrics.orValue(self.?privacy.?differential.hasValue() ? ''Withhold'' : ''Send'') == ''Send'' || !has(self.workflow.stopWhen)
                 && !(has(self.model) && has(self.model.best)) && !(self.workflow.type in [''CrossSiteEvaluation'', ''PeerCrossSiteEvaluation'',
-                ''Statistics''])'
+                ''Statistics'', ''Regression''])'
               message: 'privacy.metrics: must be Send with workflow.stopWhen, model.best and the workflows CrossSiteEvaluation, PeerCrossSiteEvaluation,
-                Statistics, which need the metrics of the sites'
+                Statistics, Regression, which need the metrics of the sites'
             - rule: self.?privacy.?secureAggregation.orValue('') == 'Masks' || !self.?privacy.?colludingSites.hasValue()
               message: 'privacy.colludingSites: must not be set unless secureAggregation is Masks'
             - rule: '!(self.?privacy.?secureAggregation.orValue('''') == ''Masks'') || self.workflow.type in [''FedAvg'', ''FedProx'', ''FedAvgM'',
-                ''FedOpt'', ''BoostedTrees'']'
-              message: 'privacy.secureAggregation: must be None unless the workflow needs only a sum: FedAvg, FedProx, FedAvgM, FedOpt, BoostedTrees'
+                ''FedOpt'', ''BoostedTrees'', ''Regression'']'
+              message: 'privacy.secureAggregation: must be None unless the workflow needs only a sum: FedAvg, FedProx, FedAvgM, FedOpt, BoostedTrees,
+                Regression'
             - rule: '!(self.?privacy.?secureAggregation.orValue('''') == ''Masks'') || !self.workflow.?options.?drift.orValue(false)'
               message: 'privacy.secureAggregation: must be None with workflow.options.drift, which reads single updates'
             - rule: '!(self.?privacy.?secureAggregation.orValue('''') == ''Masks'') || (self.workflow.clientsPerRound == 0 ? size(self.sites)
@@ -1808,6 +1907,12 @@ spec:
             - rule: '!(self.workflow.type == ''BoostedTrees'') || !(self.?privacy.?secureAggregation.orValue('''') == ''Masks'') || self.workflow.?quorum.orValue(size(self.sites))
                 == size(self.sites)'
               message: 'workflow.quorum: must be the number of sites for BoostedTrees with secure aggregation'
+            - rule: self.workflow.type != 'Regression' || self.workflow.clientsPerRound == 0 && self.workflow.close == 'Deadline' && !has(self.workflow.maxExamples)
+                && !has(self.workflow.stopWhen)
+              message: 'workflow: clientsPerRound, close, maxExamples and stopWhen must not be set for Regression'
+            - rule: self.workflow.type != 'Regression' || !(self.?privacy.?secureAggregation.orValue('') == 'Masks') || self.workflow.?quorum.orValue(size(self.sites))
+                == size(self.sites)
+              message: 'workflow.quorum: must be the number of sites for Regression with secure aggregation'
           status:
             description: Observed state. Written by fedjob.
             type: object
@@ -2811,26 +2916,31 @@ spec:
             && [self.spec.?workflow.?options.?maxDepth.orValue(6)] == [oldSelf.spec.?workflow.?options.?maxDepth.orValue(6)] && [self.spec.?workflow.?options.?regLambda.orValue(1.0)]
             == [oldSelf.spec.?workflow.?options.?regLambda.orValue(1.0)] && [self.spec.?workflow.?options.?minChildWeight.orValue(1.0)] == [oldSelf.spec.?workflow.?options.?minChildWeight.orValue(1.0)]
             && [self.spec.?workflow.?options.?minSplitLoss.orValue(0.0)] == [oldSelf.spec.?workflow.?options.?minSplitLoss.orValue(0.0)] && [self.spec.?workflow.?options.?classWeights.orValue([])]
-            == [oldSelf.spec.?workflow.?options.?classWeights.orValue([])] && [self.spec.?workflow.?file] == [oldSelf.spec.?workflow.?file] &&
-            [self.spec.?workflow.?customOptions.optMap(v, dyn(v)).orValue({})] == [oldSelf.spec.?workflow.?customOptions.optMap(v, dyn(v)).orValue({})]
-            && [self.spec.?privacy.?peerEncryption.orValue(''Preferred'')] == [oldSelf.spec.?privacy.?peerEncryption.orValue(''Preferred'')] &&
-            [self.spec.?privacy.?metrics] == [oldSelf.spec.?privacy.?metrics] && [self.spec.?privacy.?secureAggregation.orValue(''None'')] ==
-            [oldSelf.spec.?privacy.?secureAggregation.orValue(''None'')] && [self.spec.?privacy.?colludingSites] == [oldSelf.spec.?privacy.?colludingSites]
-            && [self.spec.?privacy.?differential.?unit] == [oldSelf.spec.?privacy.?differential.?unit] && [self.spec.?privacy.?differential.?epsilon]
-            == [oldSelf.spec.?privacy.?differential.?epsilon] && [self.spec.?privacy.?differential.?delta.orValue(1e-05)] == [oldSelf.spec.?privacy.?differential.?delta.orValue(1e-05)]
-            && [self.spec.?privacy.?differential.?clip.orValue(1.0)] == [oldSelf.spec.?privacy.?differential.?clip.orValue(1.0)] && [self.spec.?privacy.?differential.?batchSize]
-            == [oldSelf.spec.?privacy.?differential.?batchSize] && [self.spec.?privacy.?differential.?stepsPerRound] == [oldSelf.spec.?privacy.?differential.?stepsPerRound]
-            && [self.spec.?privacy.?differential.?calibration.?epsilon] == [oldSelf.spec.?privacy.?differential.?calibration.?epsilon] && [self.spec.?privacy.?differential.?calibration.?rounds]
-            == [oldSelf.spec.?privacy.?differential.?calibration.?rounds] && [self.spec.?study.?title] == [oldSelf.spec.?study.?title] && [self.spec.?study.?purpose]
-            == [oldSelf.spec.?study.?purpose] && [self.spec.?study.?ethicsReference] == [oldSelf.spec.?study.?ethicsReference] && [self.spec.?trainer.?image]
-            == [oldSelf.spec.?trainer.?image] && [self.spec.?trainer.?files.orValue({})] == [oldSelf.spec.?trainer.?files.orValue({})] && [self.spec.?trainer.?command.orValue([''python'',
-            ''train.py''])] == [oldSelf.spec.?trainer.?command.orValue([''python'', ''train.py''])] && [self.spec.?trainer.?env.orValue([])] ==
-            [oldSelf.spec.?trainer.?env.orValue([])] && [self.spec.?trainer.?gpuType] == [oldSelf.spec.?trainer.?gpuType] && [self.spec.?trainer.?processesPerNode.orValue(1)]
-            == [oldSelf.spec.?trainer.?processesPerNode.orValue(1)] && [self.spec.?trainer.?nodes.orValue(1)] == [oldSelf.spec.?trainer.?nodes.orValue(1)]
-            && [self.spec.?trainer.?sharedMemory] == [oldSelf.spec.?trainer.?sharedMemory] && [self.spec.?server.?summation.orValue(''Parallel'')]
-            == [oldSelf.spec.?server.?summation.orValue(''Parallel'')] && [self.spec.?server.?exposure.?type.orValue(''ClusterIP'')] == [oldSelf.spec.?server.?exposure.?type.orValue(''ClusterIP'')]
-            && [self.spec.?server.?exposure.?annotations.orValue({})] == [oldSelf.spec.?server.?exposure.?annotations.orValue({})] && (!(has(oldSelf.status)
-            && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions) && oldSelf.status.conditions.exists(c,
+            == [oldSelf.spec.?workflow.?options.?classWeights.orValue([])] && [self.spec.?workflow.?options.?family] == [oldSelf.spec.?workflow.?options.?family]
+            && [self.spec.?workflow.?options.?outcome] == [oldSelf.spec.?workflow.?options.?outcome] && [self.spec.?workflow.?options.?predictors]
+            == [oldSelf.spec.?workflow.?options.?predictors] && [self.spec.?workflow.?options.?exposure] == [oldSelf.spec.?workflow.?options.?exposure]
+            && [self.spec.?workflow.?options.?siteEffects.orValue(false)] == [oldSelf.spec.?workflow.?options.?siteEffects.orValue(false)] &&
+            [self.spec.?workflow.?options.?confidence.orValue(0.95)] == [oldSelf.spec.?workflow.?options.?confidence.orValue(0.95)] && [self.spec.?workflow.?options.?maxIterations.orValue(50)]
+            == [oldSelf.spec.?workflow.?options.?maxIterations.orValue(50)] && [self.spec.?workflow.?options.?minCategoryRows.orValue(3)] == [oldSelf.spec.?workflow.?options.?minCategoryRows.orValue(3)]
+            && [self.spec.?workflow.?file] == [oldSelf.spec.?workflow.?file] && [self.spec.?workflow.?customOptions.optMap(v, dyn(v)).orValue({})]
+            == [oldSelf.spec.?workflow.?customOptions.optMap(v, dyn(v)).orValue({})] && [self.spec.?privacy.?peerEncryption.orValue(''Preferred'')]
+            == [oldSelf.spec.?privacy.?peerEncryption.orValue(''Preferred'')] && [self.spec.?privacy.?metrics] == [oldSelf.spec.?privacy.?metrics]
+            && [self.spec.?privacy.?secureAggregation.orValue(''None'')] == [oldSelf.spec.?privacy.?secureAggregation.orValue(''None'')] && [self.spec.?privacy.?colludingSites]
+            == [oldSelf.spec.?privacy.?colludingSites] && [self.spec.?privacy.?differential.?unit] == [oldSelf.spec.?privacy.?differential.?unit]
+            && [self.spec.?privacy.?differential.?epsilon] == [oldSelf.spec.?privacy.?differential.?epsilon] && [self.spec.?privacy.?differential.?delta.orValue(1e-05)]
+            == [oldSelf.spec.?privacy.?differential.?delta.orValue(1e-05)] && [self.spec.?privacy.?differential.?clip.orValue(1.0)] == [oldSelf.spec.?privacy.?differential.?clip.orValue(1.0)]
+            && [self.spec.?privacy.?differential.?batchSize] == [oldSelf.spec.?privacy.?differential.?batchSize] && [self.spec.?privacy.?differential.?stepsPerRound]
+            == [oldSelf.spec.?privacy.?differential.?stepsPerRound] && [self.spec.?privacy.?differential.?calibration.?epsilon] == [oldSelf.spec.?privacy.?differential.?calibration.?epsilon]
+            && [self.spec.?privacy.?differential.?calibration.?rounds] == [oldSelf.spec.?privacy.?differential.?calibration.?rounds] && [self.spec.?study.?title]
+            == [oldSelf.spec.?study.?title] && [self.spec.?study.?purpose] == [oldSelf.spec.?study.?purpose] && [self.spec.?study.?ethicsReference]
+            == [oldSelf.spec.?study.?ethicsReference] && [self.spec.?trainer.?image] == [oldSelf.spec.?trainer.?image] && [self.spec.?trainer.?files.orValue({})]
+            == [oldSelf.spec.?trainer.?files.orValue({})] && [self.spec.?trainer.?command.orValue([''python'', ''train.py''])] == [oldSelf.spec.?trainer.?command.orValue([''python'',
+            ''train.py''])] && [self.spec.?trainer.?env.orValue([])] == [oldSelf.spec.?trainer.?env.orValue([])] && [self.spec.?trainer.?gpuType]
+            == [oldSelf.spec.?trainer.?gpuType] && [self.spec.?trainer.?processesPerNode.orValue(1)] == [oldSelf.spec.?trainer.?processesPerNode.orValue(1)]
+            && [self.spec.?trainer.?nodes.orValue(1)] == [oldSelf.spec.?trainer.?nodes.orValue(1)] && [self.spec.?trainer.?sharedMemory] == [oldSelf.spec.?trainer.?sharedMemory]
+            && [self.spec.?server.?summation.orValue(''Parallel'')] == [oldSelf.spec.?server.?summation.orValue(''Parallel'')] && [self.spec.?server.?exposure.?type.orValue(''ClusterIP'')]
+            == [oldSelf.spec.?server.?exposure.?type.orValue(''ClusterIP'')] && [self.spec.?server.?exposure.?annotations.orValue({})] == [oldSelf.spec.?server.?exposure.?annotations.orValue({})]
+            && (!(has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions) && oldSelf.status.conditions.exists(c,
             c.type == ''Failed'' && c.status == ''True'' || c.type == ''Admitted'' && c.reason in [''Suspended'', ''Resuming'']))) && oldSelf.status.?state.orValue('''')
             in [''QuotaExceeded'', ''LimitRange'', ''PodSecurity'', ''WebhookDenied'', ''PodRefused'', ''Forbidden'', ''Unschedulable'', ''NodesTainted'',
             ''NodesUnsuitable''] || [self.spec.?trainer.?resources.?limits.orValue({})] == [oldSelf.spec.?trainer.?resources.?limits.orValue({})]

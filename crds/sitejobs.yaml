@@ -192,6 +192,7 @@ spec:
                     - NormClipping
                     - Statistics
                     - BoostedTrees
+                    - Regression
                     - Custom
                     default: FedAvg
                   rounds:
@@ -553,6 +554,81 @@ spec:
                           minimum: 0
                           exclusiveMinimum: true
                         x-kubernetes-list-type: atomic
+                      family:
+                        description: 'Regression: Linear: least squares. Logistic: an outcome of 0 or 1, with odds ratios. Poisson: a count, with
+                          rate ratios.'
+                        type: string
+                        enum:
+                        - Linear
+                        - Logistic
+                        - Poisson
+                      outcome:
+                        description: 'Regression: Name of the column to explain. Allowed: a column name on one line.'
+                        type: string
+                        minLength: 1
+                        maxLength: 128
+                        pattern: ^[^\x00\t\n\r]+$
+                      predictors:
+                        description: 'Regression: Columns that explain it, besides an intercept.'
+                        type: array
+                        minItems: 1
+                        maxItems: 128
+                        items:
+                          description: 'Regression: A column that explains the outcome.'
+                          type: object
+                          required:
+                          - name
+                          properties:
+                            name:
+                              description: 'Regression: Name of the column in the table that the script passes to fit_regression. Allowed: a column
+                                name on one line.'
+                              type: string
+                              minLength: 1
+                              maxLength: 128
+                              pattern: ^[^\x00\t\n\r]+$
+                            categories:
+                              description: 'Regression: All values of a categorical column, such as ["never", "former", "current"] or ["1", "2"].
+                                The first is the reference. Default: the column is a number.'
+                              type: array
+                              minItems: 2
+                              maxItems: 64
+                              items:
+                                type: string
+                                minLength: 1
+                                maxLength: 128
+                                pattern: ^[^\x00\t\n\r]+$
+                              x-kubernetes-list-type: atomic
+                        x-kubernetes-list-type: atomic
+                      exposure:
+                        description: 'Regression: For Poisson: the column with each row''s time at risk, such as person-years. Its logarithm is
+                          the offset. Default: none. Allowed: a column name on one line.'
+                        type: string
+                        minLength: 1
+                        maxLength: 128
+                        pattern: ^[^\x00\t\n\r]+$
+                      siteEffects:
+                        description: 'Regression: Whether each site gets a fixed effect. The server then learns each site''s number of rows and
+                          column totals, even with secure aggregation.'
+                        type: boolean
+                      confidence:
+                        description: 'Regression: Level of the confidence intervals.'
+                        type: number
+                        minimum: 0.5
+                        maximum: 1
+                        exclusiveMaximum: true
+                      maxIterations:
+                        description: 'Regression: Most steps of Newton''s method.'
+                        type: integer
+                        format: int64
+                        minimum: 2
+                        maximum: 200
+                      minCategoryRows:
+                        description: 'Regression: A site declines if a category, or the rarer value of a binary column, has fewer rows but not
+                          0.'
+                        type: integer
+                        format: int64
+                        minimum: 3
+                        maximum: 1000000
                   file:
                     description: 'Custom: Python file of the workflow, among the files of the trainer. Allowed: a relative path of letters, digits,
                       ''_'', ''-'', ''.'' and ''/'', without ''..''.'
@@ -568,8 +644,8 @@ spec:
                 x-kubernetes-validations:
                 - rule: self.rounds > 0 || self.type in ['CrossSiteEvaluation', 'PeerCrossSiteEvaluation']
                   message: 'spec.workflow.rounds: must be at least 1 unless type is CrossSiteEvaluation or PeerCrossSiteEvaluation'
-                - rule: (has(self.options)) || !(self.type in ['Statistics'])
-                  message: 'options: must be set if type is Statistics'
+                - rule: (has(self.options)) || !(self.type in ['Statistics', 'Regression'])
+                  message: 'options: must be set if type is Statistics or Regression'
                 - rule: '!(has(self.file)) || self.type in [''Custom'']'
                   message: 'file: must not be set unless type is Custom'
                 - rule: (has(self.file)) || !(self.type in ['Custom'])
@@ -673,6 +749,28 @@ spec:
                   message: 'options.minSplitLoss: must not be set unless type is BoostedTrees'
                 - rule: '!(has(self.options) && has(self.options.classWeights)) || self.type in [''BoostedTrees'']'
                   message: 'options.classWeights: must not be set unless type is BoostedTrees'
+                - rule: '!(has(self.options) && has(self.options.family)) || self.type in [''Regression'']'
+                  message: 'options.family: must not be set unless type is Regression'
+                - rule: (has(self.options) && has(self.options.family)) || !(self.type in ['Regression'])
+                  message: 'options.family: must be set if type is Regression'
+                - rule: '!(has(self.options) && has(self.options.outcome)) || self.type in [''Regression'']'
+                  message: 'options.outcome: must not be set unless type is Regression'
+                - rule: (has(self.options) && has(self.options.outcome)) || !(self.type in ['Regression'])
+                  message: 'options.outcome: must be set if type is Regression'
+                - rule: '!(has(self.options) && has(self.options.predictors)) || self.type in [''Regression'']'
+                  message: 'options.predictors: must not be set unless type is Regression'
+                - rule: (has(self.options) && has(self.options.predictors)) || !(self.type in ['Regression'])
+                  message: 'options.predictors: must be set if type is Regression'
+                - rule: '!(has(self.options) && has(self.options.exposure)) || self.type in [''Regression'']'
+                  message: 'options.exposure: must not be set unless type is Regression'
+                - rule: '!(has(self.options) && has(self.options.siteEffects)) || self.type in [''Regression'']'
+                  message: 'options.siteEffects: must not be set unless type is Regression'
+                - rule: '!(has(self.options) && has(self.options.confidence)) || self.type in [''Regression'']'
+                  message: 'options.confidence: must not be set unless type is Regression'
+                - rule: '!(has(self.options) && has(self.options.maxIterations)) || self.type in [''Regression'']'
+                  message: 'options.maxIterations: must not be set unless type is Regression'
+                - rule: '!(has(self.options) && has(self.options.minCategoryRows)) || self.type in [''Regression'']'
+                  message: 'options.minCategoryRows: must not be set unless type is Regression'
               exchange:
                 description: Tensors that the site and the server exchange, and their format.
                 type: object
@@ -777,7 +875,7 @@ spec:
                     - Withhold
                   secureAggregation:
                     description: 'Masks: sites mask their updates, so that the server learns only their weighted mean. For FedAvg, FedProx, FedAvgM,
-                      FedOpt, BoostedTrees, with 3 to 32 sites a round. Updates are differences.'
+                      FedOpt, BoostedTrees, Regression, with 3 to 32 sites a round. Updates are differences.'
                     type: string
                     enum:
                     - None

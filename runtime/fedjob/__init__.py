@@ -29,6 +29,7 @@ from .client import (
     Client,
     Receipt,
     add_scores,
+    fit_regression,
     get_config,
     get_job_id,
     get_site_name,
@@ -89,6 +90,8 @@ __all__ = [
     "__version__",
     "add_scores",
     "compare",
+    "fit_regression",
+    "fold",
     "get_config",
     "get_job_id",
     "get_site_name",
@@ -127,6 +130,7 @@ def partition(
     alpha: float | None = None,
     classes: int | None = None,
     bins: int | Sequence[float] | None = None,
+    groups: Any = None,
     min_rows: int = 1,
     site: int | str | None = None,
     sites: int | Sequence[str] | None = None,
@@ -144,12 +148,14 @@ def partition(
     classes: for "label", the number of classes at each site; a site has fewer if the classes lack the rows.
     bins: for a continuous target, the number of quantile bins that serve as classes, or the edges between bins, such
     as [2, 5, 10]. Quantiles differ between a training and a test set; edges do not.
+    groups: an ID for each row, such as that of its patient. The rows of a group stay at one site. Shares and `min_rows`
+    then count groups, and the class of a group is its most frequent label.
     min_rows: a site with fewer rows gets the rest from larger sites, of its own classes if they can spare them.
     site: a name, or a position from 0 among the sorted names. sites: their names, or their number.
     seed: of the split. These three default to the job's; outside a job, pass `site` and `sites`, and the seed is 0.
     Raises TypeError or ValueError for invalid arguments, missing labels, or too few rows for the sites.
     """
-    from . import partitioning
+    from . import folds, partitioning
     from .client import site_config
 
     if job := site_config() if site is None or sites is None or seed is None else None:
@@ -165,7 +171,27 @@ def partition(
         )
     index, count = partitioning.position(site, sites)
     options = {"alpha": alpha, "classes": classes, "bins": bins}
-    return partitioning.split(labels, method, count, 0 if seed is None else seed, min_rows, **options)[index]
+    seed = 0 if seed is None else seed
+    if groups is None:
+        return partitioning.split(labels, method, count, seed, min_rows, **options)[index]
+    names = folds.name_ids(groups, "partition(): groups")
+    return partitioning.split_groups(labels, names, method, count, seed, min_rows, **options)[index]
+
+
+def fold(ids: Any, k: int, *, seed: int = 0) -> "NDArray[np.int64]":
+    """Return the fold of each row for k-fold cross-validation: int64, from 0 to k - 1. It works outside a job, too.
+
+    The fold follows from a hash of the ID. So all rows of one person are in one fold, at every site and in every
+    release, and adding rows moves no others. The folds are of about equal size, and are not stratified.
+    ids: a list, array or column with the ID of each row's person. 17, 17.0 and "17" are the same ID; "017" is another.
+    seed: gives other folds, for repeated cross-validation. The job's seed does not change them.
+    Raises TypeError or ValueError for invalid arguments, and for a row without an ID.
+
+        held_out = fedjob.fold(table["patient_id"], 5) == int(os.environ["FOLD"])
+    """
+    from .folds import assign_folds
+
+    return assign_folds(ids, k, seed)
 
 
 def read_table(

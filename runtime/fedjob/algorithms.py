@@ -11,6 +11,8 @@ from .api import Custom
 from .api.v1alpha1.workflows import traits_of
 from .boosted_trees import tasks as boosting_tasks
 from .boosted_trees.server import algorithm as boosted_trees
+from .regression import tasks as regression_tasks
+from .regression.server import algorithm as regression
 from .workflows import (
     centered_clipping,
     cross_site,
@@ -73,6 +75,13 @@ WORKFLOWS: dict[str, AnyAlgorithm] = {
         boosted_trees.server,
         boosting_tasks.TASK_KINDS,
         masked=partial(boosted_trees.server, masked=True),
+    ),
+    "Regression": Algorithm(
+        regression.State,
+        regression.start,
+        regression.server,
+        regression_tasks.TASK_KINDS,
+        masked=partial(regression.server, masked=True),
     ),
 }
 

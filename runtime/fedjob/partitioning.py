@@ -75,6 +75,30 @@ def split(labels: Any, method: str, sites: int, seed: int, min_rows: int, **opti
     return [rng.permutation(part) for part in _parts(rows, classes[rows], counts)]
 
 
+def split_groups(
+    labels: Any, groups: Sequence[str], method: str, sites: int, seed: int, min_rows: int, **options: Any
+) -> list[Rows]:
+    """Return the rows of each site as `split` does, but deal whole groups. groups: the name of each row's."""
+    _check_options(method, options)
+    if len(groups) != _count(labels):
+        raise ValueError(f"partition(): groups has {len(groups)} IDs, expected one for each of {_count(labels)} rows")
+    members: dict[str, list[int]] = {name: [] for name in sorted(set(groups))}
+    for row, name in enumerate(groups):
+        members[name].append(row)
+    rows_of_groups = list(members.values())
+    if len(members) < sites * _whole("min_rows", min_rows, 1):
+        what = f"{len(members)} groups are too few for {sites} sites with at least {min_rows} each"
+        raise ValueError(f"partition(): {what}; use fewer sites or more data")
+
+    group_labels: Any = len(members)
+    if method in ("dirichlet", "label"):
+        names, classes = _classes(labels, method, options["bins"])
+        group_labels = [names[np.bincount(classes[rows]).argmax()] for rows in rows_of_groups]
+    dealt = split(group_labels, method, sites, seed, min_rows, **{**options, "bins": None})
+    rng = np.random.RandomState(np.random.MT19937(seed))
+    return [rng.permutation(np.array([row for at in own for row in rows_of_groups[at]], np.int64)) for own in dealt]
+
+
 # ------------------------------------------------------------------------------------------------------ dealing
 
 

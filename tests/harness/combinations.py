@@ -10,6 +10,7 @@ NEEDED = {
     "Custom": {"file": "flow.py"},
     "Krum": {"quorum": 5},
     "Split": {"options": {"top": "e"}},
+    "Regression": {"rounds": 1, "options": {"family": "Linear", "outcome": "y", "predictors": [{"name": "x"}]}},
     "Statistics": {"rounds": 1, "options": {"features": [{"name": "age"}]}},
 }
 SETTINGS = {

@@ -342,6 +342,20 @@ _BOOSTED_TREES: Final = tuple(
         ),
     )
 )
+_REGRESSION: Final = tuple(
+    Rule(f"self.workflow.type != 'Regression' || {expression}", message)
+    for expression, message in (
+        (
+            "self.workflow.clientsPerRound == 0 && self.workflow.close == 'Deadline' && !has(self.workflow.maxExamples)"
+            " && !has(self.workflow.stopWhen)",
+            "workflow: clientsPerRound, close, maxExamples and stopWhen must not be set for Regression",
+        ),
+        (
+            f"!({_MASKS}) || self.workflow.?quorum.orValue(size(self.sites)) == size(self.sites)",
+            "workflow.quorum: must be the number of sites for Regression with secure aggregation",
+        ),
+    )
+)
 _WAS_TREES: Final = _TREES.replace("self.", "oldSelf.spec.")
 _TREE_CHANGES: Final = (  # as `fedjob.jobfile.changes` refuses them
     _only_if(
@@ -456,6 +470,7 @@ JOB: Final[Mapping[str, tuple[Rule, ...]]] = {
         ),
         *_PRIVACY,
         *_BOOSTED_TREES,
+        *_REGRESSION,
     ),
     "spec.privacy.differential": _DIFFERENTIAL,
     **_below("spec", _WORKFLOW),

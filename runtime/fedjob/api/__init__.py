@@ -59,6 +59,7 @@ from fedjob.api.v1alpha1.workflows.gossip import Gossip
 from fedjob.api.v1alpha1.workflows.krum import Krum
 from fedjob.api.v1alpha1.workflows.median import Median
 from fedjob.api.v1alpha1.workflows.norm_clipping import NormClipping
+from fedjob.api.v1alpha1.workflows.regression import Regression
 from fedjob.api.v1alpha1.workflows.rfa import RFA
 from fedjob.api.v1alpha1.workflows.scaffold import Scaffold
 from fedjob.api.v1alpha1.workflows.split import Split
@@ -112,6 +113,7 @@ __all__ = [
     "PolicySpec",
     "PolicyStatus",
     "Privacy",
+    "Regression",
     "Resources",
     "Scaffold",
     "Scheduling",

@@ -12,6 +12,7 @@ from ..api import PolicySpec, SiteJobSpec
 from ..api.v1alpha1.privacy import collusion
 from ..api.v1alpha1.traits import Sends
 from ..api.v1alpha1.workflows.peer import PeerWorkflow
+from ..api.v1alpha1.workflows.regression import Regression
 from ..api.v1alpha1.workflows.statistics import Statistics
 from ..config import restrictions
 from ..policy import script_log
@@ -25,6 +26,7 @@ _RESULTS: Final = {
     Sends.ACTIVATIONS: "activations, gradients and usually the labels of every batch, and model updates",
     Sends.STATISTICS: "statistics of the data",
     Sends.HISTOGRAMS: "histograms of every column, with counts of rows and sums of labels and gradients",
+    Sends.CROSS_PRODUCTS: "the number of rows, and sums of the columns and of their products",
     Sends.USER_DEFINED: "whatever the job's own workflow code asks for",
 }
 _BESIDE_RESULTS: Final = {
@@ -46,7 +48,7 @@ class Outbound:
     """What leaves the site. A field is None if it depends on a policy that is unknown.
 
     fewest_sites: behind anything that another site receives, if the server is honest.
-    columns: the names of those that a statistics job summarizes.
+    columns: the names of those that a statistics job summarizes, or that a regression reads.
     statements: the other facts and the type of the results, as sentences.
     """
 
@@ -64,7 +66,6 @@ def describe_outbound(spec: SiteJobSpec, policy: PolicySpec | None) -> Outbound:
     """Return what leaves the site if a job runs. policy: None if it is unknown."""
     sends_metrics, sends_error_messages, sends_script_log = _find_side_channels(spec, policy)
     fewest = fewest_sites(spec.workflow, len(set(spec.sites)), spec.privacy).sites
-    features = spec.workflow.options.features if isinstance(spec.workflow, Statistics) else ()
     texts = {
         "Results": _describe_results(spec),
         "Server": _describe_server(spec, policy),
@@ -83,9 +84,15 @@ def describe_outbound(spec: SiteJobSpec, policy: PolicySpec | None) -> Outbound:
         sends_metrics=sends_metrics,
         sends_error_messages=sends_error_messages,
         sends_script_log=sends_script_log,
-        columns=tuple(feature.name for feature in features),
+        columns=_list_columns(spec),
         statements=tuple(Statement(subject, text) for subject, text in texts.items() if text),
     )
+
+
+def _list_columns(spec: SiteJobSpec) -> tuple[str, ...]:
+    if isinstance(spec.workflow, Statistics):
+        return tuple(feature.name for feature in spec.workflow.options.features)
+    return spec.workflow.options.columns if isinstance(spec.workflow, Regression) else ()
 
 
 def _find_side_channels(spec: SiteJobSpec, policy: PolicySpec | None) -> tuple[bool | None, bool | None, bool | None]:
@@ -120,6 +127,9 @@ def _describe_results(spec: SiteJobSpec) -> str:
         figures = "counts, means and variances" if workflow.rounds == 1 else "counts, means, variances and histograms"
         columns = plural(len(options.features), "column")
         return f"{figures} of {columns}; each figure covers at least {options.min_count} values"
+    if isinstance(workflow, Regression):
+        iterations = f"up to {workflow.options.max_iterations} iterations"
+        return f"in each of {iterations} of a regression, {_RESULTS[Sends.CROSS_PRODUCTS]}"
     sends = workflow.traits.sites_send
     when = "in one round" if workflow.rounds == 1 else f"in each of {workflow.rounds:,} rounds"
     return f"{when}, {_RESULTS[sends]}{_BESIDE_RESULTS.get(sends, '')}"
@@ -137,8 +147,10 @@ def _describe_server(spec: SiteJobSpec, policy: PolicySpec | None) -> str:
     bounds = collusion(spec.privacy, workflow, sites)
     summed = f"all {sites}" if workflow.traits.masks_own_sums else f"at least {bounds.least_sites}"
     colluders = f"more than {plural(bounds.colluding_sites, 'site')}" if bounds.colluding_sites else "another site"
-    masked = "histograms" if workflow.traits.sites_send is Sends.HISTOGRAMS else "updates"
+    masked = workflow.traits.sites_send.value if workflow.traits.masks_own_sums else "updates"
     text = f"reads {masked} only as sums over {summed} sites (secure aggregation), unless it colludes with {colluders}"
+    if isinstance(workflow, Regression) and workflow.options.site_effects:
+        text += "; the effects of the sites still reveal this site's number of rows and column totals"
     if policy is not None and not policy.peers.keys:
         text += "; the hub vouches for the other sites' keys, as none are pinned"
     return text

@@ -11,6 +11,7 @@ _CALLS = {
     Sends.ACTIVATIONS: "received.cut",
     Sends.STATISTICS: "fedjob.send_statistics",
     Sends.HISTOGRAMS: "fedjob.train_trees",
+    Sends.CROSS_PRODUCTS: "fedjob.fit_regression",
 }
 
 

@@ -279,7 +279,8 @@ def report(
         typer.Option(
             "--output",
             "-o",
-            help="File to write. Default: RUN/report.html, JOB.html, or comparison.html beside the run folders.",
+            help="File to write. Default: RUN/report.html, JOB.html, or comparison.html beside the run folders. "
+            "FILE.csv gets the tables of one run, such as a regression's coefficients.",
             show_default=False,
         ),
     ] = None,

@@ -58,6 +58,8 @@ def report(given: Sequence[str], output: Path | None, cluster: Cluster) -> None:
     runs = [*folders, *jobs]
     if not runs:
         refuse(f"no run folder among the {len(given)} paths; try: fedjob report {_RUNS}/*")
+    if len(runs) > 1 and output is not None and output.suffix.lower() == ".csv":
+        refuse(f"{output}: a CSV file takes the tables of one run; name one run, or write a .html file")
     if len(runs) > 1:
         comparison = _compare(folders, jobs, cluster)
         _write_comparison(comparison, output or _default_comparison_path(folders))

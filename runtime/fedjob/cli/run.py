@@ -18,6 +18,7 @@ from ..local.run import Run
 from ..report.page import build
 from ..report.results import results
 from ..report.summary import read_outcome
+from ..report.table_csv import TABLES_FILE
 from ..telemetry import logs, privacy
 from ..telemetry.records import BEST_FILE, STATISTICS_FILE, STATUS_FILE, read_status, to_json
 from ..text.formatting import plural
@@ -79,6 +80,10 @@ def _conclude(this: Run, folder: Path, code: int, output: Output, again: str) ->
     page = None
     try:
         page = build(folder)
+        if read_outcome(folder).tables:
+            build(folder, folder / TABLES_FILE)
+        else:
+            (folder / TABLES_FILE).unlink(missing_ok=True)  # of an earlier attempt
     except (OSError, ValueError) as e:
         this.unwritten = this.unwritten or f"report.html: {getattr(e, 'strerror', None) or e}"
     try:
@@ -111,9 +116,9 @@ def _print_table(folder: Path, page: Path | None, *, complete: bool) -> None:
             console().print(final_table(folder))
             if saving := saving_text(folder):
                 say(f"traffic {saving}")
-        for label, path in (("model", folder / "model.safetensors"), ("result", folder / STATISTICS_FILE)):
-            if path.exists():
-                say(f"{label:8}{path}")
+        for label, name in (("model", "model.safetensors"), ("result", STATISTICS_FILE), ("tables", TABLES_FILE)):
+            if (folder / name).exists():
+                say(f"{label:8}{folder / name}")
         with contextlib.suppress(ValueError):
             if (status := read_status(folder / STATUS_FILE)) and status.best:
                 say(f"best    {folder / BEST_FILE} ({status.best.text})")

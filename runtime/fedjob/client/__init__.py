@@ -225,6 +225,23 @@ def train_trees(
     return take_part(joined(), features, labels, weights, validation)
 
 
+def fit_regression(table: Any) -> None:
+    """Take part in a job whose workflow is `Regression`, until it is complete. It joins the job if necessary.
+
+    table: with the columns that `spec.workflow.options` names: a table of pandas, polars or pyarrow, or a dict of
+    columns. Rows that lack one of their values are left out.
+
+    If the table is unusable, or so small that its sums could disclose its rows, the site declines with this reason,
+    and raises ValueError once the job is complete. Raises LocalProtocolError in a job of another workflow, and whatever
+    `is_running` raises.
+
+        fedjob.fit_regression(fedjob.read_table("patients.csv", ["died", "age"], text=["smoking"]))
+    """
+    from ..regression.site.participant import take_part
+
+    take_part(joined(), table)
+
+
 def skip(reason: str) -> Receipt:
     """Decline the current task, with a reason. The job continues without this site until the next round.
 

@@ -57,6 +57,25 @@ def plain_numbers(column: Any, what: str) -> Block:
     return np.where(np.isnan(values), np.nan, values)  # with one pattern of bits
 
 
+def plain_values(column: Any, what: str) -> list[str | float | None]:
+    """Return a column's texts as they are, its numbers as floats, and None where missing. Raises ValueError."""
+    try:
+        return [_plain_value(item) for item in _array(column).tolist()]
+    except _Unusable as e:
+        raise ValueError(f"{what} {e}") from None
+    except (TypeError, ValueError, ArithmeticError, RuntimeError):
+        raise ValueError(f"{what} has values that are neither text nor numbers") from None
+
+
+def _plain_value(item: Any) -> str | float | None:
+    if isinstance(item, str):
+        return item if item.strip() else None
+    number, unit = _number(item)
+    if unit != NUMBER:
+        raise _Unusable("has dates or durations; convert them to text or numbers, in the same way at every site")
+    return None if np.isnan(number) else float(number)
+
+
 def _checked(column: Callable[[], Any], what: str) -> tuple[Block, str]:
     found = None
     try:

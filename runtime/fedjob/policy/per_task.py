@@ -12,6 +12,7 @@ _NEEDS = {
     Sends.ACTIVATIONS: "a connection in every batch",
     Sends.STATISTICS: "fedjob.send_statistics to stay connected",
     Sends.HISTOGRAMS: "fedjob.train_trees to stay connected",
+    Sends.CROSS_PRODUCTS: "fedjob.fit_regression to stay connected",
     Sends.USER_DEFINED: "its own code to run beside the script",
 }
 

@@ -15,6 +15,7 @@ from fedjob.report.privacy_plots import epsilon_charts
 from fedjob.report.site_differences import grid
 from fedjob.report.statistics import histogram, statistics_charts
 from fedjob.report.summary import Outcome, SiteOutcome, read_outcome, short_message
+from fedjob.report.table_csv import write_csv
 from fedjob.report.tables import cells
 from fedjob.report.time_plots import saving_charts, time_charts, traffic_charts
 from fedjob.report.value_plots import logged_charts, score_charts
@@ -47,9 +48,15 @@ class Tile:
 def build(run_folder: Path, target: Path | None = None) -> Path:
     """Write the report of a run, complete or not, and return its path. target: default: `report.html` in the folder.
 
-    Replaces the file atomically. Raises OSError, and ValueError, naming the file, if a file of the run is corrupt.
+    A target with the suffix .csv gets only the run's tables. Replaces the file atomically.
+    Raises OSError, and ValueError, naming the file, if a file of the run is corrupt or there are no such tables.
     """
-    return write(target or run_folder / REPORT_FILE, render(read_outcome(run_folder), _job_file(run_folder)))
+    outcome = read_outcome(run_folder)
+    if target is None or target.suffix.lower() != ".csv":
+        return write(target or run_folder / REPORT_FILE, render(outcome, _job_file(run_folder)))
+    if not outcome.tables:
+        raise ValueError(f"{target}: the run has no table, such as that of a regression; write a .html file instead")
+    return write(target, write_csv(outcome.tables))
 
 
 def render(outcome: Outcome, job_file: str = "") -> str:

@@ -20,6 +20,8 @@ def refusal(workflow: Mapping[str, Any]) -> str:
         return f"the workflow {name} trains no neural network; call fedjob.train_trees"
     if sent is Sends.STATISTICS:
         return f"the workflow {name} trains no model; call fedjob.send_statistics"
+    if sent is Sends.CROSS_PRODUCTS:
+        return f"the workflow {name} trains no neural network; call fedjob.fit_regression"
     if sent is Sends.ACTIVATIONS:
         return f"the workflow {name} exchanges activations in each step; write the training loop with fedjob.split"
     rule = algorithm.local_rule(workflow["options"]) if algorithm.local_rule else None

@@ -165,6 +165,8 @@ SITE_NOISE = {"unit": "Site", "epsilon": 3}
 MASKED = {**WITHHOLDING, "sites": [{"name": name} for name in "abcde"], "privacy": {"secureAggregation": "Masks"}}
 NOISED = {**WITHHOLDING, "model": {"initial": {"object": "a:b"}}, "privacy": {"differential": SITE_NOISE}}
 TREES = {**MASKED, "workflow": {"type": "BoostedTrees", "rounds": 1}}
+LINEAR = {"family": "Linear", "outcome": "y", "predictors": [{"name": "x"}]}
+REGRESSION = {**MASKED, "workflow": {"type": "Regression", "rounds": 1, "options": LINEAR}}
 JOB_RULES += [
     ("spec", changed(spec, path, value), why) for spec, path, value, why in (
         (WITHHOLDING, "privacy/colludingSites", 1, "colludingSites: must not be set unless"),
@@ -192,6 +194,8 @@ JOB_RULES += [
         (TREES, "model", {"exchange": {"dtype": "BF16"}}, "initial and exchange must not be set"),
         (TREES, "workflow/stopWhen", {"metric": "loss", "value": 0.1}, "must be Minimize for a loss"),
         (TREES, "workflow/quorum", 4, "must be the number of sites for BoostedTrees"),
+        (REGRESSION, "workflow/maxExamples", 5, "stopWhen must not be set for Regression"),
+        (REGRESSION, "workflow/quorum", 4, "must be the number of sites for Regression"),
     )
 ]  # fmt: skip
 JOB_BOUNDS = [
@@ -380,6 +384,7 @@ def in_state(admin: Kube, namespace: str, name: str, spec: Any, **status: Any) -
 )
 def test_absent_and_default_values_are_equal(admin: Kube, namespace: str, status: Any) -> None:
     needs = {"Statistics": {"rounds": 1, "options": {"features": [{"name": "age"}]}}, "Custom": {"file": "train.py"}}
+    needs["Regression"] = {"rounds": 1, "options": {"family": "Linear", "outcome": "y", "predictors": [{"name": "x"}]}}
     for kind in (find(WORKFLOW) or {})[VARIANTS]:
         workflow = {
             "type": kind,

@@ -164,7 +164,7 @@ def test_a_folder_has_one_bridge(folder, tmp_path):
 def test_workflows_that_need_more_than_a_folder_are_refused():
     assert {name for name in WORKFLOWS if workflow_need(name)} == {
         *("FedProx", "SCAFFOLD", "FedNova", "FedDyn", "Ditto", "Split", "Statistics", "BoostedTrees"),
-        *("CrossSiteEvaluation", "PeerCrossSiteEvaluation"),
+        *("CrossSiteEvaluation", "PeerCrossSiteEvaluation", "Regression"),
     }
 
 

@@ -14,6 +14,7 @@ pytestmark = pytest.mark.security
 
 TYPES = [each.model_fields["type"].default for each in get_args(get_args(AnyWorkflow)[0])]
 NEEDED: dict[str, Any] = {"Statistics": {"options": {"features": [{"name": "age"}]}}, "Custom": {"file": "own.py"}}
+NEEDED["Regression"] = {"rounds": 1, "options": {"family": "Linear", "outcome": "y", "predictors": [{"name": "x"}]}}
 PIN = "sha256:" + "0" * 64
 
 
@@ -78,6 +79,7 @@ def test_only_means_of_all_updates_pass_min_sites(section: str) -> None:
         "FedDyn",
         "Ditto",
         "FedBuff",
+        "Regression",
         "Swarm",
     }
     assert refused({section: {"exchange": {"minSites": 2}}}) == set(TYPES) - means
@@ -130,7 +132,7 @@ def test_required_encryption_and_withheld_metrics_refuse_what_cannot_keep_them(s
     encrypted, silent = ({section: {"exchange": e}} for e in ({"peerEncryption": "Required"}, {"metrics": "Withhold"}))
     assert refused(encrypted) == {"Cyclic", "CrossSiteEvaluation"}
     assert against(encrypted, {"type": "Cyclic"}).endswith(f"use PeerCyclic ({section}.exchange.peerEncryption)")
-    assert refused(silent) == {name for name in TYPES if "CrossSite" in name} | {"Statistics"}
+    assert refused(silent) == {name for name in TYPES if "CrossSite" in name} | {"Statistics", "Regression"}
     assert against(silent, {"stopWhen": {"metric": "loss", "value": 1}}).startswith("workflow.stopWhen")
 
 

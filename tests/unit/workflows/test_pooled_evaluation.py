@@ -72,7 +72,9 @@ def warned(result):
 
 
 QUICK = ("FedAvg", "FedBuff", "Cyclic", "Swarm")
-OTHERS = sorted(WORKFLOWS.keys() - {*QUICK, "Statistics", "BoostedTrees", "Split", "Ditto", "Krum"})  # need other jobs
+OTHERS = sorted(
+    WORKFLOWS.keys() - {*QUICK, "Statistics", "BoostedTrees", "Regression", "Split", "Ditto", "Krum"}
+)  # need other jobs
 
 
 @pytest.mark.parametrize("name", [*QUICK, *(pytest.param(name, marks=pytest.mark.nightly) for name in OTHERS)])

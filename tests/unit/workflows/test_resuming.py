@@ -14,7 +14,9 @@ from fedjob.workflows.decentralized import holding
 from harness.quadratics import START, workflow
 
 
-@pytest.mark.parametrize("name", sorted(WORKFLOWS.keys() - {"Statistics", "BoostedTrees"}))  # no option evaluate
+@pytest.mark.parametrize(
+    "name", sorted(WORKFLOWS.keys() - {"Statistics", "BoostedTrees", "Regression"})
+)  # no option evaluate
 def test_nothing_is_left_to_do_after_the_final_evaluation(name: str) -> None:
     module = WORKFLOWS[name]
     state = replace(module.start(in_memory(START)), round=3)

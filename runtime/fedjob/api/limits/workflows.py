@@ -55,3 +55,12 @@ HISTOGRAM_BYTES: Final = Limit(
     "The server holds those of two levels in memory",
     "The job fails before its first tree (`TooLarge`)",
 )
+
+REGRESSION_PARAMETERS: Final = Limit(
+    "Regression",
+    "Coefficients, with those of categories and of sites",
+    256,
+    "coefficients",
+    "The answer of a site has a sum for each pair of them",
+    "The job is invalid",
+)

@@ -503,8 +503,21 @@ JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
                 "Check how the script maps the labels to 0 and 1, then submit the job again.",
             ),
             "DataChanged": Reason(
-                "The rows of a site changed during a BoostedTrees job, repeatedly or under secure aggregation.",
+                "The rows of a site changed during a Regression job, or during a BoostedTrees job repeatedly or under "
+                "secure aggregation.",
                 "Give the script the same rows in every process (seed its split), then submit the job again.",
+            ),
+            "Collinearity": Reason(
+                "A term of a Regression job is constant, or a linear combination of others; the message names them.",
+                "Drop one of these predictors, or a category that no row has, then submit the job again.",
+            ),
+            "Separation": Reason(
+                "Some terms of a Regression job predict the outcome perfectly, so their estimates are infinite.",
+                "Drop a predictor that the message names, or merge its categories, then submit the job again.",
+            ),
+            "NotConverged": Reason(
+                "A Regression job has not converged within its iterations.",
+                "Raise spec.workflow.options.maxIterations, or correct extreme values, then submit the job again.",
             ),
             "ChangeRefused": Reason(
                 "The job was changed in a way that its state does not allow; the message names the field.",

@@ -53,6 +53,8 @@ class Sends(Enum):
     """Summaries of columns. The script calls `fedjob.send_statistics`."""
     HISTOGRAMS = "histograms"
     """Histograms of gradients. The script calls `fedjob.train_trees`."""
+    CROSS_PRODUCTS = "sums of products of columns"
+    """The sums of a regression. The script calls `fedjob.fit_regression`."""
     USER_DEFINED = "whatever its code asks for"
     """Anything: the workflow is the user's own code, which runs at the server and at the sites."""
     UNKNOWN = "data that this release does not know"
@@ -185,7 +187,7 @@ class Traits:
     @property
     def needs_metrics(self) -> bool:
         """Whether the result of the job is what the sites measure."""
-        return self.sites_send in (Sends.OWN_MODELS, Sends.STATISTICS)
+        return self.sites_send in (Sends.OWN_MODELS, Sends.STATISTICS, Sends.CROSS_PRODUCTS)
 
     @property
     def sites_exchange_messages(self) -> bool:

@@ -12,6 +12,7 @@ from ...algorithms import WORKFLOWS
 from ...api.v1alpha1.workflows import traits_of
 from ...boosted_trees import tasks as boosting_tasks
 from ...model.task_kinds import EVALUATE, FOR_SCRIPTS, OFFER, SUBMIT, SUMMARIZE, TRAIN, TaskKind
+from ...regression import tasks as regression_tasks
 from ...secure_aggregation.tasks import MASK, OPEN, SCORES
 from ...secure_aggregation.tasks import task_kinds as masked_kinds
 from ...workflows import fedavg
@@ -49,6 +50,7 @@ _OF_KIND = {
     SUBMIT.name: Purpose.LOCAL_MODEL,
     SUMMARIZE.name: Purpose.STATISTICS,
     **dict.fromkeys(boosting_tasks.TASK_KINDS, Purpose.HISTOGRAMS),
+    **dict.fromkeys(regression_tasks.TASK_KINDS, Purpose.STATISTICS),
     MASK.name: Purpose.MASKED_UPDATE,
     OPEN.name: Purpose.SHARES,
     SCORES.name: Purpose.MASKED_SCORES,

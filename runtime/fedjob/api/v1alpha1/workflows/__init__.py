@@ -28,6 +28,7 @@ from .gossip import Gossip
 from .krum import Krum
 from .median import Median
 from .norm_clipping import NormClipping
+from .regression import Regression
 from .rfa import RFA
 from .scaffold import Scaffold
 from .split import Split
@@ -60,6 +61,7 @@ AnyWorkflow = Annotated[
     | NormClipping
     | Statistics
     | BoostedTrees
+    | Regression
     | Custom,
     BY_TYPE,
 ]  # fmt: skip

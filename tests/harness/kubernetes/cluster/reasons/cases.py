@@ -72,6 +72,10 @@ NOT_HERE: Final = {
         Told("FederatedJob", "Failed", reason): "it needs boosted trees: tests/e2e/nodes/test_boosted_trees.py"
         for reason in ("ColumnsDiffer", "OneClass", "DataChanged")
     },
+    **{
+        Told("FederatedJob", "Failed", reason): "it needs a regression: tests/unit/regression/test_failures.py"
+        for reason in ("Collinearity", "Separation", "NotConverged")
+    },
     **{Told("FederatedJob", "Tracking", reason): _TRACKER for reason in JOB_CONDITIONS["Tracking"].reasons},
     server("ConfigMissing"): "no variable of a server's pod comes from a Secret or ConfigMap",
     server("VolumeNotFound"): "the operator makes the claim, and reports its loss as VolumeReady",
