@@ -26,6 +26,8 @@ def resume(run: JobRun) -> State | None:
     progress = run.progress
     # A round that was recorded but not yet saved when the process died runs again.
     history = [record for record in read_history(run.config.run / HISTORY_FILE) if record.round < state.round]
+    # First, or a status that is written meanwhile would show the recalled rounds as new ones.
+    progress.recalled_rounds = min(sum(record.kind == "Train" for record in history), run.spec.workflow.rounds)
     progress.recall(history)
     planned_rounds = plan_rounds(run.spec.workflow, run).workflow.rounds
     if progress.trained_rounds < min(state.round, planned_rounds):
@@ -36,7 +38,6 @@ def resume(run: JobRun) -> State | None:
         _sync_now(run)
     run.coordinator.resume_from(state.round)
     run.coordinator.restore_contributions(history)
-    progress.recalled_rounds = min(progress.trained_rounds, run.spec.workflow.rounds)
     progress.completed_rounds = progress.recalled_rounds
     return cast(State, state)
 
