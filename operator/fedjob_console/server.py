@@ -189,7 +189,7 @@ class ConsoleServer:
                 session.proof = proof
 
     async def _read_form(self, request: web.Request, session: Session) -> dict[str, str]:
-        """Return the fields of a form that has come from one of this session's pages."""
+        """Return the fields of a form that has come from a page of the same login."""
         form: dict[str, str] = {}
         with contextlib.suppress(web.HTTPRequestEntityTooLarge, web.RequestPayloadError, ValueError, TimeoutError):
             async with asyncio.timeout(limits.HTTP_START.value):

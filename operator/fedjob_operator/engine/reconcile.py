@@ -167,13 +167,7 @@ class Reconciler:
         raw = seen.raw
         if plan.new_status is not None:
             await self._replace_status(raw, plan.new_status)
-        try:
-            if plan.status is not None and not await self._write_status(key, raw, plan.status):
-                raise Outdated
-        except ApiError:
-            if plan.must_delete:
-                await gather_all(*(self._delete(key, target) for target in plan.delete))
-            raise
+        await self._report(key, raw, plan)
         known = {(child.kind, child.name) for child in seen.children}
         refused: dict[str, str] = {}
         unchanged = ""
@@ -198,12 +192,28 @@ class Reconciler:
         self._note(key, refused)
         for create in plan.create:
             await self._create(key, raw, create)
-        await gather_all(*(self._delete(key, target) for target in plan.delete))
+        await self._delete_all(key, plan)
         if plan.charge is not None and isinstance(seen, ObservedSite):
             await self.ledgers.charge(seen, plan.charge)
         if plan.record is not None:
             await self._write_record(key, plan.record)
         return unchanged
+
+    async def _report(self, key: Key, raw: Raw, plan: Plan) -> None:
+        """Write a plan's status. Raises Outdated; or ApiError, after the deletions that must not wait for it."""
+        if plan.status is None:
+            return
+        try:
+            is_current = await self._write_status(key, raw, plan.status)
+        except ApiError:
+            if plan.must_delete:
+                await self._delete_all(key, plan)
+            raise
+        if not is_current:
+            raise Outdated
+
+    async def _delete_all(self, key: Key, plan: Plan) -> None:
+        await gather_all(*(self._delete(key, target) for target in plan.delete))
 
     async def _replace_status(self, raw: Raw, status: Manifest) -> None:
         """Replace the status of the version that was decided for. Raises Outdated if the object has changed."""
