@@ -1,4 +1,4 @@
-# For pods: see docs/guides/data-scientist/own-image.md.
+# For pods: see docs/guides/data-scientist/custom-image.md.
 apiVersion: fedjob.dev/v1alpha1
 kind: FederatedJob
 metadata: {name: llm-cluster}

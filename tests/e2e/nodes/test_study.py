@@ -27,7 +27,7 @@ from harness.kubernetes.kube import until
 
 from .conftest import NAME
 
-GUIDE = "guides/data-scientist/long-study.md"
+GUIDE = "guides/data-scientist/resume-jobs.md"
 MIB = int(os.environ.get("STUDY_MIB", 2100))  # of the model, in one tensor; the default needs 35 GB of disk
 ROUNDS, FAILS_IN = 3, 2  # counted from 1
 SECONDS = 900

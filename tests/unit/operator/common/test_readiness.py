@@ -1,4 +1,4 @@
-"""Tools that wait for a job (kubectl, kstatus, Argo CD) behave in every phase as docs/guides/data-scientist/waiting.md says."""
+"""Tools that wait for a job (kubectl, kstatus, Argo CD) behave in every phase as docs/guides/data-scientist/gitops.md says."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from fedjob.api.v1alpha1.reasons import JOB_CONDITIONS, SITE_JOB_CONDITIONS
 from fedjob_operator import names
 
 ROOT = Path(__file__).parents[4]
-PAGE = ROOT / "docs" / "guides/data-scientist/waiting.md"
+PAGE = ROOT / "docs" / "guides/data-scientist/gitops.md"
 CHECK = ROOT / "charts" / "fedjob" / "files" / "argocd-cm.yaml"
 COMPLETE = json.dumps({"reason": "RoundsCompleted", "message": ""})
 ALONE = {"workflow": {"type": "FedAvg", "rounds": 3, "quorum": 1}}
