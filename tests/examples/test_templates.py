@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 
 from fedjob.cli.new.create import create
-from harness.templates import assert_learned, run
+from harness.templates import assert_learned, run, train_with_seed
 
 
 @pytest.mark.integration
@@ -42,6 +42,17 @@ def test_statistics_cover_all_rows(tmp_path, sites):
     found = json.loads((run("statistics", tmp_path, "--sites", str(sites)) / "statistics.json").read_text())
     assert (found["age"]["overall"]["count"], len(found["age"]["sites"])) == (100_000, sites)
     assert found["age"]["overall"]["mean"] == pytest.approx(54, abs=0.2)
+
+
+@pytest.mark.parametrize(
+    "template",
+    [
+        pytest.param("sklearn", marks=pytest.mark.integration),
+        pytest.param("custom-workflow", marks=pytest.mark.nightly),
+    ],
+)
+def test_another_seed_gives_another_model(tmp_path, template):
+    assert train_with_seed(template, tmp_path, 0) != train_with_seed(template, tmp_path, 2**63 - 1)
 
 
 @pytest.mark.nightly

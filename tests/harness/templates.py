@@ -8,6 +8,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import numpy as np
+
 from fedjob.cli.new.create import create
 
 
@@ -24,6 +26,36 @@ def run(template: str, folder: Path, *options: str) -> Path:
     assert "cannot share their libraries" not in done.stderr
     assert not any("not as a fork" in log.read_text() for log in project.glob("runs/*/logs/*"))
     return max((project / "runs").glob("mine-*"))
+
+
+def train_with_seed(template: str, folder: Path, seed: int, *options: str) -> bytes:
+    """Return the model of two rounds at one site. Its rows are fixed, whereas synthetic ones follow the seed too."""
+    if not (folder / "rows").exists():
+        _write_rows(template, folder / "rows")
+    fields = (f"workflow.seed={seed}", "workflow.rounds=2", "sites=[{name: a, data: rows}]")
+    changes = [word for field in fields for word in ("--set", field)]
+    found = run(template, folder, *changes, "--data", f"rows={folder / 'rows'}", *options)
+    return (found / "model.safetensors").read_bytes()
+
+
+def _write_rows(template: str, folder: Path) -> None:
+    folder.mkdir()
+    rng = np.random.default_rng(0)
+    if template == "monai":
+        import nibabel
+
+        for kind in ("imagesTr", "labelsTr"):
+            (folder / kind).mkdir()
+            for case in "abc":
+                volume = rng.integers(2, size=(24, 24, 24)).astype(np.float32)
+                nibabel.Nifti1Image(volume, np.diag([2, 2, 2, 1])).to_filename(folder / kind / f"{case}.nii")
+        return
+    if template == "huggingface":
+        table = [["text", "label"], *([f"review {row}", ("negative", "positive")[row % 2]] for row in range(100))]
+    else:
+        header = [*(f"x{i}" for i in range(20)), "label"]
+        table = [header, *([*map(str, rng.normal(size=20)), str(row % 4)] for row in range(100))]
+    (folder / "data.csv").write_text("".join(",".join(row) + "\n" for row in table))
 
 
 def assert_learned(folder: Path, sites: int, metric: str = "accuracy") -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from harness.templates import assert_learned, run
+from harness.templates import assert_learned, run, train_with_seed
 
 
 @pytest.mark.timeout(1800)
@@ -16,8 +16,9 @@ def test_it_learns(template, metric, sites, rounds, tmp_path):
 
 @pytest.mark.nightly
 @pytest.mark.timeout(1800)
-@pytest.mark.parametrize("template", ["pytorch", "lightning", "huggingface"])
-def test_it_gives_the_same_model_if_it_starts_for_each_task(template, tmp_path):
-    options = ("--set", "workflow.rounds=2", "--set", "sites=[{name: a}]")
-    models = [run(template, tmp_path, *options, *more) / "model.safetensors" for more in ((), ("--per-task",))]
-    assert models[0].read_bytes() == models[1].read_bytes()
+@pytest.mark.parametrize("template", ["pytorch", "lightning", "huggingface", "monai"])
+def test_the_model_follows_the_seed_also_if_the_script_starts_for_each_task(template, tmp_path):
+    largest = 2**63 - 1
+    model = train_with_seed(template, tmp_path, largest)
+    assert model == train_with_seed(template, tmp_path, largest, "--per-task")
+    assert model != train_with_seed(template, tmp_path, 0)

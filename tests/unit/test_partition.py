@@ -180,6 +180,7 @@ def test_site_sites_and_seed_default_to_those_of_the_job_before_init(tmp_path, m
     monkeypatch.setattr("fedjob.client._client", None)
     with pytest.raises(ConfigError, match="not a site of a job"):
         fedjob.partition(100)
+    assert fedjob.get_seed() == 0
     site = config.SiteConfig(
         job="j",
         uid="u",
@@ -197,6 +198,7 @@ def test_site_sites_and_seed_default_to_those_of_the_job_before_init(tmp_path, m
     )
     config.write(tmp_path / "site.json", site)
     monkeypatch.setenv("FEDJOB_CONFIG", str(tmp_path / "site.json"))
+    assert fedjob.get_seed() == 7
     assert np.array_equal(fedjob.partition(100), parts(100, "iid", 3, seed=7)[1])
     assert np.array_equal(fedjob.partition(100, sites=10), parts(100, "iid", 10, seed=7)[1])
     assert np.array_equal(fedjob.partition(100, site="c", seed=0), parts(100, "iid", 3)[2])

@@ -44,6 +44,7 @@ __all__ = [
     "add_scores",
     "get_config",
     "get_job_id",
+    "get_seed",
     "get_site_name",
     "get_task_name",
     "init",
@@ -308,6 +309,18 @@ def get_job_id() -> str:
 def get_site_name() -> str:
     """Return the name of this site, as in the job file."""
     return str(_current().system_info()["site_name"])
+
+
+def get_seed() -> int:
+    """Return the job's `spec.workflow.seed`, which is the same at all sites. It works before `init`, too.
+
+    Outside a job, the seed is 0. It has up to 63 bits; for a library that takes only 32, pass `get_seed() % 2**32`.
+
+        torch.manual_seed(fedjob.get_seed())
+        model = new_model()
+    """
+    job = site_config()
+    return int(job.workflow["seed"]) if job else 0
 
 
 def get_config() -> dict[str, Any]:

@@ -45,7 +45,7 @@ together. Training scripts have the [Python API](python-api.md).""",
 _ORDER = {
     PYTHON: {
         "fedjob": "init is_running receive send FLModel Receipt skip log is_train is_evaluate is_submit_model "
-        "get_task_name get_site_name get_job_id get_config system_info shutdown patch partition private "
+        "get_task_name get_site_name get_job_id get_seed get_config system_info shutdown patch partition private "
         "add_scores fold read_table send_statistics fit_regression train_trees load_trees Trees run CompleteRun compare ComparedRuns load "
         "Client Correction Cut Batch",
         **dict.fromkeys(("fedjob.client", "fedjob.errors", "fedjob.lightning", "fedjob.hf", "fedjob.split"), "patch"),

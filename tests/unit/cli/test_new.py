@@ -64,7 +64,7 @@ def test_a_built_in_template_is_short_and_has_the_name_and_requirements(template
     assert load("heart/job.yaml").metadata.name == "heart"
     packages = requirements.collected(Path("heart").resolve(), [], [])
     assert (packages.lines, packages.notes) == (Path("heart/requirements.txt").read_text().split(), [])
-    most = 230 if template == "monai" else 170  # half of it reads and checks NIfTI files
+    most = 230 if template == "monai" else 180  # half of it reads and checks NIfTI files
     assert sum(path.read_text().count("\n") for path in Path("heart").iterdir()) < most
 
 

@@ -29,7 +29,8 @@ def evaluate(params, x, y):
 
 def main():
     (x, y), (x_test, y_test) = data.load()
-    fedjob.init({"weight": np.zeros((len(data.FEATURES), len(data.CLASSES))), "bias": np.zeros(len(data.CLASSES))})
+    weight = np.random.default_rng(fedjob.get_seed()).normal(scale=0.01, size=(len(data.FEATURES), len(data.CLASSES)))
+    fedjob.init({"weight": weight, "bias": np.zeros(len(data.CLASSES))})
 
     while fedjob.is_running():
         received = fedjob.receive()

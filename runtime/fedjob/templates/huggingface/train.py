@@ -42,12 +42,14 @@ def accuracy(output):
 
 def main():
     train_pairs, test_pairs = data.load()
-    transformers.set_seed(0)
+    seed = fedjob.get_seed() % 2**32  # workflow.seed of the job
+    transformers.set_seed(seed)
     model, tokenizer = new_model()
     arguments = transformers.TrainingArguments(
         output_dir=tempfile.gettempdir(),  # in a pod, no other folder is writable
         max_steps=STEPS,
         learning_rate=LR,
+        seed=seed,  # for shuffling and dropout
         per_device_train_batch_size=16,
         per_device_eval_batch_size=64,
         logging_steps=10,  # logged values go to the report and to trackers

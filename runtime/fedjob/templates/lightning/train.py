@@ -43,7 +43,7 @@ def main():
     train_set, test_set = (TensorDataset(torch.from_numpy(x), torch.from_numpy(y)) for x, y in data.load())
     train_loader = DataLoader(train_set, batch_size=32, shuffle=True)
     test_loader = DataLoader(test_set, batch_size=256)
-    lightning.seed_everything(0)
+    lightning.seed_everything(fedjob.get_seed() % 2**32)  # workflow.seed of the job
     model = Classifier()
     trainer = lightning.Trainer(
         max_epochs=EPOCHS,

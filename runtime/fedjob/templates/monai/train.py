@@ -60,7 +60,7 @@ def evaluate(model, cases):
 
 def main():
     train_cases, test_cases = data.load()
-    torch.manual_seed(0)
+    torch.manual_seed(fedjob.get_seed())  # workflow.seed of the job
     model = new_model()
     fedjob.init(model.state_dict())  # join the job, and offer the initial model
 
@@ -71,8 +71,9 @@ def main():
             fedjob.send(fedjob.FLModel(metrics=metrics, meta={"num_examples": len(test_cases)}))
             continue
 
-        # Seeded by site and round, so that a restarted script sends the same update.
-        set_determinism(zlib.crc32(f"{fedjob.get_site_name()} {received.current_round}".encode()))
+        # A seed for each site and round, so that a restarted script sends the same update.
+        seed = zlib.crc32(f"{fedjob.get_seed()} {fedjob.get_site_name()} {received.current_round}".encode())
+        set_determinism(seed)
         optimizer = torch.optim.Adam(model.parameters(), lr=LR)
         received.correction.attach(model, optimizer)  # for FedProx and the like; else it does nothing
         fedjob.log("train_loss", train(model, optimizer, train_cases), step=received.current_round)

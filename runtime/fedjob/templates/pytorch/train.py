@@ -45,7 +45,7 @@ def evaluate(model, dataset):
 
 def main():
     train_set, test_set = (TensorDataset(torch.from_numpy(x), torch.from_numpy(y)) for x, y in data.load())
-    torch.manual_seed(0)
+    torch.manual_seed(fedjob.get_seed())  # workflow.seed of the job
     model = new_model()
     fedjob.init(model.state_dict())  # join the job, and offer the initial model
 
@@ -56,8 +56,9 @@ def main():
             fedjob.send(fedjob.FLModel(metrics=metrics, meta={"num_examples": len(test_set)}))
             continue
 
-        # Seeded by site and round, so that a restarted script sends the same update.
-        torch.manual_seed(zlib.crc32(fedjob.get_site_name().encode()) + received.current_round)
+        # A seed for each site and round, so that a restarted script sends the same update.
+        seed = zlib.crc32(f"{fedjob.get_seed()} {fedjob.get_site_name()} {received.current_round}".encode())
+        torch.manual_seed(seed)
         optimizer = torch.optim.SGD(model.parameters(), lr=LR)
         received.correction.attach(model, optimizer)  # for FedProx, SCAFFOLD and the like; else it does nothing
         fedjob.log("train_loss", train(model, optimizer, train_set), step=received.current_round)

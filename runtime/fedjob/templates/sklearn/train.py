@@ -1,6 +1,7 @@
 """The script of every site: logistic regression, whose coefficients the server averages."""
 
 import os
+import zlib
 
 import data
 import numpy as np
@@ -13,7 +14,7 @@ LR = float(os.environ.get("LR", "0.005"))  # fedjob run job.yaml --set trainer.e
 EPOCHS = int(os.environ.get("EPOCHS", "1"))  # in each round
 
 
-def new_model(params, seed=0):
+def new_model(params, seed):
     """Return a classifier with these parameters. It knows all classes, also those that this site lacks."""
     model = SGDClassifier(loss="log_loss", learning_rate="constant", eta0=LR, random_state=seed)
     model.classes_ = np.arange(len(data.CLASSES))
@@ -34,7 +35,9 @@ def main():
 
     while fedjob.is_running():
         received = fedjob.receive()
-        model = new_model(received.params, seed=received.current_round)
+        # A seed for each site and round, so that a restarted script sends the same update.
+        seed = zlib.crc32(f"{fedjob.get_seed()} {fedjob.get_site_name()} {received.current_round}".encode())
+        model = new_model(received.params, seed)
         metrics = evaluate(model, x_test, y_test)  # of the global model, before local training
         if fedjob.is_evaluate():  # the final model
             fedjob.send(fedjob.FLModel(metrics=metrics, meta={"num_examples": len(y_test)}))
