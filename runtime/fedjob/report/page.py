@@ -22,7 +22,7 @@ from fedjob.report.value_plots import logged_charts, score_charts
 from fedjob.report.workflow_plots import workflow_charts
 from fedjob.telemetry import privacy
 from fedjob.telemetry.contribution import has_example_counts
-from fedjob.telemetry.coverage import pooled_sites
+from fedjob.telemetry.coverage import describe_interval, pooled_sites
 from fedjob.telemetry.records import HISTORY_FILE, METRICS_FILE, RoundRecord, Status
 from fedjob.text.formatting import bytes_text, metric_text, names_text, plural, round_text, seconds_text
 
@@ -180,6 +180,8 @@ def _model_sections(outcome: Outcome) -> Iterator[Section]:
             model = f"model at the start of {round_text(record.round)}" if record.kind == "Train" else "final model"
             rows = f"{curves.positives:,} positive and {curves.negatives:,} negative rows"
             note = f"The {model} on {rows} of {plural(len(pooled_sites(record)), 'site')}."
+            if curves.auc_interval:
+                note += f" {describe_interval(curves.auc_interval)}"
             yield Section("Pooled evaluation", note, in_rows(curve_charts(record.details)))
             break
     if outcome.records:

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 
 from ..text.absences import grouped
 from ..text.formatting import names_text, plural
-from .records import FeatureStatistics, Missing, RoundRecord
+from .records import AucInterval, FeatureStatistics, Missing, RoundRecord
 
 _TOLERANCE = 0.002
 
@@ -29,7 +29,7 @@ def pooled_sites(record: RoundRecord) -> tuple[str, ...]:
 
 
 def pooled_notes(record: RoundRecord, everyone: Sequence[str]) -> list[str]:
-    """Return sentences on the pooled metrics of a round: whose rows they describe, and if they may be inexact."""
+    """Return sentences on the pooled metrics of a round: whose rows they describe, and how precise they are."""
     if not (names := list(record.details.metrics)):
         return []
     sites, curves = pooled_sites(record), record.details.curves
@@ -40,7 +40,16 @@ def pooled_notes(record: RoundRecord, everyone: Sequence[str]) -> list[str]:
     if curves and curves.error > _TOLERANCE:
         doubt = f"auc and average_precision may be off by up to {curves.error:.2g}"
         told.append(f"Some scores share a bin. Unless they are equal, as is common with trees, {doubt}.")
+    if curves and curves.auc_interval:
+        told.append(describe_interval(curves.auc_interval))
     return told
+
+
+def describe_interval(interval: AucInterval) -> str:
+    """Return a sentence with the confidence interval of the pooled AUC, or with the reason that it has none."""
+    if interval.low is None or interval.high is None:
+        return f"The pooled AUC has no confidence interval: {interval.message}."
+    return f"95 % confidence interval of the pooled AUC: {interval.low:.4f} to {interval.high:.4f} (DeLong)."
 
 
 def metric_notes(record: RoundRecord, everyone: Sequence[str], most: int = 3) -> list[str]:

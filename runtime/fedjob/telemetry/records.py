@@ -170,12 +170,24 @@ class Curve:
 
 
 @dataclass(frozen=True)
+class AucInterval:
+    """DeLong's 95 % confidence interval of an AUC. reason, message: why there is none, in CamelCase and as a clause."""
+
+    low: float | None = None
+    high: float | None = None
+    standard_error: float | None = None
+    reason: str = ""
+    message: str = ""
+
+
+@dataclass(frozen=True)
 class Curves:
     """A binary classifier on the rows of several sites together.
 
     roc: true by false positive rate. precision_recall: precision by recall. calibration: share of positives by mean
     score. error: the most by which binning the scores can have changed the AUC or the average precision.
-    sites: whose rows they are; none stands for the round's contributors.
+    sites: whose rows they are; none stands for the round's contributors. auc_interval: None in records of earlier
+    versions.
     """
 
     roc: Curve = field(default_factory=Curve)
@@ -185,6 +197,7 @@ class Curves:
     negatives: int = 0
     error: float = 0.0
     sites: tuple[str, ...] = ()
+    auc_interval: AucInterval | None = None
 
 
 @dataclass(frozen=True)

@@ -13,6 +13,7 @@ import numpy as np
 from numpy.typing import ArrayLike, NDArray
 
 from ..api.limits import SCORE_BINS
+from . import delong
 from .records import Curve, Curves
 
 Counts = NDArray[np.int64]
@@ -67,6 +68,7 @@ def pooled(counts: Counts, sites: Sequence[str] = ()) -> tuple[dict[str, float],
         negatives=int(fp[-1]),
         error=_rounded(_error(bins, neg, pos)),
         sites=tuple(sites),
+        auc_interval=delong.estimate_interval(neg, pos, np.isin(bins, _EXACT)),
     )
     return {name: float(value) for name, value in metrics.items()}, curves
 

@@ -26,6 +26,6 @@ def test_notes_name_missing_sites_and_doubtful_ties():
     record = RoundRecord(0, sites=sites, metrics={"auc": 0.5, "loss": 1}, details=details)
     assert coverage.metric_sites(record) == {"auc": ("a", "b")}
     assert coverage.metric_notes(record, "abc") == []
-    whose, ties = coverage.pooled_notes(record, "abc")
+    whose, ties, _ = coverage.pooled_notes(record, "abc")
     assert whose == "auc: pooled over the rows of 2 of 3 sites, without c."
     assert ties.endswith("up to 0.03.")
