@@ -12,7 +12,8 @@ from fedjob.telemetry.records import read_history
 def main(folder, target):
     if not (history := read_history(Path(folder, "history.jsonl"))):
         sys.exit(f"{folder} has no results; expected the folder of a complete run")
-    cox, *curves, _ = history[-1].details.tables
+    cox, *others = history[-1].details.tables
+    curves = [table for table in others if table.title.startswith("Kaplan-Meier")]
     figure, (left, right) = plt.subplots(1, 2, figsize=(9, 3), width_ratios=(3, 2), layout="constrained")
     for curve in curves:
         time, survival, lower, upper = (

@@ -1,11 +1,11 @@
-"""The server's part: Kaplan-Meier curves from summed counts, and a Cox model from summed derivatives.
+"""The server's part: Kaplan-Meier curves and a log-rank test from summed counts, a Cox model from summed derivatives.
 
 With a stratum for each site, the log partial likelihood is the sum of the sites' own. So Newton's method on the sums
 gives the fit of the pooled rows.
 """
 
 from dataclasses import dataclass, replace
-from math import erfc, sqrt
+from math import erfc, exp, inf, lgamma, log, sqrt
 from statistics import NormalDist
 
 import numpy as np
@@ -90,8 +90,14 @@ def analyze(peers, t, options):
     comparison = site_differences.publish(peers, list(differences(sites, at_zero, options)))
     beta, covariance = fit(derivatives, summed(at_zero), options)
     patients = {name: [site[name] for site in sites.values()] for name in ("patients", "events", "incomplete")}
-    tables = cox(beta, covariance, options), *curves(sites, options), Table("Patients", patients, rows=tuple(sites))
-    return tables, comparison
+    groups = counts_by_group(sites, options)
+    curves = {name: kaplan_meier(name, counts, options) for name, counts in groups.items()}
+    tables = [cox(beta, covariance, options), *curves.values(), median_survival(curves, options)]
+    if test := log_rank(groups, options):
+        tables.append(test)
+    elif options.group:
+        peers.warn("NoLogRankTest", f"the events allow no comparison of two levels of {options.group}")
+    return (*tables, Table("Patients", patients, rows=tuple(sites))), comparison
 
 
 def summed(answers):
@@ -208,21 +214,80 @@ def cox(beta, covariance, options):
     return Table("Cox model", columns, rows=options.covariates, note=note)
 
 
-def curves(sites, options):
-    """Yield the Kaplan-Meier estimate of each group that has patients, with Greenwood's variance."""
+def counts_by_group(sites, options):
+    """Return, for each group that has patients, the rows of all sites: a time, its events and its censored patients."""
     names = [f"{options.group} = {str(level).removesuffix('.0')}" for level in options.levels] or ["all patients"]
-    for at, name in enumerate(names):
-        if not (rows := [row for site in sites.values() for row in site["counts"][at]]):
-            continue
-        when, died, left = np.array(rows, dtype=float).T
-        times, position = np.unique(when, return_inverse=True)
-        events, censored = np.bincount(position, died), np.bincount(position, left)
-        at_risk = np.cumsum((events + censored)[::-1])[::-1]
-        survival = np.cumprod(1 - events / at_risk)
-        with np.errstate(divide="ignore", invalid="ignore"):  # at 0 and 1, the interval is that point
-            width = Z * np.sqrt(np.cumsum(events / at_risk / (at_risk - events))) / -np.log(survival)
-        width = np.where(np.isfinite(width), width, 0)
-        columns = {"time": times, "at risk": at_risk, "events": events, "censored": censored, "survival": survival}
-        columns |= {"lower": survival ** np.exp(width), "upper": survival ** np.exp(-width)}
-        rounded = f" Times are rounded up to multiples of {options.interval:g}." if options.interval else ""
-        yield Table(f"Kaplan-Meier, {name}", columns, note=f"95 % log-log intervals.{rounded}")
+    rows = {name: [row for site in sites.values() for row in site["counts"][at]] for at, name in enumerate(names)}
+    return {name: np.array(own, dtype=float) for name, own in rows.items() if own}
+
+
+def life_table(counts, times):
+    """Return the numbers of patients at risk, of events and of censored patients. times: sorted, with all of `counts`."""
+    when, died, left = counts.T
+    position = np.searchsorted(times, when)
+    events = np.bincount(position, died, len(times))
+    censored = np.bincount(position, left, len(times))
+    return np.cumsum((events + censored)[::-1])[::-1], events, censored
+
+
+def rounding_note(options):
+    return f" Times are rounded up to multiples of {options.interval:g}." if options.interval else ""
+
+
+def kaplan_meier(name, counts, options):
+    """Return the Kaplan-Meier estimate of a group, with Greenwood's variance."""
+    times = np.unique(counts[:, 0])
+    at_risk, events, censored = life_table(counts, times)
+    survival = np.cumprod(1 - events / at_risk)
+    with np.errstate(divide="ignore", invalid="ignore"):  # at 0 and 1, the interval is that point
+        width = Z * np.sqrt(np.cumsum(events / at_risk / (at_risk - events))) / -np.log(survival)
+    width = np.where(np.isfinite(width), width, 0)
+    columns = {"time": times, "at risk": at_risk, "events": events, "censored": censored, "survival": survival}
+    columns |= {"lower": survival ** np.exp(width), "upper": survival ** np.exp(-width)}
+    return Table(f"Kaplan-Meier, {name}", columns, note=f"95 % log-log intervals.{rounding_note(options)}")
+
+
+def median_survival(curves, options):
+    """Return when each curve and its confidence limits first reach one half (Brookmeyer and Crowley, 1982)."""
+
+    def first_time_at_half(curve, column):
+        points = zip(curve.columns["time"], curve.columns[column], strict=True)
+        return next((time for time, share in points if share <= 0.5 + 1e-12), inf)  # a product may just miss 0.5
+
+    columns = {
+        "patients": [curve.columns["at risk"][0] for curve in curves.values()],
+        "events": [sum(curve.columns["events"]) for curve in curves.values()],
+    }
+    for name, column in (("median", "survival"), ("lower", "lower"), ("upper", "upper")):
+        columns[name] = [first_time_at_half(curve, column) for curve in curves.values()]
+    note = f"95 % intervals; ∞ means not reached.{rounding_note(options)}"
+    return Table("Median survival", columns, rows=tuple(curves), note=note)
+
+
+def log_rank(groups, options):
+    """Return the test of whether all groups have the same hazard; None if no two groups can be compared."""
+    times = np.unique(np.concatenate([counts[:, 0] for counts in groups.values()]))
+    at_risk, events, _ = np.stack([life_table(counts, times) for counts in groups.values()], axis=1)
+    all_at_risk = at_risk.sum(axis=0)
+    all_events = events.sum(axis=0)
+    shares = at_risk / all_at_risk
+    excess = events.sum(axis=1) - shares @ all_events  # observed minus expected events
+    weights = all_events * (all_at_risk - all_events) / np.maximum(all_at_risk - 1, 1)
+    covariance = np.diag(shares @ weights) - (shares * weights) @ shares.T  # hypergeometric
+
+    # A group that is never at risk at an event says nothing, and the first of the others follows from the rest.
+    compared = np.flatnonzero(shares @ weights)[1:]
+    if not len(compared):
+        return None
+    statistic = excess[compared] @ np.linalg.solve(covariance[np.ix_(compared, compared)], excess[compared])
+    columns = {"chi-square": [statistic], "df": [len(compared)], "p": [chi_square_tail(statistic, len(compared))]}
+    note = f"Of all patients together, not stratified by site.{rounding_note(options)}"
+    return Table("Log-rank test", columns, rows=(options.group,), note=note)
+
+
+def chi_square_tail(statistic, freedom):
+    """Return the p-value of a chi-square statistic. Each two degrees of freedom add a term."""
+    if (half := statistic / 2) <= 0:
+        return 1.0
+    first = erfc(sqrt(half)) if freedom % 2 else 0.0
+    return first + sum(exp(k / 2 * log(half) - half - lgamma(k / 2 + 1)) for k in range(freedom % 2, freedom, 2))

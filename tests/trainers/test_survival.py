@@ -14,6 +14,8 @@ import pytest
 import yaml
 from lifelines import CoxPHFitter, KaplanMeierFitter
 from lifelines.datasets import load_lung
+from lifelines.statistics import multivariate_logrank_test
+from lifelines.utils import median_survival_times
 
 import fedjob
 from fedjob import testing
@@ -67,6 +69,20 @@ def assert_curves(found, rows, interval):
         table = expected.event_table.query("removed > 0")[["at_risk", "observed", "censored"]]
         table = table.join(expected.survival_function_).join(expected.confidence_interval_).reset_index()
         np.testing.assert_allclose(curve, table, rtol=0, atol=1e-9)
+    assert_medians_and_log_rank(found, rows, interval, "sex")
+
+
+def assert_medians_and_log_rank(found, rows, interval, group):
+    rows = rows.assign(time=-(-rows.time // interval) * interval if interval else rows.time)
+    for level, own in rows.groupby(group):
+        fitted = KaplanMeierFitter().fit(own.time, own.status)
+        limits = median_survival_times(fitted.confidence_interval_).iloc[0]
+        median = median_survival_times(fitted.survival_function_.round(12))  # lifelines has 0.5 + 2e-16 for 1/2
+        expected = [len(own), own.status.sum(), median, *limits]
+        assert found["Median survival"].loc[f"{group} = {level:g}"].tolist() == expected
+    test = multivariate_logrank_test(rows.time, rows[group], rows.status)
+    expected = [test.test_statistic, test.degrees_of_freedom, test.p_value]
+    np.testing.assert_allclose(found["Log-rank test"].loc[group], expected, rtol=1e-9)
 
 
 @pytest.mark.parametrize("interval", [0, 30])
@@ -84,6 +100,30 @@ def test_many_ties_times_of_zero_and_a_site_without_events(run):
     assert_cox(tables(result), rows)
     assert_curves(tables(result), rows, 1)
     assert [(each.reason, each.message.split()[-1]) for each in result.warnings] == [("NoEvents", "inst-13")]
+
+
+@pytest.mark.parametrize("levels", [3, 4])
+def test_several_groups_of_which_one_has_no_median_and_one_no_patients(run, levels):
+    rows = THREE.assign(arm=THREE.age % levels)
+    rows = rows.assign(status=rows.status.where(rows.arm != 0, 0))
+    found = tables(run(rows, group="arm", levels=list(range(levels + 1))))
+    assert_medians_and_log_rank(found, rows, 30, "arm")
+    assert found["Median survival"]["median"]["arm = 0"] == np.inf
+
+
+def test_a_curve_that_is_exactly_one_half_has_its_median_there(run):
+    rows = THREE[:24].assign(site="all", time=range(1, 25), status=1)
+    result = run(rows, interval=0, group=None, levels=[], covariates=["age"])
+    assert tables(result)["Median survival"]["median"].tolist() == [12]
+    assert "Log-rank test" not in tables(result)
+
+
+def test_a_group_that_is_censored_before_the_first_event_is_not_compared(run):
+    early = THREE[:4].assign(sex=3, time=1, status=0)
+    found = tables(run(pd.concat([THREE, early]), interval=0, levels=[3, 1, 2]))
+    assert_medians_and_log_rank(found, THREE, 0, "sex")
+    alone = run(pd.concat([THREE.assign(sex=1), early]), interval=0, levels=[1, 3], covariates=["age"])
+    assert "NoLogRankTest" in [each.reason for each in alone.warnings]
 
 
 def test_a_rare_strong_covariate_on_which_a_whole_newton_step_overshoots(run):
