@@ -352,7 +352,7 @@ spec:
                         minItems: 1
                         maxItems: 64
                         items:
-                          description: 'Statistics: A numeric column of the sites'' data.'
+                          description: 'Statistics: A column of the sites'' data.'
                           type: object
                           required:
                           - name
@@ -370,6 +370,18 @@ spec:
                             high:
                               description: 'Statistics: Upper end of the histogram. Default: three standard deviations above the mean of all sites.'
                               type: number
+                            categories:
+                              description: 'Statistics: All values of a categorical column, such as ["never", "former", "current"] or ["0", "1"].
+                                Table 1 has their counts. Default: the column has numbers, dates or durations.'
+                              type: array
+                              minItems: 2
+                              maxItems: 64
+                              items:
+                                type: string
+                                minLength: 1
+                                maxLength: 128
+                                pattern: ^[^\x00\t\n\r]+$
+                              x-kubernetes-list-type: atomic
                         x-kubernetes-list-type: atomic
                       bins:
                         description: 'Statistics: Number of bins of each histogram, of equal width. BoostedTrees: Most bins of a feature''s histogram.'
@@ -394,6 +406,35 @@ spec:
                           maximum: 1
                           exclusiveMaximum: true
                         x-kubernetes-list-type: atomic
+                      groupBy:
+                        description: 'Statistics: Column whose groups Table 1 compares. Default: it compares the sites.'
+                        type: object
+                        required:
+                        - name
+                        - categories
+                        properties:
+                          name:
+                            description: 'Statistics: Name of the column. Rows without a value are left out of all statistics. Allowed: a column
+                              name on one line.'
+                            type: string
+                            minLength: 1
+                            maxLength: 128
+                            pattern: ^[^\x00\t\n\r]+$
+                          categories:
+                            description: 'Statistics: All values of the column, such as ["placebo", "drug"].'
+                            type: array
+                            minItems: 2
+                            maxItems: 16
+                            items:
+                              type: string
+                              minLength: 1
+                              maxLength: 128
+                              pattern: ^[^\x00\t\n\r]+$
+                            x-kubernetes-list-type: atomic
+                      tableOne:
+                        description: 'Statistics: Whether to compute Table 1, the baseline characteristics. Default: if groupBy is set or a feature
+                          has categories.'
+                        type: boolean
                       objective:
                         description: 'BoostedTrees: Binary: logistic loss, labels 0 and 1. MultiClass: softmax, labels from 0 to classes - 1.
                           Regression: squared error.'
@@ -619,6 +660,10 @@ spec:
                   message: 'options.minCount: must not be set unless type is Statistics'
                 - rule: '!(has(self.options) && has(self.options.quantiles)) || self.type in [''Statistics'']'
                   message: 'options.quantiles: must not be set unless type is Statistics'
+                - rule: '!(has(self.options) && has(self.options.groupBy)) || self.type in [''Statistics'']'
+                  message: 'options.groupBy: must not be set unless type is Statistics'
+                - rule: '!(has(self.options) && has(self.options.tableOne)) || self.type in [''Statistics'']'
+                  message: 'options.tableOne: must not be set unless type is Statistics'
                 - rule: '!(has(self.options) && has(self.options.objective)) || self.type in [''BoostedTrees'']'
                   message: 'options.objective: must not be set unless type is BoostedTrees'
                 - rule: '!(has(self.options) && has(self.options.classes)) || self.type in [''BoostedTrees'']'
@@ -2911,11 +2956,13 @@ spec:
             == [oldSelf.spec.?workflow.?options.?features] && [self.spec.?workflow.?options.?bins.orValue(self.spec.workflow.type in [''Statistics'']
             ? 16 : 256)] == [oldSelf.spec.?workflow.?options.?bins.orValue(oldSelf.spec.workflow.type in [''Statistics''] ? 16 : 256)] && [self.spec.?workflow.?options.?minCount.orValue(10)]
             == [oldSelf.spec.?workflow.?options.?minCount.orValue(10)] && [self.spec.?workflow.?options.?quantiles.orValue([0.25, 0.5, 0.75])]
-            == [oldSelf.spec.?workflow.?options.?quantiles.orValue([0.25, 0.5, 0.75])] && [self.spec.?workflow.?options.?objective.orValue(''Binary'')]
-            == [oldSelf.spec.?workflow.?options.?objective.orValue(''Binary'')] && [self.spec.?workflow.?options.?classes] == [oldSelf.spec.?workflow.?options.?classes]
-            && [self.spec.?workflow.?options.?maxDepth.orValue(6)] == [oldSelf.spec.?workflow.?options.?maxDepth.orValue(6)] && [self.spec.?workflow.?options.?regLambda.orValue(1.0)]
-            == [oldSelf.spec.?workflow.?options.?regLambda.orValue(1.0)] && [self.spec.?workflow.?options.?minChildWeight.orValue(1.0)] == [oldSelf.spec.?workflow.?options.?minChildWeight.orValue(1.0)]
-            && [self.spec.?workflow.?options.?minSplitLoss.orValue(0.0)] == [oldSelf.spec.?workflow.?options.?minSplitLoss.orValue(0.0)] && [self.spec.?workflow.?options.?classWeights.orValue([])]
+            == [oldSelf.spec.?workflow.?options.?quantiles.orValue([0.25, 0.5, 0.75])] && [self.spec.?workflow.?options.?groupBy.?name] == [oldSelf.spec.?workflow.?options.?groupBy.?name]
+            && [self.spec.?workflow.?options.?groupBy.?categories] == [oldSelf.spec.?workflow.?options.?groupBy.?categories] && [self.spec.?workflow.?options.?tableOne]
+            == [oldSelf.spec.?workflow.?options.?tableOne] && [self.spec.?workflow.?options.?objective.orValue(''Binary'')] == [oldSelf.spec.?workflow.?options.?objective.orValue(''Binary'')]
+            && [self.spec.?workflow.?options.?classes] == [oldSelf.spec.?workflow.?options.?classes] && [self.spec.?workflow.?options.?maxDepth.orValue(6)]
+            == [oldSelf.spec.?workflow.?options.?maxDepth.orValue(6)] && [self.spec.?workflow.?options.?regLambda.orValue(1.0)] == [oldSelf.spec.?workflow.?options.?regLambda.orValue(1.0)]
+            && [self.spec.?workflow.?options.?minChildWeight.orValue(1.0)] == [oldSelf.spec.?workflow.?options.?minChildWeight.orValue(1.0)] &&
+            [self.spec.?workflow.?options.?minSplitLoss.orValue(0.0)] == [oldSelf.spec.?workflow.?options.?minSplitLoss.orValue(0.0)] && [self.spec.?workflow.?options.?classWeights.orValue([])]
             == [oldSelf.spec.?workflow.?options.?classWeights.orValue([])] && [self.spec.?workflow.?options.?family] == [oldSelf.spec.?workflow.?options.?family]
             && [self.spec.?workflow.?options.?outcome] == [oldSelf.spec.?workflow.?options.?outcome] && [self.spec.?workflow.?options.?predictors]
             == [oldSelf.spec.?workflow.?options.?predictors] && [self.spec.?workflow.?options.?exposure] == [oldSelf.spec.?workflow.?options.?exposure]

@@ -468,7 +468,7 @@ spec:
                         minItems: 1
                         maxItems: 64
                         items:
-                          description: 'Statistics: A numeric column of the sites'' data.'
+                          description: 'Statistics: A column of the sites'' data.'
                           type: object
                           required:
                           - name
@@ -486,6 +486,18 @@ spec:
                             high:
                               description: 'Statistics: Upper end of the histogram. Default: three standard deviations above the mean of all sites.'
                               type: number
+                            categories:
+                              description: 'Statistics: All values of a categorical column, such as ["never", "former", "current"] or ["0", "1"].
+                                Table 1 has their counts. Default: the column has numbers, dates or durations.'
+                              type: array
+                              minItems: 2
+                              maxItems: 64
+                              items:
+                                type: string
+                                minLength: 1
+                                maxLength: 128
+                                pattern: ^[^\x00\t\n\r]+$
+                              x-kubernetes-list-type: atomic
                         x-kubernetes-list-type: atomic
                       bins:
                         description: 'Statistics: Number of bins of each histogram, of equal width. BoostedTrees: Most bins of a feature''s histogram.'
@@ -510,6 +522,35 @@ spec:
                           maximum: 1
                           exclusiveMaximum: true
                         x-kubernetes-list-type: atomic
+                      groupBy:
+                        description: 'Statistics: Column whose groups Table 1 compares. Default: it compares the sites.'
+                        type: object
+                        required:
+                        - name
+                        - categories
+                        properties:
+                          name:
+                            description: 'Statistics: Name of the column. Rows without a value are left out of all statistics. Allowed: a column
+                              name on one line.'
+                            type: string
+                            minLength: 1
+                            maxLength: 128
+                            pattern: ^[^\x00\t\n\r]+$
+                          categories:
+                            description: 'Statistics: All values of the column, such as ["placebo", "drug"].'
+                            type: array
+                            minItems: 2
+                            maxItems: 16
+                            items:
+                              type: string
+                              minLength: 1
+                              maxLength: 128
+                              pattern: ^[^\x00\t\n\r]+$
+                            x-kubernetes-list-type: atomic
+                      tableOne:
+                        description: 'Statistics: Whether to compute Table 1, the baseline characteristics. Default: if groupBy is set or a feature
+                          has categories.'
+                        type: boolean
                       objective:
                         description: 'BoostedTrees: Binary: logistic loss, labels 0 and 1. MultiClass: softmax, labels from 0 to classes - 1.
                           Regression: squared error.'
@@ -735,6 +776,10 @@ spec:
                   message: 'options.minCount: must not be set unless type is Statistics'
                 - rule: '!(has(self.options) && has(self.options.quantiles)) || self.type in [''Statistics'']'
                   message: 'options.quantiles: must not be set unless type is Statistics'
+                - rule: '!(has(self.options) && has(self.options.groupBy)) || self.type in [''Statistics'']'
+                  message: 'options.groupBy: must not be set unless type is Statistics'
+                - rule: '!(has(self.options) && has(self.options.tableOne)) || self.type in [''Statistics'']'
+                  message: 'options.tableOne: must not be set unless type is Statistics'
                 - rule: '!(has(self.options) && has(self.options.objective)) || self.type in [''BoostedTrees'']'
                   message: 'options.objective: must not be set unless type is BoostedTrees'
                 - rule: '!(has(self.options) && has(self.options.classes)) || self.type in [''BoostedTrees'']'

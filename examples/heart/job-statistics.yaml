@@ -5,8 +5,21 @@ spec:
   workflow:
     type: Statistics
     rounds: 2
-    options: # the fields of schema.json that have the type number
-      features: [{name: age}, {name: trestbps}, {name: chol}, {name: thalach}, {name: oldpeak}]
+    options:
+      features: # the fields of schema.json; the model needs all that have the type number
+        - {name: age}
+        - {name: trestbps}
+        - {name: chol}
+        - {name: thalach}
+        - {name: oldpeak}
+        - {name: sex, categories: ["0", "1"]}
+        - {name: cp, categories: ["1", "2", "3", "4"]}
+        - {name: fbs, categories: ["0", "1"]}
+        - {name: restecg, categories: ["0", "1", "2"]}
+        - {name: exang, categories: ["0", "1"]}
+        - {name: disease, categories: ["0", "1"]}
+      # Table 1 compares the hospitals. To compare patients with and without the disease, replace the last feature with:
+      # groupBy: {name: disease, categories: ["0", "1"]}
   trainer:
     command: [python, describe.py]
   sites: # required: the job fails rather than go on without a site whose file is unusable

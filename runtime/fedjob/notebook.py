@@ -71,7 +71,7 @@ class CompleteRun:
 
     @property
     def tables(self) -> dict[str, Any]:
-        """The tables that a Custom workflow has published, by title, each as a pandas.DataFrame. Needs pandas."""
+        """The tables that the workflow has published, by title, each as a pandas.DataFrame of numbers. Needs pandas."""
         import pandas as pd
 
         tables = read_outcome(self.folder).tables

@@ -91,7 +91,8 @@ def describe_outbound(spec: SiteJobSpec, policy: PolicySpec | None) -> Outbound:
 
 def _list_columns(spec: SiteJobSpec) -> tuple[str, ...]:
     if isinstance(spec.workflow, Statistics):
-        return tuple(feature.name for feature in spec.workflow.options.features)
+        options = spec.workflow.options
+        return tuple(column.name for column in (*options.features, options.group_by) if column)
     return spec.workflow.options.columns if isinstance(spec.workflow, Regression) else ()
 
 
@@ -123,16 +124,28 @@ def _describe_errors(are_sent: bool | None) -> str:
 def _describe_results(spec: SiteJobSpec) -> str:
     workflow = spec.workflow
     if isinstance(workflow, Statistics):
-        options = workflow.options
-        figures = "counts, means and variances" if workflow.rounds == 1 else "counts, means, variances and histograms"
-        columns = plural(len(options.features), "column")
-        return f"{figures} of {columns}; each figure covers at least {options.min_count} values"
+        return _describe_statistics(workflow)
     if isinstance(workflow, Regression):
         iterations = f"up to {workflow.options.max_iterations} iterations"
         return f"in each of {iterations} of a regression, {_RESULTS[Sends.CROSS_PRODUCTS]}"
     sends = workflow.traits.sites_send
     when = "in one round" if workflow.rounds == 1 else f"in each of {workflow.rounds:,} rounds"
     return f"{when}, {_RESULTS[sends]}{_BESIDE_RESULTS.get(sends, '')}"
+
+
+def _describe_statistics(workflow: Statistics) -> str:
+    options = workflow.options
+    sent = []
+    if numeric := len(options.numeric_features):
+        figures = "counts, means and variances" if workflow.rounds == 1 else "counts, means, variances and histograms"
+        sent.append(f"{figures} of {plural(numeric, 'column')}")
+    if categorical := len(options.features) - numeric:
+        sent.append(f"counts of the categories that the job lists for {plural(categorical, 'column')}")
+    text = ", and ".join(sent)
+    if options.groups:
+        text += f"; the counts and any means and variances also for each of {len(options.groups)} groups"
+    text += f"; each figure covers at least {options.min_count} values"
+    return f"{text}, except the exact numbers of missing values" if options.has_table_one else text
 
 
 def _describe_server(spec: SiteJobSpec, policy: PolicySpec | None) -> str:

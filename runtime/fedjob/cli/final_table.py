@@ -10,12 +10,13 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from statistics import median_low
 
+from rich import box
 from rich.cells import cell_len
 from rich.console import Console, ConsoleOptions, RenderResult
 from rich.table import Table
 from rich.text import Text
 
-from fedjob.api.limits import STATUS_CELLS, SUMMARY_ROWS, SUMMARY_SITES, SUMMARY_VALUES
+from fedjob.api.limits import STATUS_CELLS, SUMMARY_NAMED_ROWS, SUMMARY_ROWS, SUMMARY_SITES, SUMMARY_VALUES
 from fedjob.cli.screen import Harmless
 from fedjob.report import matrix
 from fedjob.report.statistics import quantile_text, title
@@ -27,6 +28,7 @@ from fedjob.text.formatting import count_text, metric_text, name_text, names_tex
 
 _GLOBAL = "global"
 _FRAME = 3  # cells of rich's box per column: a line and two blanks
+_GAP = 2  # cells between columns without a frame
 _LINES = 66  # approximate height of all tables together
 _TROUBLED = 6  # rows of single sites, if the table summarizes them
 _SPREAD: Mapping[str, Callable[[list[float]], float]] = {"lowest": min, "median": median_low, "highest": max}
@@ -124,15 +126,21 @@ def _statistics(features: Sequence[FeatureStatistics], width: int) -> Iterator[T
 
 
 def _published(table: records.Table, width: int) -> Iterator[Table | Text]:
-    """Yield the first rows of a workflow's table."""
-    most, longest = SUMMARY_ROWS.value, max(width // 3, 8)
+    """Yield the first rows of a workflow's table. One that is too wide loses its frame before it is split."""
+    most = (SUMMARY_NAMED_ROWS if table.rows else SUMMARY_ROWS).value
+    longest = max(width // 2 - _FRAME, 8)
     names = [Column("", tuple(name_text(name, longest) for name in table.rows[:most]))] if table.rows else []
     first, *others = *names, *(Column(name_text(name, longest), own) for name, own in table_cells(table, most).items())
     yield Text(table.title)
     if table.note:
         yield Text(table.note, style="dim")
-    for part in _beside(first, others, width):
-        yield _table(None, part)
+    if _room([first, *others]) <= width:
+        yield _table(None, [first, *others])
+    else:
+        for number, part in enumerate(_beside(first, others, width, _frameless_room)):
+            if number:
+                yield Text()
+            yield _remove_frame(_table(None, part))
     if table.length > most:
         yield Text(f"Not shown: {plural(table.length - most, 'row')}; see the report.", style="dim")
 
@@ -155,11 +163,30 @@ def _laid_out(outcome: Outcome, width: int) -> tuple[list[Table], int]:
     return [_table(outcome if part is fitting[0] else None, part) for part in fitting], left
 
 
-def _beside(first: Column, columns: Sequence[Column], width: int) -> list[list[Column]]:
-    """Split columns into tables that fit `width`, each starting with `first`."""
+def _room(columns: Sequence[Column]) -> int:
+    return sum(column.width + _FRAME for column in columns) + 1
+
+
+def _frameless_room(columns: Sequence[Column]) -> int:
+    return sum(column.width + _GAP for column in columns) - _GAP
+
+
+def _remove_frame(table: Table) -> Table:
+    """Leave only a line below the header, and `_GAP` blanks between the columns."""
+    table.box = box.SIMPLE_HEAD
+    table.padding = (0, 0, 0, _GAP - 1)
+    table.show_edge = False
+    table.pad_edge = False
+    return table
+
+
+def _beside(
+    first: Column, columns: Sequence[Column], width: int, room: Callable[[Sequence[Column]], int] = _room
+) -> list[list[Column]]:
+    """Split columns into tables that fit `width`, each starting with `first`. room: the width of a table."""
     parts = [[first]]
     for column in columns:
-        if _room([*parts[-1], column]) > width and len(parts[-1]) > 1:
+        if room([*parts[-1], column]) > width and len(parts[-1]) > 1:
             parts.append([first])
         parts[-1].append(column)
     return parts
@@ -230,10 +257,6 @@ def _cells(
         finite = [value for value in values.values() if value is not None and math.isfinite(value)]
         shown += [of(finite) if finite else None for of in _SPREAD.values()]
     return tuple("" if value is None else text(value) for value in shown)
-
-
-def _room(columns: Sequence[Column]) -> int:
-    return sum(column.width + _FRAME for column in columns) + 1
 
 
 def _turned(names: Column, columns: Sequence[Column]) -> tuple[Column, list[Column]]:

@@ -5,8 +5,9 @@ pandas, polars, pyarrow and torch are known by their methods, and never imported
 
 from __future__ import annotations
 
+import contextlib
 import sys
-from collections.abc import Callable, Mapping, Set
+from collections.abc import Callable, Mapping, Sequence, Set
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 from numbers import Integral, Real
@@ -23,6 +24,7 @@ _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _EXACT = 2**53  # float64 has every integer up to this
 _CONVERT = "convert it, with NaN for missing values"
 _ENCODE = ". For categories that are the same at every site, use pandas.get_dummies"
+_LIST_CATEGORIES = ". If it is categorical, list its categories in the job"
 
 
 class _Unusable(Exception):  # noqa: N818
@@ -31,10 +33,47 @@ class _Unusable(Exception):  # noqa: N818
 
 def read(table: Any, name: str) -> Column:
     """Return the column of a feature. Raises ValueError, with its name, if it is missing or has no right meaning."""
-    what = f"send_statistics(): the column {name!r} of spec.workflow.options.features"
-    values, unit = _checked(lambda: _find(table, name), what)
+    return drop_missing(*read_numbers(table, name))
+
+
+def drop_missing(values: Block, unit: str) -> Column:
+    """Return a column without its NaN, which it counts."""
     present = values[~np.isnan(values)]
     return Column(present, unit, len(values) - len(present))
+
+
+def read_numbers(table: Any, name: str) -> tuple[Block, str]:
+    """Return a feature as float64 [n], NaN where missing, and its unit. Raises ValueError as `read` does."""
+    return _checked(lambda: _find(table, name), _name_column(name, "features"), _LIST_CATEGORIES)
+
+
+def read_categories(table: Any, name: str, categories: Sequence[str], field: str) -> Block:
+    """Return the position of each value among the categories, NaN where missing. Raises ValueError as `read` does.
+
+    field: the option that names the column. Text matches a category exactly; a number or boolean matches by its value.
+    """
+    what = _name_column(name, field)
+    try:
+        values = plain_values(_find(table, name), what)
+    except _Unusable as e:
+        raise ValueError(f"{what} {e}") from None
+    positions: dict[object, float] = {None: np.nan}
+    ambiguous = set()
+    for position, category in enumerate(categories):
+        positions[category] = position
+        with contextlib.suppress(ValueError):
+            if positions.setdefault(_parsed(category), position) != position:
+                ambiguous.add(_parsed(category))
+    found = set(values)
+    if not positions.keys() >= found:
+        raise ValueError(f"{what} has values that are not among its categories; add them to the job, or recode them")
+    if found & ambiguous:
+        raise ValueError(f"{what} has numbers that match several categories, as 1.1 matches 1.10; pass it as text")
+    return np.array([positions[value] for value in values], np.float64)
+
+
+def _name_column(name: str, field: str) -> str:
+    return f"send_statistics(): the column {name!r} of spec.workflow.options.{field}"
 
 
 def by_name(table: Any, what: str) -> dict[str, Any]:
@@ -76,7 +115,7 @@ def _plain_value(item: Any) -> str | float | None:
     return None if np.isnan(number) else float(number)
 
 
-def _checked(column: Callable[[], Any], what: str) -> tuple[Block, str]:
+def _checked(column: Callable[[], Any], what: str, advice: str = "") -> tuple[Block, str]:
     found = None
     try:
         values, unit = _numbers(_array(found := column()))
@@ -85,7 +124,8 @@ def _checked(column: Callable[[], Any], what: str) -> tuple[Block, str]:
     except (TypeError, ValueError, ArithmeticError, RuntimeError):
         # Their codes are no substitute: they mean the same only if every site has the same list of categories.
         is_categorical = hasattr(getattr(found, "dtype", None), "categories")
-        raise ValueError(f"{what} is not numeric; {_CONVERT}{_ENCODE if is_categorical else ''}") from None
+        advice = advice or (_ENCODE if is_categorical else "")
+        raise ValueError(f"{what} is not numeric; {_CONVERT}{advice}") from None
     if (np.abs(values) > LARGEST).any():
         raise ValueError(
             f"{what} has values that are infinite or beyond ±{LARGEST:g}; scale them, or replace them with NaN"

@@ -12,7 +12,8 @@ from ..errors import LocalProtocolError, RemoteProtocolError
 from ..model import FLModel, MetaKey
 from ..tensors.tree import Block
 from ..workflows import summaries
-from .columns import read
+from ..workflows.table_one import answer
+from .columns import drop_missing, read, read_categories, read_numbers
 
 if TYPE_CHECKING:
     from .client import Client
@@ -43,8 +44,12 @@ class Summarizer:
                 f"send_statistics(): spec.workflow.type is {workflow['type']}, expected Statistics"
             )
         self._options = StatisticsOptions.model_validate(workflow["options"])
-        self._columns = [read(columns, feature.name) for feature in self._options.features]
         self._min_count = max(min_count, self._options.min_count)
+        self._table: answer.Answer | None = None
+        if self._options.has_table_one:
+            self._columns, self._table = _read_table_one(columns, self._options, self._min_count)
+        else:
+            self._columns = [read(columns, feature.name) for feature in self._options.features]
         self._bins_allowed = workflow["rounds"] > 1
         self._ranges: Any = None  # that this process has answered
 
@@ -56,6 +61,10 @@ class Summarizer:
         remarks = [{name: value for name, value in vars(said).items() if value} for _, said in found]
         examples = max((n for column in self._columns if (n := len(column.values)) >= self._min_count), default=1)
         meta = {"rows": [row for row, _ in found], "remarks": remarks, MetaKey.NUM_EXAMPLES: examples}
+        if self._table is not None:
+            meta[MetaKey.NUM_EXAMPLES] = self._table.get("rows", 1)
+            if ranges is None:
+                meta[answer.KEY] = self._table
         return FLModel(metrics={}, meta=meta)
 
     def _edges(self, ranges: Any) -> list[Block]:
@@ -64,10 +73,42 @@ class Summarizer:
             raise RemoteProtocolError("the server asks for more histograms than the job has")
         self._ranges, found = ranges, []
         try:
-            for feature, (low, high) in zip(self._options.features, ranges, strict=True):
+            for feature, (low, high) in zip(self._options.numeric_features, ranges, strict=True):
                 if not (0 <= high - low < np.inf and (feature.low, feature.high) in ((None, None), (low, high))):
                     raise ValueError(f"that of {feature.name}")
                 found.append(np.linspace(float(low), float(high), self._options.bins + 1))
         except (TypeError, ValueError, OverflowError) as e:
             raise RemoteProtocolError(f"invalid ranges from the server: {e}") from e
         return found
+
+
+def _read_table_one(
+    table: Any, options: StatisticsOptions, min_count: int
+) -> tuple[list[summaries.Column], answer.Answer]:
+    """Return the numeric features and the answer for Table 1. Raises ValueError."""
+    values, units = {}, {}
+    for feature in options.features:
+        if feature.categories:
+            values[feature.name] = read_categories(table, feature.name, feature.categories, "features")
+        else:
+            values[feature.name], units[feature.name] = read_numbers(table, feature.name)
+    if group_by := options.group_by:
+        values[group_by.name] = read_categories(table, group_by.name, group_by.categories, "groupBy")
+
+    values = _align(values)
+    features = [values[feature.name] for feature in options.features]
+    groups = values[group_by.name] if group_by else np.zeros(len(features[0]))
+    # If the overall moments included the rows without a group, subtracting the groups would reveal these rows.
+    numeric = [drop_missing(values[name][~np.isnan(groups)], unit) for name, unit in units.items()]
+    return numeric, answer.make_answer(options, features, groups, min_count)
+
+
+def _align(columns: Mapping[str, Block]) -> dict[str, Block]:
+    """Return columns of one length. An empty one, which the site does not have, is missing in every row."""
+    longest = max(columns, key=lambda name: len(columns[name]))
+    rows = len(columns[longest])
+    for name, values in columns.items():
+        if 0 < len(values) < rows:
+            fix = "Table 1 needs one value of each for every row, with None or NaN where it is missing"
+            raise ValueError(f"send_statistics(): the columns {name!r} and {longest!r} differ in length; {fix}")
+    return {name: values if len(values) else np.full(rows, np.nan) for name, values in columns.items()}

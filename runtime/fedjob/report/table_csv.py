@@ -1,9 +1,10 @@
-"""The tables of a workflow as CSV, with all digits."""
+"""The tables of a workflow as CSV: their formatted cells, if any, and their numbers with all digits."""
 
 from __future__ import annotations
 
 import csv
 import io
+import math
 from collections.abc import Sequence
 from typing import Final
 
@@ -23,10 +24,19 @@ def write_csv(tables: Sequence[Table]) -> str:
             writer.writerow([])
         if len(tables) > 1:
             writer.writerow([_keep_as_text(table.title)])
-        names = {"name": tuple(map(_keep_as_text, table.rows))} if table.rows else {}
-        writer.writerow([*names, *map(_keep_as_text, table.columns)])
-        writer.writerows(zip(*names.values(), *table.columns.values(), strict=True))
+        names = [("name", table.rows)] if table.rows else []
+        columns = [(name, *cells) for name, cells in (*names, *table.text.items(), *table.columns.items())]
+        writer.writerows(map(_write_cell, row) for row in zip(*columns, strict=True))
     return _BYTE_ORDER_MARK + text.getvalue()
+
+
+def _write_cell(cell: str | float) -> str | float:
+    """Return what a spreadsheet reads as the same text or number. It would take -inf for a formula."""
+    if isinstance(cell, str):
+        return _keep_as_text(cell)
+    if math.isnan(cell):
+        return ""
+    return _keep_as_text(str(cell)) if math.isinf(cell) else cell
 
 
 def _keep_as_text(cell: str) -> str:

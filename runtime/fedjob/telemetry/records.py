@@ -205,20 +205,24 @@ class Table:
     """A result of a workflow, as a table of numbers. Raises ValueError if its columns and rows differ in length.
 
     columns: by name, a sequence or array with a number for each row. rows: their names, if they have any.
-    note: a sentence below the title.
+    note: a sentence below the title. text: columns of formatted cells, such as "54.3 (9.1)". If there are any, the
+    terminal and the report show them instead of the numbers.
     """
 
     title: str
     columns: Mapping[str, tuple[float, ...]]
     rows: tuple[str, ...] = ()
     note: str = ""
+    text: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
         """Copy the values, which may be arrays, and check their lengths."""
         columns = {str(name): tuple(map(float, values)) for name, values in self.columns.items()}
         object.__setattr__(self, "columns", columns)
         object.__setattr__(self, "rows", tuple(map(str, self.rows)))
-        lengths = [*map(len, columns.values()), *([len(self.rows)] if self.rows else [])]
+        text = {str(name): tuple(map(str, cells)) for name, cells in self.text.items()}
+        object.__setattr__(self, "text", text)
+        lengths = [*map(len, columns.values()), *map(len, text.values()), *([len(self.rows)] if self.rows else [])]
         if not columns or len(set(lengths)) > 1:
             raise ValueError(f"table {self.title!r}: expected columns and rows of one length, found {lengths}")
 

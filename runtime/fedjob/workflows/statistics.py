@@ -1,4 +1,4 @@
-"""Federated statistics: moments in a first round, histograms on a common range in a second.
+"""Federated statistics: moments and Table 1 in a first round, histograms on a common range in a second.
 
 Chan, Golub, LeVeque: Updating Formulae and a Pairwise Algorithm for Computing Sample Variances, 1979. Their formula
 keeps its precision where Σx² - n mean² loses all of it. The range comes from the moments, since a minimum or a maximum
@@ -19,14 +19,20 @@ from .. import earlier_messages
 from ..api.v1alpha1.workflows.statistics import Feature, Statistics, StatisticsOptions
 from ..model.task_kinds import SUMMARIZE, table
 from ..telemetry import coverage
-from ..telemetry.records import Details, FeatureStatistics, Histogram, Missing, Moments
+from ..telemetry.records import Details, FeatureStatistics, Histogram, Missing, Moments, Table
 from ..text.sanitize import one_line
 from . import quantiles, site_differences, summaries
 from .peers import Message, ServerPeers
 from .profiles import Profile, with_histogram
 from .summaries import Remarks
+from .table_one import answer, layout
 
-TASK_KINDS = table(replace(SUMMARIZE, check=summaries.problem))
+
+def _find_problem(task: Mapping[str, Any], result: Mapping[str, Any]) -> str:
+    return summaries.problem(task, result) or answer.find_problem(task, result)
+
+
+TASK_KINDS = table(replace(SUMMARIZE, check=_find_problem))
 _DEVIATIONS = 3  # from the mean to each end of a histogram
 _WHY_BYTES = 200  # the history has a reason for each feature and site
 _WITHHELD = {
@@ -60,31 +66,53 @@ def start(_: object) -> State:
 def server(peers: ServerPeers, s: State, w: Statistics) -> Iterator[State]:
     """Yield a State after each round, whose details have the statistics."""
     o = w.options
+    numeric = o.numeric_features
     if s.round == 0:
-        s = _ask(peers, w, 0)
-        _publish(peers, [_pooled(peers.clients, s, feature.name) for feature in o.features], s, start(None), o)
+        shape = {answer.KEY: answer.describe_shape(o)} if o.has_table_one else {}
+        s, results = _ask(peers, w, 0, **shape)
+        features = [_pooled(peers.clients, s, feature.name) for feature in numeric]
+        tables = (_tabulate(peers, results, features, s.absent, o),) if o.has_table_one else ()
+        _publish(peers, features, s, start(None), o, tables)
         yield s
     if s.round < w.rounds:
-        s = replace(s, features=s.features or [feature.name for feature in o.features])  # earlier releases saved none
-        features = [_pooled(peers.clients, s, feature.name) for feature in o.features]
-        ranges = [_range(feature, _said(s, feature.name)) for feature in o.features]
-        binned = _ask(peers, w, 1, ranges=ranges, bins=o.bins)
+        s = replace(s, features=s.features or [feature.name for feature in numeric])  # earlier releases saved none
+        features = [_pooled(peers.clients, s, feature.name) for feature in numeric]
+        ranges = [_range(feature, _said(s, feature.name)) for feature in numeric]
+        binned, _ = _ask(peers, w, 1, ranges=ranges, bins=o.bins)
         features = [_with_histogram(peers.clients, *pair, binned, o) for pair in zip(features, ranges, strict=True)]
         _publish(peers, features, s, binned, o)
         yield replace(s, round=2)
 
 
-def _ask(peers: ServerPeers, w: Statistics, number: int, **more: object) -> State:
-    """Return the results of a round."""
+def _ask(peers: ServerPeers, w: Statistics, number: int, **more: object) -> tuple[State, Sequence[Message]]:
+    """Return what the sites have said of the numeric features in a round, and their whole results."""
     most = w.max_examples or 2**53  # counts stay exact as floats, and their sums of squares finite
-    names = [feature.name for feature in w.options.features]
+    names = [feature.name for feature in w.options.numeric_features]
     meta = {"features": len(names), "minCount": w.options.min_count, "maxCount": most, **more}
     task = Message(SUMMARIZE.name, number, meta=meta)
     results = peers.ask_all(peers.clients, task, quorum=w.quorum or 1, close=w.close).all()
     rows = dict(sorted((each.sender, each.meta["rows"]) for each in results))
     remarks = {each.sender: each.meta["remarks"] for each in results if "remarks" in each.meta}
     absent = {each.site: [each.reason, one_line(each.message, _WHY_BYTES)] for each in peers.missing()}
-    return State(number + 1, rows, None, names, remarks, absent)
+    return State(number + 1, rows, None, names, remarks, absent), results
+
+
+def _tabulate(
+    peers: ServerPeers,
+    results: Sequence[Message],
+    features: Sequence[FeatureStatistics],
+    absent: Absent,
+    o: StatisticsOptions,
+) -> Table:
+    """Return Table 1, and warn of the sites and rows that it leaves out."""
+    sent = {each.sender: each.meta[answer.KEY] for each in results}
+    answers = {site: sent.get(site, {}) for site in peers.clients}
+    causes = {site: absent.get(site, (summaries.TOO_FEW, "too few rows")) for site, own in answers.items() if not own}
+    if left_out := [Missing(site, reason, message) for site, (reason, message) in causes.items()]:
+        peers.warn("PartialStatistics", f"{layout.TITLE} is {coverage.without(left_out)}")
+    if ungrouped := layout.describe_ungrouped(o, answers):
+        peers.warn("PartialStatistics", ungrouped)
+    return layout.tabulate(o, answers, features)
 
 
 def _said(s: State, name: str) -> Said:
@@ -114,7 +142,8 @@ def _left_out(sites: Sequence[str], said: Said, absent: Absent, units: set[str])
             reason = remarks.withheld or "Suppressed"
             found.append(Missing(site, reason, _WITHHELD[reason]))
         elif len(units) > 1:
-            found.append(Missing(site, "UnitsDiffer", f"it has {remarks.unit or 'plain numbers'}, unlike other sites"))
+            message = f"it has {remarks.unit or 'plain numbers'}, unlike other sites"
+            found.append(Missing(site, summaries.UNITS_DIFFER, message))
     return tuple(found)
 
 
@@ -126,20 +155,13 @@ def _pooled(sites: Sequence[str], s: State, name: str) -> FeatureStatistics:
     biased = any(each.reason == summaries.RARE for each in left_out)
     return FeatureStatistics(
         name,
-        overall=_moments(*reduce(_merged, rows.values())) if rows and not biased else None,
+        overall=_moments(*reduce(summaries.merge_moments, rows.values())) if rows and not biased else None,
         sites={site: _moments(*row) for site, row in rows.items()},
         suppressed_at=tuple(site for site, (row, _) in said.items() if not row[0]),
         left_out=left_out,
         unit=min(units) if len(units) == 1 else "",
         missing_at_least=sum(said[site][1].missing for site in rows),
     )
-
-
-def _merged(a: Row, b: Row) -> Row:
-    """Return count, mean and sum of squared deviations of two samples together."""
-    (n_a, mean_a, squares_a), (n_b, mean_b, squares_b) = a, b
-    n, delta = n_a + n_b, mean_b - mean_a
-    return n, mean_a + delta * n_b / n, squares_a + squares_b + delta**2 * n_a * n_b / n
 
 
 def _moments(count: int, mean: float, squares: float) -> Moments:
@@ -151,7 +173,7 @@ def _range(feature: Feature, said: Said) -> tuple[float, float]:
         return feature.low, feature.high
     if not (rows := [row for row, _ in said.values() if row[0]]):
         return 0.0, 0.0
-    pooled = _moments(*reduce(_merged, rows))
+    pooled = _moments(*reduce(summaries.merge_moments, rows))
     reach = _DEVIATIONS * math.sqrt(pooled.variance)
     return pooled.mean - reach, pooled.mean + reach
 
@@ -197,12 +219,17 @@ def _profiles(feature: FeatureStatistics, s: State, binned: State, min_count: in
 
 
 def _publish(
-    peers: ServerPeers, features: Sequence[FeatureStatistics], s: State, binned: State, o: StatisticsOptions
+    peers: ServerPeers,
+    features: Sequence[FeatureStatistics],
+    s: State,
+    binned: State,
+    o: StatisticsOptions,
+    tables: tuple[Table, ...] = (),
 ) -> None:
     """Record the statistics, and warn of the sites that they leave out or that differ grossly."""
     for note in coverage.notes(features):
         peers.warn("PartialStatistics", note)
     columns = {each.name: _profiles(each, s, binned, o.min_count) for each in features}
     differences = site_differences.compare_table(columns)
-    comparison = site_differences.publish(peers, differences) if len(s.moments) > 1 else None
-    peers.describe(Details(statistics=tuple(features), comparison=comparison))
+    comparison = site_differences.publish(peers, differences) if len(s.moments) > 1 and features else None
+    peers.describe(Details(statistics=tuple(features), tables=tables, comparison=comparison))

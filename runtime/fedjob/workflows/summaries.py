@@ -20,6 +20,7 @@ from ..tensors.tree import Block
 NUMBER, DURATION, DATE, INSTANT = UNITS = ("", "days", "days since 1970-01-01", "days since 1970-01-01 UTC")
 WHOLE, NOT_NEGATIVE, AT_MOST_ONE = TRAITS = ("whole", ">=0", "<=1")
 TOO_FEW, RARE = WITHHELD = ("TooFewValues", "RareValues")
+UNITS_DIFFER = "UnitsDiffer"  # why the server leaves a site out
 
 
 @dataclass(frozen=True)
@@ -72,6 +73,13 @@ def moments(values: Block, min_count: int) -> list[float]:
         return [0, 0, 0]  # the mean would count the few values that differ from the rest, or reveal a single one
     mean = values.mean()
     return [len(values), float(mean), float(np.square(values - mean).sum())]
+
+
+def merge_moments(a: Sequence[Any], b: Sequence[Any]) -> Sequence[Any]:
+    """Return count, mean and sum of squared deviations of two samples together."""
+    (n_a, mean_a, squares_a), (n_b, mean_b, squares_b) = a, b
+    n, delta = n_a + n_b, mean_b - mean_a
+    return n, mean_a + delta * n_b / n, squares_a + squares_b + delta**2 * n_a * n_b / n
 
 
 def histogram(values: Block, edges: Block, min_count: int) -> list[float]:

@@ -292,7 +292,7 @@ def test_categories_that_are_numbers_count_as_their_values_and_text_is_rejected(
     grades = pd.Categorical([2, 4, None, 4] * 10, categories=[8, 4, 2])
     (feature,) = statistics({"a": {"x": pd.Series(grades)}}, rounds=1).history[-1].details.statistics
     assert (feature.overall.count, feature.overall.mean) == (30, pytest.approx(10 / 3))
-    with pytest.raises(ValueError, match=r"is not numeric; .*get_dummies"):
+    with pytest.raises(ValueError, match=r"is not numeric; .*list its categories"):
         statistics({"a": {"x": pd.Series(grades.rename_categories(["low", "mid", "high"]))}})
 
 

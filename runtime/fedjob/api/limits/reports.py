@@ -133,6 +133,14 @@ SUMMARY_ROWS: Final = Limit(
     "Several tables fit a screen",
     "Further rows are counted; see the report",
 )
+SUMMARY_NAMED_ROWS: Final = Limit(
+    _PEOPLE,
+    "Rows of a workflow's table in the terminal, if they have names",
+    100,
+    "rows",
+    "Each is a result of its own, such as a coefficient or a row of Table 1",
+    "Further rows are counted; see the report",
+)
 REPORT_ROWS: Final = Limit(
     _PEOPLE,
     "Rows of a workflow's table in the report",

@@ -56,6 +56,23 @@ HISTOGRAM_BYTES: Final = Limit(
     "The job fails before its first tree (`TooLarge`)",
 )
 
+TABLE_ONE_CELLS: Final = Limit(
+    "Statistics",
+    "Size of Table 1: (groups + 1) × (3 per numeric feature + 1 per categorical feature + 1 per category)",
+    2000,
+    "numbers",
+    "A site sends them in the meta of one result",
+    "The job is invalid",
+)
+TABLE_ONE_SITES: Final = Limit(
+    "Statistics",
+    "Sites with their own column in Table 1",
+    32,
+    "sites",
+    "A standardized difference compares every pair of columns",
+    "The table has only the overall column",
+)
+
 REGRESSION_PARAMETERS: Final = Limit(
     "Regression",
     "Coefficients, with those of categories and of sites",

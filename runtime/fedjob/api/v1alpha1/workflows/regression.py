@@ -1,7 +1,7 @@
 """Options and traits of regression."""
 
 from collections.abc import Iterator, Sequence
-from typing import Annotated, Literal
+from typing import Literal
 
 from pydantic import Field
 
@@ -9,10 +9,9 @@ from fedjob.api.limits import REGRESSION_PARAMETERS
 from fedjob.api.v1alpha1.fields import Broken, Part, repeated
 from fedjob.api.v1alpha1.traits import Aggregation, Correction, Model, Schedule, Sends, Step, Traits
 from fedjob.api.v1alpha1.workflow import FewestSites, Workflow
-from fedjob.api.v1alpha1.workflows.statistics import ColumnName
+from fedjob.api.v1alpha1.workflows.statistics import Category, ColumnName
 
 Family = Literal["Linear", "Logistic", "Poisson"]
-Category = Annotated[str, Field(min_length=1, max_length=128, pattern=r"^[^\x00\t\n\r]+$", title="text on one line")]
 
 
 class Predictor(Part):

@@ -5,6 +5,7 @@ from typing import Annotated, Literal
 
 from pydantic import Field
 
+from fedjob.api.limits import TABLE_ONE_CELLS
 from fedjob.api.v1alpha1.fields import Broken, Part, repeated
 from fedjob.api.v1alpha1.traits import Aggregation, Correction, Model, Schedule, Sends, Step, Traits
 from fedjob.api.v1alpha1.workflow import FewestSites, Workflow
@@ -13,10 +14,11 @@ LARGEST = 1e18  # of the magnitude of a value, so that no sum of squares overflo
 ColumnName = Annotated[
     str, Field(min_length=1, max_length=128, pattern=r"^[^\x00\t\n\r]+$", title="a column name on one line")
 ]
+Category = Annotated[str, Field(min_length=1, max_length=128, pattern=r"^[^\x00\t\n\r]+$", title="text on one line")]
 
 
 class Feature(Part):
-    """A numeric column of the sites' data."""
+    """A column of the sites' data."""
 
     name: ColumnName = Field(description="Name of the column that the script passes to send_statistics.")
     low: float | None = Field(
@@ -27,12 +29,40 @@ class Feature(Part):
         default=None,
         description="Upper end of the histogram. Default: three standard deviations above the mean of all sites.",
     )
+    categories: tuple[Category, ...] | None = Field(
+        default=None,
+        strict=False,
+        min_length=2,
+        max_length=64,
+        description='All values of a categorical column, such as ["never", "former", "current"] or ["0", "1"]. Table 1 '
+        "has their counts. Default: the column has numbers, dates or durations.",
+    )
 
     def _broken_rules(self) -> Iterator[Broken]:
-        if (self.low is None) != (self.high is None):
+        yield from _repeated_categories(self.categories or ())
+        if self.categories and (self.low, self.high) != (None, None):
+            yield Broken(("categories",), self.categories, "no value together with low or high")
+        elif (self.low is None) != (self.high is None):
             yield Broken(("high",), self.high, "both low and high, or neither")
         elif self.low is not None and self.high is not None and not -LARGEST <= self.low < self.high <= LARGEST:
             yield Broken(("high",), self.high, f"more than low, {self.low:g}, and both within ±{LARGEST:g}")
+
+
+class GroupBy(Part):
+    """A categorical column that divides the rows into groups."""
+
+    name: ColumnName = Field(description="Name of the column. Rows without a value are left out of all statistics.")
+    categories: tuple[Category, ...] = Field(
+        strict=False, min_length=2, max_length=16, description='All values of the column, such as ["placebo", "drug"].'
+    )
+
+    def _broken_rules(self) -> Iterator[Broken]:
+        yield from _repeated_categories(self.categories)
+
+
+def _repeated_categories(categories: tuple[str, ...]) -> Iterator[Broken]:
+    if len(set(categories)) < len(categories):
+        yield Broken(("categories",), categories, "each category once")
 
 
 class StatisticsOptions(Part):
@@ -51,13 +81,45 @@ class StatisticsOptions(Part):
     quantiles: tuple[Annotated[float, Field(gt=0, lt=1)], ...] = Field(
         default=(0.25, 0.5, 0.75), strict=False, max_length=16, description="Quantiles to estimate from each histogram."
     )
+    group_by: GroupBy | None = Field(
+        default=None, description="Column whose groups Table 1 compares. Default: it compares the sites."
+    )
+    table_one: bool | None = Field(
+        default=None,
+        description="Whether to compute Table 1, the baseline characteristics. Default: if groupBy is set or a feature "
+        "has categories.",
+    )
+
+    @property
+    def numeric_features(self) -> tuple[Feature, ...]:
+        """The features without categories."""
+        return tuple(feature for feature in self.features if not feature.categories)
+
+    @property
+    def groups(self) -> tuple[str, ...]:
+        """The categories of `group_by`, if any."""
+        return self.group_by.categories if self.group_by else ()
+
+    @property
+    def has_table_one(self) -> bool:
+        """Whether the job computes Table 1."""
+        return bool(self.table_one or self.group_by or any(feature.categories for feature in self.features))
 
     def _broken_rules(self) -> Iterator[Broken]:
-        yield from repeated([feature.name for feature in self.features], ("features",), "feature")
+        names = [feature.name for feature in self.features]
+        yield from repeated(names, ("features",), "feature")
+        if self.group_by and self.group_by.name in names:
+            yield Broken(("groupBy", "name"), self.group_by.name, "a column that is not among the features")
+        if self.table_one is False and self.has_table_one:
+            yield Broken(("tableOne",), False, "true or no value, as groupBy and categories apply only to Table 1")
+        per_group = sum(1 + len(feature.categories) if feature.categories else 3 for feature in self.features)
+        if (cells := per_group * (len(self.groups) + 1)) > TABLE_ONE_CELLS.value:
+            allowed = f"at most {TABLE_ONE_CELLS.value} numbers in Table 1; use fewer features, categories or groups"
+            yield Broken(("features",), cells, allowed)
 
 
 class Statistics(Workflow):
-    """Counts, means, variances, histograms and quantiles of the sites' data, without a model."""
+    """Counts, means, variances, histograms, quantiles and Table 1 of the sites' data, without a model."""
 
     traits = Traits(
         model=Model.NONE,
@@ -83,7 +145,7 @@ class Statistics(Workflow):
 
     def fewest_sites_in_aggregate(self, results: FewestSites, sites: int) -> FewestSites:  # noqa: ARG002
         """See `Workflow.fewest_sites_in_aggregate`."""
-        sends_range = self.rounds > 1 and any(feature.low is None for feature in self.options.features)
+        sends_range = self.rounds > 1 and any(feature.low is None for feature in self.options.numeric_features)
         if sends_range:
             cause = "workflow.options.features: without low and high, sites get a range that can be one site's"
             return FewestSites(1, cause)

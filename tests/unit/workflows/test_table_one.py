@@ -1,0 +1,312 @@
+"""Table 1 equals pandas on the pooled rows, or marks what it lacks; no suppressed count can be recovered."""
+
+import csv
+import io
+import json
+from collections import defaultdict
+from dataclasses import replace
+from itertools import combinations, product
+
+import numpy as np
+import pandas as pd
+import pytest
+from pydantic import ValidationError
+from rich.console import Console
+
+from fedjob import FLModel, testing
+from fedjob.api.limits import ANSWER_TEXT
+from fedjob.api.v1alpha1.workflows.statistics import Statistics
+from fedjob.cli.final_table import Summary
+from fedjob.client.statistics import Summarizer
+from fedjob.report.page import render
+from fedjob.report.summary import read_outcome
+from fedjob.report.table_csv import write_csv
+from fedjob.telemetry.records import Status, Table, append, write_status
+from fedjob.workflows.table_one import answer, suppression
+
+SMOKING = ["never", "former", "current", "unused"]
+FEATURES = [{"name": "age"}, {"name": "smoking", "categories": SMOKING}, {"name": "male", "categories": ["0", "1"]}]
+ARMS = {"name": "arm", "categories": ["placebo", "low", "high"]}
+
+
+def draw(seed, rows):
+    random = np.random.default_rng(seed)
+    arm = random.integers(3, size=rows)
+    smoking = pd.Categorical.from_codes(random.choice([-1, 0, 1, 2], rows, p=[0.1, 0.4, 0.3, 0.2]), SMOKING)
+    age = np.where(random.random(rows) < 0.05, np.nan, random.normal(50 + 2 * arm + seed, 9))
+    male = random.random(rows) < 0.4 + 0.1 * arm
+    return pd.DataFrame({"age": age, "smoking": smoking, "male": male, "arm": np.take(ARMS["categories"], arm)})
+
+
+SITES = {"a": draw(0, 400), "b": draw(1, 300), "c": draw(2, 500)}
+
+
+def job(rounds=1, **options):
+    return Statistics.model_validate({"rounds": rounds, "options": {"features": FEATURES, "minCount": 5, **options}})
+
+
+def site(workflow, rows, min_count=0):
+    return Summarizer(workflow.model_dump(by_alias=True), rows, min_count)
+
+
+def run(workflow, sites, **more):
+    clients = {name: rows if callable(rows) else site(workflow, rows) for name, rows in sites.items()}
+    return testing.run(workflow, {}, clients, **more)
+
+
+def read_table(result):
+    (table,) = result.history[0].details.tables
+    return pd.DataFrame(table.columns, table.rows), pd.DataFrame(table.text, table.rows)
+
+
+def compare_means(one, other):
+    return abs(one.mean() - other.mean()) / np.sqrt((one.var() + other.var()) / 2)
+
+
+def compare_categories(one, other):
+    """Yang and Dalton's definition, with the generalized inverse."""
+    p, q = (pd.get_dummies(each.dropna()).mean().to_numpy()[1:] for each in (one, other))
+    covariance = (np.diag(p) - np.outer(p, p) + np.diag(q) - np.outer(q, q)) / 2
+    return np.sqrt((p - q) @ np.linalg.pinv(covariance) @ (p - q))
+
+
+def list_figures(rows):
+    """Return the figures of a column by row and name, as pandas computes them."""
+    found = {
+        ("n", "n"): len(rows),
+        ("age, mean (SD)", "mean"): rows.age.mean(),
+        ("age, mean (SD)", "SD"): rows.age.std(),
+    }
+    for name in ("age", "smoking"):
+        found[f"{name}, missing (%)", "n"] = rows[name].isna().sum()
+        found[f"{name}, missing (%)", "%"] = 100 * rows[name].isna().mean()
+    for name, column in (("smoking", rows.smoking), ("male", rows.male.astype(pd.CategoricalDtype([False, True])))):
+        for category, count in column.value_counts().items():
+            row = f"{name} = {category if name == 'smoking' else int(category)}, n (%)"
+            found |= {(row, "n"): count, (row, "%"): 100 * count / column.count()}
+    return found
+
+
+def split_by_arm(rows):
+    return {f"arm = {arm}": rows[rows.arm == arm] for arm in ARMS["categories"]}
+
+
+@pytest.mark.parametrize("options", [{}, {"groupBy": ARMS}], ids=["by site", "by group"])
+def test_the_table_is_that_of_the_pooled_rows(options):
+    result = run(job(2, **options), SITES)
+    numbers, text = read_table(result)
+    pooled = pd.concat(SITES.values())
+    parts = split_by_arm(pooled) if options else SITES
+    assert list(text) == ["Overall", *parts, "SMD"]
+    for name, rows in {"Overall": pooled, **parts}.items():
+        for (row, figure), expected in list_figures(rows).items():
+            assert numbers.loc[row, f"{name}: {figure}"] == pytest.approx(expected, rel=1e-12)
+    compared = {"age": compare_means, "smoking": compare_categories, "male": compare_categories}
+    expected = [
+        np.mean([compare(one[name], other[name]) for one, other in combinations(parts.values(), 2)])
+        for name, compare in compared.items()
+    ]
+    assert numbers["SMD: value"].dropna().tolist() == pytest.approx(expected, rel=1e-10)
+    assert text.Overall["age, mean (SD)"] == f"{pooled.age.mean():.2f} ({pooled.age.std():.2f})"
+    assert not numbers.filter(like="partial").any(axis=None)
+    assert not result.warnings
+    assert [each.name for each in result.history[-1].details.statistics if each.histogram] == ["age"]
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_a_figure_is_exact_or_marked_and_a_bound_holds(seed):
+    sites = {"a": SITES["a"], "b": draw(seed, 4 + 9 * seed), "c": draw(seed, 60)}
+    numbers, text = read_table(run(job(groupBy=ARMS), sites))
+    pooled = pd.concat(sites.values())
+    assert numbers.filter(like="partial").any(axis=None)
+    for name, rows in {"Overall": pooled, **split_by_arm(pooled)}.items():
+        for (row, figure), expected in list_figures(rows).items():
+            found, cell = numbers.loc[row, f"{name}: {figure}"], text.loc[row, name]
+            is_marked = cell == "suppressed" or "≥" in cell or "*" in cell
+            assert is_marked == numbers.loc[row, f"{name}: partial"]
+            assert is_marked or found == pytest.approx(expected, rel=1e-12)
+            assert figure != "n" or not found > expected
+
+
+def test_groups_are_compared_at_the_sites_that_suppress_nothing():
+    numbers, text = read_table(run(job(groupBy=ARMS), {"a": SITES["a"], "b": draw(0, 30)}))
+    pairs = combinations(split_by_arm(SITES["a"]).values(), 2)
+    expected = np.mean([compare_categories(one.smoking, other.smoking) for one, other in pairs])
+    assert numbers["SMD: value"]["smoking = never, n (%)"] == pytest.approx(expected)
+    assert text.SMD["smoking = never, n (%)"].endswith("*")
+
+
+@pytest.mark.parametrize(("min_count", "cells", "largest"), [(3, 2, 12), (3, 4, 8), (4, 3, 12), (10, 3, 24)])
+def test_no_small_count_follows_from_the_total_even_if_the_rule_is_known(min_count, cells, largest):
+    candidates = defaultdict(list)
+    for counts in product(range(largest + 1), repeat=cells):
+        if sum(counts) >= min_count:
+            shown = suppression.suppress_counts(counts, min_count)
+            assert all(count is None or count == 0 or count >= min_count for count in shown)
+            candidates[sum(counts), *shown].append(counts)
+    for (total, *shown), possible in candidates.items():
+        if total - sum(filter(None, shown)) <= largest:  # else some candidates are beyond this search
+            for values in map(set, zip(*possible, strict=True)):
+                assert len(values) > 1 or not 0 < min(values) < min_count, possible
+
+
+def test_a_small_group_does_not_follow_from_the_total_or_from_other_features():
+    rows = pd.concat([SITES["a"].query("arm != 'low'"), SITES["a"].query("arm == 'low'")[:2]])
+    sent = site(job(groupBy=ARMS), rows)(FLModel(meta={})).meta["table"]
+    assert sent["sizes"] == [(rows.arm == "placebo").sum(), None, None]
+    assert [entries[1:3] for entries in sent["entries"]] == [[None, None]] * 3
+
+
+def test_the_moments_of_few_values_do_not_follow_from_those_of_the_site():
+    rows = SITES["a"].copy()
+    rows.loc[rows.index[rows.arm == "placebo"][2:], "age"] = np.nan
+    rows.loc[rows.index[(rows.arm == "low") & rows.age.notna()][0], "arm"] = None
+    meta = site(job(groupBy=ARMS), rows)(FLModel(meta={})).meta
+    placebo, low, high, rest = meta["table"]["entries"][0]
+    assert (placebo, high) == (None, None)
+    assert meta["rows"][0][0] == low[0] + rest[0] == rows.dropna(subset="arm").age.count()
+
+
+def test_a_site_raises_its_own_threshold():
+    sent = site(job(), SITES["b"], min_count=70)(FLModel(meta={})).meta["table"]
+    assert sent["entries"][1][0][3:] == [None, None]
+    assert site(job(), SITES["b"], min_count=301)(FLModel(meta={})).meta["table"] == {}
+
+
+def test_absent_columns_rows_without_a_group_and_small_sites_are_reported():
+    ungrouped = SITES["b"].assign(arm=SITES["b"].arm.mask(SITES["b"].index < 2))
+    result = run(job(groupBy=ARMS), {"a": {**SITES["a"], "smoking": []}, "b": ungrouped, "c": SITES["c"][:4]})
+    numbers, text = read_table(result)
+    assert text.Overall["n"] == "698*"
+    assert numbers["Overall: n"]["smoking, missing (%)"] == 400 + ungrouped.smoking[2:].isna().sum()
+    messages = [each.message for each in result.warnings]
+    assert "Table 1 is without c: too few rows" in messages
+    assert "Rows without a value of 'arm' are left out: 2 at b" in messages
+
+
+def test_no_mean_is_pooled_over_different_units_or_without_a_rare_value():
+    days = np.arange(20).astype("m8[D]")
+    sites = {"a": {"stay": days, "rare": [1] + [0] * 19}, "b": {"stay": range(20), "rare": [0, 1] * 10}}
+    _, text = read_table(run(job(features=[{"name": "stay"}, {"name": "rare"}], tableOne=True), sites))
+    assert text.loc["stay, mean (SD)"].tolist() == ["units differ"] * 3 + [""]
+    assert text.loc["rare, mean (SD)"].tolist() == ["suppressed", "suppressed", "0.500 (0.513)", "suppressed"]
+
+
+def test_constants_do_not_differ_and_disjoint_categories_differ_infinitely():
+    sites = {
+        name: {"age": [0.1] * n, "smoking": [name] * n, "male": [1] * n} for name, n in (("never", 7), ("former", 30))
+    }
+    numbers, _ = read_table(run(job(), sites))
+    assert numbers["SMD: value"].dropna().tolist() == [0, np.inf, 0]
+
+
+def test_a_job_with_only_categories_survives_a_killed_server():
+    workflow = job(2, features=FEATURES[1:])
+    calm = run(workflow, SITES)
+    for step in range(calm.calls):
+        killed = run(workflow, SITES, faults=testing.Faults(kill_before=frozenset({step})))
+        assert read_table(killed)[1].equals(read_table(calm)[1])
+
+
+@pytest.mark.parametrize(
+    ("change", "message"),
+    [
+        ({"smoking": ["secret"] * 400}, "'smoking' .* has values that are not among its categories"),
+        ({"arm": ["secret"] * 400}, "'arm' of spec.workflow.options.groupBy has values"),
+        ({"age": ["secret"] * 400}, "'age' .* is not numeric.* list its categories"),
+        ({"male": [0, 1]}, "'male' and 'age' differ in length"),
+    ],
+)
+def test_an_unusable_column_is_named_without_its_values(change, message):
+    with pytest.raises(ValueError, match=message) as raised:
+        site(job(groupBy=ARMS), {**SITES["a"], **change})
+    assert "secret" not in str(raised.value)
+
+
+def test_codes_that_are_equal_as_numbers_must_be_text():
+    workflow = job(features=[{"name": "icd", "categories": ["250.1", "250.10"]}])
+    assert site(workflow, {"icd": ["250.10"] * 5})(FLModel(meta={})).meta["table"]["entries"] == [[[5, 0, 5]]]
+    with pytest.raises(ValueError, match="match several categories"):
+        site(workflow, {"icd": [250.1] * 5})
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        {"rows": 0},
+        {"sizes": [400, 5, 5]},
+        {"ungrouped": "secret"},
+        {"entries": []},
+        {"entries": [[[5, 0, -1], None, None, None]] * 3},
+        {"entries": [[None] * 4, [None, None, None, [10, 9, 1, 0, 0]], [None] * 4]},
+        {"entries": [[None] * 4, [None] * 4, [None, None, None, [500, 250, 250]]]},
+    ],
+)
+def test_an_impossible_answer_is_rejected(change):
+    workflow = job(groupBy=ARMS)
+
+    def lie(task):
+        honest = site(workflow, SITES["a"])(task)
+        honest.meta["table"] = {**honest.meta["table"], **change}
+        return honest
+
+    result = run(workflow.model_copy(update={"quorum": 1}), {"a": lie, "b": SITES["b"]})
+    assert [each.reason for each in result.history[0].missing] == ["Malformed"]
+    assert read_table(result)[1].Overall["n"] == "300*"
+
+
+@pytest.mark.parametrize(
+    ("options", "message"),
+    [
+        ({"groupBy": {**ARMS, "name": "age"}}, "not among the features"),
+        ({"groupBy": {**ARMS, "categories": ["a", "a"]}}, "each category once"),
+        ({"features": [{**ARMS, "low": 0.0, "high": 1.0}]}, "no value together with low or high"),
+        ({"tableOne": False}, "apply only to Table 1"),
+        (
+            {"features": [{"name": f"x{at}", "categories": list(map(str, range(64)))} for at in range(31)]},
+            "at most 2000",
+        ),
+    ],
+)
+def test_invalid_options_are_rejected(options, message):
+    with pytest.raises(ValidationError, match=message):
+        job(**options)
+
+
+def test_the_largest_answer_fits_in_a_result():
+    groups = {"name": "arm", "categories": list(map(str, range(9)))}
+    workflow = job(features=[{"name": f"x{at}"} for at in range(64)], groupBy=groups)
+    values = np.random.default_rng(0).normal(-1e-100, 1e-101, 9000)
+    rows = {"arm": np.arange(9000) % 9} | {f"x{at}": values for at in range(64)}
+    assert len(json.dumps(site(workflow, rows)(FLModel(meta={})).meta)) < 0.8 * ANSWER_TEXT.value
+
+
+def test_a_job_without_the_new_fields_is_unchanged():
+    workflow = job(features=FEATURES[:1])
+    assert workflow.model_dump(exclude_none=True)["options"].keys() == {"features", "bins", "minCount", "quantiles"}
+    assert answer.KEY not in site(workflow, SITES["a"])(FLModel(meta={})).meta
+    assert not run(workflow, SITES).history[0].details.tables
+
+
+def test_terminal_report_and_csv_show_every_cell_as_text(tmp_path):
+    sites = {name: rows.rename(columns={"age": "=<b>"}).assign(x=-rows.age) for name, rows in SITES.items()}
+    result = run(job(2, features=[{"name": "=<b>"}, {"name": "x"}, *FEATURES[1:], {**ARMS}]), sites)
+    append(tmp_path / "history.jsonl", *result.history)
+    write_status(tmp_path / "status.json", Status(state="Complete"))
+    outcome, (_, text) = read_outcome(tmp_path), read_table(result)
+    console = Console(width=92)
+    with console.capture() as shown:
+        console.print(Summary(outcome))
+    lines = [line.split() for line in shown.get().splitlines()]
+    assert all(" ".join([name, *row]).split() in lines for name, row in text.iterrows())
+    assert "=&lt;b&gt;, mean (SD)" in render(outcome)
+
+    saved = pd.read_csv(io.StringIO(write_csv(outcome.tables)), index_col=0)
+    assert saved.Overall["x, mean (SD)"] == "'" + text.Overall["x, mean (SD)"]
+    assert saved["Overall: mean"]["'=<b>, mean (SD)"] == pytest.approx(pd.concat(SITES.values()).age.mean())
+
+
+def test_a_spreadsheet_gets_no_formula_for_an_infinite_number():
+    table = Table("t", {"x": [-np.inf, np.inf, np.nan]})
+    _, *rows = csv.reader(io.StringIO(write_csv([replace(table, rows=("a", "b", "c"))])))
+    assert rows == [["a", "'-inf"], ["b", "inf"], ["c", ""]]
