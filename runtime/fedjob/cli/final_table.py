@@ -127,7 +127,7 @@ def _statistics(features: Sequence[FeatureStatistics], width: int) -> Iterator[T
 
 def _published(table: records.Table, width: int) -> Iterator[Table | Text]:
     """Yield the first rows of a workflow's table. One that is too wide loses its frame before it is split."""
-    most = (SUMMARY_NAMED_ROWS if table.rows else SUMMARY_ROWS).value
+    most = SUMMARY_NAMED_ROWS.value if table.rows else SUMMARY_ROWS.value
     longest = max(width // 2 - _FRAME, 8)
     names = [Column("", tuple(name_text(name, longest) for name in table.rows[:most]))] if table.rows else []
     first, *others = *names, *(Column(name_text(name, longest), own) for name, own in table_cells(table, most).items())
