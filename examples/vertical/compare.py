@@ -1,0 +1,62 @@
+"""Compare a run with what is possible with both parties' files: its intersection, that step's cost, and its AUC."""
+
+import argparse
+import json
+import sys
+import time
+from pathlib import Path
+
+import data
+import private_set_intersection.python as psi
+from safetensors.numpy import load_file
+from sklearn.linear_model import LogisticRegression
+from sklearn.metrics import roc_auc_score
+
+
+def main(run, folder):
+    bank = data.load(folder, "bank")
+    bureau = data.load(folder, "bureau")
+    pooled = bank.join(bureau, how="inner")
+
+    job_seconds = 0.0
+    for party in data.SCHEMAS:
+        record = json.loads((run / "sites" / party / "fedjob-outputs/script/intersection.json").read_bytes())
+        if record["ids"] != sorted(pooled.index):
+            sys.exit(f"the {party}'s intersection differs from that of the files in {folder}")
+        job_seconds += record["cpu_seconds"]
+    print(f"both parties have the exact intersection, in the same order: {len(pooled)} IDs")
+    library_seconds = time_library(bank.index.tolist(), bureau.index.tolist())
+    print(f"CPU time of the intersection: {job_seconds:.1f} s in the job, {library_seconds:.1f} s in the library alone")
+
+    test = pooled[data.is_test(pooled.index)]
+    model = load_file(run / "model.safetensors")
+    scores = {
+        "bank alone": fit_and_score(bank, test, data.features("bank")),
+        "vertical": sum(test[data.features(party)] @ model[f"{party}.weights"] for party in data.SCHEMAS),
+        "pooled": fit_and_score(pooled, test, data.features("bank") + data.features("bureau")),
+    }
+    aucs = {name: roc_auc_score(test[data.LABEL], values) for name, values in scores.items()}
+    print(f"AUC on {len(test)} shared test rows:", ", ".join(f"{name} {auc:.3f}" for name, auc in aucs.items()))
+    return aucs
+
+
+def time_library(client_ids, server_ids):
+    """Return the CPU seconds of the same intersection in one process, without batches or a network."""
+    start = time.process_time()
+    client = psi.client.CreateWithNewKey(reveal_intersection=True)
+    server = psi.server.CreateWithNewKey(reveal_intersection=True)
+    setup = server.CreateSetupMessage(0.0, 0, server_ids, psi.DataStructure.RAW)
+    client.GetIntersection(setup, server.ProcessRequest(client.CreateRequest(client_ids)))
+    return time.process_time() - start
+
+
+def fit_and_score(rows, test, columns):
+    train = rows[~data.is_test(rows.index)]
+    return LogisticRegression().fit(train[columns], train[data.LABEL]).decision_function(test[columns])
+
+
+if __name__ == "__main__":
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("run", type=Path, help="the run's directory")
+    parser.add_argument("folder", type=Path, help="the directory with the parties' files")
+    main(**vars(parser.parse_args()))
