@@ -1,0 +1,11 @@
+apiVersion: fedjob.dev/v1alpha1
+kind: FederatedJob
+metadata: {name: vision-language}
+spec:
+  workflow: {type: FedAvg, rounds: 12, options: {evaluate: true}}
+  trainer:
+    command: [python, train.py]
+  sites:
+    - {name: site-a, data: images}
+    - {name: site-b, data: images}
+    - {name: site-c, data: images}
