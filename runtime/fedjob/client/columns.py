@@ -12,6 +12,7 @@ from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 from numbers import Integral, Real
 from typing import Any
+from unicodedata import normalize
 
 import numpy as np
 
@@ -50,17 +51,18 @@ def read_numbers(table: Any, name: str) -> tuple[Block, str]:
 def read_categories(table: Any, name: str, categories: Sequence[str], field: str) -> Block:
     """Return the position of each value among the categories, NaN where missing. Raises ValueError as `read` does.
 
-    field: the option that names the column. Text matches a category exactly; a number or boolean matches by its value.
+    field: the option that names the column. Text matches in any Unicode form; a number or boolean by its value.
     """
     what = _name_column(name, field)
     try:
         values = plain_values(_find(table, name), what)
     except _Unusable as e:
         raise ValueError(f"{what} {e}") from None
+    values = [normalize("NFC", value) if isinstance(value, str) else value for value in values]
     positions: dict[object, float] = {None: np.nan}
     ambiguous = set()
     for position, category in enumerate(categories):
-        positions[category] = position
+        positions[normalize("NFC", category)] = position
         with contextlib.suppress(ValueError):
             if positions.setdefault(_parsed(category), position) != position:
                 ambiguous.add(_parsed(category))

@@ -223,6 +223,11 @@ def test_an_unusable_column_is_named_without_its_values(change, message):
     assert "secret" not in str(raised.value)
 
 
+def test_an_accent_matches_whether_it_is_composed_or_not():
+    workflow = job(features=[{"name": "x", "categories": ["fr\u00fcher", "nie"]}])
+    assert site(workflow, {"x": ["fru\u0308her"] * 5})(FLModel(meta={})).meta["table"]["entries"] == [[[5, 5, 0]]]
+
+
 def test_codes_that_are_equal_as_numbers_must_be_text():
     workflow = job(features=[{"name": "icd", "categories": ["250.1", "250.10"]}])
     assert site(workflow, {"icd": ["250.10"] * 5})(FLModel(meta={})).meta["table"]["entries"] == [[[5, 0, 5]]]

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 from typing import Annotated, Literal
+from unicodedata import normalize
 
 from pydantic import Field
 
@@ -61,7 +62,7 @@ class GroupBy(Part):
 
 
 def _repeated_categories(categories: tuple[str, ...]) -> Iterator[Broken]:
-    if len(set(categories)) < len(categories):
+    if len({normalize("NFC", category) for category in categories}) < len(categories):
         yield Broken(("categories",), categories, "each category once")
 
 
