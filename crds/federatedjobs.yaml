@@ -74,6 +74,7 @@ spec:
                     - RFA
                     - CenteredClipping
                     - NormClipping
+                    - Alone
                     - Statistics
                     - BoostedTrees
                     - Regression
@@ -166,7 +167,7 @@ spec:
                         description: 'FedAvg, FedBuff, Cyclic, PeerCyclic, Swarm, Gossip, Split, FedProx, FedOpt, FedAvgM, SCAFFOLD, FedNova,
                           FedDyn, Ditto, Median, TrimmedMean, Krum, RFA, CenteredClipping, NormClipping, Custom: Whether every site evaluates
                           the final model after the last round. CrossSiteEvaluation, PeerCrossSiteEvaluation: Always true: the final model is
-                          a row of the matrix.'
+                          a row of the matrix. Alone: Whether every site evaluates its model after the last round.'
                         type: boolean
                       weighting:
                         description: 'FedAvg, CrossSiteEvaluation, PeerCrossSiteEvaluation, Swarm, Split, FedProx, FedOpt, FedAvgM, FedNova, Ditto:
@@ -346,6 +347,10 @@ spec:
                         type: number
                         minimum: 0
                         exclusiveMinimum: true
+                      crossSite:
+                        description: 'Alone: Whether every site also evaluates the models of the other sites. A site''s policy must then allow
+                          CrossSiteEvaluation too.'
+                        type: boolean
                       features:
                         description: 'Statistics: Columns to summarize. No other leaves a site.'
                         type: array
@@ -580,10 +585,10 @@ spec:
                 - rule: '!(has(self.options) && has(self.options.evaluate)) || self.type in [''FedAvg'', ''FedBuff'', ''CrossSiteEvaluation'',
                     ''PeerCrossSiteEvaluation'', ''Cyclic'', ''PeerCyclic'', ''Swarm'', ''Gossip'', ''Split'', ''FedProx'', ''FedOpt'', ''FedAvgM'',
                     ''SCAFFOLD'', ''FedNova'', ''FedDyn'', ''Ditto'', ''Median'', ''TrimmedMean'', ''Krum'', ''RFA'', ''CenteredClipping'', ''NormClipping'',
-                    ''Custom'']'
+                    ''Alone'', ''Custom'']'
                   message: 'options.evaluate: must not be set unless type is FedAvg, FedBuff, CrossSiteEvaluation, PeerCrossSiteEvaluation, Cyclic,
                     PeerCyclic, Swarm, Gossip, Split, FedProx, FedOpt, FedAvgM, SCAFFOLD, FedNova, FedDyn, Ditto, Median, TrimmedMean, Krum, RFA,
-                    CenteredClipping, NormClipping or Custom'
+                    CenteredClipping, NormClipping, Alone or Custom'
                 - rule: '!(has(self.options) && has(self.options.weighting)) || self.type in [''FedAvg'', ''CrossSiteEvaluation'', ''PeerCrossSiteEvaluation'',
                     ''Swarm'', ''Split'', ''FedProx'', ''FedOpt'', ''FedAvgM'', ''FedNova'', ''Ditto'']'
                   message: 'options.weighting: must not be set unless type is FedAvg, CrossSiteEvaluation, PeerCrossSiteEvaluation, Swarm, Split,
@@ -650,6 +655,8 @@ spec:
                   message: 'options.smoothing: must not be set unless type is RFA'
                 - rule: '!(has(self.options) && has(self.options.radius)) || self.type in [''CenteredClipping'', ''NormClipping'']'
                   message: 'options.radius: must not be set unless type is CenteredClipping or NormClipping'
+                - rule: '!(has(self.options) && has(self.options.crossSite)) || self.type in [''Alone'']'
+                  message: 'options.crossSite: must not be set unless type is Alone'
                 - rule: '!(has(self.options) && has(self.options.features)) || self.type in [''Statistics'']'
                   message: 'options.features: must not be set unless type is Statistics'
                 - rule: (has(self.options) && has(self.options.features)) || !(self.type in ['Statistics'])
@@ -1266,7 +1273,7 @@ spec:
                   masterWeights:
                     description: 'Whether the server keeps tensors of fewer than 32 bits as float32 between rounds. false saves disk space; it
                       needs exchange.params: Full, neither secure aggregation nor differential privacy, and one of FedAvg, FedProx, Ditto, Cyclic,
-                      CrossSiteEvaluation, Median, TrimmedMean. Default: true.'
+                      CrossSiteEvaluation, Median, TrimmedMean, Alone. Default: true.'
                     type: boolean
               server:
                 description: The process that runs the job's workflow.
@@ -1870,10 +1877,10 @@ spec:
                 == 0 ? size(self.sites) : self.workflow.clientsPerRound) / 2 + 1))'
               message: 'workflow.close: must be Deadline unless the quorum is below the number of sampled sites'
             - rule: self.?model.?masterWeights.orValue(true) || self.workflow.type in ['FedAvg', 'FedProx', 'Ditto', 'Cyclic', 'CrossSiteEvaluation',
-                'Median', 'TrimmedMean'] && self.?model.?exchange.?params.orValue('Full') == 'Full' && !(self.?privacy.?secureAggregation.orValue('')
+                'Median', 'TrimmedMean', 'Alone'] && self.?model.?exchange.?params.orValue('Full') == 'Full' && !(self.?privacy.?secureAggregation.orValue('')
                 == 'Masks') && !self.?privacy.?differential.hasValue()
               message: 'model.masterWeights: must be true with differences, secure aggregation or differential privacy, and in workflows other
-                than FedAvg, FedProx, Ditto, Cyclic, CrossSiteEvaluation, Median, TrimmedMean'
+                than FedAvg, FedProx, Ditto, Cyclic, CrossSiteEvaluation, Median, TrimmedMean, Alone'
             - rule: '!has(self.server) || self.server.aggregators == 0 || self.server.aggregators <= size(self.sites)'
               message: 'server.aggregators: must be at most the number of sites'
             - rule: '!has(self.server) || self.server.aggregators == 0 || self.workflow.type in [''FedAvg'', ''FedProx'', ''FedAvgM'', ''FedOpt'']'
@@ -1881,9 +1888,9 @@ spec:
             - rule: '!has(self.server) || self.server.aggregators == 0 || !(has(self.workflow) && has(self.workflow.options) && has(self.workflow.options.drift))
                 || !self.workflow.options.drift'
               message: 'server.aggregators: must be 0 with workflow.options.drift, which reads each update'
-            - rule: '!(has(self.model) && has(self.model.best)) || !(self.workflow.type in [''Gossip'', ''Split'']) && (!(has(self.workflow) &&
-                has(self.workflow.options) && has(self.workflow.options.publish)) || self.workflow.options.publish)'
-              message: 'model.best: must not be set for Gossip and Split, which score no global model in their rounds, or with workflow.options.publish
+            - rule: '!(has(self.model) && has(self.model.best)) || !(self.workflow.type in [''Gossip'', ''Split'', ''Alone'']) && (!(has(self.workflow)
+                && has(self.workflow.options) && has(self.workflow.options.publish)) || self.workflow.options.publish)'
+              message: 'model.best: must not be set for Gossip, Split, Alone, which score no global model in their rounds, or with workflow.options.publish
                 false'
             - rule: self.?privacy.?peerEncryption.orValue('') != 'Required' || self.workflow.type in ['Swarm', 'Gossip', 'PeerCyclic', 'Split',
                 'PeerCrossSiteEvaluation', 'Custom'] || self.?privacy.?secureAggregation.orValue('') == 'Masks'
@@ -1924,9 +1931,9 @@ spec:
               message: 'server.aggregators: must be 0 with secure aggregation; they read single updates'
             - rule: '!self.?privacy.?differential.hasValue() || self.workflow.type in [''FedAvg'', ''FedProx'', ''FedAvgM'', ''FedOpt'', ''FedBuff'',
                 ''FedDyn'', ''Ditto'', ''Cyclic'', ''Median'', ''TrimmedMean'', ''Krum'', ''RFA'', ''CenteredClipping'', ''NormClipping'', ''Swarm'',
-                ''Gossip'', ''PeerCyclic'']'
+                ''Gossip'', ''PeerCyclic'', ''Alone'']'
               message: 'privacy.differential: must not be set unless sites send only an update a round: FedAvg, FedProx, FedAvgM, FedOpt, FedBuff,
-                FedDyn, Ditto, Cyclic, Median, TrimmedMean, Krum, RFA, CenteredClipping, NormClipping, Swarm, Gossip, PeerCyclic'
+                FedDyn, Ditto, Cyclic, Median, TrimmedMean, Krum, RFA, CenteredClipping, NormClipping, Swarm, Gossip, PeerCyclic, Alone'
             - rule: '!self.?privacy.?differential.hasValue() || self.?model.?initial.hasValue()'
               message: 'model.initial: must be set with privacy.differential; a model that a site offers could depend on its data'
             - rule: self.?privacy.?differential.hasValue() || self.sites.all(site, !has(site.examples))
@@ -1958,6 +1965,8 @@ spec:
             - rule: self.workflow.type != 'Regression' || !(self.?privacy.?secureAggregation.orValue('') == 'Masks') || self.workflow.?quorum.orValue(size(self.sites))
                 == size(self.sites)
               message: 'workflow.quorum: must be the number of sites for Regression with secure aggregation'
+            - rule: self.workflow.type != 'Alone' || self.workflow.clientsPerRound == 0 && self.workflow.close == 'Deadline'
+              message: 'workflow: clientsPerRound and close must not be set for Alone'
           status:
             description: Observed state. Written by fedjob.
             type: object
@@ -2925,8 +2934,8 @@ spec:
             && [self.spec.?workflow.?stopWhen.?goal.orValue(''Maximize'')] == [oldSelf.spec.?workflow.?stopWhen.?goal.orValue(''Maximize'')] &&
             [self.spec.?workflow.?stopWhen.?value] == [oldSelf.spec.?workflow.?stopWhen.?value] && [self.spec.?workflow.?stopWhen.?patienceRounds]
             == [oldSelf.spec.?workflow.?stopWhen.?patienceRounds] && [self.spec.?workflow.?options.?evaluate.orValue(self.spec.workflow.type in
-            [''CrossSiteEvaluation'', ''PeerCrossSiteEvaluation''] ? true : false)] == [oldSelf.spec.?workflow.?options.?evaluate.orValue(oldSelf.spec.workflow.type
-            in [''CrossSiteEvaluation'', ''PeerCrossSiteEvaluation''] ? true : false)] && [self.spec.?workflow.?options.?weighting.orValue(''Examples'')]
+            [''CrossSiteEvaluation'', ''PeerCrossSiteEvaluation'', ''Alone''] ? true : false)] == [oldSelf.spec.?workflow.?options.?evaluate.orValue(oldSelf.spec.workflow.type
+            in [''CrossSiteEvaluation'', ''PeerCrossSiteEvaluation'', ''Alone''] ? true : false)] && [self.spec.?workflow.?options.?weighting.orValue(''Examples'')]
             == [oldSelf.spec.?workflow.?options.?weighting.orValue(''Examples'')] && [self.spec.?workflow.?options.?buffers.orValue([''*running_mean'',
             ''*running_var''])] == [oldSelf.spec.?workflow.?options.?buffers.orValue([''*running_mean'', ''*running_var''])] && [self.spec.?workflow.?options.?learningRate.orValue(self.spec.workflow.type
             in [''FedBuff''] ? 1.0 : 0.1)] == [oldSelf.spec.?workflow.?options.?learningRate.orValue(oldSelf.spec.workflow.type in [''FedBuff'']
@@ -2952,13 +2961,14 @@ spec:
             && [self.spec.?workflow.?options.?select.orValue(1)] == [oldSelf.spec.?workflow.?options.?select.orValue(1)] && [self.spec.?workflow.?options.?iterations.orValue(self.spec.workflow.type
             in [''RFA''] ? 1000 : 1)] == [oldSelf.spec.?workflow.?options.?iterations.orValue(oldSelf.spec.workflow.type in [''RFA''] ? 1000 :
             1)] && [self.spec.?workflow.?options.?smoothing.orValue(1e-06)] == [oldSelf.spec.?workflow.?options.?smoothing.orValue(1e-06)] &&
-            [self.spec.?workflow.?options.?radius.orValue(1.0)] == [oldSelf.spec.?workflow.?options.?radius.orValue(1.0)] && [self.spec.?workflow.?options.?features]
-            == [oldSelf.spec.?workflow.?options.?features] && [self.spec.?workflow.?options.?bins.orValue(self.spec.workflow.type in [''Statistics'']
-            ? 16 : 256)] == [oldSelf.spec.?workflow.?options.?bins.orValue(oldSelf.spec.workflow.type in [''Statistics''] ? 16 : 256)] && [self.spec.?workflow.?options.?minCount.orValue(10)]
-            == [oldSelf.spec.?workflow.?options.?minCount.orValue(10)] && [self.spec.?workflow.?options.?quantiles.orValue([0.25, 0.5, 0.75])]
-            == [oldSelf.spec.?workflow.?options.?quantiles.orValue([0.25, 0.5, 0.75])] && [self.spec.?workflow.?options.?groupBy.?name] == [oldSelf.spec.?workflow.?options.?groupBy.?name]
-            && [self.spec.?workflow.?options.?groupBy.?categories] == [oldSelf.spec.?workflow.?options.?groupBy.?categories] && [self.spec.?workflow.?options.?tableOne]
-            == [oldSelf.spec.?workflow.?options.?tableOne] && [self.spec.?workflow.?options.?objective.orValue(''Binary'')] == [oldSelf.spec.?workflow.?options.?objective.orValue(''Binary'')]
+            [self.spec.?workflow.?options.?radius.orValue(1.0)] == [oldSelf.spec.?workflow.?options.?radius.orValue(1.0)] && [self.spec.?workflow.?options.?crossSite.orValue(false)]
+            == [oldSelf.spec.?workflow.?options.?crossSite.orValue(false)] && [self.spec.?workflow.?options.?features] == [oldSelf.spec.?workflow.?options.?features]
+            && [self.spec.?workflow.?options.?bins.orValue(self.spec.workflow.type in [''Statistics''] ? 16 : 256)] == [oldSelf.spec.?workflow.?options.?bins.orValue(oldSelf.spec.workflow.type
+            in [''Statistics''] ? 16 : 256)] && [self.spec.?workflow.?options.?minCount.orValue(10)] == [oldSelf.spec.?workflow.?options.?minCount.orValue(10)]
+            && [self.spec.?workflow.?options.?quantiles.orValue([0.25, 0.5, 0.75])] == [oldSelf.spec.?workflow.?options.?quantiles.orValue([0.25,
+            0.5, 0.75])] && [self.spec.?workflow.?options.?groupBy.?name] == [oldSelf.spec.?workflow.?options.?groupBy.?name] && [self.spec.?workflow.?options.?groupBy.?categories]
+            == [oldSelf.spec.?workflow.?options.?groupBy.?categories] && [self.spec.?workflow.?options.?tableOne] == [oldSelf.spec.?workflow.?options.?tableOne]
+            && [self.spec.?workflow.?options.?objective.orValue(''Binary'')] == [oldSelf.spec.?workflow.?options.?objective.orValue(''Binary'')]
             && [self.spec.?workflow.?options.?classes] == [oldSelf.spec.?workflow.?options.?classes] && [self.spec.?workflow.?options.?maxDepth.orValue(6)]
             == [oldSelf.spec.?workflow.?options.?maxDepth.orValue(6)] && [self.spec.?workflow.?options.?regLambda.orValue(1.0)] == [oldSelf.spec.?workflow.?options.?regLambda.orValue(1.0)]
             && [self.spec.?workflow.?options.?minChildWeight.orValue(1.0)] == [oldSelf.spec.?workflow.?options.?minChildWeight.orValue(1.0)] &&

@@ -190,6 +190,7 @@ spec:
                     - RFA
                     - CenteredClipping
                     - NormClipping
+                    - Alone
                     - Statistics
                     - BoostedTrees
                     - Regression
@@ -282,7 +283,7 @@ spec:
                         description: 'FedAvg, FedBuff, Cyclic, PeerCyclic, Swarm, Gossip, Split, FedProx, FedOpt, FedAvgM, SCAFFOLD, FedNova,
                           FedDyn, Ditto, Median, TrimmedMean, Krum, RFA, CenteredClipping, NormClipping, Custom: Whether every site evaluates
                           the final model after the last round. CrossSiteEvaluation, PeerCrossSiteEvaluation: Always true: the final model is
-                          a row of the matrix.'
+                          a row of the matrix. Alone: Whether every site evaluates its model after the last round.'
                         type: boolean
                       weighting:
                         description: 'FedAvg, CrossSiteEvaluation, PeerCrossSiteEvaluation, Swarm, Split, FedProx, FedOpt, FedAvgM, FedNova, Ditto:
@@ -462,6 +463,10 @@ spec:
                         type: number
                         minimum: 0
                         exclusiveMinimum: true
+                      crossSite:
+                        description: 'Alone: Whether every site also evaluates the models of the other sites. A site''s policy must then allow
+                          CrossSiteEvaluation too.'
+                        type: boolean
                       features:
                         description: 'Statistics: Columns to summarize. No other leaves a site.'
                         type: array
@@ -696,10 +701,10 @@ spec:
                 - rule: '!(has(self.options) && has(self.options.evaluate)) || self.type in [''FedAvg'', ''FedBuff'', ''CrossSiteEvaluation'',
                     ''PeerCrossSiteEvaluation'', ''Cyclic'', ''PeerCyclic'', ''Swarm'', ''Gossip'', ''Split'', ''FedProx'', ''FedOpt'', ''FedAvgM'',
                     ''SCAFFOLD'', ''FedNova'', ''FedDyn'', ''Ditto'', ''Median'', ''TrimmedMean'', ''Krum'', ''RFA'', ''CenteredClipping'', ''NormClipping'',
-                    ''Custom'']'
+                    ''Alone'', ''Custom'']'
                   message: 'options.evaluate: must not be set unless type is FedAvg, FedBuff, CrossSiteEvaluation, PeerCrossSiteEvaluation, Cyclic,
                     PeerCyclic, Swarm, Gossip, Split, FedProx, FedOpt, FedAvgM, SCAFFOLD, FedNova, FedDyn, Ditto, Median, TrimmedMean, Krum, RFA,
-                    CenteredClipping, NormClipping or Custom'
+                    CenteredClipping, NormClipping, Alone or Custom'
                 - rule: '!(has(self.options) && has(self.options.weighting)) || self.type in [''FedAvg'', ''CrossSiteEvaluation'', ''PeerCrossSiteEvaluation'',
                     ''Swarm'', ''Split'', ''FedProx'', ''FedOpt'', ''FedAvgM'', ''FedNova'', ''Ditto'']'
                   message: 'options.weighting: must not be set unless type is FedAvg, CrossSiteEvaluation, PeerCrossSiteEvaluation, Swarm, Split,
@@ -766,6 +771,8 @@ spec:
                   message: 'options.smoothing: must not be set unless type is RFA'
                 - rule: '!(has(self.options) && has(self.options.radius)) || self.type in [''CenteredClipping'', ''NormClipping'']'
                   message: 'options.radius: must not be set unless type is CenteredClipping or NormClipping'
+                - rule: '!(has(self.options) && has(self.options.crossSite)) || self.type in [''Alone'']'
+                  message: 'options.crossSite: must not be set unless type is Alone'
                 - rule: '!(has(self.options) && has(self.options.features)) || self.type in [''Statistics'']'
                   message: 'options.features: must not be set unless type is Statistics'
                 - rule: (has(self.options) && has(self.options.features)) || !(self.type in ['Statistics'])

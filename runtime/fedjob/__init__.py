@@ -375,10 +375,14 @@ def run(
     )
 
 
-def compare(runs: "Iterable[RunOrFolder] | Mapping[str, RunOrFolder]") -> "ComparedRuns":
+def compare(
+    runs: "Iterable[RunOrFolder] | Mapping[str, RunOrFolder] | os.PathLike[str]", *, over: Sequence[str] = ()
+) -> "ComparedRuns":
     """Compare runs, as `fedjob report` does. A notebook shows the result as a picture of their curves.
 
-    runs: results of `fedjob.run` or paths of run folders, in a list, or in a dict whose keys are their labels.
+    runs: results of `fedjob.run` or paths of run folders, in a list, or in a dict whose keys are their labels;
+    or the path of a series.
+    over: further fields to average over, besides workflow.seed and trainer.env.FOLD.
     Raises ValueError for a folder that holds no run or a damaged one, and OSError if one cannot be read.
 
         both = fedjob.compare({"FedAvg": "runs/mnist-01", "FedProx": "runs/mnist-02"})
@@ -388,4 +392,4 @@ def compare(runs: "Iterable[RunOrFolder] | Mapping[str, RunOrFolder]") -> "Compa
     errors.require_posix()
     from . import notebook
 
-    return notebook.compare(runs)
+    return notebook.compare(runs, over)

@@ -14,6 +14,7 @@ from .boosted_trees.server import algorithm as boosted_trees
 from .regression import tasks as regression_tasks
 from .regression.server import algorithm as regression
 from .workflows import (
+    alone,
     centered_clipping,
     cross_site,
     custom,
@@ -67,6 +68,8 @@ WORKFLOWS: dict[str, AnyAlgorithm] = {
     "PeerCrossSiteEvaluation": from_module(
         peer_cross_site, at_sites=AtSites(peer_cross_site.holder, peer_cross_site.gather)
     ),
+    # A model for each site
+    "Alone": from_module(alone),
     # No neural network
     "Statistics": from_module(statistics),
     "BoostedTrees": Algorithm(

@@ -19,13 +19,14 @@ from .cli.screen import console
 from .errors import JobFailed
 from .export.source import best_of
 from .jobfile import Override, load, validate
-from .local import processes, run_folder, supervisor
+from .local import processes, run_folder, series_folder, supervisor
 from .local.run import Run
 from .model import values
 from .objects.tensor_file import read_values
 from .report import comparison_page
 from .report.comparison import Comparison
 from .report.comparison_plots import logged_charts, score_charts
+from .report.groups import Spread
 from .report.layout import write
 from .report.page import build, leading_charts
 from .report.picture import svg
@@ -114,6 +115,28 @@ class ComparedRuns:
         labels = self._comparison.specified
         return {each.field: dict(zip(labels, each.values, strict=True)) for each in self._comparison.differences}
 
+    @property
+    def means(self) -> dict[str, dict[str, dict[str, float | None]]]:
+        """The `mean`, `std` and `runs` of each metric's last value, by the settings that runs share."""
+        groups = self._comparison.groups
+        names = self._comparison.metric_names
+        return {
+            group.label: {name: _describe(spread) for name in names if (spread := group.last_scores(name))}
+            for group in groups
+        }
+
+    @property
+    def gains(self) -> list[dict[str, str | float | None]]:
+        """Each site's gain over training alone: a row for each federated setting, metric and site, for a DataFrame."""
+        rows: list[dict[str, str | float | None]] = []
+        for gain in self._comparison.gains:
+            for metric, sites in gain.metrics.items():
+                for row in sites:
+                    scores = {"federated": row.federated.mean, "alone": row.alone.mean, "gain": row.gain.mean}
+                    spread = {"std": row.gain.deviation, "runs": len(row.gain.values)}
+                    rows.append({"settings": gain.label, "metric": metric, "site": row.site, **scores, **spread})
+        return rows
+
     def save(self, path: str | os.PathLike[str]) -> Path:
         """Write the page that `fedjob report` writes, and return its path. Raises OSError.
 
@@ -130,11 +153,19 @@ class ComparedRuns:
         return svg(score_charts(self._comparison) or logged_charts(self._comparison))
 
 
+def _describe(spread: Spread) -> dict[str, float | None]:
+    return {"mean": spread.mean, "std": spread.deviation, "runs": len(spread.values)}
+
+
 RunOrFolder = CompleteRun | str | os.PathLike[str]
 
 
-def compare(runs: Iterable[RunOrFolder] | Mapping[str, RunOrFolder]) -> ComparedRuns:
+def compare(
+    runs: Iterable[RunOrFolder] | Mapping[str, RunOrFolder] | os.PathLike[str], over: Sequence[str] = ()
+) -> ComparedRuns:
     """Read runs for a comparison. Arguments and errors are those of `fedjob.compare`."""
+    if isinstance(runs, str | os.PathLike) and series_folder.is_series(Path(runs).expanduser()):
+        runs = series_folder.list_runs(Path(runs).expanduser())
     if isinstance(runs, CompleteRun | str | os.PathLike):
         raise TypeError(f"compare(): runs is {runs!r}, expected a list of runs, such as compare([first, second])")
     if isinstance(runs, Mapping):
@@ -144,7 +175,7 @@ def compare(runs: Iterable[RunOrFolder] | Mapping[str, RunOrFolder]) -> Compared
         named = dict(zip(labels(folders), folders, strict=True))
     if not named:
         raise ValueError("compare(): runs is empty, expected results of fedjob.run or run folders")
-    return ComparedRuns(read_comparison(named))
+    return ComparedRuns(read_comparison(named, [over] if isinstance(over, str) else over))
 
 
 def _folder_of(run: RunOrFolder) -> Path:

@@ -356,6 +356,10 @@ _REGRESSION: Final = tuple(
         ),
     )
 )
+_ALONE: Final = Rule(
+    "self.workflow.type != 'Alone' || self.workflow.clientsPerRound == 0 && self.workflow.close == 'Deadline'",
+    "workflow: clientsPerRound and close must not be set for Alone",
+)
 _WAS_TREES: Final = _TREES.replace("self.", "oldSelf.spec.")
 _TREE_CHANGES: Final = (  # as `fedjob.jobfile.changes` refuses them
     _only_if(
@@ -453,7 +457,7 @@ JOB: Final[Mapping[str, tuple[Rule, ...]]] = {
         Rule(
             f"!{present('self', 'model.best')} || !(self.workflow.type in {list(UNSCORED)})"
             f" && (!{present('self', 'workflow.options.publish')} || self.workflow.options.publish)",
-            f"model.best: must not be set for {' and '.join(UNSCORED)}, which score no global model in their rounds, "
+            f"model.best: must not be set for {', '.join(UNSCORED)}, which score no global model in their rounds, "
             "or with workflow.options.publish false",
         ),
         Rule(
@@ -471,6 +475,7 @@ JOB: Final[Mapping[str, tuple[Rule, ...]]] = {
         *_PRIVACY,
         *_BOOSTED_TREES,
         *_REGRESSION,
+        _ALONE,
     ),
     "spec.privacy.differential": _DIFFERENTIAL,
     **_below("spec", _WORKFLOW),

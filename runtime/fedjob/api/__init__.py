@@ -42,6 +42,7 @@ from fedjob.api.v1alpha1.tracking import Tracker
 from fedjob.api.v1alpha1.workflow import StopWhen, Workflow
 from fedjob.api.v1alpha1.workflows import CLASSES as _CLASSES
 from fedjob.api.v1alpha1.workflows import AnyWorkflow
+from fedjob.api.v1alpha1.workflows.alone import Alone
 from fedjob.api.v1alpha1.workflows.boosted_trees import BoostedTrees
 from fedjob.api.v1alpha1.workflows.centered_clipping import CenteredClipping
 from fedjob.api.v1alpha1.workflows.cross_site import CrossSiteEvaluation, PeerCrossSiteEvaluation
@@ -72,6 +73,7 @@ __all__ = [
     "KIND",
     "POLICY_NAME",
     "RFA",
+    "Alone",
     "AnyWorkflow",
     "Best",
     "BoostedTrees",

@@ -10,7 +10,8 @@ from typing import Final
 
 from ..api import PolicySpec, SiteJobSpec
 from ..api.v1alpha1.privacy import collusion
-from ..api.v1alpha1.traits import Sends
+from ..api.v1alpha1.traits import Model, Sends
+from ..api.v1alpha1.workflows import traits_of
 from ..api.v1alpha1.workflows.peer import PeerWorkflow
 from ..api.v1alpha1.workflows.regression import Regression
 from ..api.v1alpha1.workflows.statistics import Statistics
@@ -130,7 +131,8 @@ def _describe_results(spec: SiteJobSpec) -> str:
         return f"in each of {iterations} of a regression, {_RESULTS[Sends.CROSS_PRODUCTS]}"
     sends = workflow.traits.sites_send
     when = "in one round" if workflow.rounds == 1 else f"in each of {workflow.rounds:,} rounds"
-    return f"{when}, {_RESULTS[sends]}{_BESIDE_RESULTS.get(sends, '')}"
+    beside = "".join(_BESIDE_RESULTS.get(traits_of(each).sites_send, "") for each in workflow.discloses_like())
+    return f"{when}, {_RESULTS[sends]}{beside}"
 
 
 def _describe_statistics(workflow: Statistics) -> str:
@@ -174,6 +176,8 @@ def _describe_other_sites(spec: SiteJobSpec, fewest: int) -> str:
         return ""
     if isinstance(spec.workflow, PeerWorkflow):
         return "read this site's own results"
+    if all(traits_of(each).model is Model.PER_SITE for each in spec.workflow.discloses_like()):
+        return "receive nothing from this site, if the server is honest"
     if fewest == 1:
         return "can receive values that come from this site alone"
     if fewest == 2:

@@ -5,9 +5,9 @@ from __future__ import annotations
 import copy
 import json
 import signal
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Annotated, Any, NoReturn
+from typing import TYPE_CHECKING, Annotated, Any, NoReturn
 
 import typer
 from typer.core import TyperGroup
@@ -24,8 +24,11 @@ from .cluster import commands as cluster_commands
 from .cluster import options as cluster_options
 from .data import commands as data_commands
 from .image import commands as image_commands
-from .options import OptionalJobFile, Output, OutputOption, Overrides, choose_job_file
+from .options import Baseline, OptionalJobFile, Output, OutputOption, Overrides, Seeds, Vary, choose_job_file
 from .terminal import emit, say, say_error
+
+if TYPE_CHECKING:
+    from ..local.policies import PolicyFile
 
 EXIT_CODES = """Exit codes: 0 success, 1 the job failed, 2 invalid job file or option, 130 interrupted."""
 
@@ -158,6 +161,9 @@ def run(
         typer.Option("--per-task", help="Start each script again for every task, as a site with Slurm does."),
     ] = False,
     output: Annotated[Output, OutputOption] = "table",
+    vary: Vary = None,
+    seeds: Seeds = None,
+    baseline: Baseline = False,
 ) -> None:
     """Run a job on this machine: a server and one training process per site, connected over mTLS.
 
@@ -169,8 +175,12 @@ def run(
 
     A hundred sites instead of the listed ones: `fedjob run job.yaml --sites 100`
 
+    Five folds, federated against each site alone: `fedjob run job.yaml --vary trainer.env.FOLD=0,1,2,3,4 --baseline`
+
     Resume after Ctrl-C or a crash: `fedjob run examples/mnist/job.yaml --resume`
     """
+    from ..jobfile.job_series import SeriesOptions, plan_series
+    from ..jobfile.load import text_of
     from ..local import processes, run_folder
     from ..local.run import Run
     from .run import run_and_show
@@ -178,33 +188,60 @@ def run(
     _heed_endings()
     if not runs:
         _refuse("--runs '': not a folder; for the current folder, use --runs .")
-    job = choose_job_file(job)
-    parsed = _load(job, overrides or [], sites)
-    if per_task:
-        _check_per_task(parsed, is_pooled=sites is not None)
-    where = _data(data or [], parsed)
+    file = choose_job_file(job)
+    options = SeriesOptions(vary or (), seeds, baseline)
     try:
-        policies = policy_commands.for_run(policy or [], parsed)
-        with processes.usable(f"--runs {runs}"):
-            folder = (run_folder.latest if resume else run_folder.claim)(_expanded(Path(runs)), parsed.metadata.name)
-            this = Run(parsed, folder.resolve(), job.resolve().parent, where, metrics, in_place, policies)
-            this.pooled, this.standby = sites is not None, ctx.obj
-            this.per_task = per_task
-    except (FedJobError, JobFileError) as e:
+        given = [parse_override(text) for text in overrides or []]
+        series = plan_series(text_of(file), str(file), given, options, sites)
+    except JobFileError as e:
         _refuse(str(e))
-    _note_unused(parsed)
+    for line in series.describe() if options else ():
+        say_error(line)
+    jobs = [member.job for member in series.members]
     if per_task:
-        say_error("each task starts the script again; if it loses state, the model differs from a plain run's")
+        _check_per_task(jobs, is_pooled=sites is not None)
+    where = _data(data or [], jobs)
+    policies = {each.metadata.name: _read_policies(policy or [], each, names_job=bool(options)) for each in jobs}
+
+    def prepare(parsed: FederatedJob, folder: Path) -> Run:
+        this = Run(parsed, folder.resolve(), file.resolve().parent, where, metrics, in_place)
+        this.policies = policies[parsed.metadata.name]
+        this.pooled = sites is not None
+        this.standby = ctx.obj
+        this.per_task = per_task
+        _note_unused(parsed)
+        if per_task:
+            say_error("each task starts the script again; if it loses state, the model differs from a plain run's")
+        return this
+
+    try:
+        if options:
+            from .run_series import run_series
+
+            raise typer.Exit(run_series(series, prepare, _expanded(Path(runs)), output, resume=resume))
+        with processes.usable(f"--runs {runs}"):
+            folder = (run_folder.latest if resume else run_folder.claim)(_expanded(Path(runs)), series.name)
+            this = prepare(jobs[0], folder)
+    except FedJobError as e:
+        _refuse(str(e))
     raise typer.Exit(run_and_show(this, output, resume=resume))
 
 
-def _check_per_task(job: FederatedJob, *, is_pooled: bool) -> None:
+def _read_policies(given: Sequence[str], job: FederatedJob, *, names_job: bool) -> Mapping[str, PolicyFile]:
+    try:
+        return policy_commands.for_run(given, job)
+    except (FedJobError, JobFileError) as e:
+        _refuse(f"{job.metadata.name}: {e}" if names_job else str(e))
+
+
+def _check_per_task(jobs: Sequence[FederatedJob], *, is_pooled: bool) -> None:
     from ..policy.per_task import find_obstacles
 
     if is_pooled:
         _refuse("--per-task: cannot be combined with --sites, whose sites share one process's imports")
-    if obstacles := list(find_obstacles(job.spec.workflow, job.spec.privacy)):
-        _refuse(f"--per-task: {'; '.join(obstacles)}")
+    for job in jobs:
+        if obstacles := list(find_obstacles(job.spec.workflow, job.spec.privacy)):
+            _refuse(f"--per-task: {'; '.join(obstacles)}")
 
 
 @app.command(epilog=EXIT_CODES)
@@ -270,7 +307,7 @@ def report(
         list[str],
         typer.Argument(
             metavar="RUN...",
-            help="Run folders, e.g. runs/mnist-01, or names of jobs on a cluster. Several are compared.",
+            help="Folders of runs or series, e.g. runs/mnist-01, or names of jobs on a cluster. Several are compared.",
             show_default=False,
         ),
     ],
@@ -284,6 +321,14 @@ def report(
             show_default=False,
         ),
     ] = None,
+    over: Annotated[
+        list[str] | None,
+        typer.Option(
+            metavar="FIELD",
+            help="Also average over this field, besides workflow.seed and trainer.env.FOLD. Repeatable.",
+            show_default=False,
+        ),
+    ] = None,
     image: cluster_options.Image = "",
     namespace: cluster_options.Namespace = None,
     context: cluster_options.Context = None,
@@ -292,6 +337,7 @@ def report(
     """Build the HTML report of a run, or compare several runs, during the job or after it.
 
     A comparison overlays the runs' curves, and lists their last values and what differs in their specs and scripts.
+    Runs that differ only in seed or fold are averaged, and a run with a baseline shows what each site gains.
 
     Example: `fedjob report runs/mnist-01`
 
@@ -301,7 +347,7 @@ def report(
     """
     from .report import Cluster, report
 
-    report(runs, output and _expanded(output), Cluster(image, namespace, context, kubeconfig))
+    report(runs, output and _expanded(output), Cluster(image, namespace, context, kubeconfig), over or ())
 
 
 app.command(epilog=track.EXIT_CODES)(track.track)
@@ -340,16 +386,16 @@ def _root(
     pass
 
 
-def _load(path: Path, overrides: Sequence[str] = (), sites: int | None = None) -> FederatedJob:
+def _load(path: Path) -> FederatedJob:
     try:
-        return load(path, [parse_override(text) for text in overrides], sites)
+        return load(path)
     except JobFileError as e:
         _refuse(str(e))
 
 
-def _data(pairs: list[str], job: FederatedJob) -> dict[str, Path]:
+def _data(pairs: list[str], jobs: Sequence[FederatedJob]) -> dict[str, Path]:
     """Return the path of each data set. A name given twice, or used by no site, is refused as a likely typo."""
-    used = sorted({site.data for site in job.spec.sites if site.data is not None})
+    used = sorted({site.data for job in jobs for site in job.spec.sites if site.data is not None})
     known = f"the job's sites use {', '.join(used)}" if used else "no site of the job sets the field data"
     found = dict[str, Path]()
     for pair in pairs:
@@ -357,7 +403,7 @@ def _data(pairs: list[str], job: FederatedJob) -> dict[str, Path]:
         if not separator or not name or not path:
             _refuse(f"--data {pair}: expected NAME=PATH, e.g. --data cohort-2024=/srv/cohort")
         if name not in used:
-            _refuse(f"--data {pair}: {job.metadata.name} has no data {name}; {known}")
+            _refuse(f"--data {pair}: {jobs[0].metadata.name} has no data {name}; {known}")
         if name in found:
             _refuse(f"--data {pair}: {name} is already set to {found[name]}; {known}")
         found[name] = _expanded(Path(path))

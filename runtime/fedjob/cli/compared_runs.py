@@ -14,8 +14,11 @@ from ..api.limits import COMPARED_BYTES, WORKING_FILES
 from ..errors import ConfigError
 from ..jobfile import JobFileError, load
 from ..local import run_folder
-from ..report.comparison import ComparedRun, Comparison
+from ..report.compared_run import ComparedRun
+from ..report.comparison import Comparison
+from ..report.groups import REPEATED_FIELDS, find_varied_fields
 from ..report.summary import read_outcome
+from ..text.formatting import names_text
 from ..text.sanitize import one_line
 from .job_folder import is_job_file, walk
 
@@ -41,13 +44,22 @@ def labels(folders: Sequence[Path]) -> list[str]:
     return found
 
 
-def read_comparison(folders: Mapping[str, Path]) -> Comparison:
-    """Read run folders, given by label. Raises OSError, and ValueError, naming the file, if one is corrupt."""
+def read_comparison(folders: Mapping[str, Path], over: Sequence[str] = ()) -> Comparison:
+    """Read run folders, given by label. over: further fields to average over, as for `--set`; `*` matches any text.
+
+    Raises OSError, and ValueError if a file is corrupt or the runs do not differ in such a field.
+    """
     runs = []
     for label, folder in folders.items():
         job = _job(folder)
         runs.append(ComparedRun.of(label, read_outcome(folder), job, _scripts(folder, job) if job else None))
-    return Comparison(tuple(runs))
+    fields = [field.removeprefix("spec.") for field in over]
+    comparison = Comparison(tuple(runs), (*REPEATED_FIELDS, *fields))
+    for field in fields:
+        if not find_varied_fields(runs, [field]):
+            differing = names_text([each.field for each in comparison.differences]) or "no field"
+            raise ValueError(f"cannot average over {field}: the runs differ in {differing}")
+    return comparison
 
 
 def _job(folder: Path) -> FederatedJob | None:

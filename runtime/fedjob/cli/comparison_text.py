@@ -8,7 +8,9 @@ from collections.abc import Iterator, Sequence
 
 from rich.cells import cell_len
 
+from ..api.limits import SUMMARY_SITES
 from ..report.comparison import Column, Comparison
+from ..report.gain import Gain
 from ..text.formatting import name_text, names_text, plural
 from ..text.sanitize import one_line
 
@@ -17,6 +19,8 @@ _FIELDS = 12
 _VALUES = 6
 _CHARACTERS = 44  # of a value
 
+Table = Sequence[Sequence[str]]  # column by column, each with its heading first
+
 
 def summary(comparison: Comparison, width: int = 100) -> str:
     """Return the last values, why they may not be alike, and what differs. width: that tables should fit."""
@@ -24,10 +28,13 @@ def summary(comparison: Comparison, width: int = 100) -> str:
         textwrap.wrap(one_line(note), max(width, 40), subsequent_indent="  ", break_on_hyphens=False)
         for note in comparison.cautions()
     )
+    is_averaged = bool(comparison.averaged_fields)
+    fields = [] if is_averaged else list(_fields(comparison, width))  # the groups are named after them
     parts = [
-        list(_last_values(comparison, width)),
+        list((_means if is_averaged else _last_values)(comparison, width)),
+        *(list(_gain(gain, width)) for gain in comparison.gains),
         [line for lines in notes for line in lines],
-        [*_fields(comparison, width), *_files(comparison), *comparison.remarks()],
+        [*fields, *_files(comparison), *comparison.remarks()],
     ]
     return "\n\n".join("\n".join(map(one_line, part)) for part in parts if part)
 
@@ -47,17 +54,61 @@ def _last_values(comparison: Comparison, width: int) -> Iterator[str]:
         *comparison.privacy_columns(),
         *comparison.logged_columns(),
     ]
-    shown = 0
-    for cells in map(_cells, columns[:_COLUMNS]):
-        if shown and _width([*table, cells]) > width:
-            break
-        table, shown = [*table, cells], shown + 1
+    shown = _count_fitting(table, [[_cells(column)] for column in columns], width)
+    table += map(_cells, columns[:shown])
     settings = ["", *map(comparison.settings, runs)]
     if len(runs) > _VALUES and _width([*table, settings]) <= width:  # too many for a table of the fields
         table.append(settings)
     yield from _aligned(table)
-    if left := [name_text(column.name) for column in columns[shown:]]:
-        yield f"Also in the report: {names_text(left, 3)}."
+    yield from _name_others([column.name for column in columns[shown:]])
+
+
+def _means(comparison: Comparison, width: int) -> Iterator[str]:
+    groups = comparison.groups
+    table = [["settings", *(group.label for group in groups)], ["runs", *(str(len(group.runs)) for group in groups)]]
+    columns = comparison.mean_columns()
+    shown = _count_fitting(table, [[_cells(column)] for column in columns], width)
+    yield f"Last values, as mean ± standard deviation over {names_text(comparison.averaged_fields)}:"
+    yield from _aligned([*table, *map(_cells, columns[:shown])])
+    yield from _name_others([column.name for column in columns[shown:]])
+
+
+def _gain(gain: Gain, width: int) -> Iterator[str]:
+    """Yield a table of the sites, with three columns for each metric that fits."""
+    rows = sorted((row for own in gain.metrics.values() for row in own), key=lambda row: (row.is_total, row.site))
+    sites = list(dict.fromkeys(row.site for row in rows))
+    listed = sites if len(sites) <= SUMMARY_SITES.value + 1 else [*sites[: SUMMARY_SITES.value], sites[-1]]
+    table = [["site", *listed]]
+    blocks = [_gain_columns(gain, metric, listed) for metric in gain.metrics]
+    shown = _count_fitting(table, blocks, width)
+    yield f"Gain of {gain.label} over training alone:"
+    yield from _aligned([*table, *(column for block in blocks[:shown] for column in block)])
+    more_sites = [plural(len(sites) - len(listed), "site")] if sites != listed else []
+    yield from _name_others([*more_sites, *list(gain.metrics)[shown:]])
+
+
+def _gain_columns(gain: Gain, metric: str, sites: Sequence[str]) -> list[Sequence[str]]:
+    cells = dict.fromkeys(sites, ("-", "-", "-"))
+    for row in gain.metrics[metric]:
+        federated, alone, difference = row.texts
+        remark = gain.describe_coverage(metric, row)
+        cells[row.site] = (federated, alone, f"{difference} ({remark})" if remark else difference)
+    heads = (name_text(metric), "alone", "gain")
+    return list(zip(heads, *(cells[site] for site in sites), strict=True))
+
+
+def _count_fitting(table: Table, blocks: Sequence[Table], width: int) -> int:
+    """Return how many blocks of columns fit beside a table; at least the first."""
+    for count, block in enumerate(blocks[:_COLUMNS]):
+        table = [*table, *block]
+        if count and _width(table) > width:
+            return count
+    return min(len(blocks), _COLUMNS)
+
+
+def _name_others(names: Sequence[str]) -> Iterator[str]:
+    if names:
+        yield f"Also in the report: {names_text([name_text(name) for name in names], 3)}."
 
 
 def _cells(column: Column) -> list[str]:

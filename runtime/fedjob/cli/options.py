@@ -26,6 +26,23 @@ Overrides = Annotated[
         show_default=False,
     ),
 ]
+Vary = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--vary",
+        metavar="FIELD=A,B,C",
+        help="Make one job for each value of a field, e.g. trainer.env.FOLD=0,1,2,3,4. Repeat it for a grid.",
+        show_default=False,
+    ),
+]
+Seeds = Annotated[
+    int | None,
+    typer.Option("--seeds", metavar="N", help="Repeat each job with N seeds, counting up from its workflow.seed."),
+]
+Baseline = Annotated[
+    bool,
+    typer.Option("--baseline", help="Also train each site alone, so that the report shows what each site gains."),
+]
 Output = Literal["table", "json"]
 OutputOption = typer.Option(
     "--output", "-o", "--format", help="Output format. With json, everything else goes to stderr."

@@ -6,7 +6,7 @@ import difflib
 import shlex
 import shutil
 import tempfile
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 from ..api import can_be_job
 from ..errors import FedJobError
 from ..jobfile import JobFileError, load
+from ..local import series_folder
 from ..local.run_folder import is_run, latest
 from ..report import comparison_page
 from ..report.comparison import Comparison
@@ -48,8 +49,9 @@ class Cluster:
         return bool(self.namespace or self.context or self.kubeconfig)
 
 
-def report(given: Sequence[str], output: Path | None, cluster: Cluster) -> None:
-    """Write the page of these run folders and jobs, and print its path."""
+def report(given: Sequence[str], output: Path | None, cluster: Cluster, over: Sequence[str] = ()) -> None:
+    """Write the page of these run folders, series and jobs, and print its path. over: see `Comparison`."""
+    given = given if cluster.named else [run for name in given for run in _expand_series(name)]
     if len(given) == 1:
         _report_one(given[0], output, cluster)
         return
@@ -61,8 +63,8 @@ def report(given: Sequence[str], output: Path | None, cluster: Cluster) -> None:
     if len(runs) > 1 and output is not None and output.suffix.lower() == ".csv":
         refuse(f"{output}: a CSV file takes the tables of one run; name one run, or write a .html file")
     if len(runs) > 1:
-        comparison = _compare(folders, jobs, cluster)
-        _write_comparison(comparison, output or _default_comparison_path(folders))
+        comparison = _compare(folders, jobs, cluster, over)
+        write_comparison(comparison, output or _default_comparison_path(folders))
         return
     say_error(f"only one run, so nothing to compare: {runs[0]}")
     if jobs:
@@ -71,19 +73,38 @@ def report(given: Sequence[str], output: Path | None, cluster: Cluster) -> None:
         _build(folders[0], output)
 
 
-def _compare(folders: Sequence[Path], jobs: Sequence[str], cluster: Cluster) -> Comparison:
+def _expand_series(name: str) -> list[str]:
+    """Return the run folders of a series, or else the name itself."""
+    if not series_folder.is_series(Path(name)):
+        return [name]
+    try:
+        return [str(folder) for folder in series_folder.list_runs(Path(name))] or [name]
+    except OSError as e:
+        refuse(f"{name}: cannot read this series: {e.strerror or e}")
+
+
+def _compare(folders: Sequence[Path], jobs: Sequence[str], cluster: Cluster, over: Sequence[str]) -> Comparison:
     """Download the records of the jobs, and return their comparison with the run folders."""
     by_label = dict(zip(labels(folders), folders, strict=True))
     with tempfile.TemporaryDirectory() as temporary:
         for job in jobs:
             label = f"{job} (cluster)" if job in by_label else job
             by_label[label] = _download(job, Path(temporary, job), cluster)
-        try:
-            return read_comparison(by_label)
-        except ValueError as e:  # a file that is damaged, or of a newer version
-            refuse(str(e).removeprefix(f"{temporary}/"))
-        except OSError as e:
-            refuse(f"{e.filename}: cannot read this run: {e.strerror or e}")
+        return _read(by_label, over, hidden_prefix=f"{temporary}/")
+
+
+def compare_folders(folders: Sequence[Path]) -> Comparison:
+    """Return the comparison of run folders. Exits with one line if one cannot be read."""
+    return _read(dict(zip(labels(folders), folders, strict=True)), ())
+
+
+def _read(by_label: Mapping[str, Path], over: Sequence[str], hidden_prefix: str = "") -> Comparison:
+    try:
+        return read_comparison(by_label, over)
+    except ValueError as e:  # a file that is damaged, or of a newer version
+        refuse(str(e).removeprefix(hidden_prefix))
+    except OSError as e:
+        refuse(f"{e.filename}: cannot read this run: {e.strerror or e}")
 
 
 def _default_comparison_path(folders: Sequence[Path]) -> Path:
@@ -94,13 +115,13 @@ def _default_comparison_path(folders: Sequence[Path]) -> Path:
     return parent / comparison_page.COMPARISON_FILE
 
 
-def _write_comparison(comparison: Comparison, target: Path) -> None:
+def write_comparison(comparison: Comparison, target: Path, *, to_stderr: bool = False) -> None:
     """Write the page of a comparison, and print its summary and its path."""
     try:
         write(target, comparison_page.render(comparison))
     except OSError as e:
         refuse(f"{target}: cannot write the report: {e.strerror or e}; name another file with -o")
-    say(f"{summary(comparison, shutil.get_terminal_size((100, 24)).columns)}\n\nreport  {target}")
+    say(f"{summary(comparison, shutil.get_terminal_size((100, 24)).columns)}\n\nreport  {target}", err=to_stderr)
 
 
 def _is_job(name: str, cluster: Cluster) -> bool:

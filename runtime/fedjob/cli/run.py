@@ -20,7 +20,7 @@ from ..report.results import results
 from ..report.summary import read_outcome
 from ..report.table_csv import TABLES_FILE
 from ..telemetry import logs, privacy
-from ..telemetry.records import BEST_FILE, STATISTICS_FILE, STATUS_FILE, read_status, to_json
+from ..telemetry.records import BEST_FILE, SITE_MODELS_FOLDER, STATISTICS_FILE, STATUS_FILE, read_status, to_json
 from ..text.formatting import plural
 from ..trackers.companion import Companion
 from . import EXIT_INTERRUPTED
@@ -31,6 +31,12 @@ from .terminal import discard_output, emit, say, say_error
 
 EXIT_REFUSED = 2
 _REPEATING = ("WorkflowFailed", "OutOfRange")  # the same job would fail in the same way
+_RESULT_FILES = {
+    "model": "model.safetensors",
+    "models": SITE_MODELS_FOLDER,
+    "result": STATISTICS_FILE,
+    "tables": TABLES_FILE,
+}
 
 
 def resume_command(arguments: Sequence[str]) -> str:
@@ -38,16 +44,16 @@ def resume_command(arguments: Sequence[str]) -> str:
     return shlex.join(["fedjob", *(word for word in arguments if word != "--resume"), "--resume"])
 
 
-def run_and_show(this: Run, output: Output, *, resume: bool) -> int:
+def run_and_show(this: Run, output: Output, *, resume: bool, prints_results: bool = True) -> int:
     """Run a job, show its progress and print its results. Returns the exit code."""
     with Companion(this.job, this.folder, say_error) as trackers:
         this.on_prepared = trackers.start
-        code = _run_and_show(this, output, resume=resume)
+        code = _run_and_show(this, output, resume=resume, prints_results=prints_results)
         trackers.interrupted = code == EXIT_INTERRUPTED
     return code
 
 
-def _run_and_show(this: Run, output: Output, *, resume: bool) -> int:
+def _run_and_show(this: Run, output: Output, *, resume: bool, prints_results: bool) -> int:
     again = resume_command(sys.argv[1:])
     logs.as_text(logging.WARNING, "%(message)s")
     folder = Path(os.path.relpath(this.folder))
@@ -59,6 +65,7 @@ def _run_and_show(this: Run, output: Output, *, resume: bool) -> int:
         with showing(this.status, console(stderr=output == "json"), this.folder):
             code = supervisor.run_job(this, resume=resume)
     except KeyboardInterrupt:
+        this.interrupted = True
         code = EXIT_INTERRUPTED
         if not this.folder.exists():  # the run had not started
             say_error("interrupted")
@@ -71,12 +78,15 @@ def _run_and_show(this: Run, output: Output, *, resume: bool) -> int:
     except FedJobError as e:
         say_error(str(e))
         return EXIT_REFUSED
-    _conclude(this, folder, code, output, again)
+    _conclude(this, folder, code, output if prints_results else None, again)
     return code
 
 
-def _conclude(this: Run, folder: Path, code: int, output: Output, again: str) -> None:
-    """Write the report and print the results. A full disk or a closed stdout does not change the exit code."""
+def _conclude(this: Run, folder: Path, code: int, output: Output | None, again: str) -> None:
+    """Write the report, and print the results unless `output` is None.
+
+    A full disk or a closed stdout does not change the exit code.
+    """
     page = None
     try:
         page = build(folder)
@@ -87,7 +97,8 @@ def _conclude(this: Run, folder: Path, code: int, output: Output, again: str) ->
     except (OSError, ValueError) as e:
         this.unwritten = this.unwritten or f"report.html: {getattr(e, 'strerror', None) or e}"
     try:
-        (_print_document if output == "json" else _print_table)(folder, page, complete=code == 0)
+        if output is not None:
+            (_print_document if output == "json" else _print_table)(folder, page, complete=code == 0)
         if sys.stdout is not None:
             sys.stdout.flush()
     except OSError as e:
@@ -116,7 +127,7 @@ def _print_table(folder: Path, page: Path | None, *, complete: bool) -> None:
             console().print(final_table(folder))
             if saving := saving_text(folder):
                 say(f"traffic {saving}")
-        for label, name in (("model", "model.safetensors"), ("result", STATISTICS_FILE), ("tables", TABLES_FILE)):
+        for label, name in _RESULT_FILES.items():
             if (folder / name).exists():
                 say(f"{label:8}{folder / name}")
         with contextlib.suppress(ValueError):

@@ -37,7 +37,12 @@ def text_of(path: str | os.PathLike[str]) -> str:
 
 
 def loads(
-    text: str, source: str = "job.yaml", overrides: Sequence[Override] = (), sites: int | None = None
+    text: str,
+    source: str = "job.yaml",
+    overrides: Sequence[Override] = (),
+    sites: int | None = None,
+    *,
+    warn: bool = True,
 ) -> FederatedJob:
     """Return the job in `text`. source: file name for messages; its suffix sets the format. Raises JobFileError."""
     reader = READERS.get(Path(source).suffix.lower())
@@ -48,7 +53,7 @@ def loads(
     document, spots = reader(text, source)
     if document in (None, {}):
         raise JobFileError(source, [Problem("empty, expected a FederatedJob")])
-    return validate(document, source, spots, overrides, sites, warn=True)
+    return validate(document, source, spots, overrides, sites, warn=warn)
 
 
 def validate(

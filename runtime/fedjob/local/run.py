@@ -61,6 +61,7 @@ class Run:
     standby: Standby | None = None  # becomes the first server
     notices: FinalNotices = field(default_factory=FinalNotices)
     over: bool = False  # whether the server has ended for good, so that its status is final
+    interrupted: bool = False  # whether the user has asked to stop, even after the job's end
     no_room: str = ""  # why nothing can be written to the run's disk; "" if it can
     unwritten: str = ""  # a file that could not be written, and why
 

@@ -17,6 +17,7 @@ from fedjob.api.quantity import number
 from fedjob.api.v1alpha1.policy import ExchangeLimits, Limits
 from fedjob.api.v1alpha1.privacy import has_keys, needs_metrics
 from fedjob.api.v1alpha1.site_job import AssignedTrainer
+from fedjob.api.v1alpha1.workflows import traits_of
 from fedjob.api.v1alpha1.workflows.peer import PeerOptions, PeerWorkflow
 from fedjob.policy.aggregates import fewest_sites
 from fedjob.policy.allow_list import covers, taint
@@ -90,7 +91,8 @@ def _privacy(most: ExchangeLimits, assignment: SiteJobSpec, name: str) -> Iterat
         yield by_limit(
             f"{name}.exchange.minSites", f"{cause}, expected an aggregate of at least {most.min_sites} sites"
         )
-    if most.peer_encryption == "Required" and (instead := workflow.traits.encrypted_variant):
+    variants = (traits_of(each).encrypted_variant for each in workflow.discloses_like())
+    if most.peer_encryption == "Required" and (instead := next(filter(None, variants), None)):
         why = f"the server of {workflow.type} reads the models that it hands on, use {instead}"
         yield by_limit(f"{name}.exchange.peerEncryption", f"workflow.type: {why}")
     if most.secure_aggregation == "Required" and not assignment.privacy.masks:

@@ -90,7 +90,8 @@ def _objections(rule: Rule, spec: SiteJobSpec, now: datetime) -> Iterator[Object
     trainer = spec.trainer
     if _seconds_left(rule.valid_until, now) <= 0:
         yield Objection(f"expired at {rule.valid_until}")
-    yield from unlisted("workflow", spec.workflow.type, "workflows", rule.workflows or DEFAULT_WORKFLOWS, public=True)
+    for name in spec.workflow.discloses_like():
+        yield from unlisted("workflow", name, "workflows", rule.workflows or DEFAULT_WORKFLOWS, public=True)
     yield from unlisted("data", spec.data, "data", rule.data)
     if not any(image_fits(entry, trainer.image) for entry in rule.images):
         yield Objection(f"image {trainer.image} is not allowed (images)")

@@ -3,18 +3,18 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
+from dataclasses import dataclass
 from functools import cached_property
 
-from fedjob.api import FederatedJob
 from fedjob.api.v1alpha1.traits import Schedule
 from fedjob.api.v1alpha1.workflows import traits_of
-from fedjob.report import series
+from fedjob.report import gain
+from fedjob.report import groups as grouping
+from fedjob.report.compared_run import ComparedRun
 from fedjob.report.differences import Difference, differences
 from fedjob.report.scripts import ChangedFile, changed_files
-from fedjob.report.series import Point, Series
-from fedjob.report.summary import Outcome
+from fedjob.report.series import Point
 from fedjob.telemetry.privacy import rounded_up
 from fedjob.text.formatting import count_text, metric_text, names_text, plural, round_text
 
@@ -30,30 +30,6 @@ _RECEIVED = {
 
 
 @dataclass(frozen=True)
-class ComparedRun:
-    """A run in a comparison. job, scripts: None if its folder does not show them. outcome: without logged values."""
-
-    label: str
-    outcome: Outcome
-    job: FederatedJob | None
-    scripts: Mapping[str, str] | None
-    scores: Series
-    logged: Series
-
-    @classmethod
-    def of(
-        cls, label: str, outcome: Outcome, job: FederatedJob | None = None, scripts: Mapping[str, str] | None = None
-    ) -> ComparedRun:
-        """Return a run with its logged values reduced to means, so that many runs fit in memory."""
-        return cls(label, replace(outcome, logged=()), job, scripts, series.scores(outcome), series.logged(outcome))
-
-    @property
-    def last(self) -> Point | None:
-        """A point of the newest scored model."""
-        return max((points[-1] for points in self.scores.values()), key=lambda point: point.rounds, default=None)
-
-
-@dataclass(frozen=True)
 class Column:
     """A column of a table with a row per run. A cell is a value and a remark; the value is "" if there is none."""
 
@@ -63,9 +39,26 @@ class Column:
 
 @dataclass(frozen=True)
 class Comparison:
-    """Runs with distinct labels, in the user's order."""
+    """Runs with distinct labels, in the user's order. over: patterns of the fields to average over."""
 
     runs: tuple[ComparedRun, ...]
+    over: tuple[str, ...] = grouping.REPEATED_FIELDS
+
+    @cached_property
+    def groups(self) -> list[grouping.Group]:
+        """The runs by their settings, whatever their seeds and folds."""
+        return grouping.group_runs(self.runs, self.over)
+
+    @property
+    def averaged_fields(self) -> list[str]:
+        """The fields over which runs are averaged; none if no experiment is repeated."""
+        is_repeated = any(group.is_repeated for group in self.groups)
+        return grouping.find_varied_fields(self.runs, self.over) if is_repeated else []
+
+    @cached_property
+    def gains(self) -> list[gain.Gain]:
+        """What the sites gain in each group of federated runs that has baselines."""
+        return gain.find_gains(self.groups)
 
     @cached_property
     def metric_names(self) -> list[str]:
@@ -109,6 +102,10 @@ class Comparison:
     def score_columns(self) -> list[Column]:
         """Return the last value of each metric, with a remark if it is not of the run's newest model or all sites."""
         return [Column(name, tuple(_last_score(run, name) for run in self.runs)) for name in self.metric_names]
+
+    def mean_columns(self) -> list[Column]:
+        """Return each group's mean and spread of the last value of each metric, with a remark if runs lack it."""
+        return [Column(name, tuple(_mean_score(group, name) for group in self.groups)) for name in self.metric_names]
 
     def logged_columns(self) -> list[Column]:
         """Return the mean of each logged key in its last round, which is named if the runs differ in it."""
@@ -168,7 +165,10 @@ class Comparison:
 
     def cautions(self) -> list[str]:
         """Return a sentence for each reason why the runs' values may not be alike."""
-        return [*self._unfinished(), *self._unlike_models(), *self._unlike_data()]
+        found = [*self._unfinished(), *self._unlike_models(), *self._unlike_data()]
+        if self.averaged_fields:
+            found += grouping.describe_doubts(self.groups)
+        return [*found, *gain.describe_doubts(self.gains, self.groups)]
 
     def remarks(self) -> list[str]:
         """Return sentences on what is equal, and on what the run folders do not show."""
@@ -195,23 +195,27 @@ class Comparison:
         models = self._groups(lambda run: run.last.model if run.last else None)
         if len(models) > 1:
             told = names_text([f"{own[0]} ({model})" for model, own in models.items()], 3)
-            lacking = any(run.last and not run.last.final and _is_complete(run) for run in self.runs)
+            lacking = any(run.last and not run.last.final and run.is_complete for run in self.runs)
             hint = " To score the final model, set workflow.options.evaluate." if lacking else ""
             yield f"The last scores are from different stages of training, as in {told}.{hint}"
         types = self._groups(lambda run: run.job.spec.workflow.type if run.job and run.scores else None)
         for name, own in types.items() if len(types) > 1 else ():
-            if received := _RECEIVED.get(traits_of(str(name)).schedule):
+            traits = traits_of(str(name))
+            is_explained = bool(self.gains) and not traits.has_global_model
+            if not is_explained and (received := _RECEIVED.get(traits.schedule)):
                 yield f"In the rounds of {name}, a site scores {received}: {names_text(own)}."
 
     def _unlike_data(self) -> Iterator[str]:
         if len(self._groups(lambda run: frozenset(site.name for site in run.outcome.sites) or None)) > 1:
             yield "The runs have different sites, so their means may be over different data."
             return
-        examples: dict[str, set[float]] = {}
+        examples: dict[tuple[str, Hashable], set[float]] = {}
+        is_averaged = bool(self.averaged_fields)
         for run in self.runs:
+            repetition = grouping.repetition_of(run, self.over) if is_averaged else None  # folds differ in size
             for site in run.outcome.sites:
-                examples.setdefault(site.name, set()).update({site.examples} - {0})
-        if unlike := [name for name, counts in examples.items() if len(counts) > 1]:
+                examples.setdefault((site.name, repetition), set()).update({site.examples} - {0})
+        if unlike := list(dict.fromkeys(name for (name, _), counts in examples.items() if len(counts) > 1)):
             yield f"The number of examples differs between the runs at {names_text(unlike)}, so the data may differ."
 
     def _groups(self, key: Callable[[ComparedRun], Hashable]) -> dict[object, list[str]]:
@@ -244,14 +248,17 @@ def _last_score(run: ComparedRun, name: str) -> tuple[str, str]:
     return metric_text(point.value), ", ".join(filter(None, remarks))
 
 
+def _mean_score(group: grouping.Group, name: str) -> tuple[str, str]:
+    spread = group.last_scores(name)
+    if spread is None:
+        return "", ""
+    return spread.text, grouping.describe_coverage(group.runs, len(spread.values), name)
+
+
 def _coverage(run: ComparedRun, point: Point) -> str:
     record = next((each for each in run.outcome.records if each.round == point.rounds), None)
     everyone = run.outcome.job_sites(record) if record else len(run.outcome.sites)
     return f"{point.sites} of {everyone} sites" if 0 < point.sites < everyone else ""
-
-
-def _is_complete(run: ComparedRun) -> bool:
-    return run.outcome.status.state == "Complete"
 
 
 def _site_count(run: ComparedRun) -> int | None:

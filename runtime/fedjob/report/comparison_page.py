@@ -3,20 +3,30 @@
 from fedjob.api.limits import REPORT_NAMES
 from fedjob.report.comparison import Comparison, by_value
 from fedjob.report.comparison_plots import logged_charts, score_charts
+from fedjob.report.gain import Gain
+from fedjob.report.group_plots import gain_chart
 from fedjob.report.layout import Section, fill, in_rows
 from fedjob.text.formatting import plural
 
 COMPARISON_FILE = "comparison.html"
 
 _SCORES = "Of the model that the sites received: pooled metrics, or means weighted by number of examples."
+_MEANS = "Mean of the runs, in a band of one standard deviation. "
+_GAIN = (
+    "A site's last score in the federated job, minus that of the model that it trained alone, on the same data. "
+    "For a loss, a negative value is better."
+)
+_GAIN_METRICS = 6
+_GAIN_CHARTS = 2  # the tables have the other metrics
 _LOGGED = "Means over the sites of each site's mean in a round."
 
 
 def render(comparison: Comparison) -> str:
     """Return the page's HTML."""
     most = REPORT_NAMES.value
+    scores = _MEANS + _SCORES if comparison.averaged_fields else _SCORES
     sections = [
-        Section("Scores", _SCORES + _left_out(comparison.metric_names), in_rows(score_charts(comparison))),
+        Section("Scores", scores + _left_out(comparison.metric_names), in_rows(score_charts(comparison))),
         Section("Logged values", _LOGGED + _left_out(comparison.logged_keys), in_rows(logged_charts(comparison))),
     ]
     return fill(
@@ -33,7 +43,16 @@ def render(comparison: Comparison) -> str:
         common=comparison.common_columns()[:most],
         sections=[section for section in sections if section.charts],
         by_value=by_value,
+        means=comparison.mean_columns()[:most] if comparison.averaged_fields else [],
+        gains=[(gain, list(gain.metrics)[:_GAIN_METRICS], _gain_section(gain)) for gain in comparison.gains],
     )
+
+
+def _gain_section(gain: Gain) -> Section:
+    charts = [gain_chart(gain, metric) for metric in list(gain.metrics)[:_GAIN_CHARTS]]
+    left_out = len(gain.metrics) - _GAIN_METRICS
+    note = f" Not shown: {plural(left_out, 'more metric')}." if left_out > 0 else ""
+    return Section(f"Gain of {gain.label} over training alone", _GAIN + note, in_rows(charts))
 
 
 def _left_out(names: list[str]) -> str:

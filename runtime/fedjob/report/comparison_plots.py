@@ -5,19 +5,26 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from fedjob.api.limits import REPORT_NAMES
-from fedjob.report.comparison import ComparedRun, Comparison, logged_in
-from fedjob.report.plots import COLOURS, Chart, Key, Trace, escaped, plotted, round_axis, value_axis
+from fedjob.report.compared_run import ComparedRun
+from fedjob.report.comparison import Comparison, logged_in
+from fedjob.report.group_plots import mean_chart
+from fedjob.report.plots import Chart, Key, Trace, escaped, line_style, plotted, round_axis, value_axis
 from fedjob.report.series import Point
 from fedjob.text.formatting import metric_text, name_text, names_text
 
-_DASHES = ((), (8, 4), (2, 3), (10, 3, 2, 3), (14, 8), (2, 3, 2, 9))
 _THICK_RUNS = 10  # more runs get thinner lines
 
 Drawn = Sequence[tuple[int, ComparedRun, Sequence[Point]]]  # a run's place in the comparison, the run, its points
 
 
 def score_charts(comparison: Comparison) -> list[Chart]:
-    """Return a chart per metric: a curve per run, or a bar if no run has scored it more than once."""
+    """Return a chart per metric: a curve per run, or a bar if no run has scored it more than once.
+
+    Runs that repeat an experiment are drawn as their mean.
+    """
+    if comparison.averaged_fields:
+        means = (mean_chart(comparison.groups, name) for name in comparison.metric_names[: REPORT_NAMES.value])
+        return [chart for chart in means if chart]
     charts = []
     for name in comparison.metric_names[: REPORT_NAMES.value]:
         drawn = [(at, run, run.scores[name]) for at, run in enumerate(comparison.runs) if name in run.scores]
@@ -48,7 +55,8 @@ def _curves(comparison: Comparison, name: str, drawn: Drawn, xaxis: dict[str, An
     data: list[Trace] = []
     keys = []
     for at, run, points in drawn:
-        colour, dashes = _colour(at), _DASHES[at // COLOURS % len(_DASHES)]
+        style = line_style(at)
+        colour = style.colour
         values = [plotted(point.value) for point in points]
         # A value between gaps has no line, so it needs a marker.
         alone = [
@@ -61,7 +69,7 @@ def _curves(comparison: Comparison, name: str, drawn: Drawn, xaxis: dict[str, An
             "legendgroup": str(at),
             "x": [point.rounds + logged for point in points],
             "y": values,
-            "line": {"color": colour, "width": 2.5 if len(drawn) <= _THICK_RUNS else 1.5, "dash": _dash(dashes)},
+            "line": {"color": colour, "width": 2.5 if len(drawn) <= _THICK_RUNS else 1.5, "dash": style.plotly_dash},
             "marker": {"color": colour, "size": 7},
             "customdata": [logged_in(point) if logged else point.model for point in points],
             "hovertemplate": "%{fullData.name}<br>%{customdata}: %{y:.4g}<extra></extra>",
@@ -72,7 +80,7 @@ def _curves(comparison: Comparison, name: str, drawn: Drawn, xaxis: dict[str, An
             data.append(
                 line | {"mode": "markers", "marker": ring} | {k: line[k][-1:] for k in ("x", "y", "customdata")}
             )
-        keys.append(Key("━", colour, _caption(comparison, run), str(at), " ".join(map(str, dashes)) or "none"))
+        keys.append(Key("━", colour, _caption(comparison, run), str(at), style.svg_dash))
     if len(data) > len(drawn):
         keys.append(Key("○", "--ink", "final model"))
     figure = {"data": data, "layout": {"xaxis": xaxis, "yaxis": value_axis(data)}}
@@ -91,7 +99,7 @@ def _bars(comparison: Comparison, name: str, drawn: Drawn, when: Callable[[Point
         "text": [metric_text(point.value) + ("" if alike else f" ({when(point)})") for point in points],
         "textposition": "auto",
         "cliponaxis": False,
-        "marker": {"color": [_colour(at) for at, _, _ in drawn]},
+        "marker": {"color": [line_style(at).colour for at, _, _ in drawn]},
         "customdata": [f"{escaped(_caption(comparison, run))}<br>{_spread(own[0])}" for _, run, own in drawn],
         "hovertemplate": "%{customdata}<extra></extra>",
     }
@@ -119,11 +127,3 @@ def _lacking(comparison: Comparison, drawn: Drawn) -> str:
 
 def _caption(comparison: Comparison, run: ComparedRun) -> str:
     return f"{run.label} ({settings})" if (settings := comparison.settings(run)) else run.label
-
-
-def _colour(at: int) -> str:
-    return f"--site-{at % COLOURS}"
-
-
-def _dash(lengths: Sequence[int]) -> str:
-    return ",".join(f"{length}px" for length in lengths) or "solid"

@@ -48,6 +48,16 @@ def differences(jobs: Sequence[FederatedJob]) -> list[Difference]:
     return sorted(found, key=lambda each: each.implied)
 
 
+def list_fields(job: FederatedJob) -> Fields:
+    """Return every field of a job that is set, but for `trainer.files`; those of the workflow come first."""
+    spec = _spec(job, with_quorum=False)
+    sites = {site["name"]: site for site in spec.pop("sites")}
+    fields = dict(_fields({"workflow": spec.pop("workflow"), **spec}))
+    for name, site in sites.items():
+        fields |= {f"sites.{name}.{field}": value for field, value in _fields(site)}
+    return fields
+
+
 def _without_defaults(job: FederatedJob) -> dict[str, Any]:
     return job.spec.workflow.model_dump(mode="json", by_alias=True, exclude_defaults=True)
 

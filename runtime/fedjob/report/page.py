@@ -156,7 +156,7 @@ def _mean_round(outcome: Outcome) -> str:
 
 
 def _sections(outcome: Outcome) -> list[Section]:
-    scored = "Each point scores the global model at the start of its round"
+    scored = f"Each point scores {outcome.trained_model} at the start of its round"
     scored += "; the last one scores the final model." if outcome.evaluation else "."
     scored = scored if sum(bool(record.metrics) for record in outcome.records) > 1 else ""  # else there are only bars
     sections = [

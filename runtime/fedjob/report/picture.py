@@ -208,7 +208,8 @@ def _scatter(trace: Trace, x: Axis, y: Axis) -> Iterator[str]:
     steps = zip([None, *points], points, strict=False)
     path = "".join(f"{'L' if before else 'M'}{point[0]} {point[1]}" for before, point in steps if point)
     if trace.get("fill"):
-        yield f'<path d="{path}z" fill="{_colour(trace["fillcolor"])}"/>'
+        opacity = f' opacity="{trace["opacity"]}"' if "opacity" in trace else ""
+        yield f'<path d="{path}z" fill="{_colour(trace["fillcolor"])}"{opacity}/>'
     elif "lines" in trace["mode"]:
         line = trace["line"]
         dashes = line.get("dash", "solid").replace("solid", "none")

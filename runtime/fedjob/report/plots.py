@@ -29,7 +29,32 @@ _MARKERS = (
     ("star", "★"),
 )
 
+_DASHES = ((), (8, 4), (2, 3), (10, 3, 2, 3), (14, 8), (2, 3, 2, 9))
+
 Trace = dict[str, Any]
+
+
+@dataclass(frozen=True)
+class LineStyle:
+    """The look of one of many lines. dashes: their lengths in pixels; none for a solid line."""
+
+    colour: str
+    dashes: tuple[int, ...]
+
+    @property
+    def plotly_dash(self) -> str:
+        """The dashes for a trace."""
+        return ",".join(f"{length}px" for length in self.dashes) or "solid"
+
+    @property
+    def svg_dash(self) -> str:
+        """The dashes for a `Key`."""
+        return " ".join(map(str, self.dashes)) or "none"
+
+
+def line_style(at: int) -> LineStyle:
+    """Return the style of the line at a position. Dashes tell lines apart once the colours repeat."""
+    return LineStyle(f"--site-{at % COLOURS}", _DASHES[at // COLOURS % len(_DASHES)])
 
 
 @dataclass(frozen=True)

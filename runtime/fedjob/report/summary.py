@@ -209,8 +209,18 @@ class Outcome:
         if self.scoring is None:
             return "the global model"
         if self.scoring.kind == "Evaluate":
-            return "the final model"
-        return f"the global model at the start of {round_text(self.scoring.round)}"
+            return "each site's own final model" if self.has_own_models else "the final model"
+        return f"{self.trained_model} at the start of {round_text(self.scoring.round)}"
+
+    @property
+    def has_own_models(self) -> bool:
+        """Whether each site trains and scores a model of its own."""
+        return any(record.details.own_models for record in self.rounds)
+
+    @property
+    def trained_model(self) -> str:
+        """The model that a site receives in a round, in words."""
+        return "each site's own model" if self.has_own_models else "the global model"
 
     @property
     def older_scores(self) -> list[str]:

@@ -136,8 +136,9 @@ def _main_tasks(job: Coordinator, number: int) -> list[TaskKey]:
     """Return the server's tasks that the round is about: those for updates, or else those like the last one."""
     own = [key for key in job.tasks.all_keys() if key.round == number and not key.sender]
     own = [key for key in own if not job.kinds[key.kind].follows_round]
-    if job.details.matrix:  # its other tasks are about the models of sites
-        return own[-1:]
+    if job.details.matrix:  # a site's other tasks are about the models of other sites
+        last = {site: key for key in own for site in job.tasks.state(key).sites}
+        return [key for key in own if key in last.values()]
     main = [key for key in own if job.kinds[key.kind].update or job.kinds[key.kind].stands_for_round]
     return main or [key for key in own if key.kind == own[-1].kind]
 

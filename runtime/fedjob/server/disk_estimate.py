@@ -6,7 +6,7 @@ Not included: `optimizer_params`, further tasks of a Custom workflow, and masked
 from __future__ import annotations
 
 from ..api import JobSpec
-from ..api.v1alpha1.traits import Correction, Schedule
+from ..api.v1alpha1.traits import Correction, Model, Schedule
 from ..api.v1alpha1.workflow import least_results
 from ..config import exchanged
 from ..tensors import int8, model_buffers
@@ -34,8 +34,14 @@ def needed_bytes(spec: JobSpec, model: Tree, state_bytes: int, initial_bytes: in
     form = wire_form(model, spec.model.exchange.dtype)
     task = 0 if form is model else form.layout.size  # else sites download the checkpoint
     packed = download_size(form.layout)
-    in_rounds = 2 * state_bytes + task + packed + _round_bytes(spec, model, form.layout.size, task)
     published = max(own_size(model.layout), initial_bytes)
+    if spec.workflow.traits.model is Model.PER_SITE:  # the first state has only the initial model
+        sites = len(spec.sites)
+        state_bytes = max(state_bytes, (sites + 1) * model.layout.size)
+        task *= sites
+        packed *= sites
+        published *= sites
+    in_rounds = 2 * state_bytes + task + packed + _round_bytes(spec, model, form.layout.size, task)
     at_end = state_bytes + task + published * (2 if spec.best else 1)
     if spec.workflow.traits.scores_models_of_sites:  # each site's model, as a result and as a task
         at_end += task + 2 * len(spec.sites) * form.layout.size

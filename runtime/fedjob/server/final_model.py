@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import os
 import shutil
+from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
 
 from ..config import ServerConfig
 from ..model.description import Description
 from ..objects import model_files
+from ..objects.files import make_folder
 from ..objects.tensor_file import existing_file, file_digest, open_tensor_file, write
 from ..state.description_record import DescriptionRecord
-from ..telemetry.records import FinalModel
+from ..telemetry.records import SITE_MODELS_FOLDER, FinalModel
 from ..tensors import precision
 from ..tensors.tree import Tree, with_layout
 
@@ -52,6 +54,13 @@ def publish(config: ServerConfig, master: Tree, initial: str, name: str = MODEL_
             shutil.copyfile(kept.path, temporary)
     model_files.place(temporary, path)
     return FinalModel(kept.digest, path.stat().st_size)
+
+
+def publish_each(config: ServerConfig, masters: Mapping[str, Tree], initial: str) -> None:
+    """Write each site's model as models/SITE/model.safetensors. initial: see `publish`."""
+    for site, master in masters.items():
+        make_folder(config.run / SITE_MODELS_FOLDER / site)
+        publish(config, master, initial, f"{SITE_MODELS_FOLDER}/{site}/{MODEL_FILE}")
 
 
 def published(path: Path) -> FinalModel | None:

@@ -12,7 +12,7 @@ from ..telemetry import participation
 from ..telemetry.events import BestPublished, ModelPublished, RoundsStarted
 from ..telemetry.records import BEST_FILE, Participation
 from ..tensors.tree import LazyTree
-from ..workflows.algorithm import AnyAlgorithm, State
+from ..workflows.algorithm import AnyAlgorithm, State, StatePerSite, typical_model
 from . import delivery, earlier_rounds, final_model, held_models, initial_model, saved_states, volume_check
 from .best_model import BestKeeper
 from .disk_estimate import first_files
@@ -60,7 +60,7 @@ def _prepare_rounds(run: JobRun, algorithm: AnyAlgorithm, sync: type[checkpoint.
         spare_bytes = 0
     saver.plan_disk_space(state, spare_bytes)
     if state.round == 0:
-        run.protections.check_noise(state.model)
+        run.protections.check_noise(typical_model(state))
     run.emit(RoundsStarted())
     return RoundLoop(run, state, plan, saver, _open_best_keeper(run))
 
@@ -105,6 +105,9 @@ def _publish_final_model(run: JobRun, state: State) -> None:
     if state.model is not None:
         publish = partial(final_model.publish, run.config, state.model, run.coordinator.record.initial_model)
         run.emit(ModelPublished(run.coordinator.retry_while_disk_full(publish)))
+    elif isinstance(state, StatePerSite):
+        initial = run.coordinator.record.initial_model
+        run.coordinator.retry_while_disk_full(partial(final_model.publish_each, run.config, state.site_models, initial))
 
 
 def _publish_best_model(run: JobRun, keeper: BestKeeper | None) -> None:

@@ -18,7 +18,7 @@ from ..tensors.precision import master_form
 from ..tensors.safetensors import Layout, TensorSpec
 from ..tensors.tree import LazyTree, Tree
 from ..text.formatting import bytes_text
-from ..workflows.algorithm import AnyAlgorithm, State
+from ..workflows.algorithm import AnyAlgorithm, State, typical_model
 from .disk_estimate import needed_bytes, sites_bytes
 
 REASON = "VolumeTooSmall"
@@ -28,10 +28,11 @@ _MARGIN = 1.1  # for the file system's own blocks, the history and logs
 def check(config: ServerConfig, job: Coordinator, state: State) -> int:
     """Warn if the rounds from this state need more space than there is; return the bytes to spare."""
     spec, room = config.job.spec, disk_space.room(config.state)
-    if state.model is None or spec.workflow.traits.models_stay_at_sites:
+    model = typical_model(state)
+    if model is None or spec.workflow.traits.models_stay_at_sites:
         return room
-    needed = needed_bytes(spec, state.model, checkpoint.size_of(state), _initial_bytes(config))
-    needed += _sites_bytes(config, state.model)
+    needed = needed_bytes(spec, model, checkpoint.size_of(state), _initial_bytes(config))
+    needed += _sites_bytes(config, model)
     if needed > room:
         _warn(config, job, bytes_text(needed), needed, room)
     return room - needed

@@ -31,6 +31,7 @@ HISTORY_FILE = "history.jsonl"
 METRICS_FILE = "metrics.jsonl"
 STATUS_FILE = "status.json"
 BEST_FILE = "best.safetensors"
+SITE_MODELS_FOLDER = "models"
 STATISTICS_FILE = "statistics.json"
 LINEAGE_FILE = "lineage.json"  # only in an export
 IMAGES_FILE = "images.json"  # only in the download of a run on a cluster: its images by role
@@ -263,7 +264,7 @@ class Details:
     tables: results to show at the end of the job; those of the last round that has any count.
     comparison: of the sites' data, if the round has one. site_metrics: that the server has computed from each site's
     sums; the history has them in `RoundRecord.sites`. changed_rows: sites whose rows differ from those of their last
-    round, if the workflow can tell.
+    round, if the workflow can tell. own_models: each site has scored a model of its own, and there is no global one.
     """
 
     leader: str = ""
@@ -281,6 +282,7 @@ class Details:
     comparison: Comparison | None = None
     site_metrics: Mapping[str, Metrics] = field(default_factory=dict)
     changed_rows: tuple[str, ...] = ()
+    own_models: bool = False
 
 
 @dataclass(frozen=True)

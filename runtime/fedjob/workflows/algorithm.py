@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any, Generic, Protocol, TypeVar, runtime_checkable
 
 from ..api import Workflow
 from ..model.correction import LocalRule
@@ -24,6 +24,24 @@ class State(Protocol):
     @property
     def model(self) -> Tree | None:
         """The global model; None if there is none, or if the sites hold it."""
+
+
+@runtime_checkable
+class StatePerSite(Protocol):
+    """A state with a model for each site in place of a global one."""
+
+    @property
+    def initial(self) -> Tree:
+        """The model from which every site starts."""
+
+    @property
+    def site_models(self) -> Mapping[str, Tree]:
+        """The model of each site that has trained."""
+
+
+def typical_model(state: State) -> Tree | None:
+    """Return a model with the layout of the job's models, for estimates; None if the server has none."""
+    return state.initial if isinstance(state, StatePerSite) else state.model
 
 
 S = TypeVar("S", bound=State)

@@ -53,15 +53,16 @@ def matrix(
     cells: list[Cell] = []
     for owner in peers.clients:
         if owner in models:
-            cells += _row(peers, owner, evaluate(models[owner]))
+            cells += score_row(peers, owner, evaluate(models[owner]))
         else:
             # Each row keeps the number of its task, even if a power cut changes which models there are.
             peers.send((), Message(EVALUATE.name, submit.round))
             cells += (Cell(owner, site, {}, "NoModel", absent[owner]) for site in peers.clients)
-    return (*cells, *_row(peers, SERVER_NAME, last))
+    return (*cells, *score_row(peers, SERVER_NAME, last))
 
 
-def _row(peers: ServerPeers, owner: str, task: Message) -> list[Cell]:
+def score_row(peers: ServerPeers, owner: str, task: Message) -> list[Cell]:
+    """Return the scores of one model at every site. owner: of the model. task: that scores it."""
     scores = peers.ask_all(peers.clients, task, quorum=0).all()
     cells = [Cell(owner, each.sender, dict(islice(each.metrics.items(), MATRIX_METRICS.value))) for each in scores]
     cells = [cell if cell.metrics else replace(cell, reason="NoMetrics") for cell in cells]

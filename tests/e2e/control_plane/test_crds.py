@@ -194,6 +194,7 @@ JOB_RULES += [
         (TREES, "model", {"exchange": {"dtype": "BF16"}}, "initial and exchange must not be set"),
         (TREES, "workflow/stopWhen", {"metric": "loss", "value": 0.1}, "must be Minimize for a loss"),
         (TREES, "workflow/quorum", 4, "must be the number of sites for BoostedTrees"),
+        (WITHHOLDING, "workflow", {"type": "Alone", "rounds": 1, "clientsPerRound": 1}, "must not be set for Alone"),
         (REGRESSION, "workflow/maxExamples", 5, "stopWhen must not be set for Regression"),
         (REGRESSION, "workflow/quorum", 4, "must be the number of sites for Regression"),
     )

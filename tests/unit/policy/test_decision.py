@@ -30,6 +30,22 @@ def refused(policy: dict[str, Any]) -> set[str]:
     return {name for name in TYPES if against(policy, {"type": name})}
 
 
+def test_a_baseline_must_be_listed_and_its_matrix_counts_as_a_cross_site_evaluation() -> None:
+    def accepts(workflows: list[str] | None, **options: bool) -> bool:
+        rule = {**RULE, "workflows": workflows} if workflows else RULE
+        return (
+            decided({"rules": [rule]}, workflow={"type": "Alone", "rounds": 2, "options": options}).verdict.status
+            == "True"
+        )
+
+    assert not accepts(None)
+    assert accepts(["Alone"])
+    assert not accepts(["Alone"], crossSite=True)
+    assert accepts(["Alone", "CrossSiteEvaluation"], crossSite=True)
+    encrypted = {"limits": {"exchange": {"peerEncryption": "Required"}}}
+    assert "peerEncryption" in against(encrypted, {"type": "Alone", "options": {"crossSite": True}})
+
+
 def test_a_denial_comes_first_and_outlasts_changes_of_the_assignment() -> None:
     denial = {"decision": "Denied", "digest": assignment_digest(SiteJobSpec.model_validate(SPEC))}
     for policy in ({}, {"rules": []}, {"suspend": True}, {"limits": {"exchange": {"maxRounds": 1}}}):

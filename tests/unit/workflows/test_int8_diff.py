@@ -48,7 +48,7 @@ def trained(name: str, exchange: Exchange, sites: int, faults: Faults = Faults()
     )
 
 
-@pytest.mark.parametrize("name", sorted(WORKFLOWS.keys() - {"Statistics", "BoostedTrees", "Regression"}))
+@pytest.mark.parametrize("name", sorted(WORKFLOWS.keys() - {"Statistics", "BoostedTrees", "Regression", "Alone"}))
 def test_law_every_workflow_ends_near_its_exact_model(name: str) -> None:
     exact, rounded = (trained(name, exchange, 5 if name == "Krum" else 3).params["w"] for exchange in (DIFF, INT8))
     assert 0 < np.linalg.norm(rounded - exact) < 0.02 * np.linalg.norm(exact)

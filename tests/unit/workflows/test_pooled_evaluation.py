@@ -73,7 +73,7 @@ def warned(result):
 
 QUICK = ("FedAvg", "FedBuff", "Cyclic", "Swarm")
 OTHERS = sorted(
-    WORKFLOWS.keys() - {*QUICK, "Statistics", "BoostedTrees", "Regression", "Split", "Ditto", "Krum"}
+    WORKFLOWS.keys() - {*QUICK, "Statistics", "BoostedTrees", "Regression", "Alone", "Split", "Ditto", "Krum"}
 )  # need other jobs
 
 

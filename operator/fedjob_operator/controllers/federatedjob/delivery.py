@@ -29,7 +29,7 @@ def reported(progress: Raw) -> JobResult:
 
 def cut_short(end: Plan, cause: JobResult, spec: JobSpec) -> Plan:
     """Return the plan that completes a job, with a warning in place of the one that its server cannot give."""
-    if end.status is None or spec.model.deliver is False or not spec.workflow.traits.has_model:
+    if end.status is None or spec.model.deliver is False or not spec.workflow.traits.has_global_model:
         return end
     message = f"sites with outputs.claim may lack the final model, as its delivery was cut short: {cause}"
     progress, warning = (

@@ -161,6 +161,8 @@ def _unusable(of: ServerContext, seen: Observed, source: Raw, known: InitialMode
     assert initial is not None
     if not traits_of(workflow.get("type")).has_model:
         return "computes statistics and has no model; name a job that trains"
+    if not traits_of(workflow.get("type")).has_global_model:
+        return "trains each site by itself and has no global model; name a federated job"
     if not (workflow.get("options") or {}).get("publish", True):
         return "leaves its model at the sites (publish: false); get the file from a site, and use model.initial.path"
     if seen.circular:

@@ -81,3 +81,12 @@ REGRESSION_PARAMETERS: Final = Limit(
     "The answer of a site has a sum for each pair of them",
     "The job is invalid",
 )
+
+SERIES_JOBS: Final = Limit(
+    "Series of jobs",
+    "Combinations of `--vary` and `--seeds`",
+    256,
+    "jobs",
+    "Each needs its own approval at every site, and one report holds them all",
+    "The command starts no job",
+)

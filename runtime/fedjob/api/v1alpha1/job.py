@@ -793,7 +793,7 @@ class JobSpec(Part):
         elif not traits.starts_from_model and self.model.exchange != Exchange():
             yield Broken(("model", "exchange"), "settings", f"no value: {name} exchanges no weights")
         elif self.model.best and not self._scores_global_model:
-            unscored = " and ".join(UNSCORED)
+            unscored = ", ".join(UNSCORED)
             why = f"{unscored} score no global model in their rounds, and publish: false keeps it at the sites"
             yield Broken(("model", "best"), self.model.best.metric, f"no value in this workflow: {why}")
 

@@ -17,6 +17,8 @@ class Model(Enum):
     """The server holds the tensors of a model, and starts from an initial model. Most workflows are of this kind."""
     AT_SITES = auto()
     """The sites hold the tensors and send them to each other, encrypted. The class derives from `PeerWorkflow`."""
+    PER_SITE = auto()
+    """The server holds a model for each site, and there is never a global one. The state is a `StatePerSite`."""
     BUILT_AT_SERVER = auto()
     """The server builds the model from nothing, as with trees. There is no initial model, and no weights travel."""
     NONE = auto()
@@ -33,7 +35,7 @@ class Schedule(Enum):
     IN_TURN = auto()
     """The sites work one after the other, each on the model of the site before."""
     SEPARATE_MODELS = auto()
-    """Each site works on a model of its own. A global model exists only after the last round."""
+    """Each site works on a model of its own. A global model exists only after the last round, if at all."""
     LOCKSTEP = auto()
     """The sites hold parts of one network and wait for each other in every batch."""
 
@@ -135,9 +137,14 @@ class Traits:
         return self.model is not Model.NONE
 
     @property
+    def has_global_model(self) -> bool:
+        """Whether the job produces one model for all sites."""
+        return self.model not in (Model.NONE, Model.PER_SITE)
+
+    @property
     def starts_from_model(self) -> bool:
         """Whether the job has an initial model, and exchanges its tensors."""
-        return self.model in (Model.AT_SERVER, Model.AT_SITES)
+        return self.model in (Model.AT_SERVER, Model.AT_SITES, Model.PER_SITE)
 
     @property
     def models_stay_at_sites(self) -> bool:
@@ -222,7 +229,7 @@ class Traits:
     @property
     def server_replaces_model(self) -> bool:
         """Whether the server replaces its model with the sites' weights, and adds no step that could be rounded away."""
-        return self.step is Step.REPLACE and self.model is Model.AT_SERVER
+        return self.step is Step.REPLACE and self.model in (Model.AT_SERVER, Model.PER_SITE)
 
     @property
     def treats_tensors_alike(self) -> bool:

@@ -120,6 +120,10 @@ class Workflow(Part):
         """
         return results
 
+    def discloses_like(self) -> tuple[str, ...]:
+        """Return the types that a site's policy must allow: this one, and any whose steps an option adds."""
+        return (self.type,)
+
     def why_field_is_fixed(self, field: str, *, masked: bool) -> str:  # noqa: ARG002
         """Return why a run of this workflow cannot continue once a field has changed; "" if it can.
 

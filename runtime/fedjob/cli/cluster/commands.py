@@ -9,17 +9,28 @@ import shlex
 import sys
 from contextlib import redirect_stdout
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Annotated, Any, NoReturn
 
 import typer
 
-from ..options import BestOption, OptionalJobFile, Output, OutputOption, Overrides, choose_job_file
+from ..options import (
+    Baseline,
+    BestOption,
+    OptionalJobFile,
+    Output,
+    OutputOption,
+    Overrides,
+    Seeds,
+    Vary,
+    choose_job_file,
+)
 from ..terminal import confirmed, emit, say
 from . import hub_commands, needs, site_commands
 from .options import EXIT_CODES, Context, Format, Image, JobName, Kubeconfig, Namespace, parse_duration
 from .runner import on_cluster, program, refuse
 
 if TYPE_CHECKING:
+    from ...jobfile.job_series import SeriesOptions
     from .client import Connection
     from .manifest import Source
 
@@ -101,6 +112,9 @@ def submit(
     resume: Annotated[
         bool, typer.Option("--resume", help="Apply the file to the suspended or failed job of its name, and resume it.")
     ] = False,
+    vary: Vary = None,
+    seeds: Seeds = None,
+    baseline: Baseline = False,
 ) -> None:
     """Submit a job to a cluster. The job file is the same as for `fedjob run`.
 
@@ -113,13 +127,19 @@ def submit(
     Example: `fedjob submit job.yaml -n team-a --watch`
 
     Would every site run it? `fedjob submit job.yaml --check`
+
+    Three seeds, each with its baseline: `fedjob submit job.yaml --seeds 3 --baseline`
     """
+    from ...jobfile.job_series import SeriesOptions
     from .manifest import addressed, check_tokens
 
     if check and watch:
         refuse("--check: does not start the job, so there is nothing for --watch")
     if check and resume:
         refuse("--check leaves a job suspended and --resume continues it; use one of them")
+    if options := SeriesOptions(vary or (), seeds, baseline):
+        sources = _parse_series(job, files or [], include or [], overrides or [], options)
+        _submit_series(sources, (kubeconfig, context, namespace), output, check=check, watch=watch, resume=resume)
     source = parsed_source(job, files, include, overrides)
 
     async def work(cluster: Connection) -> int:
@@ -162,6 +182,56 @@ async def _submit(
     if model is not None:
         made = await upload(cluster, made, model)
     return await until_the_end(cluster, made, console(), watch=True, seconds=None) if watch else 0
+
+
+def _parse_series(
+    job: Path, files: list[str], include: list[str], overrides: list[str], options: SeriesOptions
+) -> list[Source]:
+    """Return the jobs of a series with their code, and print what they cost. Exits with one line for an invalid one."""
+    from ...jobfile import JobFileError, parse_override
+    from ...jobfile.job_series import plan_series
+    from ...jobfile.load import text_of
+    from .manifest import Refused, omissions, with_code
+
+    try:
+        given = [parse_override(text) for text in overrides]
+        series = plan_series(text_of(job), str(job), given, options)
+        sources = [with_code(member.job, job, files, include) for member in series.members]
+    except (JobFileError, Refused) as e:
+        refuse(str(e))
+    for line in (*series.describe(), *omissions(sources[0])):
+        say(line, err=True)
+    return [pinned_source(source) for source in sources]
+
+
+def _submit_series(
+    sources: list[Source],
+    where: tuple[Path | None, str | None, str | None],
+    output: Output,
+    *,
+    check: bool,
+    watch: bool,
+    resume: bool,
+) -> NoReturn:
+    """Submit the jobs of a series, and exit. where: kubeconfig, context and namespace."""
+
+    async def work(cluster: Connection) -> int:
+        from .objects import print_objects
+        from .submit_series import check_all, look_up, submit_all
+
+        submissions = await look_up(cluster, sources, where[2])
+        with redirect_stdout(sys.stderr if output == "json" else sys.stdout):
+            if check:
+                code = await check_all(cluster, submissions)
+            else:
+                code = await submit_all(cluster, submissions, resume=resume, watch=watch)
+        if output == "json":
+            jobs = [each.before for each in await look_up(cluster, sources, where[2]) if each.before]
+            print_objects({"apiVersion": "v1", "kind": "List", "items": jobs}, output)
+        return code
+
+    uploads = any(source.model_path is not None for source in sources)
+    on_cluster(*where, work, needs=needs.submit("", creates=True, watch=True, uploads=uploads))
 
 
 def upload(

@@ -8,6 +8,8 @@ from collections.abc import AsyncIterator, Mapping
 from typing import Any
 
 from ...api.v1alpha1.names import FEDERATED_JOB
+from ...api.v1alpha1.traits import Model
+from ...api.v1alpha1.workflows import traits_of
 from .client import Connection
 from .errors import ApiFailure, ClusterError, StreamCut, Unreachable, not_found
 
@@ -106,6 +108,11 @@ async def _again(cluster: Connection, job: Raw) -> Raw | None:
 def publishes(job: Raw) -> bool:
     """Return whether the job lets its server have the final model."""
     return bool((job["spec"]["workflow"].get("options") or {}).get("publish", True))
+
+
+def trains_per_site(job: Raw) -> bool:
+    """Return whether the job makes a model for each site, and no global one."""
+    return traits_of(job["spec"]["workflow"].get("type")).model is Model.PER_SITE
 
 
 def verdict(job: Raw) -> tuple[bool, str] | None:

@@ -11,7 +11,7 @@ from . import next_steps
 from .client import FIELD_MANAGER, MERGE, Connection
 from .errors import ApiFailure, ClusterError
 from .job_view import obstacles
-from .jobs import Raw, find, publishes, verdict
+from .jobs import Raw, find, publishes, trains_per_site, verdict
 from .manifest import code_text
 from .operator_health import neglect, observed
 from .runner import EXIT_USAGE, program
@@ -28,7 +28,8 @@ async def submitted(cluster: Connection, document: dict[str, Any]) -> Raw:
     call = f"{{}} {name} -n {namespace}"
     say(f"federatedjob.fedjob.dev/{name} {done} in namespace {namespace}")
     say(f"code   {code_text(document)}")
-    result = ("model", "download", "") if publishes(job) else ("report", "report", "")
+    has_download = publishes(job) and not trains_per_site(job)
+    result = ("model", "download", "") if has_download else ("report", "report", "")
     for word, command, option in (("watch", "status", " --watch"), ("logs", "logs", " -f"), result):
         say(f"{word:<6} {program()} {call.format(command)}{option}")
     if job["spec"].get("suspend") and not document["spec"].get("suspend"):
@@ -156,6 +157,8 @@ def _loss(job: Raw, name: str, namespace: str) -> str:
     if end is None:
         keep = f"to pause it instead: {program()} suspend {name} -n {namespace}"
         return f"this deletes {name} in namespace {namespace} ({line(job)}) and its state, with the checkpoint; {keep}"
+    if end[0] and trains_per_site(job):
+        return f"this deletes {name} in namespace {namespace}, the sites' models on its server, and its report"
     if end[0] and not publishes(job):
         return f"this deletes {name} in namespace {namespace} and its report; its model stays at the sites"
     if end[0]:

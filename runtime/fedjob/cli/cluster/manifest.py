@@ -54,7 +54,11 @@ def parsed(
 
     Raises JobFileError for an invalid file, Refused for a job that a cluster cannot run as it is.
     """
-    job = load(path, overrides)
+    return with_code(load(path, overrides), path, patterns, include)
+
+
+def with_code(job: FederatedJob, path: Path, patterns: Sequence[str], include: Sequence[str]) -> Source:
+    """Return a job with the code beside its file. Arguments and errors are those of `parsed`."""
     source = Source(path, job, _code(job, path, patterns, include))
     validate(_document(source), str(path))  # again, as the added files have rules of their own
     return source

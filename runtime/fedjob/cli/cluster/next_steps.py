@@ -6,7 +6,7 @@ from datetime import datetime, timedelta
 
 from ...api.v1alpha1.workflows import traits_of
 from ...text.formatting import seconds_text
-from .jobs import Raw, condition, publishes, verdict
+from .jobs import Raw, condition, publishes, trains_per_site, verdict
 from .runner import program
 
 
@@ -19,7 +19,8 @@ def has_checkpoint(job: Raw) -> bool:
     """Return whether the job's volume has the model of a completed round, as far as its status tells."""
     rounds = ((job.get("status") or {}).get("progress") or {}).get("completedRounds")
     kept = condition(job, "VolumeReady").get("status") != "False"
-    return bool(rounds) and kept and publishes(job) and traits_of(job["spec"]["workflow"].get("type")).has_model
+    traits = traits_of(job["spec"]["workflow"].get("type"))
+    return bool(rounds) and kept and publishes(job) and traits.has_global_model
 
 
 def lines(job: Raw) -> list[str]:
@@ -44,6 +45,8 @@ def expiry(job: Raw) -> str:
         when = f"at {datetime.fromisoformat(ended) + timedelta(seconds=ttl):%Y-%m-%dT%H:%M:%SZ}"
     if end is not None and not end[0]:
         loss = "its checkpoint; it cannot continue after that"
+    elif trains_per_site(job):
+        loss = "its report"
     elif publishes(job):
         keep = f"download it before: {call('download', job)}" if ttl else "no time is left to download it"
         loss = f"{'its model' if end else 'its model or checkpoint'}; {keep}"

@@ -33,7 +33,7 @@ from .client import Connection
 from .download import fetch, part_of, settle
 from .errors import ApiFailure, ClusterError
 from .job_view import summarize
-from .jobs import Raw, find, publishes, verdict
+from .jobs import Raw, find, publishes, trains_per_site, verdict
 from .next_steps import call, has_checkpoint
 from .pod_files import NoSuchFile, Volume
 from .runner import EXIT_USAGE, program
@@ -119,9 +119,11 @@ def _images(job: Raw) -> dict[str, str]:
 
 
 def check_published(job: Raw) -> None:
-    """Raise ClusterError if a job's server never gets its model."""
+    """Raise ClusterError if a job's server never gets its model, or the job has no global one."""
+    name = job["metadata"]["name"]
+    if trains_per_site(job):
+        raise ClusterError(f"{name} trains each site by itself and has no global model; see {call('report', job)}")
     if not publishes(job):
-        name = job["metadata"]["name"]
         how = f"ask a site with outputs.claim to run `{program()} site download`"
         raise ClusterError(f"{name} leaves its model at the sites (spec.workflow.options.publish is false); {how}")
 

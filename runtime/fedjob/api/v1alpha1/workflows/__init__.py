@@ -11,6 +11,7 @@ from typing import Annotated, Final, get_args
 
 from ..traits import UNKNOWN_WORKFLOW, Traits
 from ..workflow import BY_TYPE, DEFAULT_TYPE, Workflow
+from .alone import Alone
 from .boosted_trees import BoostedTrees
 from .centered_clipping import CenteredClipping
 from .cross_site import CrossSiteEvaluation, PeerCrossSiteEvaluation
@@ -59,6 +60,7 @@ AnyWorkflow = Annotated[
     | RFA
     | CenteredClipping
     | NormClipping
+    | Alone
     | Statistics
     | BoostedTrees
     | Regression

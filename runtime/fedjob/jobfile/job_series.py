@@ -1,0 +1,233 @@
+"""A series: the ordinary jobs that `--vary`, `--seeds` and `--baseline` make of one job file.  PURE"""
+
+from __future__ import annotations
+
+import hashlib
+import itertools
+import math
+import re
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from typing import NoReturn
+
+from fedjob.api import FederatedJob
+from fedjob.api.limits import SERIES_JOBS
+from fedjob.jobfile.baseline import baseline_of
+from fedjob.jobfile.errors import JobFileError, Problem, shown
+from fedjob.jobfile.load import loads
+from fedjob.jobfile.overrides import Override
+from fedjob.text.formatting import names_text, plural
+
+SEED_FIELD = "workflow.seed"
+_VARY = "--vary"
+_ALONE = "alone"
+_NAME_CHARACTERS = 40  # of a job
+_HASH_CHARACTERS = 6
+
+Settings = tuple[Override, ...]
+
+
+@dataclass(frozen=True)
+class SeriesOptions:
+    """What makes a series of a job. vary: each as FIELD=a,b,c. seeds: None for only the job's own."""
+
+    vary: Sequence[str] = ()
+    seeds: int | None = None
+    baseline: bool = False
+
+    def __bool__(self) -> bool:
+        """Return whether any option is given."""
+        return bool(self.vary or self.seeds is not None or self.baseline)
+
+
+@dataclass(frozen=True)
+class Member:
+    """A job of a series. settings: the varied fields that it stands for. is_baseline: `--baseline` has added it."""
+
+    job: FederatedJob
+    settings: Settings
+    is_baseline: bool = False
+
+    @property
+    def name(self) -> str:
+        """Name of the job."""
+        return self.job.metadata.name
+
+    @property
+    def text(self) -> str:
+        """What sets the job apart, for people: "FOLD=0, each site alone"."""
+        words = [f"{_last_step(each.field)}={each.value}" for each in self.settings]
+        return ", ".join([*words, "each site alone"] if self.is_baseline else words)
+
+
+@dataclass(frozen=True)
+class Series:
+    """The jobs of a series, in the order in which they run. name: of the job in the file."""
+
+    name: str
+    members: tuple[Member, ...]
+
+    def describe(self) -> Iterator[str]:
+        """Yield what a user should know before the first job starts; the total privacy loss comes first."""
+        yield from _describe_privacy_loss([member.job for member in self.members])
+        names = names_text([member.name for member in self.members], 4)
+        yield f"series  {plural(len(self.members), 'job')}: {names}"
+        has_baseline = any(member.is_baseline for member in self.members)
+        if has_baseline and any(map(_hides_updates, self.members)):
+            yield "privacy a baseline has neither secure aggregation nor encryption: its server reads each site's model"
+
+
+def plan_series(
+    text: str, source: str, overrides: Sequence[Override], options: SeriesOptions, sites: int | None = None
+) -> Series:
+    """Return the jobs for every combination of values, each followed by its baseline. Raises JobFileError.
+
+    Without options, that is the file's job alone. text, source, overrides, sites: as for `loads`.
+    """
+    axes = [parse_axis(each) for each in options.vary]
+    _check_size(axes, options)
+    first = loads(text, source, [*overrides, *(axis[0] for axis in axes)], sites)
+    if not options:
+        return Series(first.metadata.name, (Member(first, ()),))
+    if options.seeds is not None:
+        seeds = range(first.spec.workflow.seed, first.spec.workflow.seed + options.seeds)
+        axes.append([Override(SEED_FIELD, str(seed), "--seeds") for seed in seeds])
+
+    members = [
+        Member(loads(text, source, [*overrides, *settings], sites, warn=False), settings)
+        for settings in itertools.product(*axes)
+    ]
+    _check_distinct(members)
+    if options.baseline:
+        members = _add_baselines(members)
+    return Series(first.metadata.name, _rename(members, first.metadata.name))
+
+
+def parse_axis(text: str) -> list[Override]:
+    """Return an override for each value of `FIELD=a,b,c`. Raises JobFileError."""
+    field, _, listed = text.partition("=")
+    values = [value.strip() for value in _split_values(listed)]
+    if not field or not all(values):
+        _reject(
+            _VARY,
+            f"got {shown(text)}, expected FIELD=VALUE,VALUE,… without an empty value, e.g. trainer.env.LR=0.1,0.01",
+        )
+    return [Override(field, value, _VARY) for value in values]
+
+
+def _split_values(listed: str) -> Iterator[str]:
+    """Yield the text between commas, except those within brackets or within a quoted value."""
+    start = 0
+    depth = 0
+    quote = ""
+    for at, character in enumerate(listed):
+        if quote:
+            quote = "" if character == quote else quote
+        elif character in "'\"" and (depth or not listed[start:at].strip()):
+            quote = character
+        elif character in "[{":
+            depth += 1
+        elif character in "]}":
+            depth = max(depth - 1, 0)
+        elif character == "," and not depth:
+            yield listed[start:at]
+            start = at + 1
+    yield listed[start:]
+
+
+def _check_size(axes: Sequence[Sequence[Override]], options: SeriesOptions) -> None:
+    if options.seeds is not None and options.seeds < 1:
+        _reject("--seeds", f"got {options.seeds}, expected the number of seeds, at least 1")
+    count = math.prod(map(len, axes)) * (options.seeds or 1)
+    if count > SERIES_JOBS.value:
+        given = _VARY if axes else "--seeds"
+        _reject(given, f"the series has {count:,} jobs, expected at most {SERIES_JOBS.value}; split it")
+
+
+def _check_distinct(members: Sequence[Member]) -> None:
+    """Reject a series in which a job would run twice: a mean would count it twice."""
+    seen: dict[str, Member] = {}
+    for member in members:
+        earlier = seen.setdefault(_identify(member.job), member)
+        if earlier is not member:
+            both = f"{earlier.text} and {member.text}"
+            _reject(_VARY, f"{both} give the same job; vary each field of the spec once, and list each value once")
+
+
+def _add_baselines(members: Sequence[Member]) -> list[Member]:
+    """Put each baseline after its job. Jobs that differ only in how they federate share one."""
+    baselines = [baseline_of(member.job) for member in members]
+    identities = [_identify(job) for job in baselines]
+    extended = []
+    for at, member in enumerate(members):
+        extended.append(member)
+        if identities.index(identities[at]) != at:
+            continue
+        sharing = [each for each, identity in zip(members, identities, strict=True) if identity == identities[at]]
+        common = tuple(setting for setting in member.settings if all(setting in each.settings for each in sharing))
+        extended.append(Member(baselines[at], common, is_baseline=True))
+    return extended
+
+
+def _identify(job: FederatedJob) -> str:
+    return job.spec.model_dump_json()
+
+
+def _rename(members: Sequence[Member], base: str) -> tuple[Member, ...]:
+    """Name each job after its settings, so that a repeated or extended series finds its earlier jobs."""
+    readable = [_spell_name(member, base) for member in members]
+    uses = Counter(readable)
+    renamed = []
+    for member, name in zip(members, readable, strict=True):
+        is_usable = len(name) <= _NAME_CHARACTERS and uses[name] == 1
+        metadata = member.job.metadata.model_copy(update={"name": name if is_usable else _shorten(name, member)})
+        renamed.append(
+            Member(member.job.model_copy(update={"metadata": metadata}), member.settings, member.is_baseline)
+        )
+    return tuple(renamed)
+
+
+def _spell_name(member: Member, base: str) -> str:
+    words = []
+    for setting in member.settings:
+        step = _last_step(setting.field)
+        words += [setting.value] if step == "type" else [step, setting.value]
+    if member.is_baseline:
+        words.append(_ALONE)
+    return "-".join([base, *re.findall("[a-z0-9]+", " ".join(words).lower())])
+
+
+def _shorten(name: str, member: Member) -> str:
+    described = ascii((name, [(each.field, each.value) for each in member.settings], member.is_baseline))
+    end = hashlib.sha256(described.encode()).hexdigest()[:_HASH_CHARACTERS]
+    if member.is_baseline:
+        end = f"{end}-{_ALONE}"
+    return f"{name[: _NAME_CHARACTERS - len(end) - 1].rstrip('-')}-{end}"
+
+
+def _last_step(field: str) -> str:
+    return field.rpartition(".")[2]
+
+
+def _describe_privacy_loss(jobs: Sequence[FederatedJob]) -> Iterator[str]:
+    """Yield the sum of all jobs' ε and δ, which bounds the loss under any composition."""
+    noised = [noise for job in jobs if (noise := job.spec.privacy.differential)]
+    if not noised:
+        return
+    epsilon = math.fsum(noise.epsilon for noise in noised)
+    delta = math.fsum(noise.delta for noise in noised)
+    total = f"privacy total ε up to {epsilon:g} at δ {delta:g} for each site, from {plural(len(noised), 'job')}"
+    if plain := len(jobs) - len(noised):
+        yield f"{total}; no ε bounds the {plural(plain, 'job')} without differential privacy"
+    else:
+        yield f"{total}; a site's budget is charged for each"
+
+
+def _hides_updates(member: Member) -> bool:
+    spec = member.job.spec
+    return spec.privacy.masks or spec.workflow.traits.models_stay_at_sites
+
+
+def _reject(option: str, message: str) -> NoReturn:
+    raise JobFileError(option, [Problem(message)])

@@ -1,0 +1,154 @@
+"""What each site gains from federating: its scores in a job, minus those in the job's local-only baseline."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from functools import cached_property
+from typing import NamedTuple
+
+from fedjob.report.compared_run import ComparedRun
+from fedjob.report.groups import Group, Spread, describe_coverage, is_usable
+from fedjob.text.formatting import metric_text, names_text
+
+ALL_SITES = "all sites"  # no site can have this name
+# A baseline must agree with its job in what decides a site's training and its scores.
+_SHARED_FIELDS = (
+    "trainer.",
+    "sites.",
+    "model.initial.",
+    "model.exchange.",
+    "privacy.differential.",
+    "workflow.seed",
+    "workflow.rounds",
+)
+
+
+class Pair(NamedTuple):
+    """A federated run and its baseline."""
+
+    federated: ComparedRun
+    alone: ComparedRun
+
+
+@dataclass(frozen=True)
+class SiteGain:
+    """One metric of one site, or of all together, over the pairs in which both runs have it."""
+
+    site: str
+    federated: Spread
+    alone: Spread
+    gain: Spread
+
+    @property
+    def is_total(self) -> bool:
+        """Whether this is the row of all sites."""
+        return self.site == ALL_SITES
+
+    @property
+    def texts(self) -> tuple[str, str, str]:
+        """The federated mean, the mean alone, and the signed gain with its spread."""
+        sign = "+" if self.gain.mean > 0 else ""
+        return metric_text(self.federated.mean), metric_text(self.alone.mean), f"{sign}{self.gain.text}"
+
+
+@dataclass(frozen=True)
+class Gain:
+    """The pairs of one group of federated runs. label: of that group."""
+
+    label: str
+    pairs: tuple[Pair, ...]
+
+    @cached_property
+    def metrics(self) -> dict[str, list[SiteGain]]:
+        """The sites' gains by metric; the last row is that of all sites, if the runs have one."""
+        values: dict[str, dict[str, list[tuple[float, float]]]] = {}
+        for pair in self.pairs:
+            for metric, site, both in _match_scores(pair):
+                values.setdefault(metric, {}).setdefault(site, []).append(both)
+        return {
+            metric: [
+                _summarize(site, sites[site]) for site in sorted(sites, key=lambda site: (site == ALL_SITES, site))
+            ]
+            for metric, sites in values.items()
+        }
+
+    def describe_coverage(self, metric: str, row: SiteGain) -> str:
+        """Return a remark such as "3 of 5 runs" if a row lacks runs or sites; else ""."""
+        runs = [pair.federated for pair in self.pairs]
+        return describe_coverage(runs, len(row.gain.values), metric if row.is_total else None)
+
+
+def find_gains(groups: Sequence[Group]) -> list[Gain]:
+    """Return the gains of every group of federated runs that has baselines."""
+    baselines = [run for group in groups for run in group.runs if run.is_baseline]
+    gains = []
+    for group in groups:
+        found = ((run, _find_baseline(run, baselines)) for run in group.runs if not run.is_baseline)
+        gain = Gain(group.label, tuple(Pair(run, alone) for run, alone in found if alone))
+        if gain.metrics:
+            gains.append(gain)
+    return gains
+
+
+def _find_baseline(run: ComparedRun, baselines: Sequence[ComparedRun]) -> ComparedRun | None:
+    """Return the baseline with the run's script settings, data and seed; of several, the most similar one."""
+    shared = _select_shared(run)
+    fitting = [each for each in baselines if _select_shared(each) == shared]
+    return min(fitting, key=lambda each: len(each.fields.items() ^ run.fields.items()), default=None)
+
+
+def _select_shared(run: ComparedRun) -> dict[str, str]:
+    return {name: value for name, value in run.fields.items() if name.startswith(_SHARED_FIELDS)}
+
+
+def _match_scores(pair: Pair) -> Iterator[tuple[str, str, tuple[float, float]]]:
+    """Yield each metric and site that has a last score in both runs, with those two."""
+    federated = _list_last_scores(pair.federated)
+    alone = _list_last_scores(pair.alone)
+    for (metric, site), value in federated.items():
+        other = alone.get((metric, site))
+        if other is None or not (is_usable(value) and is_usable(other)):
+            continue
+        behind = [run.outcome.metric_sites.get(metric) for run in pair]
+        if site != ALL_SITES or behind[0] == behind[1]:
+            yield metric, site, (value, other)
+
+
+def _list_last_scores(run: ComparedRun) -> dict[tuple[str, str], float]:
+    record = run.outcome.scoring
+    if record is None:
+        return {}
+    by_site: dict[str, Mapping[str, float]] = {ALL_SITES: record.metrics}
+    by_site |= {site: part.metrics for site, part in record.sites.items()}
+    return {(metric, site): value for site, metrics in by_site.items() for metric, value in metrics.items()}
+
+
+def _summarize(site: str, pairs: Sequence[tuple[float, float]]) -> SiteGain:
+    federated, alone = zip(*pairs, strict=True)
+    return SiteGain(site, Spread(federated), Spread(alone), Spread(tuple(one - other for one, other in pairs)))
+
+
+def describe_doubts(gains: Sequence[Gain], groups: Sequence[Group]) -> Iterator[str]:
+    """Yield a sentence for each reason why gains are missing or may mislead."""
+    pairs = [pair for gain in gains for pair in gain.pairs]
+    paired = {run.label for pair in pairs for run in pair}
+    runs = [run for group in groups for run in group.runs]
+    has_both_kinds = len({run.is_baseline for run in runs}) == 2
+    if has_both_kinds and (single := [run.label for run in runs if run.label not in paired]):
+        yield (
+            f"No gain is shown for {names_text(single)}: that needs a complete federated run and a baseline with the "
+            "same trainer, sites, model, noise, seed and rounds, and a metric in common."
+        )
+    baselines = {pair.alone.label: pair.alone for pair in pairs}.values()
+    missed = {site.name for run in baselines for site in run.outcome.sites if _has_missed_rounds(run, site.name)}
+    if missed:
+        yield f"Missed rounds of the baseline may overstate the gain of {names_text(sorted(missed))}."
+    if any(run.job and run.job.spec.privacy.differential for run in baselines):
+        yield "The baseline adds the job's noise too. A site that really trained alone would need none."
+    if any(None not in (one.scripts, other.scripts) and one.scripts != other.scripts for one, other in pairs):
+        yield "A run and its baseline have different scripts."
+
+
+def _has_missed_rounds(run: ComparedRun, site: str) -> bool:
+    return any(site not in record.contributors for record in run.outcome.rounds)
