@@ -20,7 +20,9 @@ from typer.testing import CliRunner
 
 import fedjob
 from fedjob import jobfile, testing
+from fedjob.api import Privacy
 from fedjob.cli.commands import app
+from harness import regression
 from harness.sources import ROOT
 
 REAL = ROOT.parent / "shared" / "data"  # without it, the tests generate tables and leave out the READMEs' figures
@@ -246,3 +248,34 @@ def test_the_figures_of_the_readme(example, name):
     for model, row in table.iterrows():
         printed = re.search(rf"^\| {model} \|(.*)", readme, re.MULTILINE)[1].split("|")[: len(row)]
         assert [*map(float, printed)] == pytest.approx(row.tolist(), abs=0.0051 if name == "fraud" else 0.00051), model
+
+
+@pytest.mark.parametrize("name", ["heart", "credit"])
+def test_a_masked_regression_on_the_published_data_agrees_with_statsmodels(name, example):
+    example.prepare.write(example.tables, example.publish(REAL.exists()))
+    sites = [site.name for site in example.spec.sites]
+    tables = {site: fedjob.read_table(example.tables / f"{site}.csv", schema="schema.json") for site in sites}
+    columns = {
+        "heart": ("trestbps", "thalach", "oldpeak", "exang"),
+        "credit": ("limit", "age", "delay_1", "sex"),
+    }
+    predictors = [{"name": column} for column in columns[name]]
+    options = {"family": "Logistic", "outcome": LABELS[name], "predictors": predictors}
+    faults = testing.Faults(kill_before=frozenset({40}))
+    result = regression.run(tables, options, privacy=Privacy(secure_aggregation="Masks"), faults=faults)
+    assert result.calls > 40
+    regression.assert_pooled(regression.table_of(result.history), tables, options)
+
+
+@pytest.mark.nightly
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("name", ["heart"])
+def test_one_command_compares_five_folds_with_each_hospital_alone(example):
+    example.prepare.write(example.tables, example.publish(REAL.exists()))
+    example.describe()
+    series = ["--data", f"hospitals={example.tables}", "--vary", "trainer.env.FOLD=0,1,2,3,4", "--baseline"]
+    subprocess.run([sys.executable, "-m", "fedjob.cli.main", "run", "job.yaml", *series], check=True)
+    means = fedjob.compare("runs/heart-series-01").means
+    assert {label: metrics["accuracy"]["runs"] for label, metrics in means.items()} == {"FedAvg": 5, "Alone": 5}
+    for metrics in means.values() if REAL.exists() else ():
+        assert "{mean:.3f} ± {std:.3f}".format(**metrics["accuracy"]) in Path("README.md").read_text(encoding="utf-8")

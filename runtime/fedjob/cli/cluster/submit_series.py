@@ -16,7 +16,7 @@ from ..screen import console
 from ..terminal import say
 from .check import ask_sites
 from .client import Connection
-from .errors import ClusterError
+from .errors import ApiFailure, ClusterError, Unreachable
 from .initial_model import prepared, upload, upload_checked
 from .jobs import Raw, verdict
 from .lifecycle import apply, existing, tell_first_look
@@ -128,7 +128,14 @@ async def _submit(cluster: Connection, submission: Submission, *, resume: bool) 
 
     model = await prepared(cluster, submission.source, submission.document)
     if continues:
-        job = await resubmitted(cluster, submission.document)
+        try:
+            job = await resubmitted(cluster, submission.document)
+        except ClusterError as e:
+            if end is None or isinstance(e, ApiFailure | Unreachable):
+                raise
+            say(str(e), err=True)  # a job that stays failed must not hold up the others
+            assert before is not None
+            return before
     else:
         job, done = await apply(cluster, submission.document)
         say(f"federatedjob.fedjob.dev/{submission.name} {done} in namespace {job['metadata']['namespace']}")

@@ -37,7 +37,15 @@ def test_a_repeated_command_continues_a_series(start_operator, admin, kubelet, s
         "digits-seed-1-alone": "Alone",
     }
 
-    resumed = json.loads(fedjob(*series, "--resume", "-o", "json").stdout)["items"]
-    assert [job["metadata"]["generation"] for job in resumed] == [2, 1, 1, 1]
+    baseline = TheJob(admin, namespace, "digits-seed-0-alone")
+    baseline.wait("Failed", "True", "QuorumUnreachable")
+    assert "workflow Alone" in json.dumps(baseline.raw["status"])  # the sites' policy does not list it
+
+    resumed = fedjob("submit", "job.yaml", "--seeds", "2", "--resume", "-o", "json")
+    assert "digits-seed-1 unchanged" in resumed.stderr
+    assert [job["metadata"]["name"] for job in json.loads(resumed.stdout)["items"]] == [
+        "digits-seed-0",
+        "digits-seed-1",
+    ]
     assert first.raw["status"]["attempt"] == 2
     assert "has no global model" in fedjob("download", "digits-seed-1-alone", code=3).stderr
