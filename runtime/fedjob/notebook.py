@@ -25,8 +25,8 @@ from .model import values
 from .objects.tensor_file import read_values
 from .report import comparison_page
 from .report.comparison import Comparison
+from .report.comparison_figures import list_gains, list_means
 from .report.comparison_plots import logged_charts, score_charts
-from .report.groups import Spread
 from .report.layout import write
 from .report.page import build, leading_charts
 from .report.picture import svg
@@ -116,26 +116,17 @@ class ComparedRuns:
         return {each.field: dict(zip(labels, each.values, strict=True)) for each in self._comparison.differences}
 
     @property
-    def means(self) -> dict[str, dict[str, dict[str, float | None]]]:
-        """The `mean`, `std` and `runs` of each metric's last value, by the settings that runs share."""
-        groups = self._comparison.groups
-        names = self._comparison.metric_names
-        return {
-            group.label: {name: _describe(spread) for name in names if (spread := group.last_scores(name))}
-            for group in groups
-        }
+    def means(self) -> dict[str, dict[str, dict[str, str | float | None]]]:
+        """The `mean`, `std`, `runs` and `note` of each metric's last value, by the settings that runs share.
+
+        The note says what a mean lacks. The mean is None if a run has a value that is not finite.
+        """
+        return list_means(self._comparison)
 
     @property
     def gains(self) -> list[dict[str, str | float | None]]:
         """Each site's gain over training alone: a row for each federated setting, metric and site, for a DataFrame."""
-        rows: list[dict[str, str | float | None]] = []
-        for gain in self._comparison.gains:
-            for metric, sites in gain.metrics.items():
-                for row in sites:
-                    scores = {"federated": row.federated.mean, "alone": row.alone.mean, "gain": row.gain.mean}
-                    spread = {"std": row.gain.deviation, "runs": len(row.gain.values)}
-                    rows.append({"settings": gain.label, "metric": metric, "site": row.site, **scores, **spread})
-        return rows
+        return list_gains(self._comparison)
 
     def save(self, path: str | os.PathLike[str]) -> Path:
         """Write the page that `fedjob report` writes, and return its path. Raises OSError.
@@ -151,10 +142,6 @@ class ComparedRuns:
     def _repr_svg_(self) -> str | None:
         """Return the picture that a notebook shows."""
         return svg(score_charts(self._comparison) or logged_charts(self._comparison))
-
-
-def _describe(spread: Spread) -> dict[str, float | None]:
-    return {"mean": spread.mean, "std": spread.deviation, "runs": len(spread.values)}
 
 
 RunOrFolder = CompleteRun | str | os.PathLike[str]

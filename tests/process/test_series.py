@@ -60,7 +60,9 @@ def test_an_interrupted_series_continues_and_reports_the_gain_of_each_site(new_j
         gains = [(federated - alone) * scale for scale in (1, 2)]
         expected = (1.5 * federated, 1.5 * alone, fmean(gains), stdev(gains), 2)
         assert (row["federated"], row["alone"], row["gain"], row["std"], row["runs"]) == pytest.approx(expected)
-    assert compared.means["Alone"]["error"] == pytest.approx({"mean": 2.25, "std": stdev([1.5, 3]), "runs": 2})
+    assert compared.means["Alone"]["error"] == pytest.approx(
+        {"mean": 2.25, "std": stdev([1.5, 3]), "runs": 2, "note": ""}
+    )
     assert "<svg" in compared._repr_svg_()
 
     job.run(*home, "--set", "sites=[{name: b}]", "--runs", "single")

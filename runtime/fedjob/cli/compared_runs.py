@@ -6,6 +6,7 @@ import contextlib
 import hashlib
 import os
 from collections.abc import Mapping, Sequence
+from fnmatch import fnmatchcase
 from itertools import islice
 from pathlib import Path
 
@@ -56,6 +57,8 @@ def read_comparison(folders: Mapping[str, Path], over: Sequence[str] = ()) -> Co
     fields = [field.removeprefix("spec.") for field in over]
     comparison = Comparison(tuple(runs), (*REPEATED_FIELDS, *fields))
     for field in fields:
+        if fnmatchcase("workflow.type", field):
+            raise ValueError(f"cannot average over {field}: runs of different workflows stay apart")
         if not find_varied_fields(runs, [field]):
             differing = names_text([each.field for each in comparison.differences]) or "no field"
             raise ValueError(f"cannot average over {field}: the runs differ in {differing}")

@@ -112,7 +112,10 @@ def _name_others(names: Sequence[str]) -> Iterator[str]:
 
 
 def _cells(column: Column) -> list[str]:
-    return [name_text(column.name), *(f"{value} ({why})" if why else value or "-" for value, why in column.cells)]
+    return [
+        name_text(column.name),
+        *(f"{value or '-'} ({why})" if why else value or "-" for value, why in column.cells),
+    ]
 
 
 def _fields(comparison: Comparison, width: int) -> Iterator[str]:

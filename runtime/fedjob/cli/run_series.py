@@ -15,6 +15,7 @@ from ..jobfile import JobFileError, load
 from ..jobfile.job_series import Member, Series
 from ..local import processes, run_folder, series_folder
 from ..local.run import Run
+from ..report.comparison_figures import list_gains, list_means
 from ..report.comparison_page import COMPARISON_FILE
 from ..report.differences import differences
 from ..report.results import results
@@ -98,9 +99,11 @@ def _conclude(series: Series, folder: Path, output: Output) -> None:
         found = [series_folder.find_run(folder, member.name) for member in series.members]
     folders = [path for path in found if path is not None]
     page = folder / COMPARISON_FILE
-    write_comparison(compare_folders(folders), page, to_stderr=output == "json")
+    comparison = compare_folders(folders)
+    write_comparison(comparison, page, to_stderr=output == "json")
     if output == "json":
-        emit(json.dumps({"comparison": os.fspath(page), "runs": _list_results(folders)}, indent=2) + "\n")
+        figures = {"means": list_means(comparison), "gains": list_gains(comparison)}
+        emit(json.dumps({"comparison": os.fspath(page), **figures, "runs": _list_results(folders)}, indent=2) + "\n")
 
 
 def _list_results(folders: Sequence[Path]) -> list[object]:

@@ -251,7 +251,7 @@ def _last_score(run: ComparedRun, name: str) -> tuple[str, str]:
 def _mean_score(group: grouping.Group, name: str) -> tuple[str, str]:
     spread = group.last_scores(name)
     if spread is None:
-        return "", ""
+        return "", group.describe_divergence(name)
     return spread.text, grouping.describe_coverage(group.runs, len(spread.values), name)
 
 

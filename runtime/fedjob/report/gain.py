@@ -8,7 +8,7 @@ from functools import cached_property
 from typing import NamedTuple
 
 from fedjob.report.compared_run import ComparedRun
-from fedjob.report.groups import Group, Spread, describe_coverage, is_usable
+from fedjob.report.groups import Group, Spread, describe_coverage, has_diverged, is_usable
 from fedjob.text.formatting import metric_text, names_text
 
 ALL_SITES = "all sites"  # no site can have this name
@@ -111,7 +111,8 @@ def _match_scores(pair: Pair) -> Iterator[tuple[str, str, tuple[float, float]]]:
         if other is None or not (is_usable(value) and is_usable(other)):
             continue
         behind = [run.outcome.metric_sites.get(metric) for run in pair]
-        if site != ALL_SITES or behind[0] == behind[1]:
+        is_whole = behind[0] == behind[1] and not any(has_diverged(run, metric) for run in pair)
+        if site != ALL_SITES or is_whole:
             yield metric, site, (value, other)
 
 

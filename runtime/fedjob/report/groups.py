@@ -82,8 +82,15 @@ class Group:
         return len({repetition_of(run, self.over) for run in self.members}) > 1
 
     def last_scores(self, metric: str) -> Spread | None:
-        """Return the runs' last values of a metric."""
+        """Return the runs' last values of a metric; None if a run has diverged, as the others would flatter the group."""
+        if self.describe_divergence(metric):
+            return None
         return Spread.of(run.scores[metric][-1].value for run in self.runs if metric in run.scores)
+
+    def describe_divergence(self, metric: str) -> str:
+        """Return in how many runs a site's last value of a metric, or the global one, is not finite; "" if in none."""
+        count = sum(has_diverged(run, metric) for run in self.runs)
+        return f"NaN or infinite in {count} of {plural(len(self.runs), 'run')}" if count else ""
 
     def curve(self, metric: str) -> dict[int, Spread]:
         """Return the values of a metric by completed rounds, where every run has one, so that the means are alike."""
@@ -99,6 +106,17 @@ class Group:
 def is_usable(value: float) -> bool:
     """Return whether a value can enter a mean and a standard deviation. NaN cannot."""
     return abs(value) < _LARGEST
+
+
+def has_diverged(run: ComparedRun, metric: str) -> bool:
+    """Return whether any of a run's last values of a metric is not finite. Its global value leaves out such sites."""
+    if metric not in run.scores:
+        return False
+    sent = (
+        [part.metrics[metric] for part in each.sites.values() if metric in part.metrics]
+        for each in reversed(run.outcome.records)
+    )
+    return not all(map(is_usable, [run.scores[metric][-1].value, *next(filter(None, sent), [])]))
 
 
 def describe_coverage(runs: Sequence[ComparedRun], count: int, metric: str | None) -> str:

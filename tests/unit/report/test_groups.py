@@ -13,12 +13,13 @@ from harness.reports import Page, write_job, write_run
 
 @pytest.fixture
 def run(tmp_path):
-    def write(name, score, *, seed=0, kind="FedAvg", state="Complete", **env):
+    def write(name, score, *, seed=0, kind="FedAvg", state="Complete", diverged="", **env):
         folder = write_run(tmp_path / name, rounds=2, metrics=("loss",), logged=())
         records = read_history(folder / HISTORY_FILE)
         (folder / HISTORY_FILE).unlink()
         for record in records:
-            sites = {site: replace(part, metrics={"loss": score}) for site, part in record.sites.items()}
+            losses = dict.fromkeys(record.sites, score) | {diverged: float("nan")}
+            sites = {site: replace(part, metrics={"loss": losses[site]}) for site, part in record.sites.items()}
             details = replace(record.details, own_models=kind == "Alone")
             append(folder / HISTORY_FILE, replace(record, metrics={"loss": score}, sites=sites, details=details))
         write_status(folder / STATUS_FILE, replace(read_status(folder / STATUS_FILE), state=state))
@@ -35,8 +36,8 @@ def test_seeds_are_averaged_and_other_settings_stay_apart(run, tmp_path):
     runs = [run(f"{lr}-{seed}", lr + seed, seed=seed, LR=f"<b>{lr}") for lr in (10, 20) for seed in (1, 2, 3)]
     compared = fedjob.compare(runs)
     assert compared.means == {
-        "FedAvg, LR=<b>10": {"loss": {"mean": 12, "std": 1, "runs": 3}},
-        "FedAvg, LR=<b>20": {"loss": {"mean": 22, "std": 1, "runs": 3}},
+        "FedAvg, LR=<b>10": {"loss": {"mean": 12, "std": 1, "runs": 3, "note": ""}},
+        "FedAvg, LR=<b>20": {"loss": {"mean": 22, "std": 1, "runs": 3, "note": ""}},
     }
     page = Page(compared.save(tmp_path / "page.html").read_text())
     assert "Compare with care" not in page.text
@@ -52,11 +53,17 @@ def test_seeds_are_averaged_and_other_settings_stay_apart(run, tmp_path):
 
 def test_a_mean_names_the_runs_that_it_leaves_out(run):
     counted = [run("a", 1.0, seed=1), run("b", 3.0, seed=2)]
-    others = [run("again", 9.0, seed=2), run("failed", 9.0, seed=3, state="Failed"), run("nan", float("nan"), seed=4)]
+    others = [run("again", 9.0, seed=2), run("failed", 9.0, seed=3, state="Failed")]
     compared = fedjob.compare(counted + others)
     assert compared.means["FedAvg"]["loss"]["mean"] == 2
-    for text in ("(2 of 3 runs)", "same seed and fold: again", "Failed, so the values are not final: failed"):
+    for text in ("same seed and fold: again", "Failed, so the values are not final: failed"):
         assert text in said(compared)
+
+
+def test_a_group_has_no_mean_if_one_site_of_one_run_has_diverged(run):
+    compared = fedjob.compare([run("a", 1.0, seed=1), run("b", 2.0, seed=2, diverged="hospital-b")])
+    assert compared.means["FedAvg"]["loss"]["mean"] is None
+    assert "- (NaN or infinite in 1 of 2 runs)" in said(compared)
 
 
 def test_a_script_that_ignores_the_seed_is_pointed_out(run):

@@ -98,7 +98,8 @@ def _read_predictor(named: Mapping[str, Any], predictor: Predictor) -> Block:
             positions.setdefault(float(category), position)  # also matches the integer and the boolean
     values = columns.plain_values(named[predictor.name], what)
     if not positions.keys() >= set(values):
-        raise ValueError(f"{what} has a value that is not among its categories in spec.workflow.options.predictors")
+        problem = f"{what} has a value that is not among its categories in spec.workflow.options.predictors"
+        raise ValueError(f"{problem}; text must match exactly, so read codes such as 3.0 as numbers")
     return np.array([positions[value] for value in values], np.float64)
 
 
