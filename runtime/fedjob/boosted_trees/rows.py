@@ -134,7 +134,7 @@ class Rows:
             for part, values, exponent in zip((both.real, both.imag), derivatives, exponents, strict=True):
                 part[:] = rounded = np.rint(values * table.weights * 2.0**-exponent)
                 if not np.abs(rounded).sum() < EXACT:
-                    raise ValueError("the sums do not fit the units of the request")
+                    raise ValueError("the gradients or Hessians are too large to sum exactly at the server's scale")
             found.append(both)
         return found
 

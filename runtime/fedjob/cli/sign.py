@@ -51,7 +51,7 @@ def sign(
     files: Files = None,
     include: Include = None,
 ) -> None:
-    """Print a job and its code as one YAML file, with tokens by which sites verify who asks for it.
+    """Print a job and its code as one YAML file, with tokens that prove the submitter's identity to sites.
 
     A token holds for one job name, namespace, site and image. Submit the printed file as it is.
 

@@ -100,7 +100,7 @@ class Member:
         return self.stream is None and bool(self.told or self.left or self.gone_since < long_gone)
 
     def ask(self, now: float) -> None:
-        """Record that it gets a task."""
+        """Record that the site has been assigned a task."""
         if self.state in _SETTLED:  # that was its previous task
             self.state_before, self.state = "Waiting", "Left" if self.left else "Lost"
         elif self.moving:

@@ -252,7 +252,7 @@ class Site(Part):
     gpu_type: DnsLabel | None = Field(default=None, description="GPU type at this site. Default: that of the trainer.")
     token: Token | None = Field(
         default=None,
-        description="JSON Web Token that proves to this site who asks for the job, written by `fedjob sign`. No "
+        description="JSON Web Token that proves the submitter's identity to this site, written by `fedjob sign`. No "
         "other site receives it. Default: none.",
     )
 
@@ -351,13 +351,13 @@ class Exchange(Part):
         default=(),
         strict=False,
         max_length=8,
-        description="What an update passes before it leaves a site, in this order: after the difference is taken, "
-        "before it is rounded. Needs params: Diff or Int8Diff.",
+        description="Filters applied to each update before upload, in this order. They act on the difference from the "
+        "received model, before it is rounded. Needs params: Diff or Int8Diff.",
     )
     max_bytes: ByteCount = Field(
         default="256Gi",
         description="Maximum size of the model on the wire, and of one result with its parameters and "
-        "optimizer state. Larger ones are refused before the transfer.",
+        "optimizer state. Larger ones are rejected before the transfer.",
     )
 
     @property

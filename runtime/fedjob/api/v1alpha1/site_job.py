@@ -159,7 +159,7 @@ class SiteJobSpec(Part):
     submitter: Username | None = Field(
         default=None, description="Kubernetes user who has submitted the job, by the hub's word. Default: unknown."
     )
-    token: Token | None = Field(default=None, description="JSON Web Token that proves who asks for the job.")
+    token: Token | None = Field(default=None, description="JSON Web Token that proves the submitter's identity.")
     approval: Approval | None = Field(
         default=None, description="Decision of the site's administrator, if the policy requires approval."
     )

@@ -16,7 +16,7 @@ class PeerOptions(Options):
 
     peers: Literal["Auto", "Direct", "Relay"] = Field(
         default="Auto",
-        description="How tensors travel between sites. Direct: never through the server. Relay: always through the "
+        description="How tensors are sent between sites. Direct: never through the server. Relay: always through the "
         "server, encrypted end to end; no site listens. Auto: directly where sites reach each other.",
     )
     replicas: int = Field(
