@@ -205,7 +205,7 @@ spec:
                         minimum: 0
                         maximum: 8
                       peers:
-                        description: 'PeerCrossSiteEvaluation, PeerCyclic, Swarm, Gossip, Split: How tensors travel between sites. Direct: never
+                        description: 'PeerCrossSiteEvaluation, PeerCyclic, Swarm, Gossip, Split: How tensors are sent between sites. Direct: never
                           through the server. Relay: always through the server, encrypted end to end; no site listens. Auto: directly where sites
                           reach each other.'
                         type: string
@@ -1105,8 +1105,8 @@ spec:
                       maxLength: 63
                       pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                     token:
-                      description: 'JSON Web Token that proves to this site who asks for the job, written by `fedjob sign`. No other site receives
-                        it. Default: none.'
+                      description: 'JSON Web Token that proves the submitter''s identity to this site, written by `fedjob sign`. No other site
+                        receives it. Default: none.'
                       type: string
                       minLength: 1
                       maxLength: 16384
@@ -1208,8 +1208,8 @@ spec:
                         - F16
                         default: Keep
                       filters:
-                        description: 'What an update passes before it leaves a site, in this order: after the difference is taken, before it is
-                          rounded. Needs params: Diff or Int8Diff.'
+                        description: 'Filters applied to each update before upload, in this order. They act on the difference from the received
+                          model, before it is rounded. Needs params: Diff or Int8Diff.'
                         type: array
                         maxItems: 8
                         items:
@@ -1233,7 +1233,7 @@ spec:
                         x-kubernetes-list-type: atomic
                       maxBytes:
                         description: 'Maximum size of the model on the wire, and of one result with its parameters and optimizer state. Larger
-                          ones are refused before the transfer. Allowed: a number of bytes, such as 500M or 4Gi.'
+                          ones are rejected before the transfer. Allowed: a number of bytes, such as 500M or 4Gi.'
                         x-kubernetes-int-or-string: true
                         minimum: 0
                         minLength: 1

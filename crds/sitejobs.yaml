@@ -321,7 +321,7 @@ spec:
                         minimum: 0
                         maximum: 8
                       peers:
-                        description: 'PeerCrossSiteEvaluation, PeerCyclic, Swarm, Gossip, Split: How tensors travel between sites. Direct: never
+                        description: 'PeerCrossSiteEvaluation, PeerCyclic, Swarm, Gossip, Split: How tensors are sent between sites. Direct: never
                           through the server. Relay: always through the server, encrypted end to end; no site listens. Auto: directly where sites
                           reach each other.'
                         type: string
@@ -870,8 +870,8 @@ spec:
                     - F16
                     default: Keep
                   filters:
-                    description: 'What an update passes before it leaves a site, in this order: after the difference is taken, before it is rounded.
-                      Needs params: Diff or Int8Diff.'
+                    description: 'Filters applied to each update before upload, in this order. They act on the difference from the received model,
+                      before it is rounded. Needs params: Diff or Int8Diff.'
                     type: array
                     maxItems: 8
                     items:
@@ -895,7 +895,7 @@ spec:
                     x-kubernetes-list-type: atomic
                   maxBytes:
                     description: 'Maximum size of the model on the wire, and of one result with its parameters and optimizer state. Larger ones
-                      are refused before the transfer. Allowed: a number of bytes, such as 500M or 4Gi.'
+                      are rejected before the transfer. Allowed: a number of bytes, such as 500M or 4Gi.'
                     x-kubernetes-int-or-string: true
                     minimum: 0
                     minLength: 1
@@ -1384,7 +1384,7 @@ spec:
                 maxLength: 512
                 pattern: ^[^\x00-\x1f\x7f]+$
               token:
-                description: JSON Web Token that proves who asks for the job.
+                description: JSON Web Token that proves the submitter's identity.
                 type: string
                 minLength: 1
                 maxLength: 16384

@@ -29,8 +29,8 @@ SETTINGS = {
 }
 HEAD = """# Supported combinations
 
-The trainers and settings that each workflow accepts. A dash is refused with a reason: a setting when the
-job is validated, a trainer by `fedjob.patch`. A training loop of your own works in every workflow. The
+The trainers and settings that each workflow accepts. A dash means that fedjob rejects the combination: a setting when the
+job is validated, and a trainer in `fedjob.patch`. A training loop of your own works in every workflow. The
 settings that a workflow accepts can be combined, with these exceptions:
 
 - Secure aggregation excludes `Int8Diff` and aggregators.

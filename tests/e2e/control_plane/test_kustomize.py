@@ -14,7 +14,7 @@ from harness.kubernetes.samples import sample
 
 def test_an_image_of_a_job_is_changed_as_the_page_says(plane: ControlPlane, tmp_path: Path) -> None:
     kustomization, images = re.findall(
-        r"^```yaml\n((?:resources|# images).*?)^```$", pages.read("guides/data-scientist/cluster-jobs.md"), re.M | re.S
+        r"^```yaml\n((?:resources|# images).*?)^```$", pages.read("guides/data-scientist/gitops.md"), re.M | re.S
     )
     job = sample("FederatedJob")
     job["spec"]["trainer"]["image"] = "registry.example/digits:3"

@@ -18,7 +18,7 @@ import typer
 from .snapshot import Entry
 
 _EXITING = ("cli.main", "cli.run", "cli.cluster.runner", "cli.cluster.read_file", "server")
-_RUN_FOLDER_PAGE = "docs/guides/data-scientist/local-runs.md"
+_RUN_FOLDER_PAGE = "docs/reference/local-runs.md"
 _METRICS_PAGE = "docs/reference/metrics.md"  # generated from the code
 _ROUTE = re.compile(r"(?:web\.|router\.add_)(get|post|put|delete)")
 
@@ -105,7 +105,7 @@ def outputs(root: Path) -> Iterator[Entry]:
     from fedjob.report.results import Results
     from fedjob.telemetry import records
 
-    table = (root / _RUN_FOLDER_PAGE).read_text("utf-8").partition("## The run folder")[2].partition("\n## ")[0]
+    table = (root / _RUN_FOLDER_PAGE).read_text("utf-8").partition("## The run directory")[2].partition("\n## ")[0]
     for cell in re.findall(r"^\| (`.*?) \|", table, re.M):
         yield from ((f"run folder {name}", {}) for name in re.findall(r"`(.+?)`", cell))
     yield from _keys("run folder history.jsonl", records.RoundRecord)

@@ -87,9 +87,8 @@ def test_the_guide_shows_the_examples_as_they_are(name: str) -> None:
     assert (EXAMPLES / name).read_text() in guide_examples()
 
 
-def guide_examples():
-    guide = (ROOT / "docs/guides/data-scientist/workflows/custom.md").read_text()
-    return re.findall(r"^```python\n(.*?)^```$", guide, re.M | re.S)
+def guide_examples(page="docs/guides/data-scientist/workflows/custom.md"):
+    return re.findall(r"^```python\n(.*?)^```$", (ROOT / page).read_text(), re.M | re.S)
 
 
 def test_the_guide_begins_with_the_template():
@@ -108,7 +107,8 @@ def test_the_guides_variable_outside_the_state_survives_a_restart():
     def train(given):
         return FLModel(params={"w": given.params["w"] + np.float32(given.meta["learning_rate"])})
 
-    workflow = custom(TEMPLATE.read_text().partition("@dataclass")[0] + FEDAVG_STATE + guide_examples()[-1], rounds=3)
+    server = guide_examples("docs/reference/custom-workflows.md")[-1]
+    workflow = custom(TEMPLATE.read_text().partition("@dataclass")[0] + FEDAVG_STATE + server, rounds=3)
     for k in range(testing.run(workflow, MODEL, {"a": train}).calls):
         killed = testing.run(workflow, MODEL, {"a": train}, faults=testing.Faults(kill_before=frozenset({k})))
         np.testing.assert_allclose(killed.params["w"], 1 + 0.1 + 0.09 + 0.081, rtol=1e-6)
