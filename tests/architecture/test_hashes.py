@@ -11,6 +11,7 @@ NAMES = {"operator/fedjob_operator/names.py": 1, "operator/fedjob_operator/kube/
 NAMES["runtime/fedjob/trackers/description.py"] = 1  # the name of a job's runs in a tracker
 NAMES["runtime/fedjob/trackers/tensorboard_sink.py"] = 1  # of a folder
 NAMES["runtime/fedjob/cli/sign.py"] = 1  # a proposed name for an entry of a policy, which has the whole key
+NAMES["runtime/fedjob/jobfile/job_series.py"] = 1  # the end of a long job name
 # Recognized once, and then bound to a whole digest.
 FORMER_APPROVALS = {"operator/fedjob_operator/resources/deprecated.py": 1}
 

@@ -6,11 +6,11 @@ import contextlib
 import hashlib
 import os
 from collections.abc import Mapping, Sequence
-from fnmatch import fnmatchcase
 from itertools import islice
 from pathlib import Path
 
 from ..api import FederatedJob
+from ..api.globs import fits_name
 from ..api.limits import COMPARED_BYTES, WORKING_FILES
 from ..errors import ConfigError
 from ..jobfile import JobFileError, load
@@ -57,7 +57,7 @@ def read_comparison(folders: Mapping[str, Path], over: Sequence[str] = ()) -> Co
     fields = [field.removeprefix("spec.") for field in over]
     comparison = Comparison(tuple(runs), (*REPEATED_FIELDS, *fields))
     for field in fields:
-        if fnmatchcase("workflow.type", field):
+        if fits_name(field, "workflow.type"):
             raise ValueError(f"cannot average over {field}: runs of different workflows stay apart")
         if not find_varied_fields(runs, [field]):
             differing = names_text([each.field for each in comparison.differences]) or "no field"

@@ -6,10 +6,10 @@ import math
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from fnmatch import fnmatchcase
 from functools import cached_property
 from statistics import fmean, stdev
 
+from fedjob.api.globs import fits_name
 from fedjob.jobfile.job_series import SEED_FIELD
 from fedjob.report.compared_run import ComparedRun
 from fedjob.report.differences import Fields
@@ -158,7 +158,7 @@ def find_varied_fields(runs: Sequence[ComparedRun], over: Sequence[str]) -> list
 
 
 def _matches(field: str, patterns: Sequence[str]) -> bool:
-    return any(fnmatchcase(field, pattern) for pattern in patterns)
+    return any(fits_name(pattern, field) for pattern in patterns)
 
 
 def _label_groups(groups: Sequence[Fields]) -> list[str]:

@@ -105,6 +105,7 @@ def test_a_round_is_written_with_the_documented_names() -> None:
             "comparison": None,
             "siteMetrics": {},
             "changedRows": [],
+            "ownModels": False,
         },
         "transfers": [],
         "jobSites": 0,

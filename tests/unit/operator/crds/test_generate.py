@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import json
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -14,7 +15,7 @@ from fedjob_operator.crds.cel_rules import Rule
 from fedjob_operator.crds.generate import RESOURCES, Resource, definition, definitions, schema, text
 
 ROOT = Path(__file__).parents[4]
-MAX_BYTES = 200_000  # `kubectl apply` keeps a copy in an annotation of at most 262,144 bytes
+MAX_BYTES = 200_000  # `kubectl apply` keeps a copy, as JSON, in an annotation of at most 262,144 bytes
 
 every_kind = pytest.mark.parametrize("resource", RESOURCES, ids=lambda resource: resource.kind.name)
 
@@ -74,7 +75,8 @@ def test_every_field_has_a_description_and_every_list_and_string_a_bound(resourc
 @every_kind
 def test_a_definition_is_small_and_has_status_and_columns(resource: Resource) -> None:
     printed = definition(resource)
-    assert len(text(printed)) < MAX_BYTES
+    copy = json.dumps(printed, separators=(",", ":"))
+    assert len(copy) + 5 * sum(map(copy.count, "<>&")) < MAX_BYTES  # kubectl writes these as six bytes
     version = printed["spec"]["versions"][0]
     assert version.get("subresources") == (None if resource.kind.name == "JobReport" else {"status": {}})
     assert [column["name"] for column in version["additionalPrinterColumns"]][-1] == "Age"
