@@ -72,6 +72,7 @@ CASES: dict[str, tuple[str, str, dict[str, Any], float]] = {  # dtype, sites, sp
     "Cyclic": (F32, "abc", {"workflow": {"type": "Cyclic"}}, 7),
     "FedBuff": (F32, "abc", {"workflow": {"type": "FedBuff", "quorum": 2}}, 6),
     "cross-site": (F32, "ab", {"workflow": {"type": "CrossSiteEvaluation"}}, 6),
+    "Alone": (F32, "ab", {"workflow": {"type": "Alone"}}, 8),
     "masks": (F32, "abc", {"privacy": {"secureAggregation": "Masks"}}, 6),
     "masks and FedOpt": (F32, "abc", {"privacy": {"secureAggregation": "Masks"}, "workflow": {"type": "FedOpt"}}, 11),
     "aggregators": (BF16, "ab", {**NO_MASTER, "server": {"aggregators": 2}}, 10),
