@@ -24,6 +24,7 @@ WRITERS = {
     "runtime/fedjob/objects/page_cache.py": "empty files, for others to overwrite",
     "runtime/fedjob/client/messages.py": "a site's kept state, for a process that is killed",
     "runtime/fedjob/objects/model_files.py": "a published model and its twins, forced to disk before it takes its name",
+    "runtime/fedjob/export/directory.py": "copies of a run's files, forced to disk before they take their names",
     "runtime/fedjob/export/source.py": "a temporary copy",
     "runtime/fedjob/client/outputs.py": "the termination message; an earlier model gets another name",
     "runtime/fedjob/cli/cluster/output_files.py": "copies of what a site's claim has",

@@ -115,7 +115,8 @@ def test_an_artifact_has_the_model_and_its_lineage(run: Path, tmp_path: Path) ->
         manifest, files = pull(f"{host}/models/m:v1", tmp_path / "by-tag")
         assert pull(printed["reference"], tmp_path / "by-digest")[0] == manifest
         assert export(run, f"oci://{host}/models/m:v2", "--plain-http") == printed["reference"]
-    assert (tmp_path / "registry" / "docker-registry.log").read_text().count('"POST /v2/') == 3  # each blob once
+    assert (tmp_path / "registry" / "docker-registry.log").read_text().count('"POST /v2/') == 4  # each blob once
+    assert "| val/steps | 2.000 |" in files["README.md"].decode()
     assert files["model.safetensors"] == (run / "model.safetensors").read_bytes()
     lineage, status = json.loads(files["lineage.json"]), json.loads((run / "status.json").read_text())
     assert lineage == printed["lineage"]
@@ -134,6 +135,21 @@ def test_an_artifact_has_the_model_and_its_lineage(run: Path, tmp_path: Path) ->
         "dev.fedjob.data": "a=cohort@v3",
     }
     assert not any(b"top-secret" in content for content in files.values())
+
+
+def test_a_completed_card_is_valid_for_hugging_face_and_reaches_a_registry(run: Path, tmp_path: Path) -> None:
+    from huggingface_hub import ModelCard
+
+    path = Path(export(run, tmp_path / "model"), "README.md")
+    card = ModelCard.load(path)
+    assert card.data.tags == ["federated-learning", "fedjob"]
+    card.data.license = "mit"
+    card.save(path)
+    with registry(tmp_path / "registry") as host:
+        completed = pull(export(run, f"oci://{host}/m:v1", "--plain-http", "--card", path), tmp_path / "one")[1]
+        without = pull(export(run, f"oci://{host}/m:v2", "--plain-http", "--no-card"), tmp_path / "two")[1]
+    assert completed.pop("README.md") == path.read_bytes()
+    assert completed == without
 
 
 def test_an_adapter_comes_with_the_files_of_peft(run: Path, tmp_path: Path) -> None:
@@ -312,7 +328,7 @@ def test_an_export_outlasts_failures(run: Path, tmp_path: Path, tls: dict[str, s
         files = pull(f"{host}/m:v1", tmp_path / "pulled")[1]
     assert files["model.safetensors"] == (run / "model.safetensors").read_bytes()
     assert pauses == [1, 7, 30, 2, 4, 8, 1, 2]
-    assert (tmp_path / "registry" / "docker-registry.log").read_text().count('"POST /v2/') == 6  # none after "lose"
+    assert (tmp_path / "registry" / "docker-registry.log").read_text().count('"POST /v2/') == 7  # none after "lose"
 
 
 @pytest.mark.parametrize(
@@ -413,6 +429,13 @@ def test_the_best_model_loads_from_mlflow_as_the_final_one_does(
 
     folder = Path(mlflow.artifacts.download_artifacts(reference, dst_path=str(tmp_path / "got")))
     assert (folder / "model.safetensors").read_bytes() == (folder / "best.safetensors").read_bytes()
+    card = folder / "README.md"
+    assert "| val/steps | 1.000 |" in card.read_text()
+    card.write_text(card.read_text() + "For research only.")
+    for _ in range(2):
+        assert export("runs/best-01", "mlflow:m", "--best", "--card", card) == "models:/m/2"
+    second = mlflow.artifacts.download_artifacts("models:/m/2", dst_path=str(tmp_path / "second"))
+    assert Path(second, "README.md").read_bytes() == card.read_bytes()
     for _ in ("as exported", "as fedjob 0.3 exported it"):
         model = {"w": np.zeros(MODEL_BYTES // 4, np.float32)}
         fedjob.load(model, folder)

@@ -1,4 +1,4 @@
-"""`fedjob export`: a final model with its lineage, to an OCI registry or to MLflow."""
+"""`fedjob export`: a final model with its lineage and model card, to a directory, an OCI registry or MLflow."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from ..api import can_be_job
-from ..errors import ExportError, FedJobError
-from ..export.target import MlflowTarget, OciTarget, parse_target
+from ..errors import ConfigError, ExportError, FedJobError
+from ..export.target import DirectoryTarget, MlflowTarget, OciTarget, Target, parse_target
 from ..text.formatting import bytes_text, plural
 from .cluster import needs
 from .cluster.options import Context, Image, Kubeconfig, Namespace
@@ -29,8 +29,9 @@ EXIT_CODES = (
     "denied, 130 interrupted."
 )
 _EXIT_REGISTRY = 3
+_CARD_BYTES = 1 << 20
 
-Upload = Callable[[Path, "Lineage"], str]  # takes the model's file; returns its reference in the registry
+Upload = Callable[[Path, "Lineage", bytes | None], str]  # takes the model's file and its card; returns its reference
 
 
 def export(
@@ -38,7 +39,10 @@ def export(
         str, typer.Argument(metavar="RUN", help="Run folder, or name of a job on a cluster.", show_default=False)
     ],
     target: Annotated[
-        str, typer.Argument(metavar="TARGET", help="`oci://HOST/REPOSITORY:TAG` or `mlflow:NAME`.", show_default=False)
+        str,
+        typer.Argument(
+            metavar="TARGET", help="`./DIRECTORY`, `oci://HOST/REPOSITORY:TAG` or `mlflow:NAME`.", show_default=False
+        ),
     ],
     plain_http: Annotated[bool, typer.Option("--plain-http", help="Reach the OCI registry without TLS.")] = False,
     output: Annotated[Output, OutputOption] = "table",
@@ -47,11 +51,16 @@ def export(
     context: Context = None,
     kubeconfig: Kubeconfig = None,
     best: Annotated[bool, BestOption] = False,
+    card: Annotated[
+        Path | None, typer.Option("--card", metavar="FILE", help="Completed model card to export as README.md.")
+    ] = None,
+    no_card: Annotated[bool, typer.Option("--no-card", help="Export no model card.")] = False,
 ) -> None:
-    """Export a final model to an OCI registry or to MLflow, and print its reference there.
+    """Export a final model to a directory, an OCI registry or MLflow, and print its reference there.
 
-    The model carries its lineage: job, images, rounds, sites and data versions. The job's code and variables are not
-    exported. The results of a job on a cluster are first downloaded to a folder in runs/.
+    The model carries its lineage: job, images, rounds, sites and data versions. Its model card, README.md, adds the
+    study, the evaluation and the privacy protections. The job's code and variables are not exported. The
+    results of a job on a cluster are first downloaded to a folder in runs/.
 
     Example: `fedjob export runs/mnist-01 oci://registry.example.com/models/mnist:v1`
 
@@ -68,12 +77,29 @@ def export(
         refuse(f"{run}: not a run folder; did you mean runs/{run}?")
     if not local and not can_be_job(run):
         refuse(f"{run}: expected {'a run folder such as runs/mnist-01, or ' if here else ''}the name of a job")
+    if card and no_card:
+        refuse("--card and --no-card exclude each other; pass only one")
     try:
-        upload = _upload_to(parse_target(target), plain_http=plain_http)
+        own_card = _read_card(card) if card else None
+        upload = _upload_to(parse_target(target), plain_http=plain_http, keep_card=card is None)
         folder = Path(run) if local else _downloaded(run, image, namespace, context, kubeconfig, best=best)
-        _export(folder, upload, output, best=best)
+        _export(folder, upload, output, own_card, best=best, no_card=no_card)
     except FedJobError as e:
         refuse(str(e), _EXIT_REGISTRY if isinstance(e, ExportError) else EXIT_USAGE)
+
+
+def _read_card(path: Path) -> bytes:
+    try:
+        with path.open("rb") as file:
+            card = file.read(_CARD_BYTES + 1)
+        if len(card) > _CARD_BYTES:
+            raise ConfigError(f"--card: {path} is too large, expected at most {bytes_text(_CARD_BYTES)}")
+        card.decode()
+    except OSError as e:
+        raise ConfigError(f"--card: cannot read {path}: {e.strerror}") from e
+    except UnicodeDecodeError as e:
+        raise ConfigError(f"--card: {path} is not UTF-8 text; save it with that encoding") from e
+    return card
 
 
 def _downloaded(
@@ -91,32 +117,53 @@ def _downloaded(
         refuse(f"cannot download {name} to runs/: {e.strerror or e}; export from another folder")
 
 
-def _export(folder: Path, upload: Upload, output: Output, *, best: bool) -> None:
-    from ..export.source import MODEL_FILE, read_lineage
+def _export(folder: Path, upload: Upload, output: Output, card: bytes | None, *, best: bool, no_card: bool) -> None:
+    from ..export.card import is_card_of, render_card
+    from ..export.source import MODEL_FILE, read_run
     from ..telemetry.records import BEST_FILE, to_json
 
     with bar("verifying") as tell:
-        lineage = read_lineage(folder, tell, best=best)
+        run = read_run(folder, tell, best=best)
+    lineage = run.lineage
+    if card is not None and not is_card_of(card, lineage):
+        raise ConfigError(
+            f"--card: the card lacks this model's digest, {lineage.model.digest}; export the model to a directory, "
+            "and complete the README.md there"
+        )
+    if card is None and not no_card:
+        card = render_card(run).encode()
     facts = bytes_text(lineage.model.size_bytes), plural(lineage.rounds, "round"), plural(len(lineage.sites), "site")
     say_error(f"exporting {folder}: {', '.join(facts)}")
-    reference = upload(folder / (BEST_FILE if best else MODEL_FILE), lineage)
+    reference = upload(folder / (BEST_FILE if best else MODEL_FILE), lineage, card)
     if output == "json":
         emit(json.dumps({"reference": reference, "lineage": to_json(lineage)}, indent=2) + "\n")
     else:
         say(reference)
 
 
-def _upload_to(target: OciTarget | MlflowTarget, *, plain_http: bool) -> Upload:
+def _upload_to(target: Target, *, plain_http: bool, keep_card: bool) -> Upload:
     """Load the target's library and settings, so that a missing one shows before a long download."""
     try:
         if isinstance(target, OciTarget):
             return _to_oci(target, "http" if plain_http else "https")
         if plain_http:
             refuse("--plain-http: only for oci:// targets; for MLflow, MLFLOW_TRACKING_URI sets the scheme")
-        return _to_mlflow(target)
+        if isinstance(target, DirectoryTarget):
+            return _to_directory(target, keep_card=keep_card)
+        return _to_mlflow(target, keep_card=keep_card)
     except ModuleNotFoundError as e:
         extra = "oci" if isinstance(target, OciTarget) else "mlflow"
         refuse(f"this target needs the package {e.name}: pip install 'fedjob[{extra}]'")
+
+
+def _to_directory(target: DirectoryTarget, *, keep_card: bool) -> Upload:
+    from ..export import directory
+
+    def upload(model: Path, lineage: Lineage, card: bytes | None) -> str:
+        directory.write(target.path, model, lineage, card, keep_card=keep_card)
+        return str(target.path)
+
+    return upload
 
 
 def _to_oci(target: OciTarget, scheme: str) -> Upload:
@@ -124,24 +171,24 @@ def _to_oci(target: OciTarget, scheme: str) -> Upload:
 
     repository = oci_client.Repository(target, scheme, oci_login.find_login(target.login_names), say_error)
 
-    def upload(model: Path, lineage: Lineage) -> str:
+    def upload(model: Path, lineage: Lineage, card: bytes | None) -> str:
         size = lineage.model.size_bytes
         with bar("uploading", size) as tell:
-            reference = oci.push(repository, source.Blocks(model, tell), lineage)
+            reference = oci.push(repository, source.Blocks(model, tell), lineage, card)
             tell(size, size)  # also if the registry had the model
         return reference
 
     return upload
 
 
-def _to_mlflow(target: MlflowTarget) -> Upload:
+def _to_mlflow(target: MlflowTarget, *, keep_card: bool) -> Upload:
     from ..export import mlflow_registry
     from .screen import console
 
     client = mlflow_registry.connect()
 
-    def upload(model: Path, lineage: Lineage) -> str:
+    def upload(model: Path, lineage: Lineage, card: bytes | None) -> str:
         with console(stderr=True).status("uploading"):  # MLflow's client does not count bytes
-            return mlflow_registry.register(client, target.name, model, lineage)
+            return mlflow_registry.register(client, target.name, model, lineage, card, keep_card=keep_card)
 
     return upload

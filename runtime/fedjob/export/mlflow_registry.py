@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import hashlib
 import os
 import re
 import time
@@ -15,6 +16,7 @@ from ..errors import ConfigError, ExportError
 from ..telemetry.records import LINEAGE_FILE
 from ..text.sanitize import cut, one_line
 from ..trackers.mlflow_search import all_results
+from .card import CARD_FILE
 from .lineage import Lineage
 from .source import named_as_model, other_formats
 
@@ -53,9 +55,16 @@ def connect() -> Any:
         return MlflowClient()
 
 
-def register(client: Any, name: str, model: Path, lineage: Lineage) -> str:
-    """Add a version to the registered model `name`, unless it has this one; return its URI. Raises ExportError."""
+def register(
+    client: Any, name: str, model: Path, lineage: Lineage, card: bytes | None = None, *, keep_card: bool = True
+) -> str:
+    """Add a version to the registered model `name`, unless it has this one; return its URI. Raises ExportError.
+
+    keep_card: accept a version of this model whatever its card, since a person may have completed that.
+    """
     tags = {key: cut(value, _TAG_CHARACTERS) for key, value in lineage.labels("fedjob.").items()}
+    if card is not None and not keep_card:
+        tags["fedjob.card.sha256"] = hashlib.sha256(card).hexdigest()
     with _explained():
         _create_if_missing(client, name)
         same = f"name = '{name}' AND tags.`fedjob.model.digest` = '{lineage.model.digest}'"
@@ -64,6 +73,8 @@ def register(client: Any, name: str, model: Path, lineage: Lineage) -> str:
         if version is None:
             with _new_run(client, lineage.job.name, tags) as run:
                 _log(client, run.run_id, model, lineage)
+                if card is not None:
+                    client.log_text(run.run_id, card.decode(), f"{_FOLDER}/{CARD_FILE}")
                 version = client.create_model_version(name, f"{run.artifact_uri}/{_FOLDER}", run.run_id, tags)
     return f"models:/{name}/{version.version}"
 

@@ -9,6 +9,7 @@ from typing import Any
 
 from ..errors import ExportError
 from ..telemetry.records import LINEAGE_FILE
+from .card import CARD_FILE
 from .lineage import Lineage
 from .oci_client import Repository
 from .replies import resolved
@@ -19,8 +20,8 @@ _TITLE = "org.opencontainers.image.title"  # the name that `oras pull` gives a l
 _EMPTY = b"{}"
 
 
-def push(repository: Repository, model: Blocks, lineage: Lineage) -> str:
-    """Push a model with its lineage and return its reference by digest. Raises ExportError.
+def push(repository: Repository, model: Blocks, lineage: Lineage, card: bytes | None = None) -> str:
+    """Push a model with its lineage and card, and return its reference by digest. Raises ExportError.
 
     The tag moves last. The manifest has no time, so that a run always gives the same digest.
     """
@@ -30,6 +31,9 @@ def push(repository: Repository, model: Blocks, lineage: Lineage) -> str:
     record = _blob(repository, document, _digest(document))
     with other_formats(model.path) as files:
         others = [_other_layer(repository, file) for file in files]
+    if card is not None:
+        blob = _blob(repository, card, _digest(card))
+        others.append({"mediaType": "text/markdown", **blob, "annotations": {_TITLE: CARD_FILE}})
     manifest = {
         "schemaVersion": 2,
         "mediaType": _MANIFEST,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import json
 import shutil
 import tempfile
 from collections.abc import Callable, Iterator
@@ -29,6 +30,7 @@ from ..telemetry.records import (
     read_history,
     read_status,
 )
+from .card import Run
 from .lineage import Job, Lineage, Model, derive
 
 MODEL_FILE = "model.safetensors"
@@ -66,7 +68,12 @@ def best_of(status: Status) -> BestModel:
 
 
 def read_lineage(folder: Path, progress: Callable[[int, int], None], *, best: bool = False) -> Lineage:
-    """Verify a run's final or best model and return its lineage. progress: as in `Blocks`.
+    """Verify a run's final or best model and return its lineage. Raises StateError as `read_run`."""
+    return read_run(folder, progress, best=best).lineage
+
+
+def read_run(folder: Path, progress: Callable[[int, int], None], *, best: bool = False) -> Run:
+    """Verify a run's final or best model and return its lineage and records. progress: as in `Blocks`.
 
     Raises StateError if the job is not complete, or if one of its files is missing or damaged.
     """
@@ -80,6 +87,7 @@ def read_lineage(folder: Path, progress: Callable[[int, int], None], *, best: bo
         name, digest = (BEST_FILE, best_of(status).digest) if best else (MODEL_FILE, status.model.digest)
         model = _verified(Blocks(folder / name, progress), digest)
         lineage = derive(_job(folder, status.job), model, resource, history, status.initial_model)
+        records_changes = "privacyChanges" in json.loads((folder / STATUS_FILE).read_bytes())
     except OSError as e:
         raise StateError(f"{e.filename or folder}: {e.strerror}") from e
     except (JobFileError, ValueError) as e:
@@ -89,10 +97,11 @@ def read_lineage(folder: Path, progress: Callable[[int, int], None], *, best: bo
     if best:  # later rounds have not made it
         chosen = best_of(status)
         earlier = [record for record in history if record.round < chosen.rounds]
-        return replace(
+        lineage = replace(
             derive(lineage.job, model, resource, earlier, status.initial_model), metrics={chosen.metric: chosen.value}
         )
-    return lineage
+    has_privacy_history = records_changes or status.job.attempt == 1
+    return Run(lineage, resource.spec, status, history, best, has_privacy_history)
 
 
 @contextmanager

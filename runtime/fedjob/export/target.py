@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass
+from pathlib import Path
 
 from ..errors import ConfigError
 
@@ -42,8 +43,20 @@ class MlflowTarget:
     name: str
 
 
-def parse_target(text: str) -> OciTarget | MlflowTarget:
+@dataclass(frozen=True)
+class DirectoryTarget:
+    """A directory on this machine."""
+
+    path: Path
+
+
+Target = OciTarget | MlflowTarget | DirectoryTarget
+
+
+def parse_target(text: str) -> Target:
     """Return the target that `text` names. Raises ConfigError."""
+    if text.partition("/")[0] in (".", "..") or text.startswith("/"):  # other paths look like mistyped references
+        return DirectoryTarget(Path(text))
     if found := _OCI.fullmatch(text):
         host, repository, tag = found.groups()
         official = _is_docker_hub(host) and "/" not in repository
@@ -54,7 +67,7 @@ def parse_target(text: str) -> OciTarget | MlflowTarget:
         raise ConfigError('the target contains "@", expected no digest, alias or credentials in it; see --help')
     raise ConfigError(
         f"{text}: expected oci://HOST/REPOSITORY:TAG with a repository in lower case, "
-        'or mlflow:NAME with letters, digits, ".", "_" and "-"'
+        'mlflow:NAME with letters, digits, ".", "_" and "-", or a directory that starts with "./" or "/"'
     )
 
 

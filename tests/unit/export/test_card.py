@@ -1,0 +1,169 @@
+"""What a model card states, and that an export to a directory replaces no file."""
+
+from __future__ import annotations
+
+import html
+import json
+import shutil
+from dataclasses import replace
+from pathlib import Path
+
+import numpy as np
+import pytest
+import yaml
+from markdown_it import MarkdownIt
+from typer.testing import CliRunner
+
+import fedjob
+from fedjob.cli.commands import app
+from fedjob.export.card import render_card
+from fedjob.export.source import read_run
+from fedjob.telemetry.records import PrivacyStatus, SiteEpsilon
+from harness.releases import FOLDER, LATEST, RELEASES, RUN
+
+FINISHED = FOLDER / LATEST / "finished" / RUN
+# The model after round 1 ranks the rows best, and every model has another AUC.
+SCRIPT = """
+import numpy as np
+import fedjob
+
+rng = np.random.default_rng(list(fedjob.init({"w": np.zeros(1)}).config.site.encode()))
+labels, noise = rng.integers(2, size=500), rng.normal(size=500)
+while fedjob.is_running():
+    w = fedjob.receive().params["w"]
+    fedjob.add_scores(labels, 1 / (1 + np.exp(-labels * [0.1, 2, 1, 0.5][round(w[0])] - noise)))
+    fedjob.send(fedjob.FLModel(params=None if fedjob.is_evaluate() else {"w": w + 1}))
+"""
+
+
+def export(*arguments: str | Path, code: int = 0) -> str:
+    done = CliRunner().invoke(app, ["export", *map(str, arguments)], catch_exceptions=False)
+    assert done.exit_code == code, done.output
+    return " ".join(done.output.split())
+
+
+def copy_run(tmp_path: Path, **status: object) -> Path:
+    folder = shutil.copytree(FINISHED, tmp_path / "run")
+    path = folder / "status.json"
+    path.write_text(json.dumps(json.loads(path.read_text()) | status))
+    return folder
+
+
+def card_of(folder: Path, *, best: bool = False) -> str:
+    return render_card(read_run(folder, lambda *_: None, best=best))
+
+
+@pytest.mark.parametrize("release", RELEASES)
+def test_a_run_of_any_release_is_exported_to_a_directory(release: str, tmp_path: Path) -> None:
+    run = FOLDER / release / "finished" / RUN
+    export(run, tmp_path / "new" / "model")
+    files = {path.name: path.read_bytes() for path in (tmp_path / "new" / "model").iterdir()}
+    assert files.keys() == {"README.md", "lineage.json", "model.safetensors"}
+    assert files["model.safetensors"] == (run / "model.safetensors").read_bytes()
+    card = files["README.md"].decode()
+    metadata = yaml.safe_load(card.split("---\n")[1])
+    assert metadata["fedjob"]["model_digest"] == json.loads(files["lineage.json"])["model"]["digest"]
+    for fact in ("**Secure aggregation:** none", "**Differential privacy:** none", "| a | 4 |", "## Intended use"):
+        assert fact in card
+
+
+def test_a_completed_card_is_kept(tmp_path: Path) -> None:
+    export(FINISHED, tmp_path)
+    completed = (tmp_path / "README.md").read_text() + "For research only.\n"
+    (tmp_path / "README.md").write_text(completed)
+    export(FINISHED, tmp_path)
+    assert (tmp_path / "README.md").read_text() == completed
+
+
+@pytest.mark.parametrize("name", ["README.md", "model.safetensors", "lineage.json"])
+def test_another_file_is_not_replaced(name: str, tmp_path: Path) -> None:
+    (tmp_path / name).write_text("mine")
+    assert f"{name} exists with other contents" in export(FINISHED, tmp_path, code=2)
+    assert {path.name: path.read_text() for path in tmp_path.iterdir()} == {name: "mine"}
+
+
+@pytest.mark.parametrize(
+    ("content", "error"),
+    [(b"# Another model", "lacks this model's digest"), (b"\xff", "not UTF-8"), (b"x" * 2**21, "too large")],
+    ids=["other", "encoding", "size"],
+)
+def test_an_unusable_card_is_rejected(content: bytes, error: str, tmp_path: Path) -> None:
+    (tmp_path / "card.md").write_bytes(content)
+    assert error in export(FINISHED, tmp_path / "model", "--card", tmp_path / "card.md", code=2)
+    assert not (tmp_path / "model").exists()
+
+
+@pytest.mark.parametrize(
+    "text", ["<img src=x> &amp; `a` | b \\| *c* _d_ ~~e~~ #", "![a](b) [c]: d", "x\n---\nlicense: mit\n# y", "null"]
+)
+def test_text_of_the_job_stays_text(text: str, tmp_path: Path) -> None:
+    folder = copy_run(tmp_path)
+    job = yaml.safe_load((folder / "job.yaml").read_text())
+    job["spec"]["study"] = {"title": text, "purpose": text}
+    (folder / "job.yaml").write_text(yaml.safe_dump(job))
+    run = read_run(folder, lambda *_: None)
+    card = render_card(replace(run, lineage=replace(run.lineage, metrics={text: 1.0})))
+
+    front_matter, body = card.removeprefix("---\n").split("\n---\n")
+    line = text.replace("\n", " ")
+    assert yaml.safe_load(front_matter)["model_name"] == line
+    page = MarkdownIt().enable(["table", "strikethrough"]).render(body)
+    for place in ("<h1>{}</h1>", "</strong> {}</li>", "<td>{}</td>"):
+        assert place.format(html.escape(line)) in page
+
+
+@pytest.mark.parametrize(
+    ("status", "expected"),
+    [
+        ({"job": {"attempt": 1}}, "in every round, tolerating 1 site"),
+        ({"job": {"attempt": 2}}, "in the job's last attempt; not recorded"),  # as 0.3.0 wrote it
+        ({"job": {"attempt": 2}, "privacyChanges": []}, "in every round"),
+        ({"privacy": None, "privacyChanges": ["secureAggregation"]}, "not confirmed for every round"),
+    ],
+)
+def test_secure_aggregation_is_claimed_only_as_recorded(status: dict, expected: str, tmp_path: Path) -> None:
+    folder = copy_run(tmp_path, **{"privacy": {"colludingSites": 1}, **status})
+    assert f"**Secure aggregation:** {expected}" in card_of(folder)
+
+
+def test_only_the_largest_epsilon_is_stated() -> None:
+    run = read_run(FINISHED, lambda *_: None)
+    privacy = PrivacyStatus("Record", 3.0, 1e-6, {"a": SiteEpsilon(1.234), "b": SiteEpsilon(2.718)})
+    card = render_card(replace(run, status=replace(run.status, privacy=privacy)))
+    for fact in ("unit Record", "at most 2.718 at each site", "the limit was 3.0", "**δ:** 1e-06"):
+        assert fact in card
+    assert "1.234" not in card
+
+
+def test_a_card_of_a_cluster_job_names_its_images(tmp_path: Path) -> None:
+    folder = copy_run(tmp_path)
+    (folder / "images.json").write_text('{"trainer": "example.com/train"}')
+    assert "**Environment:** a cluster" in card_of(folder)
+    assert "**Image of the trainer:** example.com/train" in card_of(folder)
+
+
+@pytest.mark.integration
+def test_each_model_has_its_own_evaluation(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    Path("train.py").write_text(SCRIPT)
+    spec = {
+        "workflow": {"rounds": 3, "options": {"evaluate": True}},
+        "model": {"best": {"metric": "auc", "goal": "Maximize"}},
+        "privacy": {"secureAggregation": "Masks"},
+        "trainer": {"command": ["python", "train.py"]},
+        "sites": [{"name": name} for name in "abc"],
+    }
+    head = {"apiVersion": "fedjob.dev/v1alpha1", "kind": "FederatedJob", "metadata": {"name": "card"}}
+    folder = fedjob.run({**head, "spec": spec}).folder
+    history = read_run(folder, lambda *_: None).history
+
+    for rounds, options in ((1, ["--best"]), (3, [])):
+        export(folder, f"./after-{rounds}", *options)
+        model = {"w": np.zeros(1)}
+        fedjob.load(model, f"after-{rounds}")
+        assert model["w"][0] == pytest.approx(rounds, abs=1e-3)
+        card = Path(f"after-{rounds}", "README.md").read_text()
+        interval = history[rounds].details.curves.auc_interval
+        assert f"| auc | {history[rounds].metrics['auc']:.4f} |" in card
+        assert f"{interval.low:.4f} to {interval.high:.4f}" in card
+        assert "**Secure aggregation:** in every round" in card
