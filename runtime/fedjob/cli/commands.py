@@ -15,6 +15,7 @@ from typer.core import TyperGroup
 from .. import FedJobError, __version__
 from ..api import FederatedJob
 from ..jobfile import JobFileError, cluster_only, json_schema, load, parse_override, reason
+from ..jobfile.load import text_of
 from . import EXIT_INTERRUPTED, bridge, export, sign, track
 from . import console as console_command
 from . import policy as policy_commands
@@ -180,7 +181,6 @@ def run(
     Resume after Ctrl-C or a crash: `fedjob run examples/mnist/job.yaml --resume`
     """
     from ..jobfile.job_series import SeriesOptions, plan_series
-    from ..jobfile.load import text_of
     from ..local import processes, run_folder
     from ..local.run import Run
     from .run import run_and_show

@@ -84,6 +84,9 @@ def read_run(folder: Path, progress: Callable[[int, int], None], *, best: bool =
             found = f"its state is {status.state}, expected Complete" if status else f"{STATUS_FILE} is missing"
             raise StateError(f"{folder} has no final model: {found}; wait for the run, or resume it")
         resource, history = load(folder / _JOB_FILE), read_history(folder / HISTORY_FILE)
+        workflow = resource.spec.workflow
+        if not workflow.traits.has_global_model:
+            raise StateError(f"{folder} has no model to export: the workflow {workflow.type} makes no global model")
         name, digest = (BEST_FILE, best_of(status).digest) if best else (MODEL_FILE, status.model.digest)
         model = _verified(Blocks(folder / name, progress), digest)
         lineage = derive(_job(folder, status.job), model, resource, history, status.initial_model)

@@ -361,7 +361,7 @@ from fedjob.cli import commands, main
 def load(*_):
     print("loading", flush=True)
     time.sleep(60)
-commands.load = load
+commands.text_of = load
 sys.argv = ["fedjob", "run", "job.yaml"]
 main.main()
 """
