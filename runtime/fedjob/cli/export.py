@@ -160,8 +160,8 @@ def _to_directory(target: DirectoryTarget, *, keep_card: bool) -> Upload:
     from ..export import directory
 
     def upload(model: Path, lineage: Lineage, card: bytes | None) -> str:
-        directory.write(target.path, model, lineage, card, keep_card=keep_card)
-        return str(target.path)
+        directory.write(Path(target.path), model, lineage, card, keep_card=keep_card)
+        return str(Path(target.path))
 
     return upload
 

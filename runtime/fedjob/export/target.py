@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass
-from pathlib import Path
 
 from ..errors import ConfigError
 
@@ -47,7 +46,7 @@ class MlflowTarget:
 class DirectoryTarget:
     """A directory on this machine."""
 
-    path: Path
+    path: str
 
 
 Target = OciTarget | MlflowTarget | DirectoryTarget
@@ -56,7 +55,7 @@ Target = OciTarget | MlflowTarget | DirectoryTarget
 def parse_target(text: str) -> Target:
     """Return the target that `text` names. Raises ConfigError."""
     if text.partition("/")[0] in (".", "..") or text.startswith("/"):  # other paths look like mistyped references
-        return DirectoryTarget(Path(text))
+        return DirectoryTarget(text)
     if found := _OCI.fullmatch(text):
         host, repository, tag = found.groups()
         official = _is_docker_hub(host) and "/" not in repository
