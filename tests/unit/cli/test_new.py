@@ -51,7 +51,8 @@ def tree(folder: str = ".") -> dict[str, bytes | None]:
 def test_the_command_lists_creates_and_refuses():
     listed, made, again, bare = (CliRunner().invoke(app, ["new", *words]) for words in (["--list"], ["a"], ["a"], []))
     names = [line.split()[0] for line in listed.stdout.splitlines()]
-    assert names == ["pytorch", "lightning", "huggingface", "monai", "sklearn", "statistics", "custom-workflow"]
+    frameworks = ["pytorch", "lightning", "huggingface", "monai", "keras", "jax", "sklearn"]
+    assert names == [*frameworks, "statistics", "custom-workflow"]
     assert {path.name for path in FOLDER.iterdir()} == {*names, "shared"}
     assert (made.exit_code, made.stdout.partition("Next:")[2]) == (0, "\n  cd a\n  fedjob run job.yaml\n")
     assert (again.exit_code, bare.exit_code) == (2, 2)

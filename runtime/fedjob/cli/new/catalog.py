@@ -21,6 +21,8 @@ TEMPLATES = {
     "lightning": Template("a classifier with a Lightning Trainer", shared=True),
     "huggingface": Template("a text classifier with a Hugging Face Trainer"),
     "monai": Template("3D segmentation of NIfTI volumes with a U-Net of MONAI"),
+    "keras": Template("a classifier with Keras 3", shared=True),
+    "jax": Template("a classifier with JAX, Flax NNX and Optax", shared=True),
     "sklearn": Template("logistic regression with scikit-learn", shared=True),
     "statistics": Template("means, variances and histograms of the sites' tables, without a model"),
     "custom-workflow": Template("your own algorithm at the server, with NumPy at the sites", shared=True),
