@@ -133,22 +133,45 @@ def _summarize(site: str, pairs: Sequence[tuple[float, float]]) -> SiteGain:
 def describe_doubts(gains: Sequence[Gain], groups: Sequence[Group]) -> Iterator[str]:
     """Yield a sentence for each reason why gains are missing or may mislead."""
     pairs = [pair for gain in gains for pair in gain.pairs]
-    paired = {run.label for pair in pairs for run in pair}
-    runs = [run for group in groups for run in group.runs]
-    has_both_kinds = len({run.is_baseline for run in runs}) == 2
-    if has_both_kinds and (single := [run.label for run in runs if run.label not in paired]):
+    if unpaired := _find_unpaired_runs(pairs, groups):
         yield (
-            f"No gain is shown for {names_text(single)}: that needs a complete federated run and a baseline with the "
+            f"No gain is shown for {names_text(unpaired)}: that needs a complete federated run and a baseline with the "
             "same trainer, sites, model, noise, seed and rounds, and a metric in common."
         )
-    baselines = {pair.alone.label: pair.alone for pair in pairs}.values()
-    missed = {site.name for run in baselines for site in run.outcome.sites if _has_missed_rounds(run, site.name)}
-    if missed:
-        yield f"Missed rounds of the baseline may overstate the gain of {names_text(sorted(missed))}."
-    if any(run.job and run.job.spec.privacy.differential for run in baselines):
+    if absent := _find_absent_sites(pairs):
+        yield f"Missed rounds of the baseline may overstate the gain of {names_text(absent)}."
+    if any(map(_has_noised_baseline, pairs)):
         yield "The baseline adds the job's noise too. A site that really trained alone would need none."
-    if any(None not in (one.scripts, other.scripts) and one.scripts != other.scripts for one, other in pairs):
+    if any(map(_has_different_scripts, pairs)):
         yield "A run and its baseline have different scripts."
+
+
+def _find_unpaired_runs(pairs: Sequence[Pair], groups: Sequence[Group]) -> list[str]:
+    """Return the labels of the runs without a partner; none unless there are both federated runs and baselines."""
+    runs = [run for group in groups for run in group.runs]
+    has_both_kinds = len({run.is_baseline for run in runs}) == 2
+    if not has_both_kinds:
+        return []
+    paired = {run.label for pair in pairs for run in pair}
+    return [run.label for run in runs if run.label not in paired]
+
+
+def _find_absent_sites(pairs: Sequence[Pair]) -> list[str]:
+    """Return the sites that have missed a round of any baseline, sorted."""
+    absent: set[str] = set()
+    for pair in pairs:
+        absent.update(site.name for site in pair.alone.outcome.sites if _has_missed_rounds(pair.alone, site.name))
+    return sorted(absent)
+
+
+def _has_noised_baseline(pair: Pair) -> bool:
+    job = pair.alone.job
+    return job is not None and job.spec.privacy.differential is not None
+
+
+def _has_different_scripts(pair: Pair) -> bool:
+    are_known = pair.federated.scripts is not None and pair.alone.scripts is not None
+    return are_known and pair.federated.scripts != pair.alone.scripts
 
 
 def _has_missed_rounds(run: ComparedRun, site: str) -> bool:
