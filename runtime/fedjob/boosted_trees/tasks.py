@@ -5,7 +5,6 @@ A task names its model by a digest. A site that lacks that model, as after a res
 
 from __future__ import annotations
 
-import hashlib
 import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -23,22 +22,19 @@ from ..secure_aggregation import secure_sum
 from ..secure_aggregation.roster import read, to_json
 from ..tensors.tree import Block
 from ..text.formatting import round_text
-from ..workflows.encodings import OpaqueBytes, bytes_in, opaque
+from ..workflows.encodings import OpaqueBytes, bytes_in
 from ..workflows.peers import Message, ServerPeers
+from ..workflows.requests import ANSWER, TRIES, BeginAgain, Requester
 from .ensemble import Ensemble
 from .growth import Path
 
-REQUEST, LAST_TREES, MODEL = "request", "last_trees", "model"  # parts of tasks
-ANSWER = "answer"  # the part of a result
-ANSWERED = "request"  # in its meta: the digest of the request that it answers, "" if it needs the model, or NEW_KEY
-NEW_KEY = "NewKey"
+LAST_TREES, MODEL = "last_trees", "model"  # parts of tasks
 COLUMNS = TaskKind("Columns", returns=(ANSWER,), stands_for_round=True)
 COUNT = TaskKind("Count", returns=(ANSWER,), adds_upload=True)
 LOSS = TaskKind("Loss", returns=(ANSWER,), adds_upload=True)
 HISTOGRAM = TaskKind("Histogram", returns=(ANSWER,), adds_upload=True)
 TASK_KINDS = table(COLUMNS, COUNT, LOSS, HISTOGRAM)
 NAME_LENGTH = 128
-_TRIES = 4  # of a request at a site, each of which may meet a new process
 Name = Annotated[str, Field(min_length=1, max_length=NAME_LENGTH, pattern=r"^[^\x00-\x1f\x7f-\x9f]+$")]
 Exponent = Annotated[int, Field(ge=-400, le=400)]
 
@@ -75,15 +71,6 @@ class Columns:
     counts: bool = False
 
 
-class BeginAgain(Exception):  # noqa: N818 - the remedy
-    """The sums so far do not fit those to come: a site is lost, or has other rows or another key."""
-
-
-def digest_of(request: bytes) -> str:
-    """Return the name of a request."""
-    return hashlib.sha256(request).hexdigest()
-
-
 def are_counts(sums: Block) -> bool:
     """Return whether these can be numbers of rows."""
     return bool(((sums >= 0) & (sums < 1 << 40)).all())
@@ -100,6 +87,7 @@ class Sites:
         self, peers: ServerPeers, number: int, quorum: int, checksums: Mapping[str, int], *, masked: bool
     ) -> None:
         self._peers, self._round, self._quorum, self.masked = peers, number, quorum, masked
+        self._requester = Requester(peers, masked, self._leave_out)
         self.checksums = dict(checksums)
         self.present: dict[str, Columns] = {}
         self.rows: dict[str, int] = {}
@@ -174,24 +162,14 @@ class Sites:
 
     def _ask(self, sites: Sequence[str], task: Message, request: Request, model: Ensemble | None) -> dict[str, Message]:
         """Return the answers by site, in name order, and leave the other sites out. Raises BeginAgain, JobFailed."""
-        data, answers = to_json(request), dict[str, Message]()
         unasked = 0 if task.kind == COLUMNS.name else len(self.present) - len(sites)
-        task = replace(task, parts={**task.parts, REQUEST: opaque(data)})
-        for _ in range(_TRIES):
-            needed = max(self._quorum - unasked - len(answers), len(self._peers.required.intersection(sites)))
-            results = self._peers.ask_all(sites, task, quorum=needed if self._quorum else 0).all()
-            for each in self._peers.missing():
-                self._leave_out(each.site, Absence(each.reason, each.message, each.cause))
-            if any(result.meta.get(ANSWERED) == NEW_KEY for result in results) and self.masked:
-                raise BeginAgain
-            done = (each for each in results if each.meta.get(ANSWERED) == digest_of(data) and each.parts)
-            answers |= {result.sender: result for result in done}
-            if not (sites := sorted({result.sender for result in results} - answers.keys())):
-                break
-            task = replace(task, parts={**task.parts, MODEL: model.tensors()}) if model else task
-        if sites:
-            self._refuse(sites[0], f"it has not answered {task.kind} in {_TRIES} tries")
-        return dict(sorted(answers.items()))
+        quorum = self._quorum - unasked if self._quorum else None
+        answers, evading = self._requester.ask(
+            sites, task, to_json(request), quorum, lambda: {MODEL: model.tensors()} if model else {}
+        )
+        if evading:
+            self._refuse(evading[0], f"it has not answered {task.kind} in {TRIES} tries")
+        return answers
 
     def _leave_out(self, site: str, why: Absence) -> None:
         self._left_out.add(site)

@@ -2,16 +2,12 @@
 
 from __future__ import annotations
 
-import hashlib
 from dataclasses import dataclass
 from typing import Final
 
 from ..model.task_kinds import TaskKind, table
+from ..workflows.requests import ANSWER
 
-REQUEST: Final = "request"  # a part of a task
-ANSWER: Final = "answer"  # the part of a result
-ANSWERED: Final = "request"  # in its meta: the digest of the request, "" if the task has to be sent again, or NEW_KEY
-NEW_KEY: Final = "NewKey"
 ENROL: Final = TaskKind("Enrol", returns=(ANSWER,), stands_for_round=True)  # its answer is the site's key, if any
 SUM: Final = TaskKind("Sum", returns=(ANSWER,), adds_upload=True)
 TASK_KINDS: Final = table(ENROL, SUM)
@@ -29,8 +25,3 @@ class Request:
     centres: tuple[float, ...] = ()
     coefficients: tuple[float, ...] = ()
     own_effects: tuple[str, ...] = ()
-
-
-def digest_of(request: bytes) -> str:
-    """Return the name of a request."""
-    return hashlib.sha256(request).hexdigest()

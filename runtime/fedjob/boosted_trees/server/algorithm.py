@@ -25,9 +25,10 @@ from ...tensors.tree import Block, Tree
 from ...text.formatting import round_text
 from ...workflows import site_differences
 from ...workflows.peers import ServerPeers
+from ...workflows.requests import BeginAgain
 from .. import growth
 from ..ensemble import Ensemble, read_ensemble
-from ..tasks import HISTOGRAM, BeginAgain, Request, Sites
+from ..tasks import HISTOGRAM, Request, Sites
 from .scores import ask_totals, score
 from .survey import Findings, Survey, check_bins, find_bins
 

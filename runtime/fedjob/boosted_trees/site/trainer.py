@@ -4,26 +4,28 @@ from __future__ import annotations
 
 import logging
 import threading
-from typing import TYPE_CHECKING, Any, NoReturn
+from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
 from ...api.v1alpha1.workflows.boosted_trees import BoostedTreesOptions
+from ...client.answering import answer_requests, decline_requests, refuse
 from ...client.outbound.withheld import NOT_ALLOWED
 from ...client.peers.keyring import Keyring
 from ...config import SiteConfig
-from ...errors import LocalProtocolError, PeerFailed
+from ...errors import LocalProtocolError
 from ...secure_aggregation import secure_sum
 from ...secure_aggregation.roster import read, to_json
 from ...secure_aggregation.site.secure_sum import NewKey, SumMasker
 from ...tensors.tree import Block, Tree
 from ...text.formatting import round_text
 from ...workflows.encodings import bytes_in, opaque
-from ...workflows.peers import Handler, Message
+from ...workflows.peers import Message
+from ...workflows.requests import ANSWER, ANSWERED, NEW_KEY, REQUEST, digest_of
 from .. import cuts, tasks
 from ..ensemble import Ensemble, read_ensemble
 from ..rows import Rows
-from ..tasks import ANSWER, ANSWERED, COLUMNS, COUNT, LOSS, NEW_KEY, Columns, Request
+from ..tasks import COLUMNS, COUNT, LOSS, Columns, Request
 from .training_table import read_rows
 from .trees import Trees
 
@@ -44,11 +46,10 @@ def take_part(client: Client, features: Any, labels: Any, weights: Any, validati
     try:
         site = BoostingSite(config, client.keyring, _rows(features, labels, weights, validation, options), options)
     except ValueError as e:
-        # A script that ended now would be restarted, only to read the same column again.
-        log.error("%s", why := str(e))
-        _serve(client, lambda *_: _refuse(config, "Declined", why))
+        log.error("%s", e)
+        decline_requests(client, tasks.TASK_KINDS, str(e))
         raise
-    _serve(client, lambda task, _: site.answer(task))
+    answer_requests(client, tasks.TASK_KINDS, lambda task, _: site.answer(task))
     if site.final is None:
         log.warning("%sthis site did not get the final model", _CALL)
     return site.final
@@ -68,18 +69,6 @@ def _rows(features: Any, labels: Any, weights: Any, validation: Any, o: BoostedT
     return Rows(training, held_out)
 
 
-def _serve(client: Client, handler: Handler) -> None:
-    """Answer the server until the job is complete."""
-    for kind in tasks.TASK_KINDS:
-        client.serve(kind, handler, if_gone={ANSWERED: ""})
-    while client.receive() is not None:
-        client.skip("boosted trees have no such task")
-
-
-def _refuse(config: SiteConfig, reason: str, why: str) -> NoReturn:
-    raise PeerFailed(config.site, reason, why)
-
-
 class BoostingSite:
     """Answers tasks, from any thread. final: the job's result, once the server has sent it."""
 
@@ -94,11 +83,11 @@ class BoostingSite:
 
     def answer(self, task: Message) -> Message:
         """Return the result of a task. Raises PeerFailed if the job does not allow it, ValueError if it is damaged."""
-        data = bytes_in(task.parts[tasks.REQUEST])
-        request, digest = read(Request, data), tasks.digest_of(data)
+        data = bytes_in(task.parts[REQUEST])
+        request, digest = read(Request, data), digest_of(data)
         with self._lock:
             if why := self._objection(task, request, digest):
-                _refuse(self._config, NOT_ALLOWED, f"the server asks for {why}")
+                refuse(self._config, NOT_ALLOWED, f"the server asks for {why}")
             if not self._has_model(task, request.model):
                 return Message(task.kind, task.round, meta={ANSWERED: ""})
             try:
@@ -150,10 +139,10 @@ class BoostingSite:
     def _use(self, task: Message, model: Ensemble, *, follows: bool) -> bool:
         o = self._options
         if (model.objective, model.outputs) != (o.objective, o.outputs) or model.cuts.shape[1] not in (0, o.bins):
-            _refuse(self._config, NOT_ALLOWED, "the server's model has another objective or other bins than the job")
+            refuse(self._config, NOT_ALLOWED, "the server's model has another objective or other bins than the job")
         # Histograms over two sets of cuts would reveal the values between them.
         if self._cuts is not None and not np.array_equal(self._cuts, model.cuts):
-            _refuse(self._config, NOT_ALLOWED, "the server has changed the cuts")
+            refuse(self._config, NOT_ALLOWED, "the server has changed the cuts")
         if {*model.features} == self._rows.training.columns.keys():  # else the server names the difference
             if len(model.sizes) and not self._are_cuts_open(task):
                 self._cuts = model.cuts
@@ -174,7 +163,7 @@ class BoostingSite:
     def _sums(self, task: Message, request: Request, digest: str) -> Tree:
         rows = self._rows
         if rows.model is None or rows.model.digest != request.model:
-            _refuse(self._config, NOT_ALLOWED, "the server asks for sums without a model of this site's columns")
+            refuse(self._config, NOT_ALLOWED, "the server asks for sums without a model of this site's columns")
         if task.kind == COUNT.name:
             sums, name = rows.counts(request.level, request.prefixes), f"counts {request.level}"
         elif task.kind == LOSS.name:

@@ -15,12 +15,13 @@ from ...telemetry.records import Details
 from ...tensors.tree import Block
 from ...text.absences import grouped
 from ...workflows.peers import ServerPeers
+from ...workflows.requests import BeginAgain
 from .. import families
 from ..sums import Derivatives, Totals
 from ..tasks import Request
 from . import newton
 from .coefficients import Fit, name_terms, tabulate
-from .cohort import BeginAgain, Cohort
+from .cohort import Cohort
 
 _SPARE_STARTS: Final = 8  # of a fit, beyond one for each site that is lost
 

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import replace
-from typing import Final
 
 from ...api.limits import CARD_BYTES
 from ...api.result import Absence
@@ -12,16 +10,11 @@ from ...errors import JobFailed
 from ...secure_aggregation import secure_sum
 from ...secure_aggregation.roster import to_json
 from ...tensors.tree import Block
-from ...workflows.encodings import OpaqueBytes, bytes_in, opaque
+from ...workflows.encodings import OpaqueBytes, bytes_in
 from ...workflows.peers import Message, ServerPeers
+from ...workflows.requests import ANSWER, TRIES, BeginAgain, Requester
 from .. import fixed_point
-from ..tasks import ANSWER, ANSWERED, ENROL, NEW_KEY, REQUEST, SUM, Request, digest_of
-
-_TRIES: Final = 4  # of a request at a site, each of which may meet a new process
-
-
-class BeginAgain(Exception):  # noqa: N818 - the remedy
-    """The sums so far do not fit those to come: a site is lost, or has another key."""
+from ..tasks import ENROL, SUM, Request
 
 
 class Cohort:
@@ -31,6 +24,7 @@ class Cohort:
         self._peers = peers
         self._quorum = quorum
         self._masked = masked
+        self._requester = Requester(peers, masked, self._leave_out)
         self._introductions: dict[str, str] = {}
         self._checksum: int | None = None
         self.left_out: dict[str, Absence] = {}
@@ -70,27 +64,11 @@ class Cohort:
 
     def _ask(self, sites: Sequence[str], task: Message, request: Request) -> dict[str, Message]:
         """Return the answers by site, and leave the other sites out. Raises BeginAgain and JobFailed."""
-        data = to_json(request)
-        task = replace(task, parts={**task.parts, REQUEST: opaque(data)})
-        answers: dict[str, Message] = {}
-        for _ in range(_TRIES):
-            needed = max(self._quorum - len(answers), len(self._peers.required.intersection(sites)))
-            results = self._peers.ask_all(sites, task, quorum=needed).all()
-            for missing in self._peers.missing():
-                self._leave_out(missing.site, Absence(missing.reason, missing.message, missing.cause))
-            if self._masked and any(result.meta.get(ANSWERED) == NEW_KEY for result in results):
-                raise BeginAgain
-            for result in results:
-                if result.meta.get(ANSWERED) == digest_of(data) and result.parts:
-                    answers[result.sender] = result
-            sites = sorted(result.sender for result in results if result.sender not in answers)
-            if not sites:
-                return answers
-
-        why = f"it has not answered in {_TRIES} tries"
-        if len(answers) < self._quorum or self._peers.required.intersection(sites):
-            raise JobFailed("QuorumNotMet", f"the fit cannot do without {', '.join(sites)}: {why}")
-        for site in sites:
+        answers, evading = self._requester.ask(sites, task, to_json(request), self._quorum)
+        why = f"it has not answered in {TRIES} tries"
+        if evading and (len(answers) < self._quorum or self._peers.required.intersection(evading)):
+            raise JobFailed("QuorumNotMet", f"the fit cannot do without {', '.join(evading)}: {why}")
+        for site in evading:
             self._leave_out(site, Absence("Malformed", why))
         return answers
 

@@ -4,25 +4,27 @@ from __future__ import annotations
 
 import logging
 import threading
-from typing import TYPE_CHECKING, Any, Final, NoReturn
+from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
 
 from ...api.limits import REGRESSION_PARAMETERS
 from ...api.v1alpha1.workflows.regression import RegressionOptions
+from ...client.answering import answer_requests, decline_requests, refuse
 from ...client.outbound.withheld import NOT_ALLOWED
 from ...client.peers.keyring import Keyring
 from ...config import SiteConfig
-from ...errors import LocalProtocolError, PeerFailed
+from ...errors import LocalProtocolError
 from ...secure_aggregation import secure_sum
 from ...secure_aggregation.roster import read
 from ...secure_aggregation.site.secure_sum import NewKey, SumMasker
 from ...tensors.tree import Block, Tree
 from ...workflows.encodings import bytes_in, opaque
-from ...workflows.peers import Handler, Message
+from ...workflows.peers import Message
+from ...workflows.requests import ANSWER, ANSWERED, NEW_KEY, REQUEST, digest_of
 from .. import fixed_point
 from ..sums import Derivatives
-from ..tasks import ANSWER, ANSWERED, ENROL, NEW_KEY, REQUEST, TASK_KINDS, Request, digest_of
+from ..tasks import ENROL, TASK_KINDS, Request
 from .design import CALL, Design, read_design
 
 if TYPE_CHECKING:
@@ -41,23 +43,10 @@ def take_part(client: Client, table: Any) -> None:
     try:
         participant = Participant(config, client.keyring, read_design(table, options), options)
     except ValueError as e:
-        # A script that ended now would be restarted, only to read the same table again.
-        log.error("%s", why := str(e))
-        _serve(client, lambda *_: _refuse(config, "Declined", why))
+        log.error("%s", e)
+        decline_requests(client, TASK_KINDS, str(e))
         raise
-    _serve(client, lambda task, _: participant.answer(task))
-
-
-def _serve(client: Client, handler: Handler) -> None:
-    """Answer the server until the job is complete."""
-    for kind in TASK_KINDS:
-        client.serve(kind, handler, if_gone={ANSWERED: ""})
-    while client.receive() is not None:
-        client.skip("a regression has no such task")
-
-
-def _refuse(config: SiteConfig, reason: str, why: str) -> NoReturn:
-    raise PeerFailed(config.site, reason, why)
+    answer_requests(client, TASK_KINDS, lambda task, _: participant.answer(task))
 
 
 class Participant:
@@ -78,7 +67,7 @@ class Participant:
         with self._lock:
             self._asked.add(digest)
             if why := self._find_objection(task, request):
-                _refuse(self._config, NOT_ALLOWED, f"the server asks for {why}")
+                refuse(self._config, NOT_ALLOWED, f"the server asks for {why}")
             if task.kind == ENROL.name:
                 return self._enrol(task, digest)
             try:
