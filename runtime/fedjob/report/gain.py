@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
@@ -22,6 +23,9 @@ _SHARED_FIELDS = (
     "workflow.seed",
     "workflow.rounds",
 )
+
+Scores = tuple[float, float]
+"""A last score in a federated run, and in its baseline."""
 
 
 class Pair(NamedTuple):
@@ -62,16 +66,25 @@ class Gain:
     @cached_property
     def metrics(self) -> dict[str, list[SiteGain]]:
         """The sites' gains by metric; the last row is that of all sites, if the runs have one."""
-        values: dict[str, dict[str, list[tuple[float, float]]]] = {}
+        rows: dict[str, list[SiteGain]] = {}
+        for (metric, site), scores in self._scores.items():
+            usable = [both for both in scores if all(map(is_usable, both))]
+            if usable and not _is_one_sided(scores):
+                rows.setdefault(metric, []).append(_summarize(site, usable))
+        return {metric: sorted(own, key=lambda row: (row.is_total, row.site)) for metric, own in rows.items()}
+
+    @property
+    def withheld(self) -> list[str]:
+        """The gains that are left out because a run has diverged, such as "loss at hospital-a"."""
+        return [f"{metric} at {site}" for (metric, site), scores in self._scores.items() if _is_one_sided(scores)]
+
+    @cached_property
+    def _scores(self) -> dict[tuple[str, str], list[Scores]]:
+        found: dict[tuple[str, str], list[Scores]] = {}
         for pair in self.pairs:
             for metric, site, both in _match_scores(pair):
-                values.setdefault(metric, {}).setdefault(site, []).append(both)
-        return {
-            metric: [
-                _summarize(site, sites[site]) for site in sorted(sites, key=lambda site: (site == ALL_SITES, site))
-            ]
-            for metric, sites in values.items()
-        }
+                found.setdefault((metric, site), []).append(both)
+        return found
 
     def describe_coverage(self, metric: str, row: SiteGain) -> str:
         """Return a remark such as "3 of 5 runs" if a row lacks runs or sites; else ""."""
@@ -102,30 +115,35 @@ def _select_shared(run: ComparedRun) -> dict[str, str]:
     return {name: value for name, value in run.fields.items() if name.startswith(_SHARED_FIELDS)}
 
 
-def _match_scores(pair: Pair) -> Iterator[tuple[str, str, tuple[float, float]]]:
+def _match_scores(pair: Pair) -> Iterator[tuple[str, str, Scores]]:
     """Yield each metric and site that has a last score in both runs, with those two."""
     federated = _list_last_scores(pair.federated)
     alone = _list_last_scores(pair.alone)
     for (metric, site), value in federated.items():
-        other = alone.get((metric, site))
-        if other is None or not (is_usable(value) and is_usable(other)):
+        if (metric, site) not in alone:
             continue
         behind = [run.outcome.metric_sites.get(metric) for run in pair]
-        is_whole = behind[0] == behind[1] and not any(has_diverged(run, metric) for run in pair)
-        if site != ALL_SITES or is_whole:
-            yield metric, site, (value, other)
+        has_same_sites = behind[0] == behind[1]
+        if site != ALL_SITES or has_same_sites or not is_usable(value + alone[metric, site]):
+            yield metric, site, (value, alone[metric, site])
+
+
+def _is_one_sided(scores: Sequence[Scores]) -> bool:
+    """Return whether only one run of a pair has diverged. The other pairs would then flatter its side."""
+    return any(is_usable(federated) != is_usable(alone) for federated, alone in scores)
 
 
 def _list_last_scores(run: ComparedRun) -> dict[tuple[str, str], float]:
     record = run.outcome.scoring
     if record is None:
         return {}
-    by_site: dict[str, Mapping[str, float]] = {ALL_SITES: record.metrics}
+    totals = {metric: math.nan if has_diverged(run, metric) else value for metric, value in record.metrics.items()}
+    by_site: dict[str, Mapping[str, float]] = {ALL_SITES: totals}
     by_site |= {site: part.metrics for site, part in record.sites.items()}
     return {(metric, site): value for site, metrics in by_site.items() for metric, value in metrics.items()}
 
 
-def _summarize(site: str, pairs: Sequence[tuple[float, float]]) -> SiteGain:
+def _summarize(site: str, pairs: Sequence[Scores]) -> SiteGain:
     federated, alone = zip(*pairs, strict=True)
     return SiteGain(site, Spread(federated), Spread(alone), Spread(tuple(one - other for one, other in pairs)))
 
@@ -138,6 +156,9 @@ def describe_doubts(gains: Sequence[Gain], groups: Sequence[Group]) -> Iterator[
             f"No gain is shown for {names_text(unpaired)}: that needs a complete federated run and a baseline with the "
             "same trainer, sites, model, noise, seed and rounds, and a metric in common."
         )
+    for gain in gains:
+        if gain.withheld:
+            yield f"{gain.label}: no gain is shown for {names_text(gain.withheld)}, as a value is NaN or infinite."
     if absent := _find_absent_sites(pairs):
         yield f"Missed rounds of the baseline may overstate the gain of {names_text(absent)}."
     if any(map(_has_noised_baseline, pairs)):

@@ -93,8 +93,10 @@ class Group:
         return f"NaN or infinite in {count} of {plural(len(self.runs), 'run')}" if count else ""
 
     def curve(self, metric: str) -> dict[int, Spread]:
-        """Return the values of a metric by completed rounds, where every run has one, so that the means are alike."""
-        by_run = [{point.rounds: point.value for point in run.scores.get(metric, ())} for run in self.runs]
+        """Return the values of a metric by completed rounds, where all sites of every run have a finite one."""
+        by_run = [
+            {point.rounds: point.value for point in run.scores.get(metric, ()) if point.is_finite} for run in self.runs
+        ]
         curve = {}
         for rounds in by_run[0] if by_run else ():
             values = tuple(own.get(rounds, math.nan) for own in by_run)
@@ -112,11 +114,8 @@ def has_diverged(run: ComparedRun, metric: str) -> bool:
     """Return whether any of a run's last values of a metric is not finite. Its global value leaves out such sites."""
     if metric not in run.scores:
         return False
-    sent = (
-        [part.metrics[metric] for part in each.sites.values() if metric in part.metrics]
-        for each in reversed(run.outcome.records)
-    )
-    return not all(map(is_usable, [run.scores[metric][-1].value, *next(filter(None, sent), [])]))
+    last = run.scores[metric][-1]
+    return not (last.is_finite and is_usable(last.value))
 
 
 def describe_coverage(runs: Sequence[ComparedRun], count: int, metric: str | None) -> str:

@@ -1,7 +1,7 @@
 """The values of a run that a comparison needs: means over its sites, by the number of completed rounds."""
 
 import math
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 from statistics import fmean
 
@@ -14,6 +14,7 @@ class Point:
     """A mean over sites, with the lowest and the highest of their finite values; None without one.
 
     rounds: completed before the sites scored or logged it. final: whether that was in the final evaluation.
+    is_finite: whether the mean and the values of all sites are. The mean leaves out those that are not.
     """
 
     rounds: int
@@ -22,6 +23,7 @@ class Point:
     sites: int = 0
     low: float | None = None
     high: float | None = None
+    is_finite: bool = True
 
     @property
     def model(self) -> str:
@@ -73,6 +75,7 @@ def finite_mean(values: Iterable[float]) -> float:
         return sum(value / len(finite) for value in finite)
 
 
-def _point(rounds: int, final: bool, mean: float, values: Iterable[float]) -> Point:
+def _point(rounds: int, final: bool, mean: float, values: Collection[float]) -> Point:
     finite = [value for value in values if math.isfinite(value)]
-    return Point(rounds, final, mean, len(finite), min(finite, default=None), max(finite, default=None))
+    is_finite = math.isfinite(mean) and len(finite) == len(values)
+    return Point(rounds, final, mean, len(finite), min(finite, default=None), max(finite, default=None), is_finite)

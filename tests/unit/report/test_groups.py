@@ -66,6 +66,16 @@ def test_a_group_has_no_mean_if_one_site_of_one_run_has_diverged(run):
     assert "- (NaN or infinite in 1 of 2 runs)" in said(compared)
 
 
+def test_a_diverged_site_enters_neither_a_mean_curve_nor_a_gain(run, tmp_path):
+    federated = [run("a", 1.0, seed=1), run("b", 2.0, seed=2, diverged="hospital-b")]
+    alone = [run(f"alone-{seed}", 5.0, seed=seed, kind="Alone") for seed in (1, 2)]
+    compared = fedjob.compare(federated + alone)
+    assert {(row["site"], row["gain"]) for row in compared.gains} == {("hospital-a", -3.5), ("hospital-c", -3.5)}
+    assert "no gain is shown for loss at all sites" in said(compared)
+    page = Page(compared.save(tmp_path / "page.html").read_text())
+    assert [trace["name"] for trace in page.figures[-1]["data"] if "name" in trace] == ["Alone"]
+
+
 def test_a_script_that_ignores_the_seed_is_pointed_out(run):
     assert "the script uses workflow.seed" in said(fedjob.compare([run("a", 1.0, seed=1), run("b", 1.0, seed=2)]))
 
