@@ -87,11 +87,10 @@ async def submit_all(cluster: Connection, submissions: Sequence[Submission], *, 
 
     failed = []
     for job in jobs:
-        end = verdict(job)
-        if end is None and watch:
+        if watch and verdict(job) is None:
             has_failed = await until_the_end(cluster, job, console(), watch=True, seconds=None) != 0
         else:
-            has_failed = end is not None and not end[0]
+            has_failed = _has_failed(job)
         if has_failed:
             failed.append(job["metadata"]["name"])
 
@@ -116,27 +115,51 @@ def _check_names(submissions: Sequence[Submission]) -> None:
 async def _submit(cluster: Connection, submission: Submission, *, resume: bool) -> Raw:
     """Create, resume or keep one job, and return it."""
     before = submission.before
-    end = verdict(before) if before is not None else None
-    is_stopped = before is not None and (not end[0] if end else bool(before["spec"].get("suspend")))
-    continues = resume and is_stopped
-    changes = submission.list_changes()
-    if before is not None and not continues and (end or changes):
-        state = "is running" if end is None else {True: "is complete", False: "has failed"}[end[0]]
-        kept = f", and keeps its earlier {names_text(changes)}" if changes else ""
-        say(f"{submission.name} {state}{kept}")
-        return before
+    if before is None:
+        return await _apply(cluster, submission)
+    if resume and _is_stopped(before):
+        return await _resume(cluster, submission, before)
 
+    changes = submission.list_changes()
+    if verdict(before) is None and not changes:
+        return await _apply(cluster, submission)  # the upload of its initial model may have been interrupted
+    kept = f", and keeps its earlier {names_text(changes)}" if changes else ""
+    say(f"{submission.name} {_describe_state(before)}{kept}")
+    return before
+
+
+async def _apply(cluster: Connection, submission: Submission) -> Raw:
     model = await prepared(cluster, submission.source, submission.document)
-    if continues:
-        try:
-            job = await resubmitted(cluster, submission.document)
-        except ClusterError as e:
-            if end is None or isinstance(e, ApiFailure | Unreachable):
-                raise
-            say(str(e), err=True)  # a job that stays failed must not hold up the others
-            assert before is not None
-            return before
-    else:
-        job, done = await apply(cluster, submission.document)
-        say(f"federatedjob.fedjob.dev/{submission.name} {done} in namespace {job['metadata']['namespace']}")
+    job, done = await apply(cluster, submission.document)
+    say(f"federatedjob.fedjob.dev/{submission.name} {done} in namespace {job['metadata']['namespace']}")
     return job if model is None else await upload(cluster, job, model)
+
+
+async def _resume(cluster: Connection, submission: Submission, before: Raw) -> Raw:
+    model = await prepared(cluster, submission.source, submission.document)
+    try:
+        job = await resubmitted(cluster, submission.document)
+    except (ApiFailure, Unreachable):
+        raise
+    except ClusterError as e:
+        if not _has_failed(before):
+            raise
+        say(str(e), err=True)  # a job that stays failed must not hold up the others
+        return before
+    return job if model is None else await upload(cluster, job, model)
+
+
+def _has_failed(job: Raw) -> bool:
+    end = verdict(job)
+    return end is not None and not end[0]
+
+
+def _is_stopped(job: Raw) -> bool:
+    is_suspended = verdict(job) is None and bool(job["spec"].get("suspend"))
+    return is_suspended or _has_failed(job)
+
+
+def _describe_state(job: Raw) -> str:
+    if verdict(job) is None:
+        return "is running"
+    return "has failed" if _has_failed(job) else "is complete"
