@@ -2934,8 +2934,8 @@ spec:
             && [self.spec.?workflow.?stopWhen.?goal.orValue(''Maximize'')] == [oldSelf.spec.?workflow.?stopWhen.?goal.orValue(''Maximize'')] &&
             [self.spec.?workflow.?stopWhen.?value] == [oldSelf.spec.?workflow.?stopWhen.?value] && [self.spec.?workflow.?stopWhen.?patienceRounds]
             == [oldSelf.spec.?workflow.?stopWhen.?patienceRounds] && [self.spec.?workflow.?options.?evaluate.orValue(self.spec.workflow.type in
-            [''CrossSiteEvaluation'', ''PeerCrossSiteEvaluation'', ''Alone''] ? true : false)] == [oldSelf.spec.?workflow.?options.?evaluate.orValue(oldSelf.spec.workflow.type
-            in [''CrossSiteEvaluation'', ''PeerCrossSiteEvaluation'', ''Alone''] ? true : false)] && [self.spec.?workflow.?options.?weighting.orValue(''Examples'')]
+            [''CrossSiteEvaluation'', ''PeerCrossSiteEvaluation''] ? true : false)] == [oldSelf.spec.?workflow.?options.?evaluate.orValue(oldSelf.spec.workflow.type
+            in [''CrossSiteEvaluation'', ''PeerCrossSiteEvaluation''] ? true : false)] && [self.spec.?workflow.?options.?weighting.orValue(''Examples'')]
             == [oldSelf.spec.?workflow.?options.?weighting.orValue(''Examples'')] && [self.spec.?workflow.?options.?buffers.orValue([''*running_mean'',
             ''*running_var''])] == [oldSelf.spec.?workflow.?options.?buffers.orValue([''*running_mean'', ''*running_var''])] && [self.spec.?workflow.?options.?learningRate.orValue(self.spec.workflow.type
             in [''FedBuff''] ? 1.0 : 0.1)] == [oldSelf.spec.?workflow.?options.?learningRate.orValue(oldSelf.spec.workflow.type in [''FedBuff'']

@@ -10,6 +10,7 @@ from ..api import Alone
 from ..telemetry.records import Cell, Details
 from ..tensors.tree import Tree
 from . import aggregation, cross_site, fedavg, finite, pooled_evaluation
+from .decentralized.holding import ask_each
 from .growth import grown
 from .peers import Evaluate, Message, ServerPeers, Train
 
@@ -103,8 +104,7 @@ def _evaluate(peers: ServerPeers, s: State, w: Alone) -> None:
         for owner, task in tasks.items():
             cells += cross_site.score_row(peers, owner, task)
     # Last, because the history takes each site's metrics from its last task.
-    asked = [peers.ask_all([site], task, quorum=0) for site, task in tasks.items()]
-    results = [result for answers in asked for result in answers.all()]
+    results = list(ask_each(peers, tasks).values())
     peers.describe(replace(_describe_scores(results), matrix=tuple(cells)))
 
 

@@ -123,7 +123,10 @@ def test_filters_and_int8_read_only_the_noised_update():
 
 @pytest.mark.parametrize("name", [pytest.param(name, marks=pytest.mark.integration) for name in NOISED])
 def test_each_allowed_workflow_runs_and_sends_only_noise(name):
+    received = []
+
     def train(got):
+        received.append(got.params)
         for correction in (got.correction, got.personal):
             correction.steps = 4711
         return FLModel(params={"w": got.params["w"] + 1e6}, meta={"num_examples": 4711})
@@ -131,7 +134,8 @@ def test_each_allowed_workflow_runs_and_sends_only_noise(name):
     with tapped() as wire:
         result = testing.run(workflow(name, 2), START, dict.fromkeys("abcde", train), privacy=privacy())
     assert (result.rounds, [record.missing for record in result.history]) == (2, [(), ()])
-    assert 0 < np.abs(result.params["w"]).max() < 1000
+    model = received[-1] if name == "Alone" else result.params  # each site gets back what it has sent
+    assert 0 < np.abs(model["w"]).max() < 1000
     assert not any(b": 4711" in text for text in wire.texts)
 
 

@@ -40,10 +40,10 @@ def test_a_baseline_must_be_listed_and_its_matrix_counts_as_a_cross_site_evaluat
 
     assert not accepts(None)
     assert accepts(["Alone"])
-    assert not accepts(["Alone"], crossSite=True)
-    assert accepts(["Alone", "CrossSiteEvaluation"], crossSite=True)
+    assert not accepts(["Alone"], evaluate=True, crossSite=True)
+    assert accepts(["Alone", "CrossSiteEvaluation"], evaluate=True, crossSite=True)
     encrypted = {"limits": {"exchange": {"peerEncryption": "Required"}}}
-    assert "peerEncryption" in against(encrypted, {"type": "Alone", "options": {"crossSite": True}})
+    assert "peerEncryption" in against(encrypted, {"type": "Alone", "options": {"evaluate": True, "crossSite": True}})
 
 
 def test_a_denial_comes_first_and_outlasts_changes_of_the_assignment() -> None:

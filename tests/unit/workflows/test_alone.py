@@ -9,6 +9,7 @@ from fedjob.api import Alone, Exchange, FedAvg
 from fedjob.testing import Faults
 from harness.drifting import START, THREE, declines
 
+ALONE = Alone(rounds=3, options={"evaluate": True})
 EXCHANGES = [Exchange(), Exchange(params="Diff"), Exchange(params="Int8Diff"), Exchange(dtype="BF16")]
 
 
@@ -35,7 +36,7 @@ def train(workflow, sites, **arguments):
 
 @pytest.mark.parametrize("exchange", EXCHANGES, ids=["Full", "Diff", "Int8Diff", "BF16"])
 def test_law_each_site_has_the_model_of_fedavg_with_itself(exchange):
-    final, result = train(Alone(rounds=3), "abc", exchange=exchange)
+    final, result = train(ALONE, "abc", exchange=exchange)
     for site in "abc":
         assert final[site] == train(FedAvg(rounds=3, options={"evaluate": True}), site, exchange=exchange)[0][site]
     assert len(set(final.values())) == 3
@@ -45,16 +46,16 @@ def test_law_each_site_has_the_model_of_fedavg_with_itself(exchange):
 
 @pytest.mark.parametrize("stride", [5, pytest.param(1, marks=pytest.mark.nightly)])
 def test_law_a_killed_server_changes_no_model(stride):
-    final, whole = train(Alone(rounds=3), "abc")
+    final, whole = train(ALONE, "abc")
     for step in range(0, whole.calls, stride):
-        again, result = train(Alone(rounds=3), "abc", faults=Faults(seed=step, kill_before=frozenset({step})))
+        again, result = train(ALONE, "abc", faults=Faults(seed=step, kill_before=frozenset({step})))
         assert again == final
         assert result.history[-1].metrics == whole.history[-1].metrics
 
 
 def test_the_matrix_has_every_model_at_every_site_and_the_round_has_their_own():
-    own = train(Alone(rounds=3), "abc")[1].history[-1]
-    crossed = train(Alone(rounds=3, options={"crossSite": True}), "abc")[1].history[-1]
+    own = train(ALONE, "abc")[1].history[-1]
+    crossed = train(Alone(rounds=3, options={"evaluate": True, "crossSite": True}), "abc")[1].history[-1]
     assert {site: part.metrics for site, part in crossed.sites.items()} == {s: p.metrics for s, p in own.sites.items()}
     expected = {(owner, site): own.sites[owner].metrics for owner in "abc" for site in "abc"}
     assert {(cell.model, cell.site): cell.metrics for cell in crossed.details.matrix} == expected
@@ -63,13 +64,13 @@ def test_the_matrix_has_every_model_at_every_site_and_the_round_has_their_own():
 def test_a_site_that_declines_costs_the_others_nothing_unless_the_round_needs_it():
     final = {}
     clients = {"a": with_momentum("a", final), "b": declines, "c": with_momentum("c", final)}
-    result = testing.run(Alone(rounds=3), START, clients)
+    result = testing.run(ALONE, START, clients)
     assert [record.contributors for record in result.history] == [("a", "c")] * 4
-    assert final == train(Alone(rounds=3), "ac")[0]
+    assert final == train(ALONE, "ac")[0]
     with pytest.raises(JobFailed, match="QuorumNotMet"):
-        testing.run(Alone(rounds=3), START, clients, required=["b"])
+        testing.run(ALONE, START, clients, required=["b"])
     with pytest.raises(JobFailed, match="QuorumNotMet"):
-        testing.run(Alone(rounds=3), START, {**clients, "c": declines})
+        testing.run(ALONE, START, {**clients, "c": declines})
 
 
 @pytest.mark.parametrize("field", [{"clientsPerRound": 2}, {"close": "Quorum"}])

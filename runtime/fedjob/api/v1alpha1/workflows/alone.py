@@ -14,7 +14,7 @@ from fedjob.api.v1alpha1.workflow import Options, Workflow
 class AloneOptions(Options):
     """Options of local-only training."""
 
-    evaluate: bool = Field(default=True, description="Whether every site evaluates its model after the last round.")
+    evaluate: bool = Field(default=False, description="Whether every site evaluates its model after the last round.")
     cross_site: bool = Field(
         default=False,
         description="Whether every site also evaluates the models of the other sites. A site's policy must then allow "
