@@ -42,6 +42,6 @@ def test_kills_during_a_masked_fit_leave_the_pooled_result(new_job, until):
     assert started.wait() == 0, started.story()
     table = table_of(started.history)
     assert_pooled(table, tables, options)
-    saved = pd.read_csv(started.folder / "tables.csv", index_col="name")
-    assert saved["odds ratio"].to_dict() == dict(zip(table.rows, table.columns["odds ratio"], strict=True))
+    saved = pd.read_csv(started.folder / "tables.csv", index_col="name", dtype=str)
+    assert saved["odds ratio"].map(float).to_dict() == dict(zip(table.rows, table.columns["odds ratio"], strict=True))
     assert "smoking=current" in (started.folder / "report.html").read_text()
