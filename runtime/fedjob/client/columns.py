@@ -5,27 +5,26 @@ pandas, polars, pyarrow and torch are known by their methods, and never imported
 
 from __future__ import annotations
 
-import contextlib
 import sys
 from collections.abc import Callable, Mapping, Sequence, Set
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 from numbers import Integral, Real
 from typing import Any
-from unicodedata import normalize
 
 import numpy as np
 
 from ..api.v1alpha1.workflows.statistics import LARGEST
 from ..tensors.tree import Block
 from ..workflows.summaries import DATE, DURATION, INSTANT, NUMBER, Column
+from .categories import Value, find_positions
 
 _DAY = np.timedelta64(1, "D")
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _EXACT = 2**53  # float64 has every integer up to this
 _CONVERT = "convert it, with NaN for missing values"
 _ENCODE = ". For categories that are the same at every site, use pandas.get_dummies"
-_LIST_CATEGORIES = ". If it is categorical, list its categories in the job"
+LIST_CATEGORIES = ". If it is categorical, list its categories in the job"
 
 
 class _Unusable(Exception):  # noqa: N818
@@ -45,33 +44,25 @@ def drop_missing(values: Block, unit: str) -> Column:
 
 def read_numbers(table: Any, name: str) -> tuple[Block, str]:
     """Return a feature as float64 [n], NaN where missing, and its unit. Raises ValueError as `read` does."""
-    return _checked(lambda: _find(table, name), _name_column(name, "features"), _LIST_CATEGORIES)
+    return _checked(lambda: _find(table, name), _name_column(name, "features"), LIST_CATEGORIES)
 
 
 def read_categories(table: Any, name: str, categories: Sequence[str], field: str) -> Block:
     """Return the position of each value among the categories, NaN where missing. Raises ValueError as `read` does.
 
-    field: the option that names the column. Text matches in any Unicode form; a number or boolean by its value.
+    field: the option that names the column.
     """
     what = _name_column(name, field)
     try:
-        values = plain_values(_find(table, name), what)
+        column = _find(table, name)
     except _Unusable as e:
         raise ValueError(f"{what} {e}") from None
-    values = [normalize("NFC", value) if isinstance(value, str) else value for value in values]
-    positions: dict[object, float] = {None: np.nan}
-    ambiguous = set()
-    for position, category in enumerate(categories):
-        positions[normalize("NFC", category)] = position
-        with contextlib.suppress(ValueError):
-            if positions.setdefault(_parsed(category), position) != position:
-                ambiguous.add(_parsed(category))
-    found = set(values)
-    if not positions.keys() >= found:
-        raise ValueError(f"{what} has values that are not among its categories; add them to the job, or recode them")
-    if found & ambiguous:
-        raise ValueError(f"{what} has numbers that match several categories, as 1.1 matches 1.10; pass it as text")
-    return np.array([positions[value] for value in values], np.float64)
+    return encode_categories(column, categories, what)
+
+
+def encode_categories(column: Any, categories: Sequence[str], what: str) -> Block:
+    """Return the position of each value of a column among the categories, NaN where missing. Raises ValueError."""
+    return find_positions(_plain_values(column, what), categories, what)
 
 
 def _name_column(name: str, field: str) -> str:
@@ -90,15 +81,18 @@ def by_name(table: Any, what: str) -> dict[str, Any]:
     return found
 
 
-def plain_numbers(column: Any, what: str) -> Block:
-    """Return a column as float64 [n], NaN where missing. Raises ValueError, also for dates and durations."""
-    values, unit = _checked(lambda: column, what)
+def plain_numbers(column: Any, what: str, advice: str = "") -> Block:
+    """Return a column as float64 [n], NaN where missing. Raises ValueError, also for dates and durations.
+
+    advice: ends the error about a column of text.
+    """
+    values, unit = _checked(lambda: column, what, advice)
     if unit != NUMBER:
         raise ValueError(f"{what} has dates or durations; convert them to numbers, in the same way at every site")
     return np.where(np.isnan(values), np.nan, values)  # with one pattern of bits
 
 
-def plain_values(column: Any, what: str) -> list[str | float | None]:
+def _plain_values(column: Any, what: str) -> list[Value]:
     """Return a column's texts as they are, its numbers as floats, and None where missing. Raises ValueError."""
     try:
         return [_plain_value(item) for item in _array(column).tolist()]
@@ -108,7 +102,7 @@ def plain_values(column: Any, what: str) -> list[str | float | None]:
         raise ValueError(f"{what} has values that are neither text nor numbers") from None
 
 
-def _plain_value(item: Any) -> str | float | None:
+def _plain_value(item: Any) -> Value:
     if isinstance(item, str):
         return item if item.strip() else None
     number, unit = _number(item)

@@ -56,7 +56,7 @@ def test_too_few_iterations_give_no_result():
         (lambda t: t[:18], "fewer than 15 complete rows for 5 coefficients"),
         (lambda t: t.assign(smoking=["current"] * 98 + ["never"] * 2), "'smoking' sets fewer than 3 rows apart"),
         (lambda t: t.assign(y=t.index == 50), "'y' sets fewer than 3 rows apart"),
-        (lambda t: t.assign(smoking="SECRET"), "'smoking' has a value that is not among its categories"),
+        (lambda t: t.assign(smoking="SECRET"), "'smoking' has values that are not among its categories"),
         (lambda t: t.assign(age="SECRET"), "'age' is not numeric"),
         (lambda t: t.assign(y=t["y"] + 1), "other values than 0 and 1"),
         (lambda t: t.drop(columns="year"), "no column 'year'"),
@@ -68,6 +68,16 @@ def test_a_site_declines_and_the_others_are_fitted(change, said):
     [warning] = result.warnings
     assert said in warning.message
     assert "SECRET" not in warning.message
+    assert_pooled(table_of(result.history), tables, options)
+
+
+def test_codes_that_are_equal_as_numbers_are_not_merged():
+    codes = ["250.1", "250.10"]
+    tables = {site: t.assign(icd=(codes * len(t))[: len(t)]) for site, t in hospitals("Linear").items()}
+    options = describe_model("Linear", predictors=[{"name": "icd", "categories": codes}])
+    as_numbers = tables.pop("a").astype({"icd": float})
+    result = run({"a": as_numbers, **tables}, options)
+    assert "'icd' has numbers that match several categories" in result.warnings[0].message
     assert_pooled(table_of(result.history), tables, options)
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import hashlib
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -85,22 +84,9 @@ def _read_numbers(named: Mapping[str, Any], name: str) -> Block:
 def _read_predictor(named: Mapping[str, Any], predictor: Predictor) -> Block:
     """Return a column's numbers, or the positions of its categories; NaN where a value is missing."""
     what = f"{CALL}the column {predictor.name!r}"
-    if not predictor.categories:
-        try:
-            return _read_numbers(named, predictor.name)
-        except ValueError as e:
-            raise ValueError(f"{e}. If it is categorical, list its categories in spec.workflow.options") from None
-
-    positions: dict[object, float] = {None: np.nan}
-    for position, category in enumerate(predictor.categories):
-        positions[category] = position
-        with contextlib.suppress(ValueError):
-            positions.setdefault(float(category), position)  # also matches the integer and the boolean
-    values = columns.plain_values(named[predictor.name], what)
-    if not positions.keys() >= set(values):
-        problem = f"{what} has a value that is not among its categories in spec.workflow.options.predictors"
-        raise ValueError(f"{problem}; text must match exactly, so read codes such as 3.0 as numbers")
-    return np.array([positions[value] for value in values], np.float64)
+    if predictor.categories:
+        return columns.encode_categories(named[predictor.name], predictor.categories, what)
+    return columns.plain_numbers(named[predictor.name], what, columns.LIST_CATEGORIES)
 
 
 def _expand(values: Block, predictor: Predictor) -> Block:

@@ -9,7 +9,7 @@ from fedjob.api.limits import REGRESSION_PARAMETERS
 from fedjob.api.v1alpha1.fields import Broken, Part, repeated
 from fedjob.api.v1alpha1.traits import Aggregation, Correction, Model, Schedule, Sends, Step, Traits
 from fedjob.api.v1alpha1.workflow import FewestSites, Workflow
-from fedjob.api.v1alpha1.workflows.statistics import Category, ColumnName
+from fedjob.api.v1alpha1.workflows.statistics import Category, ColumnName, repeated_categories
 
 Family = Literal["Linear", "Logistic", "Poisson"]
 
@@ -28,8 +28,7 @@ class Predictor(Part):
     )
 
     def _broken_rules(self) -> Iterator[Broken]:
-        if self.categories and len(set(self.categories)) < len(self.categories):
-            yield Broken(("categories",), self.categories, "each category once")
+        yield from repeated_categories(self.categories or ())
 
     @property
     def terms(self) -> tuple[str, ...]:

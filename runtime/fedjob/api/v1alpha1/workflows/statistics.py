@@ -40,7 +40,7 @@ class Feature(Part):
     )
 
     def _broken_rules(self) -> Iterator[Broken]:
-        yield from _repeated_categories(self.categories or ())
+        yield from repeated_categories(self.categories or ())
         if self.categories and (self.low, self.high) != (None, None):
             yield Broken(("categories",), self.categories, "no value together with low or high")
         elif (self.low is None) != (self.high is None):
@@ -58,10 +58,11 @@ class GroupBy(Part):
     )
 
     def _broken_rules(self) -> Iterator[Broken]:
-        yield from _repeated_categories(self.categories)
+        yield from repeated_categories(self.categories)
 
 
-def _repeated_categories(categories: tuple[str, ...]) -> Iterator[Broken]:
+def repeated_categories(categories: tuple[str, ...]) -> Iterator[Broken]:
+    """Yield the broken rule if two categories are the same text, in any Unicode form."""
     if len({normalize("NFC", category) for category in categories}) < len(categories):
         yield Broken(("categories",), categories, "each category once")
 
