@@ -71,6 +71,13 @@ def test_a_site_declines_and_the_others_are_fitted(change, said):
     assert_pooled(table_of(result.history), tables, options)
 
 
+@pytest.mark.security
+def test_a_site_declines_if_its_exposure_singles_out_a_row():
+    table = hospitals("Poisson")["a"].assign(years=1.0)
+    table.loc[50, "years"] = 0.5
+    assert "'years' sets fewer than 3 rows apart" in fail({"a": table}, describe_model("Poisson"))
+
+
 def test_codes_that_are_equal_as_numbers_are_not_merged():
     codes = ["250.1", "250.10"]
     tables = {site: t.assign(icd=(codes * len(t))[: len(t)]) for site, t in hospitals("Linear").items()}

@@ -72,7 +72,7 @@ def read_design(table: Any, options: RegressionOptions) -> Design:
     complete = rows[:, ~np.isnan(rows).any(axis=0)]
     outcome, exposure, *predictors = np.ascontiguousarray(complete[:, np.lexsort(complete)])
     _check_outcome(outcome, exposure, options)
-    _check_disclosure(outcome, predictors, options)
+    _check_disclosure(outcome, exposure, predictors, options)
     matrix = np.vstack([_expand(*pair) for pair in zip(predictors, options.predictors, strict=True)])
     return Design(outcome, exposure, matrix, rows.shape[1] - len(outcome))
 
@@ -106,18 +106,24 @@ def _check_outcome(outcome: Block, exposure: Block, options: RegressionOptions) 
         raise ValueError(f"{CALL}the exposure {options.exposure!r} has values of 0 or less; drop those rows")
 
 
-def _check_disclosure(outcome: Block, predictors: list[Block], options: RegressionOptions) -> None:
+def _check_disclosure(outcome: Block, exposure: Block, predictors: list[Block], options: RegressionOptions) -> None:
     least = ROWS_PER_PARAMETER * options.shared_parameters
     if len(outcome) < least:
         what = f"this site has fewer than {least} complete rows for {options.shared_parameters} coefficients"
         raise ValueError(f"{CALL}{what}, so its sums could disclose them; use fewer predictors")
 
-    for values, column in zip(
-        [outcome, *predictors], [Predictor(name=options.outcome), *options.predictors], strict=True
-    ):
-        counts = np.unique(values, return_counts=True)[1]
-        # The sums of a column in which only a few rows stand out are the values of those rows.
-        smallest_group = counts.min() if column.categories else len(values) - counts.max()
-        if 0 < smallest_group < options.min_category_rows:
-            what = f"the column {column.name!r} sets fewer than {options.min_category_rows} rows apart"
-            raise ValueError(f"{CALL}{what}, so its sums could disclose them; merge its categories, or drop it")
+    _check_groups(outcome, Predictor(name=options.outcome), options.min_category_rows)
+    for values, predictor in zip(predictors, options.predictors, strict=True):
+        _check_groups(values, predictor, options.min_category_rows)
+    if options.exposure:  # it weights the sums, and the totals are the same sums without weights
+        _check_groups(exposure, Predictor(name=options.exposure), options.min_category_rows)
+
+
+def _check_groups(values: Block, column: Predictor, least: int) -> None:
+    """Raise ValueError if only a few rows stand out in a column: its sums would be the values of those rows."""
+    counts = np.unique(values, return_counts=True)[1]
+    smallest_group = counts.min() if column.categories else len(values) - counts.max()
+    if 0 < smallest_group < least:
+        what = f"the column {column.name!r} sets fewer than {least} rows apart"
+        remedy = "merge its categories, or drop it" if column.categories else "drop those rows, or the column"
+        raise ValueError(f"{CALL}{what}, so its sums could disclose them; {remedy}")
