@@ -38,6 +38,13 @@ def test_a_term_without_an_estimate_is_named(family, column, said):
     assert fail(*with_column(family, column)).startswith(said)
 
 
+def test_a_reference_without_rows_is_a_possible_cause():
+    predictor = {**SMOKING, "categories": ["unknown", *SMOKING["categories"]]}
+    assert "reference category that has rows" in fail(
+        hospitals("Linear"), describe_model("Linear", predictors=[predictor])
+    )
+
+
 def test_a_site_without_events_is_named_if_it_has_an_effect():
     tables = hospitals("Logistic")
     tables["b"]["y"] = False
@@ -57,6 +64,7 @@ def test_too_few_iterations_give_no_result():
         (lambda t: t.assign(smoking=["current"] * 98 + ["never"] * 2), "'smoking' sets fewer than 3 rows apart"),
         (lambda t: t.assign(y=t.index == 50), "'y' sets fewer than 3 rows apart"),
         (lambda t: t.assign(smoking="SECRET"), "'smoking' has values that are not among its categories"),
+        (lambda t: t.assign(age=None), "'age' has no values"),
         (lambda t: t.assign(age="SECRET"), "'age' is not numeric"),
         (lambda t: t.assign(y=t["y"] + 1), "other values than 0 and 1"),
         (lambda t: t.drop(columns="year"), "no column 'year'"),

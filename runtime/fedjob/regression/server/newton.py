@@ -95,8 +95,7 @@ def _check_rank(information: Block, terms: Sequence[str]) -> None:
         if correlation[at, at] - shares @ correlation[:at, at] >= _LEAST_UNEXPLAINED:
             continue
         partners = [terms[other] for other in range(1, at) if abs(shares[other]) > 1e-4]
-        what = f"is a linear combination of {names_text(partners, 8)}" if partners else "is the same in all rows"
-        raise JobFailed("Collinearity", f"{terms[at]} {what}, so its effect cannot be estimated; drop or merge a term")
+        raise _describe_collinearity(terms[at], partners)
 
 
 def _check_separation(step: Block, length: float, first_information: Block, terms: Sequence[str]) -> None:
@@ -106,6 +105,15 @@ def _check_separation(step: Block, length: float, first_information: Block, term
     moves = np.abs(step[1:]) * np.sqrt(first_information.diagonal()[1:])
     growing = [term for term, move in zip(terms[1:], moves, strict=True) if move > 1e-3 * moves.max()]
     raise _describe_separation(names_text(growing, 8))
+
+
+def _describe_collinearity(term: str, partners: Sequence[str]) -> JobFailed:
+    what = "is the same in all rows"
+    remedy = "drop or merge a term"
+    if partners:
+        what = f"is a linear combination of {names_text(partners, 8)}"
+        remedy += ", choose a reference category that has rows, or centre a column before taking its powers"
+    return JobFailed("Collinearity", f"{term} {what}, so its effect cannot be estimated; {remedy}")
 
 
 def _describe_separation(terms: str) -> JobFailed:

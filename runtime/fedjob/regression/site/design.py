@@ -67,6 +67,10 @@ def read_design(table: Any, options: RegressionOptions) -> Design:
     read = [outcome, exposure, *(_read_predictor(named, predictor) for predictor in options.predictors)]
     if len({len(values) for values in read}) > 1:
         raise ValueError(f"{CALL}the columns have different numbers of rows")
+    names = [options.outcome, options.exposure, *(predictor.name for predictor in options.predictors)]
+    for label, values in zip(names, read, strict=True):
+        if len(values) and np.isnan(values).all():
+            raise ValueError(f"{CALL}the column {label!r} has no values, so no row is complete; fill it, or drop it")
 
     rows = np.array(read)
     complete = rows[:, ~np.isnan(rows).any(axis=0)]
