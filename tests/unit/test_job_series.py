@@ -38,6 +38,11 @@ def test_a_grid_has_every_combination_and_seeds_count_up_from_that_of_the_job():
         ("'64,64',\"8,8\"", ["'64,64'", '"8,8"']),
         ("[a, 'b]'],[c]", ["[a, 'b]']", "[c]"]),
         ("it's,x=1", ["it's", "x=1"]),
+        ("(224,224), (299,299)", ["(224,224)", "(299,299)"]),
+        ("[it's],[that's]", ["[it's]", "[that's]"]),
+        ("'it''s, then',b", ["'it''s, then'", "b"]),
+        (r'"a\",b","c\\",d', [r'"a\",b"', r'"c\\"', "d"]),
+        ("'(',1),2", ["'('", "1)", "2"]),
     ],
 )
 def test_commas_within_brackets_and_quotes_belong_to_a_value(listed, values):
@@ -76,6 +81,7 @@ def test_a_baseline_keeps_the_noise_drops_the_masks_and_says_so_after_the_total_
     [
         ({"vary": ["trainer.env.LR"]}, "expected FIELD=VALUE,VALUE"),
         ({"vary": ["trainer.env.LR=1,,2"]}, "without an empty value"),
+        ({"vary": ["trainer.env.LAYERS=[1,2,[3,4]"]}, "is not closed"),
         ({"vary": ["workflow.round=1,2"]}, "did you mean rounds"),
         ({"vary": ["workflow.rounds=1,x"]}, "workflow.rounds"),
         ({"vary": ["workflow.rounds=2,2"]}, "give the same job"),

@@ -24,6 +24,10 @@ _VARY = "--vary"
 _ALONE = "alone"
 _NAME_CHARACTERS = 40  # of a job
 _HASH_CHARACTERS = 6
+_OPENING = ("(", "[", "{")
+_CLOSING = (")", "]", "}")
+# Text in quotes, as YAML writes it, or else one character. A quote within a word is an apostrophe.
+_TOKEN = re.compile(r"""(?<!\w)'(?:[^']|'')*'|(?<!\w)"(?:[^"\\]|\\.)*"|.""", re.DOTALL)
 
 Settings = tuple[Override, ...]
 
@@ -107,7 +111,7 @@ def plan_series(
 def parse_axis(text: str) -> list[Override]:
     """Return an override for each value of `FIELD=a,b,c`. Raises JobFileError."""
     field, _, listed = text.partition("=")
-    values = [value.strip() for value in _split_values(listed)]
+    values = _split_values(listed)
     if not field or not all(values):
         _reject(
             _VARY,
@@ -116,24 +120,22 @@ def parse_axis(text: str) -> list[Override]:
     return [Override(field, value, _VARY) for value in values]
 
 
-def _split_values(listed: str) -> Iterator[str]:
-    """Yield the text between commas, except those within brackets or within a quoted value."""
-    start = 0
+def _split_values(listed: str) -> list[str]:
+    """Return the text between commas, except those within brackets or quotes. Raises JobFileError."""
+    values = [""]
     depth = 0
-    quote = ""
-    for at, character in enumerate(listed):
-        if quote:
-            quote = "" if character == quote else quote
-        elif character in "'\"" and (depth or not listed[start:at].strip()):
-            quote = character
-        elif character in "[{":
+    for token in _TOKEN.findall(listed):
+        if token == "," and not depth:
+            values.append("")
+            continue
+        values[-1] += token
+        if token in _OPENING:
             depth += 1
-        elif character in "]}":
+        elif token in _CLOSING:
             depth = max(depth - 1, 0)
-        elif character == "," and not depth:
-            yield listed[start:at]
-            start = at + 1
-    yield listed[start:]
+    if depth:
+        _reject(_VARY, f"a bracket in {shown(values[-1])} is not closed; close it, or put the value in quotes")
+    return [value.strip() for value in values]
 
 
 def _check_size(axes: Sequence[Sequence[Override]], options: SeriesOptions) -> None:
