@@ -69,7 +69,10 @@ def moments(values: Block, min_count: int) -> list[float]:
     """Return the first round's row. values: float64 [n], finite."""
     if len(values) < min_count:
         return [0, 0, 0]
-    if 0 < len(values) - np.unique(values, return_counts=True)[1].max() < min_count:
+    differing = len(values) - np.unique(values, return_counts=True)[1].max()
+    if not differing:
+        return [len(values), float(values[0]), 0.0]  # a computed mean of 0.1 is not exact, and would give a variance
+    if differing < min_count:
         return [0, 0, 0]  # the mean would count the few values that differ from the rest, or reveal a single one
     mean = values.mean()
     return [len(values), float(mean), float(np.square(values - mean).sum())]

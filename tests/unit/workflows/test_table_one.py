@@ -200,6 +200,14 @@ def test_constants_do_not_differ_and_disjoint_categories_differ_infinitely():
     assert numbers["SMD: value"].dropna().tolist() == [0, np.inf, 0]
 
 
+def test_a_constant_has_no_spread_and_causes_no_warning():
+    sites = {name: {"dose": [0.1] * rows} for name, rows in {"a": 250, "b": 250, "c": 186}.items()}
+    result = run(job(2, features=[{"name": "dose"}], tableOne=True), sites)
+    numbers, _ = read_table(result)
+    assert numbers.loc["dose, mean (SD)", ["Overall: mean", "Overall: SD"]].tolist() == [0.1, 0]
+    assert not result.warnings
+
+
 def test_a_job_with_only_categories_survives_a_killed_server():
     workflow = job(2, features=FEATURES[1:])
     calm = run(workflow, SITES)
