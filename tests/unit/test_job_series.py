@@ -56,6 +56,27 @@ def test_names_are_valid_and_distinct_whatever_the_values():
         assert all(map(can_be_job, names))
 
 
+def test_a_name_stands_for_one_value_whatever_else_the_series_has():
+    values = ["0.5", "-0.5", "0-5", "[0,5]", "1e-3", "1e+3", "1e3", "adam", "Adam", "a/b", "a_b", "ä", "ö", "''"]
+    together = [member.name for member in plan(f"trainer.env.X={','.join(values)}").members]
+    apart = [plan(f"trainer.env.X={value}").members[0].name for value in values]
+    assert apart == together
+    assert len(set(apart)) == len(values)
+    assert apart[:2] == ["heart-x-0-5", "heart-x-minus-0-5"]
+
+
+def test_names_do_not_depend_on_the_order_of_the_options():
+    axes = ["trainer.env.LR=1,2", "workflow.type=FedAvg,FedAvgM", "trainer.env.NET=a,B"]
+    forward = plan(*axes, seeds=2, baseline=True).members
+    backward = plan(*reversed(axes), seeds=2, baseline=True).members
+    assert {member.name for member in forward} == {member.name for member in backward}
+
+
+def test_the_setting_of_a_site_names_the_site():
+    first, _ = plan("sites.a.env.LR=1", "sites.b.env.LR=2,3").members
+    assert (first.name, first.text) == ("heart-a-lr-1-b-lr-2", "a.LR=1, b.LR=2")
+
+
 def test_jobs_that_differ_only_in_their_algorithm_share_a_baseline():
     members = plan("trainer.env.FOLD=0,1", "workflow.type=FedAvg,FedAvgM", baseline=True).members
     assert [m.name.removeprefix("heart-fold-") for m in members] == [

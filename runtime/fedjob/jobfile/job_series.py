@@ -8,7 +8,7 @@ import math
 import re
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import NoReturn
 
 from fedjob.api import FederatedJob
@@ -20,10 +20,13 @@ from fedjob.jobfile.overrides import Override
 from fedjob.text.formatting import names_text, plural
 
 SEED_FIELD = "workflow.seed"
+_TYPE_FIELD = "workflow.type"
 _VARY = "--vary"
 _ALONE = "alone"
 _NAME_CHARACTERS = 40  # of a job
 _HASH_CHARACTERS = 6
+# A number or a lowercase word: no other value has the same spelling in a name.
+_PLAIN_VALUE = re.compile(r"-?[0-9]+(\.[0-9]+)?(e-?[0-9]+)?|[a-z][a-z0-9]*")
 _OPENING = ("(", "[", "{")
 _CLOSING = (")", "]", "}")
 # Text in quotes, as YAML writes it, or else one character. A quote within a word is an apostrophe.
@@ -61,7 +64,7 @@ class Member:
     @property
     def text(self) -> str:
         """What sets the job apart, for people: "FOLD=0, each site alone"."""
-        words = [f"{_last_step(each.field)}={each.value}" for each in self.settings]
+        words = [f"{_label(each)}={each.value}" for each in self.settings]
         return ", ".join([*words, "each site alone"] if self.is_baseline else words)
 
 
@@ -177,39 +180,70 @@ def _identify(job: FederatedJob) -> str:
 
 
 def _rename(members: Sequence[Member], base: str) -> tuple[Member, ...]:
-    """Name each job after its settings, so that a repeated or extended series finds its earlier jobs."""
-    readable = [_spell_name(member, base) for member in members]
-    uses = Counter(readable)
+    """Name each job after its own settings, so that a repeated or extended series finds its earlier jobs."""
+    names = [_choose_name(member, base) for member in members]
+    uses = Counter(names)
     renamed = []
-    for member, name in zip(members, readable, strict=True):
-        is_usable = len(name) <= _NAME_CHARACTERS and uses[name] == 1
-        metadata = member.job.metadata.model_copy(update={"name": name if is_usable else _shorten(name, member)})
-        renamed.append(
-            Member(member.job.model_copy(update={"metadata": metadata}), member.settings, member.is_baseline)
-        )
+    for member, chosen in zip(members, names, strict=True):
+        name = chosen if uses[chosen] == 1 else _add_hash(chosen, member)
+        metadata = member.job.metadata.model_copy(update={"name": name})
+        job = member.job.model_copy(update={"metadata": metadata})
+        renamed.append(replace(member, job=job))
     return tuple(renamed)
+
+
+def _choose_name(member: Member, base: str) -> str:
+    name = _spell_name(member, base)
+    if len(name) <= _NAME_CHARACTERS and all(map(_is_plain, member.settings)):
+        return name
+    return _add_hash(name, member)
+
+
+def _is_plain(setting: Override) -> bool:
+    """Return whether a name tells this value from every other value of its field."""
+    return _path(setting) == _TYPE_FIELD or _PLAIN_VALUE.fullmatch(setting.value) is not None
 
 
 def _spell_name(member: Member, base: str) -> str:
     words = []
-    for setting in member.settings:
-        step = _last_step(setting.field)
-        words += [setting.value] if step == "type" else [step, setting.value]
+    for setting in _sort_settings(member):
+        if _path(setting) != _TYPE_FIELD:
+            words.append(_label(setting))
+        if re.match("-[0-9.]", setting.value):
+            words.append("minus")
+        words.append(setting.value)
     if member.is_baseline:
         words.append(_ALONE)
     return "-".join([base, *re.findall("[a-z0-9]+", " ".join(words).lower())])
 
 
-def _shorten(name: str, member: Member) -> str:
-    described = ascii((name, [(each.field, each.value) for each in member.settings], member.is_baseline))
+def _add_hash(name: str, member: Member) -> str:
+    """Return the start of a name, with a hash of the job's settings."""
+    settings = [(_path(each), each.value) for each in _sort_settings(member)]
+    described = ascii((name, settings, member.is_baseline))
     end = hashlib.sha256(described.encode()).hexdigest()[:_HASH_CHARACTERS]
     if member.is_baseline:
+        name = name.removesuffix(f"-{_ALONE}")
         end = f"{end}-{_ALONE}"
-    return f"{name[: _NAME_CHARACTERS - len(end) - 1].rstrip('-')}-{end}"
+    start = name[: _NAME_CHARACTERS - len(end) - 1].rstrip("-")
+    return f"{start}-{end}"
 
 
-def _last_step(field: str) -> str:
-    return field.rpartition(".")[2]
+def _sort_settings(member: Member) -> list[Override]:
+    """Return the settings in an order that does not depend on that of the options. The seed comes last."""
+    return sorted(member.settings, key=lambda each: (_path(each) == SEED_FIELD, _path(each)))
+
+
+def _path(setting: Override) -> str:
+    return setting.field.removeprefix("spec.")
+
+
+def _label(setting: Override) -> str:
+    """Return the last step of a field; for the field of a site, after the site: "LR", "north.LR"."""
+    steps = _path(setting).split(".")
+    if steps[0] == "sites" and len(steps) > 2:
+        return f"{steps[1]}.{steps[-1]}"
+    return steps[-1]
 
 
 def _describe_privacy_loss(jobs: Sequence[FederatedJob]) -> Iterator[str]:
