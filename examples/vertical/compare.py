@@ -12,10 +12,15 @@ from safetensors.numpy import load_file
 from sklearn.linear_model import LogisticRegression
 from sklearn.metrics import roc_auc_score
 
+LABEL = f"bank.{data.LABEL}"
+
 
 def main(run, folder):
-    bank = data.load(folder, "bank")
-    bureau = data.load(folder, "bureau")
+    if not (run / "model.safetensors").exists():
+        sys.exit(f"{run} has no model.safetensors; name the directory of a complete run")
+    # With a prefix, because both parties may have a column of the same name.
+    bank = data.load(folder, "bank").add_prefix("bank.")
+    bureau = data.load(folder, "bureau").add_prefix("bureau.")
     pooled = bank.join(bureau, how="inner")
 
     job_seconds = 0.0
@@ -31,13 +36,17 @@ def main(run, folder):
     test = pooled[data.is_test(pooled.index)]
     model = load_file(run / "model.safetensors")
     scores = {
-        "bank alone": fit_and_score(bank, test, data.features("bank")),
-        "vertical": sum(test[data.features(party)] @ model[f"{party}.weights"] for party in data.SCHEMAS),
-        "pooled": fit_and_score(pooled, test, data.features("bank") + data.features("bureau")),
+        "bank alone": fit_and_score(bank, test, features("bank")),
+        "vertical": sum(test[features(party)] @ model[f"{party}.weights"] for party in data.SCHEMAS),
+        "pooled": fit_and_score(pooled, test, features("bank") + features("bureau")),
     }
-    aucs = {name: roc_auc_score(test[data.LABEL], values) for name, values in scores.items()}
+    aucs = {name: roc_auc_score(test[LABEL], values) for name, values in scores.items()}
     print(f"AUC on {len(test)} shared test rows:", ", ".join(f"{name} {auc:.3f}" for name, auc in aucs.items()))
     return aucs
+
+
+def features(party):
+    return [f"{party}.{name}" for name in data.features(party)]
 
 
 def time_library(client_ids, server_ids):
@@ -52,7 +61,7 @@ def time_library(client_ids, server_ids):
 
 def fit_and_score(rows, test, columns):
     train = rows[~data.is_test(rows.index)]
-    return LogisticRegression().fit(train[columns], train[data.LABEL]).decision_function(test[columns])
+    return LogisticRegression().fit(train[columns], train[LABEL]).decision_function(test[columns])
 
 
 if __name__ == "__main__":

@@ -22,6 +22,7 @@ def load(folder, party):
     if empty := [name for name in values if values[name].isna().all()]:
         raise ValueError(f'{party}.csv: the column "{empty[0]}" has no values')
     standardized = (values - values.mean()) / values.std()
+    standardized.loc[:, values.nunique() == 1] = 0.0  # the deviation of a constant is only a rounding error
     rows[features(party)] = standardized.fillna(0.0)  # a missing value becomes the mean
     return rows
 

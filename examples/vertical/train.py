@@ -20,7 +20,7 @@ LEARNING_RATE = 0.1
 
 def run_bureau(cut, rows, received):
     """Send the bureau's part of each score, and learn from the gradients that come back."""
-    x = rows.to_numpy()
+    x = rows[data.features("bureau")].to_numpy()
     weights = received.params["bureau.weights"]
     test = data.is_test(rows.index)
     cut.call(x[test] @ weights)

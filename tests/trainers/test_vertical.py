@@ -125,6 +125,21 @@ def test_the_job_trains_on_the_joined_rows_and_leaks_every_training_label(exampl
         assert (done.folder / "logs" / f"{party}.log").read_text().count("600 of 800 IDs are shared") == 1
 
 
+def test_a_constant_column_is_zero(example):
+    rows = pd.read_csv(path := example.tables / "bank.csv")
+    rows.assign(age=0.3, limit=[None] + [0.7] * (len(rows) - 1)).to_csv(path, index=False)
+    assert not example.data.load(example.tables, "bank")[["age", "limit"]].to_numpy().any()
+
+
+def test_both_parties_may_have_columns_of_the_same_name(example):
+    schema = example.data.SCHEMAS["bureau"]
+    schema.write_text(schema.read_text().replace("delay_1", "age").replace("delay_2", "default"))
+    rows = pd.read_csv(path := example.tables / "bureau.csv")
+    rows.rename(columns={"delay_1": "age", "delay_2": "default"}).to_csv(path, index=False)
+    done = run_processes(example)
+    assert done.metrics["auc"] == pytest.approx(example.compare.main(done.folder, example.tables)["vertical"])
+
+
 @pytest.mark.parametrize("party", PARTIES)
 def test_unusable_ids_are_rejected(example, party):
     rows = pd.read_csv(path := example.tables / f"{party}.csv")
