@@ -25,7 +25,7 @@ from . import quantiles, site_differences, summaries
 from .peers import Message, ServerPeers
 from .profiles import Profile, with_histogram
 from .summaries import Remarks
-from .table_one import answer, layout
+from .table_one import answer, layout, markers
 
 
 def _find_problem(task: Mapping[str, Any], result: Mapping[str, Any]) -> str:
@@ -104,14 +104,17 @@ def _tabulate(
     absent: Absent,
     o: StatisticsOptions,
 ) -> Table:
-    """Return Table 1, and warn of the sites and rows that it leaves out."""
+    """Return Table 1, and warn of the sites, rows and categories that it leaves out."""
     sent = {each.sender: each.meta[answer.KEY] for each in results}
     answers = {site: sent.get(site, {}) for site in peers.clients}
-    causes = {site: absent.get(site, (summaries.TOO_FEW, "too few rows")) for site, own in answers.items() if not own}
+    too_few = f"too few rows with a value of {o.group_by.name!r}" if o.group_by else "too few rows"
+    causes = {site: absent.get(site, (summaries.TOO_FEW, too_few)) for site, own in answers.items() if not own}
     if left_out := [Missing(site, reason, message) for site, (reason, message) in causes.items()]:
         peers.warn("PartialStatistics", f"{layout.TITLE} is {coverage.without(left_out)}")
     if ungrouped := layout.describe_ungrouped(o, answers):
         peers.warn("PartialStatistics", ungrouped)
+    for lost in markers.describe_lost_categories(o, answers):
+        peers.warn("PartialStatistics", lost)
     return layout.tabulate(o, answers, features)
 
 

@@ -180,8 +180,20 @@ def test_absent_columns_rows_without_a_group_and_small_sites_are_reported():
     assert text.Overall["n"] == "698*"
     assert numbers["Overall: n"]["smoking, missing (%)"] == 400 + ungrouped.smoking[2:].isna().sum()
     messages = [each.message for each in result.warnings]
-    assert "Table 1 is without c: too few rows" in messages
+    assert "Table 1 is without c: too few rows with a value of 'arm'" in messages
     assert "Rows without a value of 'arm' are left out: 2 at b" in messages
+
+
+def test_a_category_that_a_site_has_read_as_missing_causes_a_warning():
+    file = "pain\n" + "None\nMild\n" * 10
+    sites = {
+        "a": pd.read_csv(io.StringIO(file)),
+        "b": {"pain": ["None", "Mild", None] * 10},
+        "c": {"pain": ["Mild"] * 10},
+        "d": {"pain": ["None", None, *["Mild"] * 10]},
+    }
+    [warning] = run(job(features=[{"name": "pain", "categories": ["None", "Mild"]}]), sites).warnings
+    assert warning.message.startswith("'pain' has missing values but no 'None' at a;")
 
 
 def test_no_mean_is_pooled_over_different_units_or_without_a_rare_value():
