@@ -187,7 +187,7 @@ def describe_doubts(groups: Sequence[Group]) -> Iterator[str]:
     """Yield a sentence for each reason why the means of groups may mislead."""
     repetitions = {frozenset(repetition_of(run, group.over) for run in group.runs) for group in groups}
     if len(repetitions) > 1:
-        counts = names_text([f"{group.label} has {plural(len(group.runs), 'complete run')}" for group in groups])
+        counts = names_text([f"{group.label} ({plural(len(group.runs), 'complete run')})" for group in groups])
         yield f"The means are over different seeds or folds: {counts}."
     for group in groups:
         counted = [run.label for run in group.runs]
