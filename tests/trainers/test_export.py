@@ -8,6 +8,7 @@ import os
 import re
 import shutil
 import signal
+import subprocess
 import sys
 import tracemalloc
 from collections.abc import Iterator
@@ -150,6 +151,49 @@ def test_a_completed_card_is_valid_for_hugging_face_and_reaches_a_registry(run: 
         without = pull(export(run, f"oci://{host}/m:v2", "--plain-http", "--no-card"), tmp_path / "two")[1]
     assert completed.pop("README.md") == path.read_bytes()
     assert completed == without
+
+
+def test_only_another_card_replaces_the_completed_card_of_a_tag(run: Path, tmp_path: Path) -> None:
+    card = Path(export(run, tmp_path / "model"), "README.md")
+    card.write_text(card.read_text() + "For research only.")
+    other = copied(run, tmp_path)
+    (other / "job.yaml").write_text((run / "job.yaml").read_text() + "# changed\n")
+    with registry(tmp_path / "registry") as host:
+        target = (f"oci://{host}/m:v1", "--plain-http")
+        assert export(other, *target) != export(run, *target)  # a generated card is replaced
+        completed = export(run, *target, "--card", card)
+        assert export(run, *target) == completed
+        assert "card for another model or lineage" in export(other, *target, code=2)
+        assert "which --no-card would drop" in export(run, *target, "--no-card", code=2)
+        assert pull(f"{host}/m:v1", tmp_path / "kept")[1]["README.md"] == card.read_bytes()
+        card.write_text(card.read_text() + " Not for children.")
+        export(run, *target, "--card", card)
+        assert pull(f"{host}/m:v1", tmp_path / "replaced")[1]["README.md"] == card.read_bytes()
+
+
+def test_a_card_that_another_tool_has_pushed_is_kept(run: Path, tmp_path: Path) -> None:
+    with registry(tmp_path / "registry") as host:
+        manifest = pull(export(run, f"oci://{host}/m:v1", "--plain-http"), tmp_path / "edited")[0]
+        text = b"For research only."
+        digest = hashlib.sha256(text).hexdigest()
+        manifest["layers"][-1] |= {"digest": f"sha256:{digest}", "size": len(text)}  # with the former annotations
+        manifest["annotations"]["notes"] = "long " * 20_000
+        (tmp_path / "edited" / digest).write_bytes(text)
+        (tmp_path / "edited" / "manifest.json").write_text(json.dumps(manifest))
+        options = ["--insecure-policy", "--quiet", "--dest-tls-verify=false"]
+        subprocess.run(["skopeo", "copy", *options, f"dir:{tmp_path}/edited", f"docker://{host}/m:v1"], check=True)
+        export(run, f"oci://{host}/m:v1", "--plain-http")
+        assert pull(f"{host}/m:v1", tmp_path / "pulled")[1]["README.md"] == text
+
+
+@pytest.mark.parametrize(("status", "error"), [(403, "403 Forbidden"), (200, "no readable manifest")])
+def test_a_tag_that_cannot_be_read_does_not_move(run: Path, tmp_path: Path, status: int, error: str) -> None:
+    def decide(request: Request) -> Action:
+        return (status, {}) if request.method == "GET" else None
+
+    with registry(tmp_path / "registry") as host, proxy(host, decide) as front:
+        assert error in export(run, f"oci://{front}/m:v1", "--plain-http", code=3)
+    assert "/manifests/" not in (tmp_path / "registry" / "docker-registry.log").read_text()
 
 
 def test_an_adapter_comes_with_the_files_of_peft(run: Path, tmp_path: Path) -> None:
@@ -316,7 +360,7 @@ def test_a_login_does_not_follow_a_token_service(run: Path, tmp_path: Path, tls:
 def test_an_export_outlasts_failures(run: Path, tmp_path: Path, tls: dict[str, str], pauses: list[float]) -> None:
     of_first: list[Action] = ["lose", (429, {"Retry-After": "7"})]
     of_model: list[Action] = [(503, {"Retry-After": "30"}), "cut", (502, {"Retry-After": "soon"}), "lose"]
-    of_manifest: list[Action] = [(500, {}), "lose"]
+    of_manifest: list[Action] = [(500, {}), None, (500, {}), "lose"]  # read, then written
 
     def decide(request: Request) -> Action:
         waiting = of_model if is_model(request) else of_manifest if "/manifests/" in request.path else of_first
@@ -327,7 +371,7 @@ def test_an_export_outlasts_failures(run: Path, tmp_path: Path, tls: dict[str, s
         export(run, f"oci://{front}/m:v1")
         files = pull(f"{host}/m:v1", tmp_path / "pulled")[1]
     assert files["model.safetensors"] == (run / "model.safetensors").read_bytes()
-    assert pauses == [1, 7, 30, 2, 4, 8, 1, 2]
+    assert pauses == [1, 7, 30, 2, 4, 8, 1, 1, 2]
     assert (tmp_path / "registry" / "docker-registry.log").read_text().count('"POST /v2/') == 7  # none after "lose"
 
 

@@ -145,7 +145,7 @@ def _upload_to(target: Target, *, plain_http: bool, keep_card: bool) -> Upload:
     """Load the target's library and settings, so that a missing one shows before a long download."""
     try:
         if isinstance(target, OciTarget):
-            return _to_oci(target, "http" if plain_http else "https")
+            return _to_oci(target, "http" if plain_http else "https", keep_card=keep_card)
         if plain_http:
             refuse("--plain-http: only for oci:// targets; for MLflow, MLFLOW_TRACKING_URI sets the scheme")
         if isinstance(target, DirectoryTarget):
@@ -166,7 +166,7 @@ def _to_directory(target: DirectoryTarget, *, keep_card: bool) -> Upload:
     return upload
 
 
-def _to_oci(target: OciTarget, scheme: str) -> Upload:
+def _to_oci(target: OciTarget, scheme: str, *, keep_card: bool) -> Upload:
     from ..export import oci, oci_client, oci_login, source
 
     repository = oci_client.Repository(target, scheme, oci_login.find_login(target.login_names), say_error)
@@ -174,7 +174,7 @@ def _to_oci(target: OciTarget, scheme: str) -> Upload:
     def upload(model: Path, lineage: Lineage, card: bytes | None) -> str:
         size = lineage.model.size_bytes
         with bar("uploading", size) as tell:
-            reference = oci.push(repository, source.Blocks(model, tell), lineage, card)
+            reference = oci.push(repository, source.Blocks(model, tell), lineage, card, keep_card=keep_card)
             tell(size, size)  # also if the registry had the model
         return reference
 

@@ -33,7 +33,7 @@ from .target import OciTarget
 T = TypeVar("T")
 
 _TIMEOUT_SECONDS = (60, 900)  # to connect or send a block; for a reply, before which a registry may copy the blob
-_REPLY_BYTES = 1 << 16
+_REPLY_BYTES = 4 << 20  # the largest manifest that registries are expected to take
 _SHOWN_CHARACTERS = 300
 _SIZE_LIMIT = (
     "the model is one layer, and registries and their proxies limit its size and upload time "
@@ -44,7 +44,7 @@ _LARGE_BYTES = 100_000_000  # from here, such limits are common
 
 @dataclass(frozen=True)
 class Reply:
-    """A reply. url: where it came from. document: its body if that is a JSON object of at most 64 KiB, else empty."""
+    """A reply. url: where it came from. document: its body if that is a JSON object of at most 4 MiB, else empty."""
 
     url: str
     status: int
@@ -91,14 +91,14 @@ class _Session(requests.Session):
 
 
 class Repository:
-    """A repository to push to. scheme: "https" or "http". tell: reports a retry. Requests raise ExportError."""
+    """A repository to push to. scheme: "https" or "http". tell: informs the user. Requests raise ExportError."""
 
     def __init__(self, target: OciTarget, scheme: str, login: Login | None, tell: Callable[[str], None]) -> None:
         self.target = target
         self.url = f"{scheme}://{target.address}/v2/{target.repository}/"
         self._schemes = ("https", scheme)
         self._login = login
-        self._tell = tell
+        self.tell = tell
         self._authorization = ""
         self._has_replied = False
 
@@ -116,12 +116,23 @@ class Repository:
                 if attempt == EXPORT_ATTEMPTS.value:
                     advice = _SIZE_LIMIT if size_bytes >= _LARGE_BYTES else "export again later"
                     raise ExportError(f"{e}; gave up after {attempt} attempts; {advice}") from e
-                self._tell(f"{e}; retrying in {seconds:.0f} s")
+                self.tell(f"{e}; retrying in {seconds:.0f} s")
                 time.sleep(seconds)
 
     def has(self, path: str) -> bool:
         """Return whether the repository has something at `path`."""
         return self._request("HEAD", path).status == 200
+
+    def read_manifest(self, tag: str, media_types: Iterable[str]) -> Mapping[str, Any]:
+        """Return the manifest that a tag names; an empty one if the tag does not exist."""
+        reply = self._request("GET", f"manifests/{tag}", headers={"Accept": ", ".join(media_types)})
+        if reply.status == 404:
+            return {}
+        if reply.status != 200:
+            raise ExportError(self._refusal(reply))
+        if not reply.document:
+            raise ExportError(f"{self.target.host} sent no readable manifest for the tag {tag}; export to another tag")
+        return reply.document
 
     def write(self, method: str, path: str, body: bytes | Iterable[bytes] = b"", media_type: str = "") -> Reply:
         """Send a request that must succeed. path: below the repository, or an address that the registry named.
