@@ -12,7 +12,7 @@ from dataclasses import dataclass
 import yaml
 
 from ..api import JobSpec
-from ..telemetry.coverage import describe_interval
+from ..telemetry.coverage import describe_interval, metric_sites
 from ..telemetry.records import AucInterval, PrivacyStatus, RoundRecord, Status
 from ..text.formatting import metric_text, plural
 from ..text.sanitize import one_line
@@ -23,6 +23,15 @@ CARD_FILE = "README.md"
 # Characters that begin inline markup, HTML, a formula, an emoji or an automatic link.
 _MARKUP = re.compile(r"[\\`*_\[\]<>|~&#${}@]|:(?=//|[\w+-]+:)|(?<=www)\.", re.IGNORECASE)
 _UNITS = {"Record": "Record (one training record)", "Site": "Site (all data of one site)"}
+# The job's warnings that weaken a protection which the card states. Their own texts name sites and their sizes.
+_CAVEATS = {
+    "ParticipantsChanged": "The sites or their weights differed between rounds, so comparing the rounds may reveal a "
+    "single site's update despite secure aggregation.",
+    "CoarseUpdates": "Updates had 16 bits or fewer and unequal weights, so the server may have been able to recover "
+    "them despite secure aggregation.",
+    "DeltaTooLarge": "δ is at least 1 / the number of records at a site, so the guarantee permits disclosing a whole "
+    "record.",
+}
 _TO_FILL_IN = {
     "Intended use": "the task, the intended users, and uses that are out of scope",
     "Training data": "the population, the inclusion criteria, the period and the preprocessing",
@@ -129,21 +138,39 @@ def _describe_evaluation(run: Run) -> Iterator[str]:
         yield "The job recorded no evaluation of this model."
         return
     yield "These results combine what the sites reported for this model. The job's script chose the evaluation data."
-    yield _render_table(("Metric", "Value"), [(name, metric_text(value)) for name, value in metrics.items()])
-    if interval := _find_interval(run):
+    record = _find_evaluation(run)
+    coverage = _describe_coverage(run, record) if record else {}
+    rows = [(name, metric_text(value), coverage.get(name, "not recorded")) for name, value in metrics.items()]
+    yield _render_table(("Metric", "Value", "Sites"), rows)
+    if record and (interval := _find_interval(run, record)):
         yield _escape(describe_interval(interval))
     if run.is_best:
         yield "This score also selected the model, so it may overestimate the performance on new data."
 
 
-def _find_interval(run: Run) -> AucInterval | None:
-    """Return the confidence interval of the lineage's AUC. A round scores the model with which it begins."""
+def _find_evaluation(run: Run) -> RoundRecord | None:
+    """Return the record that has the lineage's metrics. A round scores the model with which it begins."""
+    if not run.is_best:
+        return run.history[-1]
+    return next((record for record in reversed(run.history) if record.round == run.lineage.rounds), None)
+
+
+def _describe_coverage(run: Run, record: RoundRecord) -> dict[str, str]:
+    """Return how many sites are behind each metric. Their names could attribute a value to a single site."""
+    counts = {name: len(sites) for name, sites in metric_sites(record).items()}
+    best = run.status.best
+    if run.is_best and best and best.metric not in record.details.metrics:
+        counts = {best.metric: best.sites}  # without those that scored another model, as in cyclic training
+    job_sites = record.job_sites or len(run.spec.sites)
+    return {name: f"{count} of {job_sites}" for name, count in counts.items()}
+
+
+def _find_interval(run: Run, record: RoundRecord) -> AucInterval | None:
+    """Return the confidence interval of the lineage's AUC, if that is the record's pooled one."""
     auc = run.lineage.metrics.get("auc")
-    for record in run.history:
-        is_its_source = record.round == run.lineage.rounds and record.details.metrics.get("auc") == auc
-        if is_its_source and auc is not None and record.details.curves:
-            return record.details.curves.auc_interval
-    return None
+    if auc is None or record.details.metrics.get("auc") != auc or record.details.curves is None:
+        return None
+    return record.details.curves.auc_interval
 
 
 def _describe_protections(run: Run) -> Iterator[str]:
@@ -159,8 +186,8 @@ def _describe_protections(run: Run) -> Iterator[str]:
     yield _render_list(facts)
     if privacy.unit and run.lineage.initial_model:
         yield "ε does not cover what the initial model had already learned from the same data."
-    if any(warning.reason == "DeltaTooLarge" for warning in run.status.warnings):
-        yield "δ is at least 1 / the number of records at a site, so the guarantee permits disclosing a whole record."
+    warned = {warning.reason for warning in run.status.warnings}
+    yield from (caveat for reason, caveat in _CAVEATS.items() if reason in warned)
     if not privacy.unit:
         yield "Without differential privacy, the model may reveal information about its training data."
 

@@ -18,7 +18,7 @@ import fedjob
 from fedjob.cli.commands import app
 from fedjob.export.card import render_card
 from fedjob.export.source import read_run
-from fedjob.telemetry.records import PrivacyStatus, SiteEpsilon
+from fedjob.telemetry.records import Missing, PrivacyStatus, RoundRecord, SiteEpsilon, SiteRound
 from harness.releases import FOLDER, LATEST, RELEASES, RUN
 
 FINISHED = FOLDER / LATEST / "finished" / RUN
@@ -126,6 +126,24 @@ def test_secure_aggregation_is_claimed_only_as_recorded(status: dict, expected: 
     assert f"**Secure aggregation:** {expected}" in card_of(folder)
 
 
+@pytest.mark.parametrize("reason", ["ParticipantsChanged", "CoarseUpdates"])
+def test_a_weakness_of_secure_aggregation_is_stated(reason: str, tmp_path: Path) -> None:
+    masked = {"privacy": {"colludingSites": 1}, "privacyChanges": []}
+    assert "despite" not in card_of(copy_run(tmp_path / "sound", **masked))
+    card = card_of(copy_run(tmp_path, **masked, warnings=[{"reason": reason, "message": "without hospital-b"}]))
+    assert "despite secure aggregation" in card
+    assert "hospital-b" not in card
+
+
+def test_a_metric_states_how_many_sites_it_covers() -> None:
+    run = read_run(FINISHED, lambda *_: None)
+    metrics = {"loss": 0.5, "dice": 0.25}
+    sites = {"a": SiteRound(metrics=metrics), "b": SiteRound(metrics={"loss": 0.5, "dice": float("nan")})}
+    record = RoundRecord(4, "Evaluate", sites=sites, missing=(Missing("c", "Timeout"),), metrics=metrics, job_sites=3)
+    card = render_card(replace(run, history=[record], lineage=replace(run.lineage, metrics=metrics)))
+    assert "| loss | 0.5000 | 2 of 3 |\n| dice | 0.2500 | 1 of 3 |" in card
+
+
 def test_only_the_largest_epsilon_is_stated() -> None:
     run = read_run(FINISHED, lambda *_: None)
     privacy = PrivacyStatus("Record", 3.0, 1e-6, {"a": SiteEpsilon(1.234), "b": SiteEpsilon(2.718)})
@@ -164,6 +182,6 @@ def test_each_model_has_its_own_evaluation(tmp_path: Path, monkeypatch: pytest.M
         assert model["w"][0] == pytest.approx(rounds, abs=1e-3)
         card = Path(f"after-{rounds}", "README.md").read_text()
         interval = history[rounds].details.curves.auc_interval
-        assert f"| auc | {history[rounds].metrics['auc']:.4f} |" in card
+        assert f"| auc | {history[rounds].metrics['auc']:.4f} | 3 of 3 |" in card
         assert f"{interval.low:.4f} to {interval.high:.4f}" in card
         assert "**Secure aggregation:** in every round" in card
