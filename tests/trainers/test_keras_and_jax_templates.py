@@ -11,6 +11,8 @@ import pytest
 
 import fedjob
 from fedjob.cli.new.create import create
+from fedjob.tensors import model_buffers
+from fedjob.tensors.tree import in_memory
 from harness.templates import assert_learned, run, train_with_seed
 
 pytestmark = [pytest.mark.timeout(1800), pytest.mark.parametrize("template", ["keras", "jax"])]
@@ -26,6 +28,37 @@ MOMENTUM = {"SGD(LR)": "SGD(LR, momentum=0.5)", "sgd(LR)": "sgd(LR, momentum=0.5
 
 def test_it_learns(template, tmp_path):
     assert_learned(run(template, tmp_path, "--sites", "1", "--set", "workflow.rounds=2"), sites=1)
+
+
+def test_the_statistics_of_any_batch_normalization_are_buffers(template, tmp_path, monkeypatch):
+    script = import_template(template, tmp_path, monkeypatch)
+    if template == "keras":
+        keras, layers = script.keras, script.keras.layers
+        norms = [layers.BatchNormalization(scale=False), layers.BatchNormalization(), layers.LayerNormalization()]
+        model = keras.Sequential([keras.Input((4,)), *norms])
+    else:
+        nnx, rngs = script.nnx, script.nnx.Rngs(0)
+        model = nnx.Sequential(nnx.BatchNorm(4, use_scale=False, rngs=rngs), nnx.BatchNorm(4, rngs=rngs))
+    layout = model_buffers.marked(in_memory(script.get_weights(model))).layout
+    assert len(model_buffers.floats(layout)) == 4
+    assert len(model_buffers.variances(layout)) == 2
+
+
+def test_a_round_does_not_depend_on_earlier_dropout(template, tmp_path, monkeypatch):
+    script = import_template(template, tmp_path, monkeypatch)
+    x = np.random.default_rng(0).normal(size=(8, len(script.data.FEATURES))).astype(np.float32)
+    outputs = []
+    if template == "keras":
+        model = script.new_model()
+        for _ in range(2):
+            script.start_round(model, [each.numpy() for each in model.optimizer.variables], 1)
+            outputs.append(model(x, training=True))
+    else:
+        model = script.Classifier(script.nnx.Rngs(0))  # without a stream for dropout, as in Flax's tutorials
+        monkeypatch.setattr(script, "train_step", lambda model, *_: outputs.append(model(x)) or 0)
+        for _ in range(2):
+            script.train(model, x, np.zeros(8, int), 1)
+    np.testing.assert_array_equal(*outputs)
 
 
 @pytest.mark.nightly
@@ -79,6 +112,12 @@ def test_a_server_optimizer_leaves_the_batch_statistics_alone(template, tmp_path
     assert len(same) < len(averaged)
 
 
+def import_template(template, tmp_path, monkeypatch):
+    create(str(tmp_path / "mine"), template)
+    import_file(tmp_path / "mine" / "data.py", monkeypatch)
+    return import_file(tmp_path / "mine" / "train.py", monkeypatch)
+
+
 def import_file(path, monkeypatch):
     spec = importlib.util.spec_from_file_location(path.stem, path)
     module = importlib.util.module_from_spec(spec)
@@ -108,7 +147,7 @@ class KerasReference:
     def load(self, folder):
         """Return the weights of a run's final model."""
         model = self.script.new_model()
-        fedjob.load(model.weights, folder)
+        fedjob.load(self.script.get_weights(model), folder)
         return model.get_weights()
 
 
@@ -135,7 +174,7 @@ class FlaxReference:
         model = self._new_model()
         weights = self.script.get_weights(model)
         fedjob.load(weights, folder)
-        self.nnx.update(model, weights)
+        self.nnx.update(model, weights["params"], weights["batch_stats"])
         return self._read(model)
 
     def _new_model(self):

@@ -29,7 +29,8 @@ class Classifier(nnx.Module):
 
 def get_weights(model):
     """Return the parameters and batch statistics as nested dicts. Random number generators stay at the site."""
-    return nnx.to_pure_dict(nnx.state(model, nnx.Not(nnx.RngState)))
+    batch_stats, params = nnx.state(model, nnx.BatchStat, nnx.Not(nnx.RngState))
+    return {"params": nnx.to_pure_dict(params), "batch_stats": nnx.to_pure_dict(batch_stats)}
 
 
 def mean_loss(logits, y):
@@ -46,7 +47,7 @@ def train_step(model, optimizer, x, y):
 def train(model, x, y, seed):
     """Train for one round with a new optimizer state, and return the mean loss."""
     model.train()
-    nnx.reseed(model, dropout=seed)
+    nnx.reseed(model, dropout=seed, default=seed)  # with nnx.Rngs(0), dropout uses the default stream
     rng = np.random.default_rng(seed)
     optimizer = nnx.Optimizer(model, OPTIMIZER, wrt=nnx.Param)
     total = 0.0
@@ -70,7 +71,8 @@ def main():
     while fedjob.is_running():
         weights = get_weights(model)
         received = fedjob.receive(into=weights)
-        nnx.update(model, weights)  # JAX arrays are immutable, so receive() has replaced them only in the dicts
+        # JAX arrays are immutable, so receive() has replaced them only in the dicts.
+        nnx.update(model, weights["params"], weights["batch_stats"])
         metrics = evaluate(model, x_test, y_test)  # of the global model, before local training
         if fedjob.is_evaluate():  # the final model
             fedjob.send(fedjob.FLModel(metrics=metrics, meta={"num_examples": len(y_test)}))

@@ -31,6 +31,15 @@ def new_model():
     return model
 
 
+def get_weights(model):
+    """Return all variables by position. Batch statistics keep their names, by which fedjob recognizes them."""
+    weights = {}
+    for position, variable in enumerate(model.weights):
+        name = variable.name if variable.name.startswith("moving_") else "weight"
+        weights[f"{position}.{name}"] = variable
+    return weights
+
+
 def start_round(model, optimizer_state, seed):
     """Reset the state that is not part of the global model, so that a restarted script sends the same update."""
     model.optimizer.set_weights(optimizer_state)
@@ -45,10 +54,11 @@ def main():
     keras.utils.set_random_seed(fedjob.get_seed() % 2**32)  # workflow.seed of the job
     model = new_model()
     optimizer_state = [each.numpy().copy() for each in model.optimizer.variables]
-    fedjob.init(model.weights)  # with the statistics of batch normalization, unlike trainable_weights
+    weights = get_weights(model)
+    fedjob.init(weights)  # join the job, and offer the initial model
 
     while fedjob.is_running():
-        received = fedjob.receive(into=model.weights)
+        received = fedjob.receive(into=weights)
         metrics = model.evaluate(x_test, y_test, batch_size=256, verbose=0, return_dict=True)  # of the global model
         if fedjob.is_evaluate():  # the final model
             fedjob.send(fedjob.FLModel(metrics=metrics, meta={"num_examples": len(y_test)}))
@@ -58,7 +68,7 @@ def main():
         start_round(model, optimizer_state, seed)
         history = model.fit(x, y, batch_size=32, epochs=EPOCHS, verbose=0).history
         fedjob.log("train_loss", history["loss"][-1], step=received.current_round)
-        fedjob.send(fedjob.FLModel(params=model.weights, metrics=metrics, meta={"num_examples": len(y)}))
+        fedjob.send(fedjob.FLModel(params=weights, metrics=metrics, meta={"num_examples": len(y)}))
 
 
 if __name__ == "__main__":
