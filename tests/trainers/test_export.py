@@ -153,7 +153,7 @@ def test_a_completed_card_is_valid_for_hugging_face_and_reaches_a_registry(run: 
     assert completed == without
 
 
-def test_only_another_card_replaces_the_completed_card_of_a_tag(run: Path, tmp_path: Path) -> None:
+def test_a_tag_keeps_the_completed_card_of_its_model(run: Path, tmp_path: Path) -> None:
     card = Path(export(run, tmp_path / "model"), "README.md")
     card.write_text(card.read_text() + "For research only.")
     other = copied(run, tmp_path)
@@ -163,12 +163,13 @@ def test_only_another_card_replaces_the_completed_card_of_a_tag(run: Path, tmp_p
         assert export(other, *target) != export(run, *target)  # a generated card is replaced
         completed = export(run, *target, "--card", card)
         assert export(run, *target) == completed
-        assert "card for another model or lineage" in export(other, *target, code=2)
-        assert "which --no-card would drop" in export(run, *target, "--no-card", code=2)
         assert pull(f"{host}/m:v1", tmp_path / "kept")[1]["README.md"] == card.read_bytes()
         card.write_text(card.read_text() + " Not for children.")
         export(run, *target, "--card", card)
         assert pull(f"{host}/m:v1", tmp_path / "replaced")[1]["README.md"] == card.read_bytes()
+        said = CliRunner().invoke(app, ["export", str(other), *target]).stderr
+        assert f"{host}/m@sha256:{hashlib.sha256(card.read_bytes()).hexdigest()}" in said
+        assert b"For research only." not in pull(f"{host}/m:v1", tmp_path / "moved")[1]["README.md"]
 
 
 def test_a_card_that_another_tool_has_pushed_is_kept(run: Path, tmp_path: Path) -> None:
@@ -186,14 +187,13 @@ def test_a_card_that_another_tool_has_pushed_is_kept(run: Path, tmp_path: Path) 
         assert pull(f"{host}/m:v1", tmp_path / "pulled")[1]["README.md"] == text
 
 
-@pytest.mark.parametrize(("status", "error"), [(403, "403 Forbidden"), (200, "no readable manifest")])
-def test_a_tag_that_cannot_be_read_does_not_move(run: Path, tmp_path: Path, status: int, error: str) -> None:
+def test_a_login_that_may_only_push_can_export(run: Path, tmp_path: Path) -> None:
     def decide(request: Request) -> Action:
-        return (status, {}) if request.method == "GET" else None
+        return (403, {}) if request.method == "GET" else None
 
     with registry(tmp_path / "registry") as host, proxy(host, decide) as front:
-        assert error in export(run, f"oci://{front}/m:v1", "--plain-http", code=3)
-    assert "/manifests/" not in (tmp_path / "registry" / "docker-registry.log").read_text()
+        export(run, f"oci://{front}/m:v1", "--plain-http")
+        assert "README.md" in pull(f"{host}/m:v1", tmp_path / "pulled")[1]
 
 
 def test_an_adapter_comes_with_the_files_of_peft(run: Path, tmp_path: Path) -> None:

@@ -8,8 +8,9 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from ..errors import ConfigError, ExportError
+from ..errors import ExportError
 from ..telemetry.records import LINEAGE_FILE
+from ..text.sanitize import one_line
 from .card import CARD_FILE
 from .lineage import Lineage
 from .oci_client import Repository
@@ -27,6 +28,7 @@ _MANIFEST_TYPES = (
 _TITLE = "org.opencontainers.image.title"  # the name that `oras pull` gives a layer's file
 _GENERATED = "dev.fedjob.card.generated"  # the card's digest, which an edited card no longer has
 _EMPTY = b"{}"
+_DIGEST_CHARACTERS = 135  # of SHA-512 with its prefix
 
 Layer = dict[str, Any]
 
@@ -34,10 +36,10 @@ Layer = dict[str, Any]
 def push(
     repository: Repository, model: Blocks, lineage: Lineage, card: bytes | None = None, *, keep_card: bool = True
 ) -> str:
-    """Push a model with its lineage and card, and return its reference by digest. Raises ExportError, ConfigError.
+    """Push a model with its lineage and card, and return its reference by digest. Raises ExportError.
 
     The tag moves last. The manifest has no time, so that a run always gives the same digest.
-    keep_card: `card` is not a person's, and so must not replace a completed card that the tag has.
+    keep_card: `card` is not a person's, and so gives way to a completed card of this model at the tag.
     """
     config = _blob(repository, _EMPTY, _digest(_EMPTY))
     layers = _upload_model(repository, model, lineage)
@@ -75,22 +77,22 @@ def _upload_model(repository: Repository, model: Blocks, lineage: Lineage) -> li
 
 
 def _find_card_to_keep(repository: Repository, layers: list[Layer], *, wants_card: bool) -> Layer | None:
-    """Return the tag's completed card, if any. Raises ConfigError if an artifact with these layers cannot keep it."""
+    """Return the tag's completed card, if it describes these layers; else say where that card remains."""
     target = repository.target
     manifest = repository.retrying(lambda: repository.read_manifest(target.tag, _MANIFEST_TYPES))
     present = _layers_by_title(manifest)
     card = present.get(CARD_FILE)
     if card is None or card["annotations"].get(_GENERATED) == card["digest"]:
         return None
-    problem = f"the tag {target.tag} has a completed model card"
-    if not wants_card:
-        raise ConfigError(f"{problem}, which --no-card would drop, so it was not moved; export to another tag")
-    if not {layer["digest"] for layer in layers} <= {layer["digest"] for layer in present.values()}:
-        raise ConfigError(
-            f"{problem} for another model or lineage, so it was not moved; export to another tag, or replace the "
-            "card with --card"
-        )
-    return card
+    is_same_model = {layer["digest"] for layer in layers} <= {layer["digest"] for layer in present.values()}
+    if wants_card and is_same_model:
+        return card
+    blob = f"{target.host}/{target.repository}@{one_line(card['digest'], _DIGEST_CHARACTERS)}"
+    repository.tell(
+        f"the tag {target.tag} moves to an artifact without its completed model card; to save that card: "
+        f"oras blob fetch --output {CARD_FILE} {blob}"
+    )
+    return None
 
 
 def _layers_by_title(manifest: Mapping[str, Any]) -> dict[str, Layer]:
