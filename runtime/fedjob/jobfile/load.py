@@ -95,9 +95,9 @@ def to_yaml(job: FederatedJob) -> str:
     return dumped(job.model_dump(mode="json", by_alias=True, exclude_none=True))
 
 
-def dumped(document: Mapping[str, object]) -> str:
+def dumped(document: Mapping[str, object], *, allow_unicode: bool = True) -> str:
     """Return a document as YAML that fedjob and kubectl read back without changing any text."""
-    return yaml.dump(document, Dumper=_Dumper, sort_keys=False, allow_unicode=True, width=120)
+    return yaml.dump(document, Dumper=_Dumper, sort_keys=False, allow_unicode=allow_unicode, width=120)
 
 
 def _read(source: str) -> bytes:
@@ -158,9 +158,15 @@ def _represent_text(dumper: yaml.SafeDumper, text: str) -> yaml.Node:
         style = '"'  # otherwise PyYAML folds a next-line character (U+0085) into a space
     elif "\n" in text:
         style = "|"
-    elif AMBIGUOUS.fullmatch(text):
-        style = "'"  # such as 0o17, which YAML versions read differently
+    elif _is_ambiguous(text):
+        style = "'"
     return dumper.represent_scalar("tag:yaml.org,2002:str", text, style=style)
+
+
+def _is_ambiguous(text: str) -> bool:
+    """Return whether kubectl reads a boolean or a number where PyYAML sees text: y, n, 0o17, 1_0e3."""
+    digits = text.replace("_", "").lower()
+    return text in ("y", "Y", "n", "N") or bool(AMBIGUOUS.fullmatch(digits) or FLOAT.fullmatch(digits))
 
 
 _Dumper.add_representer(str, _represent_text)

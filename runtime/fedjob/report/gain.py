@@ -124,7 +124,8 @@ def _match_scores(pair: Pair) -> Iterator[tuple[str, str, Scores]]:
             continue
         behind = [run.outcome.metric_sites.get(metric) for run in pair]
         has_same_sites = behind[0] == behind[1]
-        if site != ALL_SITES or has_same_sites or not is_usable(value + alone[metric, site]):
+        has_diverged_run = not (is_usable(value) and is_usable(alone[metric, site]))
+        if site != ALL_SITES or has_same_sites or has_diverged_run:
             yield metric, site, (value, alone[metric, site])
 
 

@@ -5,9 +5,8 @@ from __future__ import annotations
 import json
 from typing import Any
 
-import yaml
-
 from ...api.v1alpha1.names import Kind
+from ...jobfile.load import dumped
 from ...text.sanitize import lines
 from ..terminal import emit, say
 from .client import Connection
@@ -53,5 +52,5 @@ def _legible(item: Any) -> Any:
 
 def _yaml(found: Any) -> str:
     """Return readable YAML; if it holds invisible characters, escape everything that is not ASCII."""
-    text: str = yaml.safe_dump(found, sort_keys=False, allow_unicode=True)
-    return text if text == lines(text) else str(yaml.safe_dump(found, sort_keys=False))
+    text = dumped(found)
+    return text if text == lines(text) else dumped(found, allow_unicode=False)

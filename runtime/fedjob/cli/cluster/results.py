@@ -8,10 +8,9 @@ import tempfile
 from pathlib import Path
 from uuid import UUID
 
-import yaml
-
 from ...api.v1alpha1.names import FEDERATED_JOB
 from ...errors import StateError
+from ...jobfile.load import dumped
 from ...report.page import build
 from ...telemetry import stored_report
 from ...telemetry.records import (
@@ -267,4 +266,4 @@ def write_job_text(job: Raw) -> str:
         "metadata": metadata,
         "spec": job["spec"],
     }
-    return yaml.safe_dump(document, sort_keys=False, allow_unicode=True, width=120)
+    return dumped(document)

@@ -17,8 +17,7 @@ from functools import cached_property, partial
 from pathlib import Path
 from tempfile import NamedTemporaryFile
 
-import yaml
-
+from fedjob.jobfile.load import dumped
 from fedjob_operator.names import VOLUME_CLAIM
 
 from ..control_plane import ADMIN, API_SERVER, USERS, ControlPlane
@@ -74,7 +73,7 @@ class Cluster:
     def apply(self, *objects: Raw) -> None:
         """Run `kubectl apply` on objects. Raises CalledProcessError with the message in stderr."""
         with NamedTemporaryFile("w", dir=self.layout.folder, suffix=".yaml") as file:
-            yaml.safe_dump_all(objects, file)
+            file.write("---\n".join(dumped(each) for each in objects))
             file.flush()
             self.plane.kubectl("apply", "--server-side", "--filename", file.name)
 

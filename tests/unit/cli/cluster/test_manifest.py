@@ -166,6 +166,13 @@ def test_environment_variables_stay_strings_in_the_manifest(folder: Path, value:
     assert loads(written).spec.trainer.env[0].value == value
 
 
+@pytest.mark.parametrize("value", ["y", "Y", "n", "N", "1_0e3", "0O17"])
+def test_text_that_only_kubectl_reads_as_a_boolean_or_number_is_quoted(folder: Path, value: str) -> None:
+    job = JOB.replace("{command:", f"{{env: [{{name: V, value: {json.dumps(value)}}}], command:")
+    (folder / "job.yaml").write_text(job)
+    assert f"value: '{value}'" in one_file(parsed(folder / "job.yaml", ()), None)
+
+
 def test_a_script_left_behind_because_of_an_image_is_named(folder: Path) -> None:
     assert left_behind(parsed(folder / "job.yaml", ())) == ""
     (folder / "job.yaml").write_text(JOB.replace("{command:", "{image: digits, command:"))
