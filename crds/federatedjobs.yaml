@@ -1231,6 +1231,13 @@ spec:
                               minimum: 0.0001
                               maximum: 1000000000
                         x-kubernetes-list-type: atomic
+                      losslessDeltas:
+                        description: 'Auto: on a high-latency link, compress each model against the one that the other end already has, as long
+                          as that saves time. No bit of any result changes. Never: send all bytes. Default: Auto.'
+                        type: string
+                        enum:
+                        - Auto
+                        - Never
                       maxBytes:
                         description: 'Maximum size of the model on the wire, and of one result with its parameters and optimizer state. Larger
                           ones are rejected before the transfer. Allowed: a number of bytes, such as 500M or 4Gi.'
@@ -2797,11 +2804,12 @@ spec:
             == [oldSelf.spec.?model.?initial.?object] && [self.spec.?model.?exchange.?params.orValue('Full')] == [oldSelf.spec.?model.?exchange.?params.orValue('Full')]
             && [self.spec.?model.?exchange.?include.orValue([])] == [oldSelf.spec.?model.?exchange.?include.orValue([])] && [self.spec.?model.?exchange.?buffers]
             == [oldSelf.spec.?model.?exchange.?buffers] && [self.spec.?model.?exchange.?dtype.orValue('Keep')] == [oldSelf.spec.?model.?exchange.?dtype.orValue('Keep')]
-            && [self.spec.?model.?exchange.?filters.orValue([])] == [oldSelf.spec.?model.?exchange.?filters.orValue([])] && [self.spec.?model.?exchange.?maxBytes.orValue('256Gi')]
-            == [oldSelf.spec.?model.?exchange.?maxBytes.orValue('256Gi')] && [self.spec.?model.?best.?metric] == [oldSelf.spec.?model.?best.?metric]
-            && [self.spec.?model.?best.?goal] == [oldSelf.spec.?model.?best.?goal] && [self.spec.?model.?deliver] == [oldSelf.spec.?model.?deliver]
-            && [self.spec.?model.?masterWeights.orValue(true)] == [oldSelf.spec.?model.?masterWeights.orValue(true)] && [self.spec.?server.?storage.?storageClassName]
-            == [oldSelf.spec.?server.?storage.?storageClassName] && [self.spec.?server.?aggregators.orValue(0)] == [oldSelf.spec.?server.?aggregators.orValue(0)]
+            && [self.spec.?model.?exchange.?filters.orValue([])] == [oldSelf.spec.?model.?exchange.?filters.orValue([])] && [self.spec.?model.?exchange.?losslessDeltas]
+            == [oldSelf.spec.?model.?exchange.?losslessDeltas] && [self.spec.?model.?exchange.?maxBytes.orValue('256Gi')] == [oldSelf.spec.?model.?exchange.?maxBytes.orValue('256Gi')]
+            && [self.spec.?model.?best.?metric] == [oldSelf.spec.?model.?best.?metric] && [self.spec.?model.?best.?goal] == [oldSelf.spec.?model.?best.?goal]
+            && [self.spec.?model.?deliver] == [oldSelf.spec.?model.?deliver] && [self.spec.?model.?masterWeights.orValue(true)] == [oldSelf.spec.?model.?masterWeights.orValue(true)]
+            && [self.spec.?server.?storage.?storageClassName] == [oldSelf.spec.?server.?storage.?storageClassName] && [self.spec.?server.?aggregators.orValue(0)]
+            == [oldSelf.spec.?server.?aggregators.orValue(0)]
           message: 'spec: workflow.type, model, server.aggregators and server.storage.storageClassName cannot be changed once the job has started;
             create a new job'
           messageExpression: 'has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)

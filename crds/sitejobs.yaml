@@ -893,6 +893,13 @@ spec:
                           minimum: 0.0001
                           maximum: 1000000000
                     x-kubernetes-list-type: atomic
+                  losslessDeltas:
+                    description: 'Auto: on a high-latency link, compress each model against the one that the other end already has, as long as
+                      that saves time. No bit of any result changes. Never: send all bytes. Default: Auto.'
+                    type: string
+                    enum:
+                    - Auto
+                    - Never
                   maxBytes:
                     description: 'Maximum size of the model on the wire, and of one result with its parameters and optimizer state. Larger ones
                       are rejected before the transfer. Allowed: a number of bytes, such as 500M or 4Gi.'

@@ -160,6 +160,14 @@ spec:
                         enum:
                         - Send
                         - Withhold
+                      losslessDeltas:
+                        description: 'Whether the client may send and receive models as lossless deltas. Their lengths tell an observer of the
+                          network how much each MiB of a model has changed. With Forbid, images of fedjob 0.3.0 and earlier do not run. Default:
+                          Allow.'
+                        type: string
+                        enum:
+                        - Allow
+                        - Forbid
                       minSites:
                         description: Fewest sites whose updates must be combined before another site receives the result. Jobs with a lower quorum,
                           and workflows that can hand on one site's model, are refused.
@@ -308,6 +316,14 @@ spec:
                         enum:
                         - Send
                         - Withhold
+                      losslessDeltas:
+                        description: 'Whether the client may send and receive models as lossless deltas. Their lengths tell an observer of the
+                          network how much each MiB of a model has changed. With Forbid, images of fedjob 0.3.0 and earlier do not run. Default:
+                          Allow.'
+                        type: string
+                        enum:
+                        - Allow
+                        - Forbid
                       minSites:
                         description: Fewest sites whose updates must be combined before another site receives the result. Jobs with a lower quorum,
                           and workflows that can hand on one site's model, are refused.

@@ -52,6 +52,7 @@ AUDIT_VARIABLE = "FEDJOB_AUDIT_FILE"  # the client's audit log; empty: only the 
 AUDIT_HEAD_VARIABLE = "FEDJOB_AUDIT_HEAD_FILE"  # from which the operator takes the last entry, after the process
 # The folder that all code of a job shares at a site, for what it has released. Older images ignore it.
 PRIVACY_VARIABLE = "FEDJOB_PRIVACY_FOLDER"
+STATE_LIMIT_VARIABLE = "FEDJOB_STATE_LIMIT_BYTES"  # above which the pod is evicted; the file system does not show it
 GPU_VARIABLE = "FEDJOB_GPU"  # nvidia or amd, if the pod has requested such a GPU
 TURNS_VARIABLE = "FEDJOB_TURNS"  # in a local run with --sites: the folder through which sites take turns
 SCRIPT_LOG_VARIABLE = "FEDJOB_SCRIPT_LOG"  # ScriptLogSettings as JSON, if the script runs behind the relay of its log
@@ -178,6 +179,7 @@ class SiteConfig(_Config):
     buffers: tuple[str, ...] = ()  # patterns of further buffers
     wire_dtype: str = "Keep"  # floating-point dtype to which wider ones are rounded, or Keep
     filters: tuple[Filter, ...] = ()  # what an update passes before it leaves
+    lossless_deltas: bool = True  # as far as the job goes
     server: str  # host:port
     server_name: str  # in the server's certificate
     relay: AnyPath | None = None  # Unix socket that leads to the server, in a container without a network
@@ -195,6 +197,7 @@ class SiteConfig(_Config):
     require_encryption: bool = False
     peer_keys: tuple[PeerKey, ...] = ()
     require_audit: bool = False  # nothing leaves unless it is in the file of AUDIT_VARIABLE
+    forbid_deltas: bool = False
     masking: Masking | None = None
     noise: Noise | None = None
     privacy_folder: AnyPath | None = None  # from PRIVACY_VARIABLE; default: `work`
@@ -213,6 +216,11 @@ class SiteConfig(_Config):
     def has_keys(self) -> bool:
         """Whether this site agrees on keys with the others."""
         return traits_of(self.workflow["type"]).sites_exchange_messages or self.masking is not None
+
+    @property
+    def uses_deltas(self) -> bool:
+        """Whether the job and the site's policy both allow lossless deltas."""
+        return self.lossless_deltas and not self.forbid_deltas
 
     @property
     def perturbs_updates(self) -> bool:
@@ -237,6 +245,7 @@ def restrictions(workflow: Workflow, privacy: Privacy, policy: PolicySpec | None
         "job_withholds_metrics": privacy.withholds_metrics,
         "min_sites": max(each.min_sites for each in limits),
         "require_audit": policy.audit.claim is not None,
+        "forbid_deltas": any(each.lossless_deltas == "Forbid" for each in limits),
     }
     if has_keys(workflow, privacy):
         asked = (privacy.peer_encryption, *(each.peer_encryption for each in limits))
@@ -255,6 +264,7 @@ def exchanged(exchange: Exchange, privacy: Privacy | None = None) -> dict[str, A
         "buffers": exchange.buffers or (),
         "wire_dtype": exchange.dtype,
         "filters": exchange.filters,
+        "lossless_deltas": exchange.lossless_deltas != "Never",
     }
 
 
@@ -363,6 +373,12 @@ def site_outputs() -> SiteOutputs | None:
 def tracking_file() -> str:
     """Return the file with the condition of the sidecar for spec.tracking, "" if the server has none."""
     return os.environ.get(TRACKING_VARIABLE, "")
+
+
+def state_limit_bytes() -> int | None:
+    """Return the size limit of the work folder of a pod, None if only its file system limits it."""
+    limit = os.environ.get(STATE_LIMIT_VARIABLE, "")
+    return int(limit) if limit.isdecimal() else None
 
 
 def gpu_vendor() -> str:

@@ -16,7 +16,7 @@ from harness.fuzz.bounds import allocating_at_most
 
 EXAMPLES = int(os.environ.get("FUZZ_EXAMPLES", "40"))
 CONSTANT = 1 << 16
-CHUNK = wire.Chunk(part=1, offset=1 << 20, digest=b"d" * 16, data=b"data" * 10)
+CHUNK = wire.Chunk(part=1, offset=1 << 20, digest=b"d" * 16, data=b"data" * 10, is_delta=True)
 FRAME = wire.Frame(chunk=CHUNK)
 ALTERED = st.tuples(st.integers(0, 79), st.binary(min_size=1, max_size=6), st.integers(0, 4))
 
@@ -40,7 +40,8 @@ def test_altered_chunks_are_read_as_by_the_protobuf_library(how: tuple[int, byte
         except TransportError:
             return
     if of_library is not None:
-        assert piece == Chunk(of_library.part, of_library.offset, of_library.digest, of_library.data)
+        fields = (of_library.part, of_library.offset, of_library.digest, of_library.data, of_library.is_delta)
+        assert piece == Chunk(*fields)
 
 
 @settings(max_examples=EXAMPLES)

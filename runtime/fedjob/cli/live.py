@@ -348,6 +348,7 @@ def saving_text(run_folder: Path) -> str:
         (travel.include, "not sending frozen or excluded tensors"),
         (travel.dtype - travel.int8, "model.exchange.dtype"),
         (travel.int8, "Int8Diff"),
+        (travel.deltas, "lossless deltas"),
     )
     saved = [f"{bytes_text(count)} by {cause}" for count, cause in savings if count]
     return f"{bytes_text(travel.moved)} transferred; saved {' and '.join(saved)}"

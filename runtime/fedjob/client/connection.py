@@ -18,6 +18,7 @@ import time
 import uuid
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from typing import TypeVar
 
 from ..api.limits import DRAIN_SECONDS, FLUSH_SECONDS, INLINE_BYTES, QUEUED_PACKETS
@@ -49,6 +50,7 @@ from ..wire.status import Gone, PermissionDenied
 from .backlog import Backlog, Sent
 from .download_cache import DownloadCache
 from .inbox import Inbox
+from .site_deltas import PART, SiteDeltas
 from .upload import Outgoing, ParallelUpload, StreamedUpload
 from .validation import protocol_of, validate_task
 
@@ -94,11 +96,14 @@ class ServerConnection:
         introduce: Callable[[Credentials], bytes] = lambda _: b"",
         *,
         wants_model: bool = False,
+        deltas: SiteDeltas | None = None,
     ) -> None:
         """unheard: called with the error that ended the connection for good, unless a call of the script raises it.
 
         proxy: URL of an HTTP proxy, "" for a direct connection. introduce: returns `Hello.introduction`.
+        deltas: None if all transfers are plain.
         """
+        self._deltas = deltas
         self._introduce, self._wants_model = introduce, wants_model
         self.end: wire.End | None = None  # the server's last message
         self._channel = Channel(address, server_name, credentials, proxy)
@@ -228,8 +233,12 @@ class ServerConnection:
             if cached and kept:
                 yield from (piece for each in ranges for piece in kept.pieces(each.start, each.stop))
                 continue
-            for piece in self._channel.fetch(part.digest, *ranges):
-                self.counters.bytes_down += len(piece.data)
+            in_parallel = (
+                partial(self._deltas.download, part, kept) if self._deltas and kept and part.name == PART else None
+            )
+            for piece in self._channel.fetch(part.digest, *ranges, in_parallel=in_parallel):
+                self.counters.bytes_down += len(piece.data) - piece.saved_bytes
+                self.counters.bytes_saved_down += piece.saved_bytes
                 yield piece
                 if kept:
                     kept.keep(piece)
@@ -263,7 +272,12 @@ class ServerConnection:
 
     def _upload(self, result: Outgoing, outage: Outage) -> wire.Verdict:
         with self._channel.parallel_upload(sum(result.sizes)) as transfer:
-            upload = ParallelUpload(result, outage.end, transfer) if transfer else StreamedUpload(result, outage.end)
+            upload: ParallelUpload | StreamedUpload
+            if transfer:
+                deltas = self._deltas.begin_upload(result.announce, transfer) if self._deltas else None
+                upload = ParallelUpload(result, outage.end, transfer, deltas)
+            else:
+                upload = StreamedUpload(result, outage.end)
             with contextlib.closing(upload):
                 for reply in self._channel.submit(upload.frames()):
                     if reply.HasField("verdict"):
@@ -386,6 +400,8 @@ class ServerConnection:
         flush = FLUSH_SECONDS.value if self._ended is not None else 5.0
         self._thread.join(timeout=flush if farewell is not None and self._broken is None else 0.2)
         self._channel.close()
+        if self._deltas:
+            self._deltas.close()
         if lost := self._backlog.unsent[0]:
             log.warning("%s did not reach the server: it had ended or was unreachable", plural(lost, "logged value"))
 

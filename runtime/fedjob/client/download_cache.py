@@ -2,6 +2,7 @@
 
 Writing a fast download to disk costs more than repeating it. So caching begins only once a download has
 lasted a while: earlier chunks are downloaded again, and no setting has to say which connections are slow.
+A download that is to be the base of lossless deltas is cached from its start, and that file becomes the base.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ from pathlib import Path
 from ..objects.chunks import CHUNK_BYTES, Chunk
 from ..objects.partial import PartialUpload
 from ..wire.wire_pb2 import Part
+from . import delta_base
 
 log = logging.getLogger("fedjob")
 KEEP_AFTER_SECONDS = 10.0
@@ -26,9 +28,14 @@ class DownloadCache:
     folder: scratch space that the site's processes share; if it cannot be written, the download continues
     without a cache.
     after_seconds: how long a download lasts before its chunks are cached.
+    copy: a file to which the caller writes the whole download anyway, and which it never changes.
     """
 
-    def __init__(self, folder: Path, part: Part, after_seconds: float = KEEP_AFTER_SECONDS) -> None:
+    def __init__(
+        self, folder: Path, part: Part, after_seconds: float = KEEP_AFTER_SECONDS, copy: Path | None = None
+    ) -> None:
+        self._digest, self._copy = part.digest, copy
+        self._is_base = False
         self._partial = PartialUpload(folder, f"incoming.{part.name}", part.digest, [(part.name, part.size)])
         self._due = time.monotonic() + after_seconds
         self._kept = False
@@ -67,6 +74,20 @@ class DownloadCache:
             self._open()
         if self._kept:  # still: `_open` gives up if the folder cannot be written
             self._write(piece)
+
+    def keep_as_base(self) -> None:
+        """Make this download the base of lossless deltas once it is complete."""
+        self._is_base = True
+        if self._copy is None and self._due != float("inf"):
+            self._due = 0.0
+
+    def finish(self) -> None:
+        """Dispose of the cache of a complete download."""
+        if self._is_base:
+            is_whole = self._kept and self._partial.tables[0].complete
+            source = self._copy or (self._partial.paths[0] if is_whole else None)
+            delta_base.replace(self._partial.folder, self._digest, source)
+        self.discard()
 
     def _open(self) -> None:
         try:

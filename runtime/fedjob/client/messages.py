@@ -23,10 +23,10 @@ from ..model.header import Cutback, Header, read_header
 from ..model.task_kinds import ADDED, CONTROL, DESCRIBE, EVALUATE, FOR_SCRIPTS, SUBMIT, TRAIN
 from ..objects.chunks import whole_digest
 from ..objects.files import atomic_writer
-from ..objects.tensor_file import TensorFile
+from ..objects.tensor_file import TensorFile, read_layout
 from ..tensors import int8, model_buffers, precision, ties
 from ..tensors.dtypes import Bytes
-from ..tensors.safetensors import Decoder, Encoder, Layout, flatten, forms, header_length, parse
+from ..tensors.safetensors import Decoder, Encoder, Layout, flatten, forms
 from ..tensors.tree import Tree, from_encoder
 from ..wire import declines
 from ..wire import wire_pb2 as wire
@@ -127,7 +127,7 @@ def download(
             decoder = Decoder(known.get(part.name, {}), fetched.size, partial(memory, part.name), part.size)
             if part.name == "params" and needs_base:
                 with _new_base(config, part.digest) as base:
-                    _take_part(connection, fetched, partial(_take_both, decoder, base), config.work)
+                    _take_part(connection, fetched, partial(_take_both, decoder, base), config.work, Path(base.name))
             else:
                 _take_part(connection, fetched, decoder.write_at, config.work)
             trees[part.name] = decoder.tree()
@@ -159,7 +159,7 @@ def store(connection: Source, task: wire.Task, known: Forms, config: SiteConfig,
                 if files:
                     _take_part(connection, _smallest_file(part, config), partial(_take_into, files), config.work)
             if part.name == "params":
-                _note_received(known, _read_layout(path))
+                _note_received(known, read_layout(path))
     except (Gone, JobOver):
         connection.done(task.key)
         return False
@@ -183,18 +183,21 @@ def _smallest_file(part: wire.Part, config: SiteConfig) -> wire.Part:
     return wire.Part(name=part.name, size=part.packed.size, digest=part.packed.digest)
 
 
-def _take_part(connection: Source, part: wire.Part, take: Take, folder: Path) -> None:
-    """Pass the bytes of a part to `take`: from the message if it has them, else from the server."""
+def _take_part(connection: Source, part: wire.Part, take: Take, folder: Path, copy: Path | None = None) -> None:
+    """Pass the bytes of a part to `take`: from the message if it has them, else from the server.
+
+    copy: see `DownloadCache`.
+    """
     if part.data:
         take(0, enclosed(part))
         return
-    kept = DownloadCache(folder, part)
+    kept = DownloadCache(folder, part, copy=copy)
     try:
         connection.fetch(part, take, kept)
     except (Gone, JobOver):
         kept.discard()
         raise
-    kept.discard()
+    kept.finish()
 
 
 def enclosed(part: wire.Part) -> bytes:
@@ -441,16 +444,10 @@ def open_base(config: SiteConfig, digest: str) -> Tree:
     """Return the task's model as received, from its file. Raises LocalProtocolError if it was not received."""
     path = base_path(config, digest)
     try:
-        layout = _read_layout(path)
+        layout = read_layout(path)
     except FileNotFoundError:
         raise LocalProtocolError(
             "the model of this round was not received: call fedjob.receive() before fedjob.send() in each round, "
             "because updates are sent as the difference from it (spec.model.exchange.params: Diff)"
         ) from None
     return ties.expanded(TensorFile(path, layout, digest, b""))
-
-
-def _read_layout(path: Path) -> Layout:
-    with path.open("rb") as file:
-        prefix = file.read(8)
-        return parse(prefix + file.read(header_length(prefix) - 8))

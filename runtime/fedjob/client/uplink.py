@@ -21,6 +21,7 @@ from ..telemetry import logs
 from ..wire import wire_pb2 as wire
 from .connection import ServerConnection
 from .peers.identity import OwnKey, own_key
+from .site_deltas import SiteDeltas
 
 if TYPE_CHECKING:
     from .line import Connection
@@ -69,6 +70,7 @@ def connect(config: SiteConfig, resources: ExitStack) -> Uplink:
         proxy_url(),
         key.introduction if key else lambda _: b"",
         wants_model=outputs is not None and outputs.folder is not None,
+        deltas=SiteDeltas(config) if config.uses_deltas else None,
     )
     _configure_logging(config, connection)
     _serve_metrics(config, connection, watcher)

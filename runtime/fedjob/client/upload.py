@@ -7,6 +7,8 @@ import queue
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import Future
+from functools import partial
 
 from ..objects import chunks
 from ..objects.chunks import CHUNK_BYTES, Chunk, ChunkTable, Pause, Range
@@ -15,6 +17,7 @@ from ..tensors.safetensors import Encoder
 from ..wire import frames
 from ..wire import wire_pb2 as wire
 from ..wire.parallel import Transfer
+from .site_deltas import PART, UploadDeltas
 
 _ALIVE_SECONDS = 1.0  # between frames that tell the server of progress on other connections
 
@@ -37,9 +40,22 @@ class Outgoing:
             raise
         digest, table, index = chunks.digest(data), self._tables[chunk.part], chunk.start // CHUNK_BYTES
         self._counters.chunks_up_again += table.at(index) != b""
-        self._counters.bytes_up += chunk.stop - chunk.start
         table.put(index, digest)
         return Chunk(chunk.part, chunk.start, digest, data)
+
+    def read_as_delta(self, deltas: UploadDeltas, chunk: Range) -> Chunk | Future[Chunk]:
+        """Return a chunk to send, or the future of its delta. Raises as `read` does."""
+        # A chunk that the server wants again may have failed its digest because of a damaged base.
+        is_repeated = bool(self._tables[chunk.part].at(chunk.start // CHUNK_BYTES))
+        piece = self.read(chunk)
+        if is_repeated or self.announce.parts[chunk.part].name != PART:
+            return piece
+        return deltas.encode(piece, self._parts[chunk.part].layout)
+
+    def count(self, piece: Chunk) -> None:
+        """Count the bytes of a chunk that leaves."""
+        self._counters.bytes_up += len(piece.data)
+        self._counters.bytes_saved_up += min(self.sizes[piece.part] - piece.offset, CHUNK_BYTES) - len(piece.data)
 
     def seal(self) -> bytes:
         """Return the frame with the digests of all that has been read."""
@@ -60,10 +76,15 @@ class StreamedUpload:
         yield wire.Frame(announce=self._result.announce).SerializeToString()
         while (step := self._next()) is not None:
             try:
-                frame = frames.chunk_frame(self._result.read(step)) if isinstance(step, Range) else self._result.seal()
+                frame = self._read_frame(step) if isinstance(step, Range) else self._result.seal()
             except Exception:  # noqa: BLE001 - the script's thread raises `Outgoing.failure`
                 return
             yield frame
+
+    def _read_frame(self, chunk: Range) -> bytes:
+        piece = self._result.read(chunk)
+        self._result.count(piece)
+        return frames.chunk_frame(piece)
 
     def take(self, reply: wire.Reply) -> None:
         """Process a Want or an Ack."""
@@ -95,20 +116,25 @@ class StreamedUpload:
 class ParallelUpload:
     """Sends the chunks beside the call, over several connections. Used like a `StreamedUpload`."""
 
-    def __init__(self, result: Outgoing, progressed: Callable[[], None], transfer: Transfer) -> None:
-        self._result, self._progressed, self._transfer = result, progressed, transfer
+    def __init__(
+        self, result: Outgoing, progressed: Callable[[], None], transfer: Transfer, deltas: UploadDeltas | None
+    ) -> None:
+        self._result, self._progressed, self._transfer, self._deltas = result, progressed, transfer, deltas
         self._frames: queue.SimpleQueue[bytes] = queue.SimpleQueue()
 
     def frames(self) -> Iterator[bytes]:
         """Yield the messages of the call."""
-        yield wire.Frame(announce=self._result.announce, parallel=True).SerializeToString()
+        offer = self._deltas.offer if self._deltas else None
+        yield wire.Frame(announce=self._result.announce, parallel=True, deltas=offer).SerializeToString()
         yield from iter(self._frames.get, b"")
 
     def take(self, reply: wire.Reply) -> None:
         """Send all that a Want asks for. Raises TransportError."""
         wanted, told_at = _wanted(reply), time.monotonic()
         chunks.check_ranges(wanted, self._result.sizes)
-        with contextlib.closing(self._transfer.put(self._result.announce.upload, wanted, self._result.read)) as written:
+        result = self._result
+        read = partial(result.read_as_delta, self._deltas) if self._deltas and reply.want.takes_deltas else result.read
+        with contextlib.closing(self._transfer.put(result.announce.upload, wanted, read, result.count)) as written:
             for _ in written:
                 self._progressed()
                 if time.monotonic() - told_at > _ALIVE_SECONDS:

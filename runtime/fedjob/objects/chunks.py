@@ -215,9 +215,14 @@ class SendQueue:
 
 @dataclass(frozen=True, slots=True)
 class Chunk:
-    """A chunk of a part. When received, `data` is a view into the message."""
+    """A chunk of a part. When received, `data` is a view into the message.
+
+    digest: of the plain data. is_delta: see `deltas`. saved_bytes: of a decoded chunk, by its delta.
+    """
 
     part: int
     offset: int
     digest: bytes
     data: bytes | bytearray | memoryview
+    is_delta: bool = False
+    saved_bytes: int = 0

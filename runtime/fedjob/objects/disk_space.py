@@ -16,9 +16,17 @@ from pathlib import Path
 from ..text.formatting import bytes_text
 from .files import reclaim
 
+DELTAS_FOLDER = "deltas"  # bases and coded chunks of downloads
 _NAMED = 3  # the largest reservations that an error names
-_ROUND_FILES = ("checkpoint/*", "round-*/*", "recycled/*", "best/*")
-_LOCAL_FILES = ("sites/*/base-*", "sites/*/*/keep-*", "sites/*/masking/*", "sites/*/noised/*", "aggregators/*/*/*")
+_ROUND_FILES = ("checkpoint/*", "round-*/*", "recycled/*", "best/*", f"{DELTAS_FOLDER}/*")
+_LOCAL_FILES = (
+    "sites/*/base-*",
+    "sites/*/delta-base.*",
+    "sites/*/*/keep-*",
+    "sites/*/masking/*",
+    "sites/*/noised/*",
+    "aggregators/*/*/*",
+)
 _FULL = frozenset({errno.ENOSPC, errno.EDQUOT})
 
 
@@ -51,7 +59,8 @@ def claim(folder: Path, recycled: Path, promised: Mapping[str, int], reserve: in
 
 
 def drop_downloads(state: Path) -> None:
-    """Delete the checkpoints that `fedjob download` holds, or has left behind: training comes first."""
+    """Delete the checkpoints that `fedjob download` holds, or has left behind, and the deltas: training comes first."""
+    reclaim(state.glob(f"{DELTAS_FOLDER}/*"))
     for path in state.glob("checkpoint/.download-*"):
         path.unlink(missing_ok=True)
 

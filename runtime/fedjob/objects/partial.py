@@ -51,7 +51,7 @@ class PartialUpload:
         self.again = 0  # damaged chunks, and duplicates
         self.folder, self._stem, self._recycled = folder, stem, recycled
         self._names = [name for name, _ in parts]
-        self._paths = [folder / f"{stem}.{upload}.{name}" for name, _ in parts]
+        self.paths = [folder / f"{stem}.{upload}.{name}" for name, _ in parts]
         self._header_bytes = header_bytes
         self._checks = [_FiniteScan(name, header_bytes) for name, _ in parts]
         # Several threads write, complete and close. Without the lock, a closed descriptor could be used after the
@@ -84,12 +84,12 @@ class PartialUpload:
             self._check_ours()
             self.folder.mkdir(parents=True, exist_ok=True)
             self.tables = [ChunkTable(size) for size in self.sizes]
-            ours = {p.name for p in self._paths} | {p.name + _TABLE for p in self._paths}
+            ours = {p.name for p in self.paths} | {p.name + _TABLE for p in self.paths}
             for path in self.folder.glob(f"{self._stem}.*"):
                 if path.name not in ours:
                     path.unlink()
             try:
-                for i, path in enumerate(self._paths):
+                for i, path in enumerate(self.paths):
                     take_recycled(self._recycled, path, self.sizes[i])
                     self._fds.append(os.open(path, os.O_RDWR | os.O_CREAT, 0o666))
                     self._table_fds.append(os.open(f"{path}{_TABLE}", os.O_RDWR | os.O_CREAT, 0o666))
@@ -110,8 +110,8 @@ class PartialUpload:
                     table.put(i, known)
                     self._scan(part, i * CHUNK_BYTES, data)
 
-    def write(self, piece: Chunk) -> None:
-        """Store a chunk; ignore it if it is damaged or already held.
+    def write(self, piece: Chunk) -> bool:
+        """Store a chunk; return False, and ignore it, if it is damaged or already held.
 
         Raises TransportError if it does not belong to this upload, and OSError.
         """
@@ -124,11 +124,12 @@ class PartialUpload:
             if index is None:
                 self.again += 1
                 self.damaged += not table.at(table.place(piece.offset, len(piece.data)))
-                return
+                return False
             write_at(fd, piece.data, piece.offset)
             os.pwrite(self._table_fds[piece.part], piece.digest, index * DIGEST_BYTES)
             table.put(index, piece.digest)
             self._scan(piece.part, piece.offset, piece.data)
+            return True
 
     def _scan(self, part: int, offset: int, data: bytes | bytearray | memoryview) -> None:
         check = self._checks[part]
@@ -173,7 +174,7 @@ class PartialUpload:
         layout = parse(read_at(self._fds[i], header_length(prefix), 0))
         if layout.size != size:
             raise CodecError(f"part {self._names[i]!r}: {size} bytes, but its header says {layout.size}")
-        return TensorFile(self._paths[i], layout, self.tables[i].object_digest(), self.tables[i].to_bytes())
+        return TensorFile(self.paths[i], layout, self.tables[i].object_digest(), self.tables[i].to_bytes())
 
     def _check_ours(self) -> None:
         if self._closed:
@@ -190,7 +191,7 @@ class PartialUpload:
     def discard(self) -> None:
         """Close and delete the files."""
         self.close()
-        for path in self._paths:
+        for path in self.paths:
             path.unlink(missing_ok=True)
             Path(f"{path}{_TABLE}").unlink(missing_ok=True)
 

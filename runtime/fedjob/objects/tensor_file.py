@@ -149,6 +149,15 @@ def read_values(path: Path) -> Any:
     return decoder.tree()
 
 
+def read_layout(path: Path) -> Layout:
+    """Return the header of a tensor file, without reading its data. Raises CodecError and OSError."""
+    with path.open("rb") as file:
+        prefix = file.read(8)
+        if len(prefix) < 8:
+            raise CodecError(f"truncated: {len(prefix)} bytes")
+        return parse(prefix + file.read(header_length(prefix) - 8))
+
+
 def open_tensor_file(path: Path, digest: str | None = None) -> TensorFile:
     """Open a tensor file after reading and hashing all of it.
 

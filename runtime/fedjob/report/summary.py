@@ -43,7 +43,7 @@ class Travel:
     """Traffic of a site in bytes, both ways over its rounds, and what `model.exchange` saved of it.
 
     moved: transferred. dtype: saved by the wire dtype of included tensors, and by int8 updates.
-    include: saved by excluded tensors. int8: the part of dtype that int8 updates saved.
+    include: saved by excluded tensors. int8: the part of dtype that int8 updates saved. deltas: saved by lossless deltas.
     """
 
     rounds: int = 0
@@ -51,11 +51,17 @@ class Travel:
     dtype: int = 0
     include: int = 0
     int8: int = 0
+    deltas: int = 0
+
+    @property
+    def plain(self) -> int:
+        """Traffic without lossless deltas."""
+        return self.moved + self.deltas
 
     @property
     def whole(self) -> int:
-        """Traffic without `model.exchange`: all tensors, each in its own dtype."""
-        return self.moved + self.dtype + self.include
+        """Traffic without `model.exchange`: all tensors, each in its own dtype, uncompressed."""
+        return self.plain + self.dtype + self.include
 
     @property
     def share(self) -> float:
@@ -64,7 +70,8 @@ class Travel:
 
     def __add__(self, other: "Travel") -> "Travel":
         dtype, include = self.dtype + other.dtype, self.include + other.include
-        return Travel(max(self.rounds, other.rounds), self.moved + other.moved, dtype, include, self.int8 + other.int8)
+        int8, deltas = self.int8 + other.int8, self.deltas + other.deltas
+        return Travel(max(self.rounds, other.rounds), self.moved + other.moved, dtype, include, int8, deltas)
 
 
 @dataclass(frozen=True)
@@ -418,6 +425,7 @@ def _travel(name: str, records: Sequence[RoundRecord]) -> Travel:
         )
         + int8,
         int8=int8,
+        deltas=sum(part.bytes_saved for part in parts),
         include=sum(
             n * max(whole - record.bytes_included, 0) for n, record in zip(ways, records, strict=True) if whole
         ),

@@ -173,6 +173,7 @@ def saving_charts(outcome: Outcome) -> list[Chart]:
     unit, size = binary_unit(max(site.travel.whole for site in shown))
     stacks = (
         ("transferred", "--green", [site.travel.moved for site in shown]),
+        ("saved by lossless deltas", "--purple", [site.travel.deltas for site in shown]),
         ("saved by dtype", "--sky", [site.travel.dtype for site in shown]),
         ("frozen or excluded, not sent", "--faint", [site.travel.include for site in shown]),
     )

@@ -46,6 +46,7 @@ class Member:
     sending_at: float = 0.0
     bytes_down: int = 0
     bytes_up: int = 0
+    bytes_saved: int = 0  # by lossless deltas, in both directions
     bytes_sent: int = 0  # since this server process began
 
     @property
@@ -153,6 +154,7 @@ class Member:
             metrics=dict(self.metrics),
             bytes_down=self.bytes_down,
             bytes_up=self.bytes_up,
+            bytes_saved=self.bytes_saved,
             seconds_down=round(self.fetched_at - self.asked_at, 4),
             seconds_train=round(max(sending - self.fetched_at, 0.0), 4),
             seconds_up=round(max(now - sending, 0.0), 4),

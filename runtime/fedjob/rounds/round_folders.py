@@ -66,7 +66,8 @@ class RoundFolders:
             closed.folder.rmdir()
 
     def delete_archive(self) -> None:
-        """Delete what only a further round would need: the recycled files and the last round's journal."""
+        """Delete what only a further round would need: the recycled files, the deltas and the last round's journal."""
+        shutil.rmtree(self.root / disk_space.DELTAS_FOLDER, ignore_errors=True)
         shutil.rmtree(self.recycled, ignore_errors=True)
         journal.forget(self.root)
 

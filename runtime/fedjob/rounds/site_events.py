@@ -12,6 +12,7 @@ from base64 import b64encode
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from functools import partial
+from pathlib import Path
 
 from ..api.limits import INLINE_BYTES
 from ..api.result import Absence
@@ -64,6 +65,11 @@ class SiteEvents:
     def kinds(self) -> Sequence[str]:
         """Names of the kinds of tasks that the job has."""
         return sorted(self._job.kinds)
+
+    @property
+    def root(self) -> Path:
+        """The folder that contains those of the rounds."""
+        return self._job.folder
 
     @property
     def round(self) -> int:
@@ -122,9 +128,10 @@ class SiteEvents:
                 raise TransportError("no open round; retry")
         return None
 
-    def sent(self, name: str, done: int, total: int, size: int) -> None:
-        """Count `size` more bytes of a task sent to a site, which now has `done` of `total`."""
+    def sent(self, name: str, done: int, total: int, size: int, saved: int = 0) -> None:
+        """Count `size` more bytes of a task sent to a site, which now has `done` of `total`. saved: by deltas."""
         self._sites.count_download(name, size, done, total)
+        self._sites.count_saved(name, saved)
 
     def begin(self, name: str, announce: wire.Announce) -> Upload | Receipt:
         """Handle the announcement of a result: return its upload, or a receipt before any byte travels.
@@ -219,14 +226,15 @@ class SiteEvents:
         else:
             log.error("cannot write the data of site %s: %s", name, error, extra={"site": name})
 
-    def received(self, upload: Upload, size: int) -> None:
-        """Count `size` more bytes of a result, including damaged ones."""
+    def received(self, upload: Upload, size: int, saved: int = 0) -> None:
+        """Count `size` more bytes of a result, including damaged ones. saved: by deltas."""
         with self._dispatcher.transaction():
             if not self._tasks.waits_for(upload.awaited, upload.site):
                 # The site retries, and gets a receipt before more bytes travel.
                 raise TransportError("the task is over")
             if upload.awaited == upload.task.key:
                 self._count(upload.site, upload.awaited, size, upload.partial.held, sum(upload.partial.sizes))
+                self._sites.count_saved(upload.site, saved)
 
     def _count(self, name: str, key: TaskKey, size: int, done: int, total: int) -> None:
         """Count `size` more bytes of a result, of which `done` of `total` have arrived."""

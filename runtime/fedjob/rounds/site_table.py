@@ -139,6 +139,12 @@ class SiteTable:
             if not aside:
                 member.upload(self._monitor.now(), done, total)
 
+    def count_saved(self, name: str, size: int) -> None:
+        """Count bytes that lossless deltas have saved, in either direction."""
+        if size:
+            with self._monitor.locked():
+                self._members[name].bytes_saved += size
+
     def count_forwarded(self, size: int) -> None:
         """Count bytes that pass through the server from one site to another."""
         with self._monitor.locked():
@@ -163,6 +169,7 @@ class SiteTable:
             member = self._members[name]
             member.bytes_down = 0
             member.bytes_up = 0
+            member.bytes_saved = 0
 
     def restore_contribution(self, name: str, number: int, examples: float) -> None:
         """Record that a site has contributed an update to a round of an earlier process."""

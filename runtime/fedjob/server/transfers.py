@@ -8,11 +8,15 @@ import time
 from collections import Counter, deque
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import aclosing
-from typing import Protocol
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Protocol
 
 from ..api.limits import ANSWER_PARTS, CONNECTIONS, OPEN_FETCHES, SITE_CONNECTIONS
-from ..errors import IdentityError, TransportError
+from ..errors import CodecError, IdentityError, TransportError
 from ..model.receipt import Receipt
+from ..objects import disk_space
 from ..objects.chunks import ACK_EVERY, CHUNK_BYTES, Chunk, digest
 from ..objects.tensor_file import TensorFile
 from ..objects.windows import BUDGET_CHUNKS, Windows
@@ -23,6 +27,10 @@ from ..wire import wire_pb2 as wire
 from ..wire.frames import chunk
 from ..wire.server import NotThere, Refused
 from .send_slots import SendSlots
+
+if TYPE_CHECKING:
+    from ..objects.delta_coder import DeltaCoder
+    from .download_deltas import DownloadDeltas
 
 log = logging.getLogger(__name__)
 _READ_AHEAD = 4  # chunks that a worker reads at once for a download, unless there are many
@@ -40,10 +48,14 @@ class Files(Protocol):
     def kinds(self) -> Sequence[str]:
         """Names of the job's kinds of tasks."""
 
+    @property
+    def root(self) -> Path:
+        """The folder that contains those of the rounds."""
+
     def object(self, name: str, digest: str, /) -> TensorFile | None:
         """Return an object for a site."""
 
-    def sent(self, name: str, done: int, total: int, size: int) -> None:
+    def sent(self, name: str, done: int, total: int, size: int, saved: int = 0) -> None:
         """Count bytes of a download."""
 
     def begin(self, name: str, announce: wire.Announce) -> Upload | Receipt:
@@ -52,7 +64,7 @@ class Files(Protocol):
     def admit(self, upload: Upload) -> None:
         """Reserve disk space."""
 
-    def received(self, upload: Upload, size: int) -> None:
+    def received(self, upload: Upload, size: int, saved: int = 0) -> None:
         """Count bytes of an upload."""
 
     def accept(self, upload: Upload, digests: Sequence[str]) -> Receipt:
@@ -63,6 +75,15 @@ class Files(Protocol):
 
     def not_written(self, name: str, error: OSError) -> None:
         """Report an error of the disk."""
+
+
+@dataclass(frozen=True)
+class _ParallelUpload:
+    """An upload whose chunks have calls of their own. base: of its deltas, if they have one."""
+
+    upload: Upload
+    takes_deltas: bool = False
+    base: TensorFile | None = None
 
 
 class Transfers:
@@ -79,7 +100,18 @@ class Transfers:
         self._scratch = memoryview(bytearray(CHUNK_BYTES))  # of the event loop
         self._slots = SendSlots(BUDGET_CHUNKS)
         self._furthest: Counter[str] = Counter()  # offset in a parallel download, by site
-        self._parallel: dict[tuple[str, str], Upload] = {}  # by site and ID
+        self._parallel: dict[tuple[str, str], _ParallelUpload] = {}  # by site and ID
+        self._deltas: tuple[DeltaCoder, DownloadDeltas] | None = None
+
+    def _start_deltas(self) -> tuple[DeltaCoder, DownloadDeltas]:
+        """Return the coder and the cache of lossless deltas. A job without distant sites never imports them."""
+        if self._deltas is None:
+            from ..objects.delta_coder import DeltaCoder
+            from .download_deltas import DownloadDeltas
+
+            coder = DeltaCoder()
+            self._deltas = coder, DownloadDeltas(self._sites.root / disk_space.DELTAS_FOLDER, coder)
+        return self._deltas
 
     def reserve(self, peer: str | None, demand: wire.Demand) -> wire.Grant:
         """See wire.proto."""
@@ -92,7 +124,8 @@ class Transfers:
         # A fixed share, as connections stay open for a while after their transfer.
         share = min(max(CONNECTIONS.value // 2 // len(self._sites.clients), 1), SITE_CONNECTIONS.value)
         window = self._windows.lease((site, demand.upload), demand.window, time.monotonic())
-        return wire.Grant(window=window, connections=share)
+        backlog = self._deltas[0].backlog_seconds if self._deltas else 0.0
+        return wire.Grant(window=window, connections=share, backlog_seconds=backlog)
 
     async def get_chunk(self, peer: str | None, wanted: wire.Wanted) -> AsyncIterator[bytes]:
         """See wire.proto."""
@@ -101,10 +134,20 @@ class Transfers:
         if not 0 < size <= CHUNK_BYTES:
             raise Refused(f"invalid range: bytes {wanted.start} to {wanted.stop} are not one chunk")
         async with self._slots.slot(site):
-            yield (await self._next_chunks(stored, wanted.start, wanted.stop))[0]
+            if delta := await self._find_delta(site, stored, wanted):
+                yield chunk(delta)
+            else:
+                yield (await self._next_chunks(stored, wanted.start, wanted.stop))[0]
+        sent = len(delta.data) if delta else size
         done = self._furthest[site] = max(self._furthest[site], wanted.stop)  # chunks overtake each other
-        self._sites.sent(site, min(done, stored.size), stored.size, size)
-        self._emit(ChunksSent(site, size))
+        self._sites.sent(site, min(done, stored.size), stored.size, sent, size - sent)
+        self._emit(ChunksSent(site, sent, size - sent))
+
+    async def _find_delta(self, site: str, stored: TensorFile, wanted: wire.Wanted) -> Chunk | None:
+        if not wanted.HasField("deltas"):
+            return None
+        _, downloads = self._start_deltas()
+        return await downloads.find(site, stored, wanted, partial(_read_chunk, stored, wanted.start))
 
     async def put_chunk(self, peer: str | None, upload: str, read: Callable[[], Awaitable[Chunk]]) -> None:
         """See wire.proto."""
@@ -113,10 +156,28 @@ class Transfers:
             raise TransportError("no such upload is open; announce it again")
         piece = await read()
         try:
-            await asyncio.to_thread(self._keep, opened, [piece])
+            if piece.is_delta:
+                await self._keep_delta(opened, piece)
+            else:
+                await asyncio.to_thread(self._keep, opened.upload, [piece])
         except OSError as e:
             self._sites.not_written(site, e)
             raise
+
+    async def _keep_delta(self, opened: _ParallelUpload, delta: Chunk) -> None:
+        """Decode a chunk and write it. If it does not decode to its digest, the next Want asks for it again."""
+        sizes = opened.upload.partial.sizes
+        if not opened.takes_deltas or delta.part >= len(sizes):
+            raise TransportError(f"invalid chunk: this upload takes no delta for part {delta.part}")
+        coder, _ = self._start_deltas()
+        try:
+            piece = await asyncio.wrap_future(
+                coder.submit(partial(coder.decode, delta, sizes[delta.part], opened.base))
+            )
+        except CodecError:
+            self._emit(ChunksReceived(opened.upload.site, len(delta.data), 1))
+            return
+        await asyncio.to_thread(self._keep, opened.upload, [piece])
 
     async def fetch(self, peer: str | None, wanted: wire.Wanted) -> AsyncIterator[bytes]:
         """See wire.proto."""
@@ -153,7 +214,7 @@ class Transfers:
         """Return the first chunks of a range as messages. Raises as `read_chunks`."""
         data = self._scratch[: stop - start]
         if stored.read_cached(data, start):  # a worker thread would cost more than the copy
-            return deque([_verified(stored, start, data)])
+            return deque([chunk(_verified(stored, start, data))])
         ahead = max(min(_READ_AHEAD, _SENDING_CHUNKS // (self._fetching.total() or 1)), 1)
         # On a worker thread: a slow disk delays this site alone.
         return await asyncio.to_thread(read_chunks, stored, start, min(start + ahead * CHUNK_BYTES, stop))
@@ -171,27 +232,30 @@ class Transfers:
             yield wire.Reply(verdict=self._verdict(site, begun))
             return
         try:
-            async for reply in self._take(begun, stream, parallel=first.parallel):
+            async for reply in self._take(begun, stream, first):
                 yield reply
         except OSError as e:  # the site retries, and resumes from the chunks on disk
             self._sites.not_written(site, e)
             raise
         finally:
-            if self._parallel.get((site, first.announce.upload)) is begun:  # else a newer call has taken it over
+            opened = self._parallel.get((site, first.announce.upload))
+            if opened is not None and opened.upload is begun:  # else a newer call has taken it over
                 del self._parallel[site, first.announce.upload]
             self._windows.close(begun.partial)
             self._sites.release(begun)
 
     async def _take(
-        self, upload: Upload, stream: AsyncIterator[wire.Frame | Chunk], *, parallel: bool
+        self, upload: Upload, stream: AsyncIterator[wire.Frame | Chunk], announced: wire.Frame
     ) -> AsyncIterator[wire.Reply]:
         """Receive a result and validate it."""
         await asyncio.to_thread(upload.partial.resume)
         self._sites.admit(upload)
         self._sites.received(upload, 0)
         first = self._want(upload)  # before the round trip is timed: for a huge object, this would pass for distance
+        parallel = announced.parallel
         if parallel:
-            self._parallel[upload.site, upload.announce.upload] = upload
+            opened = self._parallel[upload.site, upload.announce.upload] = self._open_parallel(upload, announced)
+            first.want.takes_deltas = opened.takes_deltas
         else:
             first.want.window = self._windows.open(upload.partial, time.monotonic())
         yield first
@@ -207,6 +271,15 @@ class Transfers:
                     receipt = await asyncio.to_thread(self._sites.accept, upload, seen)
                     yield wire.Reply(verdict=self._verdict(upload.site, receipt))
                     return
+
+    def _open_parallel(self, upload: Upload, announced: wire.Frame) -> _ParallelUpload:
+        """Accept an offer of deltas, unless its base is no file that the site may download."""
+        if not announced.HasField("deltas"):
+            return _ParallelUpload(upload)
+        if not announced.deltas.base:
+            return _ParallelUpload(upload, takes_deltas=True)
+        base = self._sites.object(upload.site, announced.deltas.base)
+        return _ParallelUpload(upload, takes_deltas=base is not None, base=base)
 
     def _want(self, upload: Upload) -> wire.Reply:
         ranges = [wire.Range(part=r.part, start=r.start, stop=r.stop) for r in upload.partial.missing()]
@@ -254,11 +327,13 @@ class Transfers:
             await asyncio.gather(writing, return_exceptions=True)
 
     def _keep(self, upload: Upload, pieces: Sequence[Chunk]) -> None:
-        again, size = upload.partial.again, sum(len(piece.data) for piece in pieces)
+        again, size, saved = upload.partial.again, 0, 0
         for piece in pieces:
-            upload.partial.write(piece)
-        self._sites.received(upload, size)
-        self._emit(ChunksReceived(upload.site, size, upload.partial.again - again))
+            size += len(piece.data) - piece.saved_bytes
+            if upload.partial.write(piece):
+                saved += piece.saved_bytes
+        self._sites.received(upload, size, saved)
+        self._emit(ChunksReceived(upload.site, size, upload.partial.again - again, saved))
 
     def _check_kind(self, announce: wire.Announce) -> None:
         key = announce.key
@@ -295,11 +370,15 @@ def read_chunks(stored: TensorFile, start: int, stop: int) -> deque[bytes]:
     Raises NotThere if the data has changed: the round is over, and the file has been reused for another site's data.
     """
     offsets = range(start, stop, CHUNK_BYTES)
-    return deque(_verified(stored, at, stored.bytes_at(at, min(CHUNK_BYTES, stop - at))) for at in offsets)
+    return deque(chunk(_read_chunk(stored, at)) for at in offsets)
 
 
-def _verified(stored: TensorFile, offset: int, data: bytes | memoryview) -> bytes:
+def _read_chunk(stored: TensorFile, offset: int) -> Chunk:
+    return _verified(stored, offset, stored.bytes_at(offset, min(CHUNK_BYTES, stored.size - offset)))
+
+
+def _verified(stored: TensorFile, offset: int, data: bytes | memoryview) -> Chunk:
     known = stored.digest_at(offset // CHUNK_BYTES)
     if digest(data) != known:
         raise NotThere(f"the object {stored.digest[:12]} is gone")
-    return chunk(Chunk(0, offset, known, data))
+    return Chunk(0, offset, known, data)

@@ -57,6 +57,7 @@ class ServerCounters:
 
     bytes_up: Counter[str] = field(default_factory=Counter)
     bytes_down: Counter[str] = field(default_factory=Counter)
+    bytes_saved: Counter[tuple[str, str]] = field(default_factory=Counter)  # by lossless deltas; site, direction
     chunks_again: Counter[str] = field(default_factory=Counter)  # arrived damaged or twice
     updates: Counter[tuple[str, str]] = field(default_factory=Counter)  # site, Accepted or the reason
     missing: Counter[tuple[str, str]] = field(default_factory=Counter)  # site, reason of its absence
@@ -69,10 +70,12 @@ class ServerCounters:
     def apply(self, event: Event) -> None:
         """Count an event."""
         match event:
-            case ChunksSent(site, size):
+            case ChunksSent(site, size, saved):
                 self.bytes_down[site] += size
-            case ChunksReceived(site, size, repeated):
+                self.bytes_saved[site, "down"] += saved
+            case ChunksReceived(site, size, repeated, saved):
                 self.bytes_up[site] += size
+                self.bytes_saved[site, "up"] += saved
                 self.chunks_again[site] += repeated
             case ResultJudged(site, accepted, reason):
                 self.updates[site, reason if reason or not accepted else ACCEPTED] += 1
@@ -102,6 +105,8 @@ class ClientCounters:
 
     bytes_up: int = 0
     bytes_down: int = 0
+    bytes_saved_up: int = 0  # by lossless deltas
+    bytes_saved_down: int = 0
     chunks_up_again: int = 0
     chunks_down_again: int = 0
     connections: int = 0

@@ -17,10 +17,11 @@ from .records import BestModel, FinalModel, JobState, LoggedValue, RoundRecord, 
 
 @dataclass(frozen=True, slots=True)
 class ChunksSent:
-    """Bytes of a task went to a site."""
+    """Bytes of a task went to a site. saved_bytes: by lossless deltas."""
 
     site: str
     size_bytes: int
+    saved_bytes: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,6 +31,7 @@ class ChunksReceived:
     site: str
     size_bytes: int
     repeated: int
+    saved_bytes: int = 0
 
 
 @dataclass(frozen=True, slots=True)

@@ -122,6 +122,8 @@ class ServerSeries(Collector):
             (site, "down"): size for site, size in down.items()
         }
         yield make.counter("fedjob_server_bytes", "Bytes of tensors; up: from the site.", moved, "site", "direction")
+        saved = counters.bytes_saved
+        yield make.counter("fedjob_server_bytes_saved", "Bytes saved by lossless deltas.", saved, "site", "direction")
         again = _keyed(counters.chunks_again)
         yield make.counter("fedjob_server_chunks_again", "Chunks that arrived damaged or twice.", again, "site")
         yield make.counter(
@@ -171,6 +173,8 @@ class ClientSeries(Collector):
         yield make.gauge("fedjob_client_round", "Round of the last task.", counters.round)
         moved = {("up",): float(counters.bytes_up), ("down",): float(counters.bytes_down)}
         yield make.counter("fedjob_client_bytes", "Bytes of tensors; up: from the site.", moved, "direction")
+        saved_bytes = {("up",): float(counters.bytes_saved_up), ("down",): float(counters.bytes_saved_down)}
+        yield make.counter("fedjob_client_bytes_saved", "Bytes saved by lossless deltas.", saved_bytes, "direction")
         again = {("up",): float(counters.chunks_up_again), ("down",): float(counters.chunks_down_again)}
         yield make.counter("fedjob_client_chunks_again", "Chunks sent again, or received damaged.", again, "direction")
         yield make.counter(

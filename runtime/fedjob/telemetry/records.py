@@ -68,7 +68,7 @@ class SiteRound:
     """One site's part in one round. metrics: scores of the model that the site received.
 
     bytes_whole: size of all tensors that the script returned, in their own dtypes, before `model.exchange` selects
-    some. 0 if unknown.
+    some. 0 if unknown. bytes_saved: by lossless deltas, in both directions; bytes_down and bytes_up are what was sent.
     """
 
     examples: float = 0.0
@@ -80,6 +80,7 @@ class SiteRound:
     seconds_up: float = 0.0
     bytes_whole: int = 0
     clipped: tuple[Clipped, ...] = ()
+    bytes_saved: int = 0
 
 
 @dataclass(frozen=True)

@@ -6,7 +6,7 @@ import contextlib
 import os
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import Any
 
@@ -48,6 +48,7 @@ _FAR_SECONDS = 0.0625  # of a round trip
 _OPENING_ROUND_TRIPS = 4  # until the first answer on a new connection
 _EXEMPT = "no_grpc_proxy"  # hosts that gRPC dials directly, even with a proxy in its options; unset, it reads no_proxy
 _environment = threading.Lock()
+ParallelDownload = Callable[[Transfer, Sequence[Range]], Iterator[Chunk]]
 
 
 class Channel:
@@ -77,14 +78,17 @@ class Channel:
                     self._link.far = time.monotonic() - began > round_trips * _FAR_SECONDS
                 yield event
 
-    def fetch(self, digest: str, *ranges: Range) -> Iterator[Chunk]:
-        """Download the chunks of an object in ascending ranges. After its header, they may come in any order."""
+    def fetch(self, digest: str, *ranges: Range, in_parallel: ParallelDownload | None = None) -> Iterator[Chunk]:
+        """Download the chunks of an object in ascending ranges. After its header, they may come in any order.
+
+        in_parallel: takes the place of `Transfer.get`, if the download is a parallel one.
+        """
         with (
             self._connection() as connection,
             self._link.transfer(connection, sum(each.stop - each.start for each in ranges), upload=False) as transfer,
         ):
             if transfer:
-                yield from transfer.get(digest, ranges)
+                yield from in_parallel(transfer, ranges) if in_parallel else transfer.get(digest, ranges)
                 return
             fetch = connection.numbered(0, far=bool(self._link.far)).unary_stream(
                 f"/{SERVICE}/Fetch", wire.Wanted.SerializeToString, frames.read_chunk

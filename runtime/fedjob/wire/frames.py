@@ -22,7 +22,7 @@ from . import wire_pb2 as wire
 from .decode import read_message
 
 M = TypeVar("M", bound=Message)
-_PART, _OFFSET, _DIGEST, _DATA = 0x08, 0x10, 0x1A, 0x22  # field number << 3 | wire type, of wire.Chunk
+_PART, _OFFSET, _DIGEST, _DATA, _IS_DELTA = 0x08, 0x10, 0x1A, 0x22, 0x28  # field number << 3 | wire type, of wire.Chunk
 _CHUNK_IN_FRAME = 0x12
 _VARINT, _FIXED64, _BYTES, _FIXED32 = 0, 1, 2, 5  # wire types
 
@@ -53,7 +53,7 @@ def read_frame(message: bytes) -> Chunk | wire.Frame:
     frame = read_small(wire.Frame, message)
     if frame.HasField("chunk"):
         c = frame.chunk
-        return Chunk(c.part, c.offset, c.digest, c.data)
+        return Chunk(c.part, c.offset, c.digest, c.data, c.is_delta)
     return frame
 
 
@@ -79,15 +79,17 @@ def _head(piece: Chunk) -> bytes:
         head += bytes((_OFFSET,)) + _varint(piece.offset)
     if piece.digest:
         head += bytes((_DIGEST,)) + _varint(len(piece.digest)) + piece.digest
+    if piece.is_delta:
+        head += bytes((_IS_DELTA, 1))
     return head + (bytes((_DATA,)) + _varint(len(piece.data)) if piece.data else b"")
 
 
 def _read(view: memoryview) -> Chunk:
     part = offset = at = fields = 0
-    digest, data = b"", view[:0]
+    digest, data, is_delta = b"", view[:0], False
     while at < len(view):
         if fields == CHUNK_FIELDS.value:
-            raise TransportError(f"invalid chunk: more than {CHUNK_FIELDS.value} fields; the format has 4")
+            raise TransportError(f"invalid chunk: more than {CHUNK_FIELDS.value} fields; the format has 5")
         fields += 1
         tag, at = _read_varint(view, at)
         value: int | memoryview
@@ -106,7 +108,9 @@ def _read(view: memoryview) -> Chunk:
             digest = bytes(value)
         elif tag == _DATA and isinstance(value, memoryview):
             data = value
-    return Chunk(part, offset, digest, data)
+        elif tag == _IS_DELTA and isinstance(value, int):
+            is_delta = bool(value)
+    return Chunk(part, offset, digest, data, is_delta)
 
 
 def _length(view: memoryview, at: int, tag: int) -> tuple[int, int]:

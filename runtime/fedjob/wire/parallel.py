@@ -8,8 +8,9 @@ import queue
 import threading
 import time
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from concurrent.futures import Future
 from functools import partial
-from typing import Any, Protocol
+from typing import Any, Protocol, TypeVar
 
 import grpc
 
@@ -26,6 +27,7 @@ from .decode import read_message
 from .options import SERVICE, UPLOAD_KEY
 from .status import Gone, PermissionDenied, error_of
 
+T = TypeVar("T")
 LEAST_BYTES = 16 * CHUNK_BYTES  # a smaller object arrives before further connections are up to speed
 _NEAR_SECONDS = 0.02  # of a round trip, below which Linux's default buffers fill 1 Gbit/s
 _PROBES = 8  # at most, to tell a busy machine from a long link
@@ -71,7 +73,7 @@ class Link:
                 lease.renew(parallelism.window)
                 # This saves a download a round trip, and the server's memory is safe: it sends only so much at once.
                 lease.granted = None if upload else self._last
-                yield Transfer(connections, lease, parallelism, self._turns[not upload])
+                yield Transfer(connections, lease, parallelism, self._turns[not upload], self._round_trip)
                 self._last = lease.granted
                 return
         yield None
@@ -139,25 +141,41 @@ class Lease:
 class Transfer:
     """Moves chunks on the calling thread. Its methods raise TransportError once no connection works.
 
-    opposite: held by a transfer in the other direction, which uses the same connections.
+    opposite: held by a transfer in the other direction, which uses the same connections. round_trip: in seconds.
     """
 
     def __init__(
-        self, connections: Connections, lease: Lease, parallelism: Parallelism, opposite: threading.Lock
+        self,
+        connections: Connections,
+        lease: Lease,
+        parallelism: Parallelism,
+        opposite: threading.Lock,
+        round_trip: float,
     ) -> None:
         self._connections, self._lease, self._parallelism, self._opposite = connections, lease, parallelism, opposite
+        self.round_trip = round_trip
+        self.window = 1  # chunks that may be in flight now
+        self.server_backlog_seconds = 0.0  # see `Grant` in wire.proto
 
-    def get(self, digest: str, ranges: Sequence[Range]) -> Iterator[Chunk]:
-        """Yield the chunks in ascending ranges of a tensor file: in order to the end of its header, then as they come."""
+    def get(
+        self, digest: str, ranges: Sequence[Range], ask_for_delta: Callable[[], wire.Deltas] | None = None
+    ) -> Iterator[Chunk]:
+        """Yield the chunks in ascending ranges of a tensor file: in order to the end of its header, then as they come.
 
-        def start(channel: grpc.Channel, chunk: Range) -> Any:
-            request = wire.Wanted(digest=digest, start=chunk.start, stop=chunk.stop)
+        ask_for_delta: is called for each chunk but the first, which has the length of the header and must be plain.
+        """
+
+        def prepare(chunk: Range) -> wire.Wanted:
+            deltas = ask_for_delta() if ask_for_delta and chunk.start else None
+            return wire.Wanted(digest=digest, start=chunk.start, stop=chunk.stop, deltas=deltas)
+
+        def start(channel: grpc.Channel, request: wire.Wanted) -> Any:
             return channel.unary_unary(f"/{SERVICE}/GetChunk", None, frames.read_chunk).future(
                 request.SerializeToString(), 2 * STALL_SECONDS.value
             )
 
         schedule, early, header_end = Schedule(ranges), dict[int, Chunk](), 8 + MAX_HEADER_BYTES
-        with contextlib.closing(self._replies(schedule, start)) as replies:
+        with contextlib.closing(self._replies(schedule, prepare, start)) as replies:
             for at in (at for each in ranges for at in range(each.start, each.stop, CHUNK_BYTES)):
                 if at >= header_end:
                     break
@@ -172,19 +190,40 @@ class Transfer:
             yield from (early.pop(at) for at in sorted(early))
             yield from (reply for _, reply in replies)
 
-    def put(self, upload: str, ranges: Iterable[Range], read: Callable[[Range], Chunk]) -> Generator[object]:
-        """Send the ranges of an announced upload; yield whenever the server has written a chunk."""
+    def put(
+        self,
+        upload: str,
+        ranges: Iterable[Range],
+        read: Callable[[Range], Chunk | Future[Chunk]],
+        count: Callable[[Chunk], None],
+    ) -> Generator[object]:
+        """Send the ranges of an announced upload; yield whenever the server has written a chunk.
 
-        def start(channel: grpc.Channel, chunk: Range) -> Any:
+        read: returns a chunk, or its future while a worker codes it. count: is called for each chunk that leaves.
+        """
+
+        def start(channel: grpc.Channel, piece: Chunk) -> Any:
+            count(piece)
             return channel.unary_unary(f"/{SERVICE}/PutChunk").future(
-                frames.chunk(read(chunk)), 2 * STALL_SECONDS.value, [(UPLOAD_KEY, upload)]
+                frames.chunk(piece), 2 * STALL_SECONDS.value, [(UPLOAD_KEY, upload)]
             )
 
-        return self._replies(Schedule(ranges), start)
+        return self._replies(Schedule(ranges), read, start)
 
-    def _replies(self, schedule: Schedule, start: Callable[[grpc.Channel, Range], Any]) -> Generator[tuple[Range, Any]]:
-        calls: dict[Request, Any] = {}
+    def _replies(
+        self, schedule: Schedule, prepare: Callable[[Range], T | Future[T]], start: Callable[[grpc.Channel, T], Any]
+    ) -> Generator[tuple[Range, Any]]:
+        """Make a call for each chunk, and yield the replies. prepare: returns the message for `start`, or its future."""
+        calls: dict[Request, Any] = {}  # or the futures of their messages
         ended: queue.SimpleQueue[Request] = queue.SimpleQueue()
+
+        def advance(request: Request, message: T | Future[T]) -> None:
+            if isinstance(message, Future):
+                calls[request] = message
+            else:
+                calls[request] = start(self._connections.numbered(request.connection), message)
+            calls[request].add_done_callback(lambda _: ended.put(request))
+
         failure = TransportError("no connection works")
         self._parallelism.begin(time.monotonic())
         try:
@@ -193,13 +232,15 @@ class Transfer:
                 if not schedule.usable(count, time.monotonic()) and not schedule.open:
                     raise failure
                 while request := schedule.next(count, window, time.monotonic()):
-                    calls[request] = start(self._connections.numbered(request.connection), request.chunk)
-                    calls[request].add_done_callback(lambda _, request=request: ended.put(request))
+                    advance(request, prepare(request.chunk))
                 try:
                     request = ended.get(timeout=_TICK_SECONDS)
                 except queue.Empty:
                     continue
                 if (call := calls.pop(request, None)) is None:  # another request for its chunk was faster
+                    continue
+                if isinstance(call, Future):
+                    advance(request, call.result())
                     continue
                 if call.code() != grpc.StatusCode.OK:
                     if isinstance(failure := error_of(call), PermissionDenied | Gone):
@@ -223,6 +264,7 @@ class Transfer:
         grant = self._lease.grant()
         self._lease.renew(self._parallelism.window)
         window = max(min(grant.window, self._parallelism.window), 1)
+        self.window, self.server_backlog_seconds = window, grant.backlog_seconds
         count = max(min(grant.connections, self._parallelism.connections, window // CHUNKS_PER_CONNECTION), 1)
         busy = () if overshot else (request.connection + 1 for request in schedule.open)
         if self._opposite.acquire(blocking=False):

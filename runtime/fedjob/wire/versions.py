@@ -10,7 +10,8 @@ NEWEST, OLDEST = 4, 1
 3: logged values and warnings are acknowledged; buffers travel unrounded.
 4: the server passes on key cards, and takes encrypted messages between sites.
 
-A script's log needs no version: it has a stream of its own, which earlier servers refuse for its lack of a Hello."""
+A script's log needs no version: it has a stream of its own, which earlier servers refuse for its lack of a Hello.
+Nor do lossless deltas, which a peer sends only after the other has asked for them."""
 
 
 def common(newest: int, oldest: int, peer: str, peer_version: str) -> int:

@@ -335,40 +335,54 @@ class Delivered(_message.Message):
     def __init__(self, reason: _Optional[str] = ...) -> None: ...
 
 class Wanted(_message.Message):
-    __slots__ = ("digest", "start", "stop", "challenge")
+    __slots__ = ("digest", "start", "stop", "challenge", "deltas")
     DIGEST_FIELD_NUMBER: _ClassVar[int]
     START_FIELD_NUMBER: _ClassVar[int]
     STOP_FIELD_NUMBER: _ClassVar[int]
     CHALLENGE_FIELD_NUMBER: _ClassVar[int]
+    DELTAS_FIELD_NUMBER: _ClassVar[int]
     digest: str
     start: int
     stop: int
     challenge: str
-    def __init__(self, digest: _Optional[str] = ..., start: _Optional[int] = ..., stop: _Optional[int] = ..., challenge: _Optional[str] = ...) -> None: ...
+    deltas: Deltas
+    def __init__(self, digest: _Optional[str] = ..., start: _Optional[int] = ..., stop: _Optional[int] = ..., challenge: _Optional[str] = ..., deltas: _Optional[_Union[Deltas, _Mapping]] = ...) -> None: ...
+
+class Deltas(_message.Message):
+    __slots__ = ("base", "wait_seconds")
+    BASE_FIELD_NUMBER: _ClassVar[int]
+    WAIT_SECONDS_FIELD_NUMBER: _ClassVar[int]
+    base: str
+    wait_seconds: float
+    def __init__(self, base: _Optional[str] = ..., wait_seconds: _Optional[float] = ...) -> None: ...
 
 class Chunk(_message.Message):
-    __slots__ = ("part", "offset", "digest", "data")
+    __slots__ = ("part", "offset", "digest", "data", "is_delta")
     PART_FIELD_NUMBER: _ClassVar[int]
     OFFSET_FIELD_NUMBER: _ClassVar[int]
     DIGEST_FIELD_NUMBER: _ClassVar[int]
     DATA_FIELD_NUMBER: _ClassVar[int]
+    IS_DELTA_FIELD_NUMBER: _ClassVar[int]
     part: int
     offset: int
     digest: bytes
     data: bytes
-    def __init__(self, part: _Optional[int] = ..., offset: _Optional[int] = ..., digest: _Optional[bytes] = ..., data: _Optional[bytes] = ...) -> None: ...
+    is_delta: bool
+    def __init__(self, part: _Optional[int] = ..., offset: _Optional[int] = ..., digest: _Optional[bytes] = ..., data: _Optional[bytes] = ..., is_delta: _Optional[bool] = ...) -> None: ...
 
 class Frame(_message.Message):
-    __slots__ = ("announce", "chunk", "seal", "parallel")
+    __slots__ = ("announce", "chunk", "seal", "parallel", "deltas")
     ANNOUNCE_FIELD_NUMBER: _ClassVar[int]
     CHUNK_FIELD_NUMBER: _ClassVar[int]
     SEAL_FIELD_NUMBER: _ClassVar[int]
     PARALLEL_FIELD_NUMBER: _ClassVar[int]
+    DELTAS_FIELD_NUMBER: _ClassVar[int]
     announce: Announce
     chunk: Chunk
     seal: Seal
     parallel: bool
-    def __init__(self, announce: _Optional[_Union[Announce, _Mapping]] = ..., chunk: _Optional[_Union[Chunk, _Mapping]] = ..., seal: _Optional[_Union[Seal, _Mapping]] = ..., parallel: _Optional[bool] = ...) -> None: ...
+    deltas: Deltas
+    def __init__(self, announce: _Optional[_Union[Announce, _Mapping]] = ..., chunk: _Optional[_Union[Chunk, _Mapping]] = ..., seal: _Optional[_Union[Seal, _Mapping]] = ..., parallel: _Optional[bool] = ..., deltas: _Optional[_Union[Deltas, _Mapping]] = ...) -> None: ...
 
 class Demand(_message.Message):
     __slots__ = ("upload", "window")
@@ -379,12 +393,14 @@ class Demand(_message.Message):
     def __init__(self, upload: _Optional[bool] = ..., window: _Optional[int] = ...) -> None: ...
 
 class Grant(_message.Message):
-    __slots__ = ("window", "connections")
+    __slots__ = ("window", "connections", "backlog_seconds")
     WINDOW_FIELD_NUMBER: _ClassVar[int]
     CONNECTIONS_FIELD_NUMBER: _ClassVar[int]
+    BACKLOG_SECONDS_FIELD_NUMBER: _ClassVar[int]
     window: int
     connections: int
-    def __init__(self, window: _Optional[int] = ..., connections: _Optional[int] = ...) -> None: ...
+    backlog_seconds: float
+    def __init__(self, window: _Optional[int] = ..., connections: _Optional[int] = ..., backlog_seconds: _Optional[float] = ...) -> None: ...
 
 class Announce(_message.Message):
     __slots__ = ("key", "attempt", "upload", "parts", "header", "declined", "rule", "cause")
@@ -443,12 +459,14 @@ class Reply(_message.Message):
     def __init__(self, want: _Optional[_Union[Want, _Mapping]] = ..., verdict: _Optional[_Union[Verdict, _Mapping]] = ..., ack: _Optional[_Union[Ack, _Mapping]] = ...) -> None: ...
 
 class Want(_message.Message):
-    __slots__ = ("ranges", "window")
+    __slots__ = ("ranges", "window", "takes_deltas")
     RANGES_FIELD_NUMBER: _ClassVar[int]
     WINDOW_FIELD_NUMBER: _ClassVar[int]
+    TAKES_DELTAS_FIELD_NUMBER: _ClassVar[int]
     ranges: _containers.RepeatedCompositeFieldContainer[Range]
     window: int
-    def __init__(self, ranges: _Optional[_Iterable[_Union[Range, _Mapping]]] = ..., window: _Optional[int] = ...) -> None: ...
+    takes_deltas: bool
+    def __init__(self, ranges: _Optional[_Iterable[_Union[Range, _Mapping]]] = ..., window: _Optional[int] = ..., takes_deltas: _Optional[bool] = ...) -> None: ...
 
 class Range(_message.Message):
     __slots__ = ("part", "start", "stop")
@@ -527,14 +545,16 @@ class Closed(_message.Message):
     def __init__(self, refused: _Optional[str] = ..., broken: _Optional[str] = ...) -> None: ...
 
 class Moved(_message.Message):
-    __slots__ = ("size", "done", "total")
+    __slots__ = ("size", "done", "total", "saved")
     SIZE_FIELD_NUMBER: _ClassVar[int]
     DONE_FIELD_NUMBER: _ClassVar[int]
     TOTAL_FIELD_NUMBER: _ClassVar[int]
+    SAVED_FIELD_NUMBER: _ClassVar[int]
     size: int
     done: int
     total: int
-    def __init__(self, size: _Optional[int] = ..., done: _Optional[int] = ..., total: _Optional[int] = ...) -> None: ...
+    saved: int
+    def __init__(self, size: _Optional[int] = ..., done: _Optional[int] = ..., total: _Optional[int] = ..., saved: _Optional[int] = ...) -> None: ...
 
 class Stored(_message.Message):
     __slots__ = ("announce", "shapes", "refusal")

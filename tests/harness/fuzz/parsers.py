@@ -52,7 +52,7 @@ from fedjob.export import replies
 from fedjob.jobfile import JobFileError, loads
 from fedjob.jobfile.resources import policy_in
 from fedjob.model.header import Header, read_header
-from fedjob.objects import model_file
+from fedjob.objects import deltas, model_file
 from fedjob.objects.adapter_files import CONFIG_FILE, WEIGHTS_FILE
 from fedjob.objects.chunks import ChunkTable
 from fedjob.objects.tensor_file import TensorFile
@@ -318,6 +318,15 @@ def _tree() -> bytes:
     return bytes(flatten(tree).read(0, 1 << 20))
 
 
+def _read_base(offset: int, size: int) -> bytes:
+    return bytes(range(256))[offset : offset + size]
+
+
+def _decode_delta(data: bytes) -> None:
+    assert len(deltas.decode(data, 1280, _read_base)) == 1280
+
+
+_DELTA = deltas.encode(bytes(range(256)) + bytes(1024), [deltas.Run(256, 2, 0), deltas.Run(1024, 4)], _read_base)
 _CHUNK = wire.Chunk(part=1, offset=1 << 20, digest=b"d" * 16, data=b"data" * 10)
 _TASK = wire.Task(key=wire.Key(kind="Train", round=1), parts=[wire.Part(name="params", size=10, digest="0" * 64)])
 _JOB = (Path(__file__).parents[2] / "unit" / "jobfile" / "ten-lines.yaml").read_bytes()
@@ -360,6 +369,7 @@ PARSERS = {
     "audit-log": Parser(_audit_log, (), (_AUDITED.text.encode(), gzip.compress(_AUDITED.text.encode()))),
     "audit-entry": Parser(_audit_entry, (chain.InvalidEntry,), (_AUDITED.text.splitlines()[0].encode(),)),
     "audit-segment": Parser(_audit_segment, (), (b'{"runs":{"a":{"run":1}}}\0' + _AUDITED.text.encode(),)),
+    "delta": Parser(_decode_delta, (CodecError,), (_DELTA,)),
     "chunk": Parser(read_chunk, (TransportError,), (_CHUNK.SerializeToString(),)),
     "frame": Parser(read_frame, (TransportError,), (wire.Frame(chunk=_CHUNK).SerializeToString(), b"\x0a\x00")),
     "event": Parser(_downward, (RemoteProtocolError, DecodeError), (wire.Downward(task=_TASK).SerializeToString(),)),

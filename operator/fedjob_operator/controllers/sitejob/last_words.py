@@ -17,6 +17,7 @@ _SETTINGS = {  # by the field of the configuration that earlier releases reject
     "withhold_words": "lastWords: ExitCode",
     "withhold_metrics": "metrics: Withhold",
     "min_sites": "minSites",
+    "forbid_deltas": "losslessDeltas: Forbid",
     "require_audit": "audit.claim",
     "require_encryption": "peerEncryption: Required",
     "peer_keys": "peers.keys",

@@ -172,8 +172,24 @@ CHUNK_FIELDS: Final = Limit(
     "Fields of a chunk on the wire",
     16,
     "fields",
-    "The format has 4, and each takes time on the server's event loop",
+    "The format has 5, and each takes time on the server's event loop",
     "The call fails with InvalidArgument",
+)
+DELTA_RUNS: Final = Limit(
+    _CALLS,
+    "Runs of numbers in the lossless delta of a chunk",
+    64,
+    "runs",
+    "Each takes a read of the base and up to eight calls of the decompressor. Most chunks have one",
+    "The chunk is sent plain",
+)
+DELTA_WAIT_SECONDS: Final = Limit(
+    _CALLS,
+    "Time that a site can let a chunk wait for the server's delta coder",
+    1,
+    "seconds",
+    "The coder serves all sites. A site asks for one round trip",
+    "The chunk is sent plain",
 )
 SMALL_MESSAGE_BYTES: Final = Limit(
     _CALLS,

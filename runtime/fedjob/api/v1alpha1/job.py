@@ -354,6 +354,12 @@ class Exchange(Part):
         description="Filters applied to each update before upload, in this order. They act on the difference from the "
         "received model, before it is rounded. Needs params: Diff or Int8Diff.",
     )
+    # No default in the definition: the API server would store it, and an earlier operator would reject the job.
+    lossless_deltas: Literal["Auto", "Never"] | None = Field(
+        default=None,
+        description="Auto: on a high-latency link, compress each model against the one that the other end already has, "
+        "as long as that saves time. No bit of any result changes. Never: send all bytes. Default: Auto.",
+    )
     max_bytes: ByteCount = Field(
         default="256Gi",
         description="Maximum size of the model on the wire, and of one result with its parameters and "

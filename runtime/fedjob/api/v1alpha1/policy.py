@@ -102,6 +102,12 @@ class ExchangeLimits(Part):
         "contain anything, so it stays despite Send with lastWords: ExitCode, metrics: Withhold, differential privacy "
         "or secure aggregation. Default: Withhold.",
     )
+    lossless_deltas: Literal["Allow", "Forbid"] | None = Field(
+        default=None,
+        description="Whether the client may send and receive models as lossless deltas. Their lengths tell an observer "
+        "of the network how much each MiB of a model has changed. With Forbid, images of fedjob 0.3.0 and earlier "
+        "do not run. Default: Allow.",
+    )
     min_sites: int = Field(
         default=1,
         ge=1,

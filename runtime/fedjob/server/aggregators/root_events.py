@@ -32,6 +32,7 @@ class RootEvents(SiteEvents):
             key = self._tasks.newest
             if self._tasks.waits_for(key, name):
                 self._count(name, key, moved.size, moved.done, moved.total)
+                self._sites.count_saved(name, moved.saved)
 
     def _download(self, name: str, digest: str) -> wire.Answer:
         file = self.object(name, digest)

@@ -110,11 +110,11 @@ class RootService:
     def _handle(self, aggregator: int, item: wire.Item, send: Send) -> None:
         match item.WhichOneof("what"):
             case "sent":
-                self._sites.sent(item.site, item.sent.done, item.sent.total, item.sent.size)
-                self._emit(ChunksSent(item.site, item.sent.size))
+                self._sites.sent(item.site, item.sent.done, item.sent.total, item.sent.size, item.sent.saved)
+                self._emit(ChunksSent(item.site, item.sent.size, item.sent.saved))
             case "received":
                 self._sites.arrived(item.site, item.received)
-                self._emit(ChunksReceived(item.site, item.received.size, 0))
+                self._emit(ChunksReceived(item.site, item.received.size, 0, item.received.saved))
             case "download" | "announced" | "stored":
                 answer = self._sites.answer(item)
                 if answer.HasField("verdict"):

@@ -33,7 +33,7 @@ class Spool:
     def __init__(self, folder: Path, sites: Sequence[str], kinds: Mapping[str, TaskKind], uplink: Uplink) -> None:
         self.clients, self.kinds = sites, sorted(kinds)
         self.recycled = folder / "recycled"
-        self._folder, self._kinds, self._uplink = folder, kinds, uplink
+        self.root, self._kinds, self._uplink = folder, kinds, uplink
         self._round = -1
         self._objects: dict[str, TensorFile] = {}  # of that round, by digest
         self._lock = threading.Lock()  # of the round, its objects and its uploads
@@ -42,7 +42,7 @@ class Spool:
 
     def folder(self, number: int) -> Path:
         """Return the folder of a round."""
-        return self._folder / f"round-{number:06d}"
+        return self.root / f"round-{number:06d}"
 
     # ------------------------------------------------------------------------------------------------------ tasks
 
@@ -74,15 +74,15 @@ class Spool:
         """Dispose of earlier rounds: the server begins a round once the state before it is on disk."""
         for upload in self._uploads.values():
             upload.close()  # else a late site could write to a file that is recycled for another
-        for folder in self._folder.glob("round-*"):
+        for folder in self.root.glob("round-*"):
             if folder < self.folder(number):
                 recycle(folder.iterdir(), self.recycled)
                 shutil.rmtree(folder, ignore_errors=True)
         self._round, self._objects = number, {}
 
-    def sent(self, name: str, done: int, total: int, size: int) -> None:
+    def sent(self, name: str, done: int, total: int, size: int, saved: int = 0) -> None:
         """See `SiteEvents.sent`."""
-        self._uplink.link().send(wire.Item(site=name, sent=wire.Moved(size=size, done=done, total=total)))
+        self._uplink.link().send(wire.Item(site=name, sent=wire.Moved(size=size, done=done, total=total, saved=saved)))
 
     # ---------------------------------------------------------------------------------------------------- results
 
@@ -123,11 +123,11 @@ class Spool:
         if upload.partial.unwritten():
             promised = {site: partial.unwritten() for site, partial in list(self._uploads.items())}
             numbers = sum(spec.count for part in upload.task.parts.values() for spec in part.layout.specs)
-            disk_space.claim(self._folder, self.recycled, promised, 8 * numbers)
+            disk_space.claim(self.root, self.recycled, promised, 8 * numbers)
 
-    def received(self, upload: Upload, size: int) -> None:
+    def received(self, upload: Upload, size: int, saved: int = 0) -> None:
         """See `SiteEvents.received`."""
-        moved = wire.Moved(size=size, done=upload.partial.held, total=sum(upload.partial.sizes))
+        moved = wire.Moved(size=size, done=upload.partial.held, total=sum(upload.partial.sizes), saved=saved)
         self._uplink.link().send(wire.Item(site=upload.site, received=moved))
 
     def accept(self, upload: Upload, digests: Sequence[str]) -> Receipt:

@@ -127,8 +127,12 @@ def empty_folder(resources: Mapping[str, Any]) -> dict[str, Any]:
 
     resources: of the container; its ephemeral-storage limit, if any, is the limit.
     """
-    limit = (resources.get("limits") or {}).get("ephemeral-storage")
-    return {"emptyDir": {"sizeLimit": limit or _FOLDER_LIMIT}}
+    return {"emptyDir": {"sizeLimit": folder_limit(resources)}}
+
+
+def folder_limit(resources: Mapping[str, Any]) -> str:
+    """Return the size limit of an emptyDir volume, as a quantity."""
+    return (resources.get("limits") or {}).get("ephemeral-storage") or _FOLDER_LIMIT
 
 
 def secret_mode(user: Mapping[str, Any]) -> int:

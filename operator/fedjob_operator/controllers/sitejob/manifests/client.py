@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any, Literal
 
 from fedjob.api import PolicySpec, SiteJobSpec
+from fedjob.api.v1alpha1.fields import byte_count
 from fedjob.api.v1alpha1.policy import DataVolume
 from fedjob.api.v1alpha1.site_job import AssignedTrainer
 from fedjob.api.v1alpha1.workflows.custom import code_in
@@ -23,6 +24,7 @@ from fedjob.config import (
     PEER_HOST_VARIABLE,
     PRIVACY_VARIABLE,
     PROXY_VARIABLE,
+    STATE_LIMIT_VARIABLE,
     Charged,
     SiteConfig,
     exchanged,
@@ -49,6 +51,7 @@ from ...common.manifests.pod import (
     container,
     empty_folder,
     environment,
+    folder_limit,
     metrics_port,
     mount,
     mounts,
@@ -395,6 +398,8 @@ def _collect_own_variables(at: ClientContext) -> dict[str, str]:
     variables[CONFIG_VARIABLE] = f"{names.CONFIG_FOLDER}/{names.CONFIG_FILE}"
     variables[NAMESPACE_VARIABLE] = at.spec.job.namespace
     variables |= _audit_variables(at)
+    if not at.policy.pods.state_claim:
+        variables[STATE_LIMIT_VARIABLE] = str(byte_count(folder_limit(trainer.resources.model_dump())))
     if _privacy_mounts(at):
         variables[PRIVACY_VARIABLE] = names.PRIVACY_MOUNT
     variables |= outputs.variables(at.policy, at.progress, at.settings.containers.termination_file)

@@ -1,0 +1,142 @@
+"""Lossless deltas between real processes: fewer bytes on a high-latency link, and the model of a plain run."""
+
+import json
+from pathlib import Path
+
+import pytest
+
+from harness import releases
+
+pytestmark = pytest.mark.timeout(400)
+
+# Site a is distant. After each round it records the bytes that deltas have saved in it, and its bases on disk.
+SCRIPT = f"""
+import json, os, sys
+from pathlib import Path
+import ml_dtypes, numpy as np, fedjob
+sys.path.append({str(Path(__file__).parents[1])!r})
+from harness import distant
+
+def draw(*seed):
+    return np.random.default_rng(seed).standard_normal(3 << 20, np.float32)
+
+def spoil(pattern, how):
+    (path,) = Path().resolve().glob(pattern) if pattern.startswith("runs") else distant.WORK.glob(pattern)
+    if how == "delete":
+        return path.unlink()
+    with path.open("r+b") as file:
+        file.seek(1 << 20)
+        file.truncate() if how == "truncate" else file.write(bytes(path.stat().st_size - (1 << 20)))
+
+def before_send(number): pass
+def after_send(number): pass
+HOOKS
+is_distant = distant.CONFIG["site"] == "a" and "NEAR" not in os.environ
+start = {{"wide": draw(0), "narrow": draw(1).astype(ml_dtypes.bfloat16), "steps": np.int64(0)}}
+fedjob.init(start, config_file=distant.write_config(0.02) if is_distant else None)
+site, before = fedjob.get_site_name(), {{"up": 0, "down": 0}}
+while model := fedjob.receive():
+    number = model.current_round
+    step = draw(ord(site), number) / 1000
+    params = {{name: (model.params[name] + step).astype(model.params[name].dtype) for name in ("narrow", "wide")}}
+    is_distant and before_send(number)
+    fedjob.send(fedjob.FLModel(params=params | {{"steps": model.params["steps"] + 1}}, meta={{"num_examples": 1}}))
+    if is_distant:
+        saved = distant.scrape("fedjob_client_bytes_saved") or before
+        seen = {{way: saved[way] > before[way] for way in saved}}
+        print(json.dumps(seen | {{"bases": len(list(distant.WORK.glob("delta-base.*")))}}), file=open("seen", "a"))
+        before = saved
+        after_send(number)
+"""
+BOTH = {"up": True, "down": True, "bases": 1}
+ONLY_UP = {**BOTH, "down": False}
+ONLY_DOWN = {**BOTH, "up": False}
+NONE = {"up": False, "down": False, "bases": 0}
+
+
+@pytest.fixture
+def run(new_job):
+    def run(hooks="", *options, rounds=2, variables=None, sites="ab", **spec):
+        env = [{"name": name, "value": value} for name, value in (variables or {}).items()]
+        trainer = {"command": ["python", "train.py"], "env": env}
+        workflow = {"rounds": rounds, "quorum": len(sites)}
+        job = new_job(SCRIPT.replace("HOOKS", hooks), sites, workflow=workflow, trainer=trainer, **spec)
+        started = job.start("--metrics", *options)
+        assert started.wait(300) == 0, started.story()
+        return started
+
+    return run
+
+
+@pytest.mark.integration
+def test_deltas_save_bytes_and_no_lost_or_damaged_base_changes_the_model(run):
+    hooks = """
+def before_send(number):
+    if number == 4:
+        spoil("delta-base.*", "zero")
+
+def after_send(number):
+    if number in (1, 2):
+        spoil("delta-base.*", "delete" if number == 1 else "truncate")
+"""
+    far = run(hooks, rounds=7)
+    near = run(rounds=7, variables={"NEAR": "1"})
+    assert far.model == near.model
+
+    seen = far.job.seen("seen")
+    assert seen[:4] == [ONLY_UP, BOTH, ONLY_UP, ONLY_UP]
+    assert seen[6] == BOTH, "a plain download restores the base"
+    assert far.log("a").count("downloading the rest plain") == 2
+    first, second = (record.sites for record in far.history[:2])
+    assert second["a"].bytes_saved > 0 == first["b"].bytes_saved == second["b"].bytes_saved
+    assert second["a"].bytes_down + second["a"].bytes_up < second["b"].bytes_down + second["b"].bytes_up
+    assert "by lossless deltas" in " ".join(far.job.output.split())
+    assert "saved by lossless deltas" in (far.folder / "report.html").read_text()
+    assert not [*far.folder.glob("state/deltas"), *far.folder.glob("state/sites/*/delta-base.*")]
+    assert not any(part.bytes_saved for record in near.history for part in record.sites.values())
+    assert "lossless" not in near.job.output
+
+
+@pytest.mark.security
+@pytest.mark.integration
+def test_a_policy_keeps_every_transfer_of_its_site_plain(run, tmp_path):
+    rule = {"name": "all", "images": [{"repository": "*"}], "inlineCode": "Allow", "approval": "Automatic"}
+    spec = {"rules": [rule], "limits": {"exchange": {"losslessDeltas": "Forbid"}}}
+    policy = {"apiVersion": "fedjob.dev/v1alpha1", "kind": "SitePolicy", "metadata": {"name": "default"}, "spec": spec}
+    (tmp_path / "policy.yaml").write_text(json.dumps(policy))
+    far = run("", "--policy", f"a={tmp_path / 'policy.yaml'}", sites="a")
+    assert far.job.seen("seen") == [NONE, NONE]
+    assert not any(record.sites["a"].bytes_saved for record in far.history)
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize(
+    ("spec", "variables", "expected"),
+    [
+        ({"model": {"exchange": {"losslessDeltas": "Never"}}}, {}, NONE),
+        ({}, {"FEDJOB_STATE_LIMIT_BYTES": str(64 << 20)}, NONE),
+        ({"model": {"exchange": {"params": "Diff"}}}, {}, BOTH),
+        ({"privacy": {"secureAggregation": "Masks"}, "sites": "abc"}, {}, ONLY_DOWN),
+        ({"server": {"aggregators": 2}}, {}, BOTH),
+    ],
+    ids=["never", "no room", "differences", "masks", "aggregators"],
+)
+def test_other_features_keep_their_bytes(run, spec, variables, expected):
+    limit = "".join(f"os.environ[{name!r}] = {value!r}" for name, value in variables.items())
+    far = run(limit, **spec)
+    assert far.job.seen("seen")[1] == expected
+    assert (far.history[1].sites["a"].bytes_saved > 0) == (expected != NONE)
+    assert far.model == run(variables={"NEAR": "1"}, **spec).model
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("older", ["server", "site"])
+def test_a_peer_of_the_last_release_gets_plain_chunks(run, tmp_path, monkeypatch, older):
+    expected = run(variables={"NEAR": "1"}).model[-(18 << 20) :]
+    (tmp_path / "old").mkdir()
+    old = str(releases.unpack(releases.LATEST, tmp_path / "old") / "runtime")
+    now = str(releases.ROOT / "runtime")
+    monkeypatch.setenv("PYTHONPATH", old if older == "server" else now)
+    far = run(variables={"PYTHONPATH": old if older == "site" else now})
+    assert far.model.endswith(expected)
+    assert not any(each["up"] or each["down"] for each in far.job.seen("seen"))
