@@ -81,7 +81,7 @@ wheel: $(VENV)/.installed  ## build a wheel in build/wheel
 images:  ## build the images in build/images: make images ACCELERATOR=cuda PLATFORM=linux/arm64
 	hack/images
 
-release:  ## push the images and charts to a registry: make release REGISTRY=registry.example.com/team
+release:  ## push the images and charts to a registry: make release REGISTRY=registry.example.com/team [COSIGN_KEY=FILE]
 	$(PIPENV) $(wildcard $(PY)) hack/release "$$REGISTRY"
 
 cluster-up: $(VENV)/.installed  ## create a local Kubernetes cluster (Linux, root): make cluster-up NAME=hub NODES=2

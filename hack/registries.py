@@ -57,10 +57,14 @@ class Registry:
         shutil.copyfile(self.ca_file, work / "certificates/ca.crt")
         return [f"--{prefix}cert-dir={work / 'certificates'}"]
 
+    def manifest(self, reference: str, work: Path) -> bytes:
+        """Return the manifest that a tag has."""
+        return run("skopeo", "inspect", "--raw", *self.tls(work), f"docker://{reference}")
+
     def digest(self, reference: str, work: Path) -> str | None:
         """Return the digest that a tag has, None if there is no such tag. Any other error raises ScriptError."""
         try:
-            manifest = run("skopeo", "inspect", "--raw", *self.tls(work), f"docker://{reference}")
+            manifest = self.manifest(reference, work)
         except ScriptError as e:
             if _ABSENT.search(str(e)):
                 return None

@@ -10,6 +10,7 @@ import os
 import re
 import runpy
 import shutil
+import socket
 import subprocess
 import sys
 import tarfile
@@ -20,6 +21,7 @@ from typing import Any
 import pytest
 
 from fedjob import __version__
+from harness.kubernetes import pages
 from harness.kubernetes.helm import ROOT, Helm
 from harness.registry import BASIC, HTPASSWD, registry, self_signed
 
@@ -36,6 +38,7 @@ EVERYTHING = {
 needs_registry = pytest.mark.skipif(
     not (shutil.which("docker-registry") and shutil.which("skopeo")), reason="run hack/packages registry"
 )
+needs_cosign = pytest.mark.skipif(not os.environ.get("FEDJOB_COSIGN"), reason="needs FEDJOB_COSIGN=$(hack/cosign)")
 
 
 def rendered(helm: Helm, chart: str, values: str = "", *options: str) -> str:
@@ -232,6 +235,118 @@ def test_an_image_of_another_version_is_refused_before_any_push(hack: Any, addre
     built(tmp_path / "amd64", names=("examples",), version="0.0.1")
     assert "has version 0.0.1" in hack("release", f"{address}/odd").stderr
     assert manifest(f"{address}/odd/fedjob-operator:{__version__}") == b""
+
+
+@pytest.fixture
+def signing(helm: Helm, tmp_path: Path) -> Iterator[dict[str, str]]:
+    """The environment of a signed release. Fails the test if a program tries to reach another host, such as a log."""
+    folders = (Path(os.environ["FEDJOB_COSIGN"]).parent, helm.binary.parent, os.environ["PATH"])
+    with socket.create_server(("127.0.0.1", 0)) as trap:  # Go sends all but loopback requests to the proxy
+        proxy = f"http://127.0.0.1:{trap.getsockname()[1]}"
+        environment = {"PATH": os.pathsep.join(map(str, folders)), "HOME": str(tmp_path)}
+        environment |= {"HTTPS_PROXY": proxy, "HTTP_PROXY": proxy, "COSIGN_PASSWORD": "secret"}
+        for name in ("fedjob", "other"):
+            command = ["cosign", "generate-key-pair", f"--output-key-prefix={name}"]
+            subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, check=True)
+        yield {**environment, "COSIGN_KEY": str(tmp_path / "fedjob.key")}
+        trap.setblocking(False)
+        with pytest.raises(BlockingIOError):
+            trap.accept()
+
+
+def verify_as_the_guide_says(name: str, folder: Path, environment: dict[str, str]) -> subprocess.CompletedProcess[str]:
+    """Run the commands of the site's guide on the release in `name`, and print the digest of the operator."""
+    commands = "".join(pages.blocks_under("guides/site-admin/verify-signatures.md", "Verify a release"))
+    commands = commands.replace("registry.example.com/fedjob", name).rstrip() + ' && echo "$operator"'
+    shutil.rmtree(folder / "fedjob-site", ignore_errors=True)
+    return subprocess.run(["sh", "-c", commands], cwd=folder, env=environment, capture_output=True, text=True)
+
+
+@needs_registry
+@needs_cosign
+def test_a_site_accepts_only_what_the_key_has_signed(
+    hack: Any, helm: Helm, signing: dict[str, str], tmp_path: Path
+) -> None:
+    (tmp_path / "htpasswd").write_text(HTPASSWD)
+    tls, auth = self_signed(tmp_path), {"htpasswd": {"realm": "test", "path": str(tmp_path / "htpasswd")}}
+    site = {**signing, "SSL_CERT_FILE": tls["certificate"]}
+    with registry(tmp_path / "registry", auth, tls=tls) as address:
+        (tmp_path / ".docker").mkdir()
+        (tmp_path / ".docker/config.json").write_text(json.dumps({"auths": {address: {"auth": BASIC}}}))
+        [operator], [server] = own(address, "operator"), own(address, "server")
+
+        def rejection() -> str:
+            done = verify_as_the_guide_says(address, tmp_path, site)
+            assert done.returncode != 0
+            assert not (tmp_path / "fedjob-site").exists()
+            return done.stderr
+
+        def replace_operator(source: str) -> None:
+            command = ["skopeo", "copy", "--insecure-policy", source, f"docker://{operator}"]
+            subprocess.run(command, env=site, capture_output=True, check=True)
+
+        released = hack("release", address, CA_FILE=tls["certificate"], **signing)
+        assert released.returncode == 0, released.stderr
+        digest = dict(line.split("@") for line in released.stdout.split())[operator]
+        verified = verify_as_the_guide_says(address, tmp_path, site)
+        assert (verified.returncode, verified.stdout.split()[-1:]) == (0, [digest]), verified.stderr
+        pinned = rendered(helm, str(tmp_path / "fedjob-site"), f"operator.image.digest={digest}")
+        assert images(pinned) == {f"{address}/fedjob-operator@{digest}"}
+
+        replace_operator(f"docker://{server}")
+        assert "no signatures found" in rejection()
+        sign = ["cosign", "sign", "--key=fedjob.key", "--use-signing-config=false", "--tlog-upload=false"]
+        subprocess.run([*sign, "-a", "artifact=fedjob-operator:0.0.1", operator], cwd=tmp_path, env=site, check=True)
+        assert "incorrect annotation" in rejection()
+
+        replace_operator(f"docker://{address}/fedjob-operator@{digest}")
+        shutil.copy(tmp_path / "other.pub", tmp_path / "fedjob.pub")
+        assert "no matching attestations" in rejection()
+
+
+@needs_registry
+@needs_cosign
+@pytest.mark.nightly
+def test_an_unsigned_release_is_signed_later_and_only_once(
+    hack: Any, address: str, signing: dict[str, str], tmp_path: Path
+) -> None:
+    name = f"{address}/later"
+    unsigned = hack("release", name)
+    assert "not signed" in unsigned.stderr
+    assert "no signatures found" in verify_as_the_guide_says(name, tmp_path, signing).stderr
+    for _ in range(2):
+        assert hack("release", name, **signing).stdout == unsigned.stdout
+    for reference in unsigned.stdout.split():
+        command = ["cosign", "verify", "--key=fedjob.pub", "--private-infrastructure", reference]
+        assert len(json.loads(subprocess.check_output(command, cwd=tmp_path, env=signing))) == 1
+
+
+@needs_registry
+@needs_cosign
+def test_a_key_that_cannot_sign_stops_the_release_before_any_push(
+    hack: Any, address: str, signing: dict[str, str]
+) -> None:
+    mistakes = {
+        "check COSIGN_KEY and COSIGN_PASSWORD": {"COSIGN_PASSWORD": "wrong"},
+        "neither a file nor a URI": {"COSIGN_KEY": "missing.key"},
+        "needs a key": {"COSIGN_KEY": "", "TRANSPARENCY_LOG": "1"},
+    }
+    for said, mistake in mistakes.items():
+        done = hack("release", f"{address}/locked", **{**signing, **mistake})
+        assert (done.returncode, said in done.stderr) == (1, True), done.stderr
+    assert manifest(f"{address}/locked/fedjob-operator:{__version__}") == b""
+
+
+@needs_registry
+def test_a_tag_with_other_content_gives_no_digest_to_sign(
+    hack: Any, address: str, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    monkeypatch.syspath_prepend(ROOT / "hack")
+    script = runpy.run_path(str(ROOT / "hack/release"))
+    reference = hack("push", f"{address}/swapped", str(tmp_path / "amd64"), "server").stdout.partition("@")[0]
+    ours = script["Artifact"](reference, "sha256:" + "5" * 64, None, False, print)
+    with pytest.raises(script["ScriptError"], match="does not have the content of this release"):
+        script["confirm_digest"](ours, script["registries"].registry(address), tmp_path)
 
 
 @needs_registry
