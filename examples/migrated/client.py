@@ -54,6 +54,7 @@ def main():
         print(f"{info['site_name']}: round {input_model.current_round} of {input_model.total_rounds}", flush=True)
 
         net.load_state_dict(input_model.params)
+        del input_model  # frees this model before the next one arrives
         accuracy = evaluate(net, test_loader)  # of the global model, before local training
 
         net.train()

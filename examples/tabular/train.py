@@ -40,3 +40,4 @@ while fedjob.is_running():
         params = model.train(params, measurements, malignant, epochs=local_epochs, seed=t)
     print(f"round {t}: received accuracy {accuracy:.3f}", flush=True)
     fedjob.send(fedjob.FLModel(params=params, metrics={"accuracy": accuracy}, meta={"num_examples": len(mine)}))
+    del received  # frees this model before the next one arrives

@@ -91,6 +91,7 @@ def main():
             else:
                 shared = align(intersection.at_bureau, cut, ids, shared)
                 fedjob.send(run_bureau(cut, table.loc[shared], received))
+        del received  # frees this model before the next one arrives
 
 
 if __name__ == "__main__":

@@ -42,6 +42,7 @@ def main():
         params = train(received.params, x, y, received.meta["learning_rate"])
         fedjob.log("train_loss", evaluate(params, x, y)["loss"], step=received.current_round)
         fedjob.send(fedjob.FLModel(params=params, metrics=metrics, meta={"num_examples": len(y)}))
+        del received  # frees this model before the next one arrives
 
 
 if __name__ == "__main__":

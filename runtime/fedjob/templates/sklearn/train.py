@@ -48,6 +48,7 @@ def main():
         fedjob.log("train_loss", evaluate(model, x, y)["loss"], step=received.current_round)
         params = {"coef": model.coef_, "intercept": model.intercept_}
         fedjob.send(fedjob.FLModel(params=params, metrics=metrics, meta={"num_examples": len(y)}))
+        del received  # frees this model before the next one arrives
 
 
 if __name__ == "__main__":
