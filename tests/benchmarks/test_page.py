@@ -41,10 +41,16 @@ def test_the_relay_is_recorded_from_another_machine_with_its_processor(benchmark
     assert "Measured on this processor: Other." in page.filled(page.PAGES[0].read_text("utf-8"), completed)
 
 
-def test_the_readme_repeats_the_round_times_of_the_page(benchmark):
-    readme = (ROOT / "README.md").read_text("utf-8")
+def test_the_readme_and_the_comparison_repeat_the_round_times_of_the_page(benchmark):
+    pages = "".join((ROOT / page).read_text("utf-8") for page in ("README.md", "docs/reference/comparison.md"))
     for label, bars in benchmark("plot").round_times(RECORDED):
-        assert f"| {label} | {' | '.join(bar.text for bar in bars)} |" in readme
+        assert f"| {label} | {' | '.join(bar.text for bar in bars)} |" in pages
+
+
+def test_the_readme_repeats_the_simulation_times_of_the_page():
+    runs = RECORDED["simulation"]["detail"]["runs"]
+    row = f"| {runs['fedjob']['seconds']:.1f} s | not measured | {runs['flower-tuned']['seconds']:.1f} s |"
+    assert row in (ROOT / "README.md").read_text("utf-8")
 
 
 def test_a_simulation_is_shown_once_recorded_and_meets_its_goal_only_with_the_same_accuracy(benchmark):

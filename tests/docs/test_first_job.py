@@ -19,8 +19,8 @@ PAGE = Path(__file__).parents[2] / "docs" / "getting-started" / "first-job.md"
     "sites", [pytest.param(2, marks=pytest.mark.integration), pytest.param(20, marks=pytest.mark.nightly)]
 )
 def test_the_commands_of_the_page_learn(tmp_path: Path, sites: int) -> None:
-    *commands, track = re.findall(r"^```sh\n(.*?)^```$", PAGE.read_text("utf-8"), re.M | re.S)[0].splitlines()
-    script = "\n".join(commands).replace("--sites 20", f"--sites {sites}")
+    commands, track, *_ = re.findall(r"^```sh\n(.*?)^```$", PAGE.read_text("utf-8"), re.M | re.S)
+    script = commands.replace("--sites 20", f"--sites {sites}")
     variables = {**os.environ, "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}", "OMP_NUM_THREADS": "1"}
     done = subprocess.run(["sh", "-ec", script], cwd=tmp_path, env=variables, capture_output=True, text=True)
     assert done.returncode == 0, done.stdout + done.stderr
