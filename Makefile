@@ -74,9 +74,9 @@ screenshots: $(VENV)/.browser  ## retake the screenshots of the web console, on 
 	hack/e2e $(VENV)/bin nightly -k test_in_a_browser
 	for picture in docs/images/console-*.png; do cp "build/console/$${picture##*/console-}" "$$picture"; done
 
-wheel: $(VENV)/.installed  ## build a wheel in build/wheel
-	$(PY) -m pip wheel --quiet --disable-pip-version-check --no-deps --wheel-dir build/wheel .
-	@ls build/wheel/*.whl
+wheel: $(VENV)/.installed  ## build the source archive and a wheel in build/wheel, and check them with twine
+	$(PY) -m build --quiet --outdir build/wheel .
+	$(PY) -m twine check --strict build/wheel/*
 
 images:  ## build the images in build/images: make images ACCELERATOR=cuda PLATFORM=linux/arm64
 	hack/images

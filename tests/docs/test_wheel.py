@@ -19,13 +19,24 @@ JOB = ROOT / "examples" / "tabular" / "job.yaml"
 
 
 @pytest.fixture(scope="module")
-def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """As `make wheel` builds it, but for the isolated environment."""
+def distributions(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """As `make wheel` builds them, but for the isolated environment: the source archive, and the wheel from that."""
     folder = tmp_path_factory.mktemp("wheel")
-    command = [sys.executable, "-m", "pip", "wheel", "--quiet", "--no-deps", "--no-build-isolation", "--no-index"]
-    subprocess.run([*command, "--wheel-dir", str(folder), str(ROOT)], check=True)
-    [found] = folder.glob("fedjob-*.whl")
+    subprocess.run([sys.executable, "-m", "build", "--no-isolation", "--outdir", str(folder), str(ROOT)], check=True)
+    return folder
+
+
+@pytest.fixture(scope="module")
+def wheel(distributions: Path) -> Path:
+    [found] = distributions.glob("fedjob-*.whl")
     return found
+
+
+def test_the_wheel_and_the_source_archive_pass_twine_check(distributions: Path, wheel: Path) -> None:
+    [archive] = distributions.glob("fedjob-*.tar.gz")
+    command = [sys.executable, "-m", "twine", "--no-color", "check", "--strict", str(wheel), str(archive)]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert (done.returncode, done.stdout.count("PASSED")) == (0, 2), done.stdout + done.stderr
 
 
 def test_it_has_every_file_that_the_commands_read(wheel: Path) -> None:
