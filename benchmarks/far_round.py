@@ -1,4 +1,4 @@
-"""A FedAvg round over a far link, in fedjob and in the peers, all with their default settings."""
+"""A FedAvg round over a far link, in fedjob and in the peers, with default settings but no lossless deltas."""
 
 from __future__ import annotations
 

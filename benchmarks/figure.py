@@ -56,6 +56,7 @@ class Settings:
     gateway_job: tuple[int, int] = (512 * MIB, 8)
     remote_job: tuple[int, int] = (64 * MIB, 64)
     far_job: tuple[int, int] = (GIB, 1)
+    delta_cases: tuple[str, ...] = ()
     buffers: int = 0
     round_trip_seconds: float = 0.2
     exchanges: tuple[str, ...] = ("Full/Keep", "Diff/BF16", "Int8Diff/BF16")

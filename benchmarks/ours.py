@@ -43,6 +43,7 @@ class Job:
     workflow: str = "FedAvg"
     exchange: dict[str, Any] = field(default_factory=dict)
     options: dict[str, Any] = field(default_factory=dict)  # of the workflow
+    closing: dict[str, Any] = field(default_factory=dict)  # the workflow's fields for when a round closes
     privacy: dict[str, Any] = field(default_factory=dict)
     model: dict[str, Any] = field(default_factory=dict)  # further fields of spec.model
     offered: bool = True  # whether the first site uploads the initial model; if not, the server reads a file
@@ -196,7 +197,8 @@ def role(command: str, variables: dict[str, str]) -> str:
 def _manifest(job: Job, variables: dict[str, str]) -> dict[str, Any]:
     env = [{"name": name, "value": value} for name, value in variables.items()]
     sites: list[dict[str, Any]] = [{"name": f"site-{i + 1:02d}"} for i in range(job.work.clients)]
-    model: dict[str, Any] = {"exchange": job.exchange, **job.model}
+    exchange = {"losslessDeltas": "Never", **job.exchange}  # an artificial update would compress too well
+    model: dict[str, Any] = {"exchange": exchange, **job.model}
     if job.offered:
         sites[0]["env"] = [{"name": "BENCH_OFFER", "value": "1"}]
     else:
@@ -206,7 +208,7 @@ def _manifest(job: Job, variables: dict[str, str]) -> dict[str, Any]:
         "kind": "FederatedJob",
         "metadata": {"name": NAME},
         "spec": {
-            "workflow": {"type": job.workflow, "options": job.options, "rounds": job.work.rounds},
+            "workflow": {"type": job.workflow, "options": job.options, "rounds": job.work.rounds, **job.closing},
             "model": model,
             **({"privacy": job.privacy} if job.privacy else {}),
             "trainer": {"command": ["python", job.script, *job.arguments], "env": env},

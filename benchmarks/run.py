@@ -21,6 +21,7 @@ from typing import Any
 import aggregators
 import boosted_trees
 import console_lists
+import deltas
 import disk
 import empty_round
 import encryption
@@ -40,6 +41,7 @@ import relayed_round
 import scaling
 import secure_aggregation
 import simulation
+import stalled_sites
 import startup
 import traffic
 import transfer
@@ -67,6 +69,8 @@ MEASURES: dict[str, Callable[[Settings], Figure]] = {
     "remote-sites": gateway.measure_memory,
     "relay": relayed_round.measure,
     "far-round": far_round.measure,
+    "deltas": deltas.measure,
+    "stalled-sites": stalled_sites.measure,
     "disk": disk.measure,
     "traffic": traffic.measure,
     "aggregators": aggregators.measure,
@@ -88,7 +92,7 @@ SMOKE = Settings(
     peer_model_rounds=2, grid=((16 * MIB, 2),), sizes=(16 * MIB, 32 * MIB), clients=(2, 3), client_model=16 * MIB,
     object=64 * MIB, cuts=2, sites=4, site_rounds=8, idle_seconds=1.0, crowds=((MIB, 2),), aggregators=1,
     links=("resets",), round_trip_seconds=0.004, gateway_job=(16 * MIB, 2), remote_job=(4 * MIB, 3),
-    far_job=(16 * MIB, 1),
+    far_job=(16 * MIB, 1), delta_cases=("random",),
     exchanges=(traffic.INT8,), example_seeds=0, masked_values=1_000_000, simulated_sites=4, simulated_rounds=2,
     tree_rows=(1000, 4000), tree_rounds=2, table_rows=1000, placed_jobs=5, placements=1, listed_jobs=20,
 )  # fmt: skip
@@ -198,6 +202,12 @@ def _parser() -> argparse.ArgumentParser:
         help=f"links (high-latency), of {', '.join(high_latency.CASES)}; '' for all; default the first two",
     )
     parser.add_argument(
+        "--delta-cases",
+        type=_some_of(deltas.CASES),
+        metavar="bfloat16,random",
+        help=f"weights and links (deltas), of {', '.join(deltas.CASES)}; default all",
+    )
+    parser.add_argument(
         "--releases",
         type=_some_of(dict.fromkeys(placement.RELEASES)),
         metavar="20a10a60,b6b448a9",
@@ -281,7 +291,7 @@ _OPTIONS: dict[str, tuple[Callable[[str], Any], str, str]] = {
     "seed": (int, "N", "seed of the connection resets (large-object, high-latency)"),
     "gateway_job": (_job, "SIZExN", "model size and number of sites (gateway)"),
     "remote_job": (_job, "SIZExN", "model size and number of sites (remote-sites)"),
-    "far_job": (_job, "SIZExN", "model size and number of sites (far-round)"),
+    "far_job": (_job, "SIZExN", "model size and number of sites (far-round, deltas, stalled-sites)"),
     "buffers": (_size, "SIZE", "largest TCP buffers at all ends (gateway, remote-sites); 0 for Linux's own"),
     "sites": (int, "N", "number of sites (many-sites)"),
     "site_rounds": (int, "N", "rounds (many-sites)"),

@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from harness import releases
+from harness.policies import RULE
 
 pytestmark = pytest.mark.timeout(400)
 
@@ -100,9 +101,7 @@ def after_send(number):
 @pytest.mark.security
 @pytest.mark.integration
 def test_a_policy_keeps_every_transfer_of_its_site_plain(run, tmp_path):
-    rule = {"name": "all", "images": [{"repository": "*"}], "inlineCode": "Allow", "approval": "Automatic"}
-    spec = {"rules": [rule], "limits": {"exchange": {"losslessDeltas": "Forbid"}}}
-    policy = {"apiVersion": "fedjob.dev/v1alpha1", "kind": "SitePolicy", "metadata": {"name": "default"}, "spec": spec}
+    policy = {"rules": [RULE], "limits": {"exchange": {"losslessDeltas": "Forbid"}}}
     (tmp_path / "policy.yaml").write_text(json.dumps(policy))
     far = run("", "--policy", f"a={tmp_path / 'policy.yaml'}", sites="a")
     assert far.job.seen("seen") == [NONE, NONE]

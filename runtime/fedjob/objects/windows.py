@@ -3,12 +3,16 @@
 Chunks in flight end up in the receiver's memory, so their number is bounded over all uploads, however many there are.
 A window is small enough for a cut connection to cost little, and grows only on far links: there, it must hold what
 arrives during a round trip, or the link is idle for most of it.
+
+A transfer that has moved no chunk for a while is *stalled*. It keeps a window, but for the others that counts
+against a second budget of the same size.
 """
 
 from __future__ import annotations
 
 from dataclasses import dataclass
 
+from ..api.limits import LATE_SECONDS
 from .chunks import WINDOW_CHUNKS
 
 MOST_CHUNKS = 64  # for one upload: 1 Gbit/s with a round trip of 200 ms needs 25
@@ -24,6 +28,7 @@ class _Upload:
     granted: int
     wanted: int
     measured_at: float
+    progressed_at: float
     round_trip: float = 0.0
     arrived: int = 0  # chunks since `measured_at`
 
@@ -38,12 +43,13 @@ class Windows:
         self._budget = budget
         self._uploads: dict[object, _Upload] = {}
         self._leases: dict[object, float] = {}  # when each lapses
+        self._now = 0.0  # of the last event
 
     def lease(self, transfer: object, wanted: int, now: float) -> int:
         """Return the window of a transfer over several connections, in either direction. It lapses unless renewed."""
         self._lapse(now)
         self._leases[transfer] = now + _LEASE_SECONDS
-        self._uploads.setdefault(transfer, _Upload(0, 0, now)).wanted = min(wanted, MOST_CHUNKS)
+        self._uploads.setdefault(transfer, _Upload(0, 0, now, now)).wanted = min(wanted, MOST_CHUNKS)
         return self.grant(transfer)
 
     def is_open(self, transfer: object, now: float) -> bool:
@@ -51,14 +57,20 @@ class Windows:
         self._lapse(now)
         return transfer in self._uploads
 
+    def progressed(self, transfer: object, now: float) -> None:
+        """Record that a transfer over several connections has moved a chunk."""
+        if transfer in self._uploads:
+            self._uploads[transfer].progressed_at = now
+
     def _lapse(self, now: float) -> None:
+        self._now = now
         for transfer in [transfer for transfer, until in self._leases.items() if until < now]:
             self.close(transfer)
 
     def open(self, upload: object, now: float) -> int:
         """Return the first window of an upload, whose first chunk is requested now."""
         self._lapse(now)
-        self._uploads[upload] = _Upload(0, WINDOW_CHUNKS, now)
+        self._uploads[upload] = _Upload(0, WINDOW_CHUNKS, now, now)
         return self.grant(upload)
 
     def arrived(self, upload: object, now: float) -> None:
@@ -70,6 +82,7 @@ class Windows:
         self._lapse(now)
         link = self._uploads[upload]
         link.arrived += 1
+        link.progressed_at = now
         link.round_trip = link.round_trip or now - link.measured_at
         if link.round_trip >= _FAR_SECONDS:
             link.wanted = MOST_CHUNKS
@@ -84,8 +97,11 @@ class Windows:
         A newcomer gets what is free, and its share as soon as the others have given back theirs.
         """
         link = self._uploads[upload]
-        share = self._budget // len(self._uploads)
-        free = self._budget - sum(each.granted for each in self._uploads.values()) + link.granted
+        late = self._now - LATE_SECONDS.value
+        stalled = [each for each in self._uploads.values() if each.progressed_at < late <= link.progressed_at]
+        set_aside = min(sum(each.granted for each in stalled), self._budget)
+        share = self._budget // (len(self._uploads) - len(stalled))
+        free = self._budget + set_aside - sum(each.granted for each in self._uploads.values()) + link.granted
         link.granted = max(min(link.wanted, share, free), 1)
         return link.granted
 

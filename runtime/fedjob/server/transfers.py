@@ -24,6 +24,7 @@ from ..rounds.task_files import Upload
 from ..security.certificates import admit
 from ..telemetry.events import ChunksReceived, ChunksSent, Emit, ResultJudged
 from ..wire import wire_pb2 as wire
+from ..wire.calls import end_current_call
 from ..wire.frames import chunk
 from ..wire.server import NotThere, Refused
 from .send_slots import SendSlots
@@ -96,7 +97,7 @@ class Transfers:
         self._emit = emit
         self._fetching: Counter[str] = Counter()
         self._windows = windows or Windows()
-        self._sending = asyncio.Semaphore(_SENDING_CHUNKS)
+        self._sending = SendSlots(_SENDING_CHUNKS)
         self._scratch = memoryview(bytearray(CHUNK_BYTES))  # of the event loop
         self._slots = SendSlots(BUDGET_CHUNKS)
         self._furthest: Counter[str] = Counter()  # offset in a parallel download, by site
@@ -113,6 +114,11 @@ class Transfers:
             self._deltas = coder, DownloadDeltas(self._sites.root / disk_space.DELTAS_FOLDER, coder)
         return self._deltas
 
+    @property
+    def granted_connections(self) -> int:
+        """A fixed share for each site, as connections stay open for a while after their transfer."""
+        return min(max(CONNECTIONS.value // 2 // len(self._sites.clients), 1), SITE_CONNECTIONS.value)
+
     def reserve(self, peer: str | None, demand: wire.Demand) -> wire.Grant:
         """See wire.proto."""
         site = self._admit(peer)
@@ -121,11 +127,9 @@ class Transfers:
             return wire.Grant()
         if not (demand.upload or self._windows.is_open((site, False), time.monotonic())):
             del self._furthest[site]
-        # A fixed share, as connections stay open for a while after their transfer.
-        share = min(max(CONNECTIONS.value // 2 // len(self._sites.clients), 1), SITE_CONNECTIONS.value)
         window = self._windows.lease((site, demand.upload), demand.window, time.monotonic())
         backlog = self._deltas[0].backlog_seconds if self._deltas else 0.0
-        return wire.Grant(window=window, connections=share, backlog_seconds=backlog)
+        return wire.Grant(window=window, connections=self.granted_connections, backlog_seconds=backlog)
 
     async def get_chunk(self, peer: str | None, wanted: wire.Wanted) -> AsyncIterator[bytes]:
         """See wire.proto."""
@@ -133,11 +137,12 @@ class Transfers:
         stored = await self._object(site, wanted)
         if not 0 < size <= CHUNK_BYTES:
             raise Refused(f"invalid range: bytes {wanted.start} to {wanted.stop} are not one chunk")
-        async with self._slots.slot(site):
+        async with self._slots.slot(site, end_current_call.get()):
             if delta := await self._find_delta(site, stored, wanted):
                 yield chunk(delta)
             else:
                 yield (await self._next_chunks(stored, wanted.start, wanted.stop))[0]
+        self._windows.progressed((site, False), time.monotonic())
         sent = len(delta.data) if delta else size
         done = self._furthest[site] = max(self._furthest[site], wanted.stop)  # chunks overtake each other
         self._sites.sent(site, min(done, stored.size), stored.size, sent, size - sent)
@@ -155,6 +160,7 @@ class Transfers:
         if (opened := self._parallel.get((site, upload))) is None:
             raise TransportError("no such upload is open; announce it again")
         piece = await read()
+        self._windows.progressed((site, True), time.monotonic())
         try:
             if piece.is_delta:
                 await self._keep_delta(opened, piece)
@@ -189,7 +195,7 @@ class Transfers:
         try:
             at = wanted.start
             while at < wanted.stop:
-                async with self._sending:
+                async with self._sending.slot(site, end_current_call.get()):
                     messages = await self._next_chunks(stored, at, wanted.stop)
                     while messages:
                         yield messages.popleft()

@@ -4,13 +4,20 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Iterable, Iterator
+import weakref
+from collections.abc import Callable, Iterable, Iterator
+from contextvars import ContextVar
+from functools import partial
 from typing import Any
 
 import grpc
 import grpc.aio
 
+from .peer_connections import PeerConnections
+
 REVOKED = "the hub has revoked this certificate's access to the job"
+end_current_call: ContextVar[Callable[[str], None]] = ContextVar("end_current_call", default=lambda _why: None)
+"""In a handler: ends its call for a reason, from anywhere on the event loop. The peer may retry."""
 
 
 class OpenCalls:
@@ -18,6 +25,7 @@ class OpenCalls:
 
     def __init__(self) -> None:
         self.revoked: frozenset[str] = frozenset()
+        self.connections: PeerConnections | None = None  # None: a peer may have any number
         self._calls: dict[str | None, dict[Any, asyncio.Task[Any]]] = {}  # each with its handler, by context
         self._for_chunks: set[Any] = set()
         self._aborting: set[asyncio.Task[None]] = set()
@@ -26,12 +34,20 @@ class OpenCalls:
         """Return the number of a peer's open calls for single chunks, or of its other ones."""
         return sum((context in self._for_chunks) == chunk for context in self._calls.get(peer, ()))
 
+    def admit_connection(self, peer: str | None, context: Any, *, chunk: bool = False) -> bool:
+        """Count the connection of a new call; see `PeerConnections.admit`."""
+        if self.connections is None:
+            return True
+        busy = (each.peer() for each in self._calls.get(peer, ()))
+        return self.connections.admit(peer, context.peer(), busy, is_spare=chunk)
+
     @contextlib.contextmanager
     def opened(self, peer: str | None, context: Any, *, chunk: bool = False) -> Iterator[None]:
         """Register the call that the current task handles."""
         handler = asyncio.current_task()
         assert handler is not None
         self._calls.setdefault(peer, {})[context] = handler
+        end_current_call.set(partial(self._end_if_open, peer, weakref.ref(handler)))
         if chunk:
             self._for_chunks.add(context)
         try:
@@ -41,6 +57,12 @@ class OpenCalls:
             del self._calls[peer][context]
             if not self._calls[peer]:
                 del self._calls[peer]
+
+    def _end_if_open(self, peer: str | None, wanted: weakref.ref[asyncio.Task[Any]], why: str) -> None:
+        """End the call of a handler. A strong reference would form a cycle, and keep one of the connection's streams."""
+        for context, handler in self._calls.get(peer, {}).items():
+            if handler is wanted():
+                self.end(context, handler, grpc.StatusCode.UNAVAILABLE, why)
 
     def revoke(self, peers: Iterable[str]) -> None:
         """Replace the revoked peers, and end the calls of new ones, even those that wait for the peer."""

@@ -22,6 +22,7 @@ from ..api.limits import (
     HANDSHAKE_SECONDS,
     IDLE_SECONDS,
     OPEN_CALLS,
+    SPARE_CONNECTIONS,
     STALL_SECONDS,
 )
 from ..errors import TransportError
@@ -31,6 +32,7 @@ from . import frames
 from . import wire_pb2 as wire
 from .calls import REVOKED, OpenCalls
 from .options import CONNECTION_OPTIONS, SERVICE, UPLOAD_KEY
+from .peer_connections import PeerConnections
 
 log = logging.getLogger(__name__)
 
@@ -80,6 +82,10 @@ class Service(Protocol):
 class ParallelService(Protocol):
     """Handlers of the calls that spread a transfer over several connections."""
 
+    @property
+    def granted_connections(self) -> int:
+        """Connections that a peer may have for its transfers."""
+
     def reserve(self, peer: str | None, demand: wire.Demand) -> wire.Grant:
         """Grant a window and connections."""
 
@@ -117,6 +123,7 @@ async def serve(
     handlers = _handlers(service, calls, sharers * OPEN_CALLS.value)
     if isinstance(service, ParallelService):
         handlers |= _parallel_handlers(service, calls)
+        calls.connections = PeerConnections(service.granted_connections + SPARE_CONNECTIONS.value)
     server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler(SERVICE, handlers),))
     tls = server_tls(credentials, newest or (lambda: credentials))
     try:
@@ -266,6 +273,8 @@ async def _counted(
     peer = peer_of(context)
     # While a first reply that carries the headers is being written, an abort fails and leaves the peer waiting.
     await context.send_initial_metadata(())
+    if not calls.admit_connection(peer, context, chunk=chunk):
+        raise TransportError("this site has more connections than it was granted")
     if peer in calls.revoked:
         raise Refused(REVOKED)
     if calls.count(peer, chunk=chunk) >= most:

@@ -40,7 +40,10 @@ def transfer(file, base):
 
 
 @settings(max_examples=60, derandomize=True)
-@given(st.lists(st.tuples(st.sampled_from([1, 2, 4, 8]), st.integers(1, 600), st.booleans()), max_size=5), st.integers(0, 1000))
+@given(
+    st.lists(st.tuples(st.sampled_from([1, 2, 4, 8]), st.integers(1, 600), st.booleans()), max_size=5),
+    st.integers(0, 1000),
+)
 def test_every_bit_pattern_survives(shapes, seed):
     chance = random.Random(seed)
     # Bytes near the ends of each range, where a difference overflows.

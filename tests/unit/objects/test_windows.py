@@ -6,7 +6,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from fedjob.objects.chunks import WINDOW_CHUNKS
-from fedjob.objects.windows import MOST_CHUNKS, Windows
+from fedjob.objects.windows import BUDGET_CHUNKS, MOST_CHUNKS, Windows
 
 
 def settled(chunks_per_second: float, round_trip_seconds: float) -> int:
@@ -52,7 +52,8 @@ EVENTS = st.lists(st.tuples(st.sampled_from(["open", "arrived", "grant", "close"
 @given(EVENTS, st.integers(1, 40))
 def test_the_budget_holds_and_nobody_starves(events: list[tuple[str, int]], budget: int) -> None:
     windows, granted = Windows(budget), dict[int, int]()
-    for now, (event, upload) in enumerate(events):
+    for number, (event, upload) in enumerate(events):
+        now = number / len(events)  # none is stalled
         if event == "close":
             windows.close(upload)
             granted.pop(upload, None)
@@ -67,3 +68,15 @@ def test_the_budget_holds_and_nobody_starves(events: list[tuple[str, int]], budg
     for _ in range(2):  # one round of acknowledgements later, the shares are fair
         granted = {upload: windows.grant(upload) for upload in granted}
     assert all(window >= min(budget // len(granted), WINDOW_CHUNKS) for window in granted.values())
+
+
+def test_stalled_transfers_take_nothing_from_the_others_and_the_total_stays_bounded() -> None:
+    windows, granted = Windows(), {}
+    for now in range(40):  # each second, one more site asks for all that it can get, and then moves no chunk
+        granted |= {site: windows.lease(site, MOST_CHUNKS, now) for site in range(now + 1)}
+        assert sum(granted.values()) <= 2 * BUDGET_CHUNKS + len(granted)
+    for now in range(40, 44):
+        granted |= {site: windows.lease(site, MOST_CHUNKS, now) for site in granted}
+    for now in range(44, 48):
+        windows.progressed("reader", now)
+        assert windows.lease("reader", MOST_CHUNKS, now) == MOST_CHUNKS

@@ -80,6 +80,7 @@ def test_a_round_is_written_with_the_documented_names() -> None:
                 "secondsUp": 0.2,
                 "bytesWhole": 8,
                 "clipped": [],
+                "bytesSaved": 0,
             }
         },
         "metrics": {"accuracy": 0.91},

@@ -9,10 +9,11 @@ from datetime import UTC, datetime, timedelta
 
 import grpc
 import numpy as np
+import psutil
 import pytest
 
 from fedjob.api import FedAvg
-from fedjob.api.limits import CHUNK_CALLS, OPEN_CALLS, STALL_SECONDS
+from fedjob.api.limits import CHUNK_CALLS, OPEN_CALLS, OPEN_FETCHES, SITE_CONNECTIONS, SPARE_CONNECTIONS
 from fedjob.client import messages
 from fedjob.client.connection import ServerConnection
 from fedjob.client.download_cache import DownloadCache
@@ -54,14 +55,14 @@ class Proxy(Line):
 
 
 class _Job:
-    """A round of FedAvg with the sites a to d, of which a is enough."""
+    """A round of FedAvg with the sites a to i, of which a is enough."""
 
     def __init__(self, folder, serving, stack):
         self._valid = {"now": datetime.now(UTC), "lifetime": timedelta(hours=1)}
         self._authority, self._stack = certificates.create_authority("c0ffee", **self._valid), stack
         self.values = np.arange(ELEMENTS, dtype=np.float32)
         self.file, self.means = write_values(folder / "model", {"w": self.values}), []
-        self.coordinator = Coordinator("abcd", frozenset(), Limits(600.0, 0.0, 600.0, 0.0, 600.0), folder)
+        self.coordinator = Coordinator("abcdefghi", frozenset(), Limits(600.0, 0.0, 600.0, 0.0, 600.0), folder)
         self.address = stack.enter_context(serving(self.coordinator, folder, self._authority))
         self.line = Proxy(lambda: ("127.0.0.1", int(self.address.rpartition(":")[2])))
         self.line.latency = 0.02
@@ -219,21 +220,46 @@ def test_chunk_calls_reach_only_the_callers_own_upload_and_are_bounded(job):
 
 @pytest.mark.security
 @pytest.mark.integration
-def test_sites_that_do_not_read_their_chunks_leave_room_for_the_others(job):
+@pytest.mark.parametrize("name", ["GetChunk", "Fetch"])
+def test_eight_sites_that_do_not_read_their_chunks_block_no_download(job, name):
+    job.line.latency = 0.02 if name == "GetChunk" else 0.0
     job.join()
-    one = wire.Wanted(digest=job.file.digest, stop=CHUNK_BYTES).SerializeToString()
+    wanted = wire.Wanted(digest=job.file.digest, stop=CHUNK_BYTES if name == "GetChunk" else job.file.size)
     unread = []
-    for site in "bcd":
+    for number, site in enumerate("bcdefghi"):
         job.connect(site, job.address).next_task(PATIENCE_SECONDS)
-        gets = [job.call(site, "GetChunk") for _ in range(8)]
-        calls = [gets[i % 8](iter([one])) for i in range(CHUNK_CALLS.value + 1)]
-        wait_until(lambda calls=calls: any(call.done() for call in calls))  # one too many: the rest has arrived
-        unread += calls
-    assert list(job.call("a", "GetChunk")(iter([one]), timeout=STALL_SECONDS.value / 2))
+        count = (64 >> number) + 1 if name == "GetChunk" else OPEN_FETCHES.value  # all that is left
+        methods = [job.call(site, name) for _ in range(1 + count // 20)]
+        unread += [methods[i % len(methods)](iter([wanted.SerializeToString()])) for i in range(count)]
+        for call in unread:
+            call.initial_metadata()
     job.receive()
-    assert sum(call.done() for call in unread) == 3
+    assert not any("took no chunk" in call.details() for call in unread if call.done()), "it waited for their timeout"
     for call in unread:
         call.cancel()
+    job.send()
+
+
+@pytest.mark.security
+@pytest.mark.integration
+def test_a_site_cannot_hold_more_connections_than_it_is_granted(job):
+    job.join()
+    most = SITE_CONNECTIONS.value + SPARE_CONNECTIONS.value
+    server_port = int(job.address.rpartition(":")[2])
+
+    def count_connections():
+        found = psutil.Process().net_connections("tcp")
+        return sum(each.laddr.port == server_port and each.status == "ESTABLISHED" for each in found)
+
+    others = count_connections()
+    for _ in range(most + 20):
+        assert list(job.call("b", "Reserve")(iter([b""])))
+    assert count_connections() <= others + most
+
+    busy = [job.call("c", "GetChunk")(job.kept_open()) for _ in range(most + 3)]
+    wait_until(lambda: sum(call.done() for call in busy) >= 3)
+    assert count_connections() <= others + 2 * most
+    job.receive()
     job.send()
 
 

@@ -119,6 +119,14 @@ SITE_CONNECTIONS: Final = Limit(
     "They fill 1 Gbit/s at a round trip of 200 ms. All sites together get at most half of a server's connections",
     "The site opens no more",
 )
+SPARE_CONNECTIONS: Final = Limit(
+    _CALLS,
+    "Connections of a site beyond its grant",
+    8,
+    "connections",
+    "For its control stream, its script's log and the renewal of its certificate",
+    "The server closes the site's longest idle connection, or else a new one for chunks",
+)
 CHUNK_CALLS: Final = Limit(
     _CALLS,
     "Concurrent calls for single chunks, per certificate",
@@ -166,6 +174,22 @@ STALL_SECONDS: Final = Limit(
     "seconds",
     "The server releases the resources of a stalled transfer; the site resumes it in another call",
     "The call fails with Unavailable",
+)
+LATE_SECONDS: Final = Limit(
+    _CALLS,
+    "Time without a chunk after which a transfer no longer takes memory or window from other sites",
+    2,
+    "seconds",
+    "Longer than TCP's slow start over a high-latency link",
+    "The site gets no further chunks until it has read those in flight",
+)
+EVICTION_SECONDS: Final = Limit(
+    _CALLS,
+    "Time for which a site can leave most of its chunks unread while another site waits",
+    5,
+    "seconds",
+    "Unread chunks stay in the server's memory",
+    "All its calls for chunks but the oldest fail with Unavailable; the site retries",
 )
 CHUNK_FIELDS: Final = Limit(
     _CALLS,

@@ -55,6 +55,7 @@ def asked() -> dict[str, Any]:
     spec["workflow"]["stopWhen"]["value"] = 0.5
     spec["exchange"]["include"] = ["*lora*"]
     spec["exchange"]["buffers"] = ["*.ema"]
+    spec["exchange"]["losslessDeltas"] = "Never"
     spec["scheduling"] |= {"priorityClassName": "research", "runtimeClassName": "nvidia"}
     spec["scheduling"]["tolerations"].append({"key": "k", "operator": "Equal", "value": "v", "effect": "NoExecute"})
     spec["restarts"]["rules"].append({"name": "oom", "onReasons": ["OOMKilled"], "action": "FailJob"})
