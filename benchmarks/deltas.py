@@ -129,9 +129,9 @@ def _run_job(settings: Settings, case: Case, weights: Path, deltas: str) -> dict
     job = ours.Job(work, "replay.py", (str(weights),), exchange={"losslessDeltas": deltas}, model=initial)
     folder = weights / deltas.lower()
     assert work.link is not None
-    with far_loopback(work.link, settings.seed) if case.is_far else contextlib.nullcontext():
-        with ours.running(folder, job) as run:
-            run.until("received", _UPDATES)
+    network = far_loopback(work.link, settings.seed) if case.is_far else contextlib.nullcontext()
+    with network, ours.running(folder, job) as run:
+        run.until("received", _UPDATES)
     history = read_history(folder / "runs" / f"{ours.NAME}-01" / "history.jsonl")[:_UPDATES]
     lightened(folder)
 
