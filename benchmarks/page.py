@@ -39,6 +39,13 @@ _SIMULATORS = {
     "flower": "Flower, 2 CPUs a client (default)",
     "flower-tuned": "Flower, 1 CPU a client",
 }
+_DELTA_CASES = {
+    "bfloat16": "Fine-tuned, bfloat16",
+    "float32": "Fine-tuned, float32",
+    "random": "Random, float32",
+    "loopback": "Fine-tuned, bfloat16, over loopback",
+}
+_STALLS = {"usual": "are idle", "at once": "have just stopped reading", "stalled": "stopped reading 3 s ago"}
 _FUNCTIONS = 8
 _ABSENT = "No result is recorded."
 
@@ -139,6 +146,29 @@ def _gateway(result: dict[str, Any]) -> str:
     return (
         _table(["Sites", "Model", "TCP buffers", "Uploads", "Downloads", "Server's memory"], rows) if rows else _ABSENT
     )
+
+
+def _deltas(result: dict[str, Any]) -> str:
+    if not (detail := result.get("deltas", {}).get("detail")):
+        return _ABSENT
+    rows = [
+        [_DELTA_CASES[name], *(f"{case[arm]['seconds']:.1f} s" for arm in ("plain", "deltas")),
+         f"{case['speed_up']:.2f}", f"{case['deltas']['share']:.0%}"]
+        for name, case in detail["cases"].items()
+    ]  # fmt: skip
+    table = _table([f"Later round, {detail['size']} model", "Plain", "With deltas", "Speed-up", "Bytes sent"], rows)
+    peers = [
+        f"{plot.NAMES[name]} takes {run['seconds']:.0f} s, {run['ratio']:.1f} times the bfloat16 round with deltas."
+        for name, run in detail.get("peers", {}).items()
+    ]
+    return "\n\n".join([table, " ".join(peers)]) if peers else table
+
+
+def _stalled_sites(result: dict[str, Any]) -> str:
+    if not (detail := result.get("stalled-sites", {}).get("detail")):
+        return _ABSENT
+    rows = [[label, f"{detail['seconds'][name]:.1f}"] for name, label in _STALLS.items()]
+    return _table([f"Download of {detail['size']}, while the other sites", "Seconds"], rows)
 
 
 def _relay(result: dict[str, Any]) -> str:
@@ -335,6 +365,7 @@ _BLOCKS: dict[str, Callable[[dict[str, Any]], str]] = {
     "simulation": _simulation, "boosted-trees": _boosted_trees, "profile": _profile, "startup": _startup,
     "first-rounds": partial(_runs, "round"), "far-round": partial(_runs, "far-round"), "high-latency": _high_latency,
     "gateway": _gateway, "relay": _relay, "disk": _disk, "tables": _tables, "placement": _placement, "console": _console,
+    "deltas": _deltas, "stalled-sites": _stalled_sites,
 }  # fmt: skip
 
 

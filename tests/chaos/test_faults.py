@@ -22,6 +22,7 @@ def test_plans_contain_every_kind_of_fault_and_target() -> None:
     kinds = {type(f.action).__name__ for f in FAULTS}
     assert kinds == {
         "Kill", "Freeze", "Cut", "Flip", "Lose", "HalfClose", "Delay", "Throttle", "Stall", "Vanish", "Intrude", "Damage",
+        "SpoilBase",
     }  # fmt: skip
     assert {"server", "runner", *SITES} <= {t for f in FAULTS for t in f.action.targets}
     assert {f.action.what for f in FAULTS if isinstance(f.action, Intrude)} == set(INTRUSIONS)

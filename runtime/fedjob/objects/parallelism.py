@@ -12,6 +12,7 @@ import math
 from ..api.limits import SITE_CONNECTIONS
 from .chunks import CHUNK_BYTES
 
+PARALLEL_BYTES = 16 * CHUNK_BYTES  # a smaller object arrives before further connections are up to speed
 CHUNKS_PER_CONNECTION = 2  # in flight: one travels while the other is confirmed
 _FAST_CHUNKS_PER_SECOND = 1e9 / 8 / CHUNK_BYTES
 _GAIN = 1.15  # in rate, for which twice the connections are worth having

@@ -9,6 +9,7 @@ from ..api import JobSpec
 from ..api.v1alpha1.traits import Correction, Model, Schedule
 from ..api.v1alpha1.workflow import least_results
 from ..config import exchanged
+from ..objects.parallelism import PARALLEL_BYTES
 from ..tensors import int8, model_buffers
 from ..tensors.precision import own_size, wire_form
 from ..tensors.ties import download_size
@@ -46,6 +47,15 @@ def needed_bytes(spec: JobSpec, model: Tree, state_bytes: int, initial_bytes: in
     if spec.workflow.traits.scores_models_of_sites:  # each site's model, as a result and as a task
         at_end += task + 2 * len(spec.sites) * form.layout.size
     return max(in_rounds, at_end) + (model.layout.size if spec.best else 0)
+
+
+def delta_bytes(spec: JobSpec, model: Tree) -> int:
+    """Return what lossless deltas for distant sites add at the server: the previous download, and the coded next one.
+
+    The server does without them if its disk is short, so they are no part of `needed_bytes`.
+    """
+    size = wire_form(model, spec.model.exchange.dtype).layout.size
+    return 2 * size if size >= PARALLEL_BYTES and spec.model.exchange.lossless_deltas != "Never" else 0
 
 
 def sites_bytes(spec: JobSpec, model: Tree) -> int:

@@ -19,7 +19,7 @@ from ..tensors.safetensors import Layout, TensorSpec
 from ..tensors.tree import LazyTree, Tree
 from ..text.formatting import bytes_text
 from ..workflows.algorithm import AnyAlgorithm, State, typical_model
-from .disk_estimate import needed_bytes, sites_bytes
+from .disk_estimate import delta_bytes, needed_bytes, sites_bytes
 
 REASON = "VolumeTooSmall"
 _MARGIN = 1.1  # for the file system's own blocks, the history and logs
@@ -34,13 +34,13 @@ def check(config: ServerConfig, job: Coordinator, state: State) -> int:
     needed = needed_bytes(spec, model, checkpoint.size_of(state), _initial_bytes(config))
     needed += _sites_bytes(config, model)
     if needed > room:
-        _warn(config, job, bytes_text(needed), needed, room)
+        _warn(config, job, bytes_text(needed), needed + delta_bytes(spec, model), room)
     return room - needed
 
 
 def check_offer(config: ServerConfig, job: Coordinator, algorithm: AnyAlgorithm, size_bytes: int) -> None:
     """Warn if even the initial model finds no room. Its dtypes are unknown until it arrives."""
-    spec, needs = config.job.spec, []
+    spec, needs, deltas = config.job.spec, [], 0
     if spec.workflow.traits.models_stay_at_sites:
         return
     for dtype in ("F32", "BF16"):
@@ -50,14 +50,16 @@ def check_offer(config: ServerConfig, job: Coordinator, algorithm: AnyAlgorithm,
         runs_user_code = spec.workflow.traits.runs_user_code  # an estimate should not run it
         state = model.layout.size if runs_user_code else checkpoint.size_of(algorithm.start(model))
         needs.append(needed_bytes(spec, model, state) + _sites_bytes(config, model))
+        deltas = max(deltas, delta_bytes(spec, model))
     wide, narrow = map(bytes_text, needs)
     text = wide if wide == narrow else f"{wide} for a float32 model or {narrow} for a 16-bit one"
-    _warn(config, job, text, max(needs), disk_space.room(config.state))
+    _warn(config, job, text, max(needs) + deltas, disk_space.room(config.state))
 
 
-def _warn(config: ServerConfig, job: Coordinator, text: str, needed: int, room: int) -> None:
+def _warn(config: ServerConfig, job: Coordinator, text: str, advised: int, room: int) -> None:
+    """Warn of too little room. text: what the job needs. advised: bytes with which it can also use lossless deltas."""
     if config.termination:  # in a pod
-        size = math.ceil(_MARGIN * (needed + _initial_bytes(config)) / 2**30)
+        size = math.ceil(_MARGIN * (advised + _initial_bytes(config)) / 2**30)
         remedy = f"raise spec.server.storage.size to {size}Gi"
     else:
         remedy = "free space, or choose another disk with --runs"

@@ -17,7 +17,7 @@ import grpc
 from ..api.limits import STALL_SECONDS
 from ..errors import TransportError
 from ..objects.chunks import CHUNK_BYTES, Chunk, Range
-from ..objects.parallelism import CHUNKS_PER_CONNECTION, Parallelism
+from ..objects.parallelism import CHUNKS_PER_CONNECTION, PARALLEL_BYTES, Parallelism
 from ..objects.schedule import Request, Schedule
 from ..objects.windows import MOST_CHUNKS
 from ..tensors.safetensors import MAX_HEADER_BYTES
@@ -28,7 +28,6 @@ from .options import SERVICE, UPLOAD_KEY
 from .status import Gone, PermissionDenied, error_of
 
 T = TypeVar("T")
-LEAST_BYTES = 16 * CHUNK_BYTES  # a smaller object arrives before further connections are up to speed
 _NEAR_SECONDS = 0.02  # of a round trip, below which Linux's default buffers fill 1 Gbit/s
 _PROBES = 8  # at most, to tell a busy machine from a long link
 _PROBE_SECONDS, _PROBE_FAR_SECONDS = 0.5, 0.15
@@ -62,7 +61,7 @@ class Link:
     @contextlib.contextmanager
     def transfer(self, connections: Connections, size: int, *, upload: bool) -> Iterator[Transfer | None]:
         """Yield a transfer of `size` bytes; None if one stream serves it better. Raises TransportError."""
-        if size < LEAST_BYTES or self._round_trip < _NEAR_SECONDS:
+        if size < PARALLEL_BYTES or self._round_trip < _NEAR_SECONDS:
             yield None
             return
         with self._turns[upload], contextlib.closing(Lease(connections.channel, upload, self._measured)) as lease:

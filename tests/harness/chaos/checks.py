@@ -8,6 +8,7 @@ from dataclasses import dataclass
 
 from blake3 import blake3
 
+from fedjob.api.limits import SITE_CONNECTIONS
 from harness.chaos.job_fixture import Federation
 from harness.chaos.processes import Usage
 
@@ -64,7 +65,7 @@ def _model(job: Federation) -> str:
 
 def violations(job: Federation, expected: Reference, samples: Sequence[Sample]) -> list[str]:
     """Return all violations of a finished run."""
-    return [*_wrong_result(job, expected), *_left_behind(job), *_grown(expected, samples)]
+    return [*_wrong_result(job, expected), *_left_behind(job), *_grown(job, expected, samples)]
 
 
 def _wrong_result(job: Federation, expected: Reference) -> Iterable[str]:
@@ -105,14 +106,15 @@ def _left_behind(job: Federation) -> Iterable[str]:
         yield f"left in state/checkpoint/: {sorted(checkpoint)}"
 
 
-def _grown(expected: Reference, samples: Sequence[Sample]) -> Iterable[str]:
+def _grown(job: Federation, expected: Reference, samples: Sequence[Sample]) -> Iterable[str]:
+    parallel = len(job.lines) * SITE_CONNECTIONS.value if job.shape.latency else 0  # the reference has no latency
     for sample in samples:
         used = sample.usage
         recent = sample.made - max((s.made for s in samples if s.at < sample.at - _SETTLED_SECONDS), default=0)
         if used.files > expected.files + _SPARE_FILES:
             yield f"the server had {used.files} files open, {expected.files} without faults"
             return
-        if used.sockets > expected.sockets + recent:
+        if used.sockets > expected.sockets + parallel + recent:
             yield f"the server had {used.sockets} sockets open, {expected.sockets} without faults, {recent} opened recently"
             return
         if used.anonymous > expected.anonymous + _SPARE_BYTES:

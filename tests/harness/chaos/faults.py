@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import os
 import signal
 import time
+from pathlib import Path
 
 from fedjob.errors import FedJobError
 from fedjob.security import certificates
@@ -26,6 +29,7 @@ from harness.chaos.plan import (
     Intrude,
     Kill,
     Lose,
+    SpoilBase,
     Stall,
     Throttle,
     Vanish,
@@ -64,6 +68,8 @@ async def strike(job: Federation, action: Action) -> str:
             return await _intrude(job, site, what)
         case Damage():
             return await _damage(job, action)
+        case SpoilBase():
+            return _spoil_base(job, action)
     raise TypeError(f"unknown action {action!r}")
 
 
@@ -107,8 +113,34 @@ async def _hinder(job: Federation, fault: Delay | Throttle) -> str:
     else:
         line.rate = fault.rate
     await asyncio.sleep(fault.seconds)
-    line.latency, line.rate = 0.0, float("inf")
+    line.latency, line.rate = job.shape.latency, float("inf")
     return ""
+
+
+def _spoil_base(job: Federation, fault: SpoilBase) -> str:
+    (target,) = fault.targets
+    pattern = "deltas/*" if target == SERVER else f"sites/{target}/delta-base.*"
+    spoiled = 0
+    for path in job.state.glob(pattern):
+        with contextlib.suppress(FileNotFoundError):
+            if fault.how == "delete":
+                path.unlink()
+            elif (found := path.stat()).st_nlink > 1 or not found.st_size:  # a checkpoint has the same bytes
+                continue
+            else:
+                _alter_in_place(path, fault.how, int(fault.place * found.st_size))
+            spoiled += 1
+    if not spoiled:
+        raise NotStruck
+    return ""
+
+
+def _alter_in_place(path: Path, how: str, at: int) -> None:
+    with path.open("r+b") as file:
+        if how == "truncate":
+            file.truncate(at)
+        else:
+            os.pwrite(file.fileno(), bytes(byte ^ 1 for byte in os.pread(file.fileno(), 1, at)), at)
 
 
 async def _stall(job: Federation, site: str, seconds: float) -> str:

@@ -152,8 +152,20 @@ class Damage:
         return f"damage: {self.how} {self.targets[0]}"
 
 
+@dataclass(frozen=True)
+class SpoilBase:
+    """Delete or damage the files of lossless deltas at a site or the server, while the job runs. place: 0 to 1."""
+
+    targets: tuple[str, ...]
+    how: Literal["delete", "flip", "truncate"]
+    place: float
+
+    def __str__(self) -> str:
+        return f"base of deltas: {self.how}"
+
+
 LineFault = Cut | Flip | Lose | HalfClose | Delay | Throttle | Stall | Vanish
-Action = Kill | Freeze | LineFault | Intrude | Damage
+Action = Kill | Freeze | LineFault | Intrude | Damage | SpoilBase
 
 
 @dataclass(frozen=True)
@@ -172,12 +184,16 @@ class Fault:
 
 @dataclass(frozen=True)
 class Shape:
-    """A job without its faults. Jobs of the same shape produce the same bytes."""
+    """A job without its faults. Jobs of the same shape produce the same bytes.
+
+    latency: of every line under faults, in seconds. With it, models are sent as lossless deltas.
+    """
 
     name: str
     elements: int
     rounds: int
     params: Literal["Full", "Diff", "Int8Diff"] = "Full"
+    latency: float = 0.0
 
     @property
     def model_bytes(self) -> int:
@@ -203,6 +219,7 @@ SHAPES = (
     Shape("large", 5_000_000, 12),  # 30 MB
     Shape("difference", 2_000_000, 12, "Diff"),  # 12 MB
     Shape("quantized", 2_000_000, 12, "Int8Diff"),
+    Shape("deltas", 3_000_000, 12, latency=0.015),  # 18 MB
 )
 INTRUSIONS = (
     "not TLS",
@@ -230,6 +247,8 @@ def plan(seed: int, number: int, shapes: tuple[Shape, ...] = SHAPES, *, brief: b
 def _fault(chance: random.Random, shape: Shape, trainings: int, brief: bool) -> Fault:
     makers, weights = zip(*_MAKERS.items(), strict=True)
     (maker,) = chance.choices(makers, weights)
+    if shape.latency and chance.random() < 0.5:
+        maker = _spoil_base
     action = maker(chance, shape)
     return Fault(trainings, round(chance.uniform(0.0, 0.15), 3), _eased(action) if brief else action)
 
@@ -305,6 +324,11 @@ def _intrude(chance: random.Random, _: Shape) -> Action:
 
 def _damage(chance: random.Random, _: Shape) -> Action:
     return Damage((chance.choice(STATE_FILES),), chance.choice(("flip", "truncate", "append")), chance.random())
+
+
+def _spoil_base(chance: random.Random, _: Shape) -> Action:
+    how = chance.choice(("delete", "flip", "truncate"))
+    return SpoilBase((chance.choice((SERVER, *SITES)),), how, chance.random())
 
 
 _MAKERS: dict[Callable[[random.Random, Shape], Action], int] = {

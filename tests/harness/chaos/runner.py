@@ -58,11 +58,15 @@ async def play(plan: Plan, folder: Path, expected: Reference, tell: Callable[[Ro
     """Run the job and inject the plan's faults. tell: called for each fault after the job has recovered."""
     outcome, began = Outcome(plan), time.monotonic()
     async with federation(folder, plan.shape) as job, sampled(job, outcome.samples):
+        for line in job.lines.values():
+            line.latency = plan.shape.latency
         job.start()
         try:
             await _strike_all(job, plan, outcome, tell)
             await processes.until(lambda: job.exit_code is not None, _QUIET_SECONDS, "the job ends")
             outcome.violations += violations(job, expected, outcome.samples)
+            if plan.shape.latency and not any(part.bytes_saved for each in job.history for part in each.sites.values()):
+                outcome.violations.append("no transfer used lossless deltas")
         except* (Violation, processes.TooLate) as group:
             outcome.violations += [str(e) for e in _leaves(group)]
         outcome.seconds = time.monotonic() - began
