@@ -3,8 +3,9 @@
 Theory of operation
 -------------------
 Training changes a weight little, so its bits, read as an integer, are close to those of the same weight in the base.
-The difference is zigzag-coded, which makes its high bytes zero. Bytes of the same significance form a *plane*, and
-each plane is compressed by itself. All of this is integer arithmetic, so every bit pattern survives, including NaN.
+Adding 0x80 to each byte of the difference makes its high bytes the same for both signs. Bytes of the same significance
+form a *plane*, and each plane is compressed by itself. All of this is integer arithmetic, so every bit pattern
+survives, including NaN.
 
 A chunk consists of *runs*: bytes whose numbers have one width, and whose counterparts are contiguous in the base::
 
@@ -89,9 +90,7 @@ def encode(data: Bytes, runs: Sequence[Run], read_base: ReadBase) -> bytes:
     coded: list[Any] = [_COUNT.pack(len(runs)), *(_RUN.pack(*run) for run in runs)]
     start = 0
     for run in runs:
-        numbers = np.frombuffer(data, f"<u{run.width}", run.length // run.width, start)
-        if run.base_offset != NO_BASE:
-            numbers = _zigzag(numbers - _read_numbers(run, read_base))
+        numbers = _subtract_base(memoryview(data)[start : start + run.length], run, read_base)
         for plane in _split_planes(numbers):
             smallest = min(plane.data, compressor.compress(plane.data), key=len)
             coded += [_PLANE_SIZE.pack(len(smallest)), smallest]
@@ -99,7 +98,7 @@ def encode(data: Bytes, runs: Sequence[Run], read_base: ReadBase) -> bytes:
     return b"".join(coded)
 
 
-def decode(coded: Bytes, length: int, read_base: ReadBase) -> bytes:
+def decode(coded: Bytes, length: int, read_base: ReadBase) -> Bytes:
     """Return the `length` bytes that a delta stands for. Raises CodecError for anything else.
 
     Whatever the input claims, time and memory are proportional to `length`.
@@ -114,12 +113,12 @@ def decode(coded: Bytes, length: int, read_base: ReadBase) -> bytes:
         planes = [_read_plane(reader, run.length // run.width, decompressor) for _ in range(run.width)]
         numbers = _join_planes(planes)
         if run.base_offset != NO_BASE:
-            numbers = _undo_zigzag(numbers)
+            numbers -= _make_bias(run.width)
             numbers += _read_numbers(run, read_base)
-        plain.append(numbers.data)
+        plain.append(numbers.view(np.uint8).data)
     if not reader.is_at_end:
         raise CodecError("invalid delta: data after the last plane")
-    return b"".join(plain)
+    return plain[0] if len(plain) == 1 else b"".join(plain)
 
 
 def _check_runs(runs: Sequence[Run], length: int) -> None:
@@ -140,36 +139,34 @@ def _read_numbers(run: Run, read_base: ReadBase) -> Any:
     return np.frombuffer(data, f"<u{run.width}")
 
 
-def _zigzag(differences: Any) -> Any:
-    """Map 0, -1, 1, -2, … to 0, 1, 2, 3, …, in place."""
-    signed = differences.view(f"<i{differences.itemsize}")
-    signs = signed >> (8 * signed.itemsize - 1)
-    signed += signed
-    signed ^= signs
-    return differences
+def _make_bias(width: int) -> Any:
+    """Return 0x80 in each byte. It does what zigzag coding would, in one pass over the numbers instead of three."""
+    return np.frombuffer(b"\x80" * width, f"<u{width}")[0]
 
 
-def _undo_zigzag(numbers: Any) -> Any:
-    """Reverse `_zigzag`, in place."""
-    signs = numbers & 1
-    np.negative(signs, out=signs)
-    numbers >>= 1
-    numbers ^= signs
-    return numbers
+def _subtract_base(data: Bytes, run: Run, read_base: ReadBase) -> Any:
+    """Return the numbers of a run as they are coded, and one more as padding for `_split_planes`."""
+    numbers = np.frombuffer(data, f"<u{run.width}")
+    padded = np.empty(len(numbers) + 1, numbers.dtype)
+    if run.base_offset == NO_BASE:
+        padded[:-1] = numbers
+    else:
+        np.subtract(numbers, _read_numbers(run, read_base), out=padded[:-1])
+        padded += _make_bias(run.width)
+    return padded
 
 
-def _split_planes(numbers: Any) -> Iterator[Any]:
-    """Yield the bytes of all numbers by significance, lowest first. Shifts are faster than strided copies."""
-    yield numbers.astype(np.uint8)
-    for byte in range(1, numbers.itemsize):
-        yield (numbers >> (8 * byte)).astype(np.uint8)
+def _split_planes(padded: Any) -> Iterator[Any]:
+    """Yield the planes, lowest first. Truncating the numbers that begin at each byte is faster than a strided copy."""
+    for byte in range(padded.itemsize):
+        yield np.ndarray(len(padded) - 1, padded.dtype, padded, byte).astype(np.uint8)
 
 
 def _join_planes(planes: Sequence[Any]) -> Any:
-    numbers = planes[-1].astype(f"<u{len(planes)}")
-    for plane in reversed(planes[:-1]):
-        numbers *= 256
-        numbers |= plane
+    width = len(planes)
+    numbers = planes[0].astype(f"<u{width}")
+    for byte in range(1, width):
+        numbers.view(np.uint8)[byte::width] = planes[byte]
     return numbers
 
 

@@ -57,7 +57,7 @@ def test_a_delta_has_the_documented_format():
     coded = deltas.encode(
         struct.pack("<2H", 0x0101, 0x00FE), [Run(4, 2, 1)], reader(b"x" + struct.pack("<2H", 256, 256))
     )
-    assert coded == struct.pack("<BIBq", 1, 4, 2, 1) + struct.pack("<I2BI2B", 2, 2, 3, 2, 0, 0)
+    assert coded == struct.pack("<BIBq", 1, 4, 2, 1) + struct.pack("<I2BI2B", 2, 0x81, 0x7E, 2, 0x80, 0x80)
 
 
 def test_tensors_match_by_name_whatever_their_order_and_the_length_of_the_header(tmp_path):
