@@ -16,7 +16,6 @@ EXEMPT = (
     "docs/reference/benchmarks.md",
     "docs/contributing/architecture.md",
     "docs/contributing/benchmarks.md",
-    "docs/contributing/decisions/0022-transfer-windows.md",
     "docs/contributing/style.md",
     "docs/contributing/test-clusters.md",
 )
