@@ -8,6 +8,7 @@ If there are more intervals than bins, the smallest neighbours merge, but not ac
 
 from __future__ import annotations
 
+import heapq
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
@@ -110,11 +111,32 @@ def _merged(intervals: Intervals, bins: int) -> Block:
     if len(keys) <= bins:
         return keys
     follows_gap = _gaps(intervals, bins // _BINS_PER_GAP)
-    while len(keys) > bins:
-        at = int(np.argmin(np.where(follows_gap[1:], np.inf, sizes[:-1] + sizes[1:])))
-        sizes[at] += sizes[at + 1]
-        keys, sizes, follows_gap = (np.delete(each, at + 1) for each in (keys, sizes, follows_gap))
-    return keys
+    return keys[_merge_neighbours(sizes.tolist(), follows_gap.tolist(), bins)]
+
+
+def _merge_neighbours(sizes: list[int], follows_gap: Sequence[bool], bins: int) -> list[int]:
+    """Return the first interval of each bin. The smallest pair merges first, and of equal ones the lowest."""
+    end = len(sizes)
+    before, after = list(range(-1, end)), list(range(1, end + 1))
+    firsts = set(range(end))
+
+    def pair(at: int) -> tuple[int, int] | None:
+        """Return the size of a bin together with the next one, and its position, if they may merge."""
+        if at not in firsts or after[at] == end or follows_gap[after[at]]:
+            return None
+        return sizes[at] + sizes[after[at]], at
+
+    pairs = sorted(filter(None, map(pair, range(end))))  # a heap
+    while len(firsts) > bins:
+        size, at = smallest = heapq.heappop(pairs)
+        if pair(at) != smallest:  # one of the two has merged since
+            continue
+        firsts.remove(after[at])
+        sizes[at], after[at] = size, after[after[at]]
+        before[after[at]] = at
+        for changed in filter(None, (pair(before[at]), pair(at))):
+            heapq.heappush(pairs, changed)
+    return sorted(firsts)
 
 
 def _gaps(intervals: Intervals, most: int) -> Block:

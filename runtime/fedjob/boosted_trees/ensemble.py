@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
-from typing import get_args
+from typing import Any, get_args
 
 import numpy as np
 from blake3 import blake3
@@ -29,6 +29,21 @@ _FIELDS = tuple(NODE.names or ())
 def goes_left(values: Block, threshold: float, default_left: bool) -> Block:
     """Return which float32 values take the left branch of a split. default_left: whether NaN does."""
     return ~(values >= np.float32(threshold)) if default_left else values < np.float32(threshold)
+
+
+def add_leaves(
+    margins: Block, columns: Sequence[Block], nodes: Sequence[tuple[Any, ...]], starts: Mapping[int, Block]
+) -> None:
+    """Add the value of each row's leaf to its margin. nodes: of one tree. starts: the rows that begin at some nodes."""
+    pending = list(starts.items())
+    while pending:
+        at, rows = pending.pop()
+        feature, threshold, default_left, left, value, _, _ = nodes[at]
+        if feature == LEAF:
+            margins[rows] += value
+        elif len(rows):
+            mask = goes_left(columns[feature].take(rows), threshold, default_left)
+            pending += [(left, rows.compress(mask)), (left + 1, rows.compress(~mask))]
 
 
 def positional(count: int) -> tuple[str, ...]:
@@ -77,15 +92,7 @@ class Ensemble:
     def add_to(self, margins: Block, columns: Sequence[Block], first: int) -> None:
         """Add the values of the trees from that with this number on, in place."""
         for number, tree in enumerate(self.trees(first), first):
-            nodes, pending = tree.tolist(), [(0, np.arange(margins.shape[1]))]
-            while pending:
-                at, rows = pending.pop()
-                feature, threshold, default_left, left, value, _, _ = nodes[at]
-                if feature == LEAF:
-                    margins[number % self.outputs][rows] += value
-                elif len(rows):
-                    mask = goes_left(columns[feature].take(rows), threshold, default_left)
-                    pending += [(left, rows.compress(mask)), (left + 1, rows.compress(~mask))]
+            add_leaves(margins[number % self.outputs], columns, tree.tolist(), {0: np.arange(margins.shape[1])})
 
     def importance(self) -> dict[str, float]:
         """Return the share of each feature in the gain of all splits, the largest first; without unused features."""

@@ -16,7 +16,7 @@ def exact_sum(values: Block) -> Block:
     mantissas, exponents = np.frexp(values)
     places = np.maximum(exponents - _LEAST_EXPONENT + 1, 0)
     sums = np.bincount(places, np.rint(mantissas * 2**_MANTISSA))[1:]
-    total = sum(int(each) << place for place, each in enumerate(sums))
+    total = sum(int(sums[place]) << place for place in np.flatnonzero(sums).tolist())
     return np.frombuffer(total.to_bytes(4 * DIGITS, "little", signed=True), np.uint32).astype(np.int64)
 
 

@@ -65,9 +65,20 @@ def exponent_for(magnitudes: float) -> int:
 
 def is_histogram(histograms: Block) -> bool:
     """Return whether these can be the histograms of some rows: every feature has the same total."""
-    planes = histograms.swapaxes(-1, -2).copy()  # numpy sums adjacent numbers ten times as fast
-    totals, sizes = planes.sum(axis=-1), np.abs(planes.astype(np.float64)).sum(axis=-1)
-    return bool((planes[..., 1, :] >= 0).all() and (sizes < EXACT).all() and (totals == totals[..., :1, :]).all())
+    gradients, hessians = histograms[..., 0], histograms[..., 1]
+    if hessians.min() < 0 or not _are_sums_exact(histograms):
+        return False
+    totals = np.stack([gradients.sum(axis=-1), hessians.sum(axis=-1)])
+    return bool((totals == totals[..., :1]).all())
+
+
+def _are_sums_exact(histograms: Block) -> bool:
+    """Return whether the magnitudes of each feature's bins add up to less than EXACT."""
+    largest = max(int(histograms.max()), -int(histograms.min()))
+    if largest * histograms.shape[-2] < EXACT:
+        return True
+    planes = np.ascontiguousarray(histograms.swapaxes(-1, -2), np.float64)  # numpy sums adjacent numbers faster
+    return bool((np.abs(planes).sum(axis=-1) < EXACT).all())
 
 
 def grow(histograms: Histograms, cuts: Block, exponents: tuple[int, int], o: BoostedTreesOptions) -> list[Block]:
@@ -110,21 +121,35 @@ def grow(histograms: Histograms, cuts: Block, exponents: tuple[int, int], o: Boo
 
 def _best_split(histogram: Block, units: Block, o: BoostedTreesOptions) -> _Split | None:
     """Return the split with the largest gain, the first of equal ones; None if none is worthwhile."""
-
-    def score(sums: Block) -> Block:
-        gradient, hessian = sums[..., 0] * units[0], sums[..., 1] * units[1]
-        allowed = (hessian >= o.min_child_weight) & (hessian > 0)
-        return np.divide(gradient**2, hessian + o.reg_lambda, out=np.full(hessian.shape, -np.inf), where=allowed)  # type: ignore[no-any-return]
-
-    whole, present, missing = histogram[0].sum(axis=0), histogram[:, :-1].cumsum(axis=1), histogram[:, -1:]
-    left = np.stack([present, present + missing], axis=2) if missing.any() else present[:, :, None]
-    scores = score(left) + score(whole - left)
+    planes = histogram.transpose(2, 0, 1)  # numpy is several times as fast if the long axis is the last
+    whole, missing = planes[:, 0].sum(axis=-1), planes[..., -1:]
+    left = np.empty((2, *histogram[:, :-1].shape[:2], 1), np.int64)  # the last axis: whether missing values are left
+    planes[..., :-1].cumsum(axis=-1, out=left[..., 0])
+    if missing.any():
+        left = np.stack([left[..., 0], left[..., 0] + missing], axis=-1)
+    scores = _scores(left, units, o)
+    scores += _scores(whole[:, None, None, None] - left, units, o)
     feature, last_bin, default_left = best = np.unravel_index(scores.argmax(), scores.shape)
     if scores[best] == -np.inf:
         return None
-    gain = float(scores[best] - score(whole[None])[0])
+    gain = float(scores[best] - _scores(whole[:, None], units, o)[0])
     if gain <= max(o.min_split_loss, _NOISE * scores[best]):
         return None
-    if not missing[feature].any():  # a value that is missing later follows most of the rows
-        default_left = 2 * left[best][1] >= whole[1]
-    return _Split(int(feature), int(last_bin), bool(default_left), gain, left[best].copy())
+    sums = left[:, feature, last_bin, default_left].copy()
+    if not missing[:, feature].any():  # a value that is missing later follows most of the rows
+        default_left = 2 * sums[1] >= whole[1]
+    return _Split(int(feature), int(last_bin), bool(default_left), gain, sums)
+
+
+def _scores(sums: Block, units: Block, o: BoostedTreesOptions) -> Block:
+    """Return the score of each node, or -inf if it is too light. sums: gradients, then Hessians."""
+    scores, hessians = sums.astype(np.float64)
+    scores *= units[0]
+    hessians *= units[1]
+    too_light = hessians < o.min_child_weight if o.min_child_weight else hessians <= 0
+    scores *= scores
+    hessians += o.reg_lambda
+    with np.errstate(divide="ignore", invalid="ignore"):
+        scores /= hessians
+    scores[too_light] = -np.inf
+    return scores  # type: ignore[no-any-return]

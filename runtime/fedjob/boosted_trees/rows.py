@@ -6,6 +6,7 @@ import hashlib
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
+from typing import Any
 
 import numpy as np
 
@@ -13,7 +14,7 @@ from ..api.v1alpha1.workflows.boosted_trees import Objective
 from ..telemetry import scores
 from ..tensors.tree import Block
 from . import cuts, objectives
-from .ensemble import Ensemble, goes_left
+from .ensemble import LEAF, Ensemble, add_leaves, goes_left
 from .exact_sums import DIGITS, exact_sum
 from .growth import EXACT, Path
 
@@ -60,22 +61,41 @@ class Rows:
         self._keys: list[Block] = []
         self._bins: list[Block] = []
         self._derivatives: dict[tuple[int, int], list[Block]] = {}  # by exponents, for each output
-        self._nodes: dict[Path, Block] = {}  # positions of their rows
+        self._nodes: dict[Path, Block] = {}  # positions of their rows; between requests, all of one level
 
     @cached_property
     def digest(self) -> bytes:
         """Digest of both tables."""
         return hashlib.sha256(b"".join(table.fingerprint() for table in self._tables)).digest()
 
+    @cached_property
+    def _weight(self) -> Block:
+        return exact_sum(self.training.weights)
+
     def use(self, model: Ensemble, *, follows: bool) -> None:
         """Change the model. follows: it is the current one with further trees."""
         if follows and self.model is not None:
-            for margins, columns in zip(self._margins, self._columns, strict=True):
-                model.add_to(margins, columns, len(self.model.sizes))
+            first = len(self.model.sizes)
+            for number, tree in enumerate(model.trees(first), first):
+                self._add_tree(tree, number % model.outputs)
+            for margins, columns in zip(self._margins[1:], self._columns[1:], strict=True):
+                model.add_to(margins, columns, first)
         else:
             self._columns = [[table.columns[name] for name in model.features] for table in self._tables]
             self._margins, self._keys, self._bins = [model.margins(each) for each in self._columns], [], []
         self.model, self._derivatives, self._nodes = model, {}, {}
+
+    def _add_tree(self, tree: Block, output: int) -> None:
+        """Add a tree to the margins of the training rows. Those in the nodes of the last histograms begin there."""
+        nodes = tree.tolist()
+        known = ((_find_node(nodes, path), rows) for path, rows in self._nodes.items() if path.output == output)
+        starts = {at: rows for at, rows in known if at}
+        if sum(map(len, starts.values())) < len(self.training.labels):
+            is_left_over = np.ones(len(self.training.labels), bool)
+            for rows in starts.values():
+                is_left_over[rows] = False
+            starts[0] = np.flatnonzero(is_left_over)
+        add_leaves(self._margins[0][output], self._columns[0], nodes, starts)
 
     def counts(self, level: int, prefixes: Sequence[Sequence[int]]) -> Block:
         """See `cuts.Count`."""
@@ -86,7 +106,8 @@ class Rows:
         """Return the exact sums of `TOTALS`, zero where not needed; in Binary with metrics, then counts of scores."""
         assert self.model is not None
         objective, labels, weights = self.model.objective, self.training.labels, self.training.weights
-        terms, counted = {"weight": weights}, np.zeros(scores.SHAPE, np.int64)
+        terms: dict[str, Block] = {}
+        counted = np.zeros(scores.SHAPE, np.int64)
         if not self.model.cuts.size and objective != "MultiClass":
             terms["label"] = weights * labels
         if objective == "Regression":
@@ -99,7 +120,8 @@ class Rows:
             terms["error"] = _errors(objective, margins, labels)
             if objective == "Binary":
                 counted = scores.counts(labels, objectives.predictions(objective, margins)[0])
-        found = [exact_sum(terms.get(name, np.zeros(0))) for name in TOTALS]
+        sums = {"weight": self._weight} | {name: exact_sum(values) for name, values in terms.items()}
+        found = [sums.get(name, np.zeros(DIGITS, np.int64)) for name in TOTALS]
         return np.concatenate([*found, counted.ravel()])[: totals_size(objective, metrics=metrics)]
 
     def histograms(self, paths: Sequence[Path], exponents: tuple[int, int]) -> Block:
@@ -112,16 +134,32 @@ class Rows:
             self._bins = [each.astype(np.min_scalar_type(each.max())) for each in wide]
         if exponents not in self._derivatives:
             self._derivatives = {exponents: self._rounded(exponents)}
-        found = np.zeros((len(paths), features, bins + 1), np.complex128)
-        for histogram, path in zip(found, paths, strict=True):
-            rows = self._rows(path) if path.branches else None
-            values = self._derivatives[exponents][path.output]
-            values = values if rows is None else values.take(rows)
-            for cells, column in zip(histogram, self._bins, strict=True):
-                np.add.at(cells, column if rows is None else column.take(rows), values)
-        depth = len(paths[0].branches)
-        self._nodes = {path: rows for path, rows in self._nodes.items() if len(path.branches) == depth}
-        return found.view(np.float64).astype(np.int64).reshape(*found.shape, 2)
+        found = np.zeros((features, len(paths) * (bins + 1)), np.complex128)
+        try:
+            for output in {path.output for path in paths}:
+                nodes = {at * (bins + 1): path for at, path in enumerate(paths) if path.output == output}
+                self._add_rows(found, nodes, self._derivatives[exponents][output])
+        finally:
+            depth = len(paths[0].branches)
+            self._nodes = {path: rows for path, rows in self._nodes.items() if len(path.branches) == depth}
+        by_node = found.view(np.float64).reshape(features, len(paths), bins + 1, 2).swapaxes(0, 1)
+        return by_node.astype(np.int64, order="C")
+
+    def _add_rows(self, sums: Block, nodes: Mapping[int, Path], values: Block) -> None:
+        """Add the values of some nodes' rows to the bins of each feature. nodes: by the position of their first bin."""
+        for first in [first for first, path in nodes.items() if not path.branches]:
+            for cells, column in zip(sums, self._bins, strict=True):
+                np.add.at(cells[first:], column, values)
+        of_node = {first: self._rows(path) for first, path in nodes.items() if path.branches}
+        if not of_node:
+            return
+        # All nodes in one pass: deep ones have so few rows that a call for each would cost more than its work.
+        rows = np.concatenate(list(of_node.values()))
+        firsts = np.array(list(of_node), np.min_scalar_type(sums.shape[1]))
+        firsts = firsts.repeat([len(each) for each in of_node.values()])
+        values = values.take(rows)
+        for cells, column in zip(sums, self._bins, strict=True):
+            np.add.at(cells, firsts + column.take(rows), values)
 
     def _rounded(self, exponents: tuple[int, int]) -> list[Block]:
         """Return gradients and Hessians in their units. As complex numbers, numpy adds both in one pass."""
@@ -149,6 +187,17 @@ class Rows:
             for side, mask in ((True, left), (False, ~left)):
                 self._nodes[Path(path.output, (*above, last._replace(left=side)))] = rows.compress(mask)
         return self._nodes[path]
+
+
+def _find_node(nodes: Sequence[tuple[Any, ...]], path: Path) -> int | None:
+    """Return the position of the node to which a path leads in a tree; None if the tree has other splits."""
+    at = 0
+    for branch in path.branches:
+        feature, threshold, default_left, left, *_ = nodes[at]
+        if feature == LEAF or (feature, threshold, default_left) != branch[:3]:
+            return None
+        at = left if branch.left else left + 1
+    return at
 
 
 def _errors(objective: Objective, margins: Block, labels: Block) -> Block:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import lru_cache
 from typing import Annotated
 
 import numpy as np
@@ -20,7 +21,7 @@ from ..model.header import Header
 from ..model.task_kinds import TaskKind, table
 from ..secure_aggregation import secure_sum
 from ..secure_aggregation.roster import read, to_json
-from ..tensors.tree import Block
+from ..tensors.tree import Block, LazyTree, Tree
 from ..text.formatting import round_text
 from ..workflows.encodings import OpaqueBytes, bytes_in
 from ..workflows.peers import Message, ServerPeers
@@ -35,6 +36,7 @@ LOSS = TaskKind("Loss", returns=(ANSWER,), adds_upload=True)
 HISTOGRAM = TaskKind("Histogram", returns=(ANSWER,), adds_upload=True)
 TASK_KINDS = table(COLUMNS, COUNT, LOSS, HISTOGRAM)
 NAME_LENGTH = 128
+encoding = lru_cache(maxsize=64)(secure_sum.encoding)  # trees repeat a few sizes
 Name = Annotated[str, Field(min_length=1, max_length=NAME_LENGTH, pattern=r"^[^\x00-\x1f\x7f-\x9f]+$")]
 Exponent = Annotated[int, Field(ge=-400, le=400)]
 
@@ -114,7 +116,10 @@ class Sites:
         sites = tuple(self.present)
         kept = self._kept.get((kind.name, replace(request, model=model.digest), sites))
         answers = kept.items() if kept else self._checked(kind, request, model, shape, is_valid, sites)
-        return sum((each for _, each in answers), np.zeros(shape, np.int64))
+        found = np.zeros(shape, np.int64)
+        for _, each in answers:
+            found += each
+        return found
 
     def sums(
         self,
@@ -146,13 +151,13 @@ class Sites:
         """Yield the items of `sums`, one in memory at a time."""
         introductions = {site: told.introduction for site, told in self.present.items()}
         parts = {secure_sum.ROSTER: secure_sum.roster_part(introductions)} if self.masked else {}
-        task = Message(kind.name, self._round, parts, encodings={ANSWER: secure_sum.encoding(1 + math.prod(shape))})
+        task = Message(kind.name, self._round, parts, encodings={ANSWER: encoding(1 + math.prod(shape))})
         answers = self._ask(sites, task, replace(request, model=model.digest), model)
         if len(answers) < len(sites):
             raise BeginAgain
         groups = {"": sites} if self.masked else {site: [site] for site in answers}
         for site, group in groups.items():
-            found = secure_sum.total([answers[member].parts[ANSWER] for member in group])
+            found = _total([answers[member].parts[ANSWER] for member in group])
             if found is None or not is_valid(found[1:].reshape(shape)):
                 self._refuse(site, f"its answer to {kind.name} is no sum over rows")
             else:
@@ -165,7 +170,7 @@ class Sites:
         unasked = 0 if task.kind == COLUMNS.name else len(self.present) - len(sites)
         quorum = self._quorum - unasked if self._quorum else None
         answers, evading = self._requester.ask(
-            sites, task, to_json(request), quorum, lambda: {MODEL: model.tensors()} if model else {}
+            sites, task, to_json(vars(request)), quorum, lambda: {MODEL: model.tensors()} if model else {}
         )
         if evading:
             self._refuse(evading[0], f"it has not answered {task.kind} in {TRIES} tries")
@@ -199,6 +204,23 @@ class Sites:
         self._peers.warn("DataChanged", f"{what}; {remedy}")
         if self._summed:
             raise BeginAgain
+
+
+def part_of(checksum: int, sums: Block) -> Tree:
+    """Return what `secure_sum.part_of` does for a checksum and sums, with only one copy."""
+    integers = np.empty(2 + sums.size, np.int64)
+    integers[:2] = 0, checksum
+    integers[2:].reshape(sums.shape)[...] = sums
+    return LazyTree(encoding(1 + sums.size).layout, lambda _, start, stop: integers[start:stop])
+
+
+def _total(parts: Sequence[Tree]) -> Block | None:
+    """Return `secure_sum.total`, without copying a single part."""
+    if len(parts) > 1:
+        return secure_sum.total(parts)
+    (spec,) = parts[0].layout.specs
+    integers = parts[0].read(spec, 0, spec.count)
+    return None if integers[0] else integers[1:]
 
 
 def _check_columns(data: bytes, _: Header) -> None:

@@ -21,7 +21,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import TypeVar
 
-from ..api.limits import DRAIN_SECONDS, FLUSH_SECONDS, INLINE_BYTES, QUEUED_PACKETS
+from ..api.limits import DRAIN_SECONDS, FLUSH_SECONDS, QUEUED_PACKETS
 from ..api.result import JobResult
 from ..config import is_relayed
 from ..errors import (
@@ -48,7 +48,9 @@ from ..wire import wire_pb2 as wire
 from ..wire.channel import Channel, hello
 from ..wire.status import Gone, PermissionDenied
 from .backlog import Backlog, Sent
+from .changes import Changes
 from .download_cache import DownloadCache
+from .enclosing import fits_one_message, in_pieces
 from .inbox import Inbox
 from .site_deltas import PART, SiteDeltas
 from .upload import Outgoing, ParallelUpload, StreamedUpload
@@ -61,6 +63,7 @@ _QUIET_SECONDS = 1.0
 _NOTICE_SECONDS = 5.0  # for a fedjob call to raise ServerLost; after that, the script is busy with its own code
 _WARN_SECONDS = 2.0  # that a warning waits for its acknowledgement, as the script may be about to die
 _LOG = wire.Upward(log=wire.Log())  # in the queue of a control stream, it stands for the backlog
+_RECEIPT = object()  # a topic of `Changes`; the others are kinds of tasks
 T = TypeVar("T")
 Take = Callable[[int, Bytes], object]  # called with an offset and the bytes there
 
@@ -113,7 +116,8 @@ class ServerConnection:
         self._patience = server_lost_seconds
         self.counters = ClientCounters()
         self._pid = os.getpid()
-        self._changed = threading.Condition()
+        self._changed = Changes()
+        self._serving = threading.local()  # kind: of the tasks that this thread serves
         self._inbox = Inbox()
         self._lines = 0
         self._protocol = 1  # until the server's welcome
@@ -163,13 +167,19 @@ class ServerConnection:
                 left = None if until is None else until - time.monotonic()
                 if left is not None and left <= 0:
                     raise ReceiveTimeout(f"no task within {timeout} s; the job continues, call again")
-                self._changed.wait(left)
+                kind = getattr(self._serving, "kind", "")
+                (self._changed.about(kind) if kind else self._changed).wait(left)
 
     def serve(self, kind: str, work: Callable[[], None]) -> None:
         """Leave tasks of a kind to `work`, beside the script. It must end when `wait_for` returns None or raises."""
+
+        def run() -> None:
+            self._serving.kind = kind
+            work()
+
         with self._changed:
             self._inbox.served.add(kind)
-        threading.Thread(target=work, name=f"fedjob-{kind}", daemon=True).start()
+        threading.Thread(target=run, name=f"fedjob-{kind}", daemon=True).start()
 
     def is_over(self, key: wire.Key) -> bool:
         """Return whether the server has cancelled this task."""
@@ -250,9 +260,7 @@ class ServerConnection:
         """
         self._check_process()
         announce.attempt, announce.upload, outage = self._attempt, uuid.uuid4().hex, Outage()
-        if sum(part.layout.size for part in parts) <= INLINE_BYTES.value and (
-            whole := self._send_whole(announce, parts)
-        ):
+        if whole := self._send_whole(announce, parts):
             return whole
         result = Outgoing(announce, parts, self.counters)
         while True:
@@ -293,20 +301,29 @@ class ServerConnection:
         If the stream breaks meanwhile, the server may have taken the result. An upload of the same ID then gets
         the same receipt.
         """
-        result = with_data(announce, parts)
+        messages = self._messages_of(announce, parts)
         with self._changed:
-            if self._protocol < 2 or not self.heard():
+            if not messages or self._protocol < 2 or not self.heard():
                 return None
             upload, number = announce.upload, self._lines
             self._receipts[upload] = None
-            self._line.put(wire.Upward(result=result))
-            self._changed.wait_for(lambda: self._receipts[upload] or number != self._lines or not self.heard())
+            for message in messages:
+                self._line.put(message)
+            self._changed.about(_RECEIPT).wait_for(lambda: self._receipts[upload] or number != self._lines or not self.heard())
             receipt = self._receipts.pop(upload)
             if receipt is None or not receipt.HasField("verdict"):
                 return None
             self._inbox.answered(announce, self._lines)
-            self.counters.bytes_up += sum(part.size for part in result.parts)
+            self.counters.bytes_up += sum(part.size for part in announce.parts)
             return receipt.verdict
+
+    def _messages_of(self, announce: wire.Announce, parts: Sequence[Encoder]) -> list[wire.Upward]:
+        """Return a result with its data, for the control stream; nothing if it is too large."""
+        if fits_one_message(announce, parts):
+            return [wire.Upward(result=with_data(announce, parts))]
+        with self._changed:
+            granted = self._inbox.inline_bytes(announce.key)
+        return in_pieces(announce, parts, granted)
 
     # --------------------------------------------------------------------------------- control stream
 
@@ -494,6 +511,7 @@ class ServerConnection:
             if event.HasField("logged"):  # it may come on a stream that a renewal has replaced
                 self._backlog.acknowledge(event.logged.values, event.logged.warnings)
                 return self._changed.notify_all()
+            woken = self._concerned(event, line)
             self.counters.connections += not self.heard()
             self._alive_at = float("inf")  # until the stream breaks
             self._complaint = ""
@@ -513,7 +531,12 @@ class ServerConnection:
                 parts = event.task.parts or event.relayed.parts
                 self.counters.bytes_down += sum(len(part.data) for part in parts) + len(event.packet.data)
                 self._inbox.take(event, line)
-            return self._changed.notify_all()
+            return woken.notify_all()
+
+    def _concerned(self, event: wire.Downward, line: int) -> threading.Condition:
+        """Return the condition of the threads that may wait for an event."""
+        topic = _RECEIPT if event.HasField("receipt") else self._inbox.served_kind(event, line)
+        return self._changed.about(topic) if topic and self.heard() else self._changed
 
     def _break(self, error: FedJobError) -> None:
         with self._changed:

@@ -136,6 +136,18 @@ class Inbox:
         left = (task for task in self._waiting.values() if not (task.note or task.key.kind in self.served))
         return next(iter(self._for_script.values()), None) or next(left, None)
 
+    def served_kind(self, event: wire.Downward, stream: int) -> str:
+        """Return the kind of a task that concerns only the thread which serves it, else "". Call this before `take`."""
+        key = event.task.key
+        is_routine = (key.round, stream) == (self.round, self.stream) and not event.task.note
+        returns_notes = any(by == key for _, by in self._taken.values())
+        return key.kind if is_routine and key.kind in self.served and not returns_notes else ""
+
+    def inline_bytes(self, key: wire.Key) -> int:
+        """Return `Task.inline_bytes` of a task that is being carried out beside the script; else 0."""
+        taken = self._taken.get(name(key))
+        return taken[0].inline_bytes if taken else 0
+
     def next_offer(self) -> wire.FinalModel | None:
         """Take the offer of the final model."""
         offer, self._offer = self._offer, None

@@ -12,6 +12,7 @@ from typing import TypeVar, cast
 from ..api.result import Absence, JobResult
 from ..model.receipt import Receipt
 from ..model.task_kinds import TaskKind
+from ..objects import enclosed
 from ..state.job_record import JobRecord
 from ..wire import wire_pb2 as wire
 from .events import Announce, Cancel, Effect, Event, Journal, Log, Relay, Result, Revoke, Tell
@@ -38,6 +39,7 @@ class Dispatcher:
     """Owns the machine of a job, and its tables of sites and tasks. Any thread may call it.
 
     clients, required, limits, attempt, kinds, before_effect: see `Coordinator`.
+    largest_sum: the bytes of a further upload in a round that a site may send on its control stream.
     """
 
     def __init__(
@@ -57,6 +59,7 @@ class Dispatcher:
         self.attempt = attempt
         self.kinds = kinds
         self.folders = folders
+        self.largest_sum = enclosed.largest_sum(len(clients))
         self._monitor = monitor
         self._record = record
         self._before_effect = before_effect
@@ -158,10 +161,12 @@ class Dispatcher:
             self._deferred_events.append(Result(older_site, key, refusal=_TOO_OLD))
             return
         message = files.message
-        if tell.counted:
+        inline_bytes = self.largest_sum if files.kind.adds_upload else 0
+        if tell.counted or inline_bytes:
             message = wire.Downward(task=message.task)  # a copy, since all sites share the original
             message.task.counted = tell.counted
             message.task.rounds = tell.rounds
+            message.task.inline_bytes = inline_bytes
         _push(tell.stream, message)
 
     # ------------------------------------------------------------------------------------------- the workflow's thread

@@ -13,6 +13,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 from ..api.limits import INLINE_BYTES
 from ..api.result import Absence
@@ -21,7 +22,7 @@ from ..model.description import unpacked
 from ..model.header import Header
 from ..model.receipt import Receipt
 from ..model.task_kinds import SUMMARIZE, TaskKind
-from ..objects import disk_space
+from ..objects import disk_space, enclosed
 from ..objects.chunks import whole_digest
 from ..objects.partial import PartialUpload, journal_entry
 from ..objects.tensor_file import TensorFile, existing_file, write
@@ -36,8 +37,9 @@ from .events import Announce, Ask, Cancel, Connect, Disconnect, Farewell, Result
 from .quorum import Wait
 from .site_table import Push
 from .task import TaskKey
-from .task_files import TaskFiles, Upload, examples_of, stem, task_key
+from .task_files import PartEntries, TaskFiles, Upload, examples_of, stem, task_key
 
+_JOURNALLED_BYTES = 16 << 10  # as text, more would cost more time than a second file
 log = logging.getLogger(__name__)
 
 
@@ -174,8 +176,48 @@ class SiteEvents:
             refusal = parts if isinstance(parts, Absence) else self._tasks.files(key).check_result(header, parts, {})
             if refusal is not None or isinstance(parts, Absence):
                 return self._decide(Result(name, key, refusal=refusal))
-            entries = {p.name: {"data": b64encode(p.data).decode(), "digest": p.digest} for p in announce.parts}
+            entries = {part.name: self._entry(key, part) for part in announce.parts}
             return self._take(name, self._tasks.files(key), announce.upload, header, parts, entries)
+
+    def deliver_sum(self, name: str, announce: wire.Announce, pieces: Sequence[bytes]) -> Receipt:
+        """Handle a larger result on the control stream, which stays on disk. pieces: of its only part.
+
+        Raises TransportError or OSError as `accept` does.
+        """
+        key, size = task_key(announce.key), sum(map(len, pieces))
+        is_sum = self._job.kinds[key.kind].adds_upload and not (announce.HasField("rule") or key.sender)
+        if not is_sum or [part.size for part in announce.parts] != [size] or size > self._dispatcher.largest_sum:
+            raise TransportError(f"{size} bytes of {key.kind} on the control stream; expected an upload")
+        part = announce.parts[0]
+        if enclosed.digest_of(pieces) != part.digest:
+            raise TransportError(f"{part.name}: {size} bytes that do not match their digest")
+        with self._dispatcher.transaction():
+            header = self._expected(name, announce)
+            if isinstance(header, Receipt):
+                return header
+            entry = self._enclose(key, pieces, part.digest)
+            self._count(name, key, size, size, size)
+            try:
+                parts = {part.name: self._dispatcher.folders.journal(key.round).enclosed().tree(entry["offset"], size)}
+            except CodecError as e:
+                return self._decide(Result(name, key, refusal=Absence("Malformed", str(e))))
+            task = self._tasks.files(key)
+            if refusal := task.check_result(header, parts, {}):
+                return self._decide(Result(name, key, refusal=refusal))
+            return self._take(name, task, announce.upload, header, parts, {part.name: entry})
+
+    def _entry(self, key: TaskKey, part: wire.Part) -> dict[str, Any]:
+        """Return the journal's record of a small part. It holds the data of a tiny one, or of one for another site."""
+        data = part.data
+        if key.sender or len(data) <= _JOURNALLED_BYTES:
+            return {"data": b64encode(data).decode(), "digest": part.digest}
+        return self._enclose(key, [data], part.digest)
+
+    def _enclose(self, key: TaskKey, pieces: Sequence[bytes], digest: str) -> dict[str, Any]:
+        """Store a part beside the journal, and return the record of it. Raises OSError."""
+        has_updates = any(kind.update for kind in self._job.kinds.values())  # the recycled files are for these
+        recycled = None if has_updates else self._job.recycled
+        return {**self._dispatcher.folders.journal(key.round).enclose(pieces, recycled), "digest": digest}
 
     def _expected(self, name: str, announce: wire.Announce) -> Header | Receipt:
         """Return the header of a result or task that is needed, or the receipt of one that is not."""
@@ -299,7 +341,7 @@ class SiteEvents:
         upload: str,
         header: Header,
         parts: Mapping[str, Tree],
-        entries: Mapping[str, Mapping[str, str]],
+        entries: PartEntries,
     ) -> Receipt:
         """Add a valid result to its task, unless this is over. entries: of its parts, for the journal."""
         if refusal := task.check_copy(entries):
@@ -347,10 +389,11 @@ def _within(announce: wire.Announce) -> dict[str, Tree] | Absence:
     """Return the parts that an announcement contains, or what is wrong with them."""
     trees: dict[str, Tree] = {}
     for part in announce.parts:
-        if len(part.data) < 8 or whole_digest(part.data) != part.digest:
-            return Absence("Malformed", f"{part.name}: {len(part.data)} bytes that do not match their digest")
+        data = part.data  # each access copies it
+        if len(data) < 8 or whole_digest(data) != part.digest:
+            return Absence("Malformed", f"{part.name}: {len(data)} bytes that do not match their digest")
         try:
-            trees[part.name] = from_bytes(part.data)
+            trees[part.name] = from_bytes(data)
         except CodecError as e:
             return Absence("Malformed", str(e))
     return trees

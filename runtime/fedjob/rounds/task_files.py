@@ -18,6 +18,8 @@ from ..model import ParamsType
 from ..model.header import Header, read_header
 from ..model.held import MODEL, read_held
 from ..model.task_kinds import TaskKind
+from ..objects.chunks import whole_digest
+from ..objects.enclosed import in_message
 from ..objects.partial import PartialUpload
 from ..objects.tensor_file import TensorFile, existing_file, open_tensor_file, write
 from ..state.journal import Journal
@@ -30,6 +32,7 @@ from ..workflows.aggregation import stepped
 from ..workflows.encodings import Encoding
 from ..workflows.peers import Message
 from ..workflows.pooled_evaluation import pooled
+from ..workflows.requests import REQUEST
 from ..workflows.validation import (
     SLACK_BYTES,
     check_announced,
@@ -44,8 +47,8 @@ from ..workflows.validation import (
 from .limits import Limits
 from .task import TaskKey
 
-PartEntries = Mapping[str, Mapping[str, str]]
-"""Part -> what the journal says of it: its digest, and its file or its data."""
+PartEntries = Mapping[str, Mapping[str, Any]]
+"""Part -> what the journal says of it: its digest, and its file, its place in a shared file, or its data."""
 log = logging.getLogger(__name__)
 
 
@@ -207,17 +210,15 @@ class TaskFiles:
         """Take the results that the journal names, except those whose files are damaged. without: sites."""
         for entry in journal.records:
             if entry["event"] == "accepted" and entry["ask"] == self.key.entry and entry["site"] not in without:
-                self._restore(entry, journal.folder)
+                self._restore(entry, journal)
 
-    def _restore(self, entry: Mapping[str, Any], folder: Path) -> None:
+    def _restore(self, entry: Mapping[str, Any], journal: Journal) -> None:
         header, site = Header(**entry["header"]), entry["site"]
         if self.kind.trains and not entry["parts"].keys() >= set(self.kind.needs):
             return  # secure aggregation has been switched on or off since
         try:
             parts = {
-                name: from_bytes(b64decode(part["data"]))
-                if "data" in part
-                else open_tensor_file(folder / part["file"], part["digest"])
+                name: _restored_part(part, journal)
                 for name, part in entry["parts"].items()
                 if "shapes" not in part  # else an aggregator has it
             }
@@ -292,6 +293,8 @@ def sent_parts(
     recycled: see `files.recycle`. Raises JobFailed (OutOfRange, TooLarge), and OSError if a file cannot be
     written.
     """
+    # A round has many requests, which always travel within their message, and which a restarted workflow repeats.
+    needs_no_files = REQUEST in task.parts and task.encodings and _is_small(task)
     parts = {}
     for name, tree in task.parts.items():
         form = precision.wire_form(tree, limits.wire_dtype, exact_buffers=exact_buffers) if name == "params" else tree
@@ -299,13 +302,17 @@ def sent_parts(
         if limits.params_type == ParamsType.DIFF and form is not tree and not existing_file(tree):
             write(path.with_suffix(".master"), tree, recycled)  # else each update would be a sum over all before it
         try:
-            parts[name] = existing_file(form) or write(path, form, recycled)
+            parts[name] = existing_file(form) or (in_message(path, form) if needs_no_files else write(path, form, recycled))
         except OutOfRange as e:
             raise JobFailed("OutOfRange", f"{key.text}: the global model: {e}") from e
     if (size := sum(part.size for part in parts.values())) > limits.max_bytes:
         expected = f"expected at most {limits.max_bytes} (spec.model.exchange.maxBytes)"
         raise JobFailed("TooLarge", f"the global model has {size} bytes, {expected}")
     return parts
+
+
+def _is_small(task: Message) -> bool:
+    return sum(tree.layout.size for tree in task.parts.values()) <= INLINE_BYTES.value
 
 
 def packed_parts(
@@ -324,6 +331,22 @@ def packed_parts(
 def part_sizes(parts: Mapping[str, TensorFile]) -> tuple[tuple[str, int, str], ...]:
     """Return the parts of a task as `TaskState` has them."""
     return tuple((name, part.size, part.digest) for name, part in parts.items())
+
+
+def _restored_part(entry: Mapping[str, Any], journal: Journal) -> Tree:
+    """Return the part of a result that a journal holds or names. Raises StateError if it is missing or damaged."""
+    if "data" in entry:
+        return from_bytes(b64decode(entry["data"]))
+    path = journal.folder / entry["file"]
+    if "offset" not in entry:
+        return open_tensor_file(path, entry["digest"])
+    try:
+        data = journal.enclosed().read(entry["offset"], entry["size"])
+    except OSError as e:
+        raise StateError(f"{path}: {e.strerror}") from e
+    if whole_digest(data) != entry["digest"]:
+        raise StateError(f"{path}: altered or truncated at {entry['offset']}")
+    return from_bytes(data) if len(data) <= INLINE_BYTES.value else journal.enclosed().tree(entry["offset"], len(data))
 
 
 def _expanded(parts: Mapping[str, Tree]) -> dict[str, Tree]:

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
 from .. import __version__
-from ..api.limits import DRAIN_SECONDS, FLUSH_SECONDS, QUEUED_CARDS, QUEUED_PACKETS
+from ..api.limits import DRAIN_SECONDS, FLUSH_SECONDS, INLINE_BYTES, QUEUED_CARDS, QUEUED_PACKETS
 from ..errors import TransportError
+from ..objects.enclosed import Pieces
 from ..objects.windows import Windows
 from ..rounds.site_events import SiteEvents
 from ..rounds.site_table import Push
@@ -138,6 +139,7 @@ class JobService(Transfers):
     ) -> bool:
         """Handle what a site says until it closes the stream; return whether it reconnects with a renewed certificate."""
         renews = False
+        pieces = Pieces(self._sites.job.dispatcher.largest_sum)
         async for event in events:
             if self._sites.is_revoked(site):  # this task outlives a call whose replies the site does not read
                 break
@@ -150,8 +152,10 @@ class JobService(Transfers):
             elif event.HasField("farewell"):
                 f = event.farewell
                 self._sites.farewell(site, push, one_line(f.reason, 60), f.message, f.final)
+            elif event.HasField("piece"):
+                pieces.add(event.piece)
             elif event.HasField("result"):
-                outbox.put_nowait(wire.Downward(receipt=self._deliver(site, event.result)))
+                outbox.put_nowait(wire.Downward(receipt=self._deliver(site, event.result, pieces.take())))
             elif event.HasField("delivered"):
                 self._sites.job.deliveries.settle(site, one_line(event.delivered.reason, 60))
             elif event.HasField("done"):
@@ -172,15 +176,20 @@ class JobService(Transfers):
             while outbox.qsize() > QUEUED_PACKETS.value:  # the site does not read
                 await asyncio.sleep(1.0)
 
-    def _deliver(self, site: str, announce: wire.Announce) -> wire.Receipt:
+    def _deliver(self, site: str, announce: wire.Announce, pieces: Sequence[bytes]) -> wire.Receipt:
         """Take a small result, on the event loop: a worker thread would cost more than the work."""
+        size = sum(part.size for part in announce.parts)
         try:
             self._check_kind(announce)
-            verdict = self._verdict(site, self._sites.deliver(site, announce))
+            if size > INLINE_BYTES.value:
+                receipt = self._sites.deliver_sum(site, announce, [*pieces, announce.parts[0].data])
+            else:
+                receipt = self._sites.deliver(site, announce)
+            verdict = self._verdict(site, receipt)
         except (TransportError, OSError, Refused) as e:
             log.debug("%s submits a small result as an upload: %s", site, e, extra={"site": site})
             return wire.Receipt(upload=announce.upload)
-        self._emit(ChunksReceived(site, sum(len(part.data) for part in announce.parts), 0))
+        self._emit(ChunksReceived(site, size, 0))
         return wire.Receipt(upload=announce.upload, verdict=verdict)
 
 

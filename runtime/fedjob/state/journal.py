@@ -21,16 +21,19 @@ import logging
 import os
 import time
 import zlib
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from ..api.limits import INLINE_SUMS_BYTES
 from ..errors import StateError
-from ..objects.files import sync_file, sync_folder, write_at
+from ..objects.enclosed import EnclosedFile
+from ..objects.files import sync_file, sync_folder, take_recycled, write_at
 from ..text.formatting import version_text
 
 VERSION = 1
 _FILE = "journal.jsonl"
+_ENCLOSED_FILE = "enclosed"
 _CLOSED_FILE = "closed.jsonl"
 log = logging.getLogger(__name__)
 
@@ -50,6 +53,7 @@ class Journal:
             raise StateError(f"{path}: {version_text(self.records[0].get('version'), VERSION)}")
         self._before = max((r["at"] for r in self.records), default=0.0)
         self._now, self._since = now, now()
+        self._enclosed: EnclosedFile | None = None
         self._fd = os.open(path, os.O_WRONLY | os.O_CREAT, 0o666)
         try:
             os.ftruncate(self._fd, good)
@@ -77,6 +81,25 @@ class Journal:
         self._end += len(line)
         self.records.append(record)
 
+    def enclose(self, pieces: Sequence[bytes], recycled: Path | None) -> dict[str, Any]:
+        """Store a part of a result beside the journal, and return its place for a record. Raises OSError.
+
+        recycled: see `files.recycle`.
+        """
+        if self._enclosed is None:
+            take_recycled(recycled, self.folder / _ENCLOSED_FILE, INLINE_SUMS_BYTES.value)
+        return {"file": _ENCLOSED_FILE, "offset": self.enclosed().append(pieces), "size": sum(map(len, pieces))}
+
+    def enclosed(self) -> EnclosedFile:
+        """Return the file to which `enclose` writes. Raises OSError."""
+        if self._enclosed is None:
+            end = max((part["offset"] + part["size"] for part in self._accepted_parts() if "offset" in part), default=0)
+            self._enclosed = EnclosedFile(self.folder / _ENCLOSED_FILE, end)
+        return self._enclosed
+
+    def _accepted_parts(self) -> Iterator[Mapping[str, Any]]:
+        return (part for record in self.records if record["event"] == "accepted" for part in record["parts"].values())
+
     def reopen_last_task(self) -> None:
         """Give the server's last task a new deadline unless it has closed, and ask the sites that were left out again."""
         own = [record for record in self.records if len(record.get("ask", ())) == 2]
@@ -87,8 +110,7 @@ class Journal:
 
     def sync(self) -> None:
         """Flush the journal to disk, after all results that it names. Raises OSError."""
-        parts = (part for record in self.records if record["event"] == "accepted" for part in record["parts"].values())
-        for name in {part["file"] for part in parts if "file" in part}:
+        for name in {part["file"] for part in self._accepted_parts() if "file" in part}:
             with contextlib.suppress(FileNotFoundError):  # lost in an earlier power cut
                 sync_file(self.folder / name)
         os.fsync(self._fd)
@@ -97,6 +119,7 @@ class Journal:
 
     def close(self) -> None:
         """Close the file."""
+        self._enclosed = None
         os.close(self._fd)
 
 

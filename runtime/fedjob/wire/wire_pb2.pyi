@@ -51,7 +51,7 @@ class Packed(_message.Message):
     def __init__(self, size: _Optional[int] = ..., digest: _Optional[str] = ...) -> None: ...
 
 class Upward(_message.Message):
-    __slots__ = ("hello", "value", "farewell", "renewed", "result", "done", "batch", "packet", "log", "script_log", "delivered")
+    __slots__ = ("hello", "value", "farewell", "renewed", "result", "done", "batch", "packet", "log", "script_log", "delivered", "piece")
     HELLO_FIELD_NUMBER: _ClassVar[int]
     VALUE_FIELD_NUMBER: _ClassVar[int]
     FAREWELL_FIELD_NUMBER: _ClassVar[int]
@@ -63,6 +63,7 @@ class Upward(_message.Message):
     LOG_FIELD_NUMBER: _ClassVar[int]
     SCRIPT_LOG_FIELD_NUMBER: _ClassVar[int]
     DELIVERED_FIELD_NUMBER: _ClassVar[int]
+    PIECE_FIELD_NUMBER: _ClassVar[int]
     hello: Hello
     value: Value
     farewell: Farewell
@@ -74,7 +75,8 @@ class Upward(_message.Message):
     log: Log
     script_log: ScriptLog
     delivered: Delivered
-    def __init__(self, hello: _Optional[_Union[Hello, _Mapping]] = ..., value: _Optional[_Union[Value, _Mapping]] = ..., farewell: _Optional[_Union[Farewell, _Mapping]] = ..., renewed: _Optional[_Union[Renewed, _Mapping]] = ..., result: _Optional[_Union[Announce, _Mapping]] = ..., done: _Optional[_Union[Key, _Mapping]] = ..., batch: _Optional[_Union[Batch, _Mapping]] = ..., packet: _Optional[_Union[Packet, _Mapping]] = ..., log: _Optional[_Union[Log, _Mapping]] = ..., script_log: _Optional[_Union[ScriptLog, _Mapping]] = ..., delivered: _Optional[_Union[Delivered, _Mapping]] = ...) -> None: ...
+    piece: bytes
+    def __init__(self, hello: _Optional[_Union[Hello, _Mapping]] = ..., value: _Optional[_Union[Value, _Mapping]] = ..., farewell: _Optional[_Union[Farewell, _Mapping]] = ..., renewed: _Optional[_Union[Renewed, _Mapping]] = ..., result: _Optional[_Union[Announce, _Mapping]] = ..., done: _Optional[_Union[Key, _Mapping]] = ..., batch: _Optional[_Union[Batch, _Mapping]] = ..., packet: _Optional[_Union[Packet, _Mapping]] = ..., log: _Optional[_Union[Log, _Mapping]] = ..., script_log: _Optional[_Union[ScriptLog, _Mapping]] = ..., delivered: _Optional[_Union[Delivered, _Mapping]] = ..., piece: _Optional[bytes] = ...) -> None: ...
 
 class Hello(_message.Message):
     __slots__ = ("attempt", "version", "newest_protocol", "oldest_protocol", "introduction", "script_log", "wants_model")
@@ -237,7 +239,7 @@ class Welcome(_message.Message):
     def __init__(self, version: _Optional[str] = ..., protocol: _Optional[int] = ...) -> None: ...
 
 class Task(_message.Message):
-    __slots__ = ("key", "attempt", "parts", "header", "note", "counted", "exact_buffers", "rounds", "takes_packed")
+    __slots__ = ("key", "attempt", "parts", "header", "note", "counted", "exact_buffers", "rounds", "takes_packed", "inline_bytes")
     KEY_FIELD_NUMBER: _ClassVar[int]
     ATTEMPT_FIELD_NUMBER: _ClassVar[int]
     PARTS_FIELD_NUMBER: _ClassVar[int]
@@ -247,6 +249,7 @@ class Task(_message.Message):
     EXACT_BUFFERS_FIELD_NUMBER: _ClassVar[int]
     ROUNDS_FIELD_NUMBER: _ClassVar[int]
     TAKES_PACKED_FIELD_NUMBER: _ClassVar[int]
+    INLINE_BYTES_FIELD_NUMBER: _ClassVar[int]
     key: Key
     attempt: int
     parts: _containers.RepeatedCompositeFieldContainer[Part]
@@ -256,7 +259,8 @@ class Task(_message.Message):
     exact_buffers: bool
     rounds: int
     takes_packed: bool
-    def __init__(self, key: _Optional[_Union[Key, _Mapping]] = ..., attempt: _Optional[int] = ..., parts: _Optional[_Iterable[_Union[Part, _Mapping]]] = ..., header: _Optional[str] = ..., note: _Optional[bool] = ..., counted: _Optional[int] = ..., exact_buffers: _Optional[bool] = ..., rounds: _Optional[int] = ..., takes_packed: _Optional[bool] = ...) -> None: ...
+    inline_bytes: int
+    def __init__(self, key: _Optional[_Union[Key, _Mapping]] = ..., attempt: _Optional[int] = ..., parts: _Optional[_Iterable[_Union[Part, _Mapping]]] = ..., header: _Optional[str] = ..., note: _Optional[bool] = ..., counted: _Optional[int] = ..., exact_buffers: _Optional[bool] = ..., rounds: _Optional[int] = ..., takes_packed: _Optional[bool] = ..., inline_bytes: _Optional[int] = ...) -> None: ...
 
 class Relayed(_message.Message):
     __slots__ = ("key", "site", "parts", "header", "reason", "message")

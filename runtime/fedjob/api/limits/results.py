@@ -114,8 +114,24 @@ PART_BYTES: Final = Limit(
 INLINE_BYTES: Final = Limit(
     _FILE,
     "Files of a task or result that travel within a message, together",
-    64 << 10,
+    128 << 10,
     "bytes",
     "A call for each would cost more than the bytes; a server holds the small results of all sites in memory",
     "They travel in chunks",
+)
+INLINE_SUM_BYTES: Final = Limit(
+    _FILE,
+    "A site's answer to a request for sums, such as histograms, that travels on its control stream",
+    4 << 20,
+    "bytes",
+    "A round has many such answers; an interrupted one is sent again from its start",
+    "It travels in chunks",
+)
+INLINE_SUMS_BYTES: Final = Limit(
+    _FILE,
+    "Such answers of all sites together; each site has an equal share",
+    64 << 20,
+    "bytes",
+    "The server holds an answer in memory until it is complete",
+    "An answer beyond the site's share travels in chunks",
 )

@@ -7,13 +7,14 @@ from __future__ import annotations
 
 import contextlib
 import difflib
+import json
 import logging
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import islice
-from typing import Any, TypeVar
+from typing import TypeVar
 
 import numpy as np
 
@@ -24,6 +25,7 @@ from ...telemetry.records import Comparison, Details, from_json, to_json
 from ...tensors.tree import Block, Tree
 from ...text.formatting import round_text
 from ...workflows import site_differences
+from ...workflows.encodings import bytes_in, opaque
 from ...workflows.peers import ServerPeers
 from ...workflows.requests import BeginAgain
 from .. import growth
@@ -44,13 +46,13 @@ _NOT_COMPARED = "The sites' data is not compared: with secure aggregation, the s
 class State:
     """round: number of completed rounds. model: None before the first. checksums: see `Sites`.
 
-    survey: a `Survey` as JSON; empty in checkpoints of earlier releases.
+    survey: a `Survey` as JSON, in a file that is written once; None in checkpoints of earlier releases.
     """
 
     round: int
     model: Tree | None = None
     checksums: Mapping[str, int] = field(default_factory=dict)
-    survey: Mapping[str, Any] = field(default_factory=dict)
+    survey: Tree | None = None
 
 
 def start(_: object) -> State:
@@ -81,7 +83,7 @@ def _until_whole(peers: ServerPeers, number: int, work: Callable[[], T]) -> T:
 
 def _boost(
     peers: ServerPeers, sites: Sites, s: State, model: Ensemble | None, o: BoostedTreesOptions
-) -> tuple[Ensemble, Mapping[str, Any]]:
+) -> tuple[Ensemble, Tree | None]:
     """Return the model with the trees of one more round, and the survey of its bins."""
     sites.call_roll(model, final=False)
     features = _features(sites, model)
@@ -102,7 +104,7 @@ def _boost(
         why = "no split gains anything; check the labels, or lower minChildWeight or minSplitLoss"
         peers.warn("NoSplit", f"the first tree is a single leaf: {why}")
     peers.describe(replace(details, comparison=_publish(peers, sites, findings)) if findings else details)
-    return grown, to_json(findings.survey) if findings else s.survey
+    return grown, opaque(json.dumps(to_json(findings.survey)).encode()) if findings else s.survey
 
 
 def _survey_new_rows(
@@ -111,13 +113,14 @@ def _survey_new_rows(
     """Find the bins again if they lack some rows and every site allows it; else check them against new rows."""
     if sites.masked:  # sites and rows cannot change
         return None
-    binned = s.survey.get("checksums", s.checksums)
+    survey = json.loads(bytes_in(s.survey)) if s.survey else {}
+    binned = survey.get("checksums", s.checksums)
     unbinned = [site for site in sites.present if sites.checksums[site] != binned.get(site)]
     away = (s.checksums.keys() & peers.clients) - sites.present.keys()  # these may insist on the cuts that they have
     if unbinned and not away and all(told.counts for told in sites.present.values()):
         return find_bins(sites, model, o)
     if new := [site for site in unbinned if sites.checksums[site] != s.checksums.get(site)]:
-        return check_bins(sites, model, from_json(Survey, {**s.survey, "checksums": binned}), new, o)
+        return check_bins(sites, model, from_json(Survey, {**survey, "checksums": binned}), new, o)
     return None
 
 

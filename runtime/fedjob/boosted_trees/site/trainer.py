@@ -14,7 +14,6 @@ from ...client.outbound.withheld import NOT_ALLOWED
 from ...client.peers.keyring import Keyring
 from ...config import SiteConfig
 from ...errors import LocalProtocolError
-from ...secure_aggregation import secure_sum
 from ...secure_aggregation.roster import read, to_json
 from ...secure_aggregation.site.secure_sum import NewKey, SumMasker
 from ...tensors.tree import Block, Tree
@@ -171,7 +170,8 @@ class BoostingSite:
         else:
             sums, name = rows.histograms(request.paths, request.exponents), f"histograms {request.level}"
             self._first_tree = task.round if self._first_tree is None else self._first_tree
-        integers = np.concatenate([np.frombuffer(rows.digest, np.int64, 1), sums.ravel()])
+        checksum = np.frombuffer(rows.digest, np.int64, 1)
         if self._masker is None:
-            return secure_sum.part_of(integers)
+            return tasks.part_of(int(checksum[0]), sums)
+        integers = np.concatenate([checksum, sums.ravel()])
         return self._masker.masked(task, name, digest, integers, rows.digest.hex())

@@ -43,7 +43,8 @@ class ClientAudit:
         self._in_pod = config.log == "json"
         self._failed = False
         self._head = self._new_chain()
-        self._line = ""  # the last entry
+        self._last: chain.Entry | None = None
+        self._written = b""  # the line of that entry in the file, between its line ends
         self._final = False
         if self._file and (file := audit_head_file()):
             atexit.register(self._leave_head, Path(file), os.getpid())  # runs after the client has left the job
@@ -79,7 +80,7 @@ class ClientAudit:
         """
         if self._final and process == os.getpid() and not hasattr(sys, "last_value"):
             with contextlib.suppress(OSError), file.open("a", encoding="ascii") as out:
-                out.write(self._line)
+                out.write(self._last.log_line if self._last else "")
 
     def _new_chain(self) -> chain.Head:
         return chain.Head(f"client/{self._config.site}/{self._config.uid}/{secrets.token_hex(4)}")
@@ -93,13 +94,12 @@ class ClientAudit:
         self._failed, self._head = True, self._new_chain()  # the next process continues the chain of the file
 
     def _append(self, path: Path, event: str, facts: Mapping[str, Any]) -> None:
-        make_folder(path.parent)
-        fd = os.open(path, os.O_RDWR | os.O_CREAT, 0o666)  # for each entry: NFS shows others' writes only then
+        fd = _open(path)  # for each entry: NFS shows others' writes only then
         try:
             with contextlib.suppress(OSError):  # a file system without locks
                 fcntl.lockf(fd, fcntl.LOCK_EX)
             size = os.fstat(fd).st_size
-            end, head = _last_entry(fd, size)
+            end, head = (size, self._head) if self._is_last(fd, size) else _last_entry(fd, size)
             own = self._head
             if own.seq and (head is None or (head.chain == own.chain and head.seq < own.seq)):
                 head = own  # the file was rotated or cut; a new chain would hide what is missing
@@ -109,16 +109,21 @@ class ClientAudit:
                 entries.append(chain.following(head or self._new_chain(), now, "torn", torn))
                 head = entries[0].head
             entries.append(chain.following(head or self._new_chain(), now, event, facts))
-            data = "".join(entry.line for entry in entries).encode()
-            if end and read_at(fd, 1, end - 1) != b"\n":
-                data = b"\n" + data
-            self._write(fd, data, end, size)
+            lines = [entry.line.encode() for entry in entries]
+            separator = b"\n" if end and read_at(fd, 1, end - 1) != b"\n" else b""
+            self._write(fd, separator + b"".join(lines), end, size)
         finally:
             os.close(fd)
         if not end:
             sync_folder(path.parent)
         for entry in entries:
             self._tell(entry)
+        self._written = b"\n" + lines[-1]
+
+    def _is_last(self, fd: int, size: int) -> bool:
+        """Return whether the file ends with this process's last entry, which then need not be parsed."""
+        length = len(self._written)
+        return 0 < length <= size and read_at(fd, length, size - length) == self._written
 
     def _write(self, fd: int, data: bytes, end: int, size: int) -> None:
         try:
@@ -133,10 +138,18 @@ class ClientAudit:
             raise
 
     def _tell(self, entry: chain.Entry) -> None:
-        self._head, self._line = entry.head, entry.log_line
+        self._head, self._last, self._written = entry.head, entry, b""
         if self._in_pod:
             with contextlib.suppress(OSError):
-                os.write(_STDERR, self._line.encode())
+                os.write(_STDERR, entry.log_line.encode())
+
+
+def _open(path: Path) -> int:
+    try:
+        return os.open(path, os.O_RDWR)
+    except OSError:
+        make_folder(path.parent)
+        return os.open(path, os.O_RDWR | os.O_CREAT, 0o666)
 
 
 def _last_entry(fd: int, size: int) -> tuple[int, chain.Head | None]:

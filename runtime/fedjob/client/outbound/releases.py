@@ -6,6 +6,8 @@ import threading
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
+from xxhash import xxh3_128
+
 from ...objects import chunks
 from .purposes import Purpose
 
@@ -68,5 +70,9 @@ class Releases:
 def _digest(encoder: Encoder) -> str:
     table = chunks.ChunkTable(size := encoder.layout.size)
     for index, at in enumerate(range(0, size, chunks.CHUNK_BYTES)):
-        table.put(index, chunks.digest(encoder.read(at, min(at + chunks.CHUNK_BYTES, size))))
+        stop = min(at + chunks.CHUNK_BYTES, size)
+        border = min(max(at, encoder.layout.data_start), stop)  # a read across it would copy the data
+        digest = xxh3_128(encoder.read(at, border))
+        digest.update(encoder.read(border, stop))
+        table.put(index, digest.digest())
     return table.object_digest()
