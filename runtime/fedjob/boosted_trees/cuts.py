@@ -8,7 +8,6 @@ If there are more intervals than bins, the smallest neighbours merge, but not ac
 
 from __future__ import annotations
 
-import heapq
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
@@ -111,32 +110,26 @@ def _merged(intervals: Intervals, bins: int) -> Block:
     if len(keys) <= bins:
         return keys
     follows_gap = _gaps(intervals, bins // _BINS_PER_GAP)
-    return keys[_merge_neighbours(sizes.tolist(), follows_gap.tolist(), bins)]
+    return np.delete(keys, _merging_order(sizes, follows_gap)[: len(keys) - bins])
 
 
-def _merge_neighbours(sizes: list[int], follows_gap: Sequence[bool], bins: int) -> list[int]:
-    """Return the first interval of each bin. The smallest pair merges first, and of equal ones the lowest."""
-    end = len(sizes)
-    before, after = list(range(-1, end)), list(range(1, end + 1))
-    firsts = set(range(end))
+def _merging_order(sizes: Block, follows_gap: Block) -> Block:
+    """Return the intervals in the order in which they join the bin before them: the smallest, then the lowest pair first.
 
-    def pair(at: int) -> tuple[int, int] | None:
-        """Return the size of a bin together with the next one, and its position, if they may merge."""
-        if at not in firsts or after[at] == end or follows_gap[after[at]]:
-            return None
-        return sizes[at] + sizes[after[at]], at
-
-    pairs = sorted(filter(None, map(pair, range(end))))  # a heap
-    while len(firsts) > bins:
-        size, at = smallest = heapq.heappop(pairs)
-        if pair(at) != smallest:  # one of the two has merged since
-            continue
-        firsts.remove(after[at])
-        sizes[at], after[at] = size, after[after[at]]
-        before[after[at]] = at
-        for changed in filter(None, (pair(before[at]), pair(at))):
-            heapq.heappush(pairs, changed)
-    return sorted(firsts)
+    Pairs only grow, so one that is smaller than both of its neighbours merges as it is. All of these merge in one step.
+    """
+    firsts = np.arange(len(sizes))  # the first interval of each bin
+    merges = []
+    while not follows_gap[firsts[1:]].all():
+        pairs = np.where(follows_gap[firsts[1:]], np.inf, sizes[:-1] + sizes[1:])
+        padded = np.concatenate([[np.inf], pairs, [np.inf]])
+        at = np.flatnonzero((pairs < padded[:-2]) & (pairs <= padded[2:]))
+        merges.append((pairs[at], firsts[at], firsts[at + 1]))
+        sizes[at] += sizes[at + 1]
+        sizes, firsts = np.delete(sizes, at + 1), np.delete(firsts, at + 1)
+    pairs, lower, upper = map(np.concatenate, zip(*merges, strict=True))
+    order: Block = upper[np.lexsort((lower, pairs))]
+    return order
 
 
 def _gaps(intervals: Intervals, most: int) -> Block:

@@ -319,10 +319,11 @@ class ServerConnection:
 
     def _messages_of(self, announce: wire.Announce, parts: Sequence[Encoder]) -> list[wire.Upward]:
         """Return a result with its data, for the control stream; nothing if it is too large."""
-        if fits_one_message(announce, parts):
-            return [wire.Upward(result=with_data(announce, parts))]
         with self._changed:
             granted = self._inbox.inline_bytes(announce.key)
+        announce.receipt_may_wait = granted > 0  # the next request follows soon, and nothing else waits for it
+        if fits_one_message(announce, parts):
+            return [wire.Upward(result=with_data(announce, parts))]
         return in_pieces(announce, parts, granted)
 
     # --------------------------------------------------------------------------------- control stream
@@ -508,6 +509,8 @@ class ServerConnection:
 
     def _take(self, event: wire.Downward, line: int) -> None:
         with self._changed:
+            if event.HasField("held_receipt"):
+                self._take_receipt(event.held_receipt)
             if event.HasField("logged"):  # it may come on a stream that a renewal has replaced
                 self._backlog.acknowledge(event.logged.values, event.logged.warnings)
                 return self._changed.notify_all()
@@ -520,8 +523,7 @@ class ServerConnection:
                 self._inbox.welcomed(self._protocol)
                 self._line.put(_LOG)
             elif event.HasField("receipt"):
-                if event.receipt.upload in self._receipts:
-                    self._receipts[event.receipt.upload] = event.receipt
+                self._take_receipt(event.receipt)
             elif event.HasField("end"):
                 self.end = self.end or event.end
                 self._ended = self._ended or JobResult(
@@ -532,6 +534,11 @@ class ServerConnection:
                 self.counters.bytes_down += sum(len(part.data) for part in parts) + len(event.packet.data)
                 self._inbox.take(event, line)
             return woken.notify_all()
+
+    def _take_receipt(self, receipt: wire.Receipt) -> None:
+        if receipt.upload in self._receipts:
+            self._receipts[receipt.upload] = receipt
+            self._changed.about(_RECEIPT).notify_all()
 
     def _concerned(self, event: wire.Downward, line: int) -> threading.Condition:
         """Return the condition of the threads that may wait for an event."""

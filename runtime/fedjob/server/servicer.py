@@ -21,6 +21,7 @@ from ..text.sanitize import one_line
 from ..wire import versions
 from ..wire import wire_pb2 as wire
 from ..wire.server import Refused
+from .held_receipt import HeldReceipt
 from .logged import Logged
 from .script_logs import ScriptLogs
 from .transfers import Transfers
@@ -70,13 +71,14 @@ class JobService(Transfers):
         push = self._connect(site, hello, protocol, outbox)
 
         taken = _Taken()
-        reader = asyncio.create_task(self._read(site, push, events, outbox, taken))
+        held = HeldReceipt(outbox.put_nowait)
+        reader = asyncio.create_task(self._read(site, push, events, outbox, taken, held))
         acknowledger = asyncio.create_task(self._acknowledge(taken, outbox))
         reader.add_done_callback(lambda _: outbox.put_nowait(None))  # the site has closed the stream
         closer = None
         try:
             while (event := await outbox.get()) is not None:
-                yield event
+                yield held.attach(event)
                 self._count_inline_parts(site, event)
                 if event.HasField("end") and closer is None:
                     closer = _schedule_close(outbox, event.end)
@@ -86,6 +88,7 @@ class JobService(Transfers):
             renews = _is_renewing(reader)
             reader.cancel()
             acknowledger.cancel()
+            held.take()
             if closer is not None:
                 closer.cancel()
             self._sites.disconnect(site, push, renews=renews)
@@ -136,6 +139,7 @@ class JobService(Transfers):
         events: AsyncIterator[wire.Upward],
         outbox: _Outbox,
         taken: _Taken,
+        held: HeldReceipt,
     ) -> bool:
         """Handle what a site says until it closes the stream; return whether it reconnects with a renewed certificate."""
         renews = False
@@ -155,7 +159,11 @@ class JobService(Transfers):
             elif event.HasField("piece"):
                 pieces.add(event.piece)
             elif event.HasField("result"):
-                outbox.put_nowait(wire.Downward(receipt=self._deliver(site, event.result, pieces.take())))
+                receipt = self._deliver(site, event.result, pieces.take())
+                if event.result.receipt_may_wait and receipt.verdict.accepted:
+                    held.hold(receipt)
+                else:
+                    outbox.put_nowait(wire.Downward(receipt=receipt))
             elif event.HasField("delivered"):
                 self._sites.job.deliveries.settle(site, one_line(event.delivered.reason, 60))
             elif event.HasField("done"):

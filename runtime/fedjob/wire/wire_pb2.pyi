@@ -179,7 +179,7 @@ class Farewell(_message.Message):
     def __init__(self, reason: _Optional[str] = ..., message: _Optional[str] = ..., final: _Optional[bool] = ...) -> None: ...
 
 class Downward(_message.Message):
-    __slots__ = ("task", "cancel", "end", "welcome", "receipt", "relayed", "batch", "packet", "revoked", "logged", "final_model", "key_card")
+    __slots__ = ("task", "cancel", "end", "welcome", "receipt", "relayed", "batch", "packet", "revoked", "logged", "final_model", "key_card", "held_receipt")
     TASK_FIELD_NUMBER: _ClassVar[int]
     CANCEL_FIELD_NUMBER: _ClassVar[int]
     END_FIELD_NUMBER: _ClassVar[int]
@@ -192,6 +192,7 @@ class Downward(_message.Message):
     LOGGED_FIELD_NUMBER: _ClassVar[int]
     FINAL_MODEL_FIELD_NUMBER: _ClassVar[int]
     KEY_CARD_FIELD_NUMBER: _ClassVar[int]
+    HELD_RECEIPT_FIELD_NUMBER: _ClassVar[int]
     task: Task
     cancel: Cancel
     end: End
@@ -204,7 +205,8 @@ class Downward(_message.Message):
     logged: Logged
     final_model: FinalModel
     key_card: KeyCard
-    def __init__(self, task: _Optional[_Union[Task, _Mapping]] = ..., cancel: _Optional[_Union[Cancel, _Mapping]] = ..., end: _Optional[_Union[End, _Mapping]] = ..., welcome: _Optional[_Union[Welcome, _Mapping]] = ..., receipt: _Optional[_Union[Receipt, _Mapping]] = ..., relayed: _Optional[_Union[Relayed, _Mapping]] = ..., batch: _Optional[_Union[Batch, _Mapping]] = ..., packet: _Optional[_Union[Packet, _Mapping]] = ..., revoked: _Optional[_Union[Revoked, _Mapping]] = ..., logged: _Optional[_Union[Logged, _Mapping]] = ..., final_model: _Optional[_Union[FinalModel, _Mapping]] = ..., key_card: _Optional[_Union[KeyCard, _Mapping]] = ...) -> None: ...
+    held_receipt: Receipt
+    def __init__(self, task: _Optional[_Union[Task, _Mapping]] = ..., cancel: _Optional[_Union[Cancel, _Mapping]] = ..., end: _Optional[_Union[End, _Mapping]] = ..., welcome: _Optional[_Union[Welcome, _Mapping]] = ..., receipt: _Optional[_Union[Receipt, _Mapping]] = ..., relayed: _Optional[_Union[Relayed, _Mapping]] = ..., batch: _Optional[_Union[Batch, _Mapping]] = ..., packet: _Optional[_Union[Packet, _Mapping]] = ..., revoked: _Optional[_Union[Revoked, _Mapping]] = ..., logged: _Optional[_Union[Logged, _Mapping]] = ..., final_model: _Optional[_Union[FinalModel, _Mapping]] = ..., key_card: _Optional[_Union[KeyCard, _Mapping]] = ..., held_receipt: _Optional[_Union[Receipt, _Mapping]] = ...) -> None: ...
 
 class KeyCard(_message.Message):
     __slots__ = ("site", "introduction", "expected_seconds")
@@ -407,7 +409,7 @@ class Grant(_message.Message):
     def __init__(self, window: _Optional[int] = ..., connections: _Optional[int] = ..., backlog_seconds: _Optional[float] = ...) -> None: ...
 
 class Announce(_message.Message):
-    __slots__ = ("key", "attempt", "upload", "parts", "header", "declined", "rule", "cause")
+    __slots__ = ("key", "attempt", "upload", "parts", "header", "declined", "rule", "cause", "receipt_may_wait")
     KEY_FIELD_NUMBER: _ClassVar[int]
     ATTEMPT_FIELD_NUMBER: _ClassVar[int]
     UPLOAD_FIELD_NUMBER: _ClassVar[int]
@@ -416,6 +418,7 @@ class Announce(_message.Message):
     DECLINED_FIELD_NUMBER: _ClassVar[int]
     RULE_FIELD_NUMBER: _ClassVar[int]
     CAUSE_FIELD_NUMBER: _ClassVar[int]
+    RECEIPT_MAY_WAIT_FIELD_NUMBER: _ClassVar[int]
     key: Key
     attempt: int
     upload: str
@@ -424,7 +427,8 @@ class Announce(_message.Message):
     declined: str
     rule: Rule
     cause: Cause
-    def __init__(self, key: _Optional[_Union[Key, _Mapping]] = ..., attempt: _Optional[int] = ..., upload: _Optional[str] = ..., parts: _Optional[_Iterable[_Union[Part, _Mapping]]] = ..., header: _Optional[str] = ..., declined: _Optional[str] = ..., rule: _Optional[_Union[Rule, _Mapping]] = ..., cause: _Optional[_Union[Cause, _Mapping]] = ...) -> None: ...
+    receipt_may_wait: bool
+    def __init__(self, key: _Optional[_Union[Key, _Mapping]] = ..., attempt: _Optional[int] = ..., upload: _Optional[str] = ..., parts: _Optional[_Iterable[_Union[Part, _Mapping]]] = ..., header: _Optional[str] = ..., declined: _Optional[str] = ..., rule: _Optional[_Union[Rule, _Mapping]] = ..., cause: _Optional[_Union[Cause, _Mapping]] = ..., receipt_may_wait: _Optional[bool] = ...) -> None: ...
 
 class Cause(_message.Message):
     __slots__ = ("reason", "site")
