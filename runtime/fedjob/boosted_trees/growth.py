@@ -103,7 +103,7 @@ def grow(histograms: Histograms, cuts: Block, exponents: tuple[int, int], o: Boo
         return [left, right]
 
     roots = [Path(output) for output in range(o.outputs)]
-    level = [(leaf(path, each[0].sum(axis=0)), each) for path, each in zip(roots, histograms(roots), strict=True)]
+    level = [(leaf(path, each[:, 0, -1]), each) for path, each in zip(roots, _running(histograms(roots)), strict=True)]
     for depth in range(1, o.max_depth + 1):
         families = []
         for node, histogram in level:
@@ -113,20 +113,22 @@ def grow(histograms: Histograms, cuts: Block, exponents: tuple[int, int], o: Boo
                     families.append((histogram, smaller, larger))
         if depth == o.max_depth or not families:
             break
-        asked, level = histograms([smaller.path for _, smaller, _ in families]), []
+        asked, level = _running(histograms([smaller.path for _, smaller, _ in families])), []
         for (parent, smaller, larger), histogram in zip(families, asked, strict=True):
             level += [(smaller, histogram), (larger, parent - histogram)]
     return [np.array(tree, NODE) for tree in trees]
 
 
-def _best_split(histogram: Block, units: Block, o: BoostedTreesOptions) -> _Split | None:
+def _running(histograms: Block) -> Block:
+    """Return the sums up to each bin: [nodes, 2, features, bins + 1]. numpy is fastest along the last axis."""
+    planes = histograms.transpose(0, 3, 1, 2)
+    return planes.cumsum(axis=-1, out=np.empty(planes.shape, np.int64))
+
+
+def _best_split(running: Block, units: Block, o: BoostedTreesOptions) -> _Split | None:
     """Return the split with the largest gain, the first of equal ones; None if none is worthwhile."""
-    planes = histogram.transpose(2, 0, 1)  # numpy is several times as fast if the long axis is the last
-    whole, missing = planes[:, 0].sum(axis=-1), planes[..., -1:]
-    left = np.empty((2, *histogram[:, :-1].shape[:2], 1), np.int64)  # the last axis: whether missing values are left
-    planes[..., :-1].cumsum(axis=-1, out=left[..., 0])
-    if missing.any():
-        left = np.stack([left[..., 0], left[..., 0] + missing], axis=-1)
+    whole, present, missing = running[:, 0, -1], running[..., :-1], running[..., -1:] - running[..., -2:-1]
+    left = np.stack([present, present + missing], axis=-1) if missing.any() else present[..., None]
     scores = _scores(left, units, o)
     scores += _scores(whole[:, None, None, None] - left, units, o)
     feature, last_bin, default_left = best = np.unravel_index(scores.argmax(), scores.shape)

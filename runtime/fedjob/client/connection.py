@@ -309,7 +309,9 @@ class ServerConnection:
             self._receipts[upload] = None
             for message in messages:
                 self._line.put(message)
-            self._changed.about(_RECEIPT).wait_for(lambda: self._receipts[upload] or number != self._lines or not self.heard())
+            self._changed.about(_RECEIPT).wait_for(
+                lambda: self._receipts[upload] or number != self._lines or not self.heard()
+            )
             receipt = self._receipts.pop(upload)
             if receipt is None or not receipt.HasField("verdict"):
                 return None

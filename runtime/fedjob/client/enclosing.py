@@ -20,13 +20,16 @@ def fits_one_message(announce: wire.Announce, parts: Sequence[Encoder]) -> bool:
 
 def in_pieces(announce: wire.Announce, parts: Sequence[Encoder], granted: int) -> list[wire.Upward]:
     """Return the messages of a larger result; none if it must be uploaded. granted: `Task.inline_bytes`."""
-    if len(parts) != 1 or parts[0].layout.size > granted or _room(announce) < _PIECE_BYTES:
+    if not 0 < sum(part.layout.size for part in parts) <= granted or _room(announce) < _PIECE_BYTES:
         return []
-    size = parts[0].layout.size
-    pieces = [bytes(parts[0].read(at, min(at + _PIECE_BYTES, size))) for at in range(0, size, _PIECE_BYTES)]
     last = wire.Upward(result=announce)
-    last.result.parts[0].digest = digest_of(pieces)
-    last.result.parts[0].data = pieces.pop()
+    pieces = []
+    for part, encoder in zip(last.result.parts, parts, strict=True):
+        size = encoder.layout.size
+        own = [bytes(encoder.read(at, min(at + _PIECE_BYTES, size))) for at in range(0, size, _PIECE_BYTES)]
+        part.digest = digest_of(own)
+        pieces += own
+    last.result.parts[-1].data = pieces.pop()
     return [*(wire.Upward(piece=piece) for piece in pieces), last]
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import weakref
+from collections import deque
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -12,7 +13,7 @@ from typing_extensions import override
 from xxhash import xxh3_128
 
 from ..api.limits import INLINE_BYTES, INLINE_SUM_BYTES, INLINE_SUMS_BYTES
-from ..errors import CodecError
+from ..errors import CodecError, TransportError
 from ..tensors.tree import Tree, from_reader, to_encoder
 from . import chunks
 from .files import read_at, write_at
@@ -93,6 +94,21 @@ def largest_sum(sites: int) -> int:
     """Return the bytes of a sum that each of so many sites may send on its control stream."""
     share = INLINE_SUMS_BYTES.value // max(sites, 1)
     return max(min(share, INLINE_SUM_BYTES.value), INLINE_BYTES.value)
+
+
+def divide(pieces: Sequence[bytes], parts: Sequence[tuple[int, str]]) -> list[list[bytes]]:
+    """Return the pieces of each part. parts: size and digest of each. Raises TransportError unless all match."""
+    rest = deque(pieces)
+    of_parts = []
+    for size, digest in parts:
+        own, lacking = [], size
+        while rest and lacking > 0:
+            own.append(rest.popleft())
+            lacking -= len(own[-1])
+        if lacking or digest_of(own) != digest:
+            raise TransportError(f"the pieces on the control stream are not those of a part of {size} bytes")
+        of_parts.append(own)
+    return of_parts
 
 
 def digest_of(pieces: Sequence[bytes]) -> str:

@@ -39,7 +39,7 @@ class Dispatcher:
     """Owns the machine of a job, and its tables of sites and tasks. Any thread may call it.
 
     clients, required, limits, attempt, kinds, before_effect: see `Coordinator`.
-    largest_sum: the bytes of a further upload in a round that a site may send on its control stream.
+    largest_sum: the bytes of an answer to a request that a site may send on its control stream.
     """
 
     def __init__(
@@ -161,7 +161,7 @@ class Dispatcher:
             self._deferred_events.append(Result(older_site, key, refusal=_TOO_OLD))
             return
         message = files.message
-        inline_bytes = self.largest_sum if files.kind.adds_upload else 0
+        inline_bytes = self.largest_sum if files.is_request else 0
         if tell.counted or inline_bytes:
             message = wire.Downward(task=message.task)  # a copy, since all sites share the original
             message.task.counted = tell.counted

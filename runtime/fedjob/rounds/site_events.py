@@ -180,31 +180,32 @@ class SiteEvents:
             return self._take(name, self._tasks.files(key), announce.upload, header, parts, entries)
 
     def deliver_sum(self, name: str, announce: wire.Announce, pieces: Sequence[bytes]) -> Receipt:
-        """Handle a larger result on the control stream, which stays on disk. pieces: of its only part.
+        """Handle a larger answer to a request, which stays on disk. pieces: of all its parts.
 
         Raises TransportError or OSError as `accept` does.
         """
         key, size = task_key(announce.key), sum(map(len, pieces))
-        is_sum = self._job.kinds[key.kind].adds_upload and not (announce.HasField("rule") or key.sender)
-        if not is_sum or [part.size for part in announce.parts] != [size] or size > self._dispatcher.largest_sum:
-            raise TransportError(f"{size} bytes of {key.kind} on the control stream; expected an upload")
-        part = announce.parts[0]
-        if enclosed.digest_of(pieces) != part.digest:
-            raise TransportError(f"{part.name}: {size} bytes that do not match their digest")
+        of_parts = enclosed.divide(pieces, [(part.size, part.digest) for part in announce.parts])
         with self._dispatcher.transaction():
+            task = self._tasks.find_files(key)
+            if task is None or not task.is_request or announce.HasField("rule") or size > self._dispatcher.largest_sum:
+                raise TransportError(f"{size} bytes of {key.kind} on the control stream; expected an upload")
             header = self._expected(name, announce)
             if isinstance(header, Receipt):
                 return header
-            entry = self._enclose(key, pieces, part.digest)
+            entries = {
+                part.name: self._enclose(key, own, part.digest)
+                for part, own in zip(announce.parts, of_parts, strict=True)
+            }
             self._count(name, key, size, size, size)
+            file = self._dispatcher.folders.journal(key.round).enclosed()
             try:
-                parts = {part.name: self._dispatcher.folders.journal(key.round).enclosed().tree(entry["offset"], size)}
+                parts = {part: file.tree(entry["offset"], entry["size"]) for part, entry in entries.items()}
             except CodecError as e:
                 return self._decide(Result(name, key, refusal=Absence("Malformed", str(e))))
-            task = self._tasks.files(key)
             if refusal := task.check_result(header, parts, {}):
                 return self._decide(Result(name, key, refusal=refusal))
-            return self._take(name, task, announce.upload, header, parts, {part.name: entry})
+            return self._take(name, task, announce.upload, header, parts, entries)
 
     def _entry(self, key: TaskKey, part: wire.Part) -> dict[str, Any]:
         """Return the journal's record of a small part. It holds the data of a tiny one, or of one for another site."""

@@ -100,6 +100,11 @@ class TaskFiles:
         return (*self.parts.values(), *self.packed.values())
 
     @property
+    def is_request(self) -> bool:
+        """Whether it is a request for sums; see `workflows.requests`."""
+        return REQUEST in self.parts and bool(self.encodings)
+
+    @property
     def takes_packed(self) -> bool:
         """Whether a result may have packed params: the server reads them, and the model bounds their expanded size."""
         return self.kind.update and "params" in self.parts and not self.key.sender
@@ -302,7 +307,9 @@ def sent_parts(
         if limits.params_type == ParamsType.DIFF and form is not tree and not existing_file(tree):
             write(path.with_suffix(".master"), tree, recycled)  # else each update would be a sum over all before it
         try:
-            parts[name] = existing_file(form) or (in_message(path, form) if needs_no_files else write(path, form, recycled))
+            parts[name] = existing_file(form) or (
+                in_message(path, form) if needs_no_files else write(path, form, recycled)
+            )
         except OutOfRange as e:
             raise JobFailed("OutOfRange", f"{key.text}: the global model: {e}") from e
     if (size := sum(part.size for part in parts.values())) > limits.max_bytes:

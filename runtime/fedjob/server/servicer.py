@@ -190,7 +190,7 @@ class JobService(Transfers):
         try:
             self._check_kind(announce)
             if size > INLINE_BYTES.value:
-                receipt = self._sites.deliver_sum(site, announce, [*pieces, announce.parts[0].data])
+                receipt = self._sites.deliver_sum(site, announce, [*pieces, announce.parts[-1].data])
             else:
                 receipt = self._sites.deliver(site, announce)
             verdict = self._verdict(site, receipt)

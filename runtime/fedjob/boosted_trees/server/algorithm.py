@@ -47,12 +47,15 @@ class State:
     """round: number of completed rounds. model: None before the first. checksums: see `Sites`.
 
     survey: a `Survey` as JSON, in a file that is written once; None in checkpoints of earlier releases.
+    binned: its checksums. exponents: of the last trees' units.
     """
 
     round: int
     model: Tree | None = None
     checksums: Mapping[str, int] = field(default_factory=dict)
     survey: Tree | None = None
+    binned: Mapping[str, int] | None = None
+    exponents: Sequence[int] = ()
 
 
 def start(_: object) -> State:
@@ -65,8 +68,8 @@ def server(peers: ServerPeers, s: State, w: BoostedTrees, *, masked: bool = Fals
     model = read_ensemble(s.model) if s.model else None
     while s.round < w.rounds:
         sites = Sites(peers, s.round, len(peers.clients) if masked else w.quorum or 1, s.checksums, masked=masked)
-        model, survey = _until_whole(peers, s.round, partial(_boost, peers, sites, s, model, w.options))
-        yield (s := State(s.round + 1, model.tensors(), sites.checksums, survey))
+        model, s = _until_whole(peers, s.round, partial(_boost, peers, sites, s, model, w.options))
+        yield s
     if s.round == w.rounds and model is not None:
         sites = Sites(peers, s.round, 0, s.checksums, masked=masked)  # it cannot fail the job
         _until_whole(peers, s.round, partial(_evaluate, peers, sites, model, len(peers.clients) if masked else 1))
@@ -83,9 +86,9 @@ def _until_whole(peers: ServerPeers, number: int, work: Callable[[], T]) -> T:
 
 def _boost(
     peers: ServerPeers, sites: Sites, s: State, model: Ensemble | None, o: BoostedTreesOptions
-) -> tuple[Ensemble, Tree | None]:
-    """Return the model with the trees of one more round, and the survey of its bins."""
-    sites.call_roll(model, final=False)
+) -> tuple[Ensemble, State]:
+    """Return the model with the trees of one more round, and the state after it."""
+    sites.call_roll(model, final=False, exponents=s.exponents)
     features = _features(sites, model)
     findings: Findings | None
     if model is None:
@@ -104,7 +107,9 @@ def _boost(
         why = "no split gains anything; check the labels, or lower minChildWeight or minSplitLoss"
         peers.warn("NoSplit", f"the first tree is a single leaf: {why}")
     peers.describe(replace(details, comparison=_publish(peers, sites, findings)) if findings else details)
-    return grown, opaque(json.dumps(to_json(findings.survey)).encode()) if findings else s.survey
+    if findings:
+        s = replace(s, survey=opaque(json.dumps(to_json(findings.survey)).encode()), binned=findings.survey.checksums)
+    return grown, State(s.round + 1, grown.tensors(), sites.checksums, s.survey, s.binned, list(totals.exponents()))
 
 
 def _survey_new_rows(
@@ -113,13 +118,13 @@ def _survey_new_rows(
     """Find the bins again if they lack some rows and every site allows it; else check them against new rows."""
     if sites.masked:  # sites and rows cannot change
         return None
-    survey = json.loads(bytes_in(s.survey)) if s.survey else {}
-    binned = survey.get("checksums", s.checksums)
+    binned = s.checksums if s.binned is None else s.binned
     unbinned = [site for site in sites.present if sites.checksums[site] != binned.get(site)]
     away = (s.checksums.keys() & peers.clients) - sites.present.keys()  # these may insist on the cuts that they have
     if unbinned and not away and all(told.counts for told in sites.present.values()):
         return find_bins(sites, model, o)
     if new := [site for site in unbinned if sites.checksums[site] != s.checksums.get(site)]:
+        survey = json.loads(bytes_in(s.survey)) if s.survey else {}
         return check_bins(sites, model, from_json(Survey, {**survey, "checksums": binned}), new, o)
     return None
 

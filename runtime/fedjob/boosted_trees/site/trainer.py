@@ -93,9 +93,10 @@ class BoostingSite:
                 part = self._columns(task, request) if task.kind == COLUMNS.name else self._sums(task, request, digest)
             except NewKey:
                 return Message(task.kind, task.round, meta={ANSWERED: NEW_KEY})
+            parts = {ANSWER: part, **self._first_sums(task, request)}
         is_told = self._masker is None and task.kind == COLUMNS.name
         examples = len(self._rows.training.labels) if is_told else 1
-        return Message(task.kind, task.round, {ANSWER: part}, num_examples=examples, meta={ANSWERED: digest})
+        return Message(task.kind, task.round, parts, num_examples=examples, meta={ANSWERED: digest})
 
     def _objection(self, task: Message, request: Request, digest: str) -> str:
         """Return what a request asks for beyond the job, or ""."""
@@ -158,6 +159,22 @@ class BoostingSite:
         names, validates = tuple(self._rows.training.columns), metrics and self._rows.validates
         told = Columns(names, metrics, validates, introduction, self._are_cuts_open(task))
         return opaque(to_json(told))
+
+    def _first_sums(self, task: Message, request: Request) -> dict[str, Tree]:
+        """Return the sums that a roll call asks for in advance; nothing if the server should ask for them itself."""
+        rows = self._rows
+        if task.kind != COLUMNS.name or not request.paths or request.level or self._masker is not None:
+            return {}
+        if rows.model is None or rows.model.digest != request.model or task.round >= self._config.workflow["rounds"]:
+            return {}
+        if self._are_cuts_open(task):  # a histogram over cuts that are then replaced would reveal more
+            return {}
+        try:
+            roots = rows.histograms(request.paths, request.exponents)
+        except ValueError:  # the exponents are only a guess
+            return {}
+        checksum = int(np.frombuffer(rows.digest, np.int64, 1)[0])
+        return tasks.first_sums(checksum, rows.totals(metrics=not self._config.withhold_metrics), roots)
 
     def _sums(self, task: Message, request: Request, digest: str) -> Tree:
         rows = self._rows
