@@ -17,7 +17,8 @@ from processes import contained, start, succeed
 
 SITES, FEATURES, PAIRS = 4, 30, 3
 OPTIONS = {"maxDepth": 6, "bins": 256, "learningRate": 0.1}
-GOAL_RATIO, GOAL_GROWTH = 5.0, 1.1  # the latter of the CPU per row, from the smaller table to the larger
+GOAL_SMALL, GOAL_LARGE = 6.0, 5.0  # times the CPU of XGBoost
+GOAL_GROWTH = 1.1  # of the CPU per row, from the smaller table to the larger
 _SCRIPTS = Path(__file__).parent / "trees"
 _SECONDS = 1800.0
 
@@ -33,8 +34,8 @@ def measure(settings: Settings) -> Figure:
         title=f"CPU of {rounds} boosted trees, {many:,} rows × {FEATURES} features, {SITES} sites",
         value=large["fedjob"]["median"],
         unit="s",
-        goal=f"≤ {GOAL_RATIO:g} × pooled XGBoost; at most linear from {few:,} rows",
-        met=large["ratio"]["median"] <= GOAL_RATIO and growth <= GOAL_GROWTH,
+        goal=f"≤ {GOAL_LARGE:g} × pooled XGBoost; ≤ {GOAL_SMALL:g} × on {few:,} rows, and at most linear from there",
+        met=small["ratio"]["median"] <= GOAL_SMALL and large["ratio"]["median"] <= GOAL_LARGE and growth <= GOAL_GROWTH,
         peers={"xgboost": large["xgboost"]["median"]},
         detail={"rounds": rounds, "sizes": [small, large]},
     )

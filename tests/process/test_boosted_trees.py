@@ -38,7 +38,8 @@ def test_four_sites_with_kills_give_the_bytes_of_one(new_job, until, masks):
     workflow = {"type": "BoostedTrees", "rounds": 3, "options": {"maxDepth": 2, "bins": 8}}
     job = new_job(SCRIPT, "abcd", workflow=workflow, privacy={"secureAggregation": masks})
     np.savez(job / "rows.npz", x=x, y=y)
-    stops = {"Count-0-2": ("server",), "Histogram-1-1": ("b",), "Histogram-2-1": ("b", "server")}
+    last = int(masks == "Masks")  # else the roots come with the roll call
+    stops = {"Count-0-2": ("server",), f"Histogram-1-{last}": ("b",), f"Histogram-2-{last}": ("b", "server")}
     for name in stops:
         (job / name).touch()
     started = job.start()
@@ -51,6 +52,26 @@ def test_four_sites_with_kills_give_the_bytes_of_one(new_job, until, masks):
     assert [record.contributors for record in started.history] == [tuple("abcd")] * 4
     assert (job / "b.json").read_bytes() == (started.folder / "model.json").read_bytes()
     assert fedjob.load_trees(started.folder).features == ("f0", "f1", "f2", "f3")
+
+
+def test_histograms_of_several_messages_need_no_upload_and_survive_a_kill(new_job, until):
+    x, y, _ = table(rows=200)
+    x = np.tile(np.round(x), 32)  # 514 KiB for each node
+    options = {"maxDepth": 3, "bins": 256}
+    uploads = "ServerConnection._upload = lambda *all, real=ServerConnection._upload: Path('up').touch() or real(*all)"
+    script = SCRIPT.replace("fedjob.init()", f"{uploads}\nfedjob.init()")
+    job = new_job(
+        script.replace("None, 4)", "None, 2)"), "ab", workflow={"type": "BoostedTrees", "rounds": 2, "options": options}
+    )
+    np.savez(job / "rows.npz", x=x, y=y)
+    (job / "Histogram-1-1").touch()
+    started = job.start()
+    until((job / "reached-Histogram-1-1").exists)
+    assert not (job / "up").exists()
+    started.kill("server")
+    (job / "Histogram-1-1").unlink()
+    assert started.wait() == 0, started.story()
+    assert started.model == run(divided("a", x, y), options)[0].file
 
 
 @pytest.mark.nightly

@@ -111,3 +111,17 @@ def test_a_model_whose_nodes_are_no_tree_is_refused(field, value):
     nodes[field][0] = value
     with pytest.raises(ValueError, match="not a model of boosted trees"):
         read_ensemble(replace(MODEL, nodes=nodes).tensors())
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_intervals_merge_in_the_order_of_one_smallest_pair_at_a_time(seed):
+    random = np.random.default_rng(seed)
+    sizes, follows_gap = random.integers(1, 2 + seed, 60), random.random(60) < 0.1
+    order = cuts._merging_order(sizes.copy(), follows_gap).tolist()
+    firsts, expected = np.arange(60), []
+    while not follows_gap[firsts[1:]].all():
+        at = np.argmin(np.where(follows_gap[firsts[1:]], np.inf, sizes[:-1] + sizes[1:]))
+        expected.append(firsts[at + 1])
+        sizes[at] += sizes[at + 1]
+        sizes, firsts = np.delete(sizes, at + 1), np.delete(firsts, at + 1)
+    assert order == expected

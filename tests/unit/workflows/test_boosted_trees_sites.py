@@ -10,6 +10,7 @@ from sklearn import datasets, metrics
 
 import fedjob
 from fedjob.boosted_trees.site.trainer import BoostingSite
+from fedjob.boosted_trees.tasks import Sites
 from fedjob.errors import PeerFailed
 from fedjob.testing import Crash, Faults
 from harness.boosting import OBJECTIVES, calm, run
@@ -200,3 +201,37 @@ def test_categories_that_are_numbers_count_as_their_values_whatever_their_order(
     assert (returned["a"].predict(categorical["features"]) == returned["a"].predict(own["features"])).all()
     with pytest.raises(ValueError, match=r"'age' is not numeric; .*get_dummies"):
         returned["a"].predict(own["features"].assign(age=pd.Categorical(["old"] * 400)))
+
+
+@pytest.mark.parametrize("objective", OBJECTIVES)
+def test_sums_that_come_with_the_roll_call_save_two_requests_and_change_nothing(objective, monkeypatch):
+    asked = []
+
+    def answer(site, task, real=BoostingSite.answer):
+        asked.append((site._config.site, task.round, task.kind))
+        return real(site, task)
+
+    def first_sums(site, task, request, real=BoostingSite._first_sums):
+        return {} if site._config.site in earlier_release else real(site, task, request)
+
+    monkeypatch.setattr(BoostingSite, "answer", answer)
+    monkeypatch.setattr(BoostingSite, "_first_sums", first_sums)
+    earlier_release = "abc"
+    expected, _ = run(hospitals(objective), OBJECTIVES[objective], rounds=3)
+    earlier_release = "b"
+    asked.clear()
+    result, _ = run(hospitals(objective), OBJECTIVES[objective], rounds=3)
+    assert result.file == expected.file
+    assert [record.metrics for record in result.history] == [record.metrics for record in expected.history]
+    kinds = {site: [kind for *where, kind in asked if where == [site, 1]] for site in "ab"}
+    assert kinds == {"a": ["Columns", "Histogram"], "b": ["Columns", "Loss", "Histogram", "Histogram"]}
+
+
+@pytest.mark.parametrize("error", [-20, 1], ids=["too fine to sum", "too coarse"])
+def test_roots_in_other_units_than_the_round_needs_are_asked_for_again(error, monkeypatch):
+    def call_roll(sites, model, *, final, exponents=(), real=Sites.call_roll):
+        real(sites, model, final=final, exponents=[exponent + error for exponent in exponents])
+
+    expected, _ = run(hospitals())
+    monkeypatch.setattr(Sites, "call_roll", call_roll)
+    assert run(hospitals())[0].file == expected.file
