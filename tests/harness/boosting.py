@@ -10,6 +10,7 @@ import numpy as np
 import fedjob
 from fedjob import testing
 from fedjob.api import BoostedTrees
+from fedjob.boosted_trees.tasks import FIRST_SUMS
 from fedjob.simulation.site import Site
 
 OBJECTIVES = {
@@ -65,11 +66,15 @@ def run(arguments, options=None, *, rounds=2, workflow=None, **more):
 
 def calm(arguments, **more):
     """Return the result of an undisturbed job, and for each round the step in which the roots' histograms arrive."""
-    steps = {}
+    steps, early = {}, set()
 
     def submit(site, announce, parts, real=Site.submit):
-        if announce.key.kind == "Histogram" and announce.key.ask == 0:
-            steps[announce.key.round] = site._network.steps + 1
+        key = announce.key
+        if any(part.name == FIRST_SUMS for part in announce.parts):
+            early.add(key.round)
+            steps[key.round] = site._network.steps + 1
+        elif key.kind == "Histogram" and key.ask == 0 and key.round not in early:
+            steps[key.round] = site._network.steps + 1
         return real(site, announce, parts)
 
     with mock.patch.object(Site, "submit", submit):
