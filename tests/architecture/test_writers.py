@@ -22,6 +22,7 @@ WRITERS = {
     "runtime/fedjob/telemetry/records.py": "history is forced to disk with the state (`checkpoint`); the status is written again at once",
     "runtime/fedjob/objects/partial.py": "chunks of an answer: each has a digest, and what is damaged is asked again",
     "runtime/fedjob/server/download_deltas.py": "a cache for one process; sites verify each chunk by its digest",
+    "runtime/fedjob/objects/enclosed.py": "answers that the journal names by digest; what is damaged is asked again",
     "runtime/fedjob/objects/page_cache.py": "empty files, for others to overwrite",
     "runtime/fedjob/client/messages.py": "a site's kept state, for a process that is killed",
     "runtime/fedjob/objects/model_files.py": "a published model and its twins, forced to disk before it takes its name",

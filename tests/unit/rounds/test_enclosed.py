@@ -54,7 +54,7 @@ class Server:
 
     def __init__(self, folder: Path, count: int, part: str = REQUEST) -> None:
         self.count = count
-        self.coordinator = Coordinator("ab", frozenset(), Limits(*[60.0] * 5), folder, kinds=TASK_KINDS)
+        self.coordinator = Coordinator("ab", frozenset(), Limits(60, 60, 60, 60, 60), folder, kinds=TASK_KINDS)
         self.sites = SiteEvents(self.coordinator)
         self._told: dict[str, list[wire.Downward]] = {"a": [], "b": []}
         for site, told in self._told.items():
