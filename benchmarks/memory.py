@@ -10,7 +10,8 @@ from processes import MeasureError
 
 GOAL_SERVER_BYTES = GIB // 2
 GOAL_CLIENT_BYTES = 100 * MIB
-GOAL_CLIENT_FACTORS = {"copied": 3.1, "into": 1.1}  # of the model, beyond which a client may have GOAL_CLIENT_BYTES
+# Of the model, beyond which a client may have GOAL_CLIENT_BYTES.
+GOAL_CLIENT_FACTORS = {"copied": 3.1, "dropped": 2.1, "into": 1.1}
 
 
 def measure(settings: Settings) -> Figure:
@@ -28,12 +29,12 @@ def measure(settings: Settings) -> Figure:
         raise MeasureError(f"no combination fits on this machine: {skipped}")
     loops = [_loop(settings, how) for how in GOAL_CLIENT_FACTORS]
     server = max(row["server_peak_mib"] for row in rows)
-    factors = " and ".join(f"{factor:g} × model" for factor in GOAL_CLIENT_FACTORS.values())
+    factors = ", ".join(f"{factor:g} × model ({how})" for how, factor in GOAL_CLIENT_FACTORS.items())
     return Figure(
         title=f"peak anonymous memory of the server, {len(rows)} of {len(settings.grid)} combinations",
         value=server,
         unit="MiB",
-        goal=f"≤ {mib(GOAL_SERVER_BYTES):g} MiB; a client ≤ {factors} (received into it) + {mib(GOAL_CLIENT_BYTES):g} MiB",
+        goal=f"≤ {mib(GOAL_SERVER_BYTES):g} MiB; a client ≤ {factors} + {mib(GOAL_CLIENT_BYTES):g} MiB",
         met=server <= mib(GOAL_SERVER_BYTES) and all(loop["met"] for loop in loops),
         detail={"combinations": rows, "clients": loops, "skipped": skipped},
     )

@@ -27,7 +27,11 @@ SUBJECTS = (
 )  # fmt: skip
 _RATIOS = ("relay", "console")  # within one run, so they may be of another machine; their tables name it
 _BLOCK = re.compile(r"(<!-- benchmarks/page\.py: ([a-z-]+) -->\n).*?(<!-- end -->)", re.DOTALL)
-_WEIGHTS = {"copied": "`receive()`, then `load_state_dict`", "into": "`receive(into=model)`"}
+_WEIGHTS = {
+    "copied": "`receive()`, then `load_state_dict`",
+    "dropped": "`receive()`, `load_state_dict`, then `del received`",
+    "into": "`receive(into=model)`",
+}
 _SUMS = {
     "fedjob": plot.OURS,
     "fedjob-dithered": f"{plot.OURS}, dithered",

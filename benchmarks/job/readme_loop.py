@@ -1,6 +1,7 @@
-"""The loop of the README with a large module. Usage: readme_loop.py LAYERS VALUES copied|into
+"""The loop of the README with a large module. Usage: readme_loop.py LAYERS VALUES copied|dropped|into
 
-copied: the received weights are copied into the module. into: they are received there.
+copied: the received weights are copied into the module. dropped: the script then deletes them.
+into: they are received there.
 """
 
 import random
@@ -25,6 +26,8 @@ with fedjob.init(model.state_dict()):
         else:
             received = fedjob.receive()
             model.load_state_dict(received.params)
+            if how == "dropped":
+                del received
         mark("received", site, number)
         with torch.no_grad():
             for parameter in model:

@@ -11,17 +11,21 @@ from ..model import PARTS, FLModel
 from ..objects.chunks import CHUNK_BYTES, digest
 from ..tensors import ties
 from ..tensors.dtypes import Bytes
-from ..tensors.safetensors import Decoder, Encoder, Layout, flatten, forms
+from ..tensors.safetensors import TORCH, Decoder, Encoder, Layout, flatten, forms
+from . import heap
 from .frozen import is_module
 from .leaves import leaves
 from .target import Target
 
 Place = Mapping[str, Any]  # tensor name -> tensor to fill
 _CALL = "receive(into=…)"
+_ALIGNMENT_BYTES = 128  # what malloc needs beyond the size of a tensor of torch
 
 
-def fresh(_part: str, _layout: Layout) -> Place:
+def fresh(_part: str, layout: Layout) -> Place:
     """Offer no tensor to fill: the model gets memory of its own, as the script may still hold an earlier one."""
+    padding = _ALIGNMENT_BYTES if layout.framework == TORCH else 0
+    heap.make_room([spec.stop - spec.start + padding for spec in layout.data_order])
     return {}
 
 
