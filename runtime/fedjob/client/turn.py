@@ -7,7 +7,6 @@ own when it gets a turn. A site starts with a turn.
 from __future__ import annotations
 
 import contextlib
-import ctypes
 import os
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
@@ -16,6 +15,7 @@ from typing import Any
 from typing_extensions import override
 
 from ..tensors import torch_module
+from . import heap
 from .observer import Observer
 
 REQUESTS = "requests.pipe"  # no site has a dot in its name
@@ -26,9 +26,12 @@ class Turn(Observer):
     """model: the initial one that the script offers, whose size tells the runner how much memory training takes."""
 
     def __init__(self, folder: Path, site: str, model: Any) -> None:
+        from ..wire.channel import wake_rarely  # not at the top: the runner imports this module, and needs no gRPC
+
         self._folder, self._site = folder, site
         tensors = model.values() if isinstance(model, Mapping) else model or ()
         self._model_bytes = sum(size for each in tensors if isinstance(size := getattr(each, "nbytes", 0), int))
+        wake_rarely()  # else a hundred waiting sites take a tenth of a core
 
     @override
     def on_idle(self, wait_for_task: Callable[[], object]) -> None:
@@ -56,7 +59,7 @@ class Turn(Observer):
 
 def _release_memory() -> None:
     """Return the memory that this process has freed to the machine and its GPUs: the next site needs it."""
-    getattr(ctypes.CDLL(None), "malloc_trim", int)(0)
+    heap.release_free()
     torch = torch_module.loaded()
     if hasattr(torch, "cuda") and torch.cuda.is_initialized():  # a site without a CUDA context must not get one
         torch.cuda.empty_cache()

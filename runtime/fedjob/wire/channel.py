@@ -238,6 +238,12 @@ def mapped(call: Any) -> Iterator[Any]:
         call.cancel()
 
 
+def wake_rarely() -> None:
+    """Let gRPC's waiting threads sleep for a second, not a tenth. They wake only so that Python can handle signals."""
+    if common := vars(grpc).get("_common"):  # private to grpcio
+        common.MAXIMUM_WAIT_TIMEOUT = 1.0
+
+
 def hello(attempt: int, introduction: bytes = b"", *, script_log: bool = False) -> wire.Upward:
     """Return the first message of a control stream."""
     said = wire.Hello(attempt=attempt, version=__version__, introduction=introduction, script_log=script_log)
