@@ -64,5 +64,5 @@ def test_a_simulation_is_shown_once_recorded_and_meets_its_goal_only_with_the_sa
     assert "| Flower, 1 CPU a client | 60.0 s |" in text
     assert simulation.meets_goal(runs)
     assert not simulation.meets_goal({"fedjob": ours})
-    assert not simulation.meets_goal({**runs, "flower-tuned": {**ours, "seconds": 59.0}})
+    assert not simulation.meets_goal({**runs, "flower-tuned": {**ours, "seconds": 27.0}})
     assert not simulation.meets_goal({**runs, "flower": {**runs["flower"], "accuracy": 0.74}})

@@ -83,7 +83,8 @@ class Activity:
             return 0.0
         least = _BUSY_SHARE * (now - self._checked_at)
         # The search for descendants reads the whole process table, so the known ones come first.
-        if self._works(list(self._cpu_seconds), least) or self._works(_family(self._pid), least):
+        known = list(self._cpu_seconds) or _family(self._pid, with_descendants=False)
+        if self._works(known, least) or self._works(_family(self._pid), least):
             self._busy_at = now
         self._checked_at = now
         return now - self._busy_at
@@ -97,9 +98,9 @@ class Activity:
         return runs or sum(used - before.get(each, 0.0) for each, used in self._cpu_seconds.items()) > least_seconds
 
 
-def _family(pid: int) -> list[psutil.Process]:
+def _family(pid: int, *, with_descendants: bool = True) -> list[psutil.Process]:
     try:
         process = psutil.Process(pid)
-        return [process, *process.children(recursive=True)]
+        return [process, *process.children(recursive=True)] if with_descendants else [process]
     except psutil.Error:
         return []

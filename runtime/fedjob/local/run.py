@@ -130,14 +130,15 @@ class Run:
         if self.over and not status.ended and (end := self.result()):
             status = replace(status, state=end.state, reason=end.reason, message=end.message)
         known = {p.name: p for p in list(self.processes.values())}
-        sites = tuple(
-            replace(
-                s,
-                state="Absent" if known[s.name].final and s.state in _AT_WORK and not status.ended else s.state,
-                restarts=known[s.name].restarts,
-                message=s.message or known[s.name].given_up,
-            )  # after its final end, a site only seems active because the runner connects to report that end
-            for s in status.sites
-            if s.name in known
-        )
+        sites = tuple(_complete(s, known[s.name], has_ended=status.ended) for s in status.sites if s.name in known)
         return replace(status, sites=sites)
+
+
+def _complete(site: SiteStatus, process: Process, *, has_ended: bool) -> SiteStatus:
+    """Return a site's status with what the runner knows of its process. has_ended: whether the job has."""
+    # After its final end, a site only seems active because the runner connects to report that end.
+    state = "Absent" if process.final and site.state in _AT_WORK and not has_ended else site.state
+    message = site.message or process.given_up
+    if (state, process.restarts, message) == (site.state, site.restarts, site.message):
+        return site  # the live view asks five times a second, and a copy of each site would take half of its time
+    return replace(site, state=state, restarts=process.restarts, message=message)

@@ -12,6 +12,7 @@ from __future__ import annotations
 import builtins
 import contextlib
 import ctypes
+import functools
 import gc
 import json
 import os
@@ -26,6 +27,7 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any, NoReturn
 
+from ...imports import gc_paused
 from .. import subreaper
 from . import import_log, script
 from .preload import Preload
@@ -66,7 +68,8 @@ class ForkServer:
                     return
                 self._tell(self._start(Request(**json.loads(line))))
             elif self._preload is not None and not self._is_warm:
-                self._preload.follow(self._reader.new())
+                with gc_paused():
+                    self._preload.follow(self._reader.new())
             self._reap()
 
     def _start(self, request: Request) -> dict[str, int | str]:
@@ -94,10 +97,12 @@ class ForkServer:
         return {"pid": pid}
 
     def _warm(self, preload: Preload) -> None:
-        preload.follow(self._reader.new())
-        preload.finish()
-        gc.collect()
-        gc.freeze()  # a collection in a fork would write to every inherited object, and so copy it
+        with gc_paused():
+            preload.follow(self._reader.new())
+            preload.finish()
+        # A collection in a fork would write to every inherited object, and so copy it. One here would leave gaps in
+        # shared pages, which each fork would fill.
+        gc.freeze()
         getattr(_libc, "malloc_trim", int)(0)
         self._is_warm = True
 
@@ -128,14 +133,18 @@ class ForkServer:
         """Start the script again in a new interpreter if it imports a library that has read other variables."""
         pid, before = os.getpid(), builtins.__import__
 
-        def checked(name: str, *context: Any, **named: Any) -> ModuleType:
-            members = named.get("fromlist") or (context[2] if len(context) > 2 else None) or ()
+        @functools.cache  # torch imports in every step of training
+        def check(name: str, *members: str) -> None:
             for module in (*accumulate(name.split("."), "{}.{}".format), *(f"{name}.{each}" for each in members)):
                 for variable, value in assumed.pop(module, {}).items():
                     if os.environ.get(variable) != value and os.getpid() == pid:
                         sys.stderr.write(f"fedjob: {variable} differs between sites; starting again, not as a fork\n")
                         os.chdir(request.directory)
                         os.execve(sys.executable, sys.orig_argv, self._environment | request.variables)
+
+        def checked(name: str, *context: Any, **named: Any) -> ModuleType:
+            members = named.get("fromlist") or (context[2] if len(context) > 2 else None) or ()
+            check(name, *members)
             return before(name, *context, **named)
 
         builtins.__import__ = checked

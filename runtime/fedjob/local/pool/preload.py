@@ -15,9 +15,9 @@ from typing import Any
 from .reseed import Generators
 
 _PREFIX = "FEDJOB_"  # of the variables that differ between sites
-# What a package imports only once a site trains, which the first site has not yet done when the others are forked.
+# What a package imports only once a site trains or exits, which the first has not yet done when the others are forked.
 _LATER = {
-    "torch": ("torch._dynamo", "torch.profiler._cupti_monitor"),
+    "torch": ("torch._dynamo", "torch.profiler._cupti_monitor", "tabulate"),
     "numpy": ("numpy.random",),
     "fedjob.client.connection": ("fedjob.client.temporaries",),
 }
@@ -62,7 +62,8 @@ class Preload:
         for name in [name for package, names in _LATER.items() if package in sys.modules for name in names]:
             self._import(name)
         if "fedjob.config" in sys.modules:
-            sys.modules["fedjob.config"].SiteConfig.model_rebuild()  # else each site builds its validator
+            for model in (sys.modules["fedjob.config"].SiteConfig, sys.modules["fedjob.config"].Ranks):
+                model.model_rebuild()  # else each site builds its validator
         for name, before in self._before.items():
             _assign(name, before)
         for module, name in self._inherited:  # a fork has them as the libraries have left them
