@@ -25,7 +25,8 @@ SUBJECTS = (
     "transfer", "round", "empty-round", "startup", "memory", "large-object", "scaling", "many-sites",
     "secure-aggregation", "profile",
 )  # fmt: skip
-_RATIOS = ("relay", "console")  # within one run, so they may be of another machine; their tables name it
+# These compare within one run, so they may be of another machine; their tables name it.
+_RATIOS = ("relay", "console", "simulation", "boosted-trees", "deltas", "stalled-sites")
 _BLOCK = re.compile(r"(<!-- benchmarks/page\.py: ([a-z-]+) -->\n).*?(<!-- end -->)", re.DOTALL)
 _WEIGHTS = {
     "copied": "`receive()`, then `load_state_dict`",
@@ -74,7 +75,13 @@ def completed(result: dict[str, Any], recorded: dict[str, Any]) -> dict[str, Any
 
 def filled(text: str, result: dict[str, Any]) -> str:
     """Return a page with the figures of a result between its markers."""
-    return _BLOCK.sub(lambda found: f"{found[1]}\n{_BLOCKS[found[2]](result)}\n\n{found[3]}", text)
+    return _BLOCK.sub(lambda found: f"{found[1]}\n{_write_block(found[2], result)}\n\n{found[3]}", text)
+
+
+def _write_block(name: str, result: dict[str, Any]) -> str:
+    block = _BLOCKS[name](result)
+    processor = result.get(name, {}).get("processor") if name in _RATIOS else None
+    return f"{block}\n\nMeasured on this processor: {processor}." if processor else block
 
 
 def _machine(result: dict[str, Any]) -> str:
@@ -183,8 +190,7 @@ def _relay(result: dict[str, Any]) -> str:
         [d["link"], *(f"{d[way]['median']:.1f} s" for way in ("direct", "relayed")), f"{d['ratio']:.2f}"]
         for d in (found["near"], found["far"])
     ]
-    table = _table([f"Round with {found['size']}", "Direct", "Through the relay", "Ratio"], rows)
-    return f"{table}\n\nMeasured on this processor: {result['relay']['processor']}."
+    return _table([f"Round with {found['size']}", "Direct", "Through the relay", "Ratio"], rows)
 
 
 def _console(result: dict[str, Any]) -> str:
@@ -193,8 +199,7 @@ def _console(result: dict[str, Any]) -> str:
         return _ABSENT
     times = found["milliseconds"].items()
     rows = [[page, f"{few:.0f} ms", f"{many:.0f} ms", f"{many / few:.2f}"] for page, (few, many) in times]
-    table = _table(["Page", *(f"{count:,} jobs" for count in found["jobs"]), "Ratio"], rows)
-    return f"{table}\n\nMeasured on this processor: {result['console']['processor']}."
+    return _table(["Page", *(f"{count:,} jobs" for count in found["jobs"]), "Ratio"], rows)
 
 
 def _share(transfer: dict[str, float]) -> str:
