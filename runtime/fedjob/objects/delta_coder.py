@@ -42,14 +42,18 @@ class DeltaCoder:
         """How long a further chunk would wait for a worker."""
         return self.seconds_for(max(self._unfinished + 1 - self._workers, 0))
 
-    def takes(self, payoff: Payoff, wait_seconds: float) -> bool:
-        """Return whether to code the next chunk: if that has paid lately, and can begin within `wait_seconds`."""
+    def takes(self, payoff: Payoff, wait_seconds: float, *, is_shared: bool = False) -> bool:
+        """Return whether to code the next chunk: if that has paid lately, and can begin within `wait_seconds`.
+
+        is_shared: the payoff is that of all sites, so the impatience of one must not count against it.
+        """
         with self._lock:
             if payoff.skips_chunk():
                 return False
             if self.backlog_seconds <= wait_seconds:
                 return True
-            payoff.count(CHUNK_BYTES, CHUNK_BYTES)
+            if not is_shared:
+                payoff.count(CHUNK_BYTES, CHUNK_BYTES)
             return False
 
     def encode(self, piece: Chunk, layout: Layout, base: TensorFile | None, payoff: Payoff) -> Chunk:

@@ -104,7 +104,7 @@ class DownloadDeltas:
             return Chunk(0, offset, stored.digest_at(offset // CHUNK_BYTES), data, is_delta=True) if data else None
         if offset not in coded.coding:
             wait_seconds = min(DELTA_WAIT_SECONDS.value, wanted.deltas.wait_seconds)
-            if offset in coded.incompressible or not self._coder.takes(coded.payoff, wait_seconds):
+            if offset in coded.incompressible or not self._coder.takes(coded.payoff, wait_seconds, is_shared=True):
                 return None
             work = partial(self._encode, read, stored, base.file, coded)
             coded.coding[offset] = asyncio.wrap_future(self._coder.submit(work))

@@ -27,7 +27,9 @@ class PeerConnections:
             return True
         used = self._used.setdefault(peer, {})
         is_new = address not in used
-        used.pop(address, None)
+        # Behind a gateway, the port of a closed connection returns as that of another peer.
+        for addresses in self._used.values() if is_new else [used]:
+            addresses.pop(address, None)
         used[address] = None
         if not is_new or len(used) <= self.most:
             return True

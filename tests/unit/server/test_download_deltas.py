@@ -1,0 +1,71 @@
+"""The server codes a download once, only against what a site has had, and gives up its files when the disk is short."""
+
+import asyncio
+
+import numpy as np
+import pytest
+
+from fedjob.objects import deltas, disk_space
+from fedjob.objects.chunks import CHUNK_BYTES, Chunk
+from fedjob.objects.delta_coder import DeltaCoder
+from fedjob.objects.tensor_file import write_values
+from fedjob.server.download_deltas import DownloadDeltas
+from fedjob.wire import wire_pb2 as wire
+
+
+class _Server:
+    def __init__(self, folder):
+        self.folder, self.reads = folder / disk_space.DELTAS_FOLDER, 0
+        self._deltas = DownloadDeltas(self.folder, DeltaCoder())
+        bits = np.random.default_rng(0).integers(0, 2**32, CHUNK_BYTES, np.uint32)
+        self.models = [write_values(folder / f"model-{number}", {"w": bits + number}) for number in range(3)]
+
+    async def get(self, site, number, base=None):
+        """Return whether the second chunk of a model came as a delta."""
+        model = self.models[number]
+        plain = model.bytes_at(CHUNK_BYTES, CHUNK_BYTES)
+
+        def read():
+            self.reads += 1
+            return Chunk(0, CHUNK_BYTES, model.digest_at(1), plain)
+
+        asked = wire.Deltas(base="" if base is None else self.models[base].digest, wait_seconds=1)
+        piece = await self._deltas.find(site, model, wire.Wanted(start=CHUNK_BYTES, deltas=asked), read)
+        if piece is not None:
+            assert bytes(deltas.decode(piece.data, CHUNK_BYTES, self.models[base].bytes_at)) == plain
+        return piece is not None
+
+
+def test_a_chunk_is_coded_once_for_all_sites_and_only_two_models_are_kept(tmp_path):
+    async def play(server):
+        for number in range(3):
+            base = number - 1 if number else None
+            got = await asyncio.gather(*(server.get(site, number, base) for site in "ab"))
+            assert [*got, await server.get("c", number, base)] == [number > 0] * 3
+            assert server.reads == number
+        assert [model.path.stat().st_nlink for model in server.models] == [1, 2, 2]
+        assert not await server.get("a", 2, 0)
+
+    asyncio.run(play(_Server(tmp_path)))
+
+
+@pytest.mark.security
+def test_a_site_gets_no_delta_against_a_model_that_it_was_not_sent(tmp_path):
+    async def play(server):
+        await server.get("a", 0)
+        assert await server.get("a", 1, 0)
+        assert not await server.get("joined", 1, 0)
+
+    asyncio.run(play(_Server(tmp_path)))
+
+
+def test_a_short_disk_takes_the_files_and_spares_the_models(tmp_path):
+    async def play(server):
+        await server.get("a", 0)
+        assert await server.get("a", 1, 0)
+        disk_space.drop_downloads(tmp_path)
+        assert not list(server.folder.iterdir())
+        assert not await server.get("a", 1, 0)
+        assert all(model.path.stat().st_size == model.size for model in server.models)
+
+    asyncio.run(play(_Server(tmp_path)))
