@@ -121,7 +121,7 @@ class Sink:
         """See `PartialUpload.missing`."""
         return chunks.missing_ranges(self.tables)
 
-    def write(self, piece: Chunk) -> None:
+    def write(self, piece: Chunk) -> bool:
         """See `PartialUpload.write`."""
         table = self.tables[piece.part]
         index = chunks.accept(table, piece.offset, piece.data, piece.digest)
@@ -129,6 +129,7 @@ class Sink:
             self.again += 1
         else:
             table.put(index, piece.digest)
+        return index is not None
 
 
 @dataclass(frozen=True)
@@ -143,7 +144,8 @@ class Arrival:
 class Hub:
     """Replaces `SiteEvents`. Exchanges one object in each direction with one site, across reconnects."""
 
-    job = SimpleNamespace(attempt=None)  # no site is of its attempt, so none is offered a final model
+    # No site is of its attempt, so none is offered a final model.
+    job = SimpleNamespace(attempt=None, dispatcher=SimpleNamespace(largest_sum=0))
 
     def __init__(self, source: Source) -> None:
         self.clients, self.kinds = (SITE,), ("Train",)

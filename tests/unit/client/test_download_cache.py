@@ -75,9 +75,9 @@ def asked_for(connection: ServerConnection) -> list[int]:
     sizes: list[int] = []
     fetch = connection._channel.fetch
 
-    def counted(digest: str, wanted: Range) -> Iterator[Chunk]:
+    def counted(digest: str, wanted: Range, **options) -> Iterator[Chunk]:
         sizes.append(wanted.stop - wanted.start)
-        return fetch(digest, wanted)
+        return fetch(digest, wanted, **options)
 
     connection._channel.fetch = counted  # type: ignore[method-assign]
     return sizes

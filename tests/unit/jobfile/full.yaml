@@ -53,7 +53,7 @@ spec:
     - name: hospital-b
   model:
     initial: {object: "train:Net.initial"}
-    exchange: {params: Diff, include: ["*lora*", head.*], buffers: ["*.ema"], dtype: BF16, filters: [{clip: 10, bufferClip: 100}], maxBytes: 4Gi}
+    exchange: {params: Diff, include: ["*lora*", head.*], buffers: ["*.ema"], dtype: BF16, filters: [{clip: 10, bufferClip: 100}], losslessDeltas: Never, maxBytes: 4Gi}
     best: {metric: loss, goal: Minimize}
     deliver: false
     masterWeights: true
