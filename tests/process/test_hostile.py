@@ -164,7 +164,7 @@ def test_connections_of_one_site_hurt_none_that_is_open_and_lose_their_place(
 ) -> None:
     """All connections share one limit, as docs/concepts/security.md says: a new site waits until others were idle too long."""
     lowered = {"CONNECTIONS": 30, "IDLE_SECONDS": scale(1), "HANDSHAKE_SECONDS": scale(1)}
-    hosted = limited(lowered, sites=["good", "late", MALLORY])
+    hosted = limited(lowered, sites=["good", "late", MALLORY], failurePolicy={"siteLostSeconds": 120})
     good = hosted.puppet("good")
     assert good.offer(ZEROS).accepted
     task, before = good.task("Train"), descriptors(hosted)

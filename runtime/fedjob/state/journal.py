@@ -23,13 +23,15 @@ import time
 import zlib
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from ..api.limits import INLINE_SUMS_BYTES
 from ..errors import StateError
-from ..objects.enclosed import EnclosedFile
 from ..objects.files import sync_file, sync_folder, take_recycled, write_at
 from ..text.formatting import version_text
+
+if TYPE_CHECKING:
+    from ..objects.enclosed import EnclosedFile
 
 VERSION = 1
 _FILE = "journal.jsonl"
@@ -93,6 +95,8 @@ class Journal:
     def enclosed(self) -> EnclosedFile:
         """Return the file to which `enclose` writes. Raises OSError."""
         if self._enclosed is None:
+            from ..objects.enclosed import EnclosedFile  # `fedjob run` imports this module, and needs no numpy
+
             end = max((part["offset"] + part["size"] for part in self._accepted_parts() if "offset" in part), default=0)
             self._enclosed = EnclosedFile(self.folder / _ENCLOSED_FILE, end)
         return self._enclosed
