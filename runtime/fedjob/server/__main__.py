@@ -53,10 +53,10 @@ from .report_publisher import ReportPublisher
 from .script_logs import ScriptLogs
 from .servicer import JobService
 from .status import JobProgress, status
+from .status_writer import keep_status_current
 
 log = logging.getLogger("fedjob.server")
 
-_STATUS_SECONDS = 0.2
 _CERTIFICATE_SECONDS = 1.0
 _FIRST_REPLY_SECONDS = 3.0
 
@@ -103,7 +103,7 @@ async def _run(config: ServerConfig) -> int:
     for number in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, coordinator.interrupt)
     tasks += [
-        asyncio.create_task(_report(config, progress, coordinator)),
+        asyncio.create_task(keep_status_current(config.run / STATUS_FILE, progress, coordinator)),
         asyncio.create_task(_watch_certificate(watcher, config.tls, coordinator.conditions)),
     ]
     try:
@@ -241,26 +241,6 @@ def _task_kinds(config: ServerConfig) -> dict[str, TaskKind]:
         return dict(algorithm_of(config).task_kinds)
     except JobFailed:  # `conclude` gets the same error, and tells the sites and the hub
         return FOR_SCRIPTS
-
-
-async def _report(config: ServerConfig, progress: JobProgress, coordinator: Coordinator) -> None:
-    """Keep status.json up to date: rewrite it after a change, at most five times a second."""
-    written, failing = None, False
-    pause = min(max(_STATUS_SECONDS, len(coordinator.clients) / 100), 1.0)  # its cost grows with the sites
-    while True:
-        now = status(progress, coordinator)
-        if written is None or replace(now, updated_at=0.0) != written:
-            try:
-                write_status(config.run / STATUS_FILE, now)
-            except OSError as e:  # the job continues with an outdated status.json
-                if not failing:
-                    log.warning("cannot write the status: %s; retrying", e)
-                failing = True
-            else:
-                if failing:
-                    log.info("the status can be written again")
-                written, failing = replace(now, updated_at=0.0), False
-        await asyncio.sleep(pause)
 
 
 async def _watch_certificate(watcher: CertWatcher, folder: Path, conditions: Conditions) -> None:
