@@ -1233,10 +1233,12 @@ spec:
                         x-kubernetes-list-type: atomic
                       losslessDeltas:
                         description: 'Auto: on a high-latency link, compress each model against the one that the other end already has, as long
-                          as that saves time. No bit of any result changes. Never: send all bytes. Default: Auto.'
+                          as that saves time. No bit of any result changes. Always: even if it saves only traffic. Never: send all bytes. Default:
+                          Auto.'
                         type: string
                         enum:
                         - Auto
+                        - Always
                         - Never
                       maxBytes:
                         description: 'Maximum size of the model on the wire, and of one result with its parameters and optimizer state. Larger

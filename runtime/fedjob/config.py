@@ -180,6 +180,7 @@ class SiteConfig(_Config):
     wire_dtype: str = "Keep"  # floating-point dtype to which wider ones are rounded, or Keep
     filters: tuple[Filter, ...] = ()  # what an update passes before it leaves
     lossless_deltas: bool = True  # as far as the job goes
+    always_deltas: bool = False  # even if they save no time
     server: str  # host:port
     server_name: str  # in the server's certificate
     relay: AnyPath | None = None  # Unix socket that leads to the server, in a container without a network
@@ -265,6 +266,7 @@ def exchanged(exchange: Exchange, privacy: Privacy | None = None) -> dict[str, A
         "wire_dtype": exchange.dtype,
         "filters": exchange.filters,
         "lossless_deltas": exchange.lossless_deltas != "Never",
+        "always_deltas": exchange.lossless_deltas == "Always",
     }
 
 

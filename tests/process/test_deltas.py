@@ -1,6 +1,8 @@
 """Lossless deltas between real processes: fewer bytes on a high-latency link, and the model of a plain run."""
 
 import json
+import os
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -49,6 +51,59 @@ while model := fedjob.receive():
         before = saved
         after_send(number)
 """
+# The disk of site a is full in round 0, and fills up in round 2 once the download has begun.
+FULL_DISK_HOOKS = """
+import contextlib
+from fedjob.client.download_cache import DownloadCache
+
+if distant.CONFIG["site"] == "a":
+    distant.CONFIG["work"] = os.environ["DISK"]
+    distant.WORK = Path(os.environ["DISK"])
+ballast = distant.WORK / "ballast"
+keep_as_base = DownloadCache.keep_as_base
+
+def fill():
+    with contextlib.suppress(OSError), ballast.open("ab", buffering=0) as file:
+        while True:
+            file.write(bytes(1 << 20))
+
+def after_send(number):
+    ballast.unlink(missing_ok=True)
+    DownloadCache.keep_as_base = (lambda cache: (keep_as_base(cache), fill())) if number == 1 else keep_as_base
+
+if distant.CONFIG["site"] == "a":
+    fill()
+"""
+# The script changes nothing. It compares each chunk that reaches the coder with the stored noised update.
+NOISED_SCRIPT = f"""
+import json, sys
+from pathlib import Path
+import fedjob
+from fedjob.objects.delta_coder import DeltaCoder
+from fedjob.objects.tensor_file import read_values
+sys.path.append({str(Path(__file__).parents[1])!r})
+from harness import distant
+
+def record(coder, piece, layout, base, payoff, encode=DeltaCoder.encode):
+    if piece.offset >= layout.data_start:
+        chunks[piece.offset - layout.data_start] = bytes(piece.data)
+    bases.append(base)
+    return encode(coder, piece, layout, base, payoff)
+
+DeltaCoder.encode = record
+fedjob.init(config_file=distant.write_config(0.02))
+while model := fedjob.receive():
+    chunks, bases = {{}}, []
+    fedjob.send(fedjob.FLModel(params=model.params))
+    (stored,) = distant.WORK.glob("noised/" + "?" * 64)
+    update = read_values(stored)["w"]
+    noised = update.tobytes()
+    is_noised = all(noised.startswith(data, offset) for offset, data in chunks.items())
+    seen = {{"coded": bool(chunks), "only noised": is_noised, "has base": any(bases)}}
+    print(json.dumps(seen), file=open("seen", "a"))
+    Path("expected").write_bytes((model.params["w"] + update).tobytes())
+"""
+ALWAYS = {"losslessDeltas": "Always"}  # else the times of transfers would decide
 BOTH = {"up": True, "down": True, "bases": 1}
 ONLY_UP = {**BOTH, "down": False}
 ONLY_DOWN = {**BOTH, "up": False}
@@ -61,6 +116,7 @@ def run(new_job):
         env = [{"name": name, "value": value} for name, value in (variables or {}).items()]
         trainer = {"command": ["python", "train.py"], "env": env}
         workflow = {"rounds": rounds, "quorum": len(sites)}
+        spec = {"model": {"exchange": ALWAYS}, **spec}
         job = new_job(SCRIPT.replace("HOOKS", hooks), sites, workflow=workflow, trainer=trainer, **spec)
         started = job.start("--metrics", *options)
         assert started.wait(300) == 0, started.story()
@@ -88,6 +144,7 @@ def after_send(number):
     assert seen[:4] == [ONLY_UP, BOTH, ONLY_UP, ONLY_UP]
     assert seen[6] == BOTH, "a plain download restores the base"
     assert far.log("a").count("downloading the rest plain") == 2
+    assert far.log("server").count("again after a digest mismatch") == 1
     first, second = (record.sites for record in far.history[:2])
     assert second["a"].bytes_saved > 0 == first["b"].bytes_saved == second["b"].bytes_saved
     assert second["a"].bytes_down + second["a"].bytes_up < second["b"].bytes_down + second["b"].bytes_up
@@ -96,6 +153,21 @@ def after_send(number):
     assert not [*far.folder.glob("state/deltas"), *far.folder.glob("state/sites/*/delta-base.*")]
     assert not any(part.bytes_saved for record in near.history for part in record.sites.values())
     assert "lossless" not in near.job.output
+
+
+@pytest.mark.integration
+def test_by_default_a_site_tries_deltas_and_drops_them_where_they_cost_time(run):
+    hooks = """
+import time
+from fedjob.client.site_deltas import UploadDeltas
+
+def encode_slowly(deltas, piece, layout, encode=UploadDeltas.encode):
+    time.sleep(1)
+    return encode(deltas, piece, layout)
+
+UploadDeltas.encode = encode_slowly
+"""
+    assert run(hooks, sites="a", model={}).job.seen("seen") == [ONLY_UP, ONLY_DOWN]
 
 
 @pytest.mark.security
@@ -114,7 +186,7 @@ def test_a_policy_keeps_every_transfer_of_its_site_plain(run, tmp_path):
     [
         ({"model": {"exchange": {"losslessDeltas": "Never"}}}, {}, NONE),
         ({}, {"FEDJOB_STATE_LIMIT_BYTES": str(64 << 20)}, NONE),
-        ({"model": {"exchange": {"params": "Diff"}}}, {}, BOTH),
+        ({"model": {"exchange": {"params": "Diff", **ALWAYS}}}, {}, BOTH),
         ({"privacy": {"secureAggregation": "Masks"}, "sites": "abc"}, {}, ONLY_DOWN),
         ({"server": {"aggregators": 2}}, {}, BOTH),
     ],
@@ -129,6 +201,43 @@ def test_other_features_keep_their_bytes(run, spec, variables, expected):
 
 
 @pytest.mark.nightly
+def test_under_differential_privacy_only_the_noised_update_is_coded(new_job):
+    privacy = {"differential": {"unit": "Site", "epsilon": 3}}
+    model = {"initial": {"object": "first:model"}, "exchange": ALWAYS}
+    job = new_job(NOISED_SCRIPT, "a", workflow={"rounds": 2}, privacy=privacy, model=model)
+    (job / "first.py").write_text("import numpy\nmodel = {'w': numpy.zeros(5 << 20, 'f4')}\n")
+    far = job.start()
+    assert far.wait(300) == 0, far.story()
+
+    assert job.seen("seen") == [{"coded": True, "only noised": True, "has base": False}] * 2
+    # Without its noise, this update of 20 MiB would shrink to almost nothing.
+    assert all(record.sites["a"].bytes_up > 10 << 20 for record in far.history)
+    assert far.model.endswith((job / "expected").read_bytes())
+
+
+@pytest.fixture
+def small_disk(tmp_path):
+    """A file system of 64 MiB."""
+    if os.geteuid():
+        pytest.skip("needs root")
+    folder = tmp_path / "disk"
+    folder.mkdir()
+    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=64M", "tmpfs", folder], check=True)
+    yield folder
+    subprocess.run(["umount", "--lazy", folder], check=True)
+
+
+@pytest.mark.nightly
+def test_a_site_whose_disk_is_full_goes_on_plain_until_there_is_room_again(run, small_disk):
+    far = run(FULL_DISK_HOOKS, rounds=5, variables={"DISK": str(small_disk)})
+    assert far.model == run(rounds=5, variables={"NEAR": "1"}).model
+
+    assert far.job.seen("seen") == [NONE, ONLY_UP, {**NONE, "down": True}, ONLY_UP, BOTH]
+    assert far.log("a").count("No space left on device") == 1
+    assert not [*small_disk.glob("delta-base.*"), *small_disk.glob("incoming.*")]
+
+
+@pytest.mark.nightly
 @pytest.mark.parametrize("older", ["server", "site"])
 def test_a_peer_of_the_last_release_gets_plain_chunks(run, tmp_path, monkeypatch, older):
     expected = run(variables={"NEAR": "1"}).model[-(18 << 20) :]
@@ -136,6 +245,6 @@ def test_a_peer_of_the_last_release_gets_plain_chunks(run, tmp_path, monkeypatch
     old = str(releases.unpack(releases.LATEST, tmp_path / "old") / "runtime")
     now = str(releases.ROOT / "runtime")
     monkeypatch.setenv("PYTHONPATH", old if older == "server" else now)
-    far = run(variables={"PYTHONPATH": old if older == "site" else now})
+    far = run(variables={"PYTHONPATH": old if older == "site" else now}, model={})
     assert far.model.endswith(expected)
     assert not any(each["up"] or each["down"] for each in far.job.seen("seen"))

@@ -52,9 +52,14 @@ def has_room(config: SiteConfig, size: int) -> bool:
         return False
     try:
         config.work.mkdir(parents=True, exist_ok=True)
-        return shutil.disk_usage(config.work).free >= needed
+        # State that a script keeps grows by up to its own size in a round, and no setting of the job shows it.
+        return shutil.disk_usage(config.work).free >= needed + _count_kept_bytes(config.work)
     except OSError:
         return False
+
+
+def _count_kept_bytes(folder: Path) -> int:
+    return sum(path.stat().st_size for path in folder.rglob("keep-*"))
 
 
 def _count_other_models(config: SiteConfig) -> int:

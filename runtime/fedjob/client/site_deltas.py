@@ -19,6 +19,7 @@ from ..objects import chunks
 from ..objects.chunks import Chunk, Range
 from ..objects.payoff import Payoff
 from ..objects.tensor_file import TensorFile
+from ..objects.time_saving import TimeSaving
 from ..tensors.safetensors import Layout
 from ..wire import wire_pb2 as wire
 from ..wire.parallel import Transfer
@@ -30,7 +31,6 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("fedjob")
 PART = "params"  # optimizer state and control variates change too much from round to round
-_FAST_BYTES_PER_SECOND = 2e9 / 8  # above this, the CPU or the window limits a transfer, and not the link
 _DECODING_CHUNKS = 4
 
 
@@ -39,7 +39,8 @@ class SiteDeltas:
 
     def __init__(self, config: SiteConfig) -> None:
         self._config = config
-        self._is_link_fast = False  # in the last download
+        self._downloads = TimeSaving()
+        self._uploads = TimeSaving(self._downloads)
         self._decodable = 0.0  # chunks
         self._payoff = Payoff()  # of uploads
 
@@ -53,8 +54,12 @@ class SiteDeltas:
 
         return DeltaCoder()
 
-    def _is_worth_trying(self) -> bool:
-        return not self._is_link_fast and threading.main_thread().is_alive()  # no worker starts while Python exits
+    def _chooses_deltas(self, transfers: TimeSaving) -> bool:
+        if not threading.main_thread().is_alive():  # no worker starts while Python exits
+            return False
+        if transfers is self._uploads and self._config.masking is not None:  # which makes an update random
+            return False
+        return self._config.always_deltas or transfers.chooses_deltas()
 
     # ------------------------------------------------------------------------------------------------------ downloads
 
@@ -63,20 +68,19 @@ class SiteDeltas:
     ) -> Iterator[Chunk]:
         """Yield the plain chunks of a model as `Transfer.get` does, and let the cache become the next base."""
         began = time.monotonic()
-        if self._is_worth_trying() and delta_base.has_room(self._config, part.size):
+        wants_deltas = self._chooses_deltas(self._downloads)
+        needs_base = wants_deltas or self._chooses_deltas(self._uploads)
+        base = None
+        if needs_base and delta_base.has_room(self._config, part.size):
             cache.keep_as_base()
-            base = delta_base.find(self._config.work)
+            base = delta_base.find(self._config.work) if wants_deltas else None
             pieces = transfer.get(part.digest, ranges, partial(self._ask_for_delta, base, transfer))
-            pieces = self._decode_all(pieces, part.size, base)
+            yield from self._decode_all(pieces, part.size, base)
         else:
             delta_base.delete(self._config.work)
-            pieces = transfer.get(part.digest, ranges)
-
-        received_bytes = 0
-        for piece in pieces:
-            received_bytes += len(piece.data) - piece.saved_bytes
-            yield piece
-        self._is_link_fast = received_bytes > _FAST_BYTES_PER_SECOND * (time.monotonic() - began)
+            yield from transfer.get(part.digest, ranges)
+        if _count_bytes(ranges) == part.size:
+            self._downloads.record(time.monotonic() - began, part.size, is_coded=base is not None)
 
     def _ask_for_delta(self, base: TensorFile | None, transfer: Transfer) -> wire.Deltas:
         """Return the request for a chunk. Only as many name the base as this site can decode at the link's pace."""
@@ -114,35 +118,42 @@ class SiteDeltas:
         try:
             return decoding.result()
         except CodecError as e:
-            log.warning("a lossless delta does not fit the previous model (%s); downloading the rest plain", e)
+            log.warning(
+                "cannot decode a lossless delta (%s): the previous model is damaged, in %s or at the server; "
+                "downloading the rest plain",
+                e,
+                self._config.work,
+            )
             delta_base.delete(self._config.work)
             raise TransportError(str(e)) from None
 
     # -------------------------------------------------------------------------------------------------------- uploads
 
     def begin_upload(self, announce: wire.Announce, transfer: Transfer) -> UploadDeltas | None:
-        """Return the coding for a result; None if it is sent plain."""
+        """Return the coding for a result; None for a kind of result that is always sent plain."""
         is_for_server = not announce.HasField("rule") and not announce.key.HasField("sender")
-        has_model = any(part.name == PART for part in announce.parts)
-        is_masked = self._config.masking is not None  # which makes it random
-        if is_masked or not (is_for_server and has_model and self._is_worth_trying()):
+        if not is_for_server or not any(part.name == PART for part in announce.parts):
             return None
         header = read_header(announce.header)
-        if isinstance(header, Header) and header.params_type == ParamsType.DIFF:
-            return UploadDeltas(self._coder, None, self._payoff, transfer)  # the model is subtracted already
-        base = delta_base.find(self._config.work)
-        return UploadDeltas(self._coder, base, self._payoff, transfer) if base else None
+        is_difference = isinstance(header, Header) and header.params_type == ParamsType.DIFF  # which needs no base
+        base = None if is_difference else delta_base.find(self._config.work)
+        is_coded = self._chooses_deltas(self._uploads) and (is_difference or base is not None)
+        return UploadDeltas(self._coder if is_coded else None, base, self._payoff, transfer, self._uploads)
 
 
 class UploadDeltas:
-    """Codes the chunks of one upload. offer: tells the server the base."""
+    """Codes the chunks of one upload, or only times it if there is no coder. offer: tells the server the base."""
 
-    def __init__(self, coder: DeltaCoder, base: TensorFile | None, payoff: Payoff, transfer: Transfer) -> None:
-        self.offer = wire.Deltas(base=base.digest if base else "")
+    def __init__(
+        self, coder: DeltaCoder | None, base: TensorFile | None, payoff: Payoff, transfer: Transfer, times: TimeSaving
+    ) -> None:
+        self.offer = wire.Deltas(base=base.digest if base else "") if coder else None
         self._coder = coder
         self._base = base
         self._payoff = payoff
         self._transfer = transfer
+        self._times = times
+        self._began = time.monotonic()
 
     def encode(self, piece: Chunk, layout: Layout) -> Chunk | Future[Chunk]:
         """Start to code a chunk; return it as it is if either end has no time for that.
@@ -150,6 +161,17 @@ class UploadDeltas:
         With a wait of up to a round trip, the rest of the window still fills the link.
         """
         wait_seconds = self._transfer.round_trip
-        if self._transfer.server_backlog_seconds > wait_seconds or not self._coder.takes(self._payoff, wait_seconds):
+        if self._coder is None or self._transfer.server_backlog_seconds > wait_seconds:
+            return piece
+        if not self._coder.takes(self._payoff, wait_seconds):
             return piece
         return self._coder.submit(partial(self._coder.encode, piece, layout, self._base, self._payoff))
+
+    def record_sent(self, ranges: Sequence[Range], size: int) -> None:
+        """Count the time until these ranges had arrived, if they are the whole result. size: of all its parts."""
+        if _count_bytes(ranges) == size:
+            self._times.record(time.monotonic() - self._began, size, is_coded=self._coder is not None)
+
+
+def _count_bytes(ranges: Sequence[Range]) -> int:
+    return sum(each.stop - each.start for each in ranges)

@@ -19,6 +19,7 @@ from ..security.cert_watcher import CertWatcher, Renewal
 from ..security.certificates import Credentials
 from ..telemetry import logs
 from ..wire import wire_pb2 as wire
+from . import delta_base
 from .connection import ServerConnection
 from .peers.identity import OwnKey, own_key
 from .site_deltas import SiteDeltas
@@ -60,6 +61,8 @@ def connect(config: SiteConfig, resources: ExitStack) -> Uplink:
 
     key = own_key(config, credentials) if config.has_keys else None
     outputs = site_outputs()
+    if not config.uses_deltas:
+        delta_base.delete(config.work)  # of an earlier attempt
     connection = ServerConnection(
         config.address,
         config.server_name,

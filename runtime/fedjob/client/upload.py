@@ -140,6 +140,8 @@ class ParallelUpload:
                 if time.monotonic() - told_at > _ALIVE_SECONDS:
                     self._frames.put(wire.Frame(parallel=True).SerializeToString())
                     told_at = time.monotonic()
+        if self._deltas:
+            self._deltas.record_sent(wanted, sum(result.sizes))
         self._frames.put(self._result.seal())
 
     def close(self) -> None:

@@ -95,6 +95,8 @@ def _describe(field: str, versions: Versions, completed_rounds: int) -> Change:
         return _describe_rounds(change, int(versions.new[field]), completed_rounds)
     if field.startswith("spec.model.best"):
         return replace(change, effect="applies to the models from now on; earlier ones are gone")
+    if field == "spec.model.exchange.losslessDeltas":  # which change no bit of the model
+        return change
     if any(field == fixed or field.startswith(f"{fixed}.") for fixed in _FIXED):
         return _refuse(change, "the model of this run was made with the former; restore it")
     if field == "spec.workflow.options.buffers":

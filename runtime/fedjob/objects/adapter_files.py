@@ -8,19 +8,17 @@ from pathlib import Path
 from ..errors import CodecError, StateError
 from ..model.description import Description, read_description
 from ..tensors.dtypes import ITEM_BYTES
-from ..tensors.safetensors import TORCH, Layout, TensorSpec, header_length, parse
+from ..tensors.safetensors import TORCH, Layout, TensorSpec
 from ..tensors.tree import LazyTree
 from .files import atomic_write, make_folder, sync_file
-from .tensor_file import TensorFile, write
+from .tensor_file import TensorFile, read_layout, write
 
 CONFIG_FILE, WEIGHTS_FILE = "adapter_config.json", "adapter_model.safetensors"
 
 
 def described(path: Path) -> tuple[Layout, Description]:
     """Return the header of a model's file, and the description in it. Raises OSError, CodecError or StateError."""
-    with path.open("rb") as file:
-        prefix = file.read(8)
-        layout = parse(prefix + file.read(header_length(prefix) - 8))
+    layout = read_layout(path)
     try:
         return layout, read_description(layout.description)
     except ValueError as e:

@@ -10,6 +10,7 @@ import asyncio
 import contextlib
 import gc
 import logging
+import shutil
 import signal
 import sys
 from dataclasses import replace
@@ -25,6 +26,7 @@ from ..api.result import JobResult
 from ..config import ServerConfig, read_server, tracking_file, tune_malloc
 from ..errors import FedJobError, IdentityError, JobFailed, TransportError
 from ..model.task_kinds import FOR_SCRIPTS, TaskKind
+from ..objects.disk_space import DELTAS_FOLDER
 from ..objects.files import make_folder
 from ..rounds.coordinator import Coordinator
 from ..rounds.site_events import SiteEvents
@@ -121,6 +123,7 @@ async def _run(config: ServerConfig) -> int:
             coordinator.dismiss()
         with contextlib.suppress(Exception):
             await grpc_server.stop(grace=1.0)
+        shutil.rmtree(config.state / DELTAS_FOLDER, ignore_errors=True)  # no later process can use them
 
 
 def _begin_attempt(config: ServerConfig) -> None:

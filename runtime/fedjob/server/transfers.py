@@ -23,6 +23,7 @@ from ..objects.windows import BUDGET_CHUNKS, Windows
 from ..rounds.task_files import Upload
 from ..security.certificates import admit
 from ..telemetry.events import ChunksReceived, ChunksSent, Emit, ResultJudged
+from ..text.formatting import plural
 from ..wire import wire_pb2 as wire
 from ..wire.calls import end_current_call
 from ..wire.frames import chunk
@@ -274,6 +275,9 @@ class Transfers:
                 elif upload.partial.missing():
                     yield self._want(upload)
                 else:
+                    if damaged := upload.partial.damaged:
+                        chunks = plural(damaged, "chunk")
+                        log.warning("%s sent %s again after a digest mismatch", upload.site, chunks)
                     receipt = await asyncio.to_thread(self._sites.accept, upload, seen)
                     yield wire.Reply(verdict=self._verdict(upload.site, receipt))
                     return

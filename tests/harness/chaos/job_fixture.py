@@ -65,7 +65,7 @@ class Federation:
         ]
         spec = {
             "workflow": {"rounds": self.shape.rounds, "quorum": len(SITES)},
-            "model": {"exchange": {"params": self.shape.params}},
+            "model": {"exchange": {"params": self.shape.params, "losslessDeltas": "Always"}},
             "failurePolicy": {"serverRestarts": _NEVER, "siteRestarts": _NEVER},
             "trainer": {
                 "command": ["python", "train.py"],

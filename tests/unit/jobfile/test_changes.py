@@ -86,6 +86,11 @@ def test_what_the_runs_model_was_made_with_cannot_change(model: str) -> None:
     assert any(c.refused for c in found("  sites:", f"  model: {{{model}}}\n  sites:"))
 
 
+def test_lossless_deltas_can_be_turned_off() -> None:
+    (change,) = found("  sites:", "  model: {exchange: {losslessDeltas: Never}}\n  sites:")
+    assert (change.effect, change.refused, change.repeats) == ("applies from now on", False, "")
+
+
 def test_a_first_variable_is_one_change_and_so_is_the_last_one_removed() -> None:
     bare = loads(JOB.replace(' env: [{name: LR, value: "0.1"}],', ""))
     effect = "applies from now on; an unfinished round starts again"

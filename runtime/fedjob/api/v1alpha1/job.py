@@ -355,10 +355,11 @@ class Exchange(Part):
         "received model, before it is rounded. Needs params: Diff or Int8Diff.",
     )
     # No default in the definition: the API server would store it, and an earlier operator would reject the job.
-    lossless_deltas: Literal["Auto", "Never"] | None = Field(
+    lossless_deltas: Literal["Auto", "Always", "Never"] | None = Field(
         default=None,
         description="Auto: on a high-latency link, compress each model against the one that the other end already has, "
-        "as long as that saves time. No bit of any result changes. Never: send all bytes. Default: Auto.",
+        "as long as that saves time. No bit of any result changes. Always: even if it saves only traffic. Never: "
+        "send all bytes. Default: Auto.",
     )
     max_bytes: ByteCount = Field(
         default="256Gi",
