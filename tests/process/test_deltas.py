@@ -167,7 +167,9 @@ def encode_slowly(deltas, piece, layout, encode=UploadDeltas.encode):
 
 UploadDeltas.encode = encode_slowly
 """
-    assert run(hooks, sites="a", model={}).job.seen("seen") == [ONLY_UP, ONLY_DOWN]
+    first, second, third = run(hooks, rounds=3, sites="a", model={}).job.seen("seen")
+    assert (first, second) == ({**NONE, "bases": 1}, BOTH)
+    assert not third["up"]
 
 
 @pytest.mark.security

@@ -15,6 +15,7 @@ from ..config import SiteConfig
 from ..errors import CodecError, TransportError
 from ..model import ParamsType
 from ..model.header import Header, read_header
+from ..model.task_kinds import OFFER
 from ..objects import chunks
 from ..objects.chunks import Chunk, Range
 from ..objects.payoff import Payoff
@@ -39,8 +40,9 @@ class SiteDeltas:
 
     def __init__(self, config: SiteConfig) -> None:
         self._config = config
-        self._downloads = TimeSaving()
-        self._uploads = TimeSaving(self._downloads)
+        self._is_masked = config.masking is not None  # which makes an update random
+        self._uploads = TimeSaving()
+        self._downloads = TimeSaving(self._uploads)
         self._decodable = 0.0  # chunks
         self._payoff = Payoff()  # of uploads
 
@@ -55,11 +57,12 @@ class SiteDeltas:
         return DeltaCoder()
 
     def _chooses_deltas(self, transfers: TimeSaving) -> bool:
-        if not threading.main_thread().is_alive():  # no worker starts while Python exits
-            return False
-        if transfers is self._uploads and self._config.masking is not None:  # which makes an update random
-            return False
-        return self._config.always_deltas or transfers.chooses_deltas()
+        is_exiting = not threading.main_thread().is_alive()  # no worker starts then
+        return not is_exiting and (self._config.always_deltas or transfers.chooses_deltas())
+
+    def _needs_base(self) -> bool:
+        uploads_need_it = not self._is_masked and self._uploads.needs_base()
+        return self._config.always_deltas or self._downloads.needs_base() or uploads_need_it
 
     # ------------------------------------------------------------------------------------------------------ downloads
 
@@ -68,12 +71,10 @@ class SiteDeltas:
     ) -> Iterator[Chunk]:
         """Yield the plain chunks of a model as `Transfer.get` does, and let the cache become the next base."""
         began = time.monotonic()
-        wants_deltas = self._chooses_deltas(self._downloads)
-        needs_base = wants_deltas or self._chooses_deltas(self._uploads)
         base = None
-        if needs_base and delta_base.has_room(self._config, part.size):
+        if self._needs_base() and delta_base.has_room(self._config, part.size):
             cache.keep_as_base()
-            base = delta_base.find(self._config.work) if wants_deltas else None
+            base = delta_base.find(self._config.work) if self._chooses_deltas(self._downloads) else None
             pieces = transfer.get(part.digest, ranges, partial(self._ask_for_delta, base, transfer))
             yield from self._decode_all(pieces, part.size, base)
         else:
@@ -132,12 +133,15 @@ class SiteDeltas:
     def begin_upload(self, announce: wire.Announce, transfer: Transfer) -> UploadDeltas | None:
         """Return the coding for a result; None for a kind of result that is always sent plain."""
         is_for_server = not announce.HasField("rule") and not announce.key.HasField("sender")
-        if not is_for_server or not any(part.name == PART for part in announce.parts):
+        has_model = any(part.name == PART for part in announce.parts)
+        is_initial = announce.key.kind == OFFER.name  # which has no base, and is too slow to compare others with
+        if is_initial or not (is_for_server and has_model):
             return None
         header = read_header(announce.header)
         is_difference = isinstance(header, Header) and header.params_type == ParamsType.DIFF  # which needs no base
         base = None if is_difference else delta_base.find(self._config.work)
-        is_coded = self._chooses_deltas(self._uploads) and (is_difference or base is not None)
+        can_code = not self._is_masked and (is_difference or base is not None)
+        is_coded = can_code and self._chooses_deltas(self._uploads)
         return UploadDeltas(self._coder if is_coded else None, base, self._payoff, transfer, self._uploads)
 
 

@@ -1,7 +1,8 @@
 """Whether lossless deltas save time, judged by how long a site's earlier transfers took.  PURE
 
-Coding competes with the transfer itself for CPU time and disk, so fewer bytes can take longer. Each transfer takes
-the way that has been faster, plain or coded. Links and loads change, so the slower way is tried again now and then.
+Coding competes with the transfer itself for CPU time and disk, so fewer bytes can take longer. The first transfer
+is plain, the second is coded, and each further one takes the way that has been faster. Links and loads change, so the
+slower way is tried again now and then.
 """
 
 from __future__ import annotations
@@ -17,7 +18,8 @@ _BASE_COST = 1.05  # keeping a base also takes time outside the transfer, so a t
 class TimeSaving:
     """The transfers of one direction. A *pace* is in seconds per byte of the plain object.
 
-    opposite: the other direction, whose plain pace stands in until this one has had a plain transfer.
+    opposite: the other direction. A process's first download is slow, as it allocates the model, so until the second
+    plain one, the pace of plain uploads counts too.
     """
 
     def __init__(self, opposite: TimeSaving | None = None) -> None:
@@ -30,15 +32,21 @@ class TimeSaving:
 
     def chooses_deltas(self) -> bool:
         """Return whether the next transfer is to be coded."""
+        if not self._plain_paces:
+            return False
         if not self._coded_paces:
             return True
         coded = min(self._coded_paces) * _BASE_COST
-        plain = self._estimate_plain_pace() or coded
+        plain = self._estimate_plain_pace()
         are_deltas_faster = coded <= plain
         extra_time = max(coded, plain) / min(coded, plain) - 1
         between_trials = min(max(extra_time / _TRIAL_COST, _FEWEST_BETWEEN_TRIALS), _MOST_BETWEEN_TRIALS)
         is_trial_due = self._was_coded == are_deltas_faster and self._streak >= between_trials
         return not are_deltas_faster if is_trial_due else are_deltas_faster
+
+    def needs_base(self) -> bool:
+        """Return whether the next transfer is to be coded, or the first coded one is still to come."""
+        return not self._coded_paces or self.chooses_deltas()
 
     def record(self, seconds: float, size: int, *, is_coded: bool) -> None:
         """Count the uninterrupted transfer of a whole object. seconds, size: both positive."""
@@ -47,7 +55,8 @@ class TimeSaving:
         self._streak = self._streak + 1 if is_coded == self._was_coded else 1
         self._was_coded = is_coded
 
-    def _estimate_plain_pace(self) -> float | None:
-        if self._plain_paces:
-            return min(self._plain_paces)
-        return self._opposite._estimate_plain_pace() if self._opposite else None
+    def _estimate_plain_pace(self) -> float:
+        paces = list(self._plain_paces)
+        if self._opposite and len(paces) == 1:
+            paces += self._opposite._plain_paces
+        return min(paces)
