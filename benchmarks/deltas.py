@@ -27,33 +27,37 @@ from fedjob.objects.tensor_file import write_values
 from fedjob.telemetry.records import read_history
 
 GOAL_OF_PEERS = 15.0
-_UPDATES = 3  # the first round allocates memory and files, and is not timed
+_UPDATES = 4
+_TRIAL_ROUNDS = 2  # from download to download: these have the first coded download and the first coded upload
 _TENSORS = 64
 _SECONDS_PER_GIB = 900.0  # timeout
 
 
 @dataclass(frozen=True)
 class Case:
-    """Weights on a link. goal: the least speed-up through deltas."""
+    """Weights on a link. goal: the least speed-up through deltas. megabits: per second; 0 for loopback."""
 
     dtype: Any
     goal: float
     is_trained: bool = True
-    is_far: bool = True
+    megabits: int = 1000
 
 
 CASES = {
     "bfloat16": Case(ml_dtypes.bfloat16, 2.2),
     "float32": Case(np.float32, 1.3),
     "random": Case(np.float32, 1 / 1.03, is_trained=False),
-    "loopback": Case(ml_dtypes.bfloat16, 1 / 1.03, is_far=False),
+    "loopback": Case(ml_dtypes.bfloat16, 1 / 1.03, megabits=0),
+    # For a processor that cannot run both ends and the emulator at 1 Gbit/s.
+    "bfloat16-250": Case(ml_dtypes.bfloat16, 2.2, megabits=250),
+    "float32-250": Case(np.float32, 1.3, megabits=250),
 }
 
 
 def measure(settings: Settings) -> Figure:
     """Return a row for each case, and one for the peers. Raises NoLinkError or MeasureError."""
     cases = {name: _run_case(settings, name) for name in settings.delta_cases or CASES}
-    rows = [_make_row(settings, name, found) for name, found in cases.items()]
+    rows = [_make_row(name, found) for name, found in cases.items()]
     detail: dict[str, Any] = {"size": size_text(settings.far_job[0]), "clients": settings.far_job[1], "cases": cases}
     if settings.peers and "bfloat16" in cases:
         rows.append(_compare_with_peers(settings, cases["bfloat16"]["deltas"]["seconds"]))
@@ -61,9 +65,9 @@ def measure(settings: Settings) -> Figure:
     return replace(rows[0], detail=detail, further=rows[1:])
 
 
-def _make_row(settings: Settings, name: str, found: dict[str, Any]) -> Figure:
+def _make_row(name: str, found: dict[str, Any]) -> Figure:
     case = CASES[name]
-    title = f"later round with deltas, {name}" + (f", {link_text(settings)}" if case.is_far else "")
+    title = f"later round with deltas, {name}, {found['link']}"
     remarks = [
         f"{arm}: {found[arm]['seconds']:g} s, {found[arm]['share']:g} of the bytes" for arm in ("plain", "deltas")
     ]
@@ -71,9 +75,18 @@ def _make_row(settings: Settings, name: str, found: dict[str, Any]) -> Figure:
     return Figure(title, found["speed_up"], "× faster", goal, found["speed_up"] >= case.goal, remarks=remarks)
 
 
-def _describe_work(settings: Settings, rounds: int) -> Work:
+def _describe_link(settings: Settings, case: Case) -> str:
+    return f"{case.megabits:,} Mbit/s, {settings.round_trip_seconds * 1000:g} ms" if case.megabits else "loopback"
+
+
+def _describe_work(settings: Settings, rounds: int, megabits: int = 1000) -> Work:
     size, sites = settings.far_job
-    link = replace(DEFAULT, round_trip_seconds=settings.round_trip_seconds)
+    link = replace(
+        DEFAULT,
+        round_trip_seconds=settings.round_trip_seconds,
+        bytes_per_second=megabits * 1e6 / 8,
+        queue_bytes=DEFAULT.queue_bytes * megabits // 1000,
+    )
     seconds = START_SECONDS + sites * size / GIB * _SECONDS_PER_GIB
     return Work(sites, rounds, _TENSORS, size // 4 // _TENSORS, seconds, link)
 
@@ -94,7 +107,8 @@ def _run_case(settings: Settings, name: str) -> dict[str, Any]:
         path.unlink()
     if plain.pop("digests") != deltas.pop("digests"):
         raise MeasureError(f"{name}: the models with deltas differ from those without")
-    return {"plain": plain, "deltas": deltas, "speed_up": round(plain["seconds"] / deltas["seconds"], 2)}
+    speed_up = round(plain["seconds"] / deltas["seconds"], 2)
+    return {"link": _describe_link(settings, case), "plain": plain, "deltas": deltas, "speed_up": speed_up}
 
 
 def _write_weights(folder: Path, case: Case, size: int) -> None:
@@ -124,21 +138,23 @@ def _train_once() -> Path:
 
 def _run_job(settings: Settings, case: Case, weights: Path, deltas: str) -> dict[str, Any]:
     """Return the median seconds of the later rounds and of their steps, and the share of the bytes that was sent."""
-    work = _describe_work(settings, _UPDATES + 1)
+    work = _describe_work(settings, _UPDATES + 1, case.megabits)
     initial = {"initial": {"path": str(weights / "initial.safetensors")}}
     job = ours.Job(work, "replay.py", (str(weights),), exchange={"losslessDeltas": deltas}, model=initial)
     folder = weights / deltas.lower()
     assert work.link is not None
-    network = far_loopback(work.link, settings.seed) if case.is_far else contextlib.nullcontext()
+    network = far_loopback(work.link, settings.seed) if case.megabits else contextlib.nullcontext()
     with network, ours.running(folder, job) as run:
         run.until("received", _UPDATES)
     history = read_history(folder / "runs" / f"{ours.NAME}-01" / "history.jsonl")[:_UPDATES]
     lightened(folder)
 
-    later = [part for record in history[1:] for part in record.sites.values()]
+    later = [part for record in history[_TRIAL_ROUNDS:] for part in record.sites.values()]
     sent = sum(part.bytes_down + part.bytes_up for part in later)
+    seconds = run.marks.round_seconds(work.clients)
     return {
-        "seconds": round(statistics.median(run.marks.round_seconds(work.clients)[1:]), 3),
+        "first_seconds": round(sum(seconds[:_TRIAL_ROUNDS]), 3),
+        "seconds": round(statistics.median(seconds[_TRIAL_ROUNDS:]), 3),
         "download_seconds": round(statistics.median(part.seconds_down for part in later), 3),
         "upload_seconds": round(statistics.median(part.seconds_up for part in later), 3),
         "share": round(sent / (sent + sum(part.bytes_saved for part in later)), 3),

@@ -6,6 +6,7 @@ longer rounds or smaller weights would: the larger the change, the less a delta 
 
 from __future__ import annotations
 
+import itertools
 import sys
 from pathlib import Path
 
@@ -31,7 +32,7 @@ def train(folder: Path, rounds: int) -> None:
     model = AutoModelForCausalLM.from_pretrained(MODEL).train()
     text = (ROOT / "LICENSE").read_text(encoding="utf-8")
     tokens = AutoTokenizer.from_pretrained(MODEL)(" ".join(text.split()), return_tensors="pt").input_ids
-    batches = iter(tokens.split(TOKENS_PER_STEP, dim=1))
+    batches = itertools.cycle(tokens.split(TOKENS_PER_STEP, dim=1)[:-1])  # the last one is shorter
     optimizer = torch.optim.AdamW(model.parameters(), lr=LEARNING_RATE)
 
     start = torch.nn.utils.parameters_to_vector(model.parameters()).detach()

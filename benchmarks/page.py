@@ -26,7 +26,7 @@ SUBJECTS = (
     "secure-aggregation", "profile",
 )  # fmt: skip
 # These compare within one run, so they may be of another machine; their tables name it.
-_RATIOS = ("relay", "console", "simulation", "boosted-trees", "deltas", "stalled-sites")
+_RATIOS = ("relay", "console", "simulation", "boosted-trees", "deltas", "stalled-sites", "steady-round")
 _BLOCK = re.compile(r"(<!-- benchmarks/page\.py: ([a-z-]+) -->\n).*?(<!-- end -->)", re.DOTALL)
 _WEIGHTS = {
     "copied": "`receive()`, then `load_state_dict`",
@@ -48,7 +48,9 @@ _DELTA_CASES = {
     "bfloat16": "Fine-tuned, bfloat16",
     "float32": "Fine-tuned, float32",
     "random": "Random, float32",
-    "loopback": "Fine-tuned, bfloat16, over loopback",
+    "loopback": "Fine-tuned, bfloat16",
+    "bfloat16-250": "Fine-tuned, bfloat16",
+    "float32-250": "Fine-tuned, float32",
 }
 _STALLS = {"usual": "are idle", "at once": "have just stopped reading", "stalled": "stopped reading 3 s ago"}
 _FUNCTIONS = 8
@@ -163,13 +165,15 @@ def _deltas(result: dict[str, Any]) -> str:
     if not (detail := result.get("deltas", {}).get("detail")):
         return _ABSENT
     rows = [
-        [_DELTA_CASES[name], *(f"{case[arm]['seconds']:.1f} s" for arm in ("plain", "deltas")),
-         f"{case['speed_up']:.2f}", f"{case['deltas']['share']:.0%}"]
+        [_DELTA_CASES[name], case["link"], *(f"{case[arm]['seconds']:.1f} s" for arm in ("plain", "deltas")),
+         f"{case['speed_up']:.2f}", f"{case['deltas']['share']:.0%}",
+         f"{case['plain']['first_seconds'] / case['deltas']['first_seconds']:.2f}"]
         for name, case in detail["cases"].items()
     ]  # fmt: skip
-    table = _table([f"Later round, {detail['size']} model", "Plain", "With deltas", "Speed-up", "Bytes sent"], rows)
+    head = ["Link", "`Never`", "`Auto`", "Speed-up", "Bytes sent", "Speed-up of the first two rounds"]
+    table = _table([f"Later round, {detail['size']} model", *head], rows)
     peers = [
-        f"{plot.NAMES[name]} takes {run['seconds']:.0f} s, {run['ratio']:.1f} times the bfloat16 round with deltas."
+        f"{plot.NAMES[name]} takes {run['seconds']:.0f} s, {run['ratio']:.1f} times the round of the first row."
         for name, run in detail.get("peers", {}).items()
     ]
     return "\n\n".join([table, " ".join(peers)]) if peers else table
@@ -225,6 +229,18 @@ def _round(result: dict[str, Any]) -> str:
     ]
     table = _table(["Round of FedAvg", "Seconds"], ([label, plot.rounded(s)] for label, s in rows))
     return f"{table}\n\nA round takes {detail['cpu_of_bare']['median']:.2f} times the CPU of the bare one."
+
+
+def _steady_round(result: dict[str, Any]) -> str:
+    if not (figure := result.get("steady-round", {})).get("detail"):
+        return _ABSENT
+    detail = figure["detail"]
+    rows = [
+        [name, _ranged(run["seconds"], 1), f"{run['cpu_seconds']:.1f}"]
+        for name, run in zip((plot.OURS, "Bare gRPC"), detail["systems"].values(), strict=True)
+    ]
+    table = _table([f"{detail['size']} model, {detail['clients']} sites", "Seconds (range)", "CPU seconds"], rows)
+    return f"{table}\n\nfedjob takes {figure['value']:.2f} times as long."
 
 
 def _many_sites(result: dict[str, Any]) -> str:
@@ -374,7 +390,7 @@ _BLOCKS: dict[str, Callable[[dict[str, Any]], str]] = {
     "simulation": _simulation, "boosted-trees": _boosted_trees, "profile": _profile, "startup": _startup,
     "first-rounds": partial(_runs, "round"), "far-round": partial(_runs, "far-round"), "high-latency": _high_latency,
     "gateway": _gateway, "relay": _relay, "disk": _disk, "tables": _tables, "placement": _placement, "console": _console,
-    "deltas": _deltas, "stalled-sites": _stalled_sites,
+    "deltas": _deltas, "stalled-sites": _stalled_sites, "steady-round": _steady_round,
 }  # fmt: skip
 
 

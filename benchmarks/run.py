@@ -43,6 +43,7 @@ import secure_aggregation
 import simulation
 import stalled_sites
 import startup
+import steady_round
 import traffic
 import transfer
 from comparison import PEERS
@@ -58,6 +59,7 @@ from rich.text import Text
 MEASURES: dict[str, Callable[[Settings], Figure]] = {
     "transfer": transfer.measure,
     "round": large_round.measure,
+    "steady-round": steady_round.measure,
     "empty-round": empty_round.measure,
     "startup": startup.measure,
     "memory": memory.measure,
