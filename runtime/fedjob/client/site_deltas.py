@@ -43,6 +43,7 @@ class SiteDeltas:
         self._is_masked = config.masking is not None  # which makes an update random
         self._uploads = TimeSaving()
         self._downloads = TimeSaving(self._uploads)
+        self._server_keeps_base = True  # as an earlier process may have asked it to
         self._decodable = 0.0  # chunks
         self._payoff = Payoff()  # of uploads
 
@@ -60,10 +61,6 @@ class SiteDeltas:
         is_exiting = not threading.main_thread().is_alive()  # no worker starts then
         return not is_exiting and (self._config.always_deltas or transfers.chooses_deltas())
 
-    def _needs_base(self) -> bool:
-        uploads_need_it = not self._is_masked and self._uploads.needs_base()
-        return self._config.always_deltas or self._downloads.needs_base() or uploads_need_it
-
     # ------------------------------------------------------------------------------------------------------ downloads
 
     def download(
@@ -71,15 +68,20 @@ class SiteDeltas:
     ) -> Iterator[Chunk]:
         """Yield the plain chunks of a model as `Transfer.get` does, and let the cache become the next base."""
         began = time.monotonic()
-        base = None
-        if self._needs_base() and delta_base.has_room(self._config, part.size):
+        downloads_need_base = self._config.always_deltas or self._downloads.needs_base()
+        uploads_need_base = not self._is_masked and self._uploads.needs_base()
+        keeps_base = (downloads_need_base or uploads_need_base) and delta_base.has_room(self._config, part.size)
+        if keeps_base:
             cache.keep_as_base()
-            base = delta_base.find(self._config.work) if self._chooses_deltas(self._downloads) else None
-            pieces = transfer.get(part.digest, ranges, partial(self._ask_for_delta, base, transfer))
-            yield from self._decode_all(pieces, part.size, base)
         else:
             delta_base.delete(self._config.work)
-            yield from transfer.get(part.digest, ranges)
+
+        is_coded = self._server_keeps_base and self._chooses_deltas(self._downloads)
+        base = delta_base.find(self._config.work) if is_coded else None
+        self._server_keeps_base = keeps_base and downloads_need_base  # any request for deltas makes it keep this model
+        ask = partial(self._ask_for_delta, base, transfer) if self._server_keeps_base else None
+        pieces = transfer.get(part.digest, ranges, ask)
+        yield from self._decode_all(pieces, part.size, base) if ask else pieces
         if _count_bytes(ranges) == part.size:
             self._downloads.record(time.monotonic() - began, part.size, is_coded=base is not None)
 

@@ -12,14 +12,15 @@ from collections import deque
 _TRIAL_COST = 0.03  # share of all transfer time that trials of the slower way may add
 _FEWEST_BETWEEN_TRIALS = 8  # transfers
 _MOST_BETWEEN_TRIALS = 100
+_FIRST_COST = 1.25  # a first transfer also opens connections and allocates files
 _BASE_COST = 1.05  # keeping a base also takes time outside the transfer, so a tie goes to plain transfers
 
 
 class TimeSaving:
     """The transfers of one direction. A *pace* is in seconds per byte of the plain object.
 
-    opposite: the other direction. A process's first download is slow, as it allocates the model, so until the second
-    plain one, the pace of plain uploads counts too.
+    opposite: the other direction. A process's first download can take twice the usual time, as it allocates the model,
+    so until the second plain one, the pace of plain uploads counts too.
     """
 
     def __init__(self, opposite: TimeSaving | None = None) -> None:
@@ -45,8 +46,8 @@ class TimeSaving:
         return not are_deltas_faster if is_trial_due else are_deltas_faster
 
     def needs_base(self) -> bool:
-        """Return whether the next transfer is to be coded, or the first coded one is still to come."""
-        return not self._coded_paces or self.chooses_deltas()
+        """Return whether to keep a base: deltas are untried or in use, or their next trial is due."""
+        return not self._coded_paces or self._was_coded or self.chooses_deltas()
 
     def record(self, seconds: float, size: int, *, is_coded: bool) -> None:
         """Count the uninterrupted transfer of a whole object. seconds, size: both positive."""
@@ -56,7 +57,10 @@ class TimeSaving:
         self._was_coded = is_coded
 
     def _estimate_plain_pace(self) -> float:
-        paces = list(self._plain_paces)
-        if self._opposite and len(paces) == 1:
-            paces += self._opposite._plain_paces
-        return min(paces)
+        if len(self._plain_paces) > 1:
+            return min(self._plain_paces)
+        # Too low an estimate costs one plain transfer, which corrects it.
+        pace = self._plain_paces[0] / _FIRST_COST
+        if self._opposite and self._opposite._plain_paces:
+            return min(pace, self._opposite._estimate_plain_pace())
+        return pace

@@ -275,9 +275,7 @@ class Transfers:
                 elif upload.partial.missing():
                     yield self._want(upload)
                 else:
-                    if damaged := upload.partial.damaged:
-                        chunks = plural(damaged, "chunk")
-                        log.warning("%s sent %s again after a digest mismatch", upload.site, chunks)
+                    _log_damage(upload)
                     receipt = await asyncio.to_thread(self._sites.accept, upload, seen)
                     yield wire.Reply(verdict=self._verdict(upload.site, receipt))
                     return
@@ -362,6 +360,12 @@ class Transfers:
             raise Refused(str(e)) from None
         assert site is not None
         return site
+
+
+def _log_damage(upload: Upload) -> None:
+    if damaged := upload.partial.damaged:
+        count = plural(damaged, "chunk")
+        log.warning("%s sent %s again after a digest mismatch", upload.site, count, extra={"site": upload.site})
 
 
 async def _seals(stream: AsyncIterator[wire.Frame | Chunk]) -> AsyncGenerator[wire.Ack | list[str]]:

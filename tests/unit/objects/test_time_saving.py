@@ -36,7 +36,11 @@ def test_a_model_that_does_not_compress_is_rarely_coded():
 
 
 def test_a_first_transfer_that_was_slow_for_other_reasons_is_corrected():
-    assert transfer(after_plain_transfer(15), 16, plain=10, coded=12) == [12] * 8 + [10] * 8
+    assert transfer(after_plain_transfer(19), 16, plain=10, coded=12) == [12] * 8 + [10] * 8
+
+
+def test_a_small_gain_over_the_first_transfer_is_checked_at_once():
+    assert transfer(after_plain_transfer(14), 8, plain=11, coded=12) == [12] + [11] * 7
 
 
 def test_one_disturbed_transfer_changes_nothing():
@@ -66,7 +70,7 @@ def test_an_uplink_that_is_faster_than_the_downlink_costs_one_plain_download():
 def test_a_base_is_kept_only_while_deltas_are_untried_or_faster():
     saving = TimeSaving()
     assert saving.needs_base()
-    transfer(saving, 2, plain=10, coded=15)
+    transfer(saving, 3, plain=10, coded=15)
     assert not saving.needs_base()
     transfer(saving, 2, plain=50, coded=15)
     assert saving.needs_base()
