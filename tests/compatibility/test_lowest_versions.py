@@ -32,8 +32,9 @@ while fedjob.is_running():
 # The tests of code that calls the dependencies.
 TESTS = (
     *(f"tests/unit/{name}" for name in (
-        "api", "cli", "client", "export", "filters", "jobfile", "model", "objects", "policy", "privacy", "report",
-        "security", "telemetry", "test_partition.py", "tensors", "wire", "workflows",
+        "api", "cli", "client", "differential_privacy", "export", "filters", "jobfile", "model", "objects", "policy",
+        "report", "secure_aggregation", "security", "tables", "telemetry", "test_partition.py", "tensors", "wire",
+        "workflows",
     )),
     *(f"tests/process/test_{name}.py" for name in ("certificates", "hostile", "metrics", "renewal", "revocation")),
 )  # fmt: skip
@@ -61,6 +62,10 @@ def test_a_job_runs_with_sites_of_the_lowest_and_the_locked_versions(lowest: Pat
         told = read_history(folder / "history.jsonl")[-1].sites
         assert told["a"].metrics == {"numpy": 1, "protobuf": 5} != told["b"].metrics
         assert (folder / "report.html").is_file()
+
+
+def test_the_listed_tests_exist() -> None:
+    assert [path for path in TESTS if not (ROOT / path).exists()] == []
 
 
 @pytest.mark.nightly
