@@ -86,7 +86,8 @@ def pytest_make_collect_report():
 
 
 def _unless_listed(report):
-    if report.skipped and os.environ.get("FEDJOB_STRICT_SKIPS"):
+    is_expected_failure = hasattr(report, "wasxfail")  # which pytest reports as skipped too
+    if report.skipped and not is_expected_failure and os.environ.get("FEDJOB_STRICT_SKIPS"):
         reason = report.longrepr[2].removeprefix("Skipped: ")
         if reason not in tiers.LISTED_SKIPS:
             report.outcome = "failed"
