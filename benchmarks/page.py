@@ -67,6 +67,8 @@ def write(result: dict[str, Any]) -> None:
 
 def completed(result: dict[str, Any], recorded: dict[str, Any]) -> dict[str, Any]:
     """Return a result with the recorded figures in place of those that are absent, skipped or failed."""
+    if result == recorded:  # its figures are from several machines, and keep their processors
+        return recorded
     same = all(result["machine"][key] == recorded["machine"][key] for key in ("processor", "cores"))
     taken = {name: figure for name, figure in result.items() if name == "machine" or figure.get("detail")}
     ratios = {name: {**taken[name], "processor": result["machine"]["processor"]} for name in _RATIOS if name in taken}
@@ -88,10 +90,9 @@ def _write_block(name: str, result: dict[str, Any]) -> str:
 
 def _machine(result: dict[str, Any]) -> str:
     machine = result["machine"]
-    dates = ", ".join(sorted({figure["taken"][:10] for figure in result.values() if "taken" in figure}))
     return (
         f"{machine['processor']}, {machine['cores']} cores, {machine['memory_gib']} GiB, {machine['system']}; "
-        f"Python {machine['python']}, grpcio {machine['grpcio']}, NumPy {machine['numpy']}; measured on {dates}."
+        f"Python {machine['python']}, grpcio {machine['grpcio']}, NumPy {machine['numpy']}."
     )
 
 

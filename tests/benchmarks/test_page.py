@@ -41,6 +41,11 @@ def test_the_relay_is_recorded_from_another_machine_with_its_processor(benchmark
     assert "Measured on this processor: Other." in page.filled(page.PAGES[0].read_text("utf-8"), completed)
 
 
+def test_regenerating_the_pages_keeps_the_processor_of_each_table(benchmark):
+    recorded = {**RECORDED, "relay": {**RECORDED["relay"], "processor": "Other"}}
+    assert benchmark("page").completed(recorded, recorded)["relay"]["processor"] == "Other"
+
+
 def test_the_readme_and_the_comparison_repeat_the_round_times_of_the_page(benchmark):
     pages = "".join((ROOT / page).read_text("utf-8") for page in ("README.md", "docs/reference/comparison.md"))
     for label, bars in benchmark("plot").round_times(RECORDED):
