@@ -110,6 +110,7 @@ class Sink:
 
     sizes: Sequence[int]
     again: int = 0
+    damaged: int = 0
 
     def __post_init__(self) -> None:
         self.tables = [ChunkTable(size) for size in self.sizes]
