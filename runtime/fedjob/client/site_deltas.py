@@ -1,4 +1,4 @@
-"""Lossless deltas at a site: which transfers use them, and the coding of their chunks."""
+"""Lossless deltas at a site: the coding of a transfer's chunks, and the upkeep of the base."""
 
 from __future__ import annotations
 
@@ -25,6 +25,7 @@ from ..tensors.safetensors import Layout
 from ..wire import wire_pb2 as wire
 from ..wire.parallel import Transfer
 from . import delta_base
+from .delta_choices import DeltaChoices
 from .download_cache import DownloadCache
 
 if TYPE_CHECKING:
@@ -40,10 +41,7 @@ class SiteDeltas:
 
     def __init__(self, config: SiteConfig) -> None:
         self._config = config
-        self._is_masked = config.masking is not None  # which makes an update random
-        self._uploads = TimeSaving()
-        self._downloads = TimeSaving(self._uploads)
-        self._server_keeps_base = True  # as an earlier process may have asked it to
+        self._choices = DeltaChoices(is_forced=config.always_deltas, is_masked=config.masking is not None)
         self._decodable = 0.0  # chunks
         self._payoff = Payoff()  # of uploads
 
@@ -57,10 +55,6 @@ class SiteDeltas:
 
         return DeltaCoder()
 
-    def _chooses_deltas(self, transfers: TimeSaving) -> bool:
-        is_exiting = not threading.main_thread().is_alive()  # no worker starts then
-        return not is_exiting and (self._config.always_deltas or transfers.chooses_deltas())
-
     # ------------------------------------------------------------------------------------------------------ downloads
 
     def download(
@@ -68,22 +62,18 @@ class SiteDeltas:
     ) -> Iterator[Chunk]:
         """Yield the plain chunks of a model as `Transfer.get` does, and let the cache become the next base."""
         began = time.monotonic()
-        downloads_need_base = self._config.always_deltas or self._downloads.needs_base()
-        uploads_need_base = not self._is_masked and self._uploads.needs_base()
-        keeps_base = (downloads_need_base or uploads_need_base) and delta_base.has_room(self._config, part.size)
-        if keeps_base:
+        plan = self._choices.plan_download(has_room=delta_base.has_room(self._config, part.size))
+        if plan.keeps_base:
             cache.keep_as_base()
         else:
             delta_base.delete(self._config.work)
 
-        is_coded = self._server_keeps_base and self._chooses_deltas(self._downloads)
-        base = delta_base.find(self._config.work) if is_coded else None
-        self._server_keeps_base = keeps_base and downloads_need_base  # any request for deltas makes it keep this model
-        ask = partial(self._ask_for_delta, base, transfer) if self._server_keeps_base else None
+        base = delta_base.find(self._config.work) if plan.names_base and _can_start_workers() else None
+        ask = partial(self._ask_for_delta, base, transfer) if plan.asks_for_deltas else None
         pieces = transfer.get(part.digest, ranges, ask)
         yield from self._decode_all(pieces, part.size, base) if ask else pieces
         if _count_bytes(ranges) == part.size:
-            self._downloads.record(time.monotonic() - began, part.size, is_coded=base is not None)
+            self._choices.downloads.record(time.monotonic() - began, part.size, is_coded=base is not None)
 
     def _ask_for_delta(self, base: TensorFile | None, transfer: Transfer) -> wire.Deltas:
         """Return the request for a chunk. Only as many name the base as this site can decode at the link's pace."""
@@ -142,9 +132,9 @@ class SiteDeltas:
         header = read_header(announce.header)
         is_difference = isinstance(header, Header) and header.params_type == ParamsType.DIFF  # which needs no base
         base = None if is_difference else delta_base.find(self._config.work)
-        can_code = not self._is_masked and (is_difference or base is not None)
-        is_coded = can_code and self._chooses_deltas(self._uploads)
-        return UploadDeltas(self._coder if is_coded else None, base, self._payoff, transfer, self._uploads)
+        can_code = (is_difference or base is not None) and _can_start_workers()
+        coder = self._coder if can_code and self._choices.codes_upload() else None
+        return UploadDeltas(coder, base, self._payoff, transfer, self._choices.uploads)
 
 
 class UploadDeltas:
@@ -177,6 +167,10 @@ class UploadDeltas:
         """Count the time until these ranges had arrived, if they are the whole result. size: of all its parts."""
         if _count_bytes(ranges) == size:
             self._times.record(time.monotonic() - self._began, size, is_coded=self._coder is not None)
+
+
+def _can_start_workers() -> bool:
+    return threading.main_thread().is_alive()  # no longer while the interpreter exits
 
 
 def _count_bytes(ranges: Sequence[Range]) -> int:
