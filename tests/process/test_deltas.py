@@ -203,6 +203,21 @@ def test_other_features_keep_their_bytes(run, spec, variables, expected):
 
 
 @pytest.mark.nightly
+def test_a_failed_job_leaves_no_deltas_at_its_aggregators(new_job):
+    hooks = """
+def before_send(number):
+    if number == 1:
+        assert list(distant.WORK.parents[1].glob("aggregators/*/deltas/*"))
+        raise SystemExit("the script gives up")
+"""
+    spec = {"model": {"exchange": ALWAYS}, "server": {"aggregators": 2}, "workflow": {"rounds": 3, "quorum": 2}}
+    far = new_job(SCRIPT.replace("HOOKS", hooks), "ab", **spec).start("--metrics")
+    assert far.wait(300) == 1, far.story()
+    assert "the script gives up" in far.log("a")
+    assert not list(far.folder.glob("state/aggregators/*/deltas"))
+
+
+@pytest.mark.nightly
 def test_under_differential_privacy_only_the_noised_update_is_coded(new_job):
     privacy = {"differential": {"unit": "Site", "epsilon": 3}}
     model = {"initial": {"object": "first:model"}, "exchange": ALWAYS}

@@ -9,6 +9,7 @@ import asyncio
 import gc
 import logging
 import os
+import shutil
 import signal
 import sys
 import threading
@@ -22,6 +23,7 @@ if __name__ == "__main__":
 from ...algorithms import WORKFLOWS
 from ...config import ServerConfig, read_server, tune_malloc
 from ...model.task_kinds import OFFER
+from ...objects.disk_space import DELTAS_FOLDER
 from ...objects.files import make_folder
 from ...security.cert_watcher import CertWatcher
 from ...security.handshake_log import log_refusals
@@ -56,11 +58,17 @@ def _crash(failure: threading.ExceptHookArgs) -> None:
     os._exit(EXIT_SOFTWARE)
 
 
+def _stop(state: Path) -> None:
+    """End the process at once: it has nothing to save, and no later process can use its deltas."""
+    shutil.rmtree(state / DELTAS_FOLDER, ignore_errors=True)
+    os._exit(EXIT_INTERRUPTED)
+
+
 async def _run(config: ServerConfig, address: str, number: int) -> None:
     spec, job = config.job.spec, config.job.metadata
     if config.log == "json":
         logs.as_json(logging.getLogger(), lambda: {"job": job.name, "namespace": job.namespace, "aggregator": number})
-    asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, os._exit, EXIT_INTERRUPTED)  # nothing to save
+    asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, _stop, config.state)
     make_folder(config.state)
     watcher = CertWatcher(config.tls, Identity(config.trust_domain, config.uid, None))
     uplink = Uplink(address, number, watcher.current)
