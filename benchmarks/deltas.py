@@ -27,7 +27,7 @@ from fedjob.objects.tensor_file import write_values
 from fedjob.telemetry.records import read_history
 
 GOAL_OF_PEERS = 15.0
-_UPDATES = 4
+_UPDATES = 7
 _TRIAL_ROUNDS = 2  # from download to download: these have the first coded download and the first coded upload
 _TENSORS = 64
 _SECONDS_PER_GIB = 900.0  # timeout
@@ -155,6 +155,7 @@ def _run_job(settings: Settings, case: Case, weights: Path, deltas: str) -> dict
     return {
         "first_seconds": round(sum(seconds[:_TRIAL_ROUNDS]), 3),
         "seconds": round(statistics.median(seconds[_TRIAL_ROUNDS:]), 3),
+        "round_seconds": [round(each, 3) for each in seconds],
         "download_seconds": round(statistics.median(part.seconds_down for part in later), 3),
         "upload_seconds": round(statistics.median(part.seconds_up for part in later), 3),
         "share": round(sent / (sent + sum(part.bytes_saved for part in later)), 3),
