@@ -220,16 +220,19 @@ def _disk(result: dict[str, Any]) -> str:
 
 def _round(result: dict[str, Any]) -> str:
     detail, scaling = result["round"]["detail"], result["scaling"]["detail"]
-    job = f"{detail['size']}, {detail['clients']} sites"
-    rows = [[f"{job}, after warm-up, {dtype}", s] for dtype, s in detail["seconds_by_dtype"].items()]
-    rows.append([f"{job}, bare gRPC with a sum in memory", detail["turns"]["bare_seconds"]["median"]])
-    rows += [[f"{size}, 2 sites, first rounds, per GiB", s] for size, s in scaling["seconds_per_gib"].items()]
-    rows += [
-        [f"{scaling['per_client_model']}, {sites} sites, first rounds, per site", s]
-        for sites, s in scaling["seconds_per_client"].items()
-    ]
-    table = _table(["Round of FedAvg", "Seconds"], ([label, plot.rounded(s)] for label, s in rows))
-    return f"{table}\n\nA round takes {detail['cpu_of_bare']['median']:.2f} times the CPU of the bare one."
+    by_sites = {f"{sites} sites": seconds for sites, seconds in scaling["seconds_per_client"].items()}
+    comparisons = {
+        "Seconds": detail["seconds_by_dtype"],
+        "Seconds per GiB": scaling["seconds_per_gib"],
+        f"Seconds per site, {scaling['per_client_model']} model": by_sites,
+    }
+    rows = []
+    for measure, cases in comparisons.items():
+        (first, first_seconds), *others = cases.items()
+        rows += [[measure, f"{case} against {first}", f"{seconds / first_seconds:.2f}"] for case, seconds in others]
+    table = _table(["Measure", "Jobs", "Ratio"], rows)
+    sites, seconds = [*by_sites.items()][-1]
+    return f"{table}\n\nWith {sites}, that round takes {plot.rounded(seconds)} s per site."
 
 
 def _steady_round(result: dict[str, Any]) -> str:
