@@ -100,10 +100,7 @@ class Leadership:
     async def hold(self) -> None:
         """Keep renewing the lease. Raises LeadershipLost."""
         while True:
-            pause = self._renewed + self.period - self.clock()
-            if self.why_not_ready():  # publish the recovery soon, however long the lease is
-                pause = 0.0
-            await asyncio.sleep(max(pause, _LEAST_SECONDS))
+            await self._wait_for_renewal()
             try:
                 if not await self._try():
                     raise LeadershipLost("another replica holds the lease")
@@ -120,6 +117,20 @@ class Leadership:
             await self.cluster.replace(self._record(held, holder=""))
         except self.failures as e:
             log.info("cannot release the lease: %s; another replica leads once it expires", e)
+
+    async def _wait_for_renewal(self) -> None:
+        """Wait until a renewal is due. A leader that is not ready publishes any change soon, however long the lease is."""
+        due = self._renewed + self.period
+        if not (self.why_not_ready() or self._read_published_reason()):
+            await asyncio.sleep(max(due - self.clock(), _LEAST_SECONDS))
+            return
+        await asyncio.sleep(_LEAST_SECONDS)
+        while self.clock() < due and self.why_not_ready() == self._read_published_reason():
+            await asyncio.sleep(min(due - self.clock(), _LEAST_SECONDS))
+
+    def _read_published_reason(self) -> str:
+        annotations = (self._held or {}).get("metadata", {}).get("annotations") or {}
+        return str(annotations.get(NOT_READY_ANNOTATION, ""))
 
     async def _try(self) -> bool:
         """Renew the lease if we hold it; otherwise read it, and acquire it if it is free. Return whether we hold it."""

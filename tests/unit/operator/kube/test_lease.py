@@ -379,6 +379,25 @@ def test_the_leader_renews_five_times_per_duration_and_at_most_once_a_second(mon
     assert first.leading
 
 
+def test_a_leader_that_is_not_ready_renews_early_only_to_publish_a_change(monkeypatch):
+    server, clock, reasons = _Server(), _Clock(), ["starting"]
+    first = Leadership(server, "system", "one", 30.0, clock, (), lambda: reasons[-1])
+    attempt(first)
+    published = {}
+
+    def note():
+        published.setdefault(server.version, (clock.now, server.lease["metadata"].get("annotations")))
+        if clock.now == 108:
+            reasons.append("")
+
+    monkeypatch.setattr(lease.asyncio, "sleep", _Loop(clock, [note] * 10).sleep)
+    with pytest.raises(asyncio.CancelledError):
+        asyncio.run(first.hold())
+    starting = {lease.NOT_READY_ANNOTATION: "starting"}
+    # Each record is first seen after the sleep that follows its write.
+    assert list(published.values()) == [(101, starting), (107, starting), (114, None), (120, None)]
+
+
 def test_a_leader_whose_lease_was_taken_stops_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     server, clock = _Server(), _Clock()
     first = replica(server, clock, "one")
