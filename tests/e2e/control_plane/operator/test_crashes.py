@@ -251,24 +251,22 @@ def _replica(stage: Stage, number: int) -> Operator:
 
 
 def _take_over(stage: Stage, job: Any, replicas: list[Operator], number: int) -> float:
-    """Kill the leader, and cause work for the other replica. Return the seconds until its first write."""
+    """Kill the leader, and cause work for the other replica. Return the seconds until it updates the job."""
     until("the job to run", lambda: stage.settled(job))
     leader = until("a leader", lambda: next((r for r in replicas if LEADS in r.scrape()), None))
     until("the other to be on standby", lambda: all('"listening"' in r.log.read_text() for r in replicas))
     run = job.status["server"]["run"]
-    written: list[tuple[float, str]] = []
+    written: list[float] = []
 
-    def judge(call: Call) -> None:
-        if is_write(call) and f"/namespaces/{job.namespace}/" in call.path:
-            written.append((time.monotonic(), call.path))
+    def judge(call: Call) -> None:  # not any write: the old leader may still be posting an event
+        if is_write(call) and call.path == names.FEDERATED_JOB.path(job.namespace, job.name) + "/status":
+            written.append(time.monotonic())
 
     stage.proxy.judge = judge
     killed = time.monotonic()
     leader.kill()
     stage.kubelet.end(stage.kubelet.live(SERVER)[0], 143)  # as if its node were lost too
     until("the next run of the server", lambda: job.status["server"]["run"] == run + 1)
-    when, path = written[0]
-    assert path == names.FEDERATED_JOB.path(job.namespace, job.name) + "/status"
     replicas.remove(leader)
     replicas.append(_replica(stage, number + 2))
-    return round(when - killed, 2)
+    return round(written[0] - killed, 2)
