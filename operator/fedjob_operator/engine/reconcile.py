@@ -4,6 +4,9 @@ An object that the store lacks may exist all the same. That is harmless where na
 create meets the object, and the response shows it. It is not harmless for two steps, which first check with
 the API server: a new run of a server or script starts only if no pod of another run is live, and a job's
 SiteJobs are deleted only if the job is really gone.
+
+Conversely, the store may still have a deleted SiteJob whose Job is already gone. The audit log would call that run
+replaced, so this case is checked with the API server too.
 """
 
 from __future__ import annotations
@@ -21,6 +24,7 @@ from fedjob.api.v1alpha1.adoption import job_uid
 from fedjob.security import certificates
 
 from .. import names
+from ..controllers.audit import sightings
 from ..kube import certificate_secret, events, limit_ranges, peer_key
 from ..kube.cache import Store
 from ..kube.cluster import ApiError, Cluster
@@ -122,7 +126,10 @@ class Reconciler:
             self.audit.gone(key)
             await self.controllers[key.controller].gone(key)
             return None
-        plan, held = self.audit.record(key, seen, self._decide(key, seen))
+        plan = self._decide(key, seen)
+        if isinstance(seen, ObservedSite) and sightings.has_lost_its_job(seen, plan):
+            await self._check_is_current(seen.raw)
+        plan, held = self.audit.record(key, seen, plan)
         try:
             unchanged = await self._act(key, seen, plan) or held
         except Outdated:
@@ -233,6 +240,13 @@ class Reconciler:
                 log.warning("cannot record the job on its claim; retrying", extra={"key": str(key), "error": str(e)})
             elif not (e.gone or e.conflict):
                 raise
+
+    async def _check_is_current(self, raw: Raw) -> None:
+        """Raise Outdated if the API server has another version of an object, or none."""
+        await self._look_again(raw["kind"], raw)
+        metadata = raw["metadata"]
+        if self.store.version(raw["kind"], metadata["namespace"], metadata["name"]) != int(metadata["resourceVersion"]):
+            raise Outdated
 
     async def _look_again(self, kind: str, raw: Raw) -> None:
         """Refresh an object in the store from the API server, as the watch may be slow or dead."""

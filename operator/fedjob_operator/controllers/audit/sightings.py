@@ -22,6 +22,7 @@ from ..common.conditions import TRUE
 
 Facts = Mapping[str, Any]
 _BY_A_RULE = ("Accepted", "NeedsApproval")
+_REPLACED = "Replaced"
 
 
 @dataclass(frozen=True)
@@ -118,6 +119,13 @@ def signature(seen: ObservedSite, plan: Plan) -> object:
     return raw["metadata"]["uid"], generations, condition(raw, "Accepted"), _runs(seen, plan)
 
 
+def has_lost_its_job(seen: ObservedSite, plan: Plan) -> bool:
+    """Return whether the current run has lost its Job, although nothing in the SiteJob stops it."""
+    run = int(_planned(seen, plan)["status"].get("run") or 0)
+    runs = _runs(seen, plan)
+    return runs.otherwise == _REPLACED and run not in {0, runs.starts, runs.active, runs.awaited, *runs.ends}
+
+
 def of_job(seen: ObservedSite, plan: Plan) -> JobSighting:
     """Return the sighting of a SiteJob as it is once `plan` is executed."""
     raw, policy = _planned(seen, plan), seen.policy or {}
@@ -180,7 +188,7 @@ def _runs(seen: ObservedSite, plan: Plan) -> Runs:
         active=run if _continues(seen, plan, run) else 0,
         awaited=run if is_awaited else 0,
         ends={job.run: _end(seen, job) for job in seen.jobs if job.finished},
-        otherwise=why_stopped or "Replaced",
+        otherwise=why_stopped or _REPLACED,
         anchor=_find_anchor(seen),
     )
 

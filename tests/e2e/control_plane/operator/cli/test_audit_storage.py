@@ -99,6 +99,40 @@ def test_logs_that_hang_hold_only_the_starts_of_their_sites(site, other_sites, a
     assert site.events()[3:] == ["decision Denied", "end Denied", "decision Accepted", "start"]
 
 
+@pytest.mark.nightly
+@pytest.mark.parametrize(
+    ("deleted", "reason"), [(names.SITE_JOB, "Deleted"), (names.JOB, "Replaced")], ids=["SiteJob", "Job"]
+)
+def test_an_end_has_its_true_reason_while_the_watch_of_site_jobs_lags(
+    site, admin, start_operator, kubelet, proxy, deleted, reason
+):
+    start_operator(url=proxy.url)
+    site.assign()
+    kubelet.run(SERVER, 1)
+    kubelet.run(CLIENT, 1)
+    until("the script to run", lambda: condition(admin.list(names.SITE_JOB, site.namespace)[0], "Running")[0] == "True")
+    hanging = []
+
+    def hang(call):
+        if not (call.is_watch and call.path.endswith("/sitejobs")):
+            return None
+        hanging.append(call)
+        return Delay(3600)
+
+    proxy.judge = hang
+    proxy.cut_all()
+    until("the watch of SiteJobs to hang", lambda: hanging)
+    (raw,) = admin.list(names.SITE_JOB, site.namespace) if deleted == names.SITE_JOB else site.runs()
+    pod = kubelet.live(CLIENT)[0]["metadata"]["name"]
+    admin.patch(names.POD, site.namespace, pod, {"metadata": {"finalizers": ["example.com/takes-time-to-stop"]}})
+    try:
+        admin.call("DELETE", deleted.path(site.namespace, raw["metadata"]["name"]), propagationPolicy="Background")
+        until("the end", lambda: site.events()[3:])
+    finally:
+        admin.patch(names.POD, site.namespace, pod, {"metadata": {"finalizers": None}})
+    assert site.events()[3] == f"end {reason}"
+
+
 def run_archive_pod(admin, kubelet, claim, folder):
     """Do the kubelet's work for the next pod that archives: mount its volumes, run its command and report its end."""
     (pod,) = until("the pod that archives", lambda: kubelet.live(archive_job.ROLE))
@@ -259,7 +293,7 @@ def test_many_site_jobs_have_each_entry_once_despite_kills_and_lost_responses(
         operator.kill()
     start_operator(LONG_LEASE)
     admin.call("DELETE", names.FEDERATED_JOB.path(site.namespace))
-    until("the ends", lambda: site.events().count("end Deleted") >= 2 * jobs, 300)
+    until("the ends", lambda: sum(event.startswith("end") for event in site.events()) >= 2 * jobs, 300)
     expected = {"policy Created": 1, "decision Accepted": 2 * jobs, "start": 2 * jobs, "end Deleted": 2 * jobs}
     assert collections.Counter(site.events()) == expected
     assert not verify(site.logs()).problems
