@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 import torch
 
+from harness.patience import scale
 from process.conftest import jobs_in
 
 HERE = Path(__file__).parent
@@ -35,7 +36,7 @@ def same_in_rounds(new_job: Callable[..., Any], tmp_path: Path) -> Callable[...,
         )
         subprocess.run(
             [sys.executable, *start, path, str(epochs * ROUNDS), str(whole)],
-            check=True, env={**os.environ, **variables}, timeout=200,
+            check=True, env={**os.environ, **variables}, timeout=scale(200),
         )  # fmt: skip
         environment = [{"name": name, "value": value} for name, value in {**variables, "KILL_IN_ROUND": "2"}.items()]
         trainer = {"command": ["python", path, str(epochs), str(parts)], "processesPerNode": processes}

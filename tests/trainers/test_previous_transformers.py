@@ -71,4 +71,5 @@ def test_the_previous_version_trains_in_rounds() -> None:
     # The current datasets, and the hub's plugin for pytest, need the current huggingface_hub.
     start = "import sys, pytest; sys.modules['datasets'] = None; sys.exit(pytest.main())"
     options = ["-m", "trainers and not nightly", "-p", "no:huggingface_hub"]
+    options += ["-k", "not checkpoint_on_sigterm"]  # which is new in version 5
     subprocess.run([sys.executable, "-c", start, *options, *tests], env=environment, check=True)
