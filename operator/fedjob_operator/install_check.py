@@ -26,7 +26,7 @@ from typing import Any
 from fedjob.text.sanitize import one_line
 
 from . import names
-from .kube.lease import NOT_READY_ANNOTATION
+from .kube.lease import read_why_not_ready
 from .names import OPERATOR_LEASE as LEASE_NAME
 
 _ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
@@ -120,7 +120,7 @@ def leader(api: Api, namespace: str, now: datetime) -> str:
             "see the operator's log"
         )
     holder = spec["holderIdentity"]
-    if why := (lease["metadata"].get("annotations") or {}).get(NOT_READY_ANNOTATION):
+    if why := read_why_not_ready(lease):
         raise Silent(f"the leader {holder} is not ready: {why}; see its log: kubectl -n {namespace} logs {holder}")
     return f"{holder} is the leader, and its watches are established"
 

@@ -45,6 +45,12 @@ class Leases(Protocol):
         """Replace the Lease, unless it has changed since it was read."""
 
 
+def read_why_not_ready(lease: Raw) -> str:
+    """Return why the holder of a Lease does not work, or ""."""
+    annotations = lease["metadata"].get("annotations") or {}
+    return str(annotations.get(NOT_READY_ANNOTATION, ""))
+
+
 @dataclass
 class Leadership:
     """One replica's part in the leader election.
@@ -121,16 +127,13 @@ class Leadership:
     async def _wait_for_renewal(self) -> None:
         """Wait until a renewal is due. A leader that is not ready publishes any change soon, however long the lease is."""
         due = self._renewed + self.period
-        if not (self.why_not_ready() or self._read_published_reason()):
+        published = read_why_not_ready(self._held) if self._held else ""
+        if not (self.why_not_ready() or published):
             await asyncio.sleep(max(due - self.clock(), _LEAST_SECONDS))
             return
         await asyncio.sleep(_LEAST_SECONDS)
-        while self.clock() < due and self.why_not_ready() == self._read_published_reason():
+        while self.clock() < due and self.why_not_ready() == published:
             await asyncio.sleep(min(due - self.clock(), _LEAST_SECONDS))
-
-    def _read_published_reason(self) -> str:
-        annotations = (self._held or {}).get("metadata", {}).get("annotations") or {}
-        return str(annotations.get(NOT_READY_ANNOTATION, ""))
 
     async def _try(self) -> bool:
         """Renew the lease if we hold it; otherwise read it, and acquire it if it is free. Return whether we hold it."""
