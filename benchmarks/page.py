@@ -232,7 +232,8 @@ def _round(result: dict[str, Any]) -> str:
         rows += [[measure, f"{case} against {first}", f"{seconds / first_seconds:.2f}"] for case, seconds in others]
     table = _table(["Measure", "Jobs", "Ratio"], rows)
     sites, seconds = [*by_sites.items()][-1]
-    return f"{table}\n\nWith {sites}, that round takes {plot.rounded(seconds)} s per site."
+    job = f"{sites} and a {scaling['per_client_model']} model"
+    return f"{table}\n\nWith {job}, a round takes {plot.rounded(seconds)} s per site."
 
 
 def _steady_round(result: dict[str, Any]) -> str:

@@ -8,6 +8,8 @@ import sys
 
 import pytest
 
+from harness.patience import scale
+
 SIZE = (3 << 20) + 5
 
 
@@ -22,7 +24,7 @@ def test_the_object_arrives_whole(benchmark, tmp_path, way):
     with subprocess.Popen(command("serve", 0), stdout=subprocess.PIPE) as server:
         try:
             port = json.loads(server.stdout.readline())["port"]
-            site = subprocess.run(command(way, port), stdout=subprocess.PIPE, timeout=60, check=True)
+            site = subprocess.run(command(way, port), stdout=subprocess.PIPE, timeout=scale(60), check=True)
             received = server.stdout.readline() if way == "send" else site.stdout
         finally:
             server.kill()
