@@ -26,10 +26,10 @@ class Rival:
 
 @dataclass(frozen=True)
 class _Reservation:
-    """A site that a job in line keeps from younger jobs. of_gpus: only from those that want GPUs there."""
+    """A site that a job in line keeps from the younger jobs that want the same resources there."""
 
     job: Standing
-    of_gpus: bool
+    placement: Placement
 
 
 def find_occupants(job: Standing, others: Iterable[Standing]) -> list[Rival]:
@@ -51,16 +51,25 @@ def find_occupants(job: Standing, others: Iterable[Standing]) -> list[Rival]:
 
 
 def _competes(placement: Placement, lacking: Placement) -> bool:
-    """Return whether a job's pods at a site hold the kind of resource that another job lacks."""
-    assert lacking.shortage is not None
-    return placement.occupies and (placement.wants_gpus or not lacking.shortage.of_gpus)
+    """Return whether a job's pods at a site hold the resources that another job lacks."""
+    return placement.occupies and _wants_same_resources(placement, lacking)
+
+
+def _wants_same_resources(placement: Placement, other: Placement) -> bool:
+    """Return whether a job's pods need the resources that another job lacks, or else those that it needs."""
+    shortage = other.shortage
+    if shortage is None:
+        return placement.wants_gpus or not other.wants_gpus
+    if shortage.limit == "Quota" and placement.namespace != other.namespace:
+        return False  # a ResourceQuota counts only the pods of its own namespace
+    return placement.wants_gpus or not shortage.of_gpus
 
 
 def _may_share_room(other: Standing, placement: Placement, lacking: Placement, sites: set[str]) -> bool:
     """Return whether another job's pods at one site may cause the shortage at another. sites: of the job that lacks."""
     assert lacking.shortage is not None
     if lacking.shortage.limit == "Quota":
-        return lacking.namespace != "" and placement.namespace == lacking.namespace
+        return lacking.namespace != ""
     if lacking.namespace:
         return placement.namespace != ""  # the sites in the hub's cluster share its nodes and queues
     # Remote sites may share a cluster too. The hub cannot tell, so it counts only jobs that wait as this one does.
@@ -78,21 +87,20 @@ def find_predecessors(job: Standing, others: Sequence[Standing]) -> list[Rival]:
     reservations: dict[str, list[_Reservation]] = {}
     for other in sorted(line, key=lambda other: other.seniority):
         if other.seniority < job.seniority:
-            for placement, of_gpus in _choose_reserved_sites(other, others, reservations):
-                reservations.setdefault(placement.site, []).append(_Reservation(other, of_gpus))
+            for placement in _choose_reserved_sites(other, others, reservations):
+                reservations.setdefault(placement.site, []).append(_Reservation(other, placement))
     return _find_blocking(job, reservations)
 
 
 def _choose_reserved_sites(
     job: Standing, others: Sequence[Standing], earlier: dict[str, list[_Reservation]]
-) -> list[tuple[Placement, bool]]:
-    """Return the sites that a job in line reserves, each with whether that concerns only GPUs."""
+) -> Sequence[Placement]:
+    """Return the sites that a job in line reserves."""
     if _find_blocking(job, earlier):
         return []
-    lacking = [(each, each.shortage.of_gpus) for each in job.placements if each.shortage is not None]
-    if job.turn == "False" and lacking and not _is_overtaken(job, others):
-        return lacking
-    return lacking + [(each, each.wants_gpus) for each in job.placements if each.shortage is None]
+    if job.turn == "False" and job.shortages and not _is_overtaken(job, others):
+        return job.shortages
+    return job.placements
 
 
 def _is_overtaken(job: Standing, others: Sequence[Standing]) -> bool:
@@ -108,7 +116,7 @@ def _find_blocking(job: Standing, reservations: dict[str, list[_Reservation]]) -
     reserved: dict[str, Rival] = {}
     for placement in job.placements:
         for reservation in reservations.get(placement.site, ()):
-            if placement.wants_gpus or not reservation.of_gpus:
+            if _wants_same_resources(placement, reservation.placement):
                 reserved.setdefault(placement.site, Rival(reservation.job, placement.site))
     if job.reaches_quorum(lambda placement: placement.is_accepted and placement.site not in reserved):
         return []

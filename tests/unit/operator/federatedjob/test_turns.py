@@ -79,14 +79,14 @@ class Sites:
                 world.add_pod(job, RUNNING)
         used = Counter()
         for name, site in self.holders():
-            used[self.find_pool(site)] += self.uses_gpus[name]
+            used[self.find_pool((name, site))] += self.uses_gpus[name]
         refusals = {}
         for job in sorted(world.jobs(CLIENT), key=lambda job: order(identify(job))):
             name, site = identify(job)
             pod = pods.get(job["metadata"]["uid"])
             if (pod and pod["status"]["phase"] != "Pending") or not only((name, site)):
                 continue
-            pool, wanted = self.find_pool(site), self.uses_gpus[name]
+            pool, wanted = self.find_pool((name, site)), self.uses_gpus[name]
             if used[pool] + wanted <= self.gpus[pool]:
                 used[pool] += wanted
                 self.set_pod(job, pod, RUNNING)
@@ -99,8 +99,9 @@ class Sites:
                 )
         world.store.refusals(refusals)
 
-    def find_pool(self, site):
-        """Return the key in `gpus` of a site's GPUs."""
+    def find_pool(self, place):
+        """Return the key in `gpus` of the GPUs that a job uses at a site."""
+        _, site = place
         return "all" if "all" in self.gpus else site
 
     def set_pod(self, job, pod, status):
@@ -157,6 +158,22 @@ class Sites:
         """Let time pass, and everyone react."""
         self.world.now += time
         self.run(3)
+
+
+class SharedSite(Sites):
+    """The site "a", whose pods run in the namespace of their job. `gpus` has the quota of each namespace."""
+
+    def __init__(self, world, gpus):
+        super().__init__(world, gpus, sites="")
+        spec = {"type": "Local", "approved": True, "allowedNamespaces": list(gpus)}
+        world.put(names.FEDERATED_SITE, "fedjob-system", "a", spec=spec)
+        for namespace in gpus:
+            world.allow_all(namespace)
+
+    def find_pool(self, place):
+        """Return the namespace of a job."""
+        name, _ = place
+        return self.keys[name].namespace
 
 
 def identify(raw):
@@ -260,6 +277,28 @@ def test_a_job_without_gpus_does_not_wait_behind_one_that_lacks_them(sites):
         sites.submit(name, "ab", gpus=gpus)
         sites.run()
     assert [sites.state(name) for name in sites.keys] == ["Training", "WaitingForSite", "Training"]
+
+
+def test_a_job_that_waits_for_the_quota_of_its_namespace_holds_up_no_other_namespace(empty_world):
+    site = SharedSite(empty_world(), {"team-a": 1, "team-b": 1})
+    for name, namespace in (("trains", "team-a"), ("waits", "team-a"), ("other", "team-b"), ("later", "team-a")):
+        site.submit(name, "a", namespace=namespace)
+        site.run()
+    assert site.holders() == [("other", "a"), ("trains", "a")]
+    assert site.turn("waits") == ("WaitingForSite", "waiting for a: job trains is using the resources")
+    assert site.turn("later") == ("WaitingForSite", "waiting for a: job waits is ahead in line")
+
+
+def test_a_full_quota_is_not_attributed_to_a_job_of_another_namespace(empty_world):
+    site = SharedSite(empty_world(), {"team-a": 1, "team-b": 1})
+    site.submit("other", "a", namespace="team-b")
+    site.run()
+    site.submit("ours", "a")
+    site.run(only=lambda place: place != ("ours", "a"))  # a pod that belongs to no job uses the quota of team-a
+    [ours] = [job for job in site.world.jobs(CLIENT) if identify(job) == ("ours", "a")]
+    site.world.store.refusals({ours["metadata"]["uid"]: quota_message(1, 1)})
+    site.world.settle()
+    assert site.state("ours") == "QuotaExceeded"
 
 
 def test_a_job_that_can_never_fit_fails_with_its_cause_and_holds_up_no_other(sites):

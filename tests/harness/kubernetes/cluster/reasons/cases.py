@@ -53,6 +53,7 @@ NOT_HERE: Final = {
     Told("FederatedJob", "Accepted", "NoGateway"): _FAR,
     Told("FederatedJob", "Accepted", "SiteUninstalled"): _FAR,
     Told("SiteJob", "Running", "HubUnreachable"): _FAR,
+    Told("SiteJob", "Running", "BatchJobs"): "it needs Slurm: tests/e2e/nodes/test_machine_sites.py",
     **{
         Told("FederatedSite", kind, reason): _FAR
         for kind in ("Enrolled", "Connected")
