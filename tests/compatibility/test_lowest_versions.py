@@ -78,9 +78,8 @@ def test_arithmetic_gives_the_same_bytes(lowest: Path) -> None:
 @pytest.mark.nightly
 @pytest.mark.timeout(3600)
 def test_the_tests_pass_with_the_lowest_versions(tmp_path: Path) -> None:
-    python = environments.lowest(tmp_path, *environments.EXTRAS)
-    tools = ["pytest", "pytest-timeout", "hypothesis", "safetensors", "pandas", "opacus", "scikit-learn", "kopf"]
-    tools += ["openpyxl"]
+    python = environments.lowest(tmp_path, *environments.EXTRAS, "tables")
+    tools = ["pytest", "pytest-timeout", "hypothesis", "safetensors", "openpyxl", "opacus", "scikit-learn", "kopf"]
     tools += ["frictionless", "chardet<6"]  # the lowest requests warns of a later chardet
     kept = ["--constraints", tmp_path / "pins.txt"]
     environments.uv("pip", "install", "--python", python, *kept, *tools, *environments.cpu_torch())

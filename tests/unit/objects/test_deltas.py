@@ -63,7 +63,7 @@ def test_a_delta_has_the_documented_format():
 def test_tensors_match_by_name_whatever_their_order_and_the_length_of_the_header(tmp_path):
     weights = {name: RANDOM.standard_normal(700_001, np.float32).astype(ml_dtypes.bfloat16) for name in "abc"}
     base = write_values(tmp_path / "base", {"gone with a long name": np.ones(3), "other": np.ones(5), **weights})
-    weights["b"] = np.where(np.arange(700_001) % 50, weights["b"], np.nan).astype(ml_dtypes.bfloat16)
+    weights["b"][::50] = np.nan
     changed = {"c": weights["c"], "new": np.arange(9), "b": weights["b"], "other": np.ones(6, bool), "a": weights["a"]}
     file = write_values(tmp_path / "file", changed)
     plain, share = transfer(file, base)

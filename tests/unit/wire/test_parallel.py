@@ -248,7 +248,7 @@ def test_a_site_cannot_hold_more_connections_than_it_is_granted(job):
     server_port = int(job.address.rpartition(":")[2])
 
     def count_connections():
-        found = psutil.Process().net_connections("tcp")
+        found = psutil.net_connections("tcp")
         return sum(each.laddr.port == server_port and each.status == "ESTABLISHED" for each in found)
 
     others = count_connections()
