@@ -11,6 +11,7 @@ import pytest
 from harness.sources import SOURCES, nodes, offenders
 
 INSPECTORS = {
+    "runtime/fedjob/heap.py": "the heap, on behalf of the others",
     "runtime/fedjob/client/after_loop.py": "the stack and the source, for a use of the local model",
     "runtime/fedjob/client/module_buffers.py": "the heap, for the buffers of modules",
     "runtime/fedjob/client/optimizer_watch.py": "the heap, for the names of parameters",
@@ -62,7 +63,7 @@ _IN_FRAMES = {
     "tb_frame",
 }
 _OF_SOURCE = {"getclosurevars", "getsource", "getsourcelines"}
-_OF_HEAP = {"get_objects", "get_referents", "get_referrers", "getrefcount"}
+_OF_HEAP = {"find_instances", "get_objects", "get_referents", "get_referrers", "getrefcount"}
 _NAMES = _OF_FRAMES | _IN_FRAMES | _OF_SOURCE | _OF_HEAP
 
 
@@ -93,6 +94,12 @@ def names_taken_from(module, source):
 
 def test_only_the_listed_modules_inspect_a_program():
     assert offenders(inspections).keys() == INSPECTORS.keys()
+
+
+def test_only_one_module_lists_the_heap():
+    """Done naively, that makes other threads of the user's program fail."""
+    listing = offenders(lambda source: inspections(source) & {"get_objects", "get_referrers"})
+    assert listing.keys() == {"runtime/fedjob/heap.py"}
 
 
 @pytest.mark.parametrize("interface", INTERFACES)

@@ -13,7 +13,6 @@ Do not extend this inspection: the marks change how models are aggregated. A job
 
 from __future__ import annotations
 
-import gc
 import zlib
 from collections.abc import Container
 from dataclasses import replace
@@ -22,6 +21,7 @@ from typing import Any
 import numpy as np
 
 from ..config import SiteConfig
+from ..heap import find_instances
 from ..tensors import model_buffers, torch_module
 from ..tensors.dtypes import FLOATS
 from ..tensors.precision import KEEP
@@ -44,7 +44,7 @@ def _buffer_names(model: Any) -> set[str]:
     sent = {name: place for name, value in leaves(model).items() if (place := _place(torch, value))}
     if not sent:  # looking through all objects takes a tenth of a second
         return set()
-    modules = (each for each in gc.get_objects() if issubclass(type(each), torch.nn.Module))
+    modules = find_instances(torch.nn.Module)
     places = {_place(torch, each) for module in modules for each in vars(module).get("_buffers", {}).values()}
     return {name for name, place in sent.items() if place in places}
 

@@ -10,12 +10,12 @@ finds. The only consequence is a warning, and in any doubt it finds nothing. Do 
 from __future__ import annotations
 
 import functools
-import gc
 import math
 import weakref
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any
 
+from ..heap import find_instances
 from ..tensors import torch_module
 from ..tensors.extents import extent_of
 from . import frozen, leaves
@@ -112,7 +112,7 @@ def _addresses(values: Iterable[Any]) -> set[tuple[str, int]]:
 def _live_modules() -> list[Any]:
     """Return all torch modules of the process, which takes about a tenth of a second."""
     module_type = torch_module.loaded().nn.Module
-    return [each for each in gc.get_objects() if issubclass(type(each), module_type) and "_modules" in vars(each)]
+    return [each for each in find_instances(module_type) if "_modules" in vars(each)]
 
 
 def _outside_module(sent: Mapping[str, Any], module: Any) -> list[Any]:

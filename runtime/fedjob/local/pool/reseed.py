@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-import gc
 import random
 import sys
 from typing import Any
+
+from ...heap import find_instances
 
 _LEAST_ENTROPY = 1 << 96  # numpy takes 128 bits from the system
 _LARGEST_CHOSEN = 1 << 27  # people choose small seeds; a larger one may come from a clock or from entropy
@@ -34,7 +35,7 @@ class Generators:
         """Find those of numpy, after the last import."""
         random.Random.seed, random.seed = self._originals  # type: ignore[method-assign]
         if module := sys.modules.get("numpy.random"):
-            self._of_numpy = [each for each in gc.get_objects() if issubclass(type(each), module.BitGenerator)]
+            self._of_numpy = find_instances(module.BitGenerator)
 
     def objection(self) -> str:
         """Return why a fork cannot get the random numbers of a new process; "" if it can."""

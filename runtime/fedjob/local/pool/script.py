@@ -19,7 +19,9 @@ from pathlib import Path
 from types import FunctionType, ModuleType
 from typing import NoReturn
 
-_FILE = io.IOBase.__base__ or io.IOBase  # of all files; a check against the abstract class takes 30 times as long
+from ...heap import find_instances
+
+_FILE = io.IOBase.__base__ or io.IOBase  # the real base class of all files; the abstract one is only registered
 
 
 @dataclass(frozen=True)
@@ -112,7 +114,7 @@ def _finalize(modules: Sequence[object]) -> None:
 
 
 def _flush_files() -> None:
-    made_here = [each for each in gc.get_objects() if issubclass(type(each), _FILE)]  # the inherited are frozen
+    made_here = find_instances(_FILE)  # the inherited are frozen
     for file in (*reversed(made_here), sys.stdout, sys.stderr):
         with contextlib.suppress(Exception):
             file.flush()
