@@ -7,6 +7,8 @@ import os
 import re
 import subprocess
 from collections.abc import Callable, Iterator
+from contextlib import suppress
+from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -16,11 +18,13 @@ import pytest
 
 from fedjob import jobfile
 from fedjob.algorithms import WORKFLOWS
+from fedjob.local import supervisor
 from fedjob.objects.tensor_file import read_values, write_values
 from fedjob.server.disk_estimate import needed_bytes, sites_bytes
+from fedjob.state import checkpoint
 from fedjob.state.checkpoint import size_of
 from fedjob.tensors.precision import master_form
-from fedjob.tensors.tree import in_memory
+from fedjob.tensors.tree import Tree, in_memory
 
 if TYPE_CHECKING:
     from conftest import Job
@@ -140,6 +144,54 @@ def test_a_script_that_fills_the_disk_waits_for_space_without_using_its_restarts
     assert run.wait() == 0, run.story()
     assert "need about 36.0 MiB" in " ".join(job.output.split())
     assert set(read_values(run.folder / "model.safetensors")["w"].tolist()) == {3}
+
+
+def fill(folder):
+    """Fill the folder's file system, and return the file that takes the space."""
+    ballast = folder / "ballast"
+    with ballast.open("wb", buffering=0) as file, suppress(OSError):
+        while file.write(bytes(4096)):
+            pass
+    return ballast
+
+
+def test_a_script_that_exits_just_after_space_is_freed_keeps_its_restarts(host, volume):
+    hosted = host("ab", workflow={"rounds": 1}, failurePolicy={"siteRestarts": 0})
+    hosted.popen.kill()
+    hosted.wait()
+    run = hosted.run
+    volume(run.folder / "state", 0.1)
+    ballast = fill(run.folder / "state")
+    supervisor._again(run, run.processes["a"], 1)
+    ballast.unlink()
+    supervisor._again(run, run.processes["b"], 1)
+    assert [run.processes[site].restarts for site in "ab"] == [1, 1]
+
+
+@dataclass(frozen=True)
+class State:
+    """The least that a checkpoint has."""
+
+    round: int
+    model: Tree
+
+
+def test_a_checkpoint_that_a_full_disk_kept_from_syncing_frees_the_older_one_later(tmp_path, volume, until, caplog):
+    """The next round needs that space, so the sync cannot wait for it."""
+    folder = tmp_path / "checkpoint"
+    volume(folder, 0.1)
+    for number in (1, 2):
+        checkpoint.save(folder, State(number, in_memory({"w": np.zeros(4)})), 0.0)
+    ballast = fill(folder)
+    background = checkpoint.BackgroundSync(folder)
+    background.saved()
+    background.wait()
+    assert (folder / "model-000001.safetensors").exists()
+
+    ballast.unlink()
+    until(lambda: not (folder / "model-000001.safetensors").exists())
+    background.close(60)
+    assert caplog.text.count("cannot sync the checkpoint to disk: ") == 1
 
 
 @pytest.fixture

@@ -13,7 +13,6 @@ from ..api.limits import PART_BYTES
 from ..errors import CodecError
 from ..model.description import Description, unpacked
 from ..objects import disk_space, model_files
-from ..objects.files import remove_temporary
 from ..objects.tensor_file import TensorFile, file_digest, open_tensor_file, write
 from ..telemetry.site_record import MODEL_FILE
 from ..tensors import precision
@@ -75,7 +74,6 @@ def _converted(master: TensorFile, packed: str, folder: Path) -> TensorFile:
     model, names = precision.own_form(master), master.layout.by_name
     description = (unpacked(packed) if packed else Description()).of_file(names, names)
     layout = replace(model.layout, description=description.to_json() if description else "")
-    remove_temporary(folder / _CONVERTED)
     return write(folder / _CONVERTED, with_layout(model, layout))
 
 

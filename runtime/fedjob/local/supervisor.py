@@ -228,8 +228,10 @@ def _again(run: Run, process: Process, code: int) -> int | None:
     if decision.rule is not None and decision.action in ("FailSite", "FailJob"):
         return _by_rule(run, process, code, decision.rule)
     how = _how(run, process, code)
+    if not (process.serves or run.no_room):
+        _tell_room(run)
     # A full disk is the likely cause, which the log could not take. Space may have been freed while the script exited.
-    if not process.serves and (run.no_room or disk_check.lacking(run.folder)):
+    if run.no_room and not process.serves:
         log.warning("%s ended with %s while the disk is full; it restarts once there is space", process.name, how)
         process.restarts, process.due = process.restarts + 1, time.monotonic() + _ROOM_SECONDS
         return None

@@ -22,7 +22,7 @@ from ..tensors.safetensors import Decoder, Layout, TensorSpec, header_length, pa
 from ..tensors.tree import BLOCK_ELEMENTS, Block, LazyTree, Tree, in_memory
 from . import page_cache
 from .chunks import CHUNK_BYTES, DIGEST_BYTES, ChunkTable, digest
-from .files import atomic_writer, read_at, write_at
+from .files import atomic_writer, read_at, remove_temporary, write_at
 
 _WORKERS = min(4, os.cpu_count() or 1)  # each holds one chunk; with more, memory and disk bandwidth are the limit
 
@@ -74,9 +74,10 @@ def write(path: Path, tree: Tree, recycled: Path | None = None) -> TensorFile:
 
     Does not flush to disk; `state.checkpoint` does. Floating-point blocks in another dtype are rounded
     once, to the nearest number of the layout's dtype. Chunks are computed in parallel, with a few MiB of
-    memory per worker.
+    memory per worker. A path may have only one writer at a time.
     recycled: see `files.recycle`.
     """
+    remove_temporary(path)  # the disk may have no room for a killed writer's file beside this one
     size = tree.layout.size
     digests = [b""] * ChunkTable(size).count
     one_writer = threading.Lock()  # the kernel serializes writes to a file, and waiting threads would spin

@@ -24,6 +24,7 @@ from typing import Any
 from blake3 import blake3
 
 from ..errors import StateError
+from ..objects import disk_space
 from ..objects.files import atomic_write, make_folder, recycle, sync_file, sync_folder
 from ..objects.tensor_file import TensorFile, existing_file, open_tensor_file, write
 from ..text.formatting import version_text
@@ -31,6 +32,7 @@ from . import CHECKPOINT_VERSION
 
 VERSION = CHECKPOINT_VERSION
 _NEWEST, _DURABLE = "checkpoint.json", "durable.json"
+_RETRY_SECONDS = 1.0  # between two syncs on a full disk
 
 log = logging.getLogger(__name__)
 
@@ -192,18 +194,24 @@ class BackgroundSync:
         self._thread.join(seconds)
 
     def _run(self) -> None:
-        over = False
+        over = was_full = False
         while not over:
             try:
                 with self._changed:
-                    self._changed.wait_for(lambda: self._due)
+                    # On a full disk, no further state may come: the next round needs the space of the older one.
+                    self._changed.wait_for(lambda: self._due, _RETRY_SECONDS if was_full else None)
                     self._due, over = False, self._over
                     self._syncing = (self._folder / _NEWEST).read_bytes()
                 _sync(self._folder, self._syncing, [path for path in self._also if path.exists()])
                 with self._removing:
                     _remove_others(self._folder, self._syncing, self._recycled)
-            except (OSError, ValueError, KeyError) as e:  # the last synced state stays valid; the next round retries
-                log.warning("cannot sync the checkpoint to disk: %s; retrying after the next round", e)
+                was_full = False
+            except (OSError, ValueError, KeyError) as e:  # the last synced state stays valid
+                is_full = isinstance(e, OSError) and disk_space.is_full(e)
+                if not (is_full and was_full):
+                    when = "once there is space" if is_full else "after the next round"
+                    log.warning("cannot sync the checkpoint to disk: %s; retrying %s", e, when)
+                was_full = is_full
             with self._changed:
                 self._syncing = b""
                 self._changed.notify_all()

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import errno
 import os
+import subprocess
+import sys
 from pathlib import Path
 from typing import Any
 
@@ -120,6 +122,25 @@ def test_an_error_while_writing_leaves_the_old_file_and_no_trace(tmp_path: Path)
         write(tmp_path / "m", LazyTree(before.layout, fails))
     assert [p.name for p in tmp_path.iterdir()] == ["m"]
     assert open_tensor_file(tmp_path / "m") == before
+
+
+KILLED_WRITER = """
+import os, signal, sys
+from pathlib import Path
+from fedjob.objects.tensor_file import write
+from fedjob.tensors.safetensors import Layout, TensorSpec
+from fedjob.tensors.tree import LazyTree
+
+layout = Layout((TensorSpec("x", "F32", (1,), 0, 4),))
+write(Path(sys.argv[1]), LazyTree(layout, lambda *_: os.kill(os.getpid(), signal.SIGKILL)))
+"""
+
+
+def test_a_write_deletes_the_partial_file_of_a_killed_one(tmp_path):
+    subprocess.run([sys.executable, "-c", KILLED_WRITER, tmp_path / "m"], check=False)
+    assert [path.name[:3] for path in tmp_path.iterdir()] == [".m."]
+    write_values(tmp_path / "m", TREE)
+    assert [path.name for path in tmp_path.iterdir()] == ["m"]
 
 
 def test_a_file_takes_its_name_only_when_it_is_complete(tmp_path: Path) -> None:

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from ...errors import StateError
-from ...objects.files import remove_temporary, sync_file, sync_folder
+from ...objects.files import sync_file, sync_folder
 from ...objects.tensor_file import TensorFile, linked, open_tensor_file, read_values, write
 from ...tensors.safetensors import view
 from ...tensors.tree import Tree, in_memory
@@ -36,8 +36,7 @@ def save_tree(folder: Path, key: wire.Key, state: Tree) -> None:
     """Save a state that goes with the result of a task of the server, block by block. Raises as `save` does."""
     folder.mkdir(parents=True, exist_ok=True)
     drop(folder, key)
-    remove_temporary(path := folder / "keep.safetensors")
-    saved = write(path, state)
+    saved = write(folder / "keep.safetensors", state)
     saved.path.rename(folder / f"{_stem(key)}{saved.digest}")
 
 
