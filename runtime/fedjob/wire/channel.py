@@ -33,12 +33,10 @@ _CLIENT_OPTIONS = [
     ("grpc.max_reconnect_backoff_ms", 2_000),
 ]
 # Downloads have a connection of their own: behind an upload, TCP would take the far end's queue for congestion.
-_CHUNK_OPTIONS = [
-    *_CLIENT_OPTIONS,
-    ("grpc.use_local_subchannel_pool", 1),
-    # Takes up to twice as long. If the server closed them first, gRPC would write a line to the script's log for each.
-    ("grpc.client_idle_timeout_ms", 25_000),
-]
+_CHUNK_OPTIONS = [*_CLIENT_OPTIONS, ("grpc.use_local_subchannel_pool", 1)]
+# gRPC closes an idle connection for chunks after this time, or up to twice as long. If the server closed them first,
+# gRPC would write a line to the script's log for each.
+_IDLE_SECONDS = 25
 # On a near link, a fixed window bounds what is lost with the connection: this much, what the server has read ahead, what
 # gRPC has queued, and a partially received chunk.
 _NEAR_OPTIONS = [("grpc.http2.bdp_probe", 0), ("grpc.http2.lookahead_bytes", (WINDOW_CHUNKS - 8) * CHUNK_BYTES)]
@@ -85,6 +83,7 @@ class Channel:
         """
         with (
             self._connection() as connection,
+            connection.transferring(),
             self._link.transfer(connection, sum(each.stop - each.start for each in ranges), upload=False) as transfer,
         ):
             if transfer:
@@ -99,7 +98,11 @@ class Channel:
     @contextlib.contextmanager
     def parallel_upload(self, size: int) -> Iterator[Transfer | None]:
         """Yield the transfer for the chunks of a result of `size` bytes; None if they belong in `submit`."""
-        with self._connection() as connection, self._link.transfer(connection, size, upload=True) as transfer:
+        with (
+            self._connection() as connection,
+            connection.transferring(),
+            self._link.transfer(connection, size, upload=True) as transfer,
+        ):
             yield transfer
 
     def submit(self, messages: Iterator[bytes]) -> Iterator[wire.Reply]:
@@ -181,6 +184,8 @@ class _Connection:
         self.channel = self._open([*_CLIENT_OPTIONS, *self._options])
         self._lock = threading.Lock()
         self._numbered: dict[int, grpc.Channel] = {}
+        self._last_calls: dict[int, float] = {}  # when the last call on each of them began
+        self._transfers = 0
         self._closed = False
         self.attend = self.channel.stream_stream(
             f"/{SERVICE}/Attend", wire.Upward.SerializeToString, partial(read_message, wire.Downward)
@@ -198,8 +203,28 @@ class _Connection:
                 return self.channel  # on which every call fails
             if number not in self._numbered:
                 options = dict([*_CHUNK_OPTIONS, *(_FAR_OPTIONS if far else _NEAR_OPTIONS), *self._options])
+                options["grpc.client_idle_timeout_ms"] = _IDLE_SECONDS * 1000
                 self._numbered[number] = self._open(list(options.items()))
+            self._last_calls[number] = time.monotonic()
             return self._numbered[number]
+
+    @contextlib.contextmanager
+    def transferring(self) -> Iterator[None]:
+        """Enclose a transfer. Unless another one is running, it gets new channels in place of idle ones.
+
+        gRPC's idle timeout works only once for each channel: https://github.com/grpc/grpc/issues/38454
+        """
+        with self._lock:
+            if not self._transfers:
+                cutoff = time.monotonic() - _IDLE_SECONDS
+                for number in [number for number in self._numbered if self._last_calls[number] <= cutoff]:
+                    self._numbered.pop(number).close()
+            self._transfers += 1
+        try:
+            yield
+        finally:
+            with self._lock:
+                self._transfers -= 1
 
     def keep(self, count: int) -> None:
         """Close the connections for chunks from this number on, and cancel their calls."""

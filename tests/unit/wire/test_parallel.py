@@ -18,7 +18,7 @@ from fedjob.client import messages
 from fedjob.client.connection import ServerConnection
 from fedjob.client.download_cache import DownloadCache
 from fedjob.model.header import Header
-from fedjob.objects.chunks import CHUNK_BYTES, Chunk, digest
+from fedjob.objects.chunks import CHUNK_BYTES, Chunk, Range, digest
 from fedjob.objects.partial import PartialUpload
 from fedjob.objects.tensor_file import write_values
 from fedjob.rounds.coordinator import Coordinator
@@ -139,6 +139,17 @@ def test_both_directions_use_several_connections_of_a_proxy_and_survive_their_fa
     wait_until(lambda: job.coordinator.sites()[0].state == "Training")
     job.send()
     assert all(each.struck.is_set() for each in armed)
+
+
+@pytest.mark.integration
+def test_the_client_closes_an_idle_connection_after_every_download(job, monkeypatch):
+    """Otherwise the server does so after a minute, and gRPC writes that to the script's log as an error."""
+    monkeypatch.setattr("fedjob.wire.channel._IDLE_SECONDS", 1)
+    job.join()
+    for downloads in (1, 2):
+        [chunk] = job.site._channel.fetch(job.file.digest, Range(0, 0, CHUNK_BYTES))
+        assert (len(chunk.data), job.line.made) == (CHUNK_BYTES, 1 + downloads)
+        wait_until(lambda: len(job.line._connections) == 1, 20)
 
 
 @pytest.mark.nightly
