@@ -15,7 +15,7 @@ CASES = [
     ("job.yaml", 1, 1),
     ("job.yaml", 2, 1),
     ("llm-lora.yaml", 0, 1),
-    ("llm-p-tuning.yaml", 0, 2),
+    ("llm-p-tuning.yaml", 0, 4),  # rounding decides who is ahead earlier; see the README
 ]
 
 
