@@ -13,12 +13,13 @@ import threading
 import weakref
 from collections import deque
 from collections.abc import Callable
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 
 from ..api.limits import DELTA_WAIT_SECONDS
-from ..objects.chunks import CHUNK_BYTES, Chunk
+from ..errors import CodecError
+from ..objects.chunks import CHUNK_BYTES, Chunk, digest
 from ..objects.delta_coder import DeltaCoder
 from ..objects.files import read_at, write_at
 from ..objects.payoff import Payoff
@@ -26,6 +27,26 @@ from ..objects.tensor_file import TensorFile
 from ..wire import wire_pb2 as wire
 
 _REMEMBERED_MODELS = 1024
+
+
+class _VerifiedFile(TensorFile):
+    """A base that is checked at every read, because a delta reveals the bytes against which it was coded.
+
+    A file that is linked just as its round ends can still be recycled, and then holds another site's update.
+    """
+
+    def bytes_at(self, offset: int, size: int) -> bytes:
+        """Return bytes of the model. Raises CodecError if the file no longer has them, and OSError."""
+        skipped = offset % CHUNK_BYTES
+        starts = range(offset - skipped, offset + size, CHUNK_BYTES)
+        data = b"".join(map(self._read_chunk, starts))
+        return data[skipped : skipped + size]
+
+    def _read_chunk(self, start: int) -> bytes:
+        data = super().bytes_at(start, CHUNK_BYTES)
+        if digest(data) != self.digest_at(start // CHUNK_BYTES):
+            raise CodecError(f"the base of a delta has changed at offset {start}")
+        return data
 
 
 class _CodedFile:
@@ -143,7 +164,7 @@ class DownloadDeltas:
             if shutil.disk_usage(self._folder).free >= 2 * stored.size:
                 link = self._folder / stored.digest
                 link.hardlink_to(stored.path)
-                models[stored.digest] = newest = _Model(replace(stored, path=link))
+                models[stored.digest] = newest = _Model(_VerifiedFile(link, stored.layout, stored.digest, stored.table))
                 # Against itself too: a site may get one model in several tasks.
                 newest.coded = {base: _CodedFile(self._folder / f"coded-{base}") for base in models}
                 return models

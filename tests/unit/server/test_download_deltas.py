@@ -8,7 +8,7 @@ import pytest
 from fedjob.objects import deltas, disk_space
 from fedjob.objects.chunks import CHUNK_BYTES, Chunk
 from fedjob.objects.delta_coder import DeltaCoder
-from fedjob.objects.tensor_file import write_values
+from fedjob.objects.tensor_file import read_values, write_values
 from fedjob.server.download_deltas import DownloadDeltas
 from fedjob.wire import wire_pb2 as wire
 
@@ -67,5 +67,25 @@ def test_a_short_disk_takes_the_files_and_spares_the_models(tmp_path):
         assert not list(server.folder.iterdir())
         assert not await server.get("a", 1, 0)
         assert all(model.path.stat().st_size == model.size for model in server.models)
+
+    asyncio.run(play(_Server(tmp_path)))
+
+
+@pytest.mark.security
+def test_a_base_that_has_been_overwritten_is_not_revealed(tmp_path):
+    async def play(server):
+        await server.get("a", 0)
+        server.models[0].path.write_bytes(server.models[2].path.read_bytes())
+        assert not await server.get("a", 1, 0)
+
+    asyncio.run(play(_Server(tmp_path)))
+
+
+def test_a_base_whose_tensors_lie_at_other_offsets_is_used(tmp_path):
+    async def play(server):
+        shifted = {"before": np.ones(1000), **read_values(server.models[0].path)}
+        server.models[0] = write_values(tmp_path / "shifted", shifted)
+        await server.get("a", 0)
+        assert await server.get("a", 1, 0)
 
     asyncio.run(play(_Server(tmp_path)))
