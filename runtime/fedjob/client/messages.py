@@ -22,7 +22,7 @@ from ..model.description import listed
 from ..model.header import Cutback, Header, read_header
 from ..model.task_kinds import ADDED, CONTROL, DESCRIBE, EVALUATE, FOR_SCRIPTS, SUBMIT, TRAIN
 from ..objects.chunks import whole_digest
-from ..objects.files import atomic_writer
+from ..objects.files import atomic_writer, remove_temporary
 from ..objects.tensor_file import TensorFile, read_layout
 from ..tensors import int8, model_buffers, precision, ties
 from ..tensors.dtypes import Bytes
@@ -152,6 +152,7 @@ def store(connection: Source, task: wire.Task, known: Forms, config: SiteConfig,
     """
     try:
         for part, path in zip(task.parts, paths, strict=True):
+            remove_temporary(path)
             with ExitStack() as stack:
                 files = [] if path.exists() else [stack.enter_context(atomic_writer(path))]
                 if part.name == "params" and _needs_base(task, config):

@@ -24,7 +24,7 @@ from ..errors import CodecError
 from ..model import PARTS
 from ..model.task_kinds import ADDED
 from ..objects.chunks import CHUNK_BYTES
-from ..objects.files import atomic_write, atomic_writer, read_at
+from ..objects.files import atomic_write, atomic_writer, read_at, remove_temporary
 from ..telemetry.warnings import checked
 from ..tensors.safetensors import Encoder
 from ..tensors.tree import from_reader, to_encoder
@@ -129,7 +129,9 @@ class TaskFolder:
     def write_answer(self, announce: wire.Announce, parts: Sequence[Encoder]) -> None:
         """Write the answer durably, as it is all that remains of the script's work."""
         for part, encoder in zip(announce.parts, parts, strict=True):
-            with atomic_writer(self.path / f"{_ANSWER}-{part.name}") as file:
+            path = self.path / f"{_ANSWER}-{part.name}"
+            remove_temporary(path)
+            with atomic_writer(path) as file:
                 for start in range(0, part.size, CHUNK_BYTES):
                     file.write(encoder.read(start, min(start + CHUNK_BYTES, part.size)))
         atomic_write(self.path / _ANSWER, announce.SerializeToString())

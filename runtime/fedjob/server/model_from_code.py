@@ -25,7 +25,7 @@ from typing import Any
 
 from ..errors import ConfigError, exit_code_of
 from ..model import Weights, holds_tensors
-from ..objects.files import atomic_writer
+from ..objects.files import atomic_writer, remove_temporary
 
 _BLOCK_BYTES = 1 << 20
 _EXPECTED = "expected a class or function with its arguments as Python literals, such as net:Net(64, norm='batch')"
@@ -110,6 +110,7 @@ def copy(source: Path, target: Path) -> None:
     if target.exists():
         return
     try:
+        remove_temporary(target)
         descriptor = os.open(source, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)  # do not block on a pipe
         with os.fdopen(descriptor, "rb") as file, atomic_writer(target) as copied:
             if not stat.S_ISREG(os.fstat(descriptor).st_mode):
