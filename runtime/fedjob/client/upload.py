@@ -8,7 +8,6 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Future
-from functools import partial
 
 from ..objects import chunks
 from ..objects.chunks import CHUNK_BYTES, Chunk, ChunkTable, Pause, Range
@@ -43,14 +42,22 @@ class Outgoing:
         table.put(index, digest)
         return Chunk(chunk.part, chunk.start, digest, data)
 
-    def read_as_delta(self, deltas: UploadDeltas, chunk: Range) -> Chunk | Future[Chunk]:
-        """Return a chunk to send, or the future of its delta. Raises as `read` does."""
-        # A chunk that the server wants again may have failed its digest because of a damaged base.
-        is_repeated = bool(self._tables[chunk.part].at(chunk.start // CHUNK_BYTES))
-        piece = self.read(chunk)
-        if is_repeated or self.announce.parts[chunk.part].name != PART:
-            return piece
-        return deltas.encode(piece, self._parts[chunk.part].layout)
+    def make_delta_reader(self, deltas: UploadDeltas) -> Callable[[Range], Chunk | Future[Chunk]]:
+        """Return a `read` for the chunks of one Want, which may return the future of a delta instead.
+
+        A chunk of an earlier Want stays plain, as it may have failed its digest because of a damaged base. One that is
+        only late, and repeated on another connection, is coded again.
+        """
+        sent_earlier = [ChunkTable(table.size, table.to_bytes()) for table in self._tables]
+
+        def read_as_delta(chunk: Range) -> Chunk | Future[Chunk]:
+            piece = self.read(chunk)
+            is_wanted_again = bool(sent_earlier[chunk.part].at(chunk.start // CHUNK_BYTES))
+            if is_wanted_again or self.announce.parts[chunk.part].name != PART:
+                return piece
+            return deltas.encode(piece, self._parts[chunk.part].layout)
+
+        return read_as_delta
 
     def count(self, piece: Chunk) -> None:
         """Count the bytes of a chunk that leaves."""
@@ -133,7 +140,7 @@ class ParallelUpload:
         wanted, told_at = _wanted(reply), time.monotonic()
         chunks.check_ranges(wanted, self._result.sizes)
         result = self._result
-        read = partial(result.read_as_delta, self._deltas) if self._deltas and reply.want.takes_deltas else result.read
+        read = result.make_delta_reader(self._deltas) if self._deltas and reply.want.takes_deltas else result.read
         with contextlib.closing(self._transfer.put(result.announce.upload, wanted, read, result.count)) as written:
             for _ in written:
                 self._progressed()
