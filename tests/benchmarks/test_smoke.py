@@ -10,6 +10,8 @@ from pathlib import Path
 
 import pytest
 
+from harness.patience import SCALE
+
 RUN = Path(__file__).parents[2] / "benchmarks" / "run.py"
 
 
@@ -17,7 +19,7 @@ RUN = Path(__file__).parents[2] / "benchmarks" / "run.py"
 @pytest.mark.timeout(600)
 def test_every_measure_runs(tmp_path: Path) -> None:
     command = [sys.executable, RUN, "--smoke", "--folder", tmp_path / "bench"]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=580, check=False)
+    done = subprocess.run(command, capture_output=True, text=True, timeout=580 * SCALE, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
     found = json.loads((tmp_path / "bench.json").read_text())
     assert (tmp_path / "bench.svg").read_text().startswith("<svg ")
