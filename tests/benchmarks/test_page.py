@@ -58,6 +58,12 @@ def test_the_readme_repeats_the_simulation_times_of_the_page():
     assert row in (ROOT / "README.md").read_text("utf-8")
 
 
+def test_the_readme_repeats_the_gain_of_deltas():
+    case = RECORDED["deltas"]["detail"]["cases"]["bfloat16-250"]
+    times = f"from {case['plain']['seconds']:.1f} s to {case['deltas']['seconds']:.1f} s"
+    assert times in (ROOT / "README.md").read_text("utf-8")
+
+
 def test_a_simulation_is_shown_once_recorded_and_meets_its_goal_only_with_the_same_accuracy(benchmark):
     page, simulation = benchmark("page"), benchmark("simulation")
     ours = {"seconds": 30.0, "first_round_seconds": 12.0, "later_round_seconds": 2.0, "accuracy": 0.773}
