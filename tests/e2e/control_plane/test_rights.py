@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from harness.kubernetes.control_plane import requests_of
+from harness.kubernetes.control_plane import is_denied, requests_of
 
 ROOT = Path(__file__).parents[3]
 
@@ -43,5 +43,5 @@ def test_the_role_has_no_unused_permissions() -> None:
             used.add((event["verb"], there["resource"] + sub))
     assert "*" not in str(granted)
     assert granted - used - SILENT == set()
-    refused = {e["requestURI"] for e in operator if e.get("responseStatus", {}).get("code") == 403}
+    refused = {e["requestURI"] for e in operator if is_denied(e)}
     assert refused == set()

@@ -211,6 +211,13 @@ def requests_of(user: str, audit_log: Path) -> list[Any]:
     return [event for event in events if event["user"].get("username") == user]  # rejected tokens have no name
 
 
+def is_denied(event: Any) -> bool:
+    """Whether an audited request lacked a permission. A terminating namespace answers every creation with 403."""
+    status = event.get("responseStatus", {})
+    causes = {cause.get("reason") for cause in status.get("details", {}).get("causes", ())}
+    return status.get("code") == 403 and "NamespaceTerminating" not in causes
+
+
 @contextlib.contextmanager
 def control_plane(binaries: Path) -> Iterator[ControlPlane]:
     """Run a control plane inside the block. binaries: the folder that hack/control-plane prints."""

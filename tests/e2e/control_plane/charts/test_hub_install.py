@@ -15,7 +15,7 @@ import yaml
 
 from fedjob_operator import names
 from harness.kubernetes.chart_operator import Replica, account_token, operator_arguments
-from harness.kubernetes.control_plane import ControlPlane
+from harness.kubernetes.control_plane import ControlPlane, is_denied
 from harness.kubernetes.helm import ROOT, Helm, HelmError, one
 from harness.kubernetes.kube import Kube, until
 
@@ -125,7 +125,7 @@ def test_the_roles_of_a_limited_release_are_enough_for_a_job(
     until("the server's pod", lambda: admin.list(names.POD, release, f"{names.ROLE_LABEL}={names.SERVER}"))
     until("the assignment", lambda: admin.list(names.SITE_JOB, release))
     account = f"system:serviceaccount:{release}:fedjob-operator"
-    refused = [e["requestURI"] for e in plane.audit(account) if e.get("responseStatus", {}).get("code") == 403]
+    refused = [e["requestURI"] for e in plane.audit(account) if is_denied(e)]
     assert refused == []
     assert replica.process.poll() is None
 
@@ -191,7 +191,7 @@ def test_a_site_gives_a_limited_operator_its_rights_itself(
         admin.create(names.FEDERATED_JOB, namespace, "digits", spec=JOB)
         until("the site's assignment", lambda: [s for s in admin.list(names.SITE_JOB, site) if _accepted(s)])
         account = f"system:serviceaccount:{namespace}:fedjob-operator"
-        assert [e["requestURI"] for e in plane.audit(account) if e.get("responseStatus", {}).get("code") == 403] == []
+        assert [e["requestURI"] for e in plane.audit(account) if is_denied(e)] == []
     finally:
         replica.process.kill()
         replica.process.wait(10)
