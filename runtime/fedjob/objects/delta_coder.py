@@ -9,6 +9,7 @@ from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import replace
 from functools import partial
+from typing import Any, TypeVar
 
 import numpy as np
 
@@ -19,6 +20,7 @@ from .chunks import CHUNK_BYTES, Chunk
 from .payoff import Payoff
 from .tensor_file import TensorFile
 
+T = TypeVar("T")
 _MOST_WORKERS = 4  # each holds a few chunks
 _NEWEST_WEIGHT = 0.1  # in the moving average of a chunk's duration
 
@@ -76,7 +78,7 @@ class DeltaCoder:
         data = deltas.decode(piece.data, length, partial(_read_base, base))
         return Chunk(piece.part, piece.offset, piece.digest, data, saved_bytes=max(length - len(piece.data), 0))
 
-    def submit(self, work: Callable[[], Chunk]) -> Future[Chunk]:
+    def submit(self, work: Callable[[], T]) -> Future[T]:
         """Run the coding or decoding of one chunk on a worker."""
         future = self._pool.submit(self._run_timed, work)
         with self._lock:
@@ -84,14 +86,14 @@ class DeltaCoder:
         future.add_done_callback(self._count_finished)
         return future
 
-    def _run_timed(self, work: Callable[[], Chunk]) -> Chunk:
+    def _run_timed(self, work: Callable[[], T]) -> T:
         began = time.monotonic()
-        piece = work()
+        result = work()
         with self._lock:
             self._chunk_seconds += _NEWEST_WEIGHT * (time.monotonic() - began - self._chunk_seconds)
-        return piece
+        return result
 
-    def _count_finished(self, _future: Future[Chunk]) -> None:
+    def _count_finished(self, _future: Future[Any]) -> None:
         with self._lock:
             self._unfinished -= 1
 

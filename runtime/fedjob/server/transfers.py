@@ -177,14 +177,16 @@ class Transfers:
         if not opened.takes_deltas or delta.part >= len(sizes):
             raise TransportError(f"invalid chunk: this upload takes no delta for part {delta.part}")
         coder, _ = self._start_deltas()
-        try:
-            piece = await asyncio.wrap_future(
-                coder.submit(partial(coder.decode, delta, sizes[delta.part], opened.base))
-            )
-        except CodecError:
-            self._emit(ChunksReceived(opened.upload.site, len(delta.data), 1))
-            return
-        await asyncio.to_thread(self._keep, opened.upload, [piece])
+
+        def decode_and_keep() -> None:  # in one step, so that no decoded chunks queue in memory for a slow disk
+            try:
+                piece = coder.decode(delta, sizes[delta.part], opened.base)
+            except CodecError:
+                self._emit(ChunksReceived(opened.upload.site, len(delta.data), 1))
+            else:
+                self._keep(opened.upload, [piece])
+
+        await asyncio.wrap_future(coder.submit(decode_and_keep))
 
     async def fetch(self, peer: str | None, wanted: wire.Wanted) -> AsyncIterator[bytes]:
         """See wire.proto."""
