@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import logging
 import shutil
+import threading
 from pathlib import Path
 
 from ..config import SiteConfig, state_limit_bytes
@@ -13,6 +14,7 @@ from ..objects.tensor_file import TensorFile, read_layout
 
 log = logging.getLogger("fedjob")
 _PREFIX = "delta-base."
+_REPLACED = "replaced-delta-base"
 _STATE_MODELS = 6  # three states of a workflow, in master weights of up to twice the size
 _RESIDUAL_MODELS = 3
 
@@ -27,7 +29,7 @@ def find(folder: Path) -> TensorFile | None:
 
 def replace(folder: Path, digest: str, source: Path | None) -> None:
     """Make the file of a complete download the base, as a hard link. Without a file, keep no base."""
-    delete(folder)
+    _delete_in_background(folder)
     if source is None:
         return
     try:
@@ -38,9 +40,23 @@ def replace(folder: Path, digest: str, source: Path | None) -> None:
 
 def delete(folder: Path) -> None:
     """Delete the base, if there is one."""
+    for path in (*folder.glob(f"{_PREFIX}*"), folder / _REPLACED):
+        _delete_file(path)
+
+
+def _delete_in_background(folder: Path) -> None:
+    """Delete the base without keeping the script waiting: freeing a file takes up to a second per GiB."""
     for path in folder.glob(f"{_PREFIX}*"):
-        with contextlib.suppress(OSError):
-            path.unlink()
+        try:
+            replaced = path.replace(folder / _REPLACED)
+            threading.Thread(target=_delete_file, args=(replaced,), name="fedjob-delete", daemon=True).start()
+        except (OSError, RuntimeError):  # no thread starts while the interpreter exits
+            delete(folder)
+
+
+def _delete_file(path: Path) -> None:
+    with contextlib.suppress(OSError):
+        path.unlink()
 
 
 def has_room(config: SiteConfig, size: int) -> bool:

@@ -17,8 +17,10 @@ from ..text.formatting import bytes_text
 from .files import reclaim
 
 DELTAS_FOLDER = "deltas"  # bases and coded chunks of downloads
+RECYCLED_FOLDER = "recycled"  # see `files.recycle`
+ROUND_FILES = "round-*/*"  # tasks and results
 _NAMED = 3  # the largest reservations that an error names
-_ROUND_FILES = ("checkpoint/*", "round-*/*", "recycled/*", "best/*", f"{DELTAS_FOLDER}/*")
+_SERVER_FILES = ("checkpoint/*", ROUND_FILES, f"{RECYCLED_FOLDER}/*", "best/*", f"{DELTAS_FOLDER}/*")
 _LOCAL_FILES = (
     "sites/*/base-*",
     "sites/*/delta-base.*",
@@ -68,7 +70,7 @@ def drop_downloads(state: Path) -> None:
 def room(state: Path) -> int:
     """Return the bytes that checkpoints and rounds can take: those that are free, and those that they have."""
     blocks = {}  # by inode
-    for path in (path for pattern in (*_ROUND_FILES, *_LOCAL_FILES) for path in state.glob(pattern)):
+    for path in (path for pattern in (*_SERVER_FILES, *_LOCAL_FILES) for path in state.glob(pattern)):
         with contextlib.suppress(FileNotFoundError):
             found = path.stat()
             blocks[found.st_ino] = found.st_blocks

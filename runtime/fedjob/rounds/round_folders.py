@@ -28,7 +28,7 @@ class RoundFolders:
 
     def __init__(self, root: Path, monitor: Monitor, conditions: Conditions) -> None:
         self.root = root
-        self.recycled = root / "recycled"
+        self.recycled = root / disk_space.RECYCLED_FOLDER
         self._monitor = monitor
         self._conditions = conditions
         self._journals: dict[int, Journal] = {}

@@ -13,7 +13,7 @@ import threading
 import weakref
 from collections import deque
 from collections.abc import Callable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 
@@ -21,7 +21,8 @@ from ..api.limits import DELTA_WAIT_SECONDS
 from ..errors import CodecError
 from ..objects.chunks import CHUNK_BYTES, Chunk, digest
 from ..objects.delta_coder import DeltaCoder
-from ..objects.files import read_at, write_at
+from ..objects.disk_space import RECYCLED_FOLDER, ROUND_FILES
+from ..objects.files import read_at, recycle, write_at
 from ..objects.payoff import Payoff
 from ..objects.tensor_file import TensorFile
 from ..wire import wire_pb2 as wire
@@ -88,9 +89,13 @@ class _CodedFile:
 
 @dataclass
 class _Model:
-    """A model that sites keep as a base. file: a hard link. coded: by the digest of the base."""
+    """A model that sites keep as a base. file: a hard link. coded: by the digest of the base.
+
+    is_reusable: its file was written for a task. A checkpoint's may have been published, and still be open somewhere.
+    """
 
     file: TensorFile
+    is_reusable: bool
     sites: set[str] = field(default_factory=set)
     coded: dict[str, _CodedFile] = field(default_factory=dict)
 
@@ -148,15 +153,20 @@ class DownloadDeltas:
         async with self._changing:
             if stored.digest in self._seen:
                 return
-            previous = next(reversed(self._models.values()), None)
-            self._models = await asyncio.to_thread(self._replace_files, previous, stored)
+            replaced = self._models
+            self._models = await asyncio.to_thread(self._replace_files, replaced, stored)
             self._seen.append(stored.digest)
+            # Closing a deleted file frees its space, which takes about a second per GiB and would stop all transfers.
+            asyncio.get_running_loop().run_in_executor(None, replaced.clear)
 
-    def _replace_files(self, previous: _Model | None, stored: TensorFile) -> dict[str, _Model]:
-        """Keep the previous model and link the new one; delete all else. Without room or hard links, keep nothing."""
-        models = {previous.file.digest: _Model(previous.file, previous.sites)} if previous else {}
+    def _replace_files(self, replaced: dict[str, _Model], stored: TensorFile) -> dict[str, _Model]:
+        """Keep the previous model and link the new one; remove all else. Without room or hard links, keep nothing."""
+        kept = list(replaced.values())
+        models = {previous.file.digest: replace(previous, coded={}) for previous in kept[-1:]}
         try:
             self._folder.mkdir(exist_ok=True)
+            reusable = [older.file.path for older in kept[:-1] if older.is_reusable]
+            recycle(filter(Path.exists, reusable), self._folder.with_name(RECYCLED_FOLDER))
             for path in self._folder.iterdir():
                 if path.name not in models:
                     path.unlink()
@@ -164,7 +174,8 @@ class DownloadDeltas:
             if shutil.disk_usage(self._folder).free >= 2 * stored.size:
                 link = self._folder / stored.digest
                 link.hardlink_to(stored.path)
-                models[stored.digest] = newest = _Model(_VerifiedFile(link, stored.layout, stored.digest, stored.table))
+                file = _VerifiedFile(link, stored.layout, stored.digest, stored.table)
+                models[stored.digest] = newest = _Model(file, is_reusable=stored.path.match(ROUND_FILES))
                 # Against itself too: a site may get one model in several tasks.
                 newest.coded = {base: _CodedFile(self._folder / f"coded-{base}") for base in models}
                 return models

@@ -1,9 +1,13 @@
-"""A site keeps a base for lossless deltas only where its disk has room to spare."""
+"""A site keeps one base for lossless deltas, and only where its disk has room to spare."""
 
 import shutil
+import threading
 from types import SimpleNamespace
 
+import numpy as np
+
 from fedjob.client import delta_base
+from fedjob.objects.tensor_file import write_values
 
 
 def test_state_that_a_script_keeps_needs_room_to_grow(tmp_path):
@@ -14,3 +18,15 @@ def test_state_that_a_script_keeps_needs_room_to_grow(tmp_path):
     with (tmp_path / "script" / "keep-000000-000-digest").open("wb") as sparse:
         sparse.truncate(2 * shutil.disk_usage(tmp_path).free)
     assert not delta_base.has_room(config, 1 << 20)
+
+
+def test_a_new_base_replaces_the_old_one_at_once_and_leaves_no_other_file(tmp_path):
+    for number in range(3):
+        download = write_values(tmp_path / "download", {"w": np.full(4, number)})
+        delta_base.replace(tmp_path, download.digest, download.path)
+        download.path.unlink()
+        assert delta_base.find(tmp_path).digest == download.digest
+    for thread in threading.enumerate():
+        if thread.name == "fedjob-delete":
+            thread.join()
+    assert list(tmp_path.iterdir()) == [delta_base.find(tmp_path).path]

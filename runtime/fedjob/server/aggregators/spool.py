@@ -32,7 +32,7 @@ class Spool:
 
     def __init__(self, folder: Path, sites: Sequence[str], kinds: Mapping[str, TaskKind], uplink: Uplink) -> None:
         self.clients, self.kinds = sites, sorted(kinds)
-        self.recycled = folder / "recycled"
+        self.recycled = folder / disk_space.RECYCLED_FOLDER
         self.root, self._kinds, self._uplink = folder, kinds, uplink
         self._round = -1
         self._objects: dict[str, TensorFile] = {}  # of that round, by digest
