@@ -59,7 +59,7 @@ def test_the_readme_repeats_the_simulation_times_of_the_page():
 
 
 def test_the_readme_repeats_the_gain_of_deltas():
-    case = RECORDED["deltas"]["detail"]["cases"]["bfloat16-250"]
+    case = RECORDED["deltas"]["detail"]["cases"]["bfloat16"]
     times = f"from {case['plain']['seconds']:.1f} s to {case['deltas']['seconds']:.1f} s"
     assert times in (ROOT / "README.md").read_text("utf-8")
 
