@@ -18,9 +18,9 @@ from .files import reclaim
 
 DELTAS_FOLDER = "deltas"  # bases and coded chunks of downloads
 RECYCLED_FOLDER = "recycled"  # see `files.recycle`
-ROUND_FILES = "round-*/*"  # tasks and results
+ROUND_PREFIX = "round-"  # of the folders with tasks and results
 _NAMED = 3  # the largest reservations that an error names
-_SERVER_FILES = ("checkpoint/*", ROUND_FILES, f"{RECYCLED_FOLDER}/*", "best/*", f"{DELTAS_FOLDER}/*")
+_SERVER_FILES = ("checkpoint/*", f"{ROUND_PREFIX}*/*", f"{RECYCLED_FOLDER}/*", "best/*", f"{DELTAS_FOLDER}/*")
 _LOCAL_FILES = (
     "sites/*/base-*",
     "sites/*/delta-base.*",

@@ -21,7 +21,7 @@ from ..api.limits import DELTA_WAIT_SECONDS
 from ..errors import CodecError
 from ..objects.chunks import CHUNK_BYTES, Chunk, digest
 from ..objects.delta_coder import DeltaCoder
-from ..objects.disk_space import RECYCLED_FOLDER, ROUND_FILES
+from ..objects.disk_space import RECYCLED_FOLDER, ROUND_PREFIX
 from ..objects.files import read_at, recycle, write_at
 from ..objects.payoff import Payoff
 from ..objects.tensor_file import TensorFile
@@ -175,7 +175,8 @@ class DownloadDeltas:
                 link = self._folder / stored.digest
                 link.hardlink_to(stored.path)
                 file = _VerifiedFile(link, stored.layout, stored.digest, stored.table)
-                models[stored.digest] = newest = _Model(file, is_reusable=stored.path.match(ROUND_FILES))
+                is_task_file = stored.path.parent.name.startswith(ROUND_PREFIX)
+                models[stored.digest] = newest = _Model(file, is_reusable=is_task_file)
                 # Against itself too: a site may get one model in several tasks.
                 newest.coded = {base: _CodedFile(self._folder / f"coded-{base}") for base in models}
                 return models
