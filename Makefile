@@ -49,7 +49,7 @@ trainers: $(VENV)/.trainers  ## run the tests with trainers of Lightning and Hug
 	OMP_NUM_THREADS=1 $(VENV)/bin/pytest -m trainers -n 2 --dist worksteal --durations 5 \
 	  --junitxml build/durations/trainers.xml tests/trainers
 
-nightly: $(VENV)/.trainers $(VENV)/.browser  ## run the parts of the long tests that have not passed on this commit, or PART=examples, or ONLY=kueue
+nightly: $(VENV)/.trainers $(VENV)/.browser  ## run the parts of the long tests that have not passed on this commit, or PART=examples, or ONLY=kueue; FULL=1 for all sizes
 	$(if $(WHEELS),UV_FIND_LINKS=$(abspath $(WHEELS))) hack/nightly $(VENV)/bin
 
 nightly-status: $(VENV)/.installed  ## list the nightly parts with their state on this commit and their last duration

@@ -9,7 +9,10 @@ from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
 TESTS = ROOT / "tests"
-SECURITY_PAGES = ("docs/concepts/security.md", "docs/reference/threats.md", "docs/contributing/security-tests.md")
+SECURITY_PAGES = ("docs/concepts/security.md", "docs/reference/threats.md", "docs/contributing/tests.md")
+
+MIXED = ("quick", "integration")  # the tiers that share folders and files
+IN_CI = (*MIXED, "lint", "trainers", "e2e")
 
 # Reasons for which CI may skip a test. Every other skip fails it.
 LISTED_SKIPS = (
@@ -23,13 +26,24 @@ def tier(path: Path, markers: Collection[str]) -> str:
     folder = path.relative_to(TESTS).parts[0]
     if "gpu" in markers:
         return "gpu"
-    if "nightly" in markers:
+    if "nightly" in markers or "full" in markers:
         return "nightly"
-    if folder in ("lint", "trainers", "e2e"):
+    if folder in ("architecture", "lint"):  # one process parses the source for both
+        return "lint"
+    if folder in ("trainers", "e2e"):
         return folder
     if "quick" in markers:
         return "quick"
     return "integration" if "integration" in markers or folder in ("power", "process") else "quick"
+
+
+@cache
+def read_tiers(path: Path) -> set[str]:
+    """Return the MIXED tiers that a file's tests can have, without importing it. Collection checks this."""
+    text = path.read_text(encoding="utf-8")
+    of_file = "".join(re.findall(r"^pytestmark = .*", text, re.MULTILINE))
+    default = tier(path, re.findall(r"mark\.(\w+)", of_file))
+    return {name for name in MIXED if name == default or f"mark.{name}" in text}
 
 
 def subjects(path: Path) -> set[str]:

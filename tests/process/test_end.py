@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import signal
 import threading
-import time
 from collections import Counter
 from collections.abc import Callable
 from pathlib import Path
@@ -17,11 +16,11 @@ import pytest
 from fedjob.client import messages
 from fedjob.errors import JobFailed
 from fedjob.model import FLModel
+from harness.sampling import SEED
 
 if TYPE_CHECKING:
     from conftest import Hosted, Job, Puppet
 
-SEED = int(os.environ.get("FEDJOB_SEED", time.time() if os.environ.get("FULL") else 0))
 REASON = "QuorumNotMet: round 2: 2 of 2 results needed"
 ZEROS = {"w": np.zeros(4, np.float32)}
 
@@ -186,6 +185,7 @@ if site == "a":
 WHY = "a ended with exit code 1 after the job completed: RuntimeError: no room for my plots; see "
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize(
     "end", ["behind its last send", "behind the loop", pytest.param("exit", marks=pytest.mark.nightly)]
 )

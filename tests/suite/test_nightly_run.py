@@ -38,7 +38,7 @@ def test_of_another_tier():
 """
 FILES = {
     ".gitignore": "/build/\n__pycache__/\n.pytest_cache/\n.hypothesis/\n",
-    "pytest.ini": "[pytest]\npythonpath = tests\naddopts = -q\ntimeout = 60\nmarkers =\n  nightly\n  quick\n",
+    "pytest.ini": "[pytest]\npythonpath = tests\naddopts = -q\ntimeout = 60\nmarkers =\n  nightly\n  quick\n  full\n  rotate\n",
     "hack/packages": "#!/bin/sh\n",  # these tests need none
     "tests/nightly.toml": '[one]\ntests = ["tests"]\n[two]\ntests = ["tests/test_more.py::test_it[c]"]\n',
     "tests/test_first.py": TEST.format(names=["a"]),
@@ -50,6 +50,8 @@ COPIED = (
     "tests/conftest.py",
     "tests/harness/tiers.py",
     "tests/harness/patience.py",
+    "tests/harness/sampling.py",
+    "tests/harness/selection.py",
 )
 
 
@@ -108,7 +110,7 @@ class Repository:
 
 def own_environment():
     """Return the environment without what selects tests in the outer run, or another repository."""
-    outer = ("ONLY", "PART", "PYTEST_", "FEDJOB_STRICT_SKIPS", "GIT_")
+    outer = ("ONLY", "PART", "SEED", "FULL", "NIGHTLY_", "PYTEST_", "FEDJOB_STRICT_SKIPS", "GIT_")
     return {name: value for name, value in os.environ.items() if not name.startswith(outer)}
 
 
@@ -145,6 +147,17 @@ def test_a_run_continues_with_the_parts_that_have_not_passed_on_the_commit(repos
     assert repository.states() == ["pending", "pending"]
 
 
+def test_a_seed_chooses_the_rotating_cases_and_the_full_run_has_all(repository):
+    (repository.root / "tests/test_first.py").write_text(
+        TEST.format(names=["x", "y"]).replace("@pytest.mark.nightly", "@pytest.mark.nightly\n@pytest.mark.rotate(1)")
+    )
+    repository.commit()
+    assert {repository.run(SEED=seed, PART="one") for seed in "12"} == {"bx", "by"}
+    assert repository.run(FULL="1") == "bcxy", "a pass without FULL does not count"
+    assert repository.run(SEED="x", code=2) == ""
+
+
+@pytest.mark.nightly
 def test_a_named_part_runs_again_and_a_reset_keeps_only_durations(repository):
     assert repository.run(PART="two") == "c"
     assert repository.states() == ["pending", "passed"]
@@ -163,6 +176,7 @@ def test_a_named_part_runs_again_and_a_reset_keeps_only_durations(repository):
     assert "PART=three: no such part; expected one, two" in repository.output
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("file", ["untracked.py", "tests/test_first.py"])
 def test_a_changed_tree_neither_reuses_a_pass_nor_records_one(repository, file):
     repository.run(PART="two")
@@ -178,6 +192,7 @@ def test_a_changed_tree_neither_reuses_a_pass_nor_records_one(repository, file):
     assert repository.states() == ["pending", "passed"]
 
 
+@pytest.mark.nightly
 def test_a_change_during_a_part_is_no_pass(repository):
     repository.flag("edit-a")
     assert repository.run() == "abc"
@@ -185,6 +200,7 @@ def test_a_change_during_a_part_is_no_pass(repository):
     assert repository.states() == ["interrupted", "pending"]
 
 
+@pytest.mark.nightly
 def test_a_subject_runs_in_every_part_that_has_it_and_records_nothing(repository):
     assert repository.run(ONLY="more") == "bc"
     assert repository.run(PART="one", PYTEST_ADDOPTS="-k first") == "a"
@@ -193,6 +209,7 @@ def test_a_subject_runs_in_every_part_that_has_it_and_records_nothing(repository
     assert repository.output.split()[-2:] == ["first", "more"]
 
 
+@pytest.mark.nightly
 def test_skips_are_listed_and_a_part_of_only_skips_has_not_passed(repository):
     repository.flag("skip-b")
     repository.flag("skip-c")
@@ -203,6 +220,7 @@ def test_skips_are_listed_and_a_part_of_only_skips_has_not_passed(repository):
     assert "with 1 skipped" in repository.output
 
 
+@pytest.mark.nightly
 def test_two_workers_count_each_test_once_and_a_broken_file_fails_only_its_part(repository):
     table = repository.root / "tests/nightly.toml"
     table.write_text(table.read_text().replace("[one]\n", '[one]\ndist = "worksteal"\n'))
@@ -218,6 +236,7 @@ def test_two_workers_count_each_test_once_and_a_broken_file_fails_only_its_part(
     assert repository.states() == ["failed", "passed"]
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize(("number", "code"), [(signal.SIGINT, 130), (signal.SIGKILL, -signal.SIGKILL)])
 def test_an_interrupted_part_has_not_passed_even_if_it_had_before(repository, number, code):
     repository.run(PART="one")

@@ -7,11 +7,14 @@ import re
 import pytest
 from hypothesis import HealthCheck, Phase, settings
 
+from harness.sampling import count_examples
+
 settings.register_profile(
     "mutants",
     database=None,
     deadline=None,
     derandomize=True,
+    max_examples=count_examples(100),
     phases=[Phase.explicit, Phase.generate],
     suppress_health_check=[HealthCheck.too_slow],
 )

@@ -1,7 +1,7 @@
 """What nightly runs remember in build/nightly.
 
-`COMMIT/PART.json` has the result of a part on a clean checkout of that commit. `durations/PART.json` has the durations
-of its last whole run and of each test, on any commit.
+`COMMIT/PART.json` has the result of a part on a clean checkout of that commit, and `COMMIT-full` those with FULL=1.
+`durations/PART.json` has the durations of its last whole run and of each test, on any commit.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The command behind `make nightly`: runs the parts that have not passed on this commit.
 
-It works on the repository in the current folder, and takes PART and ONLY from the environment.
+It works on the repository in the current folder, and takes PART, ONLY, SEED and FULL from the environment.
 """
 
 from __future__ import annotations
@@ -14,8 +14,10 @@ import sys
 import tempfile
 import time
 from collections.abc import Sequence
+from datetime import UTC, datetime
 from pathlib import Path
 
+from harness import sampling
 from harness.nightly import progress, records
 from harness.nightly.parts import Part, part_of, read_parts
 from harness.nightly.progress import Checkout, Report, Result
@@ -41,11 +43,22 @@ def main() -> int:
         run.print_table(run.parts)
         return 0
     try:
+        seed = read_seed()
         chosen = run.choose_parts()
     except ValueError as error:
         sys.stderr.write(f"== {error}\n")
         return _USAGE_ERROR
+    say(f"== SEED={seed}")
+    os.environ[sampling.SEED_VARIABLE] = str(seed)
     return run.run_parts(chosen)
+
+
+def read_seed() -> int:
+    """Return the seed that chooses among rotating tests: SEED, or else the number of the day. Raises ValueError."""
+    given = os.environ.get("SEED") or str(datetime.now(UTC).toordinal())
+    if not given.isdecimal():
+        raise ValueError(f"SEED={given}: expected a whole number")
+    return int(given)
 
 
 class NightlyRun:
@@ -55,9 +68,11 @@ class NightlyRun:
         self.parts = parts
         self._bin = bin_folder
         self._checkout = read_checkout()
+        # A pass without the full sizes does not count for a run with them.
+        self._record_name = f"{self._checkout.commit}-full" if sampling.IS_FULL else self._checkout.commit
         self._narrowed_by = [name for name in NARROWING_VARIABLES if os.environ.get(name)]
         self._why_not_recorded = progress.why_not_recorded(self._checkout, self._narrowed_by)
-        self._results = {} if self._why_not_recorded else records.read_results(self._checkout.commit)
+        self._results = {} if self._why_not_recorded else records.read_results(self._record_name)
         self._interrupted = False
 
     def choose_parts(self) -> list[Part]:
@@ -111,7 +126,7 @@ class NightlyRun:
         exit_code, reports = self._run_tests(part)
         result = progress.judge(exit_code, reports, time.monotonic() - began, interrupted=self._interrupted)
         self._record(part, result)
-        if result.state in (progress.PASSED, progress.FAILED) and not self._narrowed_by:
+        if result.state in (progress.PASSED, progress.FAILED) and not (self._narrowed_by or sampling.IS_FULL):
             records.write_durations(part.name, result.seconds, progress.seconds_by_test(reports))
         return result
 
@@ -121,7 +136,7 @@ class NightlyRun:
         if not self._why_not_recorded:
             self._why_not_recorded = progress.describe_change(self._checkout, read_checkout())
         if not self._why_not_recorded:
-            records.write_result(self._checkout.commit, part.name, result)
+            records.write_result(self._record_name, part.name, result)
 
     def _run_tests(self, part: Part) -> tuple[int, list[Report]]:
         with tempfile.NamedTemporaryFile("r", prefix="nightly-", suffix=".jsonl") as reports:

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import ast
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 from google.protobuf.descriptor import Descriptor, FieldDescriptor
@@ -20,7 +18,6 @@ from fedjob.wire import wire_pb2 as wire
 from fedjob.wire.decode import JSON, read_message
 
 KINDS = [wire.DESCRIPTOR.message_types_by_name[name] for name in sorted(wire.DESCRIPTOR.message_types_by_name)]
-RUNTIME = Path(frames.__file__).parents[1]
 
 
 def is_repeated(field: FieldDescriptor) -> bool:
@@ -61,16 +58,3 @@ def test_what_is_harmless_arrives_as_it_was_sent() -> None:
     sent = wire.Downward(task=wire.Task(key=wire.Key(kind="Train", round=3), parts=[wire.Part(name="params", size=9)]))
     assert read_message(wire.Downward, sent.SerializeToString()) == sent
     assert frames.read_small(wire.Announce, wire.Announce(declined="a\nb").SerializeToString()).declined == "a b"
-
-
-def parses(source: str) -> list[str]:
-    """Calls that make a message from bytes."""
-    ways = {"FromString", "ParseFromString", "MergeFromString"}
-    return [n.attr for n in ast.walk(ast.parse(source)) if isinstance(n, ast.Attribute) and n.attr in ways]
-
-
-def test_no_other_module_makes_a_message_from_bytes() -> None:
-    """distributed.py reads what its own rank 0 has written, and tensorboard_sink.py its own event files."""
-    found = {p.name for p in RUNTIME.glob("**/*.py") if p.name != "wire_pb2.py" and parses(p.read_text("utf-8"))}
-    assert found == {"decode.py", "distributed.py", "tensorboard_sink.py"}
-    assert parses("grpc.stream_stream(path, None, wire.Reply.FromString)") == ["FromString"]
