@@ -46,6 +46,7 @@ def lowest(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return environments.lowest(tmp_path_factory.mktemp("lowest"))
 
 
+@pytest.mark.nightly
 def test_a_job_runs_with_sites_of_the_lowest_and_the_locked_versions(lowest: Path, tmp_path: Path) -> None:
     """The masks of the sites cancel only if they are the same in both versions."""
     pythons = {"a": lowest, "b": sys.executable, "c": lowest}

@@ -1,4 +1,4 @@
-"""Masks, noise and boosted trees work between the latest release and today's code, whichever runs the server."""
+"""Masks, noise, trees and regression work between a release that has them and today's code, whichever runs the server."""
 
 import json
 import shutil
@@ -16,10 +16,15 @@ SERVERS = ["today", "release"]
 OTHER_SITES = ["a", pytest.param("abc", marks=pytest.mark.nightly)]
 
 
+@pytest.fixture(scope="module", params=[releases.LATEST, pytest.param(releases.V0_3, marks=pytest.mark.nightly)])
+def release(request):
+    return request.param
+
+
 @pytest.fixture(scope="module")
-def run_mixed(tmp_path_factory):
+def run_mixed(release, tmp_path_factory):
     """Return a function that runs a job file with some sites at the other version, and returns the run's folder."""
-    sources = {"today": releases.ROOT, "release": releases.unpack(releases.LATEST, tmp_path_factory.mktemp("release"))}
+    sources = {"today": releases.ROOT, "release": releases.unpack(release, tmp_path_factory.mktemp("release"))}
 
     @cache
     def run(job_file, server, other_sites):
@@ -40,6 +45,8 @@ def run_mixed(tmp_path_factory):
     return run
 
 
+@pytest.mark.rotate(6)
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("other_sites", OTHER_SITES)
 @pytest.mark.parametrize("server", SERVERS)
 @pytest.mark.parametrize(
@@ -51,6 +58,16 @@ def test_the_model_does_not_depend_on_the_version_of_the_sites(job_file, server,
     assert (mixed / "model.safetensors").read_bytes() == (uniform / "model.safetensors").read_bytes()
 
 
+@pytest.mark.nightly
+@pytest.mark.parametrize("release", [releases.LATEST], indirect=True)
+@pytest.mark.parametrize("server", SERVERS)
+def test_a_masked_regression_does_not_depend_on_the_version_of_a_site(server, run_mixed):
+    mixed, uniform = (run_mixed("regression.yaml", server, other_sites) for other_sites in ("a", ""))
+    assert (mixed / "tables.csv").read_bytes() == (uniform / "tables.csv").read_bytes()
+
+
+@pytest.mark.rotate(2)
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("other_sites", OTHER_SITES)
 @pytest.mark.parametrize("server", SERVERS)
 def test_sites_of_both_versions_add_the_noise_that_the_server_reports(server, other_sites, run_mixed):

@@ -10,6 +10,7 @@ import signal
 from typing import get_args
 
 import pytest
+import yaml
 
 from fedjob import api, jobfile
 from harness import proc, releases
@@ -20,14 +21,16 @@ WORKFLOWS = [kind.model_fields["type"].default for kind in get_args(get_args(api
 # Workflow -> why its results cannot be compared: it is not repeatable, or newer than the release.
 # FedBuff is compared with a buffer of all sites; a smaller one takes updates in their order of arrival.
 # Differential privacy is never repeatable, so test_stored_runs.py checks what it has spent instead.
-LEFT_OUT = dict.fromkeys(("Regression", "Alone"), "newer than the release")
+LEFT_OUT = {}
 
 TREES = {"maxDepth": 3, "bins": 16}
+REGRESSION = yaml.safe_load((releases.JOBS / "regression.yaml").read_text())["spec"]["workflow"]["options"]
 # What a workflow needs besides the job of `document`.
 NEEDS = {
-    "BoostedTrees": {"script": "trees.py frequent", "workflow": {"options": TREES}},
+    "BoostedTrees": {"script": "trees.py rare", "workflow": {"options": TREES}},
     "Custom": {"workflow": {"file": "flow.py"}},
     "Krum": {"sites": "abcde"},
+    "Regression": {"script": "regress.py", "workflow": {"rounds": 1, "options": REGRESSION}},
     "Split": {"script": "halves.py", "workflow": {"options": {"top": "c"}}},
     "Statistics": {"script": "describe.py", "workflow": {"rounds": 2, "options": {"features": [{"name": "age"}]}}},
     "TrimmedMean": {"sites": "abcde"},
@@ -42,7 +45,7 @@ SETTINGS = {
     "best": {"model": {"best": {"metric": "loss", "goal": "Minimize"}}},
     "aggregators": {"server": {"aggregators": 2, "summation": "InOrder"}},
 }
-RESULT_FILES = ("model.safetensors", "model.json", "best.safetensors", "statistics.json")
+RESULT_FILES = ("model.safetensors", "model.json", "best.safetensors", "statistics.json", "tables.csv")
 
 
 def document(kind, script="descend.py", sites="abc", workflow=None, **spec):
@@ -128,6 +131,7 @@ def read_results(folder):
     """Return the files that a user takes from a run, and what its history says of each round's model."""
     run_folder = folder / releases.RUN
     results = {name: (run_folder / name).read_bytes() for name in RESULT_FILES if (run_folder / name).exists()}
+    results |= releases.digest_models(folder)
     assert results
     for line in (run_folder / "history.jsonl").read_text().splitlines():
         record = json.loads(line)
@@ -142,6 +146,7 @@ def test_every_workflow_has_a_valid_job_or_a_reason():
     assert {"FedAvg-masks", "BoostedTrees-masks"} <= set(JOBS)
 
 
+@pytest.mark.rotate(14)
 @pytest.mark.nightly
 @pytest.mark.parametrize("name", JOBS)
 def test_a_job_gives_the_results_of_the_release_also_if_its_server_is_killed(name, release, tmp_path):
@@ -152,8 +157,9 @@ def test_a_job_gives_the_results_of_the_release_also_if_its_server_is_killed(nam
 
 @pytest.mark.nightly
 @pytest.mark.parametrize("settings", [{}, MASKS], ids=["plain", "masks"])
-def test_trees_on_rare_values_differ_from_the_release_only_by_their_bins(settings, release, tmp_path):
-    """Today's first round gives rare values their own bins, as the changelog says. A resumed job keeps its bins."""
+def test_trees_on_rare_values_differ_from_0_3_only_by_their_bins(settings, tmp_path):
+    """Since 0.4.0, the first round gives rare values their own bins. A resumed job keeps its bins."""
+    release = releases.unpack(releases.V0_3, tmp_path / "source")
     job = document("BoostedTrees", "trees.py rare", workflow={"options": TREES}, **settings)
     expected = run(release, prepare(tmp_path / "release", job))
 

@@ -53,6 +53,7 @@ def project(folder, script=SCRIPT, **trainer):
     return folder / "job"
 
 
+@pytest.mark.sample(1)
 @pytest.mark.integration
 @pytest.mark.parametrize("in_place", [False, True], ids=["a folder for each site", "in place"])
 def test_a_script_finds_what_is_beside_the_job_and_keeps_the_model_that_it_holds(in_place, tmp_path):
@@ -66,7 +67,7 @@ def test_a_script_finds_what_is_beside_the_job_and_keeps_the_model_that_it_holds
     assert [path.name for path in (tmp_path / "a").iterdir()] == ["mine"]
 
 
-@pytest.mark.integration
+@pytest.mark.nightly
 def test_a_file_further_up_or_named_like_a_site_names_the_option_that_finds_it(tmp_path):
     (tmp_path / "far").write_text("0")
     folder = project(tmp_path / "project", "open('../../far')\n" + SCRIPT)

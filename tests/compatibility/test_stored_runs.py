@@ -17,14 +17,21 @@ from fedjob.state import formats
 from fedjob.state.job_record import JobRecord
 from harness.releases import (
     FOLDER,
+    HUB_BACKUP,
     JOBS,
     LATEST,
     NOT_REPEATABLE,
+    REGRESSION,
     RELEASES,
     ROOT,
     RUN,
+    SERIES,
+    SERIES_COMMAND,
+    SITE_HOME,
     STORED_RUNS,
+    digest_models,
     fedjob,
+    having,
     read_spending,
     restore,
 )
@@ -71,6 +78,7 @@ def test_every_release_has_a_finished_an_interrupted_and_a_failed_run():
     assert FIRST in RELEASES
     assert {(release, name) for release in RELEASES for name in ("finished", "interrupted", "failed")} <= set(STORED)
     assert {(LATEST, name) for name in STORED_RUNS} <= set(STORED)
+    assert all(LATEST in having(name) for name in (REGRESSION, SERIES, HUB_BACKUP, SITE_HOME))
 
 
 @pytest.mark.parametrize(("release", "name"), STORED)
@@ -89,6 +97,7 @@ def test_a_finished_run_can_be_exported(release):
     assert read_lineage(FOLDER / release / "finished" / RUN, lambda *_: None).rounds == 4
 
 
+@pytest.mark.sample(3)
 @pytest.mark.integration
 @pytest.mark.parametrize(("release", "name"), REPEATABLE)
 def test_a_stored_run_resumes_to_the_model_of_an_undisturbed_one(release, name, tmp_path):
@@ -103,6 +112,7 @@ def test_a_stored_run_resumes_to_the_model_of_an_undisturbed_one(release, name, 
     assert ("the job had ended before" in (run / "logs/server.log").read_text()) == (name == "finished")
 
 
+@pytest.mark.sample(1)
 @pytest.mark.integration
 @pytest.mark.parametrize(("release", "name"), PRIVATE)
 def test_a_stored_run_with_noise_continues_what_its_sites_have_spent(release, name, tmp_path):
@@ -127,7 +137,31 @@ def test_a_stored_run_with_noise_continues_what_its_sites_have_spent(release, na
         assert sorted(number for number, _ in released_updates(run, site)) == [0, 1, 2, 3], "one draw of noise a round"
 
 
+@pytest.mark.parametrize("release", having(REGRESSION))
+def test_a_stored_regression_gives_its_table_again(release, tmp_path):
+    run = restore(release, REGRESSION, tmp_path)
+    stored = (run / "tables.csv").read_bytes()
+    (run / "tables.csv").unlink()
+    for name in ("again.csv", "again.html"):
+        done = CliRunner().invoke(app, ["report", str(run), "-o", str(tmp_path / name)])
+        assert done.exit_code == 0, done.output
+    assert (tmp_path / "again.csv").read_bytes() == stored
+    assert "smoking" in (tmp_path / "again.html").read_text("utf-8")
+
+
 @pytest.mark.integration
+@pytest.mark.parametrize("release", having(SERIES))
+def test_a_stored_series_keeps_its_complete_job_and_finishes_the_others(release, tmp_path):
+    restore(release, SERIES, tmp_path)
+    [complete] = (path.parent for path in tmp_path.glob("runs/*/*/model.safetensors"))
+    before = contents(complete)
+    fedjob(ROOT, tmp_path, *SERIES_COMMAND, "--resume")
+    assert digest_models(tmp_path) == json.loads((tmp_path / "undisturbed.json").read_text())
+    assert before.items() <= contents(complete).items()
+    assert (complete.parent / "comparison.html").exists()
+
+
+@pytest.mark.nightly
 def test_a_server_that_restarts_on_the_state_of_the_first_release_keeps_its_result(tmp_path):
     """As on a cluster, where a new server continues the same attempt."""
     run = restore(FIRST, "failed", tmp_path)
@@ -139,7 +173,7 @@ def test_a_server_that_restarts_on_the_state_of_the_first_release_keeps_its_resu
     assert trained(FIRST, tmp_path, "b") == ["0", "1"]
 
 
-@pytest.mark.integration
+@pytest.mark.nightly
 def test_a_run_of_the_first_release_keeps_its_default_quorum_through_several_resumes(tmp_path):
     run = restore(FIRST, "interrupted", tmp_path)
     for path in (tmp_path / "fedavg.yaml", run / "job.yaml"):

@@ -1,10 +1,12 @@
 """Released versions of fedjob, from committed archives, so that tests need no git history.
 
 `python -m harness.releases COMMIT` adds a release: archives of its source and charts, and runs that its code stores.
+tests/e2e/nodes/test_stored_state.py makes the hub's backup and the machine's home that belong beside them.
 """
 
 from __future__ import annotations
 
+import hashlib
 import json
 import lzma
 import os
@@ -14,6 +16,7 @@ import subprocess
 import sys
 import tarfile
 import tempfile
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
@@ -23,7 +26,8 @@ ROOT = Path(__file__).parents[2]
 FOLDER = ROOT / "tests" / "compatibility" / "releases"
 JOBS = ROOT / "tests" / "compatibility" / "jobs"
 RELEASES = sorted(path.parent.name for path in FOLDER.glob("*/source.tar.xz"))
-LATEST = "b6b448a9"  # 0.3.0
+V0_1, V0_2, V0_3, V0_4 = "b3ed821", "20a10a60", "b6b448a9", "4b6c906c"
+LATEST = V0_4
 _ARCHIVES = {"source.tar.xz": ("runtime", "operator", "crds"), "charts.tar.xz": ("charts",)}
 _JOBS_ARCHIVE = "jobs.tar.xz"
 RUN = Path("runs", "stored-01")
@@ -40,14 +44,40 @@ STORED_RUNS = {
     "interrupted-trees": ("trees.yaml", "hold"),
     "interrupted-masked-trees": ("masked-trees.yaml", "hold"),
 }
+# From 0.4.0 on, a release also stores a finished regression, and a series that is interrupted in its third job.
+REGRESSION, SERIES = "finished-regression", "interrupted-series"
+SERIES_COMMAND = ("run", "fedavg.yaml", "--vary", "workflow.rounds=2,4", "--baseline")
+HUB_BACKUP, SITE_HOME = "hub-backup.tar.xz", "site-home.tar.xz"
 NOT_REPEATABLE = ("private.yaml",)  # its noise has no seed
+
+
+def having(name: str) -> list[str]:
+    """Return the releases that have stored a run or an archive of this name."""
+    return [release for release in RELEASES if (FOLDER / release / name).exists()]
+
+
+def extract(archive_path: Path, folder: Path) -> Path:
+    """Write the files of an archive into a folder, and return it."""
+    with tarfile.open(archive_path) as archive:
+        archive.extractall(folder, filter="data")
+    return folder
+
+
+def write_archive(path: Path, folder: Path) -> None:
+    """Archive the regular files below a folder, without this machine's owners and times."""
+    with tarfile.open(path, "w:xz") as archive:
+        for file in sorted(folder.rglob("*")):
+            if file.is_file() and not file.is_symlink() and "__pycache__" not in file.parts:
+                member = tarfile.TarInfo(file.relative_to(folder).as_posix())
+                member.size = file.stat().st_size
+                with file.open("rb") as content:
+                    archive.addfile(member, content)
 
 
 def unpack(release: str, folder: Path) -> Path:
     """Write the packages, definitions and charts of a release into a folder, and return it."""
     for name in _ARCHIVES:
-        with tarfile.open(FOLDER / release / name) as archive:
-            archive.extractall(folder, filter="data")
+        extract(FOLDER / release / name, folder)
     return folder
 
 
@@ -57,8 +87,7 @@ def restore(release: str, name: str, folder: Path) -> Path:
     From 0.3.0 on, a run records a digest of all scripts in its folder, and repeats its open round if they have changed.
     """
     if (archive_path := FOLDER / release / _JOBS_ARCHIVE).exists():
-        with tarfile.open(archive_path) as archive:
-            archive.extractall(folder, filter="data")
+        extract(archive_path, folder)
     else:
         shutil.copytree(JOBS, folder, dirs_exist_ok=True)
     shutil.copytree(FOLDER / release / name, folder, dirs_exist_ok=True)
@@ -99,33 +128,47 @@ def read_spending(run: Path, site: str) -> dict[str, Any]:
     return json.loads(lines[0])
 
 
-def _store(source: Path, work: Path, job: str, disturbance: str, target: Path) -> None:
-    """Store a run and what its scripts wrote, with the model of an undisturbed run if the job is repeatable."""
-    undisturbed, folder = (Path(shutil.copytree(JOBS, work / name)) for name in ("undisturbed", "run"))
-    fedjob(source, undisturbed, "run", job)
+def digest_models(folder: Path) -> dict[str, str]:
+    """Return the SHA-256 of each model that the runs below a folder have made, by its path."""
+    paths = (path.relative_to(folder) for path in (folder / "runs").rglob("*.safetensors"))
+    results = (path for path in paths if not {"state", "sites"} & set(path.parts))
+    return {str(path): hashlib.sha256((folder / path).read_bytes()).hexdigest() for path in sorted(results)}
+
+
+def _run(source: Path, folder: Path, command: Sequence[str], disturbance: str = "") -> Path:
+    """Run a command in a new folder with the jobs, and return that folder."""
+    shutil.copytree(JOBS, folder)
     if disturbance:
         (folder / disturbance).touch()
     if disturbance == "hold":
-        with start(source, folder, "run", job) as process:
+        with start(source, folder, *command) as process:
             wait_until(lambda: is_held(folder))
             process.send_signal(signal.SIGINT)
             process.communicate()
         assert process.returncode == 130
     else:
-        fedjob(source, folder, "run", job, code=1 if disturbance else 0)
+        fedjob(source, folder, *command, code=1 if disturbance else 0)
+    return folder
+
+
+def _keep(folder: Path, target: Path) -> None:
+    """Copy the runs of a folder, and what their scripts wrote."""
     given = {path.name for path in JOBS.iterdir()} | {"hold", "holding", "answered", "crash"}
-    shutil.copytree(folder, target, ignore=shutil.ignore_patterns(*given, "logs", "report.html", "lock", "__pycache__"))
+    shutil.copytree(folder, target, ignore=shutil.ignore_patterns(*given, "logs", "*.html", "lock", "__pycache__"))
+
+
+def _store(source: Path, work: Path, job: str, disturbance: str, target: Path) -> None:
+    """Store a run, with the model of an undisturbed one if the job is repeatable."""
+    _keep(_run(source, work / "run", ("run", job), disturbance), target)
     if job not in NOT_REPEATABLE:
+        undisturbed = _run(source, work / "undisturbed", ("run", job))
         shutil.copyfile(undisturbed / RUN / "model.safetensors", target / "undisturbed.safetensors")
 
 
-def _archive_jobs(path: Path) -> None:
-    with tarfile.open(path, "w:xz") as archive:
-        for file in sorted(filter(Path.is_file, JOBS.iterdir())):
-            member = tarfile.TarInfo(file.name)  # without this machine's owner and time
-            member.size = file.stat().st_size
-            with file.open("rb") as content:
-                archive.addfile(member, content)
+def _store_series(source: Path, work: Path, target: Path) -> None:
+    _keep(_run(source, work / "run", SERIES_COMMAND, "hold"), target)
+    models = digest_models(_run(source, work / "undisturbed", SERIES_COMMAND))
+    (target / "undisturbed.json").write_text(json.dumps(models, indent=1) + "\n")
 
 
 def _add(commit: str) -> None:
@@ -133,7 +176,7 @@ def _add(commit: str) -> None:
     for name, paths in _ARCHIVES.items():
         tar = subprocess.check_output(["git", "archive", commit, *paths], cwd=ROOT)
         (FOLDER / commit / name).write_bytes(lzma.compress(tar, preset=9))
-    _archive_jobs(FOLDER / commit / _JOBS_ARCHIVE)
+    write_archive(FOLDER / commit / _JOBS_ARCHIVE, JOBS)
     with tempfile.TemporaryDirectory() as temporary:
         source = unpack(commit, Path(temporary, "source"))
         for name, (job, disturbance) in STORED_RUNS.items():
@@ -141,6 +184,8 @@ def _add(commit: str) -> None:
                 process.communicate()
             if process.returncode == 0:
                 _store(source, Path(temporary, name), job, disturbance, FOLDER / commit / name)
+        _keep(_run(source, Path(temporary, REGRESSION), ("run", "regression.yaml")), FOLDER / commit / REGRESSION)
+        _store_series(source, Path(temporary, SERIES), FOLDER / commit / SERIES)
 
 
 if __name__ == "__main__":

@@ -155,7 +155,7 @@ def after_send(number):
     assert "lossless" not in near.job.output
 
 
-@pytest.mark.integration
+@pytest.mark.nightly
 def test_by_default_a_site_tries_deltas_and_drops_them_where_they_cost_time(run):
     hooks = """
 import time
@@ -256,10 +256,10 @@ def test_a_site_whose_disk_is_full_goes_on_plain_until_there_is_room_again(run, 
 
 @pytest.mark.nightly
 @pytest.mark.parametrize("older", ["server", "site"])
-def test_a_peer_of_the_last_release_gets_plain_chunks(run, tmp_path, monkeypatch, older):
+def test_a_peer_from_before_deltas_gets_plain_chunks(run, tmp_path, monkeypatch, older):
     expected = run(variables={"NEAR": "1"}).model[-(18 << 20) :]
     (tmp_path / "old").mkdir()
-    old = str(releases.unpack(releases.LATEST, tmp_path / "old") / "runtime")
+    old = str(releases.unpack(releases.V0_3, tmp_path / "old") / "runtime")
     now = str(releases.ROOT / "runtime")
     monkeypatch.setenv("PYTHONPATH", old if older == "server" else now)
     far = run(variables={"PYTHONPATH": old if older == "site" else now}, model={})

@@ -16,7 +16,14 @@ from typing import Any
 import yaml
 
 from fedjob.api import API_VERSION
+from fedjob.api.limits import AUDIT_LIVE_SEGMENTS
+from fedjob.audit import SEGMENT_LABEL
+from fedjob_operator import names
+from fedjob_operator.controllers.audit import segments
+from fedjob_site.home import NAMESPACE
+from fedjob_site.store.database import Database
 from harness.kubernetes import pages
+from harness.kubernetes.audit_log import describe_old_segments
 from harness.kubernetes.cluster import network
 from harness.kubernetes.cluster.cluster import Cluster
 from harness.kubernetes.cluster.job_fixture import TEAM, Submitted
@@ -140,6 +147,20 @@ class MachineSite:
         self.host.boot()
         daemons.start(self.host, self.engine)
         self.start_service()
+
+    def archive_old_entries(self) -> list[str]:
+        """Replace the operator's log by one long enough to be archived, wait for that, and return its hashes."""
+        self.host.kill(SERVICE)
+        old = describe_old_segments(AUDIT_LIVE_SEGMENTS.value)
+        with contextlib.closing(Database(self.home / "site.db")) as database:
+            for segment in database.select(names.CONFIG_MAP.name, NAMESPACE, {SEGMENT_LABEL: "true"}):
+                database.remove(segment)
+            for segment in old:
+                database.create(segments.manifest(NAMESPACE, segment))
+            self.start_service()
+            last_archived = names.CONFIG_MAP.name, NAMESPACE, segments.name_of(32)
+            until("32 segments to go", lambda: not database.get(*last_archived), 180)
+        return [segment.head.hash for segment in old]
 
     def describe(self) -> str:
         """Return diagnostics for a failed test."""

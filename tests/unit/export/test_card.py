@@ -19,9 +19,9 @@ from fedjob.cli.commands import app
 from fedjob.export.card import render_card
 from fedjob.export.source import read_run
 from fedjob.telemetry.records import Missing, PrivacyStatus, RoundRecord, SiteEpsilon, SiteRound
-from harness.releases import FOLDER, LATEST, RELEASES, RUN
+from harness.releases import FOLDER, RELEASES, RUN, V0_3
 
-FINISHED = FOLDER / LATEST / "finished" / RUN
+FINISHED = FOLDER / V0_3 / "finished" / RUN
 # The model after round 1 ranks the rows best, and every model has another AUC.
 SCRIPT = """
 import numpy as np
