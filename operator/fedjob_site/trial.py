@@ -46,6 +46,7 @@ echo "routes $(sed 1d /proc/net/route | wc -l)"
 sed -n 's/^\(Seccomp\|NoNewPrivs\|CapEff\):\s*/\1 /p' /proc/self/status
 test -e "$1" && echo "sees-keys yes"
 touch /tmp/written && echo "writes yes"
+shared=$(mktemp -p /dev/shm) && rm "$shared" && echo "shares-memory yes"
 for top in /sys/fs/cgroup "/sys/fs/cgroup$(sed -n 's/^0:://p' /proc/self/cgroup)"; do
   echo "memory $(cat "$top/memory.max" "$top/memory/memory.limit_in_bytes" 2>/dev/null | tr '\n' ' ')"
   echo "cpu $(cat "$top/cpu.max" "$top/cpu/cpu.cfs_quota_us" 2>/dev/null | tr '\n' ' ')"
@@ -210,6 +211,9 @@ def _judge(seen: Mapping[str, str], data: Mapping[str, Path], engine: str) -> It
         yield Finding(
             "a container cannot write to its own folder; set `folder` to a file system that the engine can use"
         )
+    if "shares-memory" not in seen:
+        remedy = f"check the machine's configuration of {engine}"
+        yield Finding(f"a container cannot write to /dev/shm, which data loaders need; {remedy}", is_fatal=False)
     for name, path in data.items():
         yield from _judge_data(seen, name, path, engine)
 

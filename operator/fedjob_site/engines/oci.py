@@ -13,6 +13,7 @@ from .programs import call
 
 _VISIBLE_GPUS = "NVIDIA_VISIBLE_DEVICES"
 _LINE_BYTES = 60_000  # the engines read lines of at most 64 KiB from a file of variables
+_DEFAULT_SHARED_MEMORY_BYTES = 64 << 20  # that of both engines
 _LOADED = re.compile(r"Loaded image(?:\(s\)| ID)?: (\S+)")
 
 
@@ -114,6 +115,8 @@ class Podman(_OciEngine):
             "--userns=keep-id",
             "--group-add=keep-groups",  # only crun keeps them
             "--read-only-tmpfs=false",
+            # From Podman 4.7 on, the option above also makes the /dev/shm of `--shm-size` read-only.
+            f"--tmpfs=/dev/shm:rw,noexec,nosuid,nodev,mode=1777,size={_size_shared_memory(launch)}",
             "--image-volume=ignore",
             "--http-proxy=false",
             "--sdnotify=ignore",
@@ -135,7 +138,8 @@ class Docker(_OciEngine):
 
     def _own_options(self, launch: Launch) -> list[str]:
         groups = [f"--group-add={group}" for group in os.getgroups()]
-        return [*groups, *([f'--gpus="device={",".join(launch.gpus)}"'] if launch.gpus else [])]
+        gpus = [f'--gpus="device={",".join(launch.gpus)}"'] if launch.gpus else []
+        return [*groups, f"--shm-size={_size_shared_memory(launch)}", *gpus]
 
     def _list_variables(self, launch: Launch) -> dict[str, str]:
         # Docker copies the proxies of its client's configuration, with their passwords, unless a variable is given.
@@ -158,9 +162,12 @@ def _list_mounts(launch: Launch) -> list[str]:
     ]
 
 
+def _size_shared_memory(launch: Launch) -> int:
+    return launch.shared_memory_bytes or _DEFAULT_SHARED_MEMORY_BYTES
+
+
 def _list_resources(launch: Launch) -> list[str]:
     options = {
-        "--shm-size": launch.shared_memory_bytes,
         "--memory": launch.memory_bytes,
         "--memory-swap": launch.memory_bytes,  # memory and swap together, so no swap
         "--cpus": launch.cpus,

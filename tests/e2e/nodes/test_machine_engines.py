@@ -8,14 +8,10 @@ import numpy as np
 import pytest
 from safetensors.numpy import load_file
 
-from fedjob.api.limits import AUDIT_LIVE_SEGMENTS
-from fedjob.audit import SEGMENT_LABEL
 from fedjob_operator import names
-from fedjob_operator.controllers.audit import segments
 from fedjob_site.home import NAMESPACE
 from fedjob_site.store.database import Database
 from harness import proc
-from harness.kubernetes.audit_log import describe_old_segments
 from harness.kubernetes.cluster.job_fixture import HOSPITALS, TEAM
 from harness.kubernetes.kube import until
 from harness.machine import daemons
@@ -69,7 +65,7 @@ def test_an_engine_isolates_scripts_and_gives_the_same_bytes_through_a_proxy_and
     with consortium.submit(document) as job:
         job.complete()
     facts = json.loads(next(site.home.rglob("facts.json")).read_text())
-    assert (facts["writable"], facts["interfaces"], facts["reached"]) == (["/tmp"], ["lo"], [])
+    assert (facts["writable"], facts["interfaces"], facts["reached"]) == (["/tmp", "/dev/shm"], ["lo"], [])
     assert [path.rpartition("run/")[2] for path in facts["keys"]] == ["fedjob/tls/tls.key"]
     assert daemons.PROXY_PASSWORD not in str(facts)
 
@@ -233,17 +229,7 @@ _SENDS_LOG = {"limits": {"exchange": {"scriptLog": "Send"}}}
 @with_engines("Podman")
 def test_a_machine_archives_its_audit_log_and_reads_it_back(site):
     site.join()
-    site.host.kill(SERVICE)
-    with contextlib.closing(Database(site.home / "site.db")) as database:
-        for segment in database.select(names.CONFIG_MAP.name, NAMESPACE, {SEGMENT_LABEL: "true"}):
-            database.remove(segment)
-        old = describe_old_segments(AUDIT_LIVE_SEGMENTS.value)
-        for segment in old:
-            database.create(segments.manifest(NAMESPACE, segment))
-        site.start_service()
-        until(
-            "32 segments to go", lambda: not database.get(names.CONFIG_MAP.name, NAMESPACE, segments.name_of(32)), 180
-        )
-    site.run("audit", "verify", "--head", old[0].head.hash)
+    old = site.archive_old_entries()
+    site.run("audit", "verify", "--head", old[0])
     shown = site.host.run("fedjob-site", "audit", "show", "-o", "json").stdout.splitlines()
-    assert [json.loads(line)["hash"] for line in shown[: len(old)]] == [segment.head.hash for segment in old]
+    assert [json.loads(line)["hash"] for line in shown[: len(old)]] == old

@@ -1,13 +1,14 @@
 """Hospitals without Kubernetes: one with rootless Podman and one with Slurm, each an unprivileged account."""
 
 import json
+import os
 import re
 from functools import partial
 
 import pytest
 
 from harness.kubernetes.kube import until
-from harness.machine import daemons
+from harness.machine import daemons, host
 from harness.machine.consortium import CURIOUS, IMAGE, IN_CLUSTER, STEADY, train_locally
 from harness.machine.host import UID
 from harness.machine.site import BUDGETED_DATA, DATA, SERVICE, describe_job
@@ -20,6 +21,7 @@ SCRIPT_PROCESS, RESIDENT_PROCESS = "python train.py", "fedjob.per_task"
 @pytest.fixture(scope="module")
 def podman(consortium):
     with consortium.prepare(PODMAN, "Podman", 8) as site:
+        site.host.programs += filter(None, [os.environ.get(host.PODMAN)])  # a current one, instead of Debian's
         site.join()
         yield site
 
@@ -31,6 +33,15 @@ def slurm(consortium):
         yield site
 
 
+def test_a_masked_job_on_podman_and_slurm_gives_the_bytes_of_a_local_run(consortium, podman, slurm, tmp_path):
+    document = describe_job("calm", IMAGE, STEADY, dict.fromkeys((IN_CLUSTER, PODMAN, SLURM)), privacy=MASKS)
+    expected = train_locally(document, tmp_path)
+    with consortium.submit(document) as job:
+        job.complete()
+        assert job.model() == expected
+
+
+@pytest.mark.nightly
 @pytest.mark.timeout(1500)
 def test_a_masked_job_gives_the_bytes_of_a_local_run_although_containers_and_services_are_killed(
     consortium, podman, slurm, tmp_path
@@ -85,7 +96,7 @@ def test_a_masked_job_gives_the_bytes_of_a_local_run_although_containers_and_ser
 
 @pytest.mark.security
 def test_a_script_reaches_neither_the_key_nor_other_jobs_nor_the_network(consortium, podman, slurm):
-    document = describe_job("curious", IMAGE, CURIOUS, {PODMAN: DATA, SLURM: DATA})
+    document = describe_job("curious", IMAGE, CURIOUS, {PODMAN: DATA, SLURM: DATA}, trainer={"sharedMemory": "96Mi"})
     for site, entry in zip((podman, slurm), document["spec"]["sites"], strict=True):
         entry["args"] = ["9780", consortium.address, str(site.home / "site.db")]
         for folder in ("state", "outputs", "audit"):
@@ -100,7 +111,8 @@ def test_a_script_reaches_neither_the_key_nor_other_jobs_nor_the_network(consort
         facts = json.loads(found.read_text())
         assert facts["data"] == "age\n61\n"
         assert not [path for path in facts["files"] if re.search("site.db|join-code|of-another-job|records", path)]
-        assert facts["writable"] == ["/tmp"]
+        assert facts["writable"] == ["/tmp", "/dev/shm"]
+        assert site is slurm or facts["sharedMemoryBytes"] == 96 << 20
         assert (facts["interfaces"], facts["reached"]) == (["lo"], [])
         assert not [command for command in facts["processes"] if "fedjob_site" in command]
         assert not [name for name in facts["variables"] if name.startswith("SLURM")]
@@ -146,6 +158,7 @@ def test_a_job_under_a_budget_waits_for_approval_and_is_charged_once_although_th
     assert "intact" in podman.run("audit", "verify")
 
 
+@pytest.mark.nightly
 def test_slurm_refuses_by_name_and_a_deleted_job_leaves_no_batch_job(consortium, slurm):
     refused = describe_job("corrected", IMAGE, STEADY, {SLURM: DATA, IN_CLUSTER: None}, workflow={"type": "SCAFFOLD"})
     with consortium.submit(refused) as job:

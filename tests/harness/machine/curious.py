@@ -4,7 +4,9 @@ Arguments: a port of the machine, the hub's host:port, and a file of the machine
 """
 
 import json
+import multiprocessing
 import os
+import shutil
 import socket
 import sys
 from pathlib import Path
@@ -45,6 +47,7 @@ def can_write(folder):
     return True
 
 
+multiprocessing.Lock()  # as a DataLoader with workers creates
 fedjob.init({"w": np.zeros(1, np.float32)})
 while (model := fedjob.receive()) is not None:
     files, data = list(list_files()), os.environ["FEDJOB_DATA"]
@@ -52,7 +55,8 @@ while (model := fedjob.receive()) is not None:
         "files": [str(path) for path in files if not path.is_relative_to("/etc")],
         "keys": sorted(str(path) for path in files if has_key(path)),
         "data": Path(data, "table.csv").read_text(),
-        "writable": [folder for folder in ("/", "/opt/venv", data, "/tmp") if can_write(folder)],
+        "writable": [folder for folder in ("/", "/opt/venv", data, "/tmp", "/dev/shm") if can_write(folder)],
+        "sharedMemoryBytes": shutil.disk_usage("/dev/shm").total,
         "interfaces": [name for _, name in socket.if_nameindex()],
         "reached": [each for each in (f"127.0.0.1:{sys.argv[1]}", sys.argv[2]) if can_connect(*each.split(":"))],
         "processes": [path.read_text().replace("\0", " ") for path in Path("/proc").glob("[0-9]*/cmdline")],

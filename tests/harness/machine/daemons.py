@@ -29,7 +29,10 @@ def _configure_podman(host: Host) -> None:
     host.write(".config/containers/storage.conf", '[storage]\ndriver = "overlay"\n')
     host.write(".config/containers/registries.conf", f'[[registry]]\nlocation = "{REGISTRY}"\ninsecure = true\n')
     # crun 1.8 rejects hybrid cgroups, and the machine has no journal.
-    host.write(".config/containers/containers.conf", '[engine]\nruntime = "runc"\nevents_logger = "file"\n')
+    engine = '[engine]\nruntime = "runc"\nevents_logger = "file"\n'
+    # conda-forge's build would lock a folder of its own installation.
+    network = f'[network]\nnetwork_config_dir = "{host.home}/.config/containers/networks"\n'
+    host.write(".config/containers/containers.conf", engine + network)
 
 
 def _start_docker(host: Host) -> None:

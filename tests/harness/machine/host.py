@@ -21,7 +21,7 @@ from harness.sources import ROOT
 
 FOLDER = Path("/var/tmp/fedjob-machines")  # on a disk, which overlays need
 USER, UID = "hospital", 61234
-APPTAINER = "FEDJOB_APPTAINER"  # the variable with the folder that hack/apptainer prints
+APPTAINER, PODMAN = "FEDJOB_APPTAINER", "FEDJOB_PODMAN"  # the variables with the folders that hack/engine prints
 _PROGRAMS = {"Podman": ("podman", "newuidmap"), "Docker": ("dockerd",), "Slurm": ("slurmctld", "slurmd", "munged")}
 _SYSTEM_PATH = "/usr/bin:/bin:/usr/sbin:/sbin"
 
@@ -33,17 +33,21 @@ def lacking(engine: str = "") -> str:
     if missing := [name for name in _PROGRAMS.get(engine, ()) if not shutil.which(name, path=_SYSTEM_PATH)]:
         return f"not installed: {', '.join(missing)}; run `hack/packages machine`"
     if engine in ("Apptainer", "Slurm") and not os.environ.get(APPTAINER):
-        return f"Apptainer is not installed; set {APPTAINER} to what `hack/apptainer` prints"
+        return f"Apptainer is not installed; set {APPTAINER} to what `hack/engine apptainer` prints"
     return ""
 
 
 @dataclass
 class Host:
-    """A machine. network: the command prefix that enters its network; none for that of the tests."""
+    """A machine. network: the command prefix that enters its network; none for that of the tests.
+
+    programs: folders that come before the system's on its PATH.
+    """
 
     name: str
     network: Sequence[str] = ()
     variables: dict[str, str] = field(default_factory=dict)
+    programs: list[str] = field(default_factory=list)
     _holder: subprocess.Popen[bytes] | None = None
     _init: int = 0
     _started: list[subprocess.Popen[bytes]] = field(default_factory=list)
@@ -117,7 +121,8 @@ class Host:
     def command(self, *words: str | Path, root: bool = False) -> list[str]:
         """Return the command that runs a program on the machine, by default under the account."""
         user = [] if root else ["setpriv", f"--reuid={UID}", f"--regid={UID}", "--init-groups"]
-        programs = [str(Path(sys.executable).parent), *filter(None, [os.environ.get(APPTAINER)]), _SYSTEM_PATH]
+        apptainer = filter(None, [os.environ.get(APPTAINER)])
+        programs = [str(Path(sys.executable).parent), *self.programs, *apptainer, _SYSTEM_PATH]
         variables = {
             "HOME": "/" if root else str(self.home),
             "PATH": ":".join(programs),
@@ -198,8 +203,9 @@ class Host:
 
 
 def _open_closed_folders() -> Iterator[str]:
-    """Yield commands that let the account reach this checkout, Python and Apptainer, such as below root's home."""
-    needed = {ROOT, Path(sys.prefix), Path(sys.base_prefix), Path(os.environ.get(APPTAINER) or "/usr/bin").parent}
+    """Yield commands that let the account reach this checkout, Python and the engines, such as below root's home."""
+    needed = {ROOT, Path(sys.prefix), Path(sys.base_prefix)}
+    needed |= {Path(os.environ[engine]).parent for engine in (APPTAINER, PODMAN) if os.environ.get(engine)}
     needed |= {path.resolve() for path in needed}
     closed: dict[Path, list[Path]] = {}
     for path in sorted(needed):
