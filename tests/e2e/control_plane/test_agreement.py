@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 from fedjob.jobfile import JobFileError, validate
 from fedjob_operator.names import FEDERATED_JOB
 from harness.kubernetes.kube import Kube, RefusedError
+from harness.sampling import count_examples
 
 pytestmark = pytest.mark.measure("O6")
 
@@ -112,7 +113,7 @@ GOOD: dict[str, Any] = {
 }
 
 
-@settings(max_examples=300, suppress_health_check=[HealthCheck.function_scoped_fixture])
+@settings(max_examples=count_examples(300), suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(name=st.sampled_from(["digits", "1st", "a" * 40, "a" * 41]) | NAMES, spec=SPEC)
 @example(name="digits", spec=GOOD)
 def test_both_take_a_job_or_both_refuse_it(admin: Kube, namespace: str, name: str, spec: dict[str, Any]) -> None:
@@ -125,7 +126,7 @@ def test_both_take_a_job_or_both_refuse_it(admin: Kube, namespace: str, name: st
     assert taken_by_the_api_server(admin, namespace, document) == taken_by_a_local_run(document)
 
 
-@settings(max_examples=300, suppress_health_check=[HealthCheck.function_scoped_fixture])
+@settings(max_examples=count_examples(300), suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(
     part=st.one_of(
         st.tuples(st.just("workflow"), WORKFLOW),

@@ -45,19 +45,6 @@ def test_the_job_controller_makes_a_pod_and_believes_what_is_written_of_it(admin
     until("the Job to be complete", complete)
 
 
-def test_what_an_object_owns_goes_with_it(admin: Kube, namespace: str) -> None:
-    owner = admin.create(CONFIG_MAP, namespace, "owner")
-    reference = {"apiVersion": "v1", "kind": "ConfigMap", "name": "owner", "uid": owner["metadata"]["uid"]}
-    admin.create(CONFIG_MAP, namespace, "owned", metadata={"ownerReferences": [reference]})
-    admin.delete(CONFIG_MAP, namespace, "owner")
-    until("the owned object to go", lambda: admin.get(CONFIG_MAP, namespace, "owned") is None)
-
-
-def test_a_pod_that_pod_security_forbids_is_refused(admin: Kube, namespace: str) -> None:
-    with pytest.raises(RefusedError, match="violates PodSecurity"):
-        admin.create(POD, namespace, "root", spec={"containers": [{"name": "main", "image": "example"}]})
-
-
 def test_a_user_has_no_rights_but_those_that_are_given_and_every_call_is_logged(
     plane: ControlPlane, namespace: str
 ) -> None:

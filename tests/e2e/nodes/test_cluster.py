@@ -52,6 +52,7 @@ def test_the_operators_image_has_no_torch_and_no_pip(
     assert output("hello") == "[] True\n"
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize(
     ("image", "package"),
     [("operator", "kopf"), ("server", "grpc"), ("runtime", "torch"), ("examples", "sklearn")],
@@ -70,6 +71,7 @@ def test_a_pod_that_pod_security_forbids_is_refused(admin: Kube, namespace: str)
         admin.create(POD, namespace, "root", spec={"containers": [{"name": "main", "image": busybox.NAME}]})
 
 
+@pytest.mark.nightly
 def test_a_service_leads_by_its_name_to_a_pod_which_serves_what_another_left_on_a_volume(
     admin: Kube, namespace: str, pod: Callable[..., Any], output: Callable[[str], str]
 ) -> None:

@@ -31,7 +31,7 @@ ENDINGS = {
     "exits": ("import sys; print('no licence'); sys.exit(3)", "exit code 3: no licence (1 restart used up)"),
     "crashes": ("import ctypes; ctypes.string_at(0)", "signal SIGSEGV (1 restart used up)"),
 }
-IN_CI = ("never-joins", "ends-early", "raises")
+IN_CI = ("raises",)
 SECONDS = 120.0  # for all of them concurrently; a single one takes about ten
 
 

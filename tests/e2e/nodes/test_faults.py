@@ -1,11 +1,10 @@
 """A job on a real cluster under a seeded schedule of faults: it completes with the same bytes as an undisturbed run.
 
-SEED=… repeats the schedule of an earlier run. CI runs three kills; `make nightly` runs all faults.
+CI kills the server and a script. `make nightly` runs one of four schedules with all faults, chosen by its SEED.
 """
 
 from __future__ import annotations
 
-import os
 import random
 import time
 from collections import Counter
@@ -27,8 +26,8 @@ from harness.kubernetes.cluster.job_fixture import GATE, HOSPITALS, TEAM, Submit
 from harness.kubernetes.cluster.volumes import Gate, held_by, small_disk
 from harness.kubernetes.helm import ROOT, Helm
 from harness.kubernetes.kube import until
+from harness.sampling import SEED
 
-SEED = 20261124
 ROUND_SECONDS = 0.3
 DISK_MEBIBYTES = 64
 TEST_SECONDS = 1800
@@ -62,19 +61,33 @@ def test_a_schedule_is_a_function_of_its_seed_and_holds_every_strike() -> None:
 @pytest.mark.measure("C2")
 @pytest.mark.timeout(TEST_SECONDS)
 @pytest.mark.nightly
+@pytest.mark.rotate(1)
 @pytest.mark.parametrize(
-    ("seed", "strikes", "more", "outage_seconds"),
+    ("seed", "more", "outage_seconds"),
     [
-        pytest.param(SEED, ("server killed", "script killed", "operators killed"), 0, 20.0, id="kills"),
-        pytest.param(int(os.environ.get("SEED", SEED)), STRIKES, 0, 20.0, id="each-once"),
-        *(pytest.param(seed, STRIKES, 10, 60.0, id=f"longer-{seed}") for seed in (1, 2, 3)),
+        pytest.param(SEED, 0, 20.0, id="each-once"),
+        *(pytest.param(seed, 10, 60.0, id=f"longer-{seed}") for seed in (1, 2, 3)),
     ],
 )
 def test_a_job_under_faults_ends_with_the_bytes_of_an_undisturbed_run(
-    team: Cluster, tmp_path: Path, measured: Any, seed: int, strikes: Any, more: int, outage_seconds: float
+    team: Cluster, tmp_path: Path, measured: Any, seed: int, more: int, outage_seconds: float
 ) -> None:
-    """Every round is in the history once, pods that a fault does not hit survive, and nothing is left behind."""
-    blows = schedule(seed, more, strikes)
+    blows = schedule(seed, more)
+    seconds = _train_under_faults(team, tmp_path, seed, blows, outage_seconds)
+    measured(len(blows), "faults", f"{len(STRIKES)} or more, the same bytes", True, seed=seed, seconds=seconds)
+
+
+def test_a_job_whose_server_and_script_are_killed_ends_with_the_same_bytes(cluster, hub, tmp_path) -> None:
+    _train_under_faults(cluster, tmp_path, SEED, schedule(SEED, 0, ("server killed", "script killed")), 0.0)
+
+
+def _train_under_faults(
+    team: Cluster, tmp_path: Path, seed: int, blows: tuple[Blow, ...], outage_seconds: float
+) -> dict[str, float]:
+    """Run a job under faults, and return the seconds that each has cost.
+
+    Every round is in the history once, pods that a fault does not hit survive, and nothing is left behind.
+    """
     rounds = blows[-1].at + 3
     job = job_fixture.steady(f"struck-{seed}-{len(blows)}", rounds, ROUND_SECONDS)
     (tmp_path / "job.yaml").write_text(yaml.safe_dump(job))
@@ -99,7 +112,7 @@ def test_a_job_under_faults_ends_with_the_bytes_of_an_undisturbed_run(
         finally:
             struck.delete()
     assert volumes(team) <= before
-    measured(len(blows), "faults", f"{len(strikes)} or more, the same bytes", True, seed=seed, seconds=seconds)
+    return seconds
 
 
 def volumes(cluster: Cluster) -> set[str]:

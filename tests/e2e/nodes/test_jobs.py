@@ -30,6 +30,7 @@ def team(cluster: Cluster, hub: Helm) -> Cluster:
     return cluster
 
 
+@pytest.mark.nightly
 @pytest.mark.measure("C1")
 def test_the_file_of_the_example_gives_the_same_bytes_to_kubectl_under_restricted_pod_security_and_to_a_local_run(
     team: Cluster, tmp_path: Path

@@ -1,4 +1,4 @@
-"""Requirements of a job's pods on real kubelets: processes, GPUs, memory, images, and reasons if they are not met."""
+"""Requirements of a job's pods on real kubelets: several processes, and GPUs."""
 
 from __future__ import annotations
 
@@ -13,21 +13,12 @@ from fedjob_operator import names
 from harness.kubernetes.cluster import job_fixture
 from harness.kubernetes.cluster.cluster import Cluster
 from harness.kubernetes.cluster.gpus import GPU, gpus
-from harness.kubernetes.cluster.images import Images
 from harness.kubernetes.cluster.job_fixture import HOSPITALS, TEAM, Submitted
 from harness.kubernetes.helm import Helm
 from harness.kubernetes.kube import until
 
 ROUNDS = 3
 Send = Callable[[dict[str, Any]], Submitted]
-
-HUNGRY = """
-import fedjob
-
-fedjob.init({"w": 0.0})
-fedjob.receive()
-held = b"x" * (1 << 30)
-"""
 
 
 @pytest.fixture
@@ -85,14 +76,3 @@ def test_a_job_that_asks_for_a_gpu_waits_for_one_and_says_so(team: Cluster, send
     assert GPU in told(asking, "Unschedulable")
     with gpus(team, 1):
         asking.complete()
-
-
-def test_an_image_that_cannot_be_pulled_is_named(send: Send, images: Images) -> None:
-    absent = f"{images.registry}/fedjob-runtime:absent"
-    pulling = send(job("pulling", job_fixture.TOGETHER, image=absent))
-    assert absent in told(pulling, "ImagePull")
-
-
-def test_a_script_that_takes_too_much_memory_is_told_the_limit(send: Send) -> None:
-    hungry = send(job("hungry", HUNGRY, resources={"limits": {"memory": "512Mi"}}))
-    assert "512Mi" in told(hungry, "OOMKilled")

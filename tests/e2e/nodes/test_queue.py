@@ -45,7 +45,7 @@ def crowded(cluster: Cluster, hub: Helm) -> Iterator[Cluster]:
 @pytest.mark.measure("C5")
 @pytest.mark.timeout(ALL_SECONDS + 600)
 @pytest.mark.nightly
-@pytest.mark.parametrize("number", [8, 200])
+@pytest.mark.parametrize("number", [8, pytest.param(200, marks=pytest.mark.full)])
 def test_many_jobs_take_turns_and_all_complete(crowded: Cluster, measured: Any, number: int) -> None:
     began, before = time.monotonic(), _writes(crowded)
     crowded.apply(*(_job(f"queued-{i:03}") for i in range(number)))

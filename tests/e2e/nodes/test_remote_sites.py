@@ -49,10 +49,10 @@ from harness.kubernetes.cluster.strangers import stranger
 from harness.kubernetes.cluster.volumes import Gate, held_by
 from harness.kubernetes.helm import ROOT, Helm
 from harness.kubernetes.kube import until
+from harness.sampling import SEED
 
 from .conftest import NAME
 
-SEED = 20261223
 LOCAL = ("hospital-a", "hospital-b")
 FAR = remote_site.NAME
 SENDS_LOG = {"policy": {"limits": {"exchange": {"scriptLog": "Send"}}}}
@@ -60,20 +60,27 @@ SENDS_LOG = {"policy": {"limits": {"exchange": {"scriptLog": "Send"}}}}
 
 @pytest.fixture(scope="module")
 def far(
-    cluster: Cluster, hub: Helm, images: Images, binaries: Path, tmp_path_factory: pytest.TempPathFactory
+    cluster: Cluster,
+    hub: Helm,
+    images: Images,
+    binaries: Path,
+    tmp_path_factory: pytest.TempPathFactory,
+    request: pytest.FixtureRequest,
 ) -> Iterator[RemoteSite]:
-    """A site in its own cluster, which accepts no connections from outside."""
+    """A site in its own cluster, which accepts no connections from outside. Nightly tests also remove it by the guides."""
+    has_nightly_tests = any(item.get_closest_marker("nightly") for item in request.session.items)
     remote_site.expose(cluster, hub)
     with running(f"{NAME}-far"[:10], binaries) as site:
-        for archive in images.archives_of("operator", "runtime", "examples"):
+        for archive in images.archives_of("operator", "runtime", *(["examples"] if has_nightly_tests else [])):
             site.import_image(archive)
         remote_site.refuse_inbound(site)
         folder = tmp_path_factory.mktemp("far")
         made = remote_site.join(cluster, site, images, folder)
         yield made
-        made.paste(cluster, folder, pages.blocks("guides/hub-admin/connect-a-site.md")[-1])
-        until("the site to be revoked", lambda: made.connection()[0] == "NotApproved")
-        made.paste(site, folder, pages.blocks("guides/site-admin/connect-to-a-hub.md")[-1])
+        if has_nightly_tests:
+            made.paste(cluster, folder, pages.blocks("guides/hub-admin/connect-a-site.md")[-1])
+            until("the site to be revoked", lambda: made.connection()[0] == "NotApproved")
+            made.paste(site, folder, pages.blocks("guides/site-admin/connect-to-a-hub.md")[-1])
 
 
 @pytest.mark.measure("X1")
@@ -186,9 +193,8 @@ def test_either_side_and_the_link_may_fail_at_any_moment_of_a_round(
     far: RemoteSite, tmp_path: Path, measured: Any
 ) -> None:
     """The gateway, a hub, a site, both API servers and the link: in seeded order, each in an open round."""
-    seed = int(os.environ.get("SEED", SEED))
-    print(f"SEED={seed}")  # noqa: T201 - shown when the test fails
-    chance = random.Random(seed)
+    print(f"SEED={SEED}")  # noqa: T201 - shown when the test fails
+    chance = random.Random(SEED)
     order = chance.sample(sorted(FAULTS), len(FAULTS))
     job = remote_site.steady("far-faults", (*LOCAL, FAR), len(order) + 1)
     job["spec"]["sites"][-1]["args"] = ["--keep"]
@@ -219,7 +225,7 @@ def test_either_side_and_the_link_may_fail_at_any_moment_of_a_round(
             assert submitted.history() == list(range(len(order) + 1))
         finally:
             submitted.delete()
-    measured(len(order), "faults", f"{len(FAULTS)}, the same bytes", True, seed=seed, seconds=seconds)
+    measured(len(order), "faults", f"{len(FAULTS)}, the same bytes", True, seed=SEED, seconds=seconds)
 
 
 @pytest.fixture(scope="module")
@@ -247,6 +253,7 @@ def warnings_of(job: job_fixture.Submitted) -> dict[str, Any]:
 
 @pytest.mark.nightly
 @pytest.mark.measure("W2")
+@pytest.mark.rotate(1)
 @pytest.mark.parametrize("peers", ["Relay", "Auto"])
 def test_a_swarm_on_two_clusters_gives_the_bytes_of_fedavg_although_every_leader_is_killed(
     far: RemoteSite, fedavg: swarm.Reference, measured: Any, peers: str
@@ -255,9 +262,8 @@ def test_a_swarm_on_two_clusters_gives_the_bytes_of_fedavg_although_every_leader
 
     All sites pin each other, and the server's volume never has an update.
     """
-    seed = int(os.environ.get("SEED", SEED))
-    print(f"SEED={seed}")  # noqa: T201 - shown when the test fails
-    chance, sites = random.Random(seed), (*LOCAL, FAR)
+    print(f"SEED={SEED}")  # noqa: T201 - shown when the test fails
+    chance, sites = random.Random(SEED), (*LOCAL, FAR)
     election, leaders = swarm.election(sites, chance)
     spared, inbound = chance.randrange(swarm.ROUNDS), remote_site.refused_inbound(far.cluster)
     document = swarm.job("far-swarm", sites, "--stall", type="Swarm", seed=election, options={"peers": peers})
@@ -282,7 +288,7 @@ def test_a_swarm_on_two_clusters_gives_the_bytes_of_fedavg_although_every_leader
     direct = {(*LOCAL, False)} if peers == "Auto" else set()
     assert paths - {(*LOCAL, True)} == {*direct, *((site, FAR, True) for site in LOCAL)}
     assert remote_site.refused_inbound(far.cluster) == inbound
-    measured(2 * swarm.ROUNDS - 1, "pods killed", "the bytes of FedAvg", True, seed=seed, sealed=len(search.sealed))
+    measured(2 * swarm.ROUNDS - 1, "pods killed", "the bytes of FedAvg", True, seed=SEED, sealed=len(search.sealed))
 
 
 def _budgeted(images: Images, pins: list[dict[str, str]]) -> dict[str, Any]:

@@ -23,7 +23,7 @@ COME_SECONDS = 600.0
 @pytest.mark.measure("C5")
 @pytest.mark.timeout(1500)
 @pytest.mark.nightly
-@pytest.mark.parametrize("number", [8, 64])
+@pytest.mark.parametrize("number", [8, pytest.param(64, marks=pytest.mark.full)])
 def test_many_sites_train_as_pods_of_one_job(cluster: Cluster, hub: Helm, measured: Any, number: int) -> None:
     sites = [f"clinic-{i:02}" for i in range(number)]
     spec = {"approved": True, "allowedNamespaces": [job_fixture.TEAM]}

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import shutil
 import subprocess
 import sys
@@ -24,11 +23,12 @@ from harness.kubernetes.cluster.images import Images
 from harness.kubernetes.cluster.job_fixture import TEAM, Submitted
 from harness.kubernetes.cluster.remote_site import NAMESPACE
 from harness.kubernetes.kube import until
+from harness.sampling import IS_FULL
 
 from .conftest import NAME
 
 GUIDE = "guides/data-scientist/resume-jobs.md"
-MIB = int(os.environ.get("STUDY_MIB", 2100))  # of the model, in one tensor; the default needs 35 GB of disk
+MIB = 2100 if IS_FULL else 64  # of the model, in one tensor; the full size needs 35 GB of disk
 ROUNDS, FAILS_IN = 3, 2  # counted from 1
 SECONDS = 900
 BUG = f"""

@@ -38,6 +38,7 @@ def release(installer: Helm, namespace: str) -> Iterator[str]:
         installer.run("uninstall", "fedjob", "-n", namespace)
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("values", ["", "gateway.address=hub.example:443"], ids=["defaults", "gateway"])
 def test_a_dry_run_on_the_server_says_that_every_object_is_taken(installer: Helm, namespace: str, values: str) -> None:
     options = ("--dry-run=server", "--take-ownership", "--set", values)
@@ -46,6 +47,7 @@ def test_a_dry_run_on_the_server_says_that_every_object_is_taken(installer: Helm
     assert f"-n {namespace}" in told.rpartition("NOTES:")[2]
 
 
+@pytest.mark.nightly
 @pytest.mark.usefixtures("monitoring")
 def test_monitors_and_rules_are_what_the_prometheus_operator_takes(installer: Helm, admin: Kube, release: str) -> None:
     switches = ("serviceMonitor", "podMonitor", "prometheusRule", "dashboard")
@@ -93,6 +95,7 @@ def _versions(admin: Kube, namespace: str) -> dict[str, Any]:
     return found | {"job": admin.get(names.FEDERATED_JOB, namespace, "digits")["metadata"]["resourceVersion"]}
 
 
+@pytest.mark.nightly
 def test_uninstall_leaves_definitions_and_jobs_and_a_second_install_finds_them(
     installer: Helm, admin: Kube, release: str
 ) -> None:
@@ -139,6 +142,7 @@ def _check(
     return subprocess.run(command, capture_output=True, text=True, check=False, timeout=60)
 
 
+@pytest.mark.nightly
 def test_the_charts_own_test_sees_what_works_and_what_does_not(
     plane: ControlPlane, admin: Kube, helm: Helm, release: str, replica: Replica, tmp_path: Path
 ) -> None:

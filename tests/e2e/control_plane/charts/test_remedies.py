@@ -380,6 +380,7 @@ def _lose_the_node(there: Installation) -> None:
         assert admin.call("GET", "/api/v1/nodes")["items"] == []
 
 
+@pytest.mark.nightly
 @pytest.mark.timeout(600)
 def test_every_command_of_a_remedy_works(there: Installation, node: KubeletPort, volume: Path) -> None:  # noqa: F811
     assert len(there.left) > 50

@@ -148,6 +148,7 @@ def put(tree: Any, given: dict[str, str]) -> Any:
     return tree
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("chart", MAKERS)
 def test_names_and_labels_stay_text(helm: Helm, tmp_path: Path, chart: str) -> None:
     words = [f"WORD{i}X" for i in range(len(VALUES))]

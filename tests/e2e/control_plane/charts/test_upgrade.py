@@ -179,7 +179,10 @@ def install(hub: Hub) -> tuple[str, ...]:
     return ("-f", str(hub.source / "charts" / "fedjob" / "values.yaml"), *given)
 
 
-@pytest.fixture(scope="module", params=releases.RELEASES)
+EARLIER = [pytest.param(each, marks=pytest.mark.nightly) for each in releases.RELEASES if each != releases.LATEST]
+
+
+@pytest.fixture(scope="module", params=[releases.LATEST, *EARLIER])
 def hub(request: pytest.FixtureRequest, helm: Helm, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Hub]:
     """A hub after its upgrade, with the current operator. It has its own control plane, for the old definitions."""
     source = releases.unpack(request.param, tmp_path_factory.mktemp("release"))

@@ -6,7 +6,7 @@ import contextlib
 import os
 import threading
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
@@ -79,27 +79,65 @@ def free_lease(admin: Kube) -> None:
         admin.delete(names.LEASE, SYSTEM, names.OPERATOR_LEASE)
 
 
-@pytest.fixture
-def start_operator(plane: ControlPlane, lease: tuple[str, ...], tmp_path: Path) -> Iterator[Callable[..., Operator]]:
-    """Start replicas. Those that still run at the end of the test are killed."""
-    started: list[Operator] = []
+@dataclass
+class Replicas:
+    """Operator processes on a control plane. folder: for their logs. lease: their options for the lease."""
+
+    plane: ControlPlane
+    folder: Path
+    lease: tuple[str, ...]
+    started: list[Operator] = field(default_factory=list)
 
     def start(
-        *more: str, url: str = "", identity: str = "replica-1", token: str = OPERATOR, source: Path | None = None
+        self, *more: str, url: str = "", identity: str = "replica-1", token: str = OPERATOR, source: Path | None = None
     ) -> Operator:
+        """Start a replica."""
         metrics, reports = reserve_port(), reserve_port()
         arguments = [
             "--namespace", SYSTEM, "--identity", identity, "--runtime-image", "example/runtime:1", "--server-image", "example/server:1",
-            "--hub-url", f"https://127.0.0.1:{reports}", "--hub-name", "hub.test", *lease, *more,
+            "--hub-url", f"https://127.0.0.1:{reports}", "--hub-name", "hub.test", *self.lease, *more,
         ]  # fmt: skip
-        log = tmp_path / f"operator-{len(started)}.log"
-        started.append(begin(arguments, plane.kubeconfig(token, url), log, metrics, reports, source))
-        return started[-1]
+        log = self.folder / f"operator-{len(self.started)}.log"
+        self.started.append(begin(arguments, self.plane.kubeconfig(token, url), log, metrics, reports, source))
+        return self.started[-1]
 
-    yield start
-    for operator in started:
-        operator.end()
-    free_lease(plane.user(ADMIN))
+    def end(self) -> None:
+        """Kill those that still run, and free their lease."""
+        while self.started:
+            self.started.pop().end()
+        free_lease(self.plane.user(ADMIN))
+
+
+@pytest.fixture
+def start_operator(plane: ControlPlane, lease: tuple[str, ...], tmp_path: Path) -> Iterator[Callable[..., Operator]]:
+    """Start replicas. Those that still run at the end of the test are killed."""
+    replicas = Replicas(plane, tmp_path, lease)
+    yield replicas.start
+    replicas.end()
+
+
+@pytest.fixture(scope="module")
+def _shared_replicas(plane: ControlPlane, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Replicas]:
+    replicas = Replicas(plane, tmp_path_factory.mktemp("shared-operator"), (LONG_LEASE,))
+    yield replicas
+    replicas.end()
+
+
+@pytest.fixture(autouse=True)
+def _no_operator_unless_shared(request: pytest.FixtureRequest, _shared_replicas: Replicas) -> None:
+    if _shared_replicas.started and "shared_operator" not in request.fixturenames:
+        _shared_replicas.end()
+
+
+@pytest.fixture
+def shared_operator(_shared_replicas: Replicas, admin: Kube, namespace: str) -> Operator:
+    """An operator with default options, which consecutive tests of a file share. A test must not stop it."""
+    operator = _shared_replicas.started[0] if _shared_replicas.started else _shared_replicas.start()
+    # Its watches are independent, so it could otherwise see the test's job before the sites and the policy.
+    places = [(names.FEDERATED_SITE, SYSTEM, site) for site in sites_of(namespace)]
+    places.append((names.SITE_POLICY, namespace, "default"))
+    until("the operator to see the sites", lambda: all(admin.get(*place).get("status") for place in places))
+    return operator
 
 
 @pytest.fixture

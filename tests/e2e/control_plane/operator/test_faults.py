@@ -203,12 +203,14 @@ def test_two_of_three_watches_fail_in_some_way(world: dict[str, Any]) -> None:
 
 
 @pytest.mark.nightly
+@pytest.mark.rotate(2)
 @pytest.mark.parametrize("fault", CALLS)
 def test_every_fourth_request_fails(world: dict[str, Any], fault: str) -> None:
     under([CALLS[fault]], 0.25, False, **world)
 
 
 @pytest.mark.nightly
+@pytest.mark.rotate(2)
 @pytest.mark.parametrize("fault", WATCHES)
 def test_two_of_three_watches_fail(world: dict[str, Any], fault: str) -> None:
     under([WATCHES[fault]], 0.67, True, **world)
@@ -250,6 +252,7 @@ def test_writes_that_always_fail_are_retried_with_back_off(
     assert loops(calls) == {}
 
 
+@pytest.mark.nightly
 def test_watches_that_always_end_at_once_are_rate_limited(
     admin: Any, keep_operator: Any, submit: Any, kubelet: Any, proxy: Any, timed: Any, until: Any
 ) -> None:
@@ -269,6 +272,7 @@ def test_watches_that_always_end_at_once_are_rate_limited(
     assert loops(calls) == {}
 
 
+@pytest.mark.nightly
 def test_an_operator_recovers_from_an_api_server_outage(
     admin: Any, keep_operator: Any, submit: Any, kubelet: Any, proxy: Any, timed: Any, until: Any
 ) -> None:

@@ -37,6 +37,7 @@ def helm_test(plane, tmp_path):
     return run
 
 
+@pytest.mark.nightly
 def test_a_leader_without_a_watch_is_not_ready_and_fails_helm_test_although_the_standby_is(
     admin, start_operator, proxy, helm_test, until
 ):

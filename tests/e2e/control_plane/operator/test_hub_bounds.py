@@ -39,9 +39,8 @@ def test_a_server_starts_only_within_the_hubs_bounds(
 
 
 def test_code_for_an_initial_model_needs_an_allowed_image_and_sees_neither_volume_nor_key(
-    namespace: str, start_operator: Any, submit: Any, kubelet: Any
+    namespace: str, shared_operator: Any, submit: Any, kubelet: Any
 ) -> None:
-    start_operator()
     initial = {"model": {"initial": {"object": "train:model"}}, "trainer": {"files": {"train.py": "x"}}}
     other = submit("other", **{**initial, "trainer": {**initial["trainer"], "image": "example/other:1"}})
     other.wait("Accepted", "False", "ServerNotAllowed")

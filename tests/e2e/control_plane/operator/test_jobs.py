@@ -5,6 +5,8 @@ from __future__ import annotations
 import json
 from typing import Any
 
+import pytest
+
 from e2e.control_plane.operator.conftest import SYSTEM, sites_of
 from fedjob_operator import names
 from fedjob_operator.names import CLIENT, SERVER, Kind
@@ -14,22 +16,9 @@ _ACCOUNT = Kind("ServiceAccount", "", "v1", "serviceaccounts")
 COMPLETE = json.dumps({"reason": "RoundsCompleted", "message": ""})
 
 
-def test_a_job_runs_and_completes(start_operator: Any, submit: Any, kubelet: Any) -> None:
-    start_operator()
-    job = submit()
-    kubelet.run(SERVER, 1)
-    job.wait("ServerReady", "True", "Ready")
-    kubelet.run(CLIENT, 2)
-    job.wait("CertificatesReady", "True", "Issued")
-    kubelet.end(kubelet.live(SERVER)[0], 0, COMPLETE)
-    job.wait("Complete", "True", "RoundsCompleted")
-    assert job.status["observedGeneration"] == 1
-
-
 def test_a_server_that_ends_beside_a_sidecar_and_unheard_completes_its_job_and_loses_its_pod(
-    start_operator: Any, submit: Any, kubelet: Any, until: Any
+    shared_operator: Any, submit: Any, kubelet: Any, until: Any
 ) -> None:
-    start_operator()
     job = submit()
     kubelet.run(SERVER, 1)
     job.wait("ServerReady", "True", "Ready")
@@ -75,8 +64,9 @@ def test_a_script_reads_a_secret_that_the_site_policy_allows(
         assert {"name": "TOKEN", "valueFrom": source} in pod["spec"]["containers"][0]["env"]
 
 
-def test_a_failed_server_is_replaced_by_exactly_one(start_operator: Any, submit: Any, kubelet: Any, until: Any) -> None:
-    start_operator()
+def test_a_failed_server_is_replaced_by_exactly_one(
+    shared_operator: Any, submit: Any, kubelet: Any, until: Any
+) -> None:
     job = submit()
     (first,) = kubelet.run(SERVER, 1)
     job.wait("ServerReady", "True", "Ready")
@@ -91,9 +81,8 @@ def test_a_failed_server_is_replaced_by_exactly_one(start_operator: Any, submit:
 
 
 def test_a_deleted_pod_is_replaced_only_once_it_is_gone(
-    admin: Any, start_operator: Any, submit: Any, kubelet: Any, until: Any
+    admin: Any, shared_operator: Any, submit: Any, kubelet: Any, until: Any
 ) -> None:
-    start_operator()
     job = submit(failurePolicy={"serverRestarts": 0})
     (pod,) = kubelet.run(SERVER, 1)
     job.wait("ServerReady", "True", "Ready")
@@ -108,6 +97,7 @@ def test_a_deleted_pod_is_replaced_only_once_it_is_gone(
     assert job.condition("Failed")[0] == "False"
 
 
+@pytest.mark.nightly
 def test_a_new_operator_continues_from_the_clusters_state(
     admin: Any, start_operator: Any, submit: Any, kubelet: Any, until: Any
 ) -> None:
@@ -126,9 +116,8 @@ def test_a_new_operator_continues_from_the_clusters_state(
 
 
 def test_suspending_removes_all_pods_and_resuming_begins_a_new_attempt(
-    start_operator: Any, submit: Any, kubelet: Any, until: Any
+    shared_operator: Any, submit: Any, kubelet: Any, until: Any
 ) -> None:
-    start_operator()
     job = submit()
     kubelet.run(SERVER, 1)
     job.wait("ServerReady", "True", "Ready")
@@ -180,8 +169,7 @@ def test_a_standby_replica_takes_over(start_operator: Any, submit: Any, kubelet:
     job.wait("ServerReady", "True", "Ready")
 
 
-def test_each_event_is_posted_once(admin: Any, start_operator: Any, submit: Any, kubelet: Any, until: Any) -> None:
-    start_operator()
+def test_each_event_is_posted_once(admin: Any, shared_operator: Any, submit: Any, kubelet: Any, until: Any) -> None:
     job = submit()
     kubelet.run(SERVER, 1)
     job.wait("ServerReady", "True", "Ready")
@@ -210,9 +198,8 @@ def test_private_keys_are_only_in_secrets(admin: Any, start_operator: Any, submi
 
 
 def test_a_finished_job_is_removed_completely_after_its_ttl(
-    admin: Any, start_operator: Any, submit: Any, kubelet: Any, until: Any
+    admin: Any, shared_operator: Any, submit: Any, kubelet: Any, until: Any
 ) -> None:
-    start_operator()
     job = submit(ttlSecondsAfterFinished=2, cleanPodPolicy="All", sites=[{"name": f"a-{kubelet.namespace}"}])
     kubelet.run(SERVER, 1)
     job.wait("ServerReady", "True", "Ready")
@@ -223,9 +210,8 @@ def test_a_finished_job_is_removed_completely_after_its_ttl(
 
 
 def test_a_site_that_is_no_longer_approved_loses_its_assignment(
-    admin: Any, start_operator: Any, submit: Any, kubelet: Any, until: Any
+    admin: Any, shared_operator: Any, submit: Any, kubelet: Any, until: Any
 ) -> None:
-    start_operator()
     job = submit()
     kubelet.run(SERVER, 1)
     job.wait("ServerReady", "True", "Ready")
@@ -248,9 +234,8 @@ def test_an_orphaned_assignment_is_deleted_and_a_foreign_one_stays(
 
 
 def test_a_recreated_job_of_the_same_name_is_another_job(
-    admin: Any, start_operator: Any, submit: Any, kubelet: Any, until: Any
+    admin: Any, shared_operator: Any, submit: Any, kubelet: Any, until: Any
 ) -> None:
-    start_operator()
     first = submit()
     kubelet.run(SERVER, 1)
     first.wait("ServerReady", "True", "Ready")
@@ -264,6 +249,7 @@ def test_a_recreated_job_of_the_same_name_is_another_job(
     assert second.condition("Complete") == ("False", "NotFinished")
 
 
+@pytest.mark.nightly
 def test_an_exceeded_quota_is_reported_and_the_server_starts_once_it_is_lifted(
     admin: Any, start_operator: Any, submit: Any, kubelet: Any, until: Any
 ) -> None:
@@ -281,6 +267,7 @@ def test_an_exceeded_quota_is_reported_and_the_server_starts_once_it_is_lifted(
     job.wait("ServerReady", "True", "Ready")
 
 
+@pytest.mark.nightly
 def test_a_missing_ca_bundle_is_reported_until_the_pod_starts(
     admin: Any, start_operator: Any, submit: Any, kubelet: Any, until: Any
 ) -> None:

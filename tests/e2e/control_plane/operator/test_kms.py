@@ -106,6 +106,7 @@ def check_trust(world: World) -> None:
     assert world.handshakes
 
 
+@pytest.mark.nightly
 def test_a_hub_moves_to_the_kms_and_back(
     vault: Vault, start: Any, admin: Kube, submit: Any, kubelet: Kubelet, tmp_path: Path
 ) -> None:

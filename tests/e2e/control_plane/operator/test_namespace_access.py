@@ -143,6 +143,7 @@ def forbidden(plane: Any, namespace: str) -> bool:
     return False
 
 
+@pytest.mark.nightly
 def test_a_job_survives_a_namespace_that_revokes_the_role_for_a_while(
     plane: Any, admin: Any, start: Any, submit: Any, kubelet: Any, hospital: Any, until: Any
 ) -> None:

@@ -31,7 +31,7 @@ from .conftest import ROOT, SYSTEM
 from .test_remote_sites import site_plane
 from .test_scale import memory_mib
 
-pytestmark = pytest.mark.nightly
+pytestmark = pytest.mark.full
 
 __all__ = ["site_plane"]
 

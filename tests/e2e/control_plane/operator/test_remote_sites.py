@@ -298,7 +298,7 @@ def test_a_denial_outlasts_the_clean_up_of_a_failed_job(training: TheJob, site: 
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize("release", [None, releases.LATEST])
+@pytest.mark.parametrize("release", [None, releases.V0_3])
 def test_a_site_in_another_cluster_decides_with_the_commands(
     training: TheJob, site: Site, hub: Hub, kubelet: Kubelet, release: str | None, tmp_path: Path
 ) -> None:
@@ -389,6 +389,7 @@ def test_a_job_whose_namespace_was_replaced_without_an_operator_ends_once_that_g
         withdraw(admin, SYSTEM)
 
 
+@pytest.mark.nightly
 def test_a_job_deleted_while_the_site_is_away_ends_there_on_its_return(training: TheJob, site: Site) -> None:
     site.operators[0].kill()
     training.kube.delete(names.FEDERATED_JOB, training.namespace, training.name)
@@ -894,6 +895,7 @@ def verified_submitters(admin: Kube, namespace: str, tmp_path: Path) -> Iterator
         yield
 
 
+@pytest.mark.nightly
 @pytest.mark.usefixtures("verified_submitters")
 def test_hub_and_site_change_their_versions_in_any_order_while_a_job_runs(
     hub: Hub, site: Site, joined: str, training: TheJob, tmp_path_factory: pytest.TempPathFactory

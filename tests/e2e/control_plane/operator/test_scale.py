@@ -158,7 +158,7 @@ def _beside(watches: contextlib.ExitStack, crowd: Crowd, kind: Kind, read: Calla
 @pytest.mark.measure("O2")
 @pytest.mark.timeout(1800)
 @pytest.mark.nightly
-@pytest.mark.parametrize("jobs", [10, int(os.environ.get("JOBS", "1000"))])
+@pytest.mark.parametrize("jobs", [10, pytest.param(int(os.environ.get("JOBS", "1000")), marks=pytest.mark.full)])
 def test_many_jobs_start(
     plane: ControlPlane, crowd: Crowd, start_operator: Callable[..., Operator], until: Any, measured: Any, jobs: int
 ) -> None:

@@ -18,7 +18,9 @@ WRITES = ("create", "update", "patch", "delete")
 @pytest.mark.nightly
 @pytest.mark.measure("O1")
 @pytest.mark.timeout(1800)
-@pytest.mark.parametrize(("jobs", "seconds", "relist"), [(5, 40.0, 15.0), (100, 600.0, 300.0)])
+@pytest.mark.parametrize(
+    ("jobs", "seconds", "relist"), [(5, 40.0, 15.0), pytest.param(100, 600.0, 300.0, marks=pytest.mark.full)]
+)
 def test_a_steady_state_causes_no_writes(
     plane: Any, admin: Any, namespace: str, start_operator: Any, submit: Any, kubelet: Any, until: Any, measured: Any,
     jobs: int, seconds: float, relist: float,

@@ -37,10 +37,10 @@ def delete(job, plane, kubelet, cascade):
     kubelet.bury()
 
 
+@pytest.mark.nightly
 def test_a_job_that_is_created_again_waits_and_then_adopts_its_volume_or_starts_over(
-    plane, admin, start_operator, submit, kubelet, scientist, fedjob
+    plane, admin, shared_operator, submit, kubelet, scientist, fedjob
 ):
-    start_operator()
     job = submit()
     kubelet.end(train(job, kubelet), 0, COMPLETE)
     until("the result on the claim", lambda: "RoundsCompleted" in str(claims(job)[0]["metadata"]["annotations"]))

@@ -121,8 +121,7 @@ def printed_command(page: str, purpose: str) -> list[str]:
 
 
 @pytest.mark.security
-def test_an_approver_approves_exactly_what_was_shown_and_denies_a_running_job(site: Site, start_operator: Any) -> None:
-    start_operator()
+def test_an_approver_approves_exactly_what_was_shown_and_denies_a_running_job(site: Site, shared_operator: Any) -> None:
     job = site.submit()
     assert re.search(rf"^{site.namespace}/digits .* NeedsApproval ", site.run("approvals").stdout, re.MULTILINE)
 
@@ -176,7 +175,7 @@ def test_a_change_just_before_the_write_approves_nothing(
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize("release", [None, releases.LATEST])
+@pytest.mark.parametrize("release", [None, releases.V0_3])
 def test_a_job_that_is_approved_changed_denied_and_allowed_again(
     site: Site, start_operator: Any, release: str | None, tmp_path: Path
 ) -> None:
@@ -344,8 +343,7 @@ def test_namesakes_and_wrong_places(site: Site, start_operator: Any, fedjob: Any
 
 
 @pytest.mark.security
-def test_a_denial_stops_a_job_whose_status_the_api_server_rejects(site, start_operator, admin, namespace):
-    start_operator()
+def test_a_denial_stops_a_job_whose_status_the_api_server_rejects(site, shared_operator, admin, namespace):
     site.submit()
     site.run("approve", "digits", "--digest", site.view()["digest"], PATIENT)
     site.kubelet.run(SERVER, 1)

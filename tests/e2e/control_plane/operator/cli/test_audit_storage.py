@@ -64,6 +64,7 @@ def other_sites(admin):
         admin.delete(names.SITE_POLICY, namespace, "default")
 
 
+@pytest.mark.nightly
 def test_logs_that_hang_hold_only_the_starts_of_their_sites(site, other_sites, admin, start_operator, kubelet, proxy):
     hanging, waiting = set(other_sites), set()
 
@@ -232,6 +233,7 @@ def test_a_site_without_a_claim_gets_one_for_its_archive(site, admin, start_oper
     assert not admin.get(CONFIG_MAP, namespace, segments.name_of(32))
 
 
+@pytest.mark.nightly
 def test_the_log_of_the_last_release_continues(site, admin, start_operator, kubelet, tmp_path):
     source = releases.unpack("b6b448a9", tmp_path / "release")
     earlier = start_operator(source=source)

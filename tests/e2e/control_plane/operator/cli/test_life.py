@@ -22,9 +22,8 @@ pytestmark = pytest.mark.timeout(CLI_SECONDS)
 
 
 def test_a_job_is_submitted_shown_suspended_resumed_and_cancelled(
-    start_operator: Any, kubelet: Any, scientist: Any, fedjob: Fedjob, job_file: Path, namespace: str, until: Any
+    shared_operator: Any, kubelet: Any, scientist: Any, fedjob: Fedjob, job_file: Path, namespace: str, until: Any
 ) -> None:
-    start_operator()
     sent = fedjob("submit", "job.yaml")
     assert sent.stdout.splitlines()[:2] == [
         f"federatedjob.fedjob.dev/digits created in namespace {namespace}",
@@ -63,9 +62,8 @@ def test_a_job_is_submitted_shown_suspended_resumed_and_cancelled(
 
 
 def test_the_sites_are_asked_before_a_job_starts(
-    start_operator: Any, admin: Any, scientist: Any, fedjob: Fedjob, job_file: Path, namespace: str, until: Any
+    shared_operator: Any, admin: Any, scientist: Any, fedjob: Fedjob, job_file: Path, namespace: str, until: Any
 ) -> None:
-    start_operator()
     limits = {"exchange": {"maxRounds": 2}}
     admin.patch(names.SITE_POLICY, namespace, "default", {"spec": {"limits": limits}})
     answers = fedjob("submit", "job.yaml", "--check", code=1).stdout
@@ -94,9 +92,8 @@ def condition(kube: Any, namespace: str, kind: str, name: str = "digits") -> str
 
 
 def test_waiting_for_a_job_returns_its_result_as_exit_code(
-    admin: Any, start_operator: Any, submit: Any, kubelet: Any, scientist: Any, fedjob: Fedjob
+    admin: Any, shared_operator: Any, submit: Any, kubelet: Any, scientist: Any, fedjob: Fedjob
 ) -> None:
-    start_operator()
     good, bad = submit("good"), submit("bad")
     assert fedjob("status", "good", "--wait", "--timeout", "1s", code=4).stderr.startswith(
         "good has not ended after 1 s"
@@ -119,9 +116,8 @@ def test_waiting_for_a_job_returns_its_result_as_exit_code(
 
 
 def test_a_finished_job_is_not_submitted_again(
-    start_operator: Any, kubelet: Any, scientist: Any, fedjob: Fedjob, job_file: Path, namespace: str
+    shared_operator: Any, kubelet: Any, scientist: Any, fedjob: Fedjob, job_file: Path, namespace: str
 ) -> None:
-    start_operator()
     fedjob("submit", "job.yaml")
     kubelet.end(kubelet.run(SERVER, 1)[0], 0, COMPLETE)
     fedjob("status", "digits", "--wait")
@@ -130,6 +126,7 @@ def test_a_finished_job_is_not_submitted_again(
     assert f"fedjob cancel digits -n {namespace}" in refused
 
 
+@pytest.mark.nightly
 def test_waiting_survives_api_server_errors(
     start_operator: Any, submit: Any, kubelet: Any, scientist: Any, fedjob: Fedjob, proxy: Any, plane: ControlPlane, namespace: str
 ) -> None:  # fmt: skip

@@ -20,6 +20,7 @@ from harness.kubernetes.control_plane import SCIENTIST, ControlPlane
 pytestmark = pytest.mark.timeout(CLI_SECONDS)
 
 
+@pytest.mark.nightly
 def test_fedjob_works_as_a_kubectl_plugin(
     plane: ControlPlane, submit: Any, scientist: Any, namespace: str, tmp_path: Path
 ) -> None:

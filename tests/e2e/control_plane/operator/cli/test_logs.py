@@ -21,7 +21,7 @@ pytestmark = pytest.mark.timeout(CLI_SECONDS)
 
 def test_logs_of_all_pods_are_merged_by_time(
     admin: Any,
-    start_operator: Any,
+    shared_operator: Any,
     submit: Any,
     kubelet: Any,
     scientist: Any,
@@ -29,7 +29,6 @@ def test_logs_of_all_pods_are_merged_by_time(
     node: KubeletPort,
     namespace: str,
 ) -> None:
-    start_operator()
     job = submit()
     pods = started(admin, kubelet, job, namespace)
     a, b = sites_of(namespace)
@@ -48,7 +47,7 @@ def test_logs_of_all_pods_are_merged_by_time(
 
 def test_logs_are_followed_across_restarts_until_the_job_ends(
     admin: Any,
-    start_operator: Any,
+    shared_operator: Any,
     submit: Any,
     kubelet: Any,
     scientist: Any,
@@ -57,7 +56,6 @@ def test_logs_are_followed_across_restarts_until_the_job_ends(
     namespace: str,
     until: Any,
 ) -> None:
-    start_operator()
     job = submit(failurePolicy={"siteRestarts": 3})
     pods = started(admin, kubelet, job, namespace)
     node.running = {(name, SERVER if who == SERVER else CLIENT) for who, name in pods.items()}

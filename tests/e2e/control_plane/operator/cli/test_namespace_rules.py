@@ -66,6 +66,7 @@ def told(job: Any, *parts: str) -> None:
     until(f"a message with {parts}", lambda: any(all(part in said for part in parts) for said in messages()))
 
 
+@pytest.mark.nightly
 @pytest.mark.usefixtures("scientist", "labelled")
 def test_a_refused_server_is_corrected_and_its_reader_passes_the_same_rules(
     admin: Kube, start_operator: Any, submit: Any, kubelet: Any, fedjob: Fedjob, volume: Path, namespace: str, tmp_path: Path,  # noqa: F811

@@ -154,6 +154,7 @@ def newcomers(
         yield Newcomers(plane, admin, fedjob, namespace, tmp_path)
 
 
+@pytest.mark.nightly
 def test_one_remedy_suffices_and_grants_no_more(newcomers: Newcomers, namespace: str, tmp_path: Path) -> None:
     assert sites_of(namespace)[0] in newcomers.run(f"site list -n {SYSTEM}")
     assert "decision" in newcomers.run("audit show")

@@ -58,9 +58,13 @@ def finished(kubelet: Any, admin: Any, job: Any, namespace: str, digest: str) ->
 
 
 class Hands:
-    """Runs each pod that reads a volume, like a scheduler and a kubelet. pods: all such pods so far."""
+    """Runs each pod that reads a volume, like a scheduler and a kubelet. pods: all such pods so far.
 
-    def __init__(self, admin: Any, namespace: str, role: str = "reader") -> None:
+    mount: called with each pod before it runs.
+    """
+
+    def __init__(self, admin: Any, namespace: str, role: str = "reader", mount: Any = lambda _: None) -> None:
+        self._mount = mount
         self.pods: list[Any] = []
         self._admin, self._namespace, self._role = admin, namespace, role
         self._stop = threading.Event()
@@ -79,6 +83,7 @@ class Hands:
             for pod in self._admin.list(names.POD, self._namespace, f"{names.ROLE_LABEL}={self._role}"):
                 if pod["metadata"]["uid"] not in [known["metadata"]["uid"] for known in self.pods]:
                     self.pods.append(pod)
+                    self._mount(pod)
                     place(self._admin, self._namespace, pod, "reader")
 
 
@@ -114,6 +119,7 @@ def test_a_finished_jobs_model_is_downloaded_despite_cut_connections(
     assert "--force" in fedjob("download", "digits", "-o", "got.safetensors", code=2).stderr
 
 
+@pytest.mark.nightly
 def test_a_volume_is_read_in_an_image_of_the_first_version(
     admin: Any, start_operator: Any, submit: Any, kubelet: Any, scientist: Any, fedjob: Fedjob, node: KubeletPort, volume: Path,
     namespace: str, tmp_path: Path,
@@ -135,10 +141,9 @@ def test_a_volume_is_read_in_an_image_of_the_first_version(
 
 
 def test_a_model_with_the_wrong_digest_is_discarded(
-    admin: Any, start_operator: Any, submit: Any, kubelet: Any, scientist: Any, fedjob: Fedjob, node: KubeletPort, volume: Path,
+    admin: Any, shared_operator: Any, submit: Any, kubelet: Any, scientist: Any, fedjob: Fedjob, node: KubeletPort, volume: Path,
     namespace: str, tmp_path: Path,
 ) -> None:  # fmt: skip
-    start_operator()
     finished(kubelet, admin, submit(), namespace, "0" * 64)
     with Hands(admin, namespace):
         refused = fedjob("download", "digits", code=3)
@@ -148,10 +153,9 @@ def test_a_model_with_the_wrong_digest_is_discarded(
 
 
 def test_a_report_is_built_from_a_running_servers_volume(
-    admin: Any, start_operator: Any, submit: Any, kubelet: Any, scientist: Any, fedjob: Fedjob, node: KubeletPort, volume: Path,
+    admin: Any, shared_operator: Any, submit: Any, kubelet: Any, scientist: Any, fedjob: Fedjob, node: KubeletPort, volume: Path,
     namespace: str, tmp_path: Path,
 ) -> None:  # fmt: skip
-    start_operator()
     started(admin, kubelet, submit(), namespace)
     assert fedjob("report", "digits").stdout == "digits.html\n"
     page = (tmp_path / "digits.html").read_text()
@@ -164,11 +168,11 @@ def test_a_report_is_built_from_a_running_servers_volume(
     assert admin.list(names.POD, namespace, f"{names.ROLE_LABEL}=reader") == []
 
 
+@pytest.mark.nightly
 def test_a_jobs_model_is_exported_with_its_images(
-    admin: Any, start_operator: Any, submit: Any, kubelet: Any, scientist: Any, fedjob: Fedjob, node: KubeletPort, volume: Path,
+    admin: Any, shared_operator: Any, submit: Any, kubelet: Any, scientist: Any, fedjob: Fedjob, node: KubeletPort, volume: Path,
     namespace: str, tmp_path: Path,
 ) -> None:  # fmt: skip
-    start_operator()
     job, model = submit(), volume / "run" / "model.safetensors"
     finished(kubelet, admin, job, namespace, file_digest(model))
     with Hands(admin, namespace), registry(tmp_path / "registry") as host:

@@ -37,9 +37,8 @@ def edit(file: Path, **spec: Any) -> None:
 
 
 def test_a_failed_job_continues_with_other_sites_and_stays_failed_the_next_time(
-    start_operator: Any, admin: Any, kubelet: Any, scientist: Any, fedjob: Fedjob, job_file: Path, namespace: str, until: Any
+    shared_operator: Any, admin: Any, kubelet: Any, scientist: Any, fedjob: Fedjob, job_file: Path, namespace: str, until: Any
 ) -> None:  # fmt: skip
-    start_operator()
     (a, b), c, job = sites_of(namespace), f"c-{namespace}"[:63].rstrip("-"), TheJob(admin, namespace, "digits")
     admin.create(names.FEDERATED_SITE, SYSTEM, c, spec={"approved": True, "allowedNamespaces": [namespace]})
     edit(job_file, ttlSecondsAfterFinished=3600, activeDeadlineSeconds=600)

@@ -24,10 +24,9 @@ pytestmark = pytest.mark.timeout(CLI_SECONDS)
 
 
 def test_an_adapter_is_uploaded_once_despite_a_cut_and_never_replaced_after_the_start(
-    admin: Any, start_operator: Any, scientist: Any, fedjob: Fedjob, node: KubeletPort, job_file: Path, namespace: str,
+    admin: Any, shared_operator: Any, scientist: Any, fedjob: Fedjob, node: KubeletPort, job_file: Path, namespace: str,
     plane: ControlPlane, kubelet: Any, tmp_path: Path,
 ) -> None:  # fmt: skip
-    start_operator()
     node.folders[names.STATE_FOLDER] = tmp_path / "volume"
     adapter, there, job = tmp_path / "lora", tmp_path / "volume" / "initial", TheJob(admin, namespace, "digits")
     adapter.mkdir()
