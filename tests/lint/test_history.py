@@ -17,7 +17,6 @@ EXEMPT = (
     "docs/contributing/architecture.md",
     "docs/contributing/benchmarks.md",
     "docs/contributing/style.md",
-    "docs/contributing/test-clusters.md",
 )
 HISTORY = re.compile(
     r"(?<![\w.])0\.\d+\.0(?!\w|\.\d)|\b(?:fedjob|release) 0\.\d+|\b0\.\d+ (?:or|and) (?:earlier|older)"
