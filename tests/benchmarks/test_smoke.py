@@ -59,6 +59,7 @@ def page(result: Path) -> str:
     return done.stdout
 
 
+@pytest.mark.nightly
 def test_an_unknown_measure_is_reported() -> None:
     done = subprocess.run([sys.executable, RUN, "--only", "P1,Q7"], capture_output=True, text=True, check=False)
     assert done.returncode == 2

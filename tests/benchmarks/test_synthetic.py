@@ -13,6 +13,7 @@ from harness.patience import scale
 SIZE = (3 << 20) + 5
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("way", ["send", "receive"])
 def test_the_object_arrives_whole(benchmark, tmp_path, way):
     synthetic = benchmark("synthetic")

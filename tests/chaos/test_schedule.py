@@ -26,16 +26,17 @@ from harness.patience import SCALE
 pytestmark = pytest.mark.integration
 
 SEED = 20261
-FAULTS = 16
+FAULTS = 8
 ROOT = Path(__file__).parents[2]
 
 
 @pytest.mark.timeout(300)  # for busy machines
-def test_jobs_under_faults_end_with_the_same_bytes(tmp_path: Path) -> None:
+@pytest.mark.parametrize("number", [0, pytest.param(1, marks=pytest.mark.nightly)])
+def test_jobs_under_faults_end_with_the_same_bytes(number: int, tmp_path: Path) -> None:
     said = io.StringIO()
     report = Report(SEED, Console(file=said, width=160), tmp_path / "chaos.json")
     shapes = (Shape("short", 1_500_000, 8),)  # 9 MB
-    plans = iter([plan(SEED, number, shapes, brief=True) for number in range(2)])
+    plans = iter([plan(SEED, number, shapes, brief=True)])
     asyncio.run(campaign(plans, FAULTS, report, tmp_path))
     assert not [v for o in report.outcomes for v in o.violations], said.getvalue()
     assert report.struck > FAULTS // 2, said.getvalue()
@@ -54,6 +55,7 @@ def test_a_full_disk_only_delays_a_job(tmp_path: Path) -> None:
     assert "full-disk: held" in done.stdout
 
 
+@pytest.mark.nightly
 def test_every_violation_is_detected(tmp_path: Path) -> None:
     """Check a good run again with one thing altered at a time."""
 

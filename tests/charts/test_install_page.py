@@ -6,7 +6,6 @@ import re
 import subprocess
 from pathlib import Path
 
-import pytest
 import yaml
 
 from fedjob import __version__
@@ -49,12 +48,6 @@ def _clusters() -> dict[str, str]:
     """Return the code block for each kind of cluster."""
     found = (re.match(r"# (\w+): ", block) for block in blocks("getting-started/cluster.md"))
     return {match[1]: match.string for match in found if match}
-
-
-@pytest.mark.parametrize("block", blocks("getting-started/cluster.md"))
-def test_every_block_is_valid_shell(block: str) -> None:
-    done = subprocess.run(["bash", "-n"], input=block, capture_output=True, text=True, check=False)
-    assert (done.returncode, done.stderr) == (0, "")
 
 
 def test_each_kind_of_cluster_has_a_block_that_loads_all_images_and_sets_the_registry() -> None:

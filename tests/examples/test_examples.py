@@ -91,6 +91,7 @@ def test_a_repeated_mnist_round_gives_the_same_bytes(mnist):
     assert all(torch.equal(first[name], again[name]) for name in first)
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("seed", [(1, 1, 4), (0, 2, 4), (0, 1, 5)], ids=["seed", "site", "round"])
 def test_another_seed_site_or_round_trains_in_another_order(mnist, seed):
     _, net, images, digits = mnist
@@ -165,6 +166,7 @@ def test_averaged_hospitals_beat_every_hospital_alone(tumours, seed):
     assert accuracy(together) > max(map(accuracy, alone.values()))
 
 
+@pytest.mark.integration
 def test_the_tabular_example_imports_no_torch():
     """Neither does `import fedjob`."""
     program = "import sys, data, model, fedjob; print('torch' in sys.modules)"

@@ -44,6 +44,7 @@ def test_statistics_cover_all_rows(tmp_path, sites):
     assert found["age"]["overall"]["mean"] == pytest.approx(54, abs=0.2)
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize(
     "template",
     [

@@ -18,13 +18,7 @@ def test_every_workflow_has_an_example():
     assert set(WORKFLOWS) <= {spec["workflow"]["type"] for spec in JOBS.values()}
 
 
-@pytest.mark.nightly
-@pytest.mark.timeout(600)
-def test_scaffold_learns_with_the_shared_script(tmp_path):
-    two_sites = {"sites": JOBS["scaffold"]["sites"][:2]}
-    assert fedjob.run(FOLDER / "scaffold.yaml", rounds=5, set=two_sites, runs=tmp_path).metrics["accuracy"] > 0.7
-
-
+@pytest.mark.rotate(8)
 @pytest.mark.nightly
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("name", JOBS)
@@ -54,7 +48,7 @@ def test_a_second_rank_gets_the_correction_too(tmp_path):
     assert not any("AssertionError" in text for text in logs)
 
 
-@pytest.mark.nightly
+@pytest.mark.full
 @pytest.mark.timeout(3600)
 def test_the_orderings_of_the_page_hold(monkeypatch):
     monkeypatch.syspath_prepend(FOLDER)

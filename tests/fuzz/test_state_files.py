@@ -97,6 +97,7 @@ def path(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return tmp_path_factory.mktemp("state") / "file"
 
 
+@pytest.mark.sample(16)
 @pytest.mark.parametrize("ending", [b"", b"\n"], ids=["torn", "whole"])
 @pytest.mark.parametrize("bomb", BOMBS)
 @pytest.mark.parametrize("name", READERS)

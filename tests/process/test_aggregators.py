@@ -190,6 +190,7 @@ while (got := fedjob.receive()) is not None:
 """
 
 
+@pytest.mark.nightly
 def test_kills_change_nothing_and_a_site_trains_again_only_if_its_result_is_lost(new_job: Any, until: Any) -> None:
     job = new_job(SCRIPT, "ab", workflow={"rounds": 2}, server={"aggregators": 2})
     run = job.start()

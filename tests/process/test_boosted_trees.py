@@ -54,6 +54,7 @@ def test_four_sites_with_kills_give_the_bytes_of_one(new_job, until, masks):
     assert fedjob.load_trees(started.folder).features == ("f0", "f1", "f2", "f3")
 
 
+@pytest.mark.nightly
 def test_histograms_of_several_messages_need_no_upload_and_survive_a_kill(new_job, until):
     x, y, _ = table(rows=200)
     x = np.tile(np.round(x), 32)  # 514 KiB for each node
@@ -98,6 +99,7 @@ def test_a_job_resumes_after_a_file_is_corrected_and_with_more_rounds(new_job, m
         assert started.model == run(divided("a", x, y), rounds=rounds)[0].file
 
 
+@pytest.mark.nightly
 def test_a_site_that_joins_a_resumed_job_gets_bins_for_its_values(new_job):
     script = """
         import numpy as np

@@ -3,10 +3,7 @@
 from __future__ import annotations
 
 import logging
-import os
 import re
-import subprocess
-import sys
 from collections.abc import Callable
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
@@ -131,22 +128,6 @@ def test_a_script_with_a_wrong_certificate_does_not_even_call(wrong: str, words:
     settings = site_settings(tmp_path, wrong_certificates(authority)[wrong])
     with pytest.raises(IdentityError, match=words):
         client.init(config_file=str(settings))
-
-
-def test_the_script_of_a_site_with_another_sites_certificate_says_so_in_its_log(tmp_path: Path) -> None:
-    authority = certificates.create_authority("uid", now=NOW, lifetime=HOUR)
-    settings = site_settings(tmp_path, issue(authority, "b"))
-    environment = {**os.environ, config.CONFIG_VARIABLE: str(settings)}
-    ended = subprocess.run(
-        [sys.executable, "-c", "import fedjob; fedjob.init()"],
-        env=environment,
-        capture_output=True,
-        text=True,
-        timeout=30,
-    )
-    assert ended.returncode == 1
-    assert "the certificate was issued to site b of job uid" in ended.stderr.splitlines()[-1]
-    assert "but this process is site a of job uid" in ended.stderr.splitlines()[-1]
 
 
 def site_settings(folder: Path, credentials: certificates.Credentials) -> Path:

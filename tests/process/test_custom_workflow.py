@@ -51,6 +51,7 @@ def test_the_client_part_runs_at_the_site(tmp_path: Path) -> None:
     assert run(tmp_path, WITH_CLIENT).model["w"].tolist() == [3]
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize(
     ("code", "message"),
     [(RAISES_WHEN_WRITTEN, "3: ZeroDivisionError: division by zero"), ("import time", "1: imports time")],

@@ -100,6 +100,7 @@ def test_a_server_without_descriptors_has_not_failed_the_job(host: Callable[...,
     assert hosted.wait() not in (0, 1, 2)  # 70, or gRPC's own end
 
 
+@pytest.mark.nightly
 def test_a_job_that_was_evaluated_trains_the_rounds_that_are_added(new_job: Callable[..., Any]) -> None:
     script = """
 import numpy, fedjob

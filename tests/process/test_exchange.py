@@ -54,6 +54,7 @@ def test_only_an_adapter_travels_and_the_report_says_what_that_saves(adapter: Ca
     assert "<h2>Saved traffic</h2>" in (run.folder / "report.html").read_text()
 
 
+@pytest.mark.nightly
 def test_a_site_that_moves_far_is_scaled_back(new_job: Callable[..., Any]) -> None:
     """Both move every weight, one by 1 and the other by 1000; clipped to the same norm, they count alike."""
     script = """
@@ -70,11 +71,13 @@ while fedjob.is_running():
     assert np.abs(load_file(run.folder / "model.safetensors")["w"]).max() < 1e-6
 
 
+@pytest.mark.nightly
 def test_a_model_that_a_site_offers_travels_without_what_is_excluded(adapter: Callable[..., Any]) -> None:
     run = adapter(True, model={"exchange": {"include": ["!*.weight", "layer*", "!layer2*"]}}).run()
     assert set(load_file(run.folder / "model.safetensors")) == {"layer0.lora_A", "layer1.lora_A"}
 
 
+@pytest.mark.nightly
 def test_what_is_not_included_stays_in_the_final_model_as_it_was(adapter: Callable[..., Any]) -> None:
     job = adapter(False, model={"initial": {"path": "full.safetensors"}, "exchange": {"include": ["*.lora_A"]}})
     rest = {f"layer{i}.weight": np.full(20_000, i + 0.5, np.float16) for i in range(3)}
@@ -89,6 +92,7 @@ def test_what_is_not_included_stays_in_the_final_model_as_it_was(adapter: Callab
     }
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("offers", [True, False])
 def test_a_pattern_that_fits_nothing_ends_the_job_by_name(adapter: Callable[..., Any], offers: bool) -> None:
     initial = {} if offers else {"initial": {"path": "full.safetensors"}}
@@ -109,6 +113,7 @@ def test_an_offer_larger_than_allowed_is_refused_before_it_travels(adapter: Call
     assert run.status["bytes"]["in"] == 0
 
 
+@pytest.mark.nightly
 def test_an_initial_model_that_changed_meanwhile_is_not_published(adapter: Callable[..., Any]) -> None:
     job = adapter(False, model={"initial": {"path": "full.safetensors"}, "exchange": {"include": ["*.lora_A"]}})
     values = {f"layer{i}.lora_A": np.zeros(500, np.float32) for i in range(3)}

@@ -92,6 +92,7 @@ def test_the_servers_log_says_what_each_script_knew_of_its_end(run: Started) -> 
     assert "ArithmeticError: in a thread" in run.log("thread")
 
 
+@pytest.mark.nightly
 def test_who_has_left_is_not_waited_for_by_a_server_that_was_started_again(
     new_job: Callable[..., Job], until: Callable[..., Any]
 ) -> None:
@@ -134,6 +135,7 @@ def assert_ended_with(kind: type[Any], words: str, process: subprocess.Popen[str
     assert process.returncode == kind.exit_code
 
 
+@pytest.mark.nightly
 def test_each_end_that_is_not_the_scripts_fault_has_an_error_and_an_exit_code(
     host: Callable[..., Hosted], until: Callable[..., Any]
 ) -> None:
@@ -193,6 +195,7 @@ def test_rules_of_the_failure_policy_decide_by_exit_code(new_job: Callable[..., 
     assert said == "SiteFailedByRule: exit code 3 (rule data of failurePolicy: FailSite)"
 
 
+@pytest.mark.nightly
 def test_a_rule_ends_the_whole_job(new_job: Callable[..., Job]) -> None:
     rules = [{"name": "bug", "onExitCodes": {"values": [1]}, "action": "FailJob"}]
     run = new_job(SCRIPT, ["stays", "exits-1"], workflow={"rounds": 2}, failurePolicy={"rules": rules}).run(code=1)
@@ -230,6 +233,7 @@ def _can_unshare() -> bool:
     )
 
 
+@pytest.mark.sample(1)
 @pytest.mark.skipif(not _can_unshare(), reason="a namespace of processes needs Linux and root")
 @pytest.mark.parametrize(("kind", "code"), [("plain", 143), ("own handler", 7), ("worker", 15)])
 def test_a_script_that_is_a_containers_first_process_heeds_sigterm(

@@ -98,6 +98,7 @@ def good_round(good: Puppet) -> None:
     assert good.answer(task, FLModel(params=ZEROS)).accepted
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("method", ["Attend", "Fetch", "Submit"])
 def test_calls_that_say_nothing_end_and_their_number_is_bounded(limited: Callable[..., Hosted], method: str) -> None:
     hosted = limited({"FIRST_MESSAGE_SECONDS": scale(1)})  # both channels must open their calls meanwhile
@@ -199,6 +200,7 @@ FLOODS = {
 }
 
 
+@pytest.mark.sample(3)
 @pytest.mark.parametrize("method", ["Attend", "Fetch", "Submit"])
 @pytest.mark.parametrize("message", FLOODS.values(), ids=FLOODS)
 def test_what_is_no_message_of_ours_ends_its_call_with_a_reason_and_no_traceback(

@@ -49,6 +49,7 @@ def test_the_lineage_keeps_the_file_that_a_run_began_with(new_job: Callable[...,
     assert f"Initial model: start.safetensors (digest {file.digest[:16]}" in (run.folder / "report.html").read_text()
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize(
     ("initial", "why"),
     [

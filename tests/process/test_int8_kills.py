@@ -51,6 +51,7 @@ def undisturbed(shared_job: Callable[..., Job]) -> Started:
     return shared_job(SCRIPT, "ab", server={"aggregators": 2, "summation": "InOrder"}, **SPEC).run()
 
 
+@pytest.mark.nightly
 def test_an_update_has_a_quarter_of_the_bytes(undisturbed: Started) -> None:
     last = undisturbed.history[-1]
     assert 0.25 < last.sites["a"].bytes_up / last.bytes_included < 0.26
@@ -60,6 +61,7 @@ def test_an_update_has_a_quarter_of_the_bytes(undisturbed: Started) -> None:
     assert "dtype" not in saved
 
 
+@pytest.mark.nightly
 def test_kills_around_an_upload_change_no_byte(
     new_job: Callable[..., Job], undisturbed: Started, until: Callable[..., Any]
 ) -> None:

@@ -86,7 +86,6 @@ def test_the_undisturbed_run_trains_every_site_once_in_each_round(undisturbed: S
     assert trainings(undisturbed.job) == {(number, site): 1 for number in range(ROUNDS) for site in SITES}
 
 
-@pytest.mark.quick
 def test_server_and_scripts_killed_while_sites_train(
     new_job: Callable[..., Job], undisturbed: Started, until: Callable[..., Any]
 ) -> None:
@@ -154,6 +153,7 @@ def test_a_seeded_schedule_of_kills(
     assert run.model == undisturbed.model
 
 
+@pytest.mark.nightly
 def test_a_round_that_could_not_be_told_runs_again(
     new_job: Callable[..., Job], undisturbed: Started, until: Callable[..., Any]
 ) -> None:

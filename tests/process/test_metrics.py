@@ -156,6 +156,7 @@ for i in range(1000): fedjob.log("after", i, step=i)
 """
 
 
+@pytest.mark.nightly
 def test_all_that_is_logged_before_a_script_ends_arrives(new_job: Callable[..., Job]) -> None:
     """Before the last result and after the loop: the server reads until the sites disconnect."""
     started = new_job(LOGS, ["a", "b"], workflow={"rounds": 2}).run()

@@ -52,7 +52,7 @@ def fedavg(shared_job: Callable[..., Job]) -> Started:
         ("Swarm", "Auto"),
         pytest.param("Gossip", "Auto", marks=pytest.mark.nightly),
         pytest.param("PeerCyclic", "Auto", marks=pytest.mark.nightly),
-        ("Swarm", "Relay"),
+        pytest.param("Swarm", "Relay", marks=pytest.mark.nightly),
     ],
 )
 def test_no_byte_of_a_model_passes_the_server_unless_it_relays(

@@ -37,6 +37,8 @@ ROUNDS = {"rounds": 2}
 nightly = pytest.mark.nightly
 
 
+@pytest.mark.rotate(3)
+@pytest.mark.nightly
 @pytest.mark.parametrize(
     "spec",
     [
@@ -84,6 +86,7 @@ def script_with(body="pass"):
     return COUNTED.replace("BODY", body)
 
 
+@pytest.mark.nightly
 def test_what_a_script_does_not_keep_is_lost_and_a_crash_repeats_only_its_task(new_job):
     crash = "if model.current_round == 1 and not os.path.exists('crashed'): open('crashed', 'w').close(); os._exit(3)"
     done = new_job(script_with(crash), "a", workflow={"rounds": 3}).run("--per-task")

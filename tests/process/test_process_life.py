@@ -44,6 +44,7 @@ while fedjob.is_running():
 """
 
 
+@pytest.mark.nightly
 def test_an_init_in_what_the_script_starts_is_refused_and_the_session_goes_on(new_job: Callable[..., Job]) -> None:
     run = new_job(AGAIN, "a", workflow={"rounds": 1}, failurePolicy={"siteRestarts": 0}).run()
     log = run.log("a")
@@ -73,6 +74,7 @@ while fedjob.is_running():
 """
 
 
+@pytest.mark.nightly
 def test_a_script_that_was_displaced_by_no_process_of_the_runner_is_started_again(
     new_job: Callable[..., Job], left_of: Callable[..., dict[int, str]]
 ) -> None:
@@ -96,6 +98,7 @@ with open("seen", "a", encoding="utf-8") as f:
 """
 
 
+@pytest.mark.nightly
 def test_what_a_launcher_of_something_else_says_of_ranks_and_what_the_locale_is_do_not_matter(
     new_job: Callable[..., Job], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -158,6 +161,7 @@ while fedjob.is_running():
 """
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("end", ["complete", "killed"])
 def test_helpers_in_sessions_of_their_own_end_with_the_run(
     end: str, new_job: Callable[..., Job], left_of: Callable[..., dict[int, str]], until: Callable[..., Any]

@@ -59,6 +59,7 @@ def deletes(client, model):
     del model
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize(
     ("script", "evaluate", "warned"),
     [(looks, False, ["NotFinalModel"]), (looks, True, []), (loop, False, []), (deletes, False, [])],
@@ -80,6 +81,7 @@ def loads_by_hand(client, model, *, copies):
     return model.state_dict()
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize(("known_by", "evaluate"), [("init", False), ("send", False), ("send", True)])
 def test_a_module_that_the_script_loads_itself_is_known_by_its_state_dict(host, known_by, evaluate):
     server, model = host(["a"], workflow={"rounds": 2, "options": {"evaluate": evaluate}}), torch.nn.Linear(1, 1)
@@ -89,6 +91,7 @@ def test_a_module_that_the_script_loads_itself_is_known_by_its_state_dict(host, 
     assert [warning["reason"] for warning in server.status["warnings"]] == ([] if evaluate else ["NotFinalModel"])
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize(("imported", "warned"), [(True, ["GpuUnusable"]), (False, [])])
 def test_a_gpu_that_pytorch_cannot_use_is_reported(host, monkeypatch, imported, warned):
     monkeypatch.setenv("FEDJOB_GPU", "nvidia")

@@ -245,6 +245,7 @@ def _is_sending(run: Started) -> bool:
     return bool(site.get("state") == "Uploading" and 0 < site["doneBytes"] < site["totalBytes"])
 
 
+@pytest.mark.nightly
 def test_a_certificate_that_is_not_renewed_ends_in_an_error_that_names_it(
     federate: Callable[..., tuple[Hosted, Federation]], until: Callable[..., Any]
 ) -> None:

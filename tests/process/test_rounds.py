@@ -186,6 +186,7 @@ def test_with_over_sampling_a_round_closes_at_its_quorum(
     assert list(run.missing(0)) == ["c"]
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize(
     ("rule", "scores", "reason"),
     [
@@ -333,6 +334,7 @@ def test_without_any_initial_model_the_job_fails_by_name(host: Callable[..., Hos
     assert run.status["reason"] == "NoInitialModel"
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize(
     ("include", "which"), [([], ""), (["*.lora"], r" that spec.model.exchange.include \['\*.lora'\] includes")]
 )
@@ -349,6 +351,7 @@ def test_an_initial_model_without_tensors_fails_the_job_by_name(
     assert run.status["reason"] == "EmptyModel"
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("initial", [{"path": "start.safetensors"}, {"object": "train:Start.state"}])
 def test_the_job_may_name_the_initial_model(
     initial: dict[str, str], host: Callable[..., Hosted], tmp_path: Path

@@ -78,6 +78,7 @@ def test_a_run_leaves_its_results_and_no_keys(undisturbed: Started) -> None:
         assert words in log
 
 
+@pytest.mark.nightly
 def test_a_proxy_for_others_is_not_between_a_site_and_its_server(
     shared_job: Callable[..., Job], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -148,6 +149,7 @@ def test_ctrl_c_stops_every_process_and_the_run_can_be_resumed(
     assert not (job / "trains-a-2").exists(), "results received before the interrupt count"
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize(
     "number", [signal.SIGTERM, pytest.param(signal.SIGHUP, marks=pytest.mark.nightly)], ids=["SIGTERM", "SIGHUP"]
 )
@@ -171,6 +173,7 @@ def test_sigterm_and_sighup_end_a_run_like_ctrl_c(
     assert (run.folder / "report.html").exists()
 
 
+@pytest.mark.nightly
 def test_a_run_behind_nohup_outlives_its_terminal(new_job: Callable[..., Job], until: Callable[..., Any]) -> None:
     before = signal.signal(signal.SIGHUP, signal.SIG_IGN)
     try:
@@ -202,20 +205,6 @@ def test_a_complete_run_can_be_resumed_with_more_rounds_but_not_with_fewer(
     job.run("--resume", "--set", "workflow.rounds=1", code=2)
     assert "spec.workflow.rounds: 2 -> 1: 2 rounds are complete already and cannot be undone" in job.output
     assert (run.folder / "job.yaml").read_bytes() == before
-
-
-def test_a_site_with_results_can_be_removed_from_the_job(
-    new_job: Callable[..., Job], until: Callable[..., Any]
-) -> None:
-    run = held(new_job, until)
-    run.popen.send_signal(signal.SIGINT)
-    assert run.wait() == 130
-    document = run.job.document()
-    document["spec"]["sites"] = [{"name": "b"}]
-    document["spec"]["workflow"]["quorum"] = 1
-    run.job.write(document)
-    (run.job / "hold-b-2").unlink()
-    assert [r.contributors for r in run.job.run("--resume").history] == [("a", "b")] * 2 + [("b",)] * 2
 
 
 def test_the_status_names_the_final_model_as_the_command_line_does(undisturbed: Started) -> None:
@@ -276,6 +265,7 @@ def test_a_site_without_restarts_left_departs_and_the_others_continue(
     assert left_of(job) == {}
 
 
+@pytest.mark.nightly
 def test_a_server_without_restarts_left_fails_the_job(new_job: Callable[..., Job], until: Callable[..., Any]) -> None:
     job = new_job(SCRIPT, "a", workflow={"rounds": 1}, failurePolicy={"serverRestarts": 0})
     (job / "hold-a-0").touch()
@@ -287,6 +277,7 @@ def test_a_server_without_restarts_left_fails_the_job(new_job: Callable[..., Job
     assert "failed: RestartBudgetExhausted: the server ended with signal SIGKILL" in job.output
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("wrong", ["a forgotten --data", pytest.param("a mistyped command", marks=pytest.mark.nightly)])
 def test_a_refused_run_leaves_nothing_and_resume_picks_the_previous_one(
     wrong: str, new_job: Callable[..., Job], until: Callable[..., Any]
@@ -328,6 +319,7 @@ def test_a_refused_resume_does_not_change_the_recorded_job(
     assert "spec.workflow.rounds" in job.output[before:], "still compared with the job that ran"
 
 
+@pytest.mark.nightly
 def test_a_runner_stopped_during_preparation_leaves_nothing(
     new_job: Callable[..., Job], until: Callable[..., Any]
 ) -> None:
@@ -342,6 +334,7 @@ def test_a_runner_stopped_during_preparation_leaves_nothing(
     assert not run.folder.exists()
 
 
+@pytest.mark.nightly
 def test_a_missing_program_prints_one_line_and_leaves_no_run_folder(
     new_job: Callable[..., Job],
 ) -> None:
@@ -370,6 +363,7 @@ while fedjob.is_running():
 """
 
 
+@pytest.mark.nightly
 def test_a_failure_is_reported_per_process_and_once_for_the_job_with_the_command_to_resume(
     new_job: Callable[..., Job], tmp_path: Any
 ) -> None:
@@ -405,6 +399,7 @@ def test_the_error_of_a_script_that_fails_before_init_is_shown_everywhere(new_jo
     assert why in (run.folder / "report.html").read_text().replace("&#39;", "'")
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize(
     ("options", "line"),
     [

@@ -119,6 +119,7 @@ def test_forks_give_the_bytes_and_the_surroundings_of_separate_processes(new_job
     assert forked.model == job.run().model
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize(("seed", "different"), [(None, 1), ("random", 6)])
 def test_sites_share_their_hash_seed_whether_forked_or_not(new_job, monkeypatch, seed, different):
     monkeypatch.delenv("PYTHONHASHSEED", raising=False)
@@ -141,6 +142,7 @@ def work(site, number):
 """
 
 
+@pytest.mark.nightly
 def test_sites_take_turns_and_miss_no_deadline_while_they_wait(new_job):
     job = new_job(NOTE + BUSY + LOOP, "a", trainer=ONE_AT_A_TIME, workflow={"rounds": 1, "roundTimeoutSeconds": 3})
     run = job.run("--sites", "10")
@@ -162,6 +164,7 @@ def work(site, number):
 """
 
 
+@pytest.mark.nightly
 def test_a_sleeping_site_does_not_hold_up_the_others(new_job):
     run = new_job(BARRIER + LOOP, "a", trainer=ONE_AT_A_TIME, workflow={"rounds": 1}).run("--sites", "3")
     assert run.missing(0) == {}
@@ -218,6 +221,7 @@ UNSAFE = {
 }
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("case", ["reads-site", *(pytest.param(c, marks=pytest.mark.nightly) for c in [*UNSAFE][1:])])
 def test_a_library_that_is_unsafe_to_fork_gets_ordinary_processes(new_job, install, case):
     code, reason = UNSAFE[case]
@@ -230,6 +234,7 @@ def test_a_library_that_is_unsafe_to_fork_gets_ordinary_processes(new_job, insta
     assert [facts["own"] and facts["value"] in (None, name) for name, facts in notes(job).items()] == [True] * 3
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("setting", [["site-001", "site-003"], pytest.param(["site-002"], marks=pytest.mark.nightly)])
 def test_a_library_sees_the_variable_that_its_own_site_has_set(new_job, install, setting):
     install("library", LIBRARY)
@@ -257,6 +262,7 @@ def test_other_commands_run_too(new_job, command, own, forks):
     assert (UNSHARED not in job.output) == forks
 
 
+@pytest.mark.nightly
 def test_a_run_that_cannot_fit_in_memory_is_refused_before_its_first_round(new_job):
     size = psutil.virtual_memory().available // 200
     job = new_job(
@@ -295,6 +301,7 @@ def test_a_run_that_outgrows_the_memory_is_stopped_and_can_be_resumed(new_job):
     assert job.run("--sites", "3", "--resume").missing(0) == {}
 
 
+@pytest.mark.nightly
 def test_a_script_that_cannot_start_fails_at_two_sites_not_at_all(new_job):
     job = new_job(NOTE + "note(site=os.getpid())\nimport no_such_package", "a", workflow={"rounds": 1})
     job.run("--sites", "50", code=1)

@@ -58,6 +58,7 @@ def run_with_policy(new_job, sites, script=SCRIPT, **spec):
     return run, {site: run.folder / "sites" / site / "fedjob-outputs" for site in sites}
 
 
+@pytest.mark.nightly
 def test_sites_get_the_unrounded_model_through_an_aggregator_however_their_loop_ends(new_job):
     run, at = run_with_policy(
         new_job,

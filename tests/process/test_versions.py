@@ -39,6 +39,8 @@ def runtimes(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Path]:
     return {version: tree / "runtime" for version, tree in {**trees, "now": ROOT}.items()}
 
 
+@pytest.mark.rotate(6)
+@pytest.mark.sample(2)
 @pytest.mark.parametrize(
     "size", [pytest.param(10, marks=pytest.mark.nightly), 1 << 20], ids=["small model", "in chunks"]
 )

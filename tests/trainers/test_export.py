@@ -290,6 +290,7 @@ def is_model(request: Request) -> bool:
     return request.size_bytes > MODEL_BYTES
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("status", [302, 307])
 def test_every_request_may_be_redirected(run: Path, tmp_path: Path, tls: Any, basic: Any, status: int) -> None:
     def decide(request: Request) -> Action:
@@ -375,6 +376,7 @@ def test_an_export_outlasts_failures(run: Path, tmp_path: Path, tls: dict[str, s
     assert (tmp_path / "registry" / "docker-registry.log").read_text().count('"POST /v2/') == 7  # none after "lose"
 
 
+@pytest.mark.sample(3)
 @pytest.mark.parametrize(
     ("action", "error", "waited"),
     [
@@ -459,6 +461,7 @@ def test_a_registered_model_gets_a_version_for_each_run(run: Path, tmp_path: Pat
     assert "check MLFLOW_TRACKING_URI" in export(run, "mlflow:digits", code=3)
 
 
+@pytest.mark.nightly
 def test_the_best_model_loads_from_mlflow_as_the_final_one_does(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

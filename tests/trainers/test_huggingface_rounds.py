@@ -144,6 +144,7 @@ KINDS = {
 }  # fmt: skip
 
 
+@pytest.mark.sample(10)
 @pytest.mark.parametrize("anew", [False, True], ids=["one trainer", "new trainers"])
 @pytest.mark.parametrize("name", KINDS)
 def test_rounds_equal_one_long_training(name, anew, warned):

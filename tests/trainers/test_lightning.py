@@ -88,6 +88,7 @@ def test_common_settings_keep_their_meaning(new_job: Callable[..., Any], tmp_pat
     assert ("net.1.running_mean" in final, "net.4.weight" in final) == (True, False)
 
 
+@pytest.mark.nightly
 def test_a_patched_trainer_submits_the_model_that_it_has_trained(new_job: Callable[..., Any], tmp_path: Path) -> None:
     command = ["python", str(Path(__file__).with_name("lightning_job.py")), "1", str(tmp_path / "model.pt")]
     run = new_job("", "a", workflow={"type": "CrossSiteEvaluation", "rounds": 1}, trainer={"command": command}).start()
@@ -97,6 +98,7 @@ def test_a_patched_trainer_submits_the_model_that_it_has_trained(new_job: Callab
     assert own.metrics
 
 
+@pytest.mark.nightly
 def test_a_workflow_that_changes_local_training_is_refused(new_job: Callable[..., Any]) -> None:
     script = "import fedjob, lightning\nfedjob.patch(lightning.Trainer(max_epochs=1, accelerator='cpu'))"
     policy = {"siteRestarts": 0}

@@ -175,6 +175,7 @@ CASES = {
 }
 
 
+@pytest.mark.sample(12)
 @pytest.mark.parametrize("how", ["one trainer", pytest.param("new trainers", marks=pytest.mark.nightly), "killed"])
 @pytest.mark.parametrize("name", CASES)
 def test_rounds_equal_one_long_fit(name, how):
@@ -222,6 +223,7 @@ def loop(model, patched, *data, before=lambda: None, tasks=99):
         patched.fit(model, *data, DataLoader(DATA, 20))
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("meddler", ["script", "checkpoint", "best checkpoint", "hook"])
 def test_each_call_starts_from_the_global_model(meddler):
     scores, starts, ends = [], [], []

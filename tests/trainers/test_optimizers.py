@@ -122,6 +122,7 @@ def warnings_of(job):
     return {(each.reason, each.message) for each in job.warnings}
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("kind", TRAINERS)
 @pytest.mark.parametrize("masters", [Masters, MastersInGroups])
 def test_master_weights_follow_the_global_model_and_momentum_continues(kind, masters):
@@ -130,6 +131,7 @@ def test_master_weights_follow_the_global_model_and_momentum_continues(kind, mas
     assert warnings_of(job) == set()
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("kind", TRAINERS)
 def test_slow_weights_start_from_the_global_model(kind):
     job = federate(kind, lambda model: Lookahead(plain(model.parameters()), 1))
@@ -145,6 +147,7 @@ def test_an_optimizer_that_cannot_follow_starts_afresh_and_is_named(kind):
     assert "the optimizer ScheduleFree starts afresh in each round" in message
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("kind", TRAINERS)
 @pytest.mark.parametrize(
     "optimizer_of", [lambda each: ScheduleFree(each, 0.05), lambda each: Lookahead(plain(each), 3)]
@@ -155,6 +158,7 @@ def test_a_single_site_continues_any_optimizer(kind, optimizer_of):
     assert warnings_of(job) == set()
 
 
+@pytest.mark.sample(3)
 @pytest.mark.parametrize("kind", TRAINERS)
 @pytest.mark.parametrize(
     "optimizer_of",

@@ -1,4 +1,4 @@
-"""The example in which three companies tune a frozen language model. `make nightly` adds seeds and a large model."""
+"""The example in which three companies tune a frozen language model. FULL=1 adds seeds and a large model."""
 
 from __future__ import annotations
 
@@ -12,10 +12,12 @@ import pytest
 EXAMPLE = Path(__file__).parents[2] / "examples" / "sentiment"
 CASES = [
     ("job.yaml", 0, 1),
-    ("job.yaml", 1, 1),
-    ("job.yaml", 2, 1),
-    ("llm-lora.yaml", 0, 1),
-    ("llm-p-tuning.yaml", 0, 4),  # rounding decides who is ahead earlier; see the README
+    pytest.param("job.yaml", 1, 1, marks=pytest.mark.full),
+    pytest.param("job.yaml", 2, 1, marks=pytest.mark.full),
+    pytest.param("llm-lora.yaml", 0, 1, marks=pytest.mark.full),
+    pytest.param(
+        "llm-p-tuning.yaml", 0, 4, marks=pytest.mark.full
+    ),  # rounding decides who is ahead earlier; see the README
 ]
 
 

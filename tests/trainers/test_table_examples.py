@@ -138,6 +138,7 @@ def test_a_download_is_checked_or_says_which_file_to_get(example, file):
             example.prepare.write(example.tables, source)
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("name", LABELS)
 def test_a_file_from_a_spreadsheet_gives_the_same_model(example):
     example.write_small()
@@ -157,6 +158,7 @@ def test_a_file_from_a_spreadsheet_gives_the_same_model(example):
             example.run_in_memory()
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize(("name", "column"), [("heart", "age"), ("credit", "limit"), ("fraud", "amount")])
 def test_a_wrong_file_names_site_and_column(example, name, column):
     assert all(site.required for site in example.spec.sites)
@@ -200,6 +202,7 @@ def test_a_cholesterol_of_zero_is_missing(example):
         fedjob.read_table(path, schema="schema.json")
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("name", LABELS)
 def test_the_check_of_an_examples_own_files_raises_no_alarm(example, name):
     if name != "fraud" and REAL.exists():

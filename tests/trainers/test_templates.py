@@ -7,6 +7,7 @@ import pytest
 from harness.templates import assert_learned, run, train_with_seed
 
 
+@pytest.mark.sample(1)
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize(("sites", "rounds"), [(1, 3), pytest.param(20, 5, marks=pytest.mark.nightly)])
 @pytest.mark.parametrize(("template", "metric"), [("lightning", "accuracy"), ("huggingface", "eval_accuracy")])
@@ -14,6 +15,7 @@ def test_it_learns(template, metric, sites, rounds, tmp_path):
     assert_learned(run(template, tmp_path, "--sites", str(sites), "--set", f"workflow.rounds={rounds}"), sites, metric)
 
 
+@pytest.mark.rotate(2)
 @pytest.mark.nightly
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("template", ["pytorch", "lightning", "huggingface", "monai"])

@@ -190,6 +190,7 @@ def test_a_run_is_continued_wherever_its_folder_is_and_no_other_joins_it(tracker
         assert_as_in_the_report(runs, run)
 
 
+@pytest.mark.sample(1)
 def test_two_followers_at_once_and_a_deletion_leave_every_value_once(tracker: Tracker, tmp_path: Path) -> None:
     run = write_run(tmp_path / "job-01", scored(0, 1), *(LoggedValue("a", 0, i, "k", i, NOW) for i in range(1200)))
     tracker.add(write_run(tmp_path / "job-02", uid="other", sites=[{"name": "z"}]))
@@ -543,6 +544,7 @@ def test_under_differential_privacy_epsilon_arrives_and_no_metric(new_job: Calla
         assert 0 < first < second < last == pytest.approx(run.status["privacy"]["sites"]["a"]["epsilon"])
 
 
+@pytest.mark.nightly
 def test_a_hanging_tracker_holds_up_neither_the_run_nor_another_tracker(tmp_path: Path) -> None:
     run = write_run(tmp_path / "run", scored(0, 1), tracking=[{"type": "MLflow"}, {"type": "TensorBoard"}])
     said: list[str] = []

@@ -53,6 +53,7 @@ def test_fedavg_ends_a_little_below_it(tmp_path: Path) -> None:
     }
 
 
+@pytest.mark.nightly
 def test_scaffold_wins_back_most_of_what_fedavg_loses(tmp_path: Path) -> None:
     fedavg, scaffold = result(NON_IID, tmp_path, LAST_ACCURACIES)
     assert IID_ACCURACY - fedavg > 0.03
@@ -88,6 +89,7 @@ def test_masks_cost_no_accuracy_and_noise_does(tmp_path: Path) -> None:
     assert logged == [True, True, False, False]
 
 
+@pytest.mark.rotate(1)
 @pytest.mark.nightly
 @pytest.mark.parametrize("seed", range(5))
 def test_scaffold_leads_with_every_seed(tmp_path: Path, seed: int) -> None:
@@ -102,6 +104,7 @@ def test_scaffold_gains_nothing_on_iid_data(tmp_path: Path) -> None:
     assert abs(scaffold - fedavg) < 0.01
 
 
+@pytest.mark.rotate(2)
 @pytest.mark.nightly
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("path", tutorial.NOTEBOOKS, ids=lambda path: path.stem)

@@ -131,6 +131,7 @@ def test_a_constant_column_is_zero(example):
     assert not example.data.load(example.tables, "bank")[["age", "limit"]].to_numpy().any()
 
 
+@pytest.mark.nightly
 def test_both_parties_may_have_columns_of_the_same_name(example):
     schema = example.data.SCHEMAS["bureau"]
     schema.write_text(schema.read_text().replace("delay_1", "age").replace("delay_2", "default"))

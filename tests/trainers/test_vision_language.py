@@ -35,6 +35,7 @@ def example(tmp_path, monkeypatch):
         sys.modules.pop(name, None)
 
 
+@pytest.mark.nightly
 def test_a_short_run_trains_and_exchanges_only_the_projector(example, tmp_path, monkeypatch):
     monkeypatch.setenv("FEDJOB_DATA", str(example.images))
     monkeypatch.setenv("FEDJOB_OUTPUT", str(tmp_path))
@@ -58,7 +59,7 @@ def test_a_short_run_trains_and_exchanges_only_the_projector(example, tmp_path, 
     torch.testing.assert_close(model.loss(features[:2], [short, long]), expected, atol=1e-3, rtol=0)
 
 
-@pytest.mark.nightly
+@pytest.mark.full
 @pytest.mark.timeout(1500)
 def test_the_global_projector_beats_that_of_each_site(example):
     example.prepare.write(example.images)

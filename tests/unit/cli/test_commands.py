@@ -1,9 +1,9 @@
-"""The `fedjob` CLI as a process: help, validate, schema, report, and exit codes. Running jobs: tests/process."""
+"""The `fedjob` command: help, validate, schema, report, and exit codes. Running jobs: tests/process."""
 
 from __future__ import annotations
 
+import contextlib
 import json
-import os
 import re
 import shlex
 import signal
@@ -32,10 +32,12 @@ spec:
 
 
 def fedjob(*arguments: str | Path, folder: Path | None = None, **variables: str) -> subprocess.CompletedProcess[str]:
-    """Run the command 200 columns wide, without a terminal."""
-    environment = {**os.environ, "COLUMNS": "200", **variables}
-    command = [sys.executable, "-m", "fedjob.cli.main", *map(str, arguments)]
-    return subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True, timeout=60)
+    """Run the command in this process, 200 columns wide and without a terminal."""
+    words = [str(argument) for argument in arguments]
+    environment = {"COLUMNS": "200", **variables}
+    with contextlib.chdir(folder or "."):
+        done = CliRunner().invoke(app, words, env=environment, prog_name="fedjob", catch_exceptions=False)
+    return subprocess.CompletedProcess(words, done.exit_code, done.stdout, done.stderr)
 
 
 def plain(text: str) -> str:
@@ -43,7 +45,6 @@ def plain(text: str) -> str:
     return " ".join(re.sub(r"[│╭╮╰╯─]", " ", text).split())
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize("command", COMMANDS)
 def test_the_help_of_every_command_has_an_example_and_the_exit_codes(command: str) -> None:
     shown = fedjob(command, "--help")
@@ -114,7 +115,6 @@ def test_a_misspelled_file_and_an_empty_folder_name_are_refused(tmp_path: Path) 
     )
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize(
     ("before", "after", "line"),
     [
@@ -174,7 +174,6 @@ def test_a_folder_without_a_run_gets_no_report(tmp_path: Path) -> None:
     assert [each.name for each in tmp_path.iterdir()] == ["job.yaml"]
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize(
     ("given", "said"),
     [
@@ -197,7 +196,6 @@ def test_a_report_of_an_unknown_run_prints_one_line_without_contacting_a_cluster
     assert (refused.returncode, refused.stderr) == (2, f"{given}: {said}\n")
 
 
-@pytest.mark.integration
 def test_a_name_that_is_neither_a_run_nor_a_job_gets_one_line_about_both(tmp_path: Path) -> None:
     refused = fedjob("report", "digits-02", folder=tmp_path, KUBECONFIG="nowhere")
     cluster = "as a job on a cluster: cannot use kubeconfig nowhere (no such file); name another with --kubeconfig\n"
@@ -217,7 +215,6 @@ contexts: [{name: here, context: {cluster: c, user: u, namespace: team-a}}]
 """
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize(
     ("arguments", "code", "words"),
     [
@@ -260,7 +257,6 @@ def test_local_commands_do_not_import_the_cluster_client() -> None:
 LONG = "x" * 300
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize(
     ("before", "after", "options", "line"),
     [
@@ -316,6 +312,7 @@ def test_resuming_a_job_that_never_ran_touches_no_run_of_another(tmp_path: Path)
     assert [p.name for p in folder.rglob("*")] == ["state", "run.json"]
 
 
+@pytest.mark.sample(2)
 @pytest.mark.integration
 @pytest.mark.parametrize(
     "words",

@@ -12,6 +12,7 @@ from rich.console import Console
 from fedjob.cli.final_table import Summary
 from fedjob.report.summary import Outcome, _site_outcome
 from fedjob.telemetry.records import JobRef, LoggedValue, Missing, Progress, RoundRecord, SiteRound, SiteStatus, Status
+from harness.sampling import count_examples
 
 
 def outcome(sites: int, metrics: list[str], keys: list[str] = [], lost: tuple[str, ...] = ()) -> Outcome:  # noqa: B006
@@ -39,7 +40,7 @@ def shown(found: Outcome, width: int = 80) -> str:
     return out.getvalue()
 
 
-@settings(max_examples=25)
+@settings(max_examples=count_examples(25))
 @given(
     sites=st.integers(1, 40),
     metrics=st.lists(st.text("abcdefg/_日", min_size=1, max_size=60), max_size=30, unique=True),

@@ -24,6 +24,7 @@ from fedjob.tensors import precision
 from fedjob.tensors.safetensors import Decoder, Encoder
 from fedjob.tensors.tree import in_memory
 from fedjob.wire import wire_pb2 as wire
+from harness.sampling import count_examples
 
 BASE_DIGEST = "ab" * 32
 FLOATS: list[Any] = [
@@ -97,7 +98,7 @@ def test_tensors_are_matched_by_name_whatever_their_order(tmp_path: Path) -> Non
     assert {k: v.tolist() for k, v in tree_of(params).items()} == {"b": [3.0] * 3, "a": [5.0] * 2}
 
 
-@settings(max_examples=60)
+@settings(max_examples=count_examples(60))
 @given(st.sampled_from(FLOATS), st.lists(st.tuples(st.floats(-400, 400), st.floats(-400, 400)), min_size=1, max_size=8))
 def test_a_difference_is_the_exact_one_rounded_once(tmp_path_factory: Any, dtype: Any, pairs: Any) -> None:
     """No other number of the wire dtype is nearer to the exact difference."""
@@ -119,7 +120,7 @@ def test_a_difference_is_the_exact_one_rounded_once(tmp_path_factory: Any, dtype
             assert error <= abs(Fraction(beside) - exact) or beside == got
 
 
-@settings(max_examples=60)
+@settings(max_examples=count_examples(60))
 @given(st.integers(0, 700), st.integers(0, 700))
 def test_any_range_of_the_differences_is_that_slice_of_the_whole(tmp_path_factory: Any, a: int, b: int) -> None:
     """Including a range that begins or ends within an element, as after an interruption at any byte."""

@@ -62,6 +62,7 @@ def seeded():
     torch.manual_seed(0)
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("u_shape", [False, True])
 @pytest.mark.parametrize(
     "at_bottom",

@@ -40,6 +40,7 @@ def test_logged_values_are_left_out_first(tmp_path):
     assert read_outcome(tmp_path).records == read_outcome(run).records
 
 
+@pytest.mark.integration
 def test_a_run_that_does_not_fit_keeps_its_global_curve_with_its_last_points(tmp_path):
     run = write_run(tmp_path / "run", sites=4, rounds=1500, logged=())
     packed = pack(run)

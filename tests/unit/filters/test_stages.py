@@ -20,6 +20,7 @@ from fedjob.filters.rounding import Rounding
 from fedjob.model import ParamsType
 from fedjob.tensors.safetensors import flatten
 from fedjob.tensors.tree import in_memory
+from harness.sampling import count_examples
 from unit.filters.leaving import outgoing
 
 INF, NAN = np.inf, np.nan
@@ -70,7 +71,7 @@ def norm(values: Any) -> float:
     return math.sqrt(sum(float(v) ** 2 for v in np.ravel(values)))
 
 
-@settings(max_examples=60)
+@settings(max_examples=count_examples(60))
 @given(
     st.lists(st.floats(-1e6, 1e6, width=32), min_size=1, max_size=40),
     st.floats(1e-3, 1e6),

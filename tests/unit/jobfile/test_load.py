@@ -15,6 +15,7 @@ from hypothesis import strategies as st
 from fedjob.jobfile import JobFileError, load, loads, to_yaml, validate
 from fedjob.jobfile.load import MAX_FILE_BYTES
 from fedjob.jobfile.parse import MAX_DEPTH
+from harness.sampling import count_examples
 
 HERE = Path(__file__).parent
 TEN_LINES = (HERE / "ten-lines.yaml").read_text()
@@ -425,7 +426,7 @@ def check(text: str, source: str) -> None:
         assert loads(to_yaml(job)) == job
 
 
-@settings(max_examples=300)
+@settings(max_examples=count_examples(300))
 @given(mutated())
 def test_a_mutated_document_is_a_job_or_a_clear_error(document: dict[str, Any]) -> None:
     written = json.dumps(document)
@@ -436,7 +437,7 @@ def test_a_mutated_document_is_a_job_or_a_clear_error(document: dict[str, Any]) 
         validate(document)
 
 
-@settings(max_examples=300)
+@settings(max_examples=count_examples(300))
 @given(
     st.sampled_from([TEN_LINES, json.dumps(FULL_DOCUMENT, indent=1), PLAIN_TOML, FULL]),
     st.sampled_from(["job.yaml", "job.json", "job.toml"]),
@@ -453,7 +454,7 @@ def test_a_mutated_text_is_a_job_or_a_clear_error(text: str, source: str, data: 
     check(text, source)
 
 
-@settings(max_examples=200)
+@settings(max_examples=count_examples(200))
 @given(st.binary(max_size=200), st.sampled_from(["yaml", "json", "toml"]))
 def test_arbitrary_bytes_are_a_clear_error(tmp_path_factory: pytest.TempPathFactory, data: bytes, suffix: str) -> None:
     path = tmp_path_factory.getbasetemp() / f"bytes.{suffix}"
@@ -463,7 +464,7 @@ def test_arbitrary_bytes_are_a_clear_error(tmp_path_factory: pytest.TempPathFact
     assert str(error.value).isprintable() or "\n" in str(error.value)
 
 
-@settings(max_examples=300)
+@settings(max_examples=count_examples(300))
 @given(st.text(max_size=30).filter(lambda text: "\0" not in text))
 def test_any_text_survives_a_round_trip(text: str) -> None:
     document = copy.deepcopy(FULL_DOCUMENT)

@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 
 from fedjob.api.limits import WORKING_BYTES, WORKING_FILES
 from fedjob.local.site_folder import beside, fill, fill_with_texts
+from harness.sampling import count_examples
 
 
 def made(root: Path, sizes: dict[str, int]) -> Path:
@@ -89,7 +90,7 @@ def test_files_that_the_job_carries_arrive_byte_for_byte(tmp_path: Path) -> None
 NAMES = st.sampled_from(["a", "b.py", "c/d", "c/e/f", "g/h"])
 
 
-@settings(max_examples=25)
+@settings(max_examples=count_examples(25))
 @given(st.dictionaries(NAMES, st.sampled_from([0, 1, WORKING_BYTES.value // 2, WORKING_BYTES.value + 1])))
 def test_every_entry_is_present_and_copies_stay_within_the_limits(sizes: dict[str, int]) -> None:
     with tempfile.TemporaryDirectory() as root:

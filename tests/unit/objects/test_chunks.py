@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 from fedjob.errors import TransportError
 from fedjob.objects import chunks
 from fedjob.objects.chunks import ChunkTable, Pause, Range, SendQueue, accept, digest, missing_ranges, object_digest
+from harness.sampling import count_examples
 
 CHUNK = 4
 
@@ -56,7 +57,7 @@ class Receiver:
 FATES = st.sampled_from(["arrives", "arrives", "arrives", "doubled", "late", "damaged", "lost", "cut", "restarted"])
 
 
-@settings(max_examples=300)
+@settings(max_examples=count_examples(300))
 @given(
     parts=st.lists(st.binary(max_size=40), min_size=1, max_size=3),
     fates=st.lists(FATES, max_size=60),

@@ -20,6 +20,7 @@ from fedjob.objects.deltas import NO_BASE, Run
 from fedjob.objects.payoff import Payoff
 from fedjob.objects.tensor_file import write_values
 from harness.fuzz.bounds import allocating_at_most
+from harness.sampling import count_examples
 
 RANDOM = np.random.default_rng(0)
 
@@ -39,7 +40,7 @@ def transfer(file, base):
     return plain, sent / file.size
 
 
-@settings(max_examples=60, derandomize=True)
+@settings(max_examples=count_examples(60), derandomize=True)
 @given(
     st.lists(st.tuples(st.sampled_from([1, 2, 4, 8]), st.integers(1, 600), st.booleans()), max_size=5),
     st.integers(0, 1000),

@@ -20,6 +20,7 @@ from fedjob.objects.partial import PartialUpload, journal_entry
 from fedjob.objects.tensor_file import open_tensor_file
 from fedjob.tensors.safetensors import flatten
 from harness import proc
+from harness.sampling import count_examples
 
 STEM = "Train.0.site-a"
 CHUNK = 64  # of these tests, through `small_chunks`
@@ -123,7 +124,7 @@ def step(partial: PartialUpload, folder: Path, what: str, n: int) -> PartialUplo
     return partial
 
 
-@settings(max_examples=120)
+@settings(max_examples=count_examples(120))
 @given(st.lists(STEPS, max_size=25))
 def test_no_sequence_of_events_ends_with_other_bytes(tmp_path_factory: Any, events: list[tuple[str, int]]) -> None:
     """Held data always equals sent data, and the upload can always be completed."""
@@ -143,7 +144,7 @@ def test_no_sequence_of_events_ends_with_other_bytes(tmp_path_factory: Any, even
     partial.close()
 
 
-@settings(max_examples=40)
+@settings(max_examples=count_examples(40))
 @given(st.lists(st.integers(0, 4), max_size=12))
 def test_after_any_cuts_each_byte_has_been_sent_once(tmp_path_factory: Any, cuts: list[int]) -> None:
     folder = tmp_path_factory.mktemp("spool")

@@ -23,6 +23,7 @@ from fedjob.objects.tensor_file import existing_file, file_digest, open_tensor_f
 from fedjob.tensors.safetensors import Layout, TensorSpec, flatten
 from fedjob.tensors.tree import BLOCK_ELEMENTS, Block, LazyTree, in_memory, not_finite
 from harness import proc
+from harness.sampling import count_examples
 
 SHORT_FLOATS = {
     "F16": np.dtype(np.float16),
@@ -84,7 +85,7 @@ def test_float64_is_rounded_once_beside_every_tie(dtype: str, tmp_path: Path) ->
         assert np.array_equal(stored.read(stored.layout.specs[0], 0, case.size).astype(np.float64), expected)
 
 
-@settings(max_examples=60)
+@settings(max_examples=count_examples(60))
 @given(st.sampled_from([*SHORT_FLOATS, "F32"]), st.floats(allow_nan=False, width=64))
 def test_rounding_leaves_what_fits_and_keeps_the_sign_of_zero(tmp_path_factory: Any, dtype: str, value: float) -> None:
     kind = SHORT_FLOATS.get(dtype, np.dtype(np.float32))
@@ -264,7 +265,7 @@ def test_an_error_over_a_spare_leaves_no_trace(tmp_path: Path) -> None:
 # ------------------------------------------------------------------------------------------------------------ damage
 
 
-@settings(max_examples=60)
+@settings(max_examples=count_examples(60))
 @given(at=st.integers(0, 10**6), flip=st.integers(1, 255))
 def test_any_altered_byte_is_noticed(tmp_path_factory: Any, at: int, flip: int) -> None:
     path = tmp_path_factory.mktemp("x") / "m"
@@ -276,7 +277,7 @@ def test_any_altered_byte_is_noticed(tmp_path_factory: Any, at: int, flip: int) 
         open_tensor_file(path, stored.digest)
 
 
-@settings(max_examples=30)
+@settings(max_examples=count_examples(30))
 @given(size=st.integers(0, 10**6))
 def test_any_truncation_is_noticed_even_without_a_digest(tmp_path_factory: Any, size: int) -> None:
     path = tmp_path_factory.mktemp("x") / "m"

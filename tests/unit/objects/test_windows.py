@@ -7,6 +7,7 @@ from hypothesis import strategies as st
 
 from fedjob.objects.chunks import WINDOW_CHUNKS
 from fedjob.objects.windows import BUDGET_CHUNKS, MOST_CHUNKS, Windows
+from harness.sampling import count_examples
 
 
 def settled(chunks_per_second: float, round_trip_seconds: float) -> int:
@@ -48,7 +49,7 @@ def test_a_newcomer_gets_its_share_once_the_others_have_given_back_theirs() -> N
 EVENTS = st.lists(st.tuples(st.sampled_from(["open", "arrived", "grant", "close"]), st.integers(0, 30)), max_size=80)
 
 
-@settings(max_examples=200)
+@settings(max_examples=count_examples(200))
 @given(EVENTS, st.integers(1, 40))
 def test_the_budget_holds_and_nobody_starves(events: list[tuple[str, int]], budget: int) -> None:
     windows, granted = Windows(budget), dict[int, int]()

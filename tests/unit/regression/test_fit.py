@@ -19,6 +19,7 @@ from harness.regression import assert_pooled, describe_model, hospitals, run, ta
 FAMILIES = ("Linear", "Logistic", "Poisson")
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("family", FAMILIES)
 def test_masks_and_a_killed_server_change_no_digit(family):
     tables, options = hospitals(family), describe_model(family, siteEffects=True, confidence=0.9)
@@ -36,6 +37,7 @@ def test_masks_and_a_killed_server_change_no_digit(family):
     assert table_of(run(tables, options, privacy=MASKS, faults=faults).history) == table
 
 
+@pytest.mark.rotate(10)
 @pytest.mark.parametrize("seed", [1, 2, 3, *(pytest.param(n, marks=pytest.mark.nightly) for n in range(4, 100))])
 def test_law_units_and_origins_of_columns_do_not_matter(seed):
     random = np.random.default_rng(seed)

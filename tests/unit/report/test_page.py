@@ -49,6 +49,7 @@ RUNS: dict[str, dict[str, Any]] = {
 }
 
 
+@pytest.mark.sample(3)
 @pytest.mark.integration
 @pytest.mark.parametrize("shape", [pytest.param(shape, id=name) for name, shape in RUNS.items()])
 def test_every_figure_is_one_that_plotly_accepts(shape: dict[str, Any], tmp_path: Path) -> None:

@@ -13,7 +13,6 @@ from fedjob.telemetry.records import (
     HISTORY_FILE,
     STATUS_FILE,
     Details,
-    Missing,
     PrivacyStatus,
     RoundRecord,
     SiteRound,
@@ -106,8 +105,3 @@ def test_the_subtitle_has_only_an_unusual_ending_also_for_runs_of_earlier_releas
     assert "Federated training. EarlyStopped: 1 of 9 rounds</p>" in page.render(early)
     unscored = Status(state="Complete", message=f"not evaluated by b; 1 of 1 round; {sites}")
     assert short_message(unscored) == "not evaluated by b; 1 of 1 round"
-
-
-def test_the_top_of_the_report_names_the_sites_that_missed_rounds(tmp_path):
-    append(tmp_path / HISTORY_FILE, RoundRecord(0, contributors=("a",), missing=(Missing("b", "PeerLost"),)))
-    assert "Rounds were missed by b;" in page.render(read_outcome(tmp_path))

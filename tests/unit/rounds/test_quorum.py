@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 
 from fedjob.api.result import Absence
 from fedjob.rounds.quorum import Closed, NotMet, Rule, Votes, Wait, decide
+from harness.sampling import count_examples
 
 ABC = frozenset("abc")
 RULE = Rule(quorum=2, deadline_seconds=60.0)
@@ -131,7 +132,7 @@ ASKED = st.builds(
     st.frozensets(st.sampled_from("abcde"), min_size=1), SITES, SITES, SITES,
 )  # fmt: skip
 TIMES = st.one_of(st.floats(0, 250), st.sampled_from([0.0, 100.0, 200.0]))
-LAW = settings(max_examples=300)
+LAW = settings(max_examples=count_examples(300))
 
 
 @LAW

@@ -22,6 +22,7 @@ from fedjob.state import checkpoint
 from fedjob.state.checkpoint import BackgroundSync, load, make_durable, save, tidy
 from fedjob.tensors.safetensors import TensorSpec
 from fedjob.tensors.tree import Block, LazyTree, Tree, in_memory
+from harness.sampling import count_examples
 
 
 @dataclass(frozen=True)
@@ -301,7 +302,7 @@ def test_once_a_state_is_durable_neither_the_next_nor_going_back_waits_for_the_d
 # --------------------------------------------------------------------------------------------------------- damage
 
 
-@settings(max_examples=40)
+@settings(max_examples=count_examples(40))
 @given(st.integers(0, 10**6), st.integers(1, 255))
 def test_any_altered_byte_of_a_model_is_an_error_that_names_the_file(tmp_path_factory: Any, at: int, flip: int) -> None:
     folder = tmp_path_factory.mktemp("state")
@@ -381,7 +382,7 @@ def test_a_manifest_that_cannot_be_read_is_named_with_the_disks_word(tmp_path: P
     assert str(error.value) == f"{tmp_path / 'checkpoint.json'}: Is a directory"
 
 
-@settings(max_examples=60)
+@settings(max_examples=count_examples(60))
 @given(st.integers(0, 10**6), st.integers(0, 7))
 def test_any_flipped_bit_of_a_manifest_is_noticed(tmp_path_factory: Any, at: int, bit: int) -> None:
     """Above all, a flipped bit in a number: round 13 for round 12 would be a valid state and a wrong model."""

@@ -18,6 +18,7 @@ from hypothesis import strategies as st
 from fedjob.errors import StateError
 from fedjob.state.journal import Journal, accepted, archive_closed_round, forget
 from harness import proc
+from harness.sampling import count_examples
 
 EVENTS: list[dict[str, Any]] = [
     {"ask": ["Train", 0], "sites": ["a", "b"]},
@@ -50,7 +51,7 @@ def test_a_journal_says_after_reopening_what_it_was_told(tmp_path: Path) -> None
     assert told(Journal(tmp_path)) == [*EVENTS, {"last": True}]
 
 
-@settings(max_examples=80)
+@settings(max_examples=count_examples(80))
 @given(st.integers(0, 10**6))
 def test_any_truncation_loses_the_torn_record_and_those_behind_it(tmp_path_factory: Any, size: int) -> None:
     folder = tmp_path_factory.mktemp("journal")
@@ -64,7 +65,7 @@ def test_any_truncation_loses_the_torn_record_and_those_behind_it(tmp_path_facto
     assert told(Journal(folder))[-1] == {"more": 1}
 
 
-@settings(max_examples=80)
+@settings(max_examples=count_examples(80))
 @given(st.integers(0, 10**6), st.integers(1, 255))
 def test_damage_before_good_records_is_an_error_that_names_the_line(tmp_path_factory: Any, at: int, flip: int) -> None:
     folder = tmp_path_factory.mktemp("journal")
@@ -76,7 +77,7 @@ def test_damage_before_good_records_is_an_error_that_names_the_line(tmp_path_fac
         Journal(folder)
 
 
-@settings(max_examples=40)
+@settings(max_examples=count_examples(40))
 @given(st.binary(max_size=40).filter(lambda tail: b"\n" not in tail))
 def test_a_tail_of_any_bytes_is_dropped(tmp_path_factory: Any, tail: bytes) -> None:
     """What a torn write may leave, and zeros after a power cut."""

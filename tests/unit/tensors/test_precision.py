@@ -24,6 +24,7 @@ from fedjob.tensors import precision
 from fedjob.tensors.dtypes import ITEM_BYTES, numpy_dtype
 from fedjob.tensors.safetensors import Decoder, flatten, own_dtypes
 from fedjob.tensors.tree import BLOCK_ELEMENTS, as_sent, from_encoder, in_memory, not_finite
+from harness.sampling import count_examples
 from unit.filters.leaving import outgoing
 
 Network = Callable[..., testing.Result]
@@ -69,6 +70,7 @@ def file_of(tree: Any, folder: Path) -> bytes:
 # --------------------------------------------------------------------------------------------------------- the master
 
 
+@pytest.mark.sample(8)
 @pytest.mark.parametrize("limit", LIMITS)
 @pytest.mark.parametrize("code", FLOATS)
 def test_a_difference_of_nothing_leaves_every_bit_of_the_master(code: str, limit: Any, network: Network) -> None:
@@ -83,6 +85,7 @@ def narrow_file(values: Any) -> bytes:
     return bytes(encoder.read(0, encoder.layout.size))
 
 
+@pytest.mark.sample(4)
 @pytest.mark.parametrize("code", FLOATS)
 def test_weights_that_do_not_change_come_back_unchanged_in_every_dtype(code: str, network: Network) -> None:
     assert network(FedAvg(rounds=1), model(code), {"a": stay, "b": stay}).file == narrow_file(model(code))
@@ -103,7 +106,7 @@ def test_differences_are_added_to_the_master_in_float64_and_rounded_once(network
         assert abs(Fraction(float(result.params["w"][i])) - exact) <= Fraction(math.ulp(abs(float(w)) + 4)) * 2**28
 
 
-@settings(max_examples=40)
+@settings(max_examples=count_examples(40))
 @given(
     st.lists(st.tuples(st.floats(-100, 100, width=32), st.floats(-1, 1, width=32)), min_size=1, max_size=9),
     st.sampled_from([("BF16", 2.0**-7), ("F16", 2.0**-10)]),
@@ -131,6 +134,7 @@ def test_weights_on_a_narrow_wire_replace_the_master_by_what_was_rounded(network
     assert diff.params["w"].dtype == np.float32
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("code", ["BF16", "F16", "F8_E4M3", "F8_E5M2"])
 def test_steps_too_small_for_a_narrow_model_add_up_in_its_master(code: str, network: Network) -> None:
     """One of four sites moves by a step of the dtype: the mean is a quarter of it, and four rounds make it whole."""
@@ -143,6 +147,7 @@ def test_steps_too_small_for_a_narrow_model_add_up_in_its_master(code: str, netw
     assert float(network(FedAvg(rounds=4), start, four).params["w"][0, 0]) == 1.0  # Full: each round begins anew
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize(
     "exchange", [Exchange(params="Diff", dtype="BF16"), Exchange(dtype="F16"), Exchange(params="Diff")]
 )
@@ -178,6 +183,7 @@ def test_a_script_gets_and_gives_its_own_dtypes_whatever_the_wire_has(network: N
 # ------------------------------------------------------------------------------------------------ constants, not finite
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("exchange", EXCHANGES, ids=str)
 def test_a_constant_that_is_not_finite_stays_as_it_is(exchange: Exchange, network: Network) -> None:
     """A causal mask, and places marked by NaN, in a model of which the rest is trained; by three sites, unevenly."""
@@ -335,7 +341,7 @@ def test_what_is_not_finite_is_found_and_compared_in_every_block(at: int) -> Non
 # ------------------------------------------------------------------------------------------------------------------ forms
 
 
-@settings(max_examples=60)
+@settings(max_examples=count_examples(60))
 @given(
     st.lists(st.tuples(st.sampled_from(FLOATS), st.integers(0, 40)), min_size=1, max_size=5), st.sampled_from(LIMITS)
 )
@@ -384,7 +390,7 @@ def test_tied_weights_stay_tied_over_a_narrow_wire(tmp_path: Path) -> None:
     assert torch.equal(back["a"], weight.bfloat16().float())
 
 
-@settings(max_examples=60)
+@settings(max_examples=count_examples(60))
 @given(st.integers(0, 900), st.integers(0, 900), st.booleans())
 def test_any_range_of_what_is_sent_is_that_slice_of_the_whole(
     tmp_path_factory: Any, a: int, b: int, diff: bool

@@ -24,6 +24,7 @@ from fedjob.objects.tensor_file import write
 from fedjob.tensors import precision
 from fedjob.tensors.safetensors import Decoder, Encoder, flatten, forms, parse
 from fedjob.tensors.tree import in_memory
+from harness.sampling import count_examples
 
 SPECIAL = [ml_dtypes.bfloat16, ml_dtypes.float8_e4m3fn, ml_dtypes.float8_e5m2]
 NUMPY = [np.dtype(t) for t in ("f8", "f4", "f2", "i8", "i4", "i2", "i1", "u8", "u4", "u2", "u1", "?", *SPECIAL)]
@@ -31,7 +32,7 @@ TORCH = [
     torch.float64, torch.float32, torch.float16, torch.bfloat16, torch.float8_e4m3fn, torch.float8_e5m2,
     torch.int64, torch.int32, torch.int16, torch.int8, torch.uint64, torch.uint32, torch.uint16, torch.uint8, torch.bool,
 ]  # fmt: skip
-LAW = settings(max_examples=60)
+LAW = settings(max_examples=count_examples(60))
 
 
 def random_bytes(dtype: str, count: int, seed: int) -> Any:
@@ -160,7 +161,7 @@ def received(data: bytes, *cuts: int, wanted: dict[str, str] | None = None) -> A
 # ------------------------------------------------------------------------------------------------------ what travels
 
 
-@settings(max_examples=250)
+@settings(max_examples=count_examples(250))
 @given(TREES, st.lists(st.integers(0, 3000), max_size=6))
 def test_any_tree_comes_out_as_it_was_sent_however_its_bytes_are_cut(tree: Any, cuts: list[int]) -> None:
     """Structure, order, types and every bit; or, where two paths have one name, it does not go."""

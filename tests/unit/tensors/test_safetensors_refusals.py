@@ -17,6 +17,7 @@ from hypothesis import strategies as st
 from fedjob.api import limits
 from fedjob.errors import CodecError
 from fedjob.tensors.safetensors import Decoder, difference_between, flatten, header_length, parse
+from harness.sampling import count_examples
 
 
 def whole(tree: Any) -> bytes:
@@ -140,13 +141,13 @@ def parse_or_refuse(data: bytes) -> None:
     assert layout.header == data
 
 
-@settings(max_examples=200)
+@settings(max_examples=count_examples(200))
 @given(st.dictionaries(st.sampled_from(["a", "b", "__metadata__"]), st.one_of(ENTRIES, JSON, SKELETONS), max_size=3))
 def test_a_header_of_any_json_parses_or_is_refused(entries: Any) -> None:
     parse_or_refuse(header(entries))
 
 
-@settings(max_examples=200)
+@settings(max_examples=count_examples(200))
 @given(st.lists(st.tuples(st.integers(0, 10**6), st.integers(0, 255)), min_size=1, max_size=4))
 def test_a_header_with_altered_bytes_parses_or_is_refused(changes: list[tuple[int, int]]) -> None:
     data = bytearray(flatten({"a": [np.zeros(3), 1.5], "b": {3: torch.zeros(2)}}).layout.header)
@@ -155,7 +156,7 @@ def test_a_header_with_altered_bytes_parses_or_is_refused(changes: list[tuple[in
     parse_or_refuse(bytes(data))
 
 
-@settings(max_examples=60)
+@settings(max_examples=count_examples(60))
 @given(st.binary(max_size=200), st.integers(0, 200))
 def test_any_bytes_are_received_or_refused(data: bytes, cut: int) -> None:
     decoder = Decoder()

@@ -81,6 +81,7 @@ def test_the_same_script_continues_bit_for_bit(schedule, without):
     assert torch.equal(second.module[0].weight, whole.module[0].weight)
 
 
+@pytest.mark.sample(16)
 @pytest.mark.parametrize("without", [None, "settings"], ids=["now", "earlier version"])
 @pytest.mark.parametrize("change", [{"steps": 14}, {"rate": 0.003}, {"steps": 14, "rate": 0.003}], ids=str)
 @pytest.mark.parametrize("schedule", SCHEDULES)

@@ -30,6 +30,7 @@ pytestmark = [pytest.mark.integration, pytest.mark.security]  # importing Opacus
 # ------------------------------------------------------------------------------------------------------ the mechanism
 
 
+@pytest.mark.sample(1)
 @pytest.mark.usefixtures("fixed_noise")
 @pytest.mark.parametrize(("reduction", "micro_batches"), [("mean", 1), ("sum", 1), ("mean", 3), ("mean", 50)])
 def test_steps_equal_those_of_opacus_at_equal_noise(
@@ -151,6 +152,7 @@ def test_opacus_819_the_divisor_does_not_reveal_the_size(caplog: pytest.LogCaptu
     assert [each.split()[4] for each in told] == ["1", "400"]
 
 
+@pytest.mark.sample(2)
 @pytest.mark.usefixtures("fixed_noise")
 @pytest.mark.parametrize("value", [1e6, 1e30, math.inf, math.nan])
 @pytest.mark.parametrize("autocast", [False, True])

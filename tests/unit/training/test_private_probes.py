@@ -90,6 +90,7 @@ COUPLED = {
 }
 
 
+@pytest.mark.sample(8)
 @pytest.mark.parametrize("autocast", [False, True])
 @pytest.mark.parametrize("case", COUPLED)
 @pytest.mark.usefixtures("either_way")
@@ -129,6 +130,7 @@ def with_one_rare_record(target):
     return TensorDataset(records(2000).tensors[0], targets)
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("case", RARE)
 @pytest.mark.usefixtures("either_way")
 def test_a_fault_that_needs_a_rare_record_is_found_in_any_sample(case):
@@ -137,6 +139,7 @@ def test_a_fault_that_needs_a_rare_record_is_found_in_any_sample(case):
         Job(privacy=privacy(batchSize=1)).update(train(compute), with_one_rare_record(target))
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("target", [1, 1e20, math.nan])
 @pytest.mark.usefixtures("either_way")
 def test_a_rare_record_is_no_fault_of_a_correct_script(target):
@@ -152,6 +155,7 @@ def test_mixing_in_collate_fn_is_rejected():
         Job().update(collate_fn=collate, num_workers=1)
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("random_rows", [False, True])
 @pytest.mark.parametrize("reduction", ["mean", "sum"])
 @pytest.mark.usefixtures("either_way")
@@ -167,6 +171,7 @@ def test_a_loss_that_scales_with_the_batch_is_rejected(reduction, random_rows):
         Job(privacy=privacy(clip=0.01)).update(train(compute), loss_reduction=reduction)
 
 
+@pytest.mark.sample(1)
 @pytest.mark.usefixtures("either_way")
 def test_a_term_that_begins_in_a_later_round_is_found_before_that_round_is_sent():
     rounds = []
@@ -209,6 +214,7 @@ def count_visits(x):
     return (x[:, 0].abs() * 3).long().clamp(1, 4)
 
 
+@pytest.mark.sample(1)
 @pytest.mark.usefixtures("either_way")
 def test_packed_sequences_must_be_sorted():
     def sorting(model, x, y):
@@ -273,6 +279,7 @@ LEARNING = {
 }
 
 
+@pytest.mark.sample(4)
 @pytest.mark.parametrize("case", LEARNING)
 @pytest.mark.usefixtures("either_way")
 def test_state_that_learns_without_noise_is_rejected(case):
@@ -285,6 +292,7 @@ def test_the_error_names_the_line_that_uses_the_state():
         Job().update(running_maximum())
 
 
+@pytest.mark.sample(1)
 @pytest.mark.usefixtures("either_way")
 def test_a_learning_rate_that_follows_the_loss_is_rejected():
     def loop(model, optimizer, loader):
@@ -430,6 +438,7 @@ CORRECT = {
 }
 
 
+@pytest.mark.sample(10)
 @pytest.mark.parametrize("case", CORRECT)
 @pytest.mark.usefixtures("either_way")
 def test_a_correct_script_runs_without_a_warning(case, caplog):

@@ -97,6 +97,7 @@ def test_a_repeated_record_is_rejected(case):
         Job().update(dataset=REPEATING[case])
 
 
+@pytest.mark.sample(4)
 @pytest.mark.parametrize("case", DISTINCT)
 def test_distinct_records_train(case):
     assert Job().update(dataset=DISTINCT[case]).any()

@@ -4,6 +4,8 @@ import os
 
 import pytest
 
+from fedjob.simulation import torch_state
+
 
 @pytest.fixture(autouse=True)
 def without_fsync(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -11,7 +13,14 @@ def without_fsync(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(os, "fsync", lambda _: None)
 
 
-@pytest.fixture(params=["sample", pytest.param("all", marks=pytest.mark.integration)])
+@pytest.fixture(autouse=True)
+def without_torch_settings(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Once any test has imported torch, the simulation switches its settings for each site: a fifth of its time."""
+    if not hasattr(request.module, "torch"):
+        monkeypatch.setattr(torch_state, "_imported_torch", lambda: None)
+
+
+@pytest.fixture(params=["sample", pytest.param("all", marks=pytest.mark.nightly)])
 def crash_points(request):
-    """Choose the steps of a run at which a test crashes it: about five in `make test`, all in `make integration`."""
-    return lambda steps: steps if request.param == "all" else steps[len(steps) // 10 :: max(1, len(steps) // 5)]
+    """Choose the steps of a run at which a test crashes it: about three in CI, and all in the nightly suite."""
+    return lambda steps: steps if request.param == "all" else steps[len(steps) // 6 :: max(1, len(steps) // 3)]

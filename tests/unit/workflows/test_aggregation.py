@@ -19,12 +19,13 @@ from fedjob.objects.tensor_file import write, write_values
 from fedjob.tensors.tree import BLOCK_ELEMENTS, in_memory
 from fedjob.workflows.aggregation import agree, combine, mean, uniform, unlike, weighted_mean
 from fedjob.workflows.peers import Message
+from harness.sampling import count_examples
 
 FLOATS: list[Any] = [
     np.float64, np.float32, np.float16, ml_dtypes.bfloat16, ml_dtypes.float8_e4m3fn, ml_dtypes.float8_e5m2,
 ]  # fmt: skip
 pytestmark = pytest.mark.filterwarnings("error")  # numpy's: overflow on the way to a mean is expected
-LAW = settings(max_examples=50)
+LAW = settings(max_examples=count_examples(50))
 WEIGHTS = st.floats(1e-3, 1e6)
 
 

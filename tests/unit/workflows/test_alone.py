@@ -34,6 +34,7 @@ def train(workflow, sites, **arguments):
     return final, result
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("exchange", EXCHANGES, ids=["Full", "Diff", "Int8Diff", "BF16"])
 def test_law_each_site_has_the_model_of_fedavg_with_itself(exchange):
     final, result = train(ALONE, "abc", exchange=exchange)
@@ -44,10 +45,9 @@ def test_law_each_site_has_the_model_of_fedavg_with_itself(exchange):
     assert not result.warnings
 
 
-@pytest.mark.parametrize("stride", [5, pytest.param(1, marks=pytest.mark.nightly)])
-def test_law_a_killed_server_changes_no_model(stride):
+def test_law_a_killed_server_changes_no_model(crash_points):
     final, whole = train(ALONE, "abc")
-    for step in range(0, whole.calls, stride):
+    for step in crash_points(range(whole.calls)):
         again, result = train(ALONE, "abc", faults=Faults(seed=step, kill_before=frozenset({step})))
         assert again == final
         assert result.history[-1].metrics == whole.history[-1].metrics

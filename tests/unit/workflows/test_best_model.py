@@ -33,6 +33,7 @@ def overfits(model):
 BOTH = {"a": overfits, "b": overfits}
 
 
+@pytest.mark.sample(4)
 @pytest.mark.parametrize("kind", [FedAvg, Median, FedBuff, Swarm, Cyclic, PeerCyclic])
 @pytest.mark.parametrize(
     "stop",
@@ -45,6 +46,7 @@ def test_every_form_of_early_stopping_keeps_the_scored_model(kind, stop):
     assert result.params["w"][0] > 2
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize(("kind", "stride"), [(FedAvg, 1), (Swarm, 37)])
 def test_it_survives_a_killed_server(kind, stride, crash_points):
     workflow = kind(rounds=4, stop_when=PATIENT)
@@ -75,7 +77,7 @@ def test_a_workflow_without_a_scored_global_model_is_refused():
         validate(gossip)
 
 
-@pytest.mark.integration
+@pytest.mark.nightly
 def test_a_run_keeps_it_over_resumes_and_exports_its_lineage(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     (tmp_path / "train.py").write_text(SCRIPT)
@@ -152,7 +154,7 @@ def test_an_easy_sample_does_not_beat_a_better_model(workflow):
     assert changes(result) == []
 
 
-@pytest.mark.integration
+@pytest.mark.nightly
 def test_a_job_that_has_stopped_early_continues_with_a_new_site(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     (tmp_path / "train.py").write_text(SCRIPT.replace("- 2", "- {'a': 1, 'b': 6}[fedjob.get_site_name()]"))

@@ -27,6 +27,7 @@ def as_frames(**changes):
     return {s: {"features": changes.get(s, lambda f: f)(frames[s]), "labels": SITES[s]["labels"]} for s in SITES}
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("objective", OBJECTIVES)
 def test_four_sites_give_the_bytes_and_the_metrics_of_one(objective):
     rows = table(objective)
@@ -61,6 +62,7 @@ def faults_at(step):
     yield Faults(crashes={step: Crash("abc"[step % 3], keeps_files=step % 2 == 0)})
 
 
+@pytest.mark.sample(1)
 @PRIVACY
 @pytest.mark.parametrize("few", [True, pytest.param(False, marks=[pytest.mark.nightly, pytest.mark.timeout(900)])])
 def test_a_kill_of_the_server_or_a_site_changes_nothing(privacy, few):

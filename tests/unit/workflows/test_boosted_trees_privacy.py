@@ -38,6 +38,7 @@ def test_an_upload_looks_random_and_only_the_sum_of_all_opens(monkeypatch):
     assert {site.examples for record in result.history for site in record.sites.values()} == {0}
 
 
+@pytest.mark.integration
 def test_a_site_that_has_lost_its_record_continues_under_new_masks(monkeypatch):
     uploads = []
 
@@ -83,6 +84,7 @@ def again_and_again(sites, model):
         total(sites, HISTOGRAM, replace(ROOT, exponents=(exponent, 0)), model)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("privacy", "ask", "refusal"),
     [

@@ -84,6 +84,7 @@ def test_another_unit_is_named_without_any_figure_even_if_the_server_restarts():
     assert (again.warnings, differences(again)) == (result.warnings, differences(result))
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize(
     ("options", "rows"),
     [({}, 300), ({}, 5000), ({"classWeights": [1, 20]}, 300), (OBJECTIVES["MultiClass"], 400)],
@@ -106,6 +107,7 @@ def test_reversed_labels_of_the_only_large_site_are_not_blamed_on_the_others(sta
     assert differences(run(sites, FINE, rounds=1)[0]) == [("label", "Reversed", ("large",))]
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("seed", range(10))
 def test_sites_with_a_third_each_of_the_only_feature_raise_no_alarm(seed):
     random = np.random.default_rng(seed)
@@ -160,6 +162,7 @@ def test_a_late_site_like_the_others_gets_no_warning(arriving_late):
     assert ([len(record.contributors) for record in result.history], result.warnings) == ([3, 4, 4, 4], ())
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize(
     "age",
     [lambda own: own.age % 18, lambda own: own.age.mask(own.index % 10 == 0, 120), lambda own: 50 + own.age / 100],
@@ -203,6 +206,7 @@ def test_categories_that_are_numbers_count_as_their_values_whatever_their_order(
         returned["a"].predict(own["features"].assign(age=pd.Categorical(["old"] * 400)))
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("objective", OBJECTIVES)
 def test_sums_that_come_with_the_roll_call_save_two_requests_and_change_nothing(objective, monkeypatch):
     asked = []

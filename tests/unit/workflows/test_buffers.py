@@ -5,6 +5,7 @@ from functools import partialmethod
 import ml_dtypes
 import numpy as np
 import pytest
+import torch
 from numpy.testing import assert_allclose
 
 import fedjob
@@ -45,6 +46,7 @@ def job(kind, rounds, sites, **options):
     return workflow(kind, rounds, **options).model_copy(update={"quorum": len(sites)})
 
 
+@pytest.mark.sample(6)
 @pytest.mark.parametrize("kind", ALL)
 @pytest.mark.parametrize(
     "exchange", [ROUNDED[0], *(pytest.param(each, marks=pytest.mark.integration) for each in ROUNDED[1:])], ids=str
@@ -232,7 +234,6 @@ def test_an_older_site_gets_rounded_buffers_and_cannot_make_a_variance_negative(
 @pytest.mark.integration
 @pytest.mark.parametrize("offers", [True, False])
 def test_a_module_tells_its_buffers(offers):
-    torch = pytest.importorskip("torch")
     net = torch.nn.Sequential(torch.nn.Linear(2, 2), torch.nn.BatchNorm1d(2))
     net.register_buffer("spread", torch.ones(2))
 

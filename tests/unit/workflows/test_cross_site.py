@@ -61,6 +61,7 @@ def test_law_each_cell_is_a_sites_score_of_a_model_and_the_diagonal_its_own(
     assert (result.rounds, result.trained.total()) == (1, 0)
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("rounds", [0, 2])
 @pytest.mark.parametrize("exchange", [Exchange(), Exchange(params="Diff", dtype="F16")], ids=["weights", "differences"])
 def test_law_between_sites_the_model_and_the_matrix_are_the_same(rounds: int, exchange: Exchange) -> None:

@@ -254,7 +254,7 @@ def mifa(w, record, last):
 
 @pytest.mark.integration
 @pytest.mark.parametrize("name", ["q_fedavg", "mifa"])
-def test_the_examples_match_numpy_whenever_the_server_is_killed(name):
+def test_the_examples_match_numpy_whenever_the_server_is_killed(name, crash_points):
     code = (EXAMPLES / f"{name}.py").read_text()
     fields = {"clientsPerRound": 1, "seed": 1} if name == "mifa" else {"customOptions": {"q": 2, "learning_rate": 0.2}}
     whole, w, last = run(code, **fields), MODEL["w"], {}
@@ -263,6 +263,6 @@ def test_the_examples_match_numpy_whenever_the_server_is_killed(name):
     assert name != "mifa" or len(last) == 2
     np.testing.assert_allclose(whole.params["w"], w, rtol=1e-9)
     assert [whole.params[key].tolist() for key in list(MODEL)[1:]] == [[0, -np.inf], [1 / 8], 15]
-    for k in range(whole.calls):
+    for k in crash_points(range(whole.calls)):
         killed = run(code, kill=[k], **fields)
         assert (killed.file, killed.trained) == (whole.file, whole.trained)

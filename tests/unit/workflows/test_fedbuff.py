@@ -59,6 +59,7 @@ def by_the_paper(result: testing.Result, rate: float = 1.0, exponent: float = 0.
     return pytest.approx(w[-1], abs=1e-5)
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("exchange", [Exchange(), Exchange(params="Diff", dtype="F16")], ids=["weights", "differences"])
 def test_law_a_buffer_of_all_sites_is_uniform_fedavg_bit_for_bit(network: Network, exchange: Exchange) -> None:
     uniform = testing.run(FedAvg(rounds=3, options=FedAvgOptions(weighting="Uniform")), START, THREE, exchange=exchange)
@@ -102,9 +103,9 @@ def test_law_a_server_killed_before_any_step_ends_with_the_same_bytes_and_no_sit
         assert staleness(killed) == staleness(undisturbed), k
 
 
-def test_law_with_kills_and_any_arrivals_the_history_explains_the_model() -> None:
+def test_law_with_kills_and_any_arrivals_the_history_explains_the_model(crash_points) -> None:
     workflow, clients = fedbuff(5, 1, max_staleness=2), {**THREE, "d": declines}
-    for k in range(0, 40, 2):
+    for k in crash_points(range(0, 40, 2)):
         result = testing.run(workflow, START, clients, faults=testing.Faults(k, frozenset({k, k + 5})))
         assert result.params["w"] == by_the_paper(result), k
         assert set(result.trained.values()) == {1}, k

@@ -27,6 +27,7 @@ def test_law_after_an_exact_solve_the_state_is_the_local_gradient(network: Any) 
         assert_allclose(-site.seen[2][1], site.gradient(site.seen[1][2]), rtol=1e-12)
 
 
+@pytest.mark.integration
 def test_law_it_finds_the_optimum_with_three_of_eight_sites() -> None:
     clients = sites(8, steps=15, lr=0.3)
     assert error(run(workflow("FedDyn", 80, sampled=3, alpha=1.5), START, clients), optimum(clients)) < 1e-5

@@ -41,6 +41,7 @@ def test_law_each_site_splits_its_mass_evenly(masses: list[float], neighbors: in
         assert [each[sender] for each in got.values() if sender in each] == [mass / parts] * parts
 
 
+@pytest.mark.sample(1)
 def test_law_mass_and_sum_are_conserved_while_the_models_converge(network: Network) -> None:
     result = network(Gossip(rounds=8, options=GossipOptions(evaluate=True)), ZERO, FOUR)
     *rounds, evaluation = result.history

@@ -255,6 +255,7 @@ def test_masks_that_do_not_cancel_cost_only_the_metrics(monkeypatch):
     assert "do not cancel" in warned(result)
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("privacy", [PLAIN, MASKS], ids=["plain", "masks"])
 @pytest.mark.parametrize("steps", [slice(-3, -2), pytest.param(slice(None), marks=pytest.mark.nightly)])
 @pytest.mark.timeout(600)

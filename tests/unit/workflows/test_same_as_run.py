@@ -80,11 +80,11 @@ def test_whole_scripts_offer_the_model_restart_and_run_to_their_ends():
     assert [(each.reason, each.sites) for each in result.warnings] == [("Noted", ("a", "b"))]
 
 
-def test_rounds_count_whatever_their_tasks(tmp_path, monkeypatch):
+def test_rounds_count_whatever_their_tasks(tmp_path, monkeypatch, crash_points):
     monkeypatch.chdir(tmp_path)
     (tmp_path / "flow.py").write_text(OWN_TASKS)
     workflow = Custom(file="flow.py", rounds=4)
-    for k in range(testing.run(workflow, START, {"a": declines}).calls):
+    for k in crash_points(range(testing.run(workflow, START, {"a": declines}).calls)):
         result = testing.run(workflow, START, {"a": declines}, faults=testing.Faults(kill_before=frozenset({k})))
         assert result.params["w"][0] == 4
         assert [(record.round, record.kind) for record in result.history] == [(t, "Train") for t in range(4)]

@@ -85,6 +85,7 @@ def test_the_model_is_the_plain_mean_and_no_update_leaves_a_site(observer):
     assert run().file == result.file  # other keys, other masks
 
 
+@pytest.mark.sample(3)
 @pytest.mark.parametrize(
     ("workflow", "exchange"),
     [
@@ -219,6 +220,7 @@ def test_a_kill_of_the_server_at_any_step_changes_nothing(observer, most):
         assert (result.file, result.trained) == (calm.file, calm.trained), step
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("most", SWEEPS)
 @pytest.mark.parametrize(
     "crash",

@@ -120,6 +120,7 @@ def relayed(monkeypatch: pytest.MonkeyPatch) -> list[bytes]:
     return seen
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize(
     ("peers", "unreachable", "through"),
     [("Direct", "", False), ("Auto", "", False), ("Auto", "top", True), ("Relay", "", True)],
@@ -230,16 +231,16 @@ ONE_ROUND = {"rounds": 1}
 @pytest.mark.parametrize(
     ("bottoms", "peers"), [("Sequential", "Relay"), pytest.param("Parallel", "Direct", marks=pytest.mark.nightly)]
 )
-def test_law_a_killed_server_repeats_no_batch(bottoms: str, peers: str) -> None:
+def test_law_a_killed_server_repeats_no_batch(bottoms: str, peers: str, crash_points) -> None:
     calm = run(common=ONE_ROUND, bottoms=bottoms, peers=peers)
-    for k in range(7):
+    for k in crash_points(range(7)):
         kills = frozenset(range(k, 2 * calm.calls, 7))
         result = run(Faults(k, kills), common=ONE_ROUND, bottoms=bottoms, peers=peers)
         assert (result.file, result.trained) == (calm.file, calm.trained), k
 
 
-@pytest.mark.integration
-@pytest.mark.parametrize("bottoms", [pytest.param("Sequential", marks=pytest.mark.nightly), "Parallel"])
+@pytest.mark.nightly
+@pytest.mark.parametrize("bottoms", ["Sequential", "Parallel"])
 def test_law_killed_sites_end_with_the_same_bytes(bottoms: str, relayed: list[bytes]) -> None:
     calm, repeated = run(bottoms=bottoms), 0
     for k in range(0, calm.calls, 29):
@@ -294,6 +295,7 @@ def sends(*values: Any) -> testing.Client:
     return script
 
 
+@pytest.mark.integration
 def test_many_and_large_batches_cross_a_relay_that_loses_packets(monkeypatch: pytest.MonkeyPatch) -> None:
     forward, numbers = SiteEvents.forward, count()
     monkeypatch.setattr(SiteEvents, "forward", lambda *given: next(numbers) % 23 and forward(*given))
@@ -323,6 +325,7 @@ def declines(reason: str) -> testing.Client:
     return script
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("script", "faults", "reason", "tries"),
     [

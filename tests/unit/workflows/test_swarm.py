@@ -34,6 +34,7 @@ def swarm(rounds: int = 1, quorum: int = 2, **options: Any) -> Swarm:
     return Swarm(rounds=rounds, quorum=quorum, options=SwarmOptions(**options))
 
 
+@pytest.mark.sample(3)
 @pytest.mark.integration
 @pytest.mark.parametrize("peers", ["Direct", "Relay"])
 @pytest.mark.parametrize(
@@ -76,15 +77,15 @@ def test_law_a_server_killed_before_any_step_gives_the_same_bytes_with_one_train
         assert (result.file, result.trained) == (FEDAVG.file, FEDAVG.trained), k
 
 
-def crashed(crash: Crash) -> list[testing.Result]:
+def crashed(crash: Crash, crash_points=list) -> list[testing.Result]:
     """Return runs with a crash at steps all over a round."""
-    steps = range(0, testing.run(swarm(), START, THREE).calls, 2)
+    steps = crash_points(range(0, testing.run(swarm(), START, THREE).calls, 2))
     return [testing.run(swarm(), START, THREE, faults=Faults(k, crashes={k: crash})) for k in steps]
 
 
 @pytest.mark.integration
-def test_law_a_leader_that_restarts_gives_the_same_bytes_with_one_training_each() -> None:
-    assert all((r.file, r.trained) == (FEDAVG.file, FEDAVG.trained) for r in crashed(Crash(LEADER)))
+def test_law_a_leader_that_restarts_gives_the_same_bytes_with_one_training_each(crash_points) -> None:
+    assert all((r.file, r.trained) == (FEDAVG.file, FEDAVG.trained) for r in crashed(Crash(LEADER), crash_points))
 
 
 @pytest.mark.integration
@@ -99,8 +100,8 @@ def test_law_the_next_in_rank_replaces_a_dead_leader_and_has_its_update() -> Non
     assert (DEPUTY, 1, 3) in seen
 
 
-@pytest.mark.integration
-@pytest.mark.parametrize("site", [LEADER, pytest.param(THIRD, marks=pytest.mark.nightly)])
+@pytest.mark.nightly
+@pytest.mark.parametrize("site", [LEADER, THIRD])
 def test_a_site_that_loses_its_only_copy_of_an_update_trains_again(site: str) -> None:
     results = crashed(Crash(site, keeps_files=False))
     assert {result.file for result in results} == {FEDAVG.file}
@@ -202,7 +203,7 @@ def test_the_number_of_sites_is_bounded() -> None:
     assert [len(list(swarm().broken_site_rules(["a"] * count))) for count in (100, 101)] == [0, 1]
 
 
-@pytest.mark.integration
+@pytest.mark.nightly
 def test_a_leader_that_reaches_none_of_the_most_sites_gets_all_updates_through_the_server() -> None:
     sites = {f"s{k}": pulls(1 + k) for k in range(MAX_PEERS)}
     result = testing.run(swarm(), START, sites, faults=Faults(unreachable=frozenset(sites)))

@@ -220,10 +220,10 @@ def test_a_constant_has_no_spread_and_causes_no_warning():
     assert not result.warnings
 
 
-def test_a_job_with_only_categories_survives_a_killed_server():
+def test_a_job_with_only_categories_survives_a_killed_server(crash_points):
     workflow = job(2, features=FEATURES[1:])
     calm = run(workflow, SITES)
-    for step in range(calm.calls):
+    for step in crash_points(range(calm.calls)):
         killed = run(workflow, SITES, faults=testing.Faults(kill_before=frozenset({step})))
         assert read_table(killed)[1].equals(read_table(calm)[1])
 

@@ -34,6 +34,7 @@ from fedjob.workflows.validation import (
     largest_parts,
     notice,
 )
+from harness.sampling import count_examples
 
 BASE = "ab" * 32
 MODEL = {"layer": {"w": np.zeros((2, 3), np.float32), "b": np.zeros(3, np.float32)}, "steps": np.array(5)}
@@ -119,7 +120,7 @@ NAMES = st.one_of(
 )
 
 
-@settings(max_examples=50)
+@settings(max_examples=count_examples(50))
 @given(st.dictionaries(NAMES, st.floats(allow_nan=False), max_size=200))
 def test_the_first_metrics_are_kept_whatever_their_names_and_the_others_counted(metrics: dict[str, float]) -> None:
     header = read_header(Header(metrics=metrics).to_json())
@@ -227,7 +228,7 @@ JSON = st.recursive(
 )
 
 
-@settings(max_examples=200)
+@settings(max_examples=count_examples(200))
 @given(st.fixed_dictionaries(dict.fromkeys(GOOD, st.one_of(JSON, st.just({}), st.floats()))))
 def test_any_json_is_a_header_or_malformed_and_its_verdict_can_be_sent(data: dict[str, Any]) -> None:
     header = read_header(json.dumps(data))

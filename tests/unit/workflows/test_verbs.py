@@ -69,6 +69,7 @@ def declines(_: FLModel) -> FLModel:
 THREE = {"a": adds(1), "b": adds(2), "c": adds(6)}
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("start", [START, pytest.param(LARGE, marks=pytest.mark.integration)], ids=["small", "large"])
 @pytest.mark.parametrize("exchange", [Exchange(), Exchange(params="Diff")], ids=["weights", "differences"])
 def test_a_workflow_with_all_verbs_gives_what_its_formula_says(
@@ -160,6 +161,7 @@ def test_notes_arrive_once_each_by_kind_and_sender(network: Network, monkeypatch
     assert led_by(network, monkeypatch, lead, THREE) == {"1": 1.0, "2": 1.0}
 
 
+@pytest.mark.sample(1)
 def test_what_the_server_does_not_relay_is_refused_by_name(network: Network, monkeypatch: pytest.MonkeyPatch) -> None:
     def refusal(peers: SitePeers, to: Sequence[str], note: Message) -> str:
         with pytest.raises(PeerFailed) as caught:

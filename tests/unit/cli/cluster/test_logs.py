@@ -12,7 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from fedjob.cli.cluster.log_merge import Line, Page, from_the_beginning, merged, nanoseconds, parsed
-from fedjob.cli.cluster.pod_logs import Source, Wanted, nothing_yet, places, sources
+from fedjob.cli.cluster.pod_logs import Source, Wanted, places, sources
 
 
 async def stream(lines: Sequence[Line]) -> AsyncIterator[Line]:
@@ -184,9 +184,3 @@ def test_pods_are_searched_in_the_namespaces_of_server_and_sites() -> None:
     assert places(job, Wanted()) == {"n": ["server", "c"], "x": ["a", "b"]}
     assert places(job, Wanted(sites=("b",))) == {"x": ["b"]}
     assert places({"metadata": {"namespace": "n"}}, Wanted()) == {"n": ["server"]}
-
-
-def test_missing_logs_are_explained() -> None:
-    job = {"metadata": {"name": "digits"}, "status": {"state": "QuotaExceeded"}}
-    assert nothing_yet([], job) == "no logs yet: digits is QuotaExceeded and has no pods"
-    assert nothing_yet([PODS[3]], job) == "no logs yet: b2 has not started"

@@ -14,6 +14,7 @@ from fedjob_operator.ca.rotation_steps import Input, Move, follower, step
 from fedjob_operator.controllers.common import certificate
 from fedjob_operator.resources.observed import Certificate, Raw
 from fedjob_operator.resources.trust import Authorities, Life, Trust
+from harness.sampling import count_examples
 
 NOW = datetime(2030, 1, 1, tzinfo=UTC)
 LIFE = timedelta(seconds=100)  # lifetime of a certificate
@@ -188,7 +189,7 @@ class Interleavings(RuleBasedStateMachine):
                 assert client.certificate.issuer in server.trusts, f"the server does not trust {name}"
 
 
-Interleavings.TestCase.settings = settings(max_examples=200, stateful_step_count=50)
+Interleavings.TestCase.settings = settings(max_examples=count_examples(200), stateful_step_count=50)
 TestInterleavings = Interleavings.TestCase
 
 

@@ -180,7 +180,7 @@ def test_kubectl_wait_behaves_as_documented(world: Any, phase: str) -> None:
         assert condition["reason"] in JOB_CONDITIONS[condition["type"]].reasons
 
 
-@pytest.mark.integration
+@pytest.mark.nightly
 @pytest.mark.timeout(600)  # the program may have to be built
 @pytest.mark.skipif(shutil.which("go") is None, reason="needs Go, to build kstatus")
 def test_kstatus_and_argo_cd_behave_as_documented(empty_world: Any, tmp_path: Path) -> None:

@@ -100,4 +100,4 @@ def test_a_rule_about_a_field_that_does_not_exist_is_an_error() -> None:
 
 def test_a_definition_survives_a_round_trip_through_yaml() -> None:
     for content in definitions().values():
-        assert yaml.safe_load(text(content)) == content
+        assert yaml.load(text(content), yaml.CSafeLoader) == content

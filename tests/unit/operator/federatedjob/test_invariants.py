@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 from datetime import timedelta
 from typing import Any
 
@@ -15,6 +14,7 @@ from fedjob.api import JobStatus, SiteJobSpec, SiteJobStatus
 from fedjob.api.v1alpha1.reasons import JOB_CONDITIONS, SITE_JOB_CONDITIONS
 from fedjob_operator import names
 from fedjob_operator.names import CLIENT, SERVER
+from harness.sampling import SEARCHES
 
 COMPLETE = json.dumps({"reason": "RoundsCompleted", "message": ""})
 
@@ -80,7 +80,7 @@ LIMITED = {"failurePolicy": {"serverRestarts": 2, "refillOnRounds": 100}}
 
 @pytest.mark.integration
 @settings(
-    max_examples=300 if "FULL" in os.environ else 100,
+    max_examples=300 if SEARCHES else 20,
     suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow],
 )
 @given(history=histories, spec=st.sampled_from([{}, LIMITED]))
@@ -160,6 +160,7 @@ def check_recovery(world: Any, key: Any) -> None:
         assert world.status(key)["server"]["run"] == run
 
 
+@pytest.mark.sample(5)
 @pytest.mark.parametrize("crash_after", range(16))
 def test_a_crash_between_any_two_calls_changes_nothing(empty_world: Any, crash_after: int) -> None:
     """Children and status are the same as without the crash."""

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 from datetime import timedelta
 from typing import Any
 
@@ -17,6 +16,7 @@ from fedjob.telemetry.records import Participation
 from fedjob_operator import names
 from fedjob_operator.controllers.federatedjob.participation import Absence, absences, degraded, text
 from fedjob_operator.controllers.federatedjob.sites import SiteView
+from harness.sampling import count_examples
 
 LOST = "PeerLost: not connected for 300 s"
 LATE = "DeadlineExceeded: no result when the round closed"
@@ -179,7 +179,7 @@ happenings = st.lists(st.tuples(st.sampled_from("abc"), st.booleans()), min_size
 
 @pytest.mark.integration
 @settings(
-    max_examples=60 if "FULL" in os.environ else 25,
+    max_examples=count_examples(60),
     suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow],
 )
 @given(history=happenings)

@@ -13,6 +13,7 @@ from fedjob_operator import names
 from fedjob_operator.names import SERVER
 from fedjob_operator.resources.keys import Key
 from fedjob_operator.settings import Settings
+from harness.sampling import count_examples
 
 
 @pytest.fixture
@@ -122,7 +123,7 @@ STEPS = st.lists(st.tuples(st.sampled_from(["submit", "pass", "end"]), st.intege
 
 @pytest.mark.integration
 @settings(
-    max_examples=60, suppress_health_check=[HealthCheck.function_scoped_fixture]
+    max_examples=count_examples(60), suppress_health_check=[HealthCheck.function_scoped_fixture]
 )  # each example uses its own cluster
 @given(STEPS)
 def test_the_maximum_is_never_exceeded_and_all_jobs_end(empty_world: Any, steps: list[tuple[str, int]]) -> None:

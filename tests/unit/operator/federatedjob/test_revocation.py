@@ -91,6 +91,7 @@ def test_a_revocation_reaches_the_server_of_a_job_whose_spec_has_become_invalid(
     assert (world.condition(key, "Accepted"), told(world, key)["revoked"]) == (("False", "Invalid"), ["b"])
 
 
+@pytest.mark.sample(5)
 @pytest.mark.parametrize("clean", ["Running", "All", "None"])
 @pytest.mark.parametrize(("place", "reason"), WAYS)
 def test_a_finished_job_keeps_its_status(world, place, reason, clean):

@@ -392,6 +392,8 @@ def test_a_training_job_that_loses_a_site_to_an_older_one_yields_once_its_server
     assert world.status(sites.keys["trains"])["attempt"] == 1
 
 
+@pytest.mark.rotate(10)
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.nightly) for seed in range(2, 100))])
 def test_all_jobs_complete_in_any_order_of_the_schedulers(empty_world, seed):
     chance = random.Random(seed)

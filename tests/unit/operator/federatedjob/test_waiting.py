@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 from fedjob_operator import names
 from fedjob_operator.controllers.federatedjob.persisted import remember
 from fedjob_operator.names import CLIENT, SERVER
+from harness.sampling import count_examples
 
 MONTH = timedelta(days=30)
 ALL = {"type": "FedAvg", "rounds": 3, "quorum": 2}
@@ -259,7 +260,9 @@ HAPPENINGS = (
 )
 
 
-@settings(max_examples=60, suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
+@settings(
+    max_examples=count_examples(60), suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow]
+)
 @given(st.lists(st.tuples(st.sampled_from(HAPPENINGS), st.integers(0, 100)), max_size=30))
 def test_the_active_time_never_decreases_and_stops_while_the_job_waits(
     empty_world: Any, history: list[tuple[str, int]]
