@@ -130,14 +130,9 @@ def _no_operator_unless_shared(request: pytest.FixtureRequest, _shared_replicas:
 
 
 @pytest.fixture
-def shared_operator(_shared_replicas: Replicas, admin: Kube, namespace: str) -> Operator:
+def shared_operator(_shared_replicas: Replicas) -> Operator:
     """An operator with default options, which consecutive tests of a file share. A test must not stop it."""
-    operator = _shared_replicas.started[0] if _shared_replicas.started else _shared_replicas.start()
-    # Its watches are independent, so it could otherwise see the test's job before the sites and the policy.
-    places = [(names.FEDERATED_SITE, SYSTEM, site) for site in sites_of(namespace)]
-    places.append((names.SITE_POLICY, namespace, "default"))
-    until("the operator to see the sites", lambda: all(admin.get(*place).get("status") for place in places))
-    return operator
+    return _shared_replicas.started[0] if _shared_replicas.started else _shared_replicas.start()
 
 
 @pytest.fixture
