@@ -89,6 +89,7 @@ def _tried(module: str, tests: list[str], argued: list[dict[str, str]], sample: 
     for name, target in {"src/fedjob": "runtime/fedjob", "src/fedjob_operator": "operator/fedjob_operator"}.items():
         _link(folder / name, ROOT / target)
     _link(folder / "tests", ROOT / "tests")
+    _link(folder / "mutants" / "docs", ROOT / "docs")  # beside mutmut's copy of the tests, which read some pages
     names = [f"tests/{name}" for name in tests]
     (folder / "pyproject.toml").write_text(_WORKSPACE.format(path=module.replace(".", "/"), tests=json.dumps(names)))
     _forget(folder, [ROOT / name for name in names])
