@@ -96,7 +96,7 @@ def _tried(module: str, tests: list[str], argued: list[dict[str, str]], sample: 
     done = subprocess.run(
         [sys.executable, "-m", "harness.mutants.engine", str(sample), str(seed)],
         cwd=folder,
-        env={**os.environ, "PYTHONPATH": str(ROOT / "tests")},
+        env={**os.environ, "PYTHONPATH": str(ROOT / "tests"), "ONLY": ""},  # which names modules here, not tests
         stdout=subprocess.PIPE,  # not a file, which could not grow while a test simulates a full disk
         stderr=subprocess.STDOUT,
         check=False,
