@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections import defaultdict
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Generator
 from pathlib import Path
 
 import pytest
@@ -26,18 +25,22 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
     return None  # False would overrule --ignore
 
 
+@pytest.hookimpl(wrapper=True)
+def pytest_pycollect_makeitem() -> Generator[None, object, object]:
+    """Divide a function's cases among the tiers, before a test ID or --last-failed leaves out some of them."""
+    cases = yield
+    if isinstance(cases, list) and cases:
+        _sample(cases)
+        _rotate(cases)
+        _require_security_case(cases)
+    return cases
+
+
 @pytest.hookimpl(tryfirst=True)  # before `-m` selects by marker
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Mark each test with its tier, and keep those that this run asks for."""
-    functions = _group_by_function(items)
-    for cases in functions:
-        _sample(cases)
-        _rotate(cases)
     for item in items:
         _mark_tier(item)
-    if not any("[" in argument for argument in config.args):  # else some cases are missing
-        for cases in functions:
-            _require_security_case(cases)
 
     if not sampling.IS_FULL:
         _keep(config, items, lambda item: not item.get_closest_marker("full"))
@@ -46,13 +49,6 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     if subjects := set(os.environ.get("ONLY", "").replace(",", " ").split()):
         _keep(config, items, lambda item: bool(subjects & _list_subjects(item)))
     items.sort(key=_rank_slowest_first)
-
-
-def _group_by_function(items: Iterable[pytest.Item]) -> list[list[pytest.Item]]:
-    groups = defaultdict(list)
-    for item in items:
-        groups[item.nodeid.partition("[")[0]].append(item)
-    return list(groups.values())
 
 
 def _sample(cases: list[pytest.Item]) -> None:
@@ -89,7 +85,7 @@ def _require_security_case(cases: list[pytest.Item]) -> None:
     is_cited = bool({function, function.partition("::")[0]} & tiers.security_tests())
     guards = [case for case in cases if is_cited or case.get_closest_marker("security")]
     if guards and all(_find_tier(case) == "nightly" for case in guards):
-        raise pytest.UsageError(f"{function} is a security test, of which CI must run a case; use the marker sample")
+        raise pytest.Collector.CollectError(f"{function} is a security test, of which CI must run a case")
 
 
 def _keep(config: pytest.Config, items: list[pytest.Item], is_wanted: Callable[[pytest.Item], bool]) -> None:

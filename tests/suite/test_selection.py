@@ -38,7 +38,7 @@ def collect(tmp_path):
         environment = {"PATH": os.environ["PATH"], "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
         done = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False)
         assert done.returncode == code, done.stdout + done.stderr
-        return done.stderr if code else {line for line in done.stdout.splitlines() if "::" in line}
+        return done.stdout + done.stderr if code else {line for line in done.stdout.splitlines() if "::" in line}
 
     return run
 
@@ -56,11 +56,12 @@ def test_the_nightly_suite_has_the_cases_that_a_sample_leaves_out(collect):
     files = {"test_sweep.py": SWEEP.format(marker="sample(2)")}
     in_ci, nightly = collect(files, "--tier=quick"), collect(files, "-m", "nightly")
     assert (len(in_ci), len(nightly), len(in_ci | nightly)) == (2, 3, 5)
+    assert collect(files, "-m", "nightly", min(nightly)) == {min(nightly)}, "a case keeps its tier when named alone"
 
 
 @pytest.mark.integration
 def test_a_security_test_needs_a_case_in_ci(collect):
-    assert "test_it is a security test" in collect({"test_guard.py": SWEEP.format(marker="nightly")}, code=4)
+    assert "test_it is a security test" in collect({"test_guard.py": SWEEP.format(marker="nightly")}, code=2)
 
 
 @pytest.mark.integration
