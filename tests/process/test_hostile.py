@@ -98,7 +98,6 @@ def good_round(good: Puppet) -> None:
     assert good.answer(task, FLModel(params=ZEROS)).accepted
 
 
-@pytest.mark.sample(1)
 @pytest.mark.parametrize("method", ["Attend", "Fetch", "Submit"])
 def test_calls_that_say_nothing_end_and_their_number_is_bounded(limited: Callable[..., Hosted], method: str) -> None:
     hosted = limited({"FIRST_MESSAGE_SECONDS": scale(1)})  # both channels must open their calls meanwhile
@@ -200,15 +199,12 @@ FLOODS = {
 }
 
 
-@pytest.mark.sample(3)
-@pytest.mark.parametrize("method", ["Attend", "Fetch", "Submit"])
-@pytest.mark.parametrize("message", FLOODS.values(), ids=FLOODS)
 def test_what_is_no_message_of_ours_ends_its_call_with_a_reason_and_no_traceback(
-    limited: Callable[..., Hosted], method: str, message: bytes
+    limited: Callable[..., Hosted],
 ) -> None:
     hosted = limited({})
 
-    async def say() -> tuple[Any, str]:
+    async def say(method: str, message: bytes) -> tuple[Any, str]:
         with aio(hosted, "mallory") as channel:
             this = call(channel, method)
             await this.write(message)
@@ -216,11 +212,11 @@ def test_what_is_no_message_of_ours_ends_its_call_with_a_reason_and_no_traceback
             await channel.close()
             return end
 
-    code, details = asyncio.run(say())
-    assert (code, details.split()[0]) in [
-        (grpc.StatusCode.INVALID_ARGUMENT, "invalid"),
-        (grpc.StatusCode.PERMISSION_DENIED, "an"),
-    ]
+    refusals = [(grpc.StatusCode.INVALID_ARGUMENT, "invalid"), (grpc.StatusCode.PERMISSION_DENIED, "an")]
+    for method in ("Attend", "Fetch", "Submit"):
+        for name, message in FLOODS.items():
+            code, details = asyncio.run(say(method, message))
+            assert (code, details.split()[0]) in refusals, (method, name)
     assert "Traceback" not in hosted.log("server")
 
 

@@ -43,15 +43,15 @@ nightly = pytest.mark.nightly
     "spec",
     [
         pytest.param({"privacy": {"secureAggregation": "Masks"}}, id="masks"),
-        pytest.param({}, id="plain", marks=nightly),
-        pytest.param({"model": {"exchange": {"params": "Diff"}}}, id="differences", marks=nightly),
-        pytest.param({"model": {"exchange": {"params": "Int8Diff"}}}, id="int8", marks=nightly),
-        pytest.param({"model": {"exchange": {"dtype": "BF16"}}}, id="bfloat16", marks=nightly),
-        pytest.param({"workflow": {"type": "FedOpt", **ROUNDS}}, id="FedOpt", marks=nightly),
-        pytest.param({"workflow": {"type": "FedProx", "options": {"mu": 0.5}, **ROUNDS}}, id="FedProx", marks=nightly),
-        pytest.param({"workflow": {"type": "FedNova", **ROUNDS}}, id="FedNova", marks=nightly),
-        pytest.param({"workflow": {"type": "Cyclic", **ROUNDS}}, id="Cyclic", marks=nightly),
-        pytest.param({"workflow": {"type": "Swarm", **ROUNDS}}, id="Swarm", marks=nightly),
+        pytest.param({}, id="plain"),
+        pytest.param({"model": {"exchange": {"params": "Diff"}}}, id="differences"),
+        pytest.param({"model": {"exchange": {"params": "Int8Diff"}}}, id="int8"),
+        pytest.param({"model": {"exchange": {"dtype": "BF16"}}}, id="bfloat16"),
+        pytest.param({"workflow": {"type": "FedOpt", **ROUNDS}}, id="FedOpt"),
+        pytest.param({"workflow": {"type": "FedProx", "options": {"mu": 0.5}, **ROUNDS}}, id="FedProx"),
+        pytest.param({"workflow": {"type": "FedNova", **ROUNDS}}, id="FedNova"),
+        pytest.param({"workflow": {"type": "Cyclic", **ROUNDS}}, id="Cyclic"),
+        pytest.param({"workflow": {"type": "Swarm", **ROUNDS}}, id="Swarm"),
     ],
 )
 def test_the_model_and_the_metrics_are_those_of_scripts_that_stay_connected(new_job, spec):
@@ -86,7 +86,6 @@ def script_with(body="pass"):
     return COUNTED.replace("BODY", body)
 
 
-@pytest.mark.nightly
 def test_what_a_script_does_not_keep_is_lost_and_a_crash_repeats_only_its_task(new_job):
     crash = "if model.current_round == 1 and not os.path.exists('crashed'): open('crashed', 'w').close(); os._exit(3)"
     done = new_job(script_with(crash), "a", workflow={"rounds": 3}).run("--per-task")

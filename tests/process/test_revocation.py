@@ -123,7 +123,6 @@ def filled(value, size=4):
     return FLModel(params={"w": np.full(size, value, np.float32)}, meta={"num_examples": 1})
 
 
-@pytest.mark.sample(1)
 @pytest.mark.parametrize("aggregators", [0, 1])
 def test_a_revoked_site_loses_its_streams_and_its_updates_until_it_is_approved(host, hub, stack, until, aggregators):
     size, workflow = 8 * CHUNK_BYTES, {"rounds": 3, "quorum": 1}  # 32 MiB: more than gRPC sends ahead
@@ -186,7 +185,6 @@ def test_a_revoked_site_loses_its_streams_and_its_updates_until_it_is_approved(h
     assert np.all(load(hosted.model)["w"] == 4)
 
 
-@pytest.mark.sample(1)
 @pytest.mark.parametrize("restarts", [False, True])
 def test_fedbuff_drops_an_update_that_waits_in_its_buffer(host, hub, restarts):
     """With a restart, the site is revoked while the server is down."""
@@ -210,8 +208,9 @@ def test_fedbuff_drops_an_update_that_waits_in_its_buffer(host, hub, restarts):
     assert load(hosted.model)["w"].tolist() == [1] * 4
 
 
-@pytest.mark.sample(1)
-@pytest.mark.parametrize("kind", ["Swarm", "Gossip", "PeerCyclic", "Split"])
+@pytest.mark.parametrize(
+    "kind", ["Swarm", "Split", *(pytest.param(kind, marks=pytest.mark.nightly) for kind in ("Gossip", "PeerCyclic"))]
+)
 def test_peers_serve_a_revoked_site_nothing_and_go_on_without_it(host, hub, stack, until, monkeypatch, kind):
     """Site c stops in its second round, keeps its connections, and calls a site that it knows."""
     names, addresses, listen = ("a", "c", "top"), {}, PeerLink.listen

@@ -130,7 +130,6 @@ def with_one_rare_record(target):
     return TensorDataset(records(2000).tensors[0], targets)
 
 
-@pytest.mark.sample(2)
 @pytest.mark.parametrize("case", RARE)
 @pytest.mark.usefixtures("either_way")
 def test_a_fault_that_needs_a_rare_record_is_found_in_any_sample(case):
@@ -279,7 +278,6 @@ LEARNING = {
 }
 
 
-@pytest.mark.sample(4)
 @pytest.mark.parametrize("case", LEARNING)
 @pytest.mark.usefixtures("either_way")
 def test_state_that_learns_without_noise_is_rejected(case):
@@ -438,7 +436,7 @@ CORRECT = {
 }
 
 
-@pytest.mark.sample(10)
+@pytest.mark.sample(6)
 @pytest.mark.parametrize("case", CORRECT)
 @pytest.mark.usefixtures("either_way")
 def test_a_correct_script_runs_without_a_warning(case, caplog):
