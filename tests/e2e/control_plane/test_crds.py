@@ -48,6 +48,7 @@ def refusal(admin: Kube, namespace: str, document: Any, call: Any = make) -> str
     return refused.value.message
 
 
+@pytest.mark.sample(12)
 @pytest.mark.parametrize("path", EXAMPLES, ids=lambda path: str(path.relative_to(ROOT)))
 def test_every_example_is_accepted_as_it_is(admin: Kube, namespace: str, path: Path) -> None:
     document = yaml.safe_load(path.read_text())

@@ -48,9 +48,15 @@ def binaries() -> Path:
 
 
 @pytest.fixture(scope="session")
-def images() -> Images:
-    """The images that hack/images has built."""
-    found = Images(Path(os.environ.get("FEDJOB_IMAGES", "build/images")))
+def has_nightly_tests(request: pytest.FixtureRequest) -> bool:
+    """Whether this run has a nightly test."""
+    return any(item.get_closest_marker("nightly") for item in request.session.items)
+
+
+@pytest.fixture(scope="session")
+def images(has_nightly_tests: bool) -> Images:
+    """The images that hack/images has built. Only nightly tests may use that of the examples."""
+    found = Images(Path(os.environ.get("FEDJOB_IMAGES", "build/images")), has_examples=has_nightly_tests)
     if why := found.lacking():
         pytest.skip(why)
     return found

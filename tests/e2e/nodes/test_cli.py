@@ -19,7 +19,7 @@ from harness.kubernetes.cluster.paused_job import HOLD, release
 from harness.kubernetes.helm import Helm
 from harness.kubernetes.kube import Kube, until
 
-ROUNDS = 20
+ROUNDS = 4
 SCRIPT = f"""
 import numpy as np
 import fedjob

@@ -55,7 +55,12 @@ def test_the_operators_image_has_no_torch_and_no_pip(
 @pytest.mark.sample(1)
 @pytest.mark.parametrize(
     ("image", "package"),
-    [("operator", "kopf"), ("server", "grpc"), ("runtime", "torch"), ("examples", "sklearn")],
+    [
+        ("operator", "kopf"),
+        ("server", "grpc"),
+        ("runtime", "torch"),
+        pytest.param("examples", "sklearn", marks=pytest.mark.nightly),
+    ],
 )
 def test_packages_in_the_images_are_not_compiled_at_each_start(
     pod: Callable[..., Any], output: Callable[[str], str], images: Images, image: str, package: str

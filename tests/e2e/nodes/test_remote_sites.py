@@ -37,7 +37,7 @@ from fedjob_operator.names import (
     UID_LABEL,
 )
 from harness.kubernetes import pages
-from harness.kubernetes.cluster import busybox, job_fixture, private_job, release_image, remote_site, swarm
+from harness.kubernetes.cluster import busybox, containerd, job_fixture, private_job, release_image, remote_site, swarm
 from harness.kubernetes.cluster.cluster import Cluster, running
 from harness.kubernetes.cluster.images import Images
 from harness.kubernetes.cluster.installation import SYSTEM
@@ -65,14 +65,16 @@ def far(
     images: Images,
     binaries: Path,
     tmp_path_factory: pytest.TempPathFactory,
-    request: pytest.FixtureRequest,
+    has_nightly_tests: bool,
 ) -> Iterator[RemoteSite]:
     """A site in its own cluster, which accepts no connections from outside. Nightly tests also remove it by the guides."""
-    has_nightly_tests = any(item.get_closest_marker("nightly") for item in request.session.items)
     remote_site.expose(cluster, hub)
     with running(f"{NAME}-far"[:10], binaries) as site:
-        for archive in images.archives_of("operator", "runtime", *(["examples"] if has_nightly_tests else [])):
+        trainers = ("runtime", "examples") if has_nightly_tests else ("server",)
+        for archive in images.archives_of("operator", *trainers):
             site.import_image(archive)
+        if not has_nightly_tests:  # CI's scripts need only numpy, and PyTorch takes a minute to unpack
+            containerd.tag(site.nodes[0], images.server, images.runtime)
         remote_site.refuse_inbound(site)
         folder = tmp_path_factory.mktemp("far")
         made = remote_site.join(cluster, site, images, folder)

@@ -47,7 +47,7 @@ def until(what: str, found: Callable[[], Any], seconds: float = PATIENCE_SECONDS
         waited = time.monotonic() - began
         if waited > seconds:
             raise AssertionError(f"timed out after {seconds:.0f} s waiting for {what}; last value: {last!r}")
-        time.sleep(min(0.02 + waited / 20, 0.2))  # the longer the wait, the less a late answer adds to it
+        time.sleep(min(0.03 + waited / 10, 0.4))  # the longer the wait, the less a late answer adds to it
 
 
 def _events(answer: http.client.HTTPResponse) -> Iterator[Raw]:

@@ -77,6 +77,7 @@ def _pods(admin: Kube, namespace: str) -> list[Any]:
     return admin.list(names.POD, namespace, "app.kubernetes.io/name=fedjob-operator")
 
 
+@pytest.mark.nightly
 def test_upgrade_and_rollback_change_the_operator_and_nothing_of_a_job(
     installer: Helm, admin: Kube, release: str
 ) -> None:

@@ -73,6 +73,7 @@ def test_a_site_in_the_hubs_cluster_gets_the_alerts_about_its_jobs(helm: Helm) -
     assert all('namespace="ward"' in rule["expr"] for rule in group["rules"])
 
 
+@pytest.mark.nightly
 @pytest.mark.usefixtures("monitoring")
 def test_an_upgrade_with_reused_values_leaves_the_operator_open_until_scrapers_are_named(
     installer: Helm, admin: Kube, namespace: str, tmp_path: Path

@@ -29,6 +29,7 @@ def hospital(admin: Any, namespace: str, kubelet: Any) -> Any:
     return type(kubelet)(admin, made)
 
 
+@pytest.mark.nightly
 def test_the_documented_command_removes_a_deleted_jobs_leftovers(
     admin: Any, plane: ControlPlane, start_operator: Any, submit: Any, kubelet: Any, hospital: Any, until: Any
 ) -> None:

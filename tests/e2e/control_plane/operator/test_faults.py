@@ -294,6 +294,7 @@ def test_an_operator_recovers_from_an_api_server_outage(
     assert loops(calls) == {}
 
 
+@pytest.mark.nightly
 def test_an_object_deleted_during_a_watch_outage_is_recreated(
     admin: Any, keep_operator: Any, submit: Any, kubelet: Any, proxy: Any, timed: Any, until: Any
 ) -> None:

@@ -94,6 +94,7 @@ def test_a_leader_without_watches_fails_its_liveness_probe_in_the_end(start_oper
     assert "WATCH pods: 500" in probe(leader.metrics, "/healthz")[1]
 
 
+@pytest.mark.nightly
 @pytest.mark.usefixtures("start_operator")  # which frees the lease afterwards
 def test_the_operator_works_as_a_user_without_a_name_and_a_home(plane, lease, submit, until):
     port = reserve_port()

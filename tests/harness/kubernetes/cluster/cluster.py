@@ -125,6 +125,7 @@ def running(name: str, binaries: Path, nodes: int = 1) -> Iterator[Cluster]:
         made = _place(_reserve(name, nodes), binaries, lasting=False)
         made.plane.processes.claim()
     try:
+        containerd.keep_images_in_memory(made.layout)
         yield _start(made)
     finally:
         down(name)
@@ -254,7 +255,7 @@ def _remove(name: str) -> bool:
             switch_off(node)
             for link in kubelet.log_links(node):
                 link.unlink()
-        host.unmount(of.folder)  # disks that tests have mounted
+        host.unmount(of.folder)  # the images, and disks that tests have mounted
         network.delete(of, last=set(names()) <= {name})
     shutil.rmtree(addresses.ROOT / name)
     return True

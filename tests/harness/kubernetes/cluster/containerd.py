@@ -11,23 +11,34 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import grpc
+import psutil
 
 from harness import proc
 from harness.patience import SCALE
 
 from ..kube import until
 from ..processes import Processes
-from .addresses import Node
+from .addresses import Layout, Node
 
 START_SECONDS = 30.0
 IMPORT_SECONDS = 180.0
 _VERSION = "/runtime.v1.RuntimeService/Version"  # of the CRI
 _VERSION_SECONDS = 5.0
+_STORES = "image-stores"  # in the cluster's folder, as a node that is switched off loses the mounts below its own
+_STORE_BYTES = 4 << 30  # of a node with all our images
+_SPARE_BYTES = 8 << 30  # for everything else that tests run
 
 
-def write(node: Node, pause: str) -> None:
+def keep_images_in_memory(of: Layout) -> None:
+    """Mount a tmpfs for the nodes' images, if there is memory to spare. On a disk, they take minutes to unpack."""
+    if psutil.virtual_memory().available >= _SPARE_BYTES + _STORE_BYTES * len(of.nodes):
+        (of.folder / _STORES).mkdir()
+        subprocess.run(["mount", "-t", "tmpfs", "-o", "mode=700", "tmpfs", of.folder / _STORES], check=True)
+
+
+def write(of: Layout, node: Node, pause: str) -> None:
     """Write its configuration. pause: image of the container that holds a pod's namespaces."""
-    (node.folder / "containerd.toml").write_text(_configuration(node, pause))
+    (node.folder / "containerd.toml").write_text(_configuration(of, node, pause))
     network = node.folder / "cni"
     network.mkdir()
     (network / "10-pods.conflist").write_text(json.dumps(_pod_network(node)))
@@ -97,11 +108,11 @@ def _kill(pids: list[int]) -> list[int]:
     return pids
 
 
-def _configuration(node: Node, pause: str) -> str:
+def _configuration(of: Layout, node: Node, pause: str) -> str:
     folder = node.folder / "containerd"
     return f"""
 version = 2
-root = "{folder}/root"
+root = "{of.folder / _STORES / node.name}"
 state = "{folder}/state"
 disabled_plugins = ["io.containerd.snapshotter.v1.btrfs", "io.containerd.snapshotter.v1.zfs",
                     "io.containerd.snapshotter.v1.devmapper", "io.containerd.snapshotter.v1.aufs"]

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from fedjob import __version__
 
-_NAMES = ("operator", "server", "gateway", "runtime", "examples")
+_NAMES = ("operator", "server", "gateway", "runtime")
 
 
 @dataclass(frozen=True)
@@ -17,6 +17,7 @@ class Images:
     folder: Path
     registry: str = "localhost"
     tag: str = __version__
+    has_examples: bool = True
 
     @property
     def operator(self) -> str:
@@ -41,7 +42,7 @@ class Images:
     @property
     def archives(self) -> list[Path]:
         """The archives, one per image."""
-        return self.archives_of(*_NAMES)
+        return self.archives_of(*_NAMES, "examples") if self.has_examples else self.archives_of(*_NAMES)
 
     def archives_of(self, *names: str) -> list[Path]:
         """The archives of these images."""

@@ -18,7 +18,7 @@ from .addresses import Layout, Node
 def install(of: Layout, node: Node, authority: Authority) -> None:
     """Write the configuration that the node reads when it is switched on."""
     node.folder.mkdir()
-    containerd.write(node, busybox.NAME)
+    containerd.write(of, node, busybox.NAME)
     kubelet.write(of, node, authority)
 
 
