@@ -19,7 +19,8 @@ ALERTS, DASHBOARD = FILES / "alerts.yaml", FILES / "dashboard.json"
 # By the name of their runbook and of their promtool tests.
 RULES = {"alerts": ALERTS, "site-alerts": ROOT / "charts" / "fedjob-site" / "files" / "alerts.yaml"}
 _PAGE = runpy.run_path(str(ROOT / "hack" / "metrics-page"))
-families, SUFFIXES = _PAGE["families"], _PAGE["SUFFIXES"]
+FAMILIES = list(_PAGE["families"]())
+SUFFIXES = _PAGE["SUFFIXES"]
 needs_promtool = pytest.mark.skipif(
     shutil.which("promtool") is None,
     reason="needs promtool: hack/packages metrics",
@@ -28,7 +29,7 @@ needs_promtool = pytest.mark.skipif(
 
 def known() -> set[str]:
     """Return the names of all series, with their suffixes."""
-    found = {family.name + suffix for family in families() for suffix in SUFFIXES[family.type]}
+    found = {family.name + suffix for family in FAMILIES for suffix in SUFFIXES[family.type]}
     return {name for name in found if name.startswith("fedjob_")}
 
 
@@ -74,7 +75,7 @@ def test_the_metrics_page_is_up_to_date() -> None:
 
 @pytest.mark.parametrize("page", sorted((ROOT / "docs").rglob("*.md")), ids=lambda path: path.stem)
 def test_pages_mention_existing_series(page: Path) -> None:
-    bare = {family.name for family in families() if family.type in ("summary", "histogram")}
+    bare = {family.name for family in FAMILIES if family.type in ("summary", "histogram")}
     assert named(page.read_text()) - known() - bare == set()
 
 
@@ -131,7 +132,7 @@ def test_panels_of_the_dashboard_do_not_overlap() -> None:
 
 def test_the_dashboard_shows_only_selected_jobs() -> None:
     """Queries of jobs filter by the dashboard's variables, so that teams see only their own jobs."""
-    per_job = {f.name for f in families() if f.name.startswith(("fedjob_server_", "fedjob_client_", "fedjob_job_"))}
+    per_job = {f.name for f in FAMILIES if f.name.startswith(("fedjob_server_", "fedjob_client_", "fedjob_job_"))}
     for where, expr in expressions().items():
         if where.startswith("panel ") and any(name.startswith(tuple(per_job)) for name in named(expr)):
             assert (

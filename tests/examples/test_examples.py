@@ -166,7 +166,7 @@ def test_averaged_hospitals_beat_every_hospital_alone(tumours, seed):
     assert accuracy(together) > max(map(accuracy, alone.values()))
 
 
-@pytest.mark.integration
+@pytest.mark.nightly
 def test_the_tabular_example_imports_no_torch():
     """Neither does `import fedjob`."""
     program = "import sys, data, model, fedjob; print('torch' in sys.modules)"

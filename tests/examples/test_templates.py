@@ -45,13 +45,7 @@ def test_statistics_cover_all_rows(tmp_path, sites):
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize(
-    "template",
-    [
-        pytest.param("sklearn", marks=pytest.mark.integration),
-        pytest.param("custom-workflow", marks=pytest.mark.nightly),
-    ],
-)
+@pytest.mark.parametrize("template", ["sklearn", "custom-workflow"])
 def test_another_seed_gives_another_model(tmp_path, template):
     assert train_with_seed(template, tmp_path, 0) != train_with_seed(template, tmp_path, 2**63 - 1)
 

@@ -80,6 +80,7 @@ def test_the_matrix_is_in_the_status_the_table_and_the_report(new_job: Callable[
     assert "NoModel Declined: private" in (run.folder / "report.html").read_text()
 
 
+@pytest.mark.nightly
 def test_statistics_need_one_call_and_no_model(new_job: Callable[..., Job]) -> None:
     options = {"features": [{"name": "age", "low": 0, "high": 100}], "bins": 2}
     script = "import fedjob; fedjob.send_statistics({'age': range(40, 80), 'name': ['Jane']})"

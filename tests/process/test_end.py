@@ -201,6 +201,7 @@ def test_a_script_that_ends_behind_the_job_is_not_waited_for_and_an_error_is_tol
     assert waited < 8, "less than the 10 s in which a site without a connection may come back"
 
 
+@pytest.mark.nightly
 def test_ctrl_c_behind_the_end_of_a_job_leaves_it_complete(
     new_job: Callable[..., Job], until: Callable[..., Any]
 ) -> None:

@@ -35,6 +35,7 @@ def ended(hosted: Hosted) -> tuple[str, str, str]:
     return status["state"], status["reason"], status["message"]
 
 
+@pytest.mark.nightly
 def test_a_site_whose_scores_are_refused_is_named_and_the_job_is_complete(
     host: Callable[..., Hosted], until: Callable[..., Any]
 ) -> None:
@@ -56,6 +57,7 @@ def test_a_site_whose_scores_are_refused_is_named_and_the_job_is_complete(
     assert ended(hosted) == (state, reason, message)
 
 
+@pytest.mark.nightly
 def test_a_job_that_no_site_evaluates_is_complete(host: Callable[..., Hosted], until: Callable[..., Any]) -> None:
     hosted, a, b = trained(host, failurePolicy={"siteLostSeconds": 2})
     for site in (a, b):

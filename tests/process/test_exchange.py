@@ -92,7 +92,7 @@ def test_what_is_not_included_stays_in_the_final_model_as_it_was(adapter: Callab
     }
 
 
-@pytest.mark.sample(1)
+@pytest.mark.nightly
 @pytest.mark.parametrize("offers", [True, False])
 def test_a_pattern_that_fits_nothing_ends_the_job_by_name(adapter: Callable[..., Any], offers: bool) -> None:
     initial = {} if offers else {"initial": {"path": "full.safetensors"}}

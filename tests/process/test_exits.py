@@ -166,6 +166,7 @@ with fedjob.init():
 """
 
 
+@pytest.mark.nightly
 def test_a_script_that_is_at_work_ends_with_its_lost_server(
     host: Callable[..., Hosted], until: Callable[..., Any]
 ) -> None:

@@ -205,6 +205,7 @@ def small_disk(new_job: Callable[..., Job]) -> Iterator[Job]:
     subprocess.run(["umount", "--lazy", job / "runs"], check=True)
 
 
+@pytest.mark.nightly
 def test_a_full_disk_is_reported_once(small_disk: Job, until: Callable[..., Any]) -> None:
     job = small_disk
     (job / "hold").touch()

@@ -39,6 +39,7 @@ def test_a_server_without_its_state_fails_the_job_and_tells_the_site(in_round_2)
     assert (run.wait(), run.status["reason"]) == (1, "StateLost")
 
 
+@pytest.mark.nightly
 def test_a_server_with_an_older_state_warns_and_its_site_goes_back_with_it(in_round_2, tmp_path):
     run, site, task = in_round_2
     shutil.rmtree(run.folder / "state")

@@ -171,6 +171,7 @@ def test_a_second_answer_to_an_open_round_is_refused(host: Callable[..., Hosted]
     assert run.model.endswith(update(2.0).params["w"].tobytes())
 
 
+@pytest.mark.nightly
 def test_with_over_sampling_a_round_closes_at_its_quorum(
     host: Callable[..., Hosted], until: Callable[..., Any]
 ) -> None:
@@ -219,6 +220,7 @@ def test_a_job_ends_early_and_still_evaluates(
     assert [r.metrics["score"] for r in run.history] == [*scores, 7.0]
 
 
+@pytest.mark.nightly
 def test_a_stop_metric_that_no_site_sends_is_a_condition_with_those_that_they_send(
     host: Callable[..., Hosted], until: Callable[..., Any]
 ) -> None:
@@ -260,6 +262,7 @@ def sample(number: int, puppets: dict[str, Puppet]) -> tuple[str, ...]:
 # ------------------------------------------------------------------------------------------ the first model
 
 
+@pytest.mark.nightly
 def test_the_first_required_site_is_asked_for_the_initial_model(host: Callable[..., Hosted]) -> None:
     run = host(["a", {"name": "b", "required": True}], workflow={"rounds": 1, "quorum": 2})
     a, b = run.puppet("a"), run.puppet("b")
@@ -278,6 +281,7 @@ def test_sites_are_asked_one_after_the_other_until_one_offers_a_model(host: Call
     assert_over(a, b)
 
 
+@pytest.mark.nightly
 def test_a_site_that_does_not_answer_costs_no_other_its_time(host: Callable[..., Hosted]) -> None:
     run = host("ab", workflow={"rounds": 1, "quorum": 1, "roundTimeoutSeconds": scale(2)})
     a, b = run.puppet("a"), run.puppet("b")
@@ -334,7 +338,7 @@ def test_without_any_initial_model_the_job_fails_by_name(host: Callable[..., Hos
     assert run.status["reason"] == "NoInitialModel"
 
 
-@pytest.mark.sample(1)
+@pytest.mark.nightly
 @pytest.mark.parametrize(
     ("include", "which"), [([], ""), (["*.lora"], r" that spec.model.exchange.include \['\*.lora'\] includes")]
 )

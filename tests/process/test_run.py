@@ -150,9 +150,7 @@ def test_ctrl_c_stops_every_process_and_the_run_can_be_resumed(
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize(
-    "number", [signal.SIGTERM, pytest.param(signal.SIGHUP, marks=pytest.mark.nightly)], ids=["SIGTERM", "SIGHUP"]
-)
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP], ids=["SIGTERM", "SIGHUP"])
 def test_sigterm_and_sighup_end_a_run_like_ctrl_c(
     number: signal.Signals,
     new_job: Callable[..., Job],
@@ -278,7 +276,7 @@ def test_a_server_without_restarts_left_fails_the_job(new_job: Callable[..., Job
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize("wrong", ["a forgotten --data", pytest.param("a mistyped command", marks=pytest.mark.nightly)])
+@pytest.mark.parametrize("wrong", ["a forgotten --data", "a mistyped command"])
 def test_a_refused_run_leaves_nothing_and_resume_picks_the_previous_one(
     wrong: str, new_job: Callable[..., Job], until: Callable[..., Any]
 ) -> None:

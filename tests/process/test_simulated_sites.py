@@ -222,7 +222,7 @@ UNSAFE = {
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize("case", ["reads-site", *(pytest.param(c, marks=pytest.mark.nightly) for c in [*UNSAFE][1:])])
+@pytest.mark.parametrize("case", UNSAFE)
 def test_a_library_that_is_unsafe_to_fork_gets_ordinary_processes(new_job, install, case):
     code, reason = UNSAFE[case]
     install("library", f"import os; IMPORTED_BY = os.getpid(); VALUE = None\n{code}")
@@ -235,7 +235,7 @@ def test_a_library_that_is_unsafe_to_fork_gets_ordinary_processes(new_job, insta
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize("setting", [["site-001", "site-003"], pytest.param(["site-002"], marks=pytest.mark.nightly)])
+@pytest.mark.parametrize("setting", [["site-001", "site-003"], ["site-002"]])
 def test_a_library_sees_the_variable_that_its_own_site_has_set(new_job, install, setting):
     install("library", LIBRARY)
     work = f"""

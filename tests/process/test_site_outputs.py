@@ -154,6 +154,7 @@ def train(client):
         client.send(FLModel(params={name: value + 1 for name, value in client.receive().params.items()}))
 
 
+@pytest.mark.nightly
 def test_a_download_resumes_in_a_new_client_from_a_new_server_without_excluded_tensors(
     host, keeping, tmp_path, monkeypatch
 ):
@@ -214,6 +215,7 @@ def test_full_absent_and_silent_sites_are_named_and_the_job_completes(host, keep
     assert ("no room" in said["a"], "not connected" in said["gone"], "stopped waiting" in said["silent"]) == (True,) * 3
 
 
+@pytest.mark.nightly
 def test_a_final_model_that_arrives_before_the_last_send_returns_is_kept(host, keeping, monkeypatch, until):
     def inspect_slowly(_):
         until(lambda: record(keeping)["modelDigest"])

@@ -23,7 +23,7 @@ def job(feature):
     return {"apiVersion": "fedjob.dev/v1alpha1", "kind": "FederatedJob", "metadata": {"name": "j"}, "spec": spec}
 
 
-@pytest.mark.integration
+@pytest.mark.nightly
 def test_a_site_declines_a_column_without_restarts_and_another_feature_is_computed_anew(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     first = fedjob.run(job("age"))

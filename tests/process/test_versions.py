@@ -83,6 +83,7 @@ while fedjob.is_running():
 """
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize(
     ("server", "older", "peers"),
     [

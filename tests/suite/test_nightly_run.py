@@ -147,6 +147,7 @@ def test_a_run_continues_with_the_parts_that_have_not_passed_on_the_commit(repos
     assert repository.states() == ["pending", "pending"]
 
 
+@pytest.mark.nightly
 def test_a_seed_chooses_the_rotating_cases_and_the_full_run_has_all(repository):
     (repository.root / "tests/test_first.py").write_text(
         TEST.format(names=["x", "y"]).replace("@pytest.mark.nightly", "@pytest.mark.nightly\n@pytest.mark.rotate(1)")

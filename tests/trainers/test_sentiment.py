@@ -15,9 +15,8 @@ CASES = [
     pytest.param("job.yaml", 1, 1, marks=pytest.mark.full),
     pytest.param("job.yaml", 2, 1, marks=pytest.mark.full),
     pytest.param("llm-lora.yaml", 0, 1, marks=pytest.mark.full),
-    pytest.param(
-        "llm-p-tuning.yaml", 0, 4, marks=pytest.mark.full
-    ),  # rounding decides who is ahead earlier; see the README
+    # Rounding decides who is ahead in earlier rounds; see the README.
+    pytest.param("llm-p-tuning.yaml", 0, 4, marks=pytest.mark.full),
 ]
 
 

@@ -76,6 +76,7 @@ def test_categories_match_whatever_their_type_and_the_order_of_rows():
     assert table_of(run(others, options).history) == table_of(run(tables, options).history)
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("privacy", [{}, {"privacy": MASKS}], ids=["plain", "masks"])
 def test_a_site_that_restarts_during_the_fit_changes_nothing(privacy):
     tables, options = hospitals("Logistic"), describe_model("Logistic")

@@ -118,6 +118,7 @@ def test_every_absent_column_is_named_and_no_name_of_the_file(read):
         read(CLEAN.replace("chol", "chol2").replace("ill", "sick"), schema=SCHEMA)
 
 
+@pytest.mark.sample(3)
 @pytest.mark.parametrize("seed", range(8))
 def test_violations_are_those_of_the_reference_validator(tmp_path, seed):
     random = np.random.default_rng(seed)

@@ -107,6 +107,7 @@ def transfers(monkeypatch):
     return sizes
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("name", EXCHANGES)
 def test_a_job_sends_a_tied_tensor_once_and_has_the_result_of_one_without_ties(transfers, name):
     tied = run(exchange=EXCHANGES[name])

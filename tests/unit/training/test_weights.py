@@ -51,7 +51,7 @@ def test_offered_tensors_share_the_memory_of_the_module() -> None:
         module.weight.data.zero_()
 
 
-@pytest.mark.integration
+@pytest.mark.nightly
 def test_a_compiled_module_has_the_names_of_the_plain_one() -> None:
     plain = torch.nn.Linear(2, 2)
     compiled: Any = torch.compile(plain)

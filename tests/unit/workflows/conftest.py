@@ -1,16 +1,24 @@
 """Fixtures for the tests of workflows."""
 
 import os
+import shutil
+import tempfile
 
 import pytest
 
 from fedjob.simulation import torch_state
 
+MEMORY = "/dev/shm"
+HAS_MEMORY = os.access(MEMORY, os.W_OK) and shutil.disk_usage(MEMORY).free > 2 << 30
+
 
 @pytest.fixture(autouse=True)
-def without_fsync(monkeypatch: pytest.MonkeyPatch) -> None:
+def without_disk(monkeypatch: pytest.MonkeyPatch, tmp_path_factory: pytest.TempPathFactory) -> None:
     """These tests run thousands of jobs and cut no power, so they need not wait for the disk."""
     monkeypatch.setattr(os, "fsync", lambda _: None)
+    if HAS_MEMORY:
+        tmp_path_factory.getbasetemp()  # so that tmp_path, which outlives the run, stays on the disk
+        monkeypatch.setattr(tempfile, "tempdir", MEMORY)
 
 
 @pytest.fixture(autouse=True)

@@ -92,6 +92,7 @@ def changing():
     return SITES | {"b": lambda: {name: own[name][n:] for n in [next(starts)] for name in ("features", "labels")}}
 
 
+@pytest.mark.nightly
 def test_a_tree_begins_again_if_the_rows_of_a_site_change():
     result, _ = run(changing(), rounds=1, faults=within_tree(0, Crash("b")))
     fewer = {name: SITES["b"][name][1:] for name in ("features", "labels")}
@@ -130,6 +131,7 @@ def test_class_weights_are_row_weights():
     assert by_class.file != run(divided("a", X, Y, WEIGHTS))[0].file
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("scale", [1e-12, 1e12])
 def test_a_regression_fits_labels_of_any_size(scale):
     x, y, _ = table("Regression")
@@ -147,6 +149,7 @@ def test_early_stopping_keeps_the_best_model():
     assert len(result.best["sizes"]) == np.argmin(losses) > 0
 
 
+@pytest.mark.nightly
 def test_withheld_metrics_leave_the_model_as_it_is():
     result, _ = run(SITES, privacy=Privacy(metrics="Withhold"))
     assert (result.file, [record.metrics for record in result.history]) == (undisturbed()[0].file, [{}] * 3)

@@ -46,6 +46,7 @@ def warned(result, reason):
     return [each.message for each in result.warnings if each.reason == reason]
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("objective", OBJECTIVES)
 def test_each_site_has_its_own_metrics_and_similar_sites_no_warning(objective):
     sites = hospitals(objective)
@@ -98,6 +99,7 @@ def test_reversed_labels_are_named_without_validation_rows(options, rows):
     assert differences(result) == [("label", "Reversed", ("c",))]
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("starts", [(332, 387), (294, 331, 368, 405)], ids=["three sites", "five sites"])
 def test_reversed_labels_of_the_only_large_site_are_not_blamed_on_the_others(starts):
     x, target = datasets.load_diabetes(return_X_y=True)
@@ -135,6 +137,7 @@ def test_with_secure_aggregation_the_job_says_that_it_compares_nothing(caplog):
     assert not any(site.metrics for record in result.history for site in record.sites.values())
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("split", [{"method": "dirichlet", "alpha": 0.1}, {"method": "label", "classes": 1}])
 def test_label_skew_raises_no_alarm(split):
     x, y = datasets.load_iris(return_X_y=True)
@@ -157,6 +160,7 @@ def arriving_late(monkeypatch):
     return lambda own: run(hospitals() | {"d": own}, FINE, rounds=3)[0]
 
 
+@pytest.mark.nightly
 def test_a_late_site_like_the_others_gets_no_warning(arriving_late):
     result = arriving_late(patients(9, 3000))
     assert ([len(record.contributors) for record in result.history], result.warnings) == ([3, 4, 4, 4], ())
@@ -179,6 +183,7 @@ def test_a_late_site_is_compared_with_the_earlier_ones(arriving_late):
     assert differences(arriving_late(own)) == [("label", "Reversed", ("d",)), ("creatinine", "Larger", ("d",))]
 
 
+@pytest.mark.nightly
 def test_a_late_site_of_an_earlier_release_takes_part_unchecked(arriving_late, monkeypatch):
     monkeypatch.setattr(BoostingSite, "_are_cuts_open", lambda *_: False)
     result = arriving_late(patients(9))
@@ -186,6 +191,7 @@ def test_a_late_site_of_an_earlier_release_takes_part_unchecked(arriving_late, m
     assert ["without the rows of d, and may not" in each for each in warned(result, "BinsDoNotFit")] == [True]
 
 
+@pytest.mark.nightly
 def test_the_bins_are_found_again_if_the_only_site_restarts_with_other_rows():
     adults, starts = patients(0), itertools.count()
     children = changed(adults, age=lambda own: own.age % 18)
@@ -206,7 +212,7 @@ def test_categories_that_are_numbers_count_as_their_values_whatever_their_order(
         returned["a"].predict(own["features"].assign(age=pd.Categorical(["old"] * 400)))
 
 
-@pytest.mark.sample(1)
+@pytest.mark.nightly
 @pytest.mark.parametrize("objective", OBJECTIVES)
 def test_sums_that_come_with_the_roll_call_save_two_requests_and_change_nothing(objective, monkeypatch):
     asked = []
@@ -231,6 +237,7 @@ def test_sums_that_come_with_the_roll_call_save_two_requests_and_change_nothing(
     assert kinds == {"a": ["Columns", "Histogram"], "b": ["Columns", "Loss", "Histogram", "Histogram"]}
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("error", [-20, 1], ids=["too fine to sum", "too coarse"])
 def test_roots_in_other_units_than_the_round_needs_are_asked_for_again(error, monkeypatch):
     def call_roll(sites, model, *, final, exponents=(), real=Sites.call_roll):

@@ -103,13 +103,13 @@ def test_the_template_needs_only_its_state_after_a_restart(crash_points, monkeyp
         assert testing.run(workflow, MODEL, SITES, faults=testing.Faults(kill_before=frozenset({k}))).file == whole.file
 
 
-def test_the_guides_variable_outside_the_state_survives_a_restart():
+def test_the_guides_variable_outside_the_state_survives_a_restart(crash_points):
     def train(given):
         return FLModel(params={"w": given.params["w"] + np.float32(given.meta["learning_rate"])})
 
     server = guide_examples("docs/reference/custom-workflows.md")[-1]
     workflow = custom(TEMPLATE.read_text().partition("@dataclass")[0] + FEDAVG_STATE + server, rounds=3)
-    for k in range(testing.run(workflow, MODEL, {"a": train}).calls):
+    for k in crash_points(range(testing.run(workflow, MODEL, {"a": train}).calls)):
         killed = testing.run(workflow, MODEL, {"a": train}, faults=testing.Faults(kill_before=frozenset({k})))
         np.testing.assert_allclose(killed.params["w"], 1 + 0.1 + 0.09 + 0.081, rtol=1e-6)
 

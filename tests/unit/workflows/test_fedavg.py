@@ -14,6 +14,7 @@ from fedjob import FLModel, JobFailed, testing
 from fedjob.api import FedAvg, FedAvgOptions
 from fedjob.model.header import Header
 from fedjob.rounds.task import TaskKey
+from harness.sampling import count_examples
 
 Network = Callable[..., testing.Result]
 START = {"w": np.arange(5, dtype=np.float32), "steps": np.int64(0)}
@@ -158,7 +159,7 @@ def test_optimizer_params_are_averaged_and_handed_on(network: Network) -> None:
 # ------------------------------------------------------------------------- laws that need many runs: in memory only
 
 
-@settings(max_examples=15)
+@settings(max_examples=count_examples(20))
 @given(seed=st.integers(0, 2**32), rounds=st.integers(1, 3))
 def test_law_any_order_of_arrival_gives_the_same_bytes(seed: int, rounds: int) -> None:
     workflow = FedAvg(rounds=rounds)
@@ -168,7 +169,7 @@ def test_law_any_order_of_arrival_gives_the_same_bytes(seed: int, rounds: int) -
     )
 
 
-@settings(max_examples=15)
+@settings(max_examples=count_examples(20))
 @given(values=st.lists(st.floats(-(2.0**100), 2.0**100, width=32), min_size=1, max_size=8), n=st.integers(1, 6))
 def test_law_equal_updates_come_back_bit_for_bit(values: list[float], n: int) -> None:
     update = np.array(values, np.float32)

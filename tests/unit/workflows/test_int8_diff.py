@@ -85,6 +85,7 @@ def test_law_a_clip_bounds_what_leaves_and_what_it_cuts_never_follows() -> None:
     assert 0 < idle < 0.01
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize(
     ("reason", "change"),
     [

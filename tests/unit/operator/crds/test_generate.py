@@ -98,6 +98,7 @@ def test_a_rule_about_a_field_that_does_not_exist_is_an_error() -> None:
         schema(wrong)
 
 
+@pytest.mark.nightly
 def test_a_definition_survives_a_round_trip_through_yaml() -> None:
     for content in definitions().values():
         assert yaml.load(text(content), yaml.CSafeLoader) == content

@@ -227,6 +227,7 @@ def test_the_status_does_not_name_a_job_of_another_namespace(sites):
     assert "team-b" not in status
 
 
+@pytest.mark.sample(1)
 def test_waiting_jobs_start_in_the_order_of_their_age(sites):
     order = ["e", "d", "c", "b"]
     for name in order:
