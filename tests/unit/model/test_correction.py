@@ -22,7 +22,6 @@ def correction(**rule: Any) -> Correction:
     return Correction(LocalRule(**rule), frozenset("wv"), {"w": np.zeros(3), "v": np.zeros(3)})
 
 
-@pytest.mark.sample(3)
 @pytest.mark.parametrize("name", ["FedAvg", "FedProx", "SCAFFOLD", "FedNova", "FedDyn"])
 def test_one_line_on_a_lasting_optimizer_does_what_a_numpy_script_does(network: Any, name: str) -> None:
     def script(site: Site) -> testing.Client:

@@ -27,7 +27,6 @@ def as_frames(**changes):
     return {s: {"features": changes.get(s, lambda f: f)(frames[s]), "labels": SITES[s]["labels"]} for s in SITES}
 
 
-@pytest.mark.sample(1)
 @pytest.mark.parametrize("objective", OBJECTIVES)
 def test_four_sites_give_the_bytes_and_the_metrics_of_one(objective):
     rows = table(objective)

@@ -68,7 +68,6 @@ def test_a_site_without_an_update_is_skipped_unless_it_is_needed(kind: Any, scri
             testing.run(kind(rounds=1, quorum=quorum), START, clients, required=required)
 
 
-@pytest.mark.sample(1)
 @both
 def test_a_killed_server_changes_nothing(kind: Any, crash_points) -> None:
     undisturbed = testing.run(kind(rounds=1), START, THREE)

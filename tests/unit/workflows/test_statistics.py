@@ -86,7 +86,6 @@ SHAPES = {
 }
 
 
-@pytest.mark.sample(5)
 @pytest.mark.parametrize(("sizes", "bins"), [((60, 80, 70), 16), ((25, 400), 16), ((300, 200), 2), ((90, 500), 64)])
 @pytest.mark.parametrize("shape", SHAPES)
 def test_law_a_quantile_is_within_a_bin_and_possible_whatever_is_suppressed(shape, sizes, bins) -> None:

@@ -41,7 +41,6 @@ def scripts(clients: dict[str, Site], **constants: Any) -> dict[str, testing.Cli
     return {name: script(site) for name, site in clients.items()}
 
 
-@pytest.mark.sample(2)
 @pytest.mark.parametrize("name", ALL)
 def test_law_a_killed_server_and_any_order_of_arrival_give_the_same_bytes(name: str, crash_points) -> None:
     job, start = small(name, 2), {"w": START["w"].astype(np.float32)}
@@ -51,7 +50,6 @@ def test_law_a_killed_server_and_any_order_of_arrival_give_the_same_bytes(name: 
         assert (killed.file, killed.trained) == (undisturbed.file, undisturbed.trained), k
 
 
-@pytest.mark.sample(3)
 @pytest.mark.parametrize("name", ALL)
 def test_it_samples_as_fedavg_does_and_ends_with_the_evaluation(name: str) -> None:
     ours, plain = (run(small(each, 2, sampled=3, evaluate=True), START, scripts(sites(5))) for each in (name, "FedAvg"))
@@ -63,14 +61,12 @@ def test_a_round_may_close_at_its_quorum() -> None:
     assert len(run(job, START, sites(4)).history[0].contributors) == 2
 
 
-@pytest.mark.sample(3)
 @pytest.mark.parametrize("name", ALL)
 def test_differences_give_the_model_that_weights_give(name: str) -> None:
     full, diff = (run(small(name, 2), START, scripts(sites()), exchange=Exchange(params=p)) for p in ("Full", "Diff"))
     assert error(diff, full.params["w"]) < 1e-12
 
 
-@pytest.mark.sample(5)
 @pytest.mark.filterwarnings("error::RuntimeWarning")
 @pytest.mark.parametrize("params", ["Full", "Diff"])
 @pytest.mark.parametrize("name", ALL)
@@ -84,7 +80,6 @@ def test_masks_and_integers_pass_a_model_in_bfloat16(name: str, params: Any) -> 
     assert error(result, run(small(name, 2), START, scripts(sites())).params["w"]) < 0.05
 
 
-@pytest.mark.sample(3)
 @pytest.mark.parametrize(
     ("name", "options"),
     [
@@ -101,7 +96,6 @@ def test_buffers_are_averaged_with_the_weights_that_the_history_has(name: str, o
     assert result.history[0].details.weights == pytest.approx(dict(zip(clients, p, strict=True)))
 
 
-@pytest.mark.sample(3)
 @pytest.mark.parametrize("name", ALL)
 def test_drift_is_recorded_where_it_is_free_or_asked_for(name: str) -> None:
     clients = sites()
