@@ -33,6 +33,7 @@ def pytest_pycollect_makeitem() -> Generator[None, object, object]:
         _sample(cases)
         _rotate(cases)
         _require_security_case(cases)
+        _require_visible_tiers(cases)
     return cases
 
 
@@ -40,7 +41,7 @@ def pytest_pycollect_makeitem() -> Generator[None, object, object]:
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Mark each test with its tier, and keep those that this run asks for."""
     for item in items:
-        _mark_tier(item)
+        item.add_marker(_find_tier(item))
 
     if not sampling.IS_FULL:
         _keep(config, items, lambda item: not item.get_closest_marker("full"))
@@ -55,7 +56,7 @@ def _sample(cases: list[pytest.Item]) -> None:
     """Apply `sample(count)`: CI keeps that many of a function's cases, and the others become nightly."""
     if marker := cases[0].get_closest_marker("sample"):
         in_ci = [case for case in cases if _find_tier(case) in tiers.IN_CI]
-        _mark_unchosen(in_ci, "nightly", count=marker.args[0], seed=0)
+        _mark_unchosen(in_ci, "nightly", count=_read_count(marker), seed=0)
 
 
 def _rotate(cases: list[pytest.Item]) -> None:
@@ -63,7 +64,11 @@ def _rotate(cases: list[pytest.Item]) -> None:
     marker = cases[0].get_closest_marker("rotate")
     if marker and sampling.IS_NIGHTLY:
         nightly = [case for case in cases if _find_tier(case) == "nightly" and not case.get_closest_marker("full")]
-        _mark_unchosen(nightly, "full", count=marker.args[0], seed=sampling.SEED)
+        _mark_unchosen(nightly, "full", count=_read_count(marker), seed=sampling.SEED)
+
+
+def _read_count(marker: pytest.Mark) -> int:
+    return marker.args[0] if marker.args else marker.kwargs["count"]
 
 
 def _mark_unchosen(cases: list[pytest.Item], marker: str, *, count: int, seed: int) -> None:
@@ -73,18 +78,19 @@ def _mark_unchosen(cases: list[pytest.Item], marker: str, *, count: int, seed: i
             case.add_marker(marker)
 
 
-def _mark_tier(item: pytest.Item) -> None:
-    tier = _find_tier(item)
-    item.add_marker(tier)
-    if tier in tiers.MIXED and tier not in tiers.read_tiers(item.path):
-        raise pytest.UsageError(f"--tier {tier} would miss {item.nodeid}; write pytest.mark.{tier} in the test's file")
+def _require_visible_tiers(cases: list[pytest.Item]) -> None:
+    for case in cases:
+        tier = _find_tier(case)
+        if tier in tiers.MIXED and tier not in tiers.read_tiers(case.path):
+            remedy = f"write pytest.mark.{tier} in the test's file"
+            raise pytest.Collector.CollectError(f"--tier {tier} would miss {case.nodeid}; {remedy}")
 
 
 def _require_security_case(cases: list[pytest.Item]) -> None:
     function = cases[0].nodeid.partition("[")[0]
     is_cited = bool({function, function.partition("::")[0]} & tiers.security_tests())
     guards = [case for case in cases if is_cited or case.get_closest_marker("security")]
-    if guards and all(_find_tier(case) == "nightly" for case in guards):
+    if guards and not any(_find_tier(case) in tiers.IN_CI for case in guards):
         raise pytest.Collector.CollectError(f"{function} is a security test, of which CI must run a case")
 
 

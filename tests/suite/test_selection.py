@@ -53,15 +53,16 @@ def test_consecutive_seeds_choose_every_case(count):
 
 @pytest.mark.integration
 def test_the_nightly_suite_has_the_cases_that_a_sample_leaves_out(collect):
-    files = {"test_sweep.py": SWEEP.format(marker="sample(2)")}
+    files = {"test_sweep.py": SWEEP.format(marker="sample(count=2)")}
     in_ci, nightly = collect(files, "--tier=quick"), collect(files, "-m", "nightly")
     assert (len(in_ci), len(nightly), len(in_ci | nightly)) == (2, 3, 5)
     assert collect(files, "-m", "nightly", min(nightly)) == {min(nightly)}, "a case keeps its tier when named alone"
 
 
 @pytest.mark.integration
-def test_a_security_test_needs_a_case_in_ci(collect):
-    assert "test_it is a security test" in collect({"test_guard.py": SWEEP.format(marker="nightly")}, code=2)
+@pytest.mark.parametrize("marker", ["nightly", "gpu"])
+def test_a_security_test_needs_a_case_in_ci(collect, marker):
+    assert "test_it is a security test" in collect({"test_guard.py": SWEEP.format(marker=marker)}, code=2)
 
 
 @pytest.mark.integration
@@ -72,4 +73,4 @@ def test_a_tier_imports_only_its_files_and_a_marker_from_elsewhere_is_an_error(c
         "harness/marks.py": "import pytest\nslow = pytest.mark.integration",
         "test_quick.py": "from harness.marks import slow\n@slow\ndef test_it(): ...",
     }
-    assert "--tier integration would miss tests/test_quick.py::test_it" in collect(files, "--tier=quick", code=4)
+    assert "--tier integration would miss tests/test_quick.py::test_it" in collect(files, "--tier=quick", code=2)
