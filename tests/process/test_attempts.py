@@ -188,7 +188,7 @@ def test_a_server_by_itself_repeats_the_open_round_for_other_sites_and_refuses_t
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize("release", ["this", pytest.param("earlier", marks=pytest.mark.nightly)])
+@pytest.mark.parametrize("release", ["this", "earlier"])
 def test_a_job_that_the_operator_has_failed_asks_again_whom_it_has_left_out(host, release: str) -> None:
     hosted = host("abc", workflow={"rounds": 1, "quorum": 2})
     a, b, _ = (hosted.puppet(name) for name in "abc")

@@ -32,7 +32,6 @@ def test_law_one_site_is_centralised_training(kind: Any) -> None:
     assert testing.run(kind(rounds=3), START, {"a": THREE["a"]}).params["w"].tobytes() == in_one_place("aaa")
 
 
-@pytest.mark.sample(2)
 @both
 def test_law_a_cycle_is_training_on_the_concatenated_shards(network: Network, kind: Any) -> None:
     result = network(kind(rounds=2, options={"evaluate": True}), START, THREE)

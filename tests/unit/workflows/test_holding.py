@@ -116,7 +116,6 @@ def test_the_tasks_of_an_undisturbed_job(name: str, asked: list[str]) -> None:
     assert " ".join(asked) == ROUNDS[name]
 
 
-@pytest.mark.sample(2)
 @pytest.mark.parametrize("name", ALL)
 def test_a_suspension_collects_the_model_once(name: str, asked: list[str], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Coordinator, "pausing", property(lambda _: True, lambda *_: None), raising=False)

@@ -77,7 +77,6 @@ def test_the_variates_follow_what_was_sent_after_filters_and_rounding(exchange: 
     assert_balanced(clients, 3, 1e-5)
 
 
-@pytest.mark.sample(2)
 @pytest.mark.parametrize("name", ["SCAFFOLD", "FedDyn"])
 @pytest.mark.parametrize("lost", ["keep-*", "keep-000001-*"], ids=["all", "the last"])
 def test_a_lost_state_restarts_all_states(

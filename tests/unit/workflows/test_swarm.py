@@ -189,7 +189,6 @@ def test_a_server_cannot_ask_for_a_model_that_the_job_withholds(kind: str, monke
         testing.run(swarm(publish=False, evaluate=True, peers="Direct"), START, THREE)
 
 
-@pytest.mark.sample(1)
 @pytest.mark.parametrize("workflow", [Swarm(rounds=2), PeerCyclic(rounds=2)], ids=["swarm", "cyclic"])
 def test_the_server_takes_the_model_over_a_suspension(workflow: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     undisturbed = testing.run(workflow, START, THREE)
