@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import unittest
 from collections.abc import Callable, Generator
 from pathlib import Path
 
@@ -30,10 +31,10 @@ def pytest_pycollect_makeitem() -> Generator[None, object, object]:
     """Divide a function's cases among the tiers, before a test ID or --last-failed leaves out some of them."""
     cases = yield
     if isinstance(cases, list) and cases:
-        _sample(cases)
-        _rotate(cases)
-        _require_security_case(cases)
-        _require_visible_tiers(cases)
+        _divide_among_tiers(cases)
+    elif isinstance(cases, pytest.Class) and issubclass(cases.obj, unittest.TestCase):
+        for method in cases.collect():  # pytest does not call this hook for them
+            _divide_among_tiers([method])
     return cases
 
 
@@ -50,6 +51,13 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     if subjects := set(os.environ.get("ONLY", "").replace(",", " ").split()):
         _keep(config, items, lambda item: bool(subjects & _list_subjects(item)))
     items.sort(key=_rank_slowest_first)
+
+
+def _divide_among_tiers(cases: list[pytest.Item]) -> None:
+    _sample(cases)
+    _rotate(cases)
+    _require_security_case(cases)
+    _require_visible_tiers(cases)
 
 
 def _sample(cases: list[pytest.Item]) -> None:
@@ -88,7 +96,7 @@ def _require_visible_tiers(cases: list[pytest.Item]) -> None:
 
 def _require_security_case(cases: list[pytest.Item]) -> None:
     function = cases[0].nodeid.partition("[")[0]
-    is_cited = bool({function, function.partition("::")[0]} & tiers.security_tests())
+    is_cited = any(node.nodeid.partition("[")[0] in tiers.security_tests() for node in cases[0].listchain())
     guards = [case for case in cases if is_cited or case.get_closest_marker("security")]
     if guards and not any(_find_tier(case) in tiers.IN_CI for case in guards):
         raise pytest.Collector.CollectError(f"{function} is a security test, of which CI must run a case")

@@ -55,4 +55,4 @@ def subjects(path: Path) -> set[str]:
 def security_tests() -> frozenset[str]:
     """Return the tests and files of tests that the security pages cite as evidence."""
     text = "".join((ROOT / page).read_text(encoding="utf-8") for page in SECURITY_PAGES)
-    return frozenset(re.findall(r"`(tests/[\w/]+\.py(?:::\w+)?)`", text))
+    return frozenset(re.findall(r"`(tests/[\w/]+\.py(?:::\w+)*)`", text))

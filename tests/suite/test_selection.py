@@ -66,6 +66,14 @@ def test_a_security_test_needs_a_case_in_ci(collect, marker):
 
 
 @pytest.mark.integration
+@pytest.mark.parametrize(("base", "cited"), [("unittest.TestCase", "TestGuard::test_it"), ("object", "TestGuard")])
+def test_a_cited_method_needs_a_case_in_ci(collect, tmp_path, base, cited):
+    (tmp_path / SECURITY_PAGES[0]).write_text(f"`tests/test_guard.py::{cited}`")
+    text = f"import pytest, unittest\n@pytest.mark.nightly\nclass TestGuard({base}):\n    def test_it(self): ..."
+    assert "test_it is a security test" in collect({"test_guard.py": text}, code=2)
+
+
+@pytest.mark.integration
 def test_a_tier_imports_only_its_files_and_a_marker_from_elsewhere_is_an_error(collect):
     files = {"test_slow.py": SWEEP.format(marker="integration"), "test_quick.py": "raise ImportError"}
     assert len(collect(files, "--tier=integration")) == 5
