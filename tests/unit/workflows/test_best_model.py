@@ -33,7 +33,7 @@ def overfits(model):
 BOTH = {"a": overfits, "b": overfits}
 
 
-@pytest.mark.sample(4)
+@pytest.mark.integration
 @pytest.mark.parametrize("kind", [FedAvg, Median, FedBuff, Swarm, Cyclic, PeerCyclic])
 @pytest.mark.parametrize(
     "stop",
@@ -46,7 +46,7 @@ def test_every_form_of_early_stopping_keeps_the_scored_model(kind, stop):
     assert result.params["w"][0] > 2
 
 
-@pytest.mark.sample(1)
+@pytest.mark.integration
 @pytest.mark.parametrize(("kind", "stride"), [(FedAvg, 1), (Swarm, 37)])
 def test_it_survives_a_killed_server(kind, stride, crash_points):
     workflow = kind(rounds=4, stop_when=PATIENT)

@@ -46,10 +46,10 @@ def job(kind, rounds, sites, **options):
     return workflow(kind, rounds, **options).model_copy(update={"quorum": len(sites)})
 
 
-@pytest.mark.sample(6)
+@pytest.mark.integration
 @pytest.mark.parametrize("kind", ALL)
 @pytest.mark.parametrize(
-    "exchange", [ROUNDED[0], *(pytest.param(each, marks=pytest.mark.integration) for each in ROUNDED[1:])], ids=str
+    "exchange", [ROUNDED[0], *(pytest.param(each, marks=pytest.mark.nightly) for each in ROUNDED[1:])], ids=str
 )
 def test_variances_arrive_as_the_sites_measured_them(kind, exchange):
     start = {"w": np.zeros(2, "f4"), "bn/moving_variance": np.array([300.7, 1, 1e5], "f4")}

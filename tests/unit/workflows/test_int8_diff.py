@@ -54,7 +54,7 @@ def test_law_every_workflow_ends_near_its_exact_model(name: str) -> None:
     assert 0 < np.linalg.norm(rounded - exact) < 0.02 * np.linalg.norm(exact)
 
 
-@pytest.mark.sample(1)
+@pytest.mark.integration
 @pytest.mark.parametrize("name", ["SCAFFOLD", "FedBuff", "Swarm", "Split"])
 def test_law_kills_change_no_byte(name: str) -> None:
     calm = trained(name, INT8, 2)
@@ -84,7 +84,7 @@ def test_law_a_clip_bounds_what_leaves_and_what_it_cuts_never_follows() -> None:
     assert 0 < idle < 0.01
 
 
-@pytest.mark.sample(2)
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("reason", "change"),
     [
