@@ -104,11 +104,14 @@ def test_a_stored_run_resumes_to_the_model_of_an_undisturbed_one(release, name, 
     run = restore(release, name, tmp_path)
     page = build(run).read_text("utf-8")
     assert all(record.model_digest[:8] in page for record in read_outcome(run).rounds)
+    # The interruption waits only for sites a and b, so site c may have trained without storing its update.
+    has_trained = name == "interrupted-masked" and "2" in trained(release, tmp_path, "c")
+    must_repeat = has_trained and not any(run.glob("state/sites/c/masking/update-2-*.json"))
     fedjob(ROOT, tmp_path, "run", STORED_RUNS[name][0], "--resume")
     assert (run / "model.safetensors").read_bytes() == (tmp_path / "undisturbed.safetensors").read_bytes()
     if runs_training_loop(name):
         for site in sites_of(name):
-            assert trained(release, tmp_path, site) == list("0123"), "each round once"
+            assert trained(release, tmp_path, site) == list("01223" if must_repeat and site == "c" else "0123")
     assert ("the job had ended before" in (run / "logs/server.log").read_text()) == (name == "finished")
 
 
