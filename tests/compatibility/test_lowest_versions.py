@@ -13,7 +13,7 @@ from packaging.requirements import Requirement
 from safetensors.numpy import load_file
 
 from fedjob.telemetry.records import read_history
-from harness import environments
+from harness import environments, sampling
 from harness.sources import ROOT
 from process.conftest import make_job
 
@@ -78,7 +78,8 @@ def test_arithmetic_gives_the_same_bytes(lowest: Path) -> None:
 
 @pytest.mark.nightly
 @pytest.mark.timeout(3600)
-def test_the_tests_pass_with_the_lowest_versions(tmp_path: Path) -> None:
+def test_the_tests_pass_with_the_lowest_versions(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv(sampling.SEED_VARIABLE, raising=False)  # CI's examples suffice to reach each dependency
     python = environments.lowest(tmp_path, *environments.EXTRAS, "tables")
     tools = ["pytest", "pytest-timeout", "hypothesis", "safetensors", "openpyxl", "opacus", "scikit-learn", "kopf"]
     tools += ["frictionless", "chardet<6"]  # the lowest requests warns of a later chardet
