@@ -88,8 +88,7 @@ def test_masks_cost_no_accuracy_and_noise_does(tmp_path: Path) -> None:
     assert logged == [True, True, False, False]
 
 
-@pytest.mark.rotate(1)
-@pytest.mark.nightly
+@pytest.mark.full
 @pytest.mark.parametrize("seed", range(5))
 def test_scaffold_leads_with_every_seed(tmp_path: Path, seed: int) -> None:
     seeded = {"manual_seed(0)": f"manual_seed({seed})", "seed: 0": f"seed: {seed}"}
@@ -97,7 +96,7 @@ def test_scaffold_leads_with_every_seed(tmp_path: Path, seed: int) -> None:
     assert 1 <= round(100 * (scaffold - fedavg)) <= 7
 
 
-@pytest.mark.nightly
+@pytest.mark.full
 def test_scaffold_gains_nothing_on_iid_data(tmp_path: Path) -> None:
     fedavg, scaffold = result(NON_IID, tmp_path, LAST_ACCURACIES, {', "label", classes=2': ""})
     assert abs(scaffold - fedavg) < 0.01
