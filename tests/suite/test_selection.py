@@ -7,6 +7,7 @@ import sys
 
 import pytest
 
+from harness import sampling
 from harness.sampling import choose
 from harness.tiers import ROOT, SECURITY_PAGES
 
@@ -49,6 +50,17 @@ def test_consecutive_seeds_choose_every_case(count):
     nights = [choose(cases, count, seed) for seed in range(1000, 1000 - len(cases) // -count)]
     assert {len(night) for night in nights} == {min(count, len(cases))}
     assert set().union(*nights) == cases
+
+
+@pytest.mark.parametrize(("count", "nights"), [(0, 1), (16, 1), (17, 2), (100, 7)])
+def test_consecutive_nights_crash_at_every_step_once(monkeypatch, count, nights):
+    monkeypatch.setattr(sampling, "IS_NIGHTLY", True)
+    monkeypatch.setattr(sampling, "IS_FULL", False)
+    crashed = []
+    for seed in range(1000, 1000 + nights):
+        monkeypatch.setattr(sampling, "SEED", seed)
+        crashed += sampling.rotate_steps(range(count))
+    assert sorted(crashed) == list(range(count))
 
 
 @pytest.mark.integration

@@ -10,6 +10,7 @@ from fedjob.api import Exchange
 from fedjob.testing import Crash, Faults
 from harness.noised import privacy, tapped
 from harness.quadratics import workflow
+from harness.sampling import rotate_steps
 
 START = {"w": np.zeros((32, 32), "f4")}
 
@@ -41,6 +42,8 @@ def test_each_update_on_the_wire_is_counted_once(name, params):
         return result.calls, len(wire.releases) - len({release.data for release in wire.releases})
 
     steps, site = range(job(Faults())[0]), Crash("a")
+    if name == "Swarm":  # it has many more steps, and the last assertion needs none of them
+        steps = rotate_steps(steps)
     alone = [each for k in steps for each in (Faults(kill_before={k}), Faults(crashes={k: site}))]
     together = [Faults(kill_before={k}, crashes={k: site}) for k in steps]
     assert sum(job(each)[1] for each in alone + together) or name == "Swarm"  # some update was sent twice

@@ -7,6 +7,7 @@ import tempfile
 import pytest
 
 from fedjob.simulation import torch_state
+from harness.sampling import rotate_steps
 
 MEMORY = "/dev/shm"
 HAS_MEMORY = os.access(MEMORY, os.W_OK) and shutil.disk_usage(MEMORY).free > 2 << 30
@@ -28,7 +29,9 @@ def without_torch_settings(request: pytest.FixtureRequest, monkeypatch: pytest.M
         monkeypatch.setattr(torch_state, "_imported_torch", lambda: None)
 
 
-@pytest.fixture(params=["sample", pytest.param("all", marks=pytest.mark.nightly)])
+@pytest.fixture(params=["sample", pytest.param("sweep", marks=pytest.mark.nightly)])
 def crash_points(request):
-    """Choose the steps of a run at which a test crashes it: about three in CI, and all in the nightly suite."""
-    return lambda steps: steps if request.param == "all" else steps[len(steps) // 6 :: max(1, len(steps) // 3)]
+    """Choose the steps of a run at which a test crashes it: about three in CI, and a rotating share at night."""
+    if request.param == "sweep":
+        return rotate_steps
+    return lambda steps: steps[len(steps) // 6 :: max(1, len(steps) // 3)]

@@ -14,6 +14,7 @@ from fedjob.boosted_trees.rows import Rows
 from fedjob.testing import Crash, Faults
 from harness.boosting import OBJECTIVES, calm, divided, run, table
 from harness.masking import MASKS
+from harness.sampling import rotate_steps
 
 X, Y, WEIGHTS = table()
 SITES = divided("abc", X, Y)
@@ -67,7 +68,7 @@ def faults_at(step):
 def test_a_kill_of_the_server_or_a_site_changes_nothing(privacy, few):
     expected, steps = undisturbed(masked=privacy.masks)
     # Most steps before the first tree are requests for counts, which are all alike.
-    for step in [steps[1]] if few else [*range(0, steps[0], 7), *range(steps[0], expected.calls)]:
+    for step in [steps[1]] if few else rotate_steps([*range(0, steps[0], 7), *range(steps[0], expected.calls)]):
         for faults in faults_at(step):
             result, _ = run(SITES, privacy=privacy, faults=faults)
             assert (result.file, result.warnings) == (expected.file, ()), faults

@@ -28,6 +28,7 @@ from fedjob.simulation.site import Site
 from fedjob.workflows.encodings import bytes_in
 from harness.masking import MASKS
 from harness.quadratics import workflow
+from harness.sampling import rotate_steps
 
 START = {"w": np.array([0.2, 1.0])}
 PLAIN = Privacy()
@@ -261,7 +262,7 @@ def test_masks_that_do_not_cancel_cost_only_the_metrics(monkeypatch):
 @pytest.mark.timeout(600)
 def test_a_kill_of_the_server_or_a_site_changes_no_figure(privacy, steps):
     calm = run(privacy=privacy)
-    for step in range(calm.calls)[steps]:
+    for step in rotate_steps(range(calm.calls)[steps]):
         for faults in ({"kill_before": frozenset([step])}, {"crashes": {step: testing.Crash("b")}}):
             result = run(privacy=privacy, faults=testing.Faults(**faults))
             assert [each.details for each in result.history] == [each.details for each in calm.history], faults

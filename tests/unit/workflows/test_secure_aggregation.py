@@ -32,6 +32,7 @@ from fedjob.wire.status import Gone
 from fedjob.workflows.encodings import bytes_in, opaque
 from fedjob.workflows.peers import Message
 from harness.masking import MASKS, MODEL, Observer, assert_plain_mean, clients, update
+from harness.sampling import rotate_steps
 
 FIVE = FedAvg(rounds=2, quorum=3)
 pytestmark = pytest.mark.integration
@@ -204,7 +205,7 @@ def test_the_gate_lets_no_unmasked_update_out(observer, monkeypatch):
 
 
 def steps(count, most):
-    return range(count) if most is None else random.Random(0).sample(range(count), most)
+    return rotate_steps(range(count)) if most is None else random.Random(0).sample(range(count), most)
 
 
 SWEEPS = [8, pytest.param(None, marks=pytest.mark.nightly)]
