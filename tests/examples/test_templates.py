@@ -35,7 +35,7 @@ def test_sklearn_learns_from_tables_of_two_classes_that_differ_in_their_order_of
 
 
 @pytest.mark.parametrize(
-    "sites", [pytest.param(2, marks=pytest.mark.integration), pytest.param(256, marks=pytest.mark.nightly)]
+    "sites", [pytest.param(2, marks=pytest.mark.integration), pytest.param(256, marks=pytest.mark.full)]
 )
 @pytest.mark.timeout(1800)
 def test_statistics_cover_all_rows(tmp_path, sites):
@@ -52,7 +52,7 @@ def test_another_seed_gives_another_model(tmp_path, template):
 
 @pytest.mark.nightly
 @pytest.mark.timeout(1800)
-@pytest.mark.parametrize("sites", [1, 256])
+@pytest.mark.parametrize("sites", [1, pytest.param(256, marks=pytest.mark.full)])
 @pytest.mark.parametrize("template", ["pytorch", "sklearn", "custom-workflow"])
 def test_the_fewest_and_the_most_sites_learn(tmp_path, template, sites):
     assert_learned(run(template, tmp_path, "--sites", str(sites)), sites)

@@ -127,6 +127,7 @@ def test_of_two_sites_both_are_named(find, fault):
     assert "at s1" in found.message
 
 
+@pytest.mark.rotate(3)
 @pytest.mark.sample(1)
 @SOURCES
 @pytest.mark.parametrize("seeds", [5, pytest.param(200, marks=[pytest.mark.nightly, pytest.mark.timeout(600)])])

@@ -18,6 +18,7 @@ from fedjob_operator.names import CLIENT, SERVER
 from harness.kubernetes.api_proxy import ApiProxy, Call, Cut, Fault
 from harness.kubernetes.kube import Kube, until
 from harness.kubernetes.replica import Operator
+from harness.sampling import IS_FULL, SEED
 
 CHILDREN = (
     names.SITE_JOB, names.JOB, names.SERVICE, names.CONFIG_MAP, names.SECRET, names.VOLUME_CLAIM, names.DISRUPTION_BUDGET,
@@ -207,9 +208,10 @@ def _idle(operator: Operator | None) -> bool:
 def test_an_operator_killed_at_each_request_reaches_the_same_outcome(stage: Stage, measured: Any) -> None:
     """Each point has a new job: the process is killed at its nth request, reads included, and another one continues."""
     reference = stage.undisturbed()
-    points = next(point for point in count() if not _dies_at(stage, point, reference))
+    stride = 1 if IS_FULL else 7  # a week of nights covers every point
+    points = next(point for point in count(SEED % stride, stride) if not _dies_at(stage, point, reference))
     assert points > 40
-    measured(0, "differences", "0", True, kills=points, between="two calls each, a fresh job for each")
+    measured(0, "differences", "0", True, kills=points // stride, between="two calls each, a fresh job for each")
 
 
 def _dies_at(stage: Stage, point: int, reference: Any) -> bool:

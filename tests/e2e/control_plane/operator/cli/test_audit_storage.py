@@ -270,10 +270,11 @@ def test_a_large_log_of_the_last_release_is_sealed_and_its_runs_end_once(site, a
 
 @pytest.mark.nightly
 @pytest.mark.timeout(900)
+@pytest.mark.parametrize("jobs", [24, pytest.param(75, marks=pytest.mark.full)])
 def test_many_site_jobs_have_each_entry_once_despite_kills_and_lost_responses(
-    site, admin, submit, start_operator, kubelet, proxy
+    site, admin, submit, start_operator, kubelet, proxy, jobs
 ):
-    jobs, writes = 75, itertools.count(1)
+    writes = itertools.count(1)
     faults = {3: Cut(delivered=True), 5: Cut(), 7: Answer(500)}
     proxy.judge = lambda call: faults.get(next(writes) % 9) if site.is_entry(call) else None
     for number in range(jobs):
@@ -289,7 +290,7 @@ def test_many_site_jobs_have_each_entry_once_despite_kills_and_lost_responses(
         assert site.events().count("start") >= running, "nothing starts unrecorded"
         return running >= count
 
-    for count in range(50, 2 * jobs + 1, 50):
+    for count in (2 * jobs // 3, 4 * jobs // 3, 2 * jobs):
         operator = start_operator(LONG_LEASE, url=proxy.url)
         until(f"{count} scripts", lambda count=count: has_started(count), 300)
         operator.kill()
