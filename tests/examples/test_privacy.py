@@ -20,6 +20,7 @@ def printed(picture: Path, *command: str) -> str:
     return ran.stdout
 
 
+@pytest.mark.full
 def test_masks_cost_no_accuracy_and_noise_costs_some(tmp_path: Path) -> None:
     output = printed(tmp_path / "accuracy.png", "accuracy.py", "--epsilons", "0.25")
     found = {job: float(value) for job, value in re.findall(r"^accuracy: (\w+) \S+ (\S+)$", output, re.M)}

@@ -70,6 +70,7 @@ def run(power, folder, cut, kept):
     return None
 
 
+@pytest.mark.rotate(1)
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize(
     ("kept", "most"),

@@ -98,6 +98,7 @@ def test_a_wrong_folder_is_explained(data, tmp_path, change, message):
         data.load()
 
 
+@pytest.mark.rotate(1)
 @pytest.mark.nightly
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("sites", [1, 3])

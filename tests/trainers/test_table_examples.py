@@ -223,6 +223,7 @@ def test_a_bank_without_fraud_takes_part_under_masks(example):
     assert example.run_in_memory().history[-1].metrics["auc"] > 0.75
 
 
+@pytest.mark.rotate(1)
 @pytest.mark.nightly
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("name", LABELS)

@@ -9,7 +9,7 @@ from harness.templates import assert_learned, run, train_with_seed
 
 @pytest.mark.sample(1)
 @pytest.mark.timeout(1800)
-@pytest.mark.parametrize(("sites", "rounds"), [(1, 3), pytest.param(20, 5, marks=pytest.mark.nightly)])
+@pytest.mark.parametrize(("sites", "rounds"), [(1, 3), pytest.param(20, 5, marks=pytest.mark.full)])
 @pytest.mark.parametrize(("template", "metric"), [("lightning", "accuracy"), ("huggingface", "eval_accuracy")])
 def test_it_learns(template, metric, sites, rounds, tmp_path):
     assert_learned(run(template, tmp_path, "--sites", str(sites), "--set", f"workflow.rounds={rounds}"), sites, metric)
