@@ -13,6 +13,7 @@ HERE = Path(__file__).parent
 JOB = HERE.parents[1] / "examples" / "equivalence" / "job.yaml"
 
 
+@pytest.mark.rotate(1)
 @pytest.mark.nightly
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("tuning", ["lora", "full"])

@@ -102,7 +102,7 @@ def test_scaffold_gains_nothing_on_iid_data(tmp_path: Path) -> None:
     assert abs(scaffold - fedavg) < 0.01
 
 
-@pytest.mark.rotate(2)
+@pytest.mark.rotate(1)
 @pytest.mark.nightly
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("path", tutorial.NOTEBOOKS, ids=lambda path: path.stem)
