@@ -18,7 +18,7 @@ from fedjob_operator.names import CLIENT, SERVER
 from harness.kubernetes.api_proxy import ApiProxy, Call, Cut, Fault
 from harness.kubernetes.kube import Kube, until
 from harness.kubernetes.replica import Operator
-from harness.sampling import IS_FULL, SEED
+from harness.sampling import IS_FULL, IS_NIGHTLY, SEED
 
 CHILDREN = (
     names.SITE_JOB, names.JOB, names.SERVICE, names.CONFIG_MAP, names.SECRET, names.VOLUME_CLAIM, names.DISRUPTION_BUDGET,
@@ -208,14 +208,17 @@ def _idle(operator: Operator | None) -> bool:
 def test_an_operator_killed_at_each_request_reaches_the_same_outcome(stage: Stage, measured: Any) -> None:
     """Each point has a new job: the process is killed at its nth request, reads included, and another one continues."""
     reference = stage.undisturbed()
-    stride = 1 if IS_FULL else 7  # a week of nights covers every point
-    points = next(point for point in count(SEED % stride, stride) if not _dies_at(stage, point, reference))
-    assert points > 40
-    measured(0, "differences", "0", True, kills=points // stride, between="two calls each, a fresh job for each")
+    stride = 7 if IS_NIGHTLY and not IS_FULL else 1  # a week of nights covers every point
+    for point in count(SEED % stride, stride):
+        requests = _run_with_kill(stage, point, reference)
+        if requests <= point:
+            break
+    assert requests > 40
+    measured(0, "differences", "0", True, kills=point // stride, between="two calls each, a fresh job for each")
 
 
-def _dies_at(stage: Stage, point: int, reference: Any) -> bool:
-    """Run a job whose operator may send `point` requests. Return whether it needed more."""
+def _run_with_kill(stage: Stage, point: int, reference: Any) -> int:
+    """Run a job whose operator may send `point` requests. Return how many it tried to send."""
     victim = stage.victim(is_step, point, ready=False)
     operator = victim.operator
     assert operator is not None
@@ -223,13 +226,13 @@ def _dies_at(stage: Stage, point: int, reference: Any) -> bool:
     victim.ready = True
     job = stage.submit(f"job-{point:02}")
     until("its kill, or an idle operator", lambda: victim.dead or (stage.settled(job) and _idle(operator)))
-    dead = victim.dead
+    requests = len(victim.calls)
     operator.kill()
     second = stage.start(*HUB)
     stage.check(job, reference)
     second.stop()
     stage.remove(job)
-    return dead
+    return requests
 
 
 @pytest.mark.nightly
