@@ -47,9 +47,15 @@ def job(kind, rounds, sites, **options):
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize("kind", ALL)
 @pytest.mark.parametrize(
-    "exchange", [ROUNDED[0], *(pytest.param(each, marks=pytest.mark.nightly) for each in ROUNDED[1:])], ids=str
+    ("kind", "exchange"),
+    [
+        # CI runs every workflow with one exchange, and every exchange with one workflow.
+        pytest.param(kind, exchange, marks=[] if kind == ALL[0] or exchange == ROUNDED[0] else pytest.mark.nightly)
+        for kind in ALL
+        for exchange in ROUNDED
+    ],
+    ids=str,
 )
 def test_variances_arrive_as_the_sites_measured_them(kind, exchange):
     start = {"w": np.zeros(2, "f4"), "bn/moving_variance": np.array([300.7, 1, 1e5], "f4")}
