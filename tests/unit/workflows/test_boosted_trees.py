@@ -68,7 +68,9 @@ def faults_at(step):
 def test_a_kill_of_the_server_or_a_site_changes_nothing(privacy, few):
     expected, steps = undisturbed(masked=privacy.masks)
     # Most steps before the first tree are requests for counts, which are all alike.
-    for step in [steps[1]] if few else rotate_steps([*range(0, steps[0], 7), *range(steps[0], expected.calls)]):
+    sweep = [*range(0, steps[0], 7), *range(steps[0], expected.calls)]
+    chosen = [steps[1]] if few else rotate_steps(sweep)
+    for step in chosen:
         for faults in faults_at(step):
             result, _ = run(SITES, privacy=privacy, faults=faults)
             assert (result.file, result.warnings) == (expected.file, ()), faults

@@ -290,7 +290,8 @@ def test_many_site_jobs_have_each_entry_once_despite_kills_and_lost_responses(
         assert site.events().count("start") >= running, "nothing starts unrecorded"
         return running >= count
 
-    for count in (2 * jobs // 3, 4 * jobs // 3, 2 * jobs):
+    third = 2 * jobs // 3  # of the scripts: each job has two sites
+    for count in (third, 2 * third, 3 * third):
         operator = start_operator(LONG_LEASE, url=proxy.url)
         until(f"{count} scripts", lambda count=count: has_started(count), 300)
         operator.kill()
