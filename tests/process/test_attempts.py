@@ -74,12 +74,14 @@ def with_sites(job: Any, sites: Any, **workflow: Any) -> Any:
     return job
 
 
+@pytest.mark.rotate(4)
 @pytest.mark.nightly
 @pytest.mark.parametrize("kind", WORKFLOWS)
 def test_a_failed_job_that_is_continued_has_the_bytes_of_an_undisturbed_one(new_job, kind: str) -> None:
     assert failed(job_of(new_job, kind)).run("--resume").model == job_of(new_job, kind).run().model
 
 
+@pytest.mark.rotate(3)
 @pytest.mark.nightly
 @pytest.mark.parametrize("kind", [kind for kind in WORKFLOWS if kind != "Gossip"])  # whose end averages its models
 def test_sites_that_change_in_an_open_round_give_the_bytes_of_a_change_between_rounds(new_job, kind: str) -> None:

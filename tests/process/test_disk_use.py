@@ -83,6 +83,7 @@ CASES: dict[str, tuple[str, str, dict[str, Any], float]] = {  # dtype, sites, sp
 }
 
 
+@pytest.mark.rotate(5)
 @pytest.mark.parametrize(
     "case", [pytest.param(name, marks=() if name == IN_CI else pytest.mark.nightly) for name in CASES]
 )
@@ -105,6 +106,7 @@ def test_the_estimate_is_the_measured_peak(
     assert "VolumeTooSmall" not in job.output
 
 
+@pytest.mark.rotate(3)
 @pytest.mark.nightly
 @pytest.mark.parametrize(
     "fields",
