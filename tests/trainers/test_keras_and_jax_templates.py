@@ -61,6 +61,7 @@ def test_a_round_does_not_depend_on_earlier_dropout(template, tmp_path, monkeypa
     np.testing.assert_array_equal(*outputs)
 
 
+@pytest.mark.rotate(1)
 @pytest.mark.nightly
 def test_the_model_follows_the_seed_even_if_the_site_is_killed(template, tmp_path):
     create(str(tmp_path / "mine"), template)
@@ -75,6 +76,7 @@ def test_the_model_follows_the_seed_even_if_the_site_is_killed(template, tmp_pat
     assert after_kill != train_with_seed(template, tmp_path, 0, *marker)
 
 
+@pytest.mark.rotate(1)
 @pytest.mark.nightly
 def test_it_equals_plain_fedavg(template, tmp_path, monkeypatch):
     folder = run(template, tmp_path, "--sites", "2", "--set", "workflow.rounds=3")
@@ -99,6 +101,7 @@ def test_it_equals_plain_fedavg(template, tmp_path, monkeypatch):
         np.testing.assert_allclose(federated, plain, atol=1e-5)
 
 
+@pytest.mark.rotate(1)
 @pytest.mark.nightly
 def test_a_server_optimizer_leaves_the_batch_statistics_alone(template, tmp_path, monkeypatch):
     options = ("--sites", "1", "--set", "workflow.rounds=1")

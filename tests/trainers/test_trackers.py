@@ -587,7 +587,7 @@ def test_kills_in_the_middle_of_a_copy_leave_every_value_once(tracker: Tracker, 
     assert_as_in_the_report(runs, run)
 
 
-@pytest.mark.nightly
+@pytest.mark.full
 def test_a_million_values_of_a_hundred_sites_take_little_memory(tmp_path: Path) -> None:
     sites, run = [f"site-{number}" for number in range(100)], tmp_path / "run"
     for number in range(20):

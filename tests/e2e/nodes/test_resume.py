@@ -43,6 +43,7 @@ def allowed(cluster: Cluster, hub: Helm) -> Iterator[None]:
     cluster.admin.patch(*place, {"spec": {"rules": rules}})
 
 
+@pytest.mark.rotate(1)
 @pytest.mark.nightly
 @pytest.mark.parametrize("change", ["none", "sites"])
 def test_a_failed_job_continues_to_the_bytes_of_a_local_run(
