@@ -231,7 +231,7 @@ MISSED = {77: [pytest.mark.xfail(strict=True, reason="the probes lack the record
 NIGHTLY_SEEDS = [pytest.param(seed, marks=[pytest.mark.nightly, *MISSED.get(seed, ())]) for seed in range(16, 400)]
 
 
-@pytest.mark.rotate(40)
+@pytest.mark.rotate(20)
 @pytest.mark.sample(4)
 @pytest.mark.parametrize("seed", [*range(16), *NIGHTLY_SEEDS])
 def test_a_script_is_rejected_or_agrees_with_a_loop_over_single_records(seed):
