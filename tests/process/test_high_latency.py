@@ -39,6 +39,7 @@ def far(monkeypatch):
     return entered
 
 
+@pytest.mark.rotate(2)
 @pytest.mark.parametrize(
     ("mebibytes", "spec"),
     [
@@ -73,6 +74,7 @@ def test_kills_in_the_middle_of_transfers_change_no_byte(new_job, far, until):
     assert run.model == job.run().model
 
 
+@pytest.mark.rotate(3)
 @pytest.mark.parametrize("release", releases.RELEASES)
 @pytest.mark.parametrize("older", ["server", "site"])
 def test_an_earlier_release_keeps_to_its_streams(new_job, far, tmp_path, monkeypatch, release, older):

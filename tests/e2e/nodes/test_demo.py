@@ -42,6 +42,7 @@ def test_the_demo_creates_a_cluster_and_removes_it(binaries, expected, tmp_path)
     assert "fedjobdemo" not in clusters.names()
 
 
+@pytest.mark.full
 def test_the_demo_runs_twice_on_a_named_cluster_and_leaves_it_as_it_was(binaries, images, expected, tmp_path):
     with registry(tmp_path / "registry") as address, clusters.running(f"{NAME[:7]}-d", binaries) as own:
 

@@ -186,6 +186,7 @@ def test_a_conflict_with_fedjob_fails_the_build_and_a_refused_push_names_the_log
     assert "numpy>=2" in conflict.stderr.splitlines()[-1]
 
 
+@pytest.mark.full
 @pytest.mark.timeout(3600)
 @pytest.mark.usefixtures("hub", "base")
 def test_the_language_model_is_tuned_in_pods_from_a_sites_volume(cluster, host, tmp_path):

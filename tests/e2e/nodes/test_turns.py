@@ -145,6 +145,7 @@ def test_jobs_hold_no_gpu_before_their_approval_and_then_train_one_after_the_oth
     assert [job.restarts(CLIENT) for job in jobs] == [0, 0]
 
 
+@pytest.mark.full
 @pytest.mark.timeout(1800)
 def test_five_jobs_over_three_sites_all_complete(far, tmp_path):
     shapes = [(A, B, FAR), (A, FAR), (B, FAR), (A, B), (A, B, FAR)]
