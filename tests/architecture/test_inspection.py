@@ -12,7 +12,6 @@ from harness.sources import SOURCES, nodes, offenders
 
 INSPECTORS = {
     "runtime/fedjob/heap.py": "the heap, on behalf of the others",
-    "runtime/fedjob/client/after_loop.py": "the stack and the source, for a use of the local model",
     "runtime/fedjob/client/module_buffers.py": "the heap, for the buffers of modules",
     "runtime/fedjob/client/optimizer_watch.py": "the heap, for the names of parameters",
     "runtime/fedjob/client/temporaries.py": "reference counts and the caller's bytecode, for temporary copies",
@@ -33,7 +32,6 @@ INSPECTORS = {
     "runtime/fedjob/cli/cluster/volume_copy.py": "the same",
 }
 INTERFACES = [
-    "fedjob.client.after_loop",
     "fedjob.client.module_buffers",
     "fedjob.client.optimizer_watch",
     "fedjob.client.temporaries",

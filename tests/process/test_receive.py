@@ -1,6 +1,8 @@
 """What a script's tensors hold after each `receive`, and after its loop."""
 
+import gc
 import sys
+import weakref
 
 import numpy as np
 import pytest
@@ -49,46 +51,33 @@ def loop(client, model):
         client.send(FLModel(params=model, metrics={"score": 1}))
 
 
-def looks(client, model):
-    loop(client, model)
-    return model["w"][0]
-
-
-def deletes(client, model):
-    loop(client, model)
-    del model
-
-
-@pytest.mark.sample(1)
-@pytest.mark.parametrize(
-    ("script", "evaluate", "warned"),
-    [(looks, False, ["NotFinalModel"]), (looks, True, []), (loop, False, []), (deletes, False, [])],
-)
-def test_only_a_script_that_uses_a_local_model_after_its_loop_is_told(host, script, evaluate, warned):
+@pytest.mark.parametrize(("evaluate", "levels"), [(False, ["INFO"]), (True, [])])
+def test_a_script_that_ends_with_its_local_model_gets_a_log_line_and_no_warning(host, caplog, evaluate, levels):
+    caplog.set_level("INFO", "fedjob")
     server = host(["a"], workflow={"rounds": 2, "options": {"evaluate": evaluate}})
-    with joined(server, {"w": np.zeros(1)}) as client:
-        assert script(client, {"w": np.zeros(1)}) in (None, 2)
+    model = {"w": np.zeros(1)}
+    with joined(server, model) as client:
+        loop(client, model)
+    assert model["w"][0] == 2
     assert server.wait() == 0
-    assert [warning["reason"] for warning in server.status["warnings"]] == warned
+    assert not server.status["warnings"]
+    assert [each.levelname for each in caplog.records if "locally trained" in each.message] == levels
 
 
-def loads_by_hand(client, model, *, copies):
-    while client.is_running():
-        model.load_state_dict(client.receive().params)
-        model.bias.data += 1
-        state = {name: each.clone() if copies else each for name, each in model.state_dict().items()}
-        client.send(FLModel(params=state if client.get_task_name() == "train" else None, metrics={"score": 1}))
-    return model.state_dict()
-
-
-@pytest.mark.sample(1)
-@pytest.mark.parametrize(("known_by", "evaluate"), [("init", False), ("send", False), ("send", True)])
-def test_a_module_that_the_script_loads_itself_is_known_by_its_state_dict(host, known_by, evaluate):
-    server, model = host(["a"], workflow={"rounds": 2, "options": {"evaluate": evaluate}}), torch.nn.Linear(1, 1)
-    with joined(server, (model if known_by == "init" else torch.nn.Linear(1, 1)).state_dict()) as client:
-        loads_by_hand(client, model, copies=known_by == "init")
-    assert server.wait() == 0
-    assert [warning["reason"] for warning in server.status["warnings"]] == ([] if evaluate else ["NotFinalModel"])
+def test_a_model_that_the_script_drops_is_freed(host):
+    server = host(["a"], workflow={"rounds": 2})
+    alive = []
+    with joined(server, torch.nn.Linear(2, 1).state_dict()) as client:
+        while client.is_running():
+            model = torch.nn.Linear(2, 1)
+            client.receive(into=model)
+            model.bias.data += 1
+            client.send(FLModel(params=model.state_dict()))
+            weight = weakref.ref(model.weight)
+            del model
+            gc.collect()
+            alive.append(weight() is not None)
+    assert alive == [False, False]
 
 
 @pytest.mark.sample(1)

@@ -12,7 +12,7 @@ import pytest
 from safetensors.numpy import load_file, save_file
 
 from fedjob import FLModel
-from fedjob.client import after_loop, final_model
+from fedjob.client import final_model, session
 from fedjob.client.client import Client
 from fedjob.config import RECORD_FILE_VARIABLE, RECORD_VARIABLE
 from fedjob.objects.tensor_file import file_digest
@@ -217,11 +217,7 @@ def test_full_absent_and_silent_sites_are_named_and_the_job_completes(host, keep
 
 @pytest.mark.nightly
 def test_a_final_model_that_arrives_before_the_last_send_returns_is_kept(host, keeping, monkeypatch, until):
-    def inspect_slowly(_):
-        until(lambda: record(keeping)["modelDigest"])
-        return False
-
-    monkeypatch.setattr(after_loop, "uses", inspect_slowly)
+    monkeypatch.setattr(session, "log_receipt", lambda _: until(lambda: record(keeping)["modelDigest"]))
     server = host(["a"], workflow={"rounds": 1})
     weights = {"w": MODEL["w"].copy()}
     with joined(server) as client:

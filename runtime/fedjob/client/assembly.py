@@ -13,7 +13,7 @@ from ..config import SiteConfig, site_outputs, turns_folder
 from .layer import Layer
 from .module_watch import ModuleWatch
 from .observer import Observer, Warn
-from .observers.local_model import LocalModelCheck
+from .observers.local_model import LocalModelNote
 from .observers.lost_state import LostStateCheck
 from .observers.metrics import Metrics
 from .observers.residuals import ResidualCleanup
@@ -101,20 +101,20 @@ def _create_keyring(config: SiteConfig, uplink: Uplink, warn: Warn) -> Keyring |
 
 
 def assemble_observers(
-    config: SiteConfig, stack: Stack, warn: Warn, warnings: SiteWarnings, module_watch: ModuleWatch, offered: Any
+    config: SiteConfig, stack: Stack, warn: Warn, warnings: SiteWarnings, module_watch: ModuleWatch
 ) -> list[Observer]:
-    """Return the observers of rank 0, in the order in which they get each event. offered: the script's initial model."""
-    checks = assemble_script_checks(config, warn, warnings, module_watch, offered)
+    """Return the observers of rank 0, in the order in which they get each event."""
+    checks = assemble_script_checks(config, warn, warnings, module_watch)
     return [*checks, *assemble_exchange_observers(config, stack)]  # the time of the checks is no part of the upload
 
 
 def assemble_script_checks(
-    config: SiteConfig, warn: Warn, warnings: SiteWarnings, module_watch: ModuleWatch, offered: Any
+    config: SiteConfig, warn: Warn, warnings: SiteWarnings, module_watch: ModuleWatch
 ) -> list[Observer]:
     """Return the observers that look at the script's models."""
     return [
         LostStateCheck(config, warn),
-        LocalModelCheck(config, warn, offered),
+        LocalModelNote(),
         BufferCheck(warn),
         IntegerCheck(warn),
         TrainingCheck(config, warnings, module_watch),

@@ -137,9 +137,7 @@ class Client:
 
         session = self._session
         stack = assemble_layers(self.config, uplink, self.warn, lambda: self.private_training)
-        session.observers += assemble_observers(
-            self.config, stack, self.warn, self._warnings, self._module_watch, session.offer.model
-        )
+        session.observers += assemble_observers(self.config, stack, self.warn, self._warnings, self._module_watch)
         session.rank = FirstRank(
             self.config, stack, session.observers, session.offer, session.forms, self._module_watch, session.scores
         )
@@ -254,8 +252,7 @@ class Client:
         return self._session.task is not None or self._task_assumed
 
     def filled(self, model: Any) -> None:
-        """Note that a module of the script holds the model of the current task."""
-        self._session.note_loaded(model)
+        """Do nothing. It remains for programs that were written against earlier releases."""
 
     def compare_module(self, travelling: Collection[str]) -> None:
         """Raise ValueError unless the watched module is the job's model, beside the tensors with these names."""

@@ -52,9 +52,6 @@ class Observer:
     def on_receive_into(self, task: wire.Task, module: Any, model: FLModel) -> None:
         """`receive(into=…)` has written the model into a module, or into nested dicts and lists."""
 
-    def on_load(self, task: wire.Task | None, module: Any) -> None:
-        """A module holds the model of the current task, whether `receive` or a patched trainer has loaded it."""
-
     def on_log(self, name: str, value: float) -> None:
         """The script has logged a value, on any thread."""
 

@@ -123,16 +123,10 @@ class Session:
             if model is None:
                 continue
             if target is not None and model.params is not None:
-                self.note_loaded(target.model)
                 for observer in self.observers:
                     observer.on_receive_into(task, target.model, model)
             return model
         return None
-
-    def note_loaded(self, module: Any) -> None:
-        """Tell the observers that a module of the script holds the model of the current task."""
-        for observer in self.observers:
-            observer.on_load(self.task, module)
 
     def _receive_task(self, task: wire.Task, target: Into | None) -> FLModel | None:
         """Return the model of a task; None, here and in the steps below, if its round closes during the download."""

@@ -17,7 +17,6 @@ from typing_extensions import override
 from ..config import SiteConfig
 from ..errors import ConfigError, LocalProtocolError
 from ..model import ParamsType
-from ..model.task_kinds import EVALUATE
 from ..telemetry.counters import ClientCounters
 from ..tensors.safetensors import Encoder
 from ..wire import wire_pb2 as wire
@@ -29,7 +28,6 @@ from .layer import Layer
 from .messages import Announcement, Memory, Result
 from .module_watch import ModuleWatch
 from .observer import Warn
-from .observers.local_model import LocalModelCheck
 from .outbound import kept_state
 from .session import Session
 from .task_folder import TaskFolder
@@ -45,21 +43,12 @@ def take_task(
     except OSError as e:
         raise ConfigError(f"cannot read the task in {path}: {e.strerror}; it may have been cancelled") from e
 
-    checks = assemble_script_checks(config, warn, warnings, module_watch, session.offer.model)
-    if not _may_be_last(connection.task, config):  # the code after the loop runs again, with a later model
-        checks = [check for check in checks if not isinstance(check, LocalModelCheck)]
-    session.observers += checks
+    session.observers += assemble_script_checks(config, warn, warnings, module_watch)
 
     stack = Stack((Layer(connection),), gate=None, keyring=None)
     session.rank = _SingleTaskRank(
         config, stack, session.observers, session.offer, session.forms, module_watch, session.scores
     )
-
-
-def _may_be_last(task: wire.Task, config: SiteConfig) -> bool:
-    if config.workflow.get("options", {}).get("evaluate"):
-        return task.key.kind == EVALUATE.name
-    return bool(task.key.round == config.workflow["rounds"] - 1)
 
 
 def _without_protections(config: SiteConfig) -> SiteConfig:

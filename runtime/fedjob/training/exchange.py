@@ -72,8 +72,6 @@ class ModelExchange:
             self._offer(module)
         while (received := self._download(own)) is not None and self.client.get_task_name() == "submit_model":
             self._submit(own, self._trained if received.total_rounds else list(weights.offered(module)))
-        if received is not None:
-            self.client.filled(module)
         if received is None or (received is self._received and module is self._module):
             return received
         self._fill(module, received)

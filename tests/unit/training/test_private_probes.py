@@ -28,7 +28,6 @@ pytestmark = [pytest.mark.integration, pytest.mark.security, pytest.mark.usefixt
 
 IN_BATCH = "depends on the other records of its batch"
 LEARNS = "outside the private optimizer|not in the private optimizer"
-LOCAL_MODEL = "the script's model is this site's local one, not the final global model of the job"
 each_record = partial(functional.cross_entropy, reduction="none")
 
 
@@ -47,7 +46,7 @@ def train(compute, after_step=lambda *_: None):
 
 
 def warnings_in(caplog):
-    return [each.getMessage() for each in caplog.records if each.levelno >= logging.WARNING and each.msg != LOCAL_MODEL]
+    return [each.getMessage() for each in caplog.records if each.levelno >= logging.WARNING]
 
 
 # ---------------------------------------------------------------------------------------------------- within a batch

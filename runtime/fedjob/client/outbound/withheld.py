@@ -34,7 +34,7 @@ _UNTRUSTED = frozenset({
 })  # fmt: skip
 WARNINGS = _UNTRUSTED | frozenset({
     "CallbackIgnored", "CallbackStateLost", "GpuUnusable", "IntegersUnchanged", "LimitIgnored", "MetricLeftOut",
-    "MetricReplaced", "MetricsWithheld", "NoTrainingStep", "NotEncrypted", "NotFinalModel", "NotPrivate",
+    "MetricReplaced", "MetricsWithheld", "NoTrainingStep", "NotEncrypted", "NotPrivate",
     "OptimizerReset", "StateNotRestored", "StateUnwritable", "TensorsNotExchanged", "TensorsNotIncluded",
     "TooManyWarnings", "TrainedAgain", "UnknownBuffers", "WeightsReplaced", "ScoresLeftOut", "UpdateUnchanged",
     "ModelNotLoaded", "PenaltyIgnored", "ProbesSkipped", "StartsPerTask",
