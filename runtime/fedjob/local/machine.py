@@ -60,7 +60,10 @@ def private_bytes(pid: int) -> int:
     total = 0
     for process in _family(pid):
         with contextlib.suppress(psutil.Error):
-            total += process.memory_full_info().uss
+            try:
+                total += process.memory_full_info().uss
+            except psutil.AccessDenied:  # macOS without root; sites are not forked there, so they share little
+                total += process.memory_info().rss
     return total
 
 

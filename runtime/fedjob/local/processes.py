@@ -446,7 +446,9 @@ def _as_utf8(text: str) -> str:
 
 def _shared_cores(sites: int) -> dict[str, str]:
     """Return the variables that limit each site to its share of the cores; the user's own values take precedence."""
-    return {"OMP_NUM_THREADS": str(max((os.cpu_count() or 1) // sites, 1))}
+    from . import machine  # loads psutil
+
+    return {"OMP_NUM_THREADS": str(max(machine.cores() // sites, 1))}
 
 
 def _data(run: Run, site: Site) -> Path:
