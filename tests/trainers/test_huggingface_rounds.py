@@ -14,6 +14,7 @@ from transformers import EarlyStoppingCallback, Trainer, TrainerCallback, Traini
 from transformers.trainer_callback import ExportableState
 
 import fedjob
+import fedjob.hf
 from fedjob import testing
 from fedjob.api.v1alpha1.workflows.fedavg import FedAvg
 from fedjob.client import Client
@@ -340,3 +341,32 @@ def test_mlflow_gets_one_run_with_every_step(tmp_path, monkeypatch):
     assert run.info.status == "FINISHED"
     logged = mlflow.MlflowClient().get_metric_history(run.info.run_id, "loss")
     assert sorted(each.step for each in logged if math.isfinite(each.value)) == [1, 2, 3, 4, 5, 6]
+
+
+@pytest.mark.parametrize("own", [{"num_train_epochs": 3}, {"max_steps": 50}], ids=str)
+@pytest.mark.parametrize(
+    ("local", "total"),
+    [({"local_epochs": 1}, {"num_train_epochs": 3}), ({"local_steps": 2}, {"max_steps": 6})],
+    ids=str,
+)
+def test_a_local_length_replaces_that_of_the_arguments(own, local, total):
+    def make():
+        trainer = Trainer(Net([]), arguments(**own), train_dataset=ROWS)
+        fedjob.hf.patch(trainer, **local)
+        return trainer
+
+    whole = Trainer(Net([]), arguments(**total), train_dataset=ROWS)
+    whole.train()
+    result, last = in_job(make, lambda each: each.train())
+    assert last.state.global_step == whole.state.global_step
+    torch.testing.assert_close(result.params, whole.model.state_dict(), rtol=0, atol=0)
+
+
+@pytest.mark.parametrize(
+    "local",
+    [{"local_epochs": 0}, {"local_epochs": "1"}, {"local_steps": 1.5}, {"local_steps": 1, "local_epochs": 1}],
+    ids=str,
+)
+def test_an_invalid_local_length_is_named(local):
+    with pytest.raises(ValueError, match=next(iter(local))):
+        fedjob.hf.patch(Trainer(Net([]), arguments(), train_dataset=ROWS), **local)

@@ -20,6 +20,7 @@ from typing import Any
 from ..client import *  # noqa: F403  # so that `import fedjob.hf as flare` has the whole API
 from ..client import __all__ as _api
 from . import callbacks as _callbacks
+from .length import choose_limits as _choose_limits
 from .tasks import Tasks as _Tasks
 
 __all__ = [*_api, "patch"]
@@ -27,17 +28,24 @@ __all__ = [*_api, "patch"]
 _SHARD = "use from_pretrained(…, distributed_config=DistributedConfig(fsdp_size=…))"
 
 
-def patch(trainer: Any, *, fresh_optimizer: bool = False) -> None:
+def patch(
+    trainer: Any, *, fresh_optimizer: bool = False, local_epochs: float | None = None, local_steps: int | None = None
+) -> None:
     """Let a Hugging Face trainer take part in the job. Call it before the trainer's first `evaluate` or `train`.
 
     fresh_optimizer: start each round without the optimizer's state, such as momentum. The learning rate schedule
     continues.
+    local_epochs, local_steps: the length of a round, as in NVFLARE. Either one replaces both `num_train_epochs` and
+    `max_steps` of the trainer's arguments.
     Raises ValueError for a trainer that cannot train round by round, with the reason.
     """
     _check(trainer)
+    limits = _choose_limits(local_epochs, local_steps)
     if not hasattr(trainer, "_fedjob_tasks"):
         trainer._fedjob_tasks = tasks = _Tasks(trainer, fresh_optimizer)
         trainer.train, trainer.evaluate, trainer.predict = tasks.train, tasks.evaluate, tasks.predict
+    if limits:
+        trainer._fedjob_tasks.limits = limits
 
 
 def _check(trainer: Any) -> None:

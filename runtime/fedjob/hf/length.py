@@ -4,6 +4,22 @@ from __future__ import annotations
 
 import math
 from dataclasses import dataclass, replace
+from numbers import Integral, Real
+
+
+def choose_limits(local_epochs: object, local_steps: object) -> dict[str, float]:
+    """Return the training arguments for a round of this length; none if neither is given. Raises ValueError."""
+    if local_epochs is not None and local_steps is not None:
+        raise ValueError("patch(): got both local_epochs and local_steps; pass only one")
+    if local_steps is not None:
+        if not isinstance(local_steps, Integral) or int(local_steps) < 1:
+            raise ValueError(f"patch(): local_steps is {local_steps!r}, expected an integer of at least 1")
+        return {"max_steps": int(local_steps)}
+    if local_epochs is not None:
+        if not isinstance(local_epochs, Real) or not 0 < float(local_epochs) < math.inf:
+            raise ValueError(f"patch(): local_epochs is {local_epochs!r}, expected a number above 0")
+        return {"num_train_epochs": float(local_epochs), "max_steps": -1}  # a positive max_steps would take precedence
+    return {}
 
 
 @dataclass(frozen=True)

@@ -20,6 +20,7 @@ class Tasks:
 
     def __init__(self, trainer: Any, fresh_optimizer: bool = False) -> None:
         self._trainer, self._fresh_optimizer = trainer, fresh_optimizer
+        self.limits: dict[str, float] = {}  # training arguments that set a round's length in place of the trainer's
         self._train, self._evaluate, self._predict = trainer.train, trainer.evaluate, trainer.predict
         self._exchange = (ShardedExchange if is_sharded(trainer.model) else ModelExchange)(trainer.model)
         self._client = self._exchange.client
@@ -66,7 +67,7 @@ class Tasks:
             return nothing
         training = Round(trainer, self._exchange, received, self._reader, self._reporters, self._fresh_optimizer)
         self._let_train()
-        with self._new_optimizer(), overridden(self, _busy=True):
+        with self._new_optimizer(), overridden(self, _busy=True), overridden(trainer.args, **self.limits):
             output = training.run(lambda checkpoint: self._train(checkpoint, *args, **options))
         if training.steps:
             self._exchange.send(trainer.model, training.examples, training.steps, training.state)
