@@ -1,17 +1,14 @@
-"""Cores and memory: what this machine or container has, and what a site's processes use."""
+"""The memory that this machine or container has, and the memory and CPU time that a site's processes use."""
 
 from __future__ import annotations
 
 import contextlib
-import math
-import os
 import time
-from collections.abc import Iterator
-from pathlib import Path
 
 import psutil
 
-_CGROUPS = Path("/sys/fs/cgroup")
+from . import cgroups
+
 _SAMPLE_SECONDS = 0.2
 _BUSY_SHARE = 0.05  # of a core
 _BUSY_STATES = (psutil.STATUS_RUNNING, psutil.STATUS_DISK_SLEEP)
@@ -22,37 +19,16 @@ _MEMORY_FILES = (
 )
 
 
-def cores() -> int:
-    """Return the number of cores that this process may use."""
-    found = [len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1]
-    for folder in _cgroups("cpu"):
-        for names in (("cpu.max",), ("cpu.cfs_quota_us", "cpu.cfs_period_us")):
-            with contextlib.suppress(OSError, ValueError):  # no limit
-                quota, period = (int(word) for name in names for word in (folder / name).read_bytes().split())
-                found += [math.ceil(quota / period)] if quota > 0 else []
-    return min(found)
-
-
 def available_bytes() -> int:
     """Return the memory that further processes can have without swapping."""
     found = [int(psutil.virtual_memory().available)]
-    for folder in _cgroups("memory"):
+    for folder in cgroups.find_folders("memory"):
         for limit, used, caches in _MEMORY_FILES:
             with contextlib.suppress(OSError, ValueError, KeyError):  # no limit
                 free = int((folder / limit).read_bytes()) - int((folder / used).read_bytes())
                 stat = dict(line.split() for line in (folder / "memory.stat").read_text(encoding="ascii").splitlines())
                 found.append(free + sum(int(stat[name]) for name in caches))
     return max(min(found), 0)
-
-
-def _cgroups(controller: str) -> Iterator[Path]:
-    """Yield the folders of this process's cgroup and its ancestors, each of which may have a limit."""
-    with contextlib.suppress(OSError):
-        for line in os.fsdecode(Path("/proc/self/cgroup").read_bytes()).splitlines():
-            _, controllers, path = line.split(":", 2)
-            if not controllers or controller in controllers.split(","):
-                own = Path(path.lstrip("/"))
-                yield from (_CGROUPS / controllers / each for each in (own, *own.parents))
 
 
 def private_bytes(pid: int) -> int:

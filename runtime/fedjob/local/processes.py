@@ -35,7 +35,7 @@ from ..telemetry.records import (
 )
 from ..telemetry.site_record import SCRIPT_FOLDER
 from ..text.last_error import TERMINATION_VARIABLE
-from . import policies, run_folder, site_folder, subreaper
+from . import cgroups, policies, run_folder, site_folder, subreaper
 from .child import AGGREGATOR, SERVER, TURNS, Process
 from .ports import ADDRESS, reserve_port
 from .run import Run
@@ -446,9 +446,7 @@ def _as_utf8(text: str) -> str:
 
 def _shared_cores(sites: int) -> dict[str, str]:
     """Return the variables that limit each site to its share of the cores; the user's own values take precedence."""
-    from . import machine  # loads psutil
-
-    return {"OMP_NUM_THREADS": str(max(machine.cores() // sites, 1))}
+    return {"OMP_NUM_THREADS": str(max(cgroups.cores() // sites, 1))}
 
 
 def _data(run: Run, site: Site) -> Path:

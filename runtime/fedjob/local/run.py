@@ -23,6 +23,7 @@ from ..telemetry.records import (
     read_history,
     read_status,
 )
+from . import cgroups
 from .child import Process
 from .final_notice import FinalNotices
 from .policies import PolicyFile
@@ -74,12 +75,10 @@ class Run:
         spec = self.job.spec
         if not self.pooled or spec.workflow.traits.runs_in_lockstep:
             return len(spec.sites)
-        from . import machine  # loads psutil
-
         own = {variable.name: variable.value for variable in spec.trainer.env}
         threads = own.get("OMP_NUM_THREADS") or configuration.inherited().get("OMP_NUM_THREADS", "")
         each = spec.trainer.processes_per_node * (int(threads) if threads.isdecimal() else 1)
-        return min(max(machine.cores() // max(each, 1), 1), len(spec.sites))
+        return min(max(cgroups.cores() // max(each, 1), 1), len(spec.sites))
 
     @property
     def slowdown(self) -> int:

@@ -5,7 +5,7 @@ import logging
 import pytest
 
 from fedjob.jobfile import JobFileError, loads, parse_override
-from fedjob.local import machine
+from fedjob.local import cgroups, machine
 from fedjob.local.memory_need import MemoryNeed
 from fedjob.local.pool import script
 from fedjob.local.pool.repeats import Repeats
@@ -97,8 +97,8 @@ def test_the_limits_of_a_container_count(tmp_path, monkeypatch, files):
     stat = "anon 7\nactive_file 100\ninactive_file 200\ntotal_active_file 100\ntotal_inactive_file 200\n"
     for name, text in {**files, "memory.stat": stat}.items():
         (tmp_path / name).write_text(text)
-    monkeypatch.setattr(machine, "_cgroups", lambda _: [tmp_path / "missing", tmp_path])
-    assert (machine.cores(), machine.available_bytes()) == (1, 4300)
+    monkeypatch.setattr(cgroups, "find_folders", lambda _: [tmp_path / "missing", tmp_path])
+    assert (cgroups.cores(), machine.available_bytes()) == (1, 4300)
 
 
 @pytest.mark.parametrize(
