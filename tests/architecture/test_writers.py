@@ -59,6 +59,7 @@ WRITERS = {
     "runtime/fedjob/debug/output.py": "logs",
     "runtime/fedjob/local/debug_run.py": "a file that only this run reads",
     "runtime/fedjob/client/local_exit.py": "a file that only this run reads",
+    "runtime/fedjob/local/task_directory.py": "a copy that every task makes again, and the script's own files",
     "runtime/fedjob/local/pool/forks.py": "a log",
     "runtime/fedjob/local/pool/fork_server.py": "logs, and a file that only this run reads",
     "runtime/fedjob/local/pool/import_log.py": "a file that only this run reads",

@@ -93,6 +93,16 @@ def test_what_a_script_does_not_keep_is_lost_and_a_crash_repeats_only_its_task(n
     assert done.site("a")["restarts"] == 1
 
 
+def test_a_task_sees_no_files_of_earlier_tasks_but_the_user_does(new_job):
+    body = "seen += len(glob.glob('saved/*')); os.makedirs('saved'); np.save(f'saved/{model.current_round}', seen)"
+    job = new_job("", "a", workflow=ROUNDS)
+    (job / "train.py").write_text(f"import glob, os\n{script_with(body)}")
+    done = job.run("--per-task")
+    assert load(done.model)["w"].tolist() == [2, 2, 2]
+    [directory] = (job / "runs").glob("*/sites/*")
+    assert sorted(path.name for path in (directory / "saved").iterdir()) == ["0.npy", "1.npy"]
+
+
 @nightly
 def test_the_error_of_a_script_ends_the_job_with_its_words(new_job):
     spec = {"workflow": ROUNDS, "failurePolicy": {"siteRestarts": 0}}

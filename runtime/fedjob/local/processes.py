@@ -47,6 +47,7 @@ SITES = "sites"
 SPOOLS = Path("state", "aggregators")
 TARGETS_FILE = "targets.json"
 _KEYS_PREFIX = "fedjob-"
+_TASK_CODE = "task.code"  # beside the keys: the copy that no script has run in
 # Kills descendants in sessions of their own, which would outlive the script.
 _HOLDING = subreaper.COMMAND if sys.platform == "linux" else ()
 log = logging.getLogger("fedjob.local")
@@ -272,7 +273,7 @@ def _working_folders(run: Run) -> tuple[dict[str, Path], Path]:
     folders, scratch = {name: run.folder / SITES / name for name in sites}, run.keys / "initial.code" / "job.folder"
     needed = [*folders.values(), *([scratch] if run.job.spec.model.initial is not None else [])]
     site_folder.unlink_parent(run.folder / SITES, run.source, sites)  # left by a runner that was killed
-    _fill(run, needed)
+    _fill(run, [*needed, run.keys / _TASK_CODE] if run.per_task else needed)
     if not texts:
         for parent in {folder.parent for folder in needed}:
             site_folder.link_parent(parent, run.source)
@@ -432,7 +433,8 @@ def _site_process(run: Run, site: Site, directory: Path, data_sites: list[str], 
     _check_program(spec.trainer.command[0], directory, environment)
     command = _command(spec.trainer, site)
     if run.per_task:
-        command = [*_HOLDING, sys.executable, "-m", "fedjob.per_task", *command[len(_HOLDING) :]]
+        code = [] if run.in_place else ["--code", str(run.keys / _TASK_CODE)]
+        command = [*_HOLDING, sys.executable, "-m", "fedjob.per_task", *code, *command[len(_HOLDING) :]]
     return Process(site.name, command, directory, environment, budget, withholds_words=config.withhold_words)
 
 

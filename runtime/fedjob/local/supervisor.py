@@ -28,7 +28,7 @@ from ..telemetry.records import STATUS_FILE, Status, write_status
 from ..text.absences import grouped
 from ..text.formatting import names_text
 from ..text.last_error import TERMINATION_VARIABLE
-from . import disk_check, subreaper
+from . import disk_check, subreaper, task_directory
 from .after_job import AfterJob
 from .child import SERVER, Process, Started
 from .log_tail import last_error_of, last_traceback_of
@@ -269,15 +269,7 @@ def _again(run: Run, process: Process, code: int) -> int | None:
         process.restarts, process.due = process.restarts + 1, time.monotonic() + _ROOM_SECONDS
         return None
     if decision.action == "Exhausted":
-        process.given_up = _last_death(run, process, how, endings.spent(process.budget.allowed))
-        if process.serves:
-            _stop(run)  # first, as a stopping server writes the state Interrupted
-            why = f"the {process.name} ended with {process.given_up}; see logs/{process.name}.log"
-            end = run.result() or JobResult("Failed", "RestartBudgetExhausted", why)
-            _end(run, end)
-            return 0 if end.state == "Complete" else 1
-        _say_final(run, process, "RestartBudgetExhausted", process.given_up)
-        return None
+        return _give_up(run, process, how)
     is_mistake = code in _MISTAKES and decision.rule is None and not (process.serves or process.has_joined)
     process.failed_start = how if is_mistake else None
     if is_mistake and _cannot_start(run):
@@ -287,6 +279,19 @@ def _again(run: Run, process: Process, code: int) -> int | None:
     process.due = time.monotonic() + delay_seconds(used)
     sequel = f"; restarting it (restart {process.restarts})"
     run.crashes.tell(process, how, _traceback(run, process, how), sequel, is_last=False)
+    return None
+
+
+def _give_up(run: Run, process: Process, how: endings.Exit) -> int | None:
+    """Leave a process without restarts stopped. Returns the job's exit code if that ends the job."""
+    process.given_up = _last_death(run, process, how, endings.spent(process.budget.allowed))
+    if process.serves:
+        _stop(run)  # first, as a stopping server writes the state Interrupted
+        why = f"the {process.name} ended with {process.given_up}; see logs/{process.name}.log"
+        end = run.result() or JobResult("Failed", "RestartBudgetExhausted", why)
+        _end(run, end)
+        return 0 if end.state == "Complete" else 1
+    _say_final(run, process, "RestartBudgetExhausted", process.given_up)
     return None
 
 
@@ -511,7 +516,8 @@ def _traceback(run: Run, process: Process, how: endings.Exit) -> str:
     hint = f"\nfedjob: {_OWN_FOLDERS}" if text and how.said.endswith(_OWN_FOLDERS) else ""
     if text and how.error.startswith("bdb.BdbQuit"):
         hint = "\nfedjob: to stop at a breakpoint, add --debug"
-    return text.replace(f'File "{process.directory}/', f'File "{originals}') + hint
+    copy = task_directory.locate(process.directory) if run.per_task and not run.in_place else process.directory
+    return text.replace(f'File "{copy}/', f'File "{originals}') + hint
 
 
 def _shown_log(run: Run, process: Process) -> str:

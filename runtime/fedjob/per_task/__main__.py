@@ -1,4 +1,4 @@
-"""The process of a resident client: `python -m fedjob.per_task [COMMAND...]`.
+"""The process of a resident client: `python -m fedjob.per_task [[--code FOLDER] COMMAND...]`.
 
 With a command, it runs that for each task. Without one, the site's service submits a batch job for each task.
 """
@@ -9,6 +9,7 @@ import logging
 import sys
 import traceback
 from collections.abc import Sequence
+from pathlib import Path
 
 from ..client import signals
 from ..client.outbound.withheld import STARTS_PER_TASK
@@ -27,8 +28,7 @@ def main(command: Sequence[str]) -> int:
     logs.show_info(log)
     signals.handle_sigterm_as_pid1()
     try:
-        runner: Runner = ChildRunner(read_site().work / _TASKS_FOLDER, command) if command else QueueRunner()
-        client = ResidentClient(runner)
+        client = ResidentClient(_choose_runner(command))
         with client:
             if not command:  # otherwise the job's author has asked for it
                 client.warn("StartsPerTask", STARTS_PER_TASK)
@@ -41,6 +41,15 @@ def main(command: Sequence[str]) -> int:
         log.error("%s: %s", type(e).__name__, e)
         return e.exit_code
     return 0
+
+
+def _choose_runner(arguments: Sequence[str]) -> Runner:
+    if not arguments:
+        return QueueRunner()
+    tasks = read_site().work / _TASKS_FOLDER
+    if arguments[0] == "--code":
+        return ChildRunner(tasks, arguments[2:], Path(arguments[1]))
+    return ChildRunner(tasks, arguments, None)
 
 
 if __name__ == "__main__":

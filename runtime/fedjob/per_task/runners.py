@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Protocol
 
 from ..config import task_environment
-from ..local import subreaper
+from ..local import subreaper, task_directory
 from ..objects.files import atomic_write
 from . import queue_files
 from .queue_files import BatchState
@@ -52,17 +52,23 @@ class Runner(Protocol):
 
 
 class ChildRunner:
-    """Runs the script on this machine, for `fedjob run --per-task`. Implements `Runner`."""
+    """Runs the script on this machine, for `fedjob run --per-task`. Implements `Runner`.
 
-    def __init__(self, tasks: Path, command: Sequence[str]) -> None:
+    code: the folder of which each task gets a new copy; None to run in this process's working directory.
+    """
+
+    def __init__(self, tasks: Path, command: Sequence[str], code: Path | None) -> None:
         self.tasks = tasks
+        self._code = code
         self._command = command
         self._process: subprocess.Popen[bytes] | None = None
 
     def start(self, task: str) -> None:
         """See `Runner.start`. A child never outlives this process, so each call starts one."""
+        directory = task_directory.create(Path.cwd(), self._code) if self._code else None
         self._process = subprocess.Popen(
             [*_WRAPPER, *self._command],
+            cwd=directory,
             env=task_environment(self.tasks / task),
             stdin=subprocess.DEVNULL,
             process_group=0,
@@ -84,6 +90,8 @@ class ChildRunner:
                     os.killpg(self._process.pid, number)
                     self._process.wait(_GRACE_SECONDS)
         self._process = None
+        if self._code:
+            task_directory.collect(Path.cwd())
 
 
 class QueueRunner:
