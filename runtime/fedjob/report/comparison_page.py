@@ -6,11 +6,13 @@ from fedjob.report.comparison_plots import logged_charts, score_charts
 from fedjob.report.gain import Gain
 from fedjob.report.group_plots import gain_chart
 from fedjob.report.layout import Section, fill, in_rows
+from fedjob.telemetry.warnings import MODEL_NOT_LOADED
 from fedjob.text.formatting import plural
 
 COMPARISON_FILE = "comparison.html"
 
 _SCORES = "Of the model that the sites received: pooled metrics, or weighted means over the sites."
+_OWN_SCORES = f"Runs with the warning {MODEL_NOT_LOADED} score the sites' own weights, not the global model."
 _MEANS = "Mean of the runs, in a band of one standard deviation. "
 _GAIN = (
     "A site's last score in the federated job, minus that of the model that it trained alone, on the same data. "
@@ -24,7 +26,9 @@ _LOGGED = "Means over the sites of each site's mean in a round."
 def render(comparison: Comparison) -> str:
     """Return the page's HTML."""
     most = REPORT_NAMES.value
-    scores = _MEANS + _SCORES if comparison.averaged_fields else _SCORES
+    scores = _OWN_SCORES if any(run.outcome.has_warning(MODEL_NOT_LOADED) for run in comparison.runs) else _SCORES
+    if comparison.averaged_fields:
+        scores = _MEANS + scores
     sections = [
         Section("Scores", scores + _left_out(comparison.metric_names), in_rows(score_charts(comparison))),
         Section("Logged values", _LOGGED + _left_out(comparison.logged_keys), in_rows(logged_charts(comparison))),

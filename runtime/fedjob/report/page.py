@@ -142,8 +142,12 @@ def _means_text(outcome: Outcome) -> str:
     scored = [part.examples for part in scoring.sites.values()] if scoring else []
     is_weighted = outcome.has_example_counts or has_example_counts(scored)
     weighting = ", weighted by number of examples" if is_weighted else ""
-    if scoring and all(part.evaluated for part in scoring.sites.values() if part.metrics):
-        weighting = "" if outcome.has_warning("EvaluatedRowsMissing") else ", weighted by evaluated rows"
+    # Only the rounds tell: an evaluation's number of examples stands in for its rows.
+    counts = [part.evaluated for record in outcome.rounds for part in record.sites.values() if part.metrics]
+    if outcome.has_warning("EvaluatedRowsMissing"):
+        weighting = ""
+    elif counts and all(counts):
+        weighting = ", weighted by evaluated rows"
     return f": mean over the sites{weighting}" + (", unless pooled" if pooled else "")
 
 

@@ -72,11 +72,19 @@ class MetricWeights:
         return weights
 
     def _count_examples(self, results: Sequence[Message]) -> list[float]:
-        """Return the examples in each site's first update."""
-        first = [self._site_of(result).examples for result in results]
-        if not all(first) and any(result.kind == EVALUATE.name for result in results):
-            return [result.num_examples for result in results]  # a site has never trained
-        return [examples or result.num_examples for examples, result in zip(first, results, strict=True)]
+        """Return the examples in each site's first update; if a site has none, those that all state in this round."""
+        if self._find_untrained(results):
+            return [result.num_examples for result in results]
+        return [self._site_of(result).examples or result.num_examples for result in results]
+
+    def find_unweighted(self, results: Sequence[Message]) -> list[str]:
+        """Return the sites in an evaluation that have given no count at all, although others have in their updates."""
+        if all(site.examples in (0, 1) for site in self._sites.values()):
+            return []
+        return [each.sender for each in self._find_untrained(results) if each.metrics and not self.count_rows(each)]
+
+    def _find_untrained(self, results: Sequence[Message]) -> list[Message]:
+        return [each for each in results if each.kind == EVALUATE.name and not self._site_of(each).examples]
 
     def _site_of(self, result: Message) -> _Site:
         return self._sites.get(result.sender) or _Site()

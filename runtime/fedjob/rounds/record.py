@@ -96,8 +96,12 @@ def _means(results: list[Message], weights: Weights) -> dict[str, float]:
 
 
 def _check_weights(job: Coordinator, results: list[Message], means: dict[str, float]) -> None:
-    """Warn once if sites state their evaluated rows, but a mean cannot be weighted by them."""
+    """Warn once if missing counts keep a mean from having the weights that the sites intend."""
     if any(warning.reason == _ROWS_MISSING for warning in job.warnings.shown()[0]):
+        return
+    if means and (unweighted := job.metric_weights.find_unweighted(results)):
+        cause = f"{unweighted[0]} has neither trained nor given its number of evaluated rows"
+        job.warn(_ROWS_MISSING, f"the evaluation is not weighted like the rounds, as {cause}; {_STATE_ROWS}")
         return
     rows = {result.sender: job.metric_weights.count_rows(result) for result in results}
     lacking = {name: each.sender for each in results for name in each.metrics if name not in rows[each.sender]}

@@ -86,3 +86,10 @@ def test_the_number_of_rows_stays_at_the_site_under_differential_privacy():
     result = run((ROWS, ROWS), privacy=privacy, examples={"large": 450, "small": 50})
     assert scores(result) == [0.86] * 3
     assert all(100 not in part.evaluated.values() for record in result.history for part in record.sites.values())
+
+
+@pytest.mark.parametrize(("at_end", "warns"), [({}, True), (ROWS, False)])
+def test_a_site_that_was_never_sampled_needs_a_count_in_the_evaluation(at_end, warns):
+    sites = {"large": site(900, 0.9, at_end, at_end), "small": site(100, 0.5, at_end, at_end)}
+    result = testing.run(FedAvg(rounds=1, clients_per_round=1, options={"evaluate": True}), START, sites)
+    assert [each.reason for each in result.warnings] == ["EvaluatedRowsMissing"] * warns
