@@ -80,7 +80,7 @@ class Tasks:
         if training.steps:
             self._exchange.send(trainer.model, training.examples, training.steps, training.state)
         else:
-            self._client.skip(
+            self._exchange.skip(
                 "train() took no step: the training data is empty, or smaller than a batch that is dropped"
             )
         return output

@@ -155,6 +155,12 @@ class ModelExchange:
         self.client.send(FLModel(metrics=self.metrics or {}, meta=meta | self._count_rows()))
         self._forget_task()
 
+    def skip(self, reason: str) -> None:
+        """Decline the current task."""
+        self._proximal.detach()
+        self.client.skip(reason)
+        self._forget_task()
+
     def _count_rows(self) -> dict[str, Any]:
         """Return the entry of the meta that weights the metrics."""
         rows = {name: self.evaluated[name] for name in self.metrics or () if self.evaluated.get(name)}

@@ -170,7 +170,7 @@ class Tasks:
             self._exchange.send(trainer.lightning_module, examples, steps, state)
         else:
             site.client.warn("NoTrainingStep", _NO_STEP)
-            site.client.skip(_NO_STEP)
+            self._exchange.skip(_NO_STEP)
         callbacks.end_round(trainer)
 
     def _score(self, method: str, args: tuple[Any, ...], options: dict[str, Any]) -> tuple[Any, bool]:
