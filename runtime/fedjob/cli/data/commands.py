@@ -132,6 +132,11 @@ def draft(
         f"Drafted {plural(len(drafted['fields']), 'field')} from {file.name}. Before you share the schema, delete the "
         "fields that the study does not need, and replace this site's ranges and categories with the agreed ones."
     )
+    if "primaryKey" not in drafted:
+        say_error(
+            "The schema has no primaryKey, so a template trains on every field. If one of them is an ID, delete it, "
+            "or set PERSON in data.py to keep a person's rows together."
+        )
 
 
 def _collect_options(given: dict[str, Any]) -> Options:

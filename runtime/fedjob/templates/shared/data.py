@@ -104,7 +104,7 @@ def encode(column, field):
     """Return a column as inputs [n, k]: categories one-hot, and numbers scaled from their range to -2 … 2."""
     if categories := list_categories(field):
         return np.column_stack([column.isin([value]) for value in categories])
-    if len(column) >= 50 and column.sort_values().diff().iloc[1:].eq(1).all():
+    if column.count() >= 50 and column.dropna().sort_values().diff().iloc[1:].eq(1).all():
         raise ValueError(f'schema.json: "{column.name}" only numbers the rows; delete the field')
     rules = field.get("constraints", {})
     if "minimum" in rules and "maximum" in rules:
