@@ -20,7 +20,7 @@ from ..filters.stage import Update
 from ..model import PARTS, FLModel, MetaKey, ParamsType, values
 from ..model.description import listed
 from ..model.header import Cutback, Header, read_header
-from ..model.task_kinds import ADDED, CONTROL, DESCRIBE, EVALUATE, FOR_SCRIPTS, SUBMIT, TRAIN
+from ..model.task_kinds import ADDED, CONTROL, DESCRIBE, EVALUATE, FOR_SCRIPTS, HAS_PARAMS, SUBMIT, TRAIN
 from ..objects.chunks import whole_digest
 from ..objects.files import atomic_writer, remove_temporary
 from ..objects.tensor_file import TensorFile, read_layout
@@ -327,6 +327,8 @@ def encode(result: Result) -> tuple[Header, dict[str, Encoder]]:
     if result.added:
         parts[ADDED] = flatten_part(ADDED, result.added)
         report |= {ADDED: listed(list(result.added))}
+    if config.evaluate_only and model.params is not None:
+        report |= {HAS_PARAMS: True}
     tested = values.examples(model.meta or {}, (MetaKey.NUM_EXAMPLES,))  # an evaluation has no steps of training
     if not tested and MetaKey.NUM_EVALUATED in (model.meta or {}):
         tested = 1.0  # a site that only evaluates has no training examples

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from fedjob.telemetry.contribution import has_example_counts
 from fedjob.telemetry.records import ExternalScore, Table
 from fedjob.text.absences import explain, grouped
+from fedjob.text.formatting import names_text
 
 TITLE = "External validation"
 
@@ -20,10 +21,16 @@ def tabulate(scores: Sequence[ExternalScore]) -> Table:
 
 
 def _name_row(score: ExternalScore) -> str:
-    return f"{score.site} ({score.model} model)"
+    doubt = ", possibly fine-tuned" if score.may_have_trained else ""
+    return f"{score.site} ({score.model} model{doubt})"
 
 
 def _write_note(scores: Sequence[ExternalScore]) -> str:
     note = "These sites only evaluated. The global metrics do not include them."
+    if doubtful := sorted({score.site for score in scores if score.may_have_trained}):
+        note = (
+            f"The global metrics do not include these sites. The script at {names_text(doubtful)} answered with "
+            "weights, so it may have trained before it scored. If fedjob.is_evaluate() is true, send only metrics."
+        )
     missing = [(_name_row(score), explain(score.failure)) for score in scores if score.failure]
     return f"{note} No metrics from {grouped(missing)}" if missing else note

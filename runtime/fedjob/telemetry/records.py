@@ -404,6 +404,7 @@ class ExternalScore:
     """The metrics of a published model at a site that only evaluates.
 
     examples: that the site has evaluated; 1 if it has not said. reason, message: why there are no metrics.
+    may_have_trained: the script answered with weights, so its metrics may be of a fine-tuned model.
     """
 
     site: str
@@ -412,6 +413,7 @@ class ExternalScore:
     metrics: Metrics = field(default_factory=dict)
     reason: str = ""
     message: str = ""
+    may_have_trained: bool = False
 
     @property
     def failure(self) -> Failure | None:

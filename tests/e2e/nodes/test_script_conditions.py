@@ -1,5 +1,6 @@
 """A script finds the conditions of a local run in a pod and under every engine, and learns if it is cut off."""
 
+import json
 import os
 import subprocess
 import sys
@@ -23,6 +24,15 @@ NAME = "hospital-m"
 BUNDLE = "/etc/ssl/certs/ca-certificates.crt"  # has the CA of a TLS-intercepting proxy
 SITES = dict.fromkeys((IN_CLUSTER, NAME))
 LIGHTNING = Path(daemons.__file__).with_name("lightning_train.py").read_text()
+EVALUATES = """
+import numpy as np
+import fedjob
+
+fedjob.init({"w": np.zeros(1, np.float32)})
+for model in iter(fedjob.receive, None):
+    w = model.params["w"]
+    fedjob.send(fedjob.FLModel(params=None if fedjob.is_evaluate() else {"w": w + 1}, metrics={"w": float(w[0])}))
+"""
 EDITS_ITSELF = """
 import os, pathlib
 import numpy as np
@@ -105,6 +115,18 @@ def test_an_image_without_a_shell_runs_its_command_after_one_restart(consortium,
     with consortium.submit(describe_job("no-shell", image, STEADY, SITES, trainer=trainer)) as job:
         job.complete()
         assert [each["restarts"] for each in job.raw["status"]["sites"]] == [1, 1]
+
+
+@with_engines("Podman", "Slurm")
+@pytest.mark.parametrize("evaluator", SITES)
+def test_a_site_that_only_evaluates_scores_the_model_of_the_other(consortium, site, evaluator):
+    document = describe_job("external", IMAGE, EVALUATES, SITES, workflow={"rounds": 2})
+    for each in document["spec"]["sites"]:
+        each["evaluateOnly"] = each["name"] == evaluator
+    with consortium.submit(document) as job:
+        job.complete()
+        [score] = json.loads((job.run / "status.json").read_text())["external"]
+        assert (score["site"], score["metrics"]) == (evaluator, {"w": 2})
 
 
 @with_engines("Podman")

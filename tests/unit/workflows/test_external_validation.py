@@ -12,6 +12,7 @@ from fedjob import FLModel, testing
 from fedjob.api import Differential, FedAvg, Privacy, StopWhen, Swarm
 from fedjob.api.v1alpha1.workflows import CLASSES
 from fedjob.errors import JobFailed
+from fedjob.report import external
 
 MODEL = {"w": np.zeros(2, np.float32)}
 MASKS = Privacy(secure_aggregation="Masks")
@@ -129,3 +130,12 @@ def test_a_simulation_rejects_a_misspelled_site_and_a_workflow_without_global_we
         testing.run(FedAvg(rounds=1), MODEL, {"a": train, "b": train}, evaluate_only=["A"])
     with pytest.raises(ValueError, match="false for the workflow Swarm"):
         run(Swarm(rounds=1))
+
+
+@pytest.mark.parametrize(
+    ("evaluator", "row"), [(score, "a (final model)"), (train, "a (final model, possibly fine-tuned)")]
+)
+def test_a_script_that_trains_in_every_task_is_not_said_to_have_scored_the_final_model(evaluator, row):
+    result = run(FedAvg(rounds=1), evaluator=evaluator)
+    assert external.tabulate(result.external).rows == (row,)
+    assert not result.warnings
