@@ -20,7 +20,7 @@ from ..filters.stage import Update
 from ..model import PARTS, FLModel, MetaKey, ParamsType, values
 from ..model.description import listed
 from ..model.header import Cutback, Header, read_header
-from ..model.task_kinds import ADDED, CONTROL, DESCRIBE, EVALUATE, FOR_SCRIPTS, HAS_PARAMS, SUBMIT, TRAIN
+from ..model.task_kinds import ADDED, CONTROL, DESCRIBE, EVALUATE, FINE_TUNED, FOR_SCRIPTS, SUBMIT, TRAIN
 from ..objects.chunks import whole_digest
 from ..objects.files import atomic_writer, remove_temporary
 from ..objects.tensor_file import TensorFile, read_layout
@@ -33,7 +33,7 @@ from ..wire import wire_pb2 as wire
 from ..wire.status import Gone
 from ..workflows.steps import minus
 from ..workflows.validation import mismatch
-from . import module_buffers
+from . import module_buffers, unchanged
 from .connection import JobOver, Take
 from .download_cache import DownloadCache
 from .outbound import kept_state, local_rule, quantization
@@ -70,6 +70,13 @@ class Result:
     added: Mapping[str, Any] | None = None
     scores: str = ""
     has_steps_in_meta: bool = False
+    received_layout: Layout | None = None
+
+    def has_changed_params(self) -> bool:
+        """Return whether it has params other than those of its task."""
+        if self.model.params is None or self.received_layout is None:
+            return False
+        return not unchanged.equals_file(self.model.params, self.received_layout, model_digest(self.task))
 
     def report_steps(self) -> dict[str, Any]:
         """Return what the workflow needs in the meta about the local steps. Raises as `local_rule.report` does."""
@@ -327,8 +334,8 @@ def encode(result: Result) -> tuple[Header, dict[str, Encoder]]:
     if result.added:
         parts[ADDED] = flatten_part(ADDED, result.added)
         report |= {ADDED: listed(list(result.added))}
-    if config.evaluate_only and model.params is not None:
-        report |= {HAS_PARAMS: True}
+    if config.evaluate_only and result.has_changed_params():
+        report |= {FINE_TUNED: True}
     tested = values.examples(model.meta or {}, (MetaKey.NUM_EXAMPLES,))  # an evaluation has no steps of training
     if not tested and MetaKey.NUM_EVALUATED in (model.meta or {}):
         tested = 1.0  # a site that only evaluates has no training examples

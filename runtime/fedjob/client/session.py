@@ -283,7 +283,7 @@ class Session:
         # Only this step refers to the received model, so that its memory is free during the wait that may follow.
         first = self._require_current().first
         if first is not None:
-            result = replace(result, received=first.model)
+            result = replace(result, received=first.model, received_layout=first.layout)
         receipt, sent = self.rank.send(result)
         self._finish_task(result.task, receipt, sent)
         return receipt

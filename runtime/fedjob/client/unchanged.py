@@ -72,6 +72,12 @@ class UnchangedUpdates:
         return is_unchanged
 
 
+def equals_file(params: Any, layout: Layout, file_digest: str) -> bool:
+    """Return whether params have the numbers of a received file, including all statistics."""
+    tree = _tensors_like(params, layout)
+    return tree is not None and _is_file(tree, _Received(layout, file_digest, b"", {}))
+
+
 def _tensors_like(params: Any, layout: Layout) -> Tree | None:
     """Return the tensors that a layout names; None if one is missing, has another shape or cannot be read."""
     try:

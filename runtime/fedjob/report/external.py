@@ -29,8 +29,8 @@ def _write_note(scores: Sequence[ExternalScore]) -> str:
     note = "These sites only evaluated. The global metrics do not include them."
     if doubtful := sorted({score.site for score in scores if score.may_have_trained}):
         note = (
-            f"The global metrics do not include these sites. The script at {names_text(doubtful)} answered with "
-            "weights, so it may have trained before it scored. If fedjob.is_evaluate() is true, send only metrics."
+            f"The global metrics do not include these sites. The script at {names_text(doubtful)} changed the "
+            "weights, so it may have trained before it scored. If fedjob.is_evaluate() is true, skip training."
         )
     missing = [(_name_row(score), explain(score.failure)) for score in scores if score.failure]
     return f"{note} No metrics from {grouped(missing)}" if missing else note

@@ -13,7 +13,7 @@ from functools import partial
 from ..errors import JobFailed
 from ..model.header import read_evaluated
 from ..model.score_counts import MASKED
-from ..model.task_kinds import HAS_PARAMS
+from ..model.task_kinds import FINE_TUNED
 from ..objects.files import atomic_write
 from ..telemetry.events import ExternallyValidated
 from ..telemetry.records import ExternalScore, Participation, ScoredModel, from_json, to_json
@@ -107,7 +107,7 @@ def _read_result(run: JobRun, result: Message) -> ExternalScore:
     if not metrics:
         return ExternalScore(result.sender, reason="NoMetrics", message="the result has no metrics")
     examples = max(read_evaluated(result.meta, metrics).values(), default=result.num_examples)
-    return ExternalScore(result.sender, examples=examples, metrics=metrics, may_have_trained=HAS_PARAMS in result.meta)
+    return ExternalScore(result.sender, examples=examples, metrics=metrics, may_have_trained=FINE_TUNED in result.meta)
 
 
 def _compute_metrics(run: JobRun, result: Message) -> dict[str, float]:

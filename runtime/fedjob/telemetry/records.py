@@ -404,7 +404,7 @@ class ExternalScore:
     """The metrics of a published model at a site that only evaluates.
 
     examples: that the site has evaluated; 1 if it has not said. reason, message: why there are no metrics.
-    may_have_trained: the script answered with weights, so its metrics may be of a fine-tuned model.
+    may_have_trained: the script changed the weights, so its metrics may be of a fine-tuned model.
     """
 
     site: str

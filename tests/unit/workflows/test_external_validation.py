@@ -33,6 +33,10 @@ def score(model: FLModel) -> FLModel:
     return FLModel(metrics={"loss": -100 * float(model.params["w"][0])}, meta={"num_examples": 9, "num_evaluated": 50})
 
 
+def return_unchanged(model: FLModel) -> FLModel:
+    return FLModel(params=model.params, metrics={"loss": 0})
+
+
 def decline(_: FLModel) -> FLModel:
     raise testing.Decline("no labels yet")
 
@@ -133,7 +137,12 @@ def test_a_simulation_rejects_a_misspelled_site_and_a_workflow_without_global_we
 
 
 @pytest.mark.parametrize(
-    ("evaluator", "row"), [(score, "a (final model)"), (train, "a (final model, possibly fine-tuned)")]
+    ("evaluator", "row"),
+    [
+        (score, "a (final model)"),
+        (return_unchanged, "a (final model)"),
+        (train, "a (final model, possibly fine-tuned)"),
+    ],
 )
 def test_a_script_that_trains_in_every_task_is_not_said_to_have_scored_the_final_model(evaluator, row):
     result = run(FedAvg(rounds=1), evaluator=evaluator)
