@@ -376,7 +376,8 @@ def test_a_failure_is_reported_per_process_and_once_for_the_job_with_the_command
     job.run(code=1)
     told = job.output.splitlines()
     assert [line.partition(" ")[0] for line in told if "BOOM" in line].count("failed:") == 1
-    assert len([line for line in told if "BOOM" in line]) == 2 * 2 + 1
+    assert told.count("ValueError: BOOM") == 1
+    assert len([line for line in told if " ended with " in line]) == 2 * 2
     assert told[-2] == (
         "failed: QuorumUnreachable: 0 of 2 sites remain, quorum is 1; a, b: ValueError: BOOM (1 restart used up)"
     )

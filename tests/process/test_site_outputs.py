@@ -41,7 +41,7 @@ if fedjob.get_site_name() == "counts":
     step(), step()
 else:
     while fedjob.is_running():
-        step() if fedjob.is_train() else fedjob.send(fedjob.FLModel(metrics={"m": 1.0}))
+        step() if fedjob.is_train() else fedjob.send(fedjob.FLModel(metrics={"m": float(fedjob.receive().params["w"][0])}))
     (out / "seen").write_text(str((out.parent / "model.safetensors").exists()))
 (out / "model.safetensors").write_text("the script's own")
 """
