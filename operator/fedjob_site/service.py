@@ -151,7 +151,9 @@ async def _find_abilities(machine: Machine) -> Abilities:
     async with trial.prepared(config, machine.home, machine.engine) as trials:
         # Without the data: a file server that is down concerns only the jobs that use it.
         for finding in await replace(trials, data={}).check_container():
-            raise ConfigError(finding.message)
+            if finding.is_fatal:
+                raise ConfigError(finding.message)
+            log.warning("%s", finding.message)
         enforced = await trials.find_enforced()
     log.info("the engine works", extra={"engine": config.file.engine, "enforced_limits": sorted(enforced)})
     if machine.delegate is not None:
