@@ -120,7 +120,7 @@ def test_an_image_without_a_shell_runs_its_command_after_one_restart(consortium,
 @with_engines("Podman", "Slurm")
 @pytest.mark.parametrize("evaluator", SITES)
 def test_a_site_that_only_evaluates_scores_the_model_of_the_other(consortium, site, evaluator):
-    document = describe_job("external", IMAGE, EVALUATES, SITES, workflow={"rounds": 2})
+    document = describe_job("external", IMAGE, EVALUATES, SITES, workflow={"rounds": 2, "quorum": 1})
     for each in document["spec"]["sites"]:
         each["evaluateOnly"] = each["name"] == evaluator
     with consortium.submit(document) as job:
