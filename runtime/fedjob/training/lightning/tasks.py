@@ -37,6 +37,7 @@ class _Site:
         self.hooks = SetupHooks(client.config.work / f"lightning-setup-{client.ranks.rank}.pt")
         self.states = callbacks.CallbackStates(client.warn)
         self.left: Left | None = None
+        self.has_trained = False
         self._received: FLModel | None = None
         self._global: Snapshot | None = None  # until the training starts
         atexit.register(self.hooks.tear_down)
@@ -167,6 +168,7 @@ class Tasks:
             examples, state = training.read()
             state["callbacks"] = site.states.read(trainer, training.number)
             site.left = training.left
+            site.has_trained = True
             self._exchange.send(trainer.lightning_module, examples, steps, state)
         else:
             site.client.warn("NoTrainingStep", _NO_STEP)
@@ -225,7 +227,7 @@ class Tasks:
             callbacks.check(trainer.callbacks)  # now with those of `configure_callbacks`
             if not trains:
                 patches.set(trainer, "callbacks", callbacks.for_scoring(trainer.callbacks))
-            if site.left is not None:
+            if site.has_trained:
                 callbacks.expect_checkpoints(trainer.callbacks, patches)
             carried.update(site.states.before_setup(trainer))
             unchanged.extend(site.hooks.steer(trainer, until_set_up, patches))
