@@ -54,7 +54,8 @@ def test_a_correct_script_gets_no_warning_and_the_right_score(name, new_job, mon
         "",
         ["a", "b"],
         workflow={"rounds": 2, "options": {"evaluate": True} if score else {}},
-        trainer={"command": ["python", f"{name}.py"]},
+        # Loader workers open a Unix socket there, for which the path of a test's own folder is too long.
+        trainer={"command": ["python", f"{name}.py"], "env": [{"name": "TMPDIR", "value": "/tmp"}]},
         model=MODEL_FIELDS.get(name, {}),
     )
     for module in [name, *SHARED]:
