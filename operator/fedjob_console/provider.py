@@ -5,6 +5,8 @@ Tokens come only from the provider's token endpoint. No request can present one,
 
 from __future__ import annotations
 
+import base64
+import hashlib
 import json
 import math
 import ssl
@@ -12,10 +14,9 @@ import time
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final
-from urllib.parse import quote_plus
+from urllib.parse import quote_plus, urlencode
 
 import aiohttp
-from oauthlib.oauth2 import WebApplicationClient
 from pydantic import BaseModel, Field, ValidationError
 
 from fedjob.api import limits
@@ -30,6 +31,7 @@ _CACHE_SECONDS: Final = 300.0
 _TIMEOUT_SECONDS: Final = 10.0
 _EARLY_SECONDS: Final = 300  # of clock skew
 _HTTPS: Final = r"^https://[!-~]+$"
+_BUSY: Final = (408, 429)  # HTTP statuses that say nothing about the request
 
 
 class ProviderError(Exception):
@@ -46,7 +48,7 @@ class _Endpoints(BaseModel):
     token_endpoint: str = Field(pattern=_HTTPS)
     jwks_uri: str = Field(pattern=_HTTPS)
     end_session_endpoint: str | None = Field(default=None, pattern=_HTTPS)
-    token_endpoint_auth_methods_supported: list[str] = ["client_secret_basic"]
+    userinfo_endpoint: str | None = None
 
 
 @dataclass(frozen=True)
@@ -70,6 +72,7 @@ class Provider:
     trust: ssl.SSLContext
     _endpoints: _Endpoints | None = None
     _discovered_at: float = -math.inf
+    _posts_secret: bool = False
 
     @property
     def redirect_uri(self) -> str:
@@ -84,60 +87,93 @@ class Provider:
     async def write_login_url(self, state: str, nonce: str, verifier: str) -> str:
         """Return the address at which a person logs in."""
         endpoints = await self._discover()
-        client = WebApplicationClient(self.settings.client_id)
-        url: str = client.prepare_request_uri(
-            endpoints.authorization_endpoint,
-            redirect_uri=self.redirect_uri,
-            scope=list(dict.fromkeys(["openid", *self.settings.scopes])),
-            state=state,
-            nonce=nonce,
-            code_challenge=client.create_code_challenge(verifier, "S256"),
-            code_challenge_method="S256",
-        )
-        return url
+        challenge = base64.urlsafe_b64encode(hashlib.sha256(verifier.encode()).digest())
+        query = {
+            "response_type": "code",
+            "client_id": self.settings.client_id,
+            "redirect_uri": self.redirect_uri,
+            "scope": " ".join(dict.fromkeys(["openid", *self.settings.scopes])),
+            "state": state,
+            "nonce": nonce,
+            "code_challenge": challenge.decode().rstrip("="),
+            "code_challenge_method": "S256",
+        }
+        url = endpoints.authorization_endpoint
+        return f"{url}{'&' if '?' in url else '?'}{urlencode(query)}"
 
     async def redeem(self, code: str, verifier: str) -> Identity:
         """Return the identity behind an authorization code. Raises GrantRefusedError and InvalidToken too."""
-        client = WebApplicationClient(self.settings.client_id)
-        form = client.prepare_request_body(code, self.redirect_uri, include_client_id=False, code_verifier=verifier)
-        return await self._request_tokens(form, "")
-
-    async def refresh(self, refresh_token: str) -> Identity:
-        """Return the present identity behind a refresh token. Raises as `redeem` does."""
-        form = WebApplicationClient(self.settings.client_id).prepare_refresh_body(refresh_token=refresh_token)
-        return await self._request_tokens(form, refresh_token)
-
-    async def _request_tokens(self, form: str, refresh_token: str) -> Identity:
-        endpoints = await self._discover()
-        form, headers = self._authenticate(form, endpoints)
-        status, answer = await self._fetch(endpoints.token_endpoint, form, headers)
-        if answer.get("error") == "invalid_grant":
-            raise GrantRefusedError(_describe_error(answer))
-        if status != 200:
+        grant = {
+            "grant_type": "authorization_code",
+            "code": code,
+            "redirect_uri": self.redirect_uri,
+            "code_verifier": verifier,
+        }
+        status, answer = await self._request_tokens(grant)
+        if not _knows_client(status, answer):
             why = _describe_error(answer)
             raise ProviderError(f"the token endpoint answers {status}: {why}; check console.clientId and its secret")
-        if not isinstance(answer.get("id_token"), str):
-            raise GrantRefusedError("the provider has sent no ID token")
+        return await self._identify(answer, "")
 
-        _, keys = await self._fetch(endpoints.jwks_uri)  # each time, so that a rotation needs no special case
-        renewed = answer.get("refresh_token")
-        return self._verify(answer["id_token"], keys, renewed if isinstance(renewed, str) else refresh_token)
+    async def refresh(self, refresh_token: str) -> Identity:
+        """Return the present identity behind a refresh token. Raises as `redeem` does.
 
-    def _authenticate(self, form: str, endpoints: _Endpoints) -> tuple[str, dict[str, str]]:
-        """Return the form and the headers of a request that identifies the client."""
+        Any refusal is a GrantRefusedError, because providers differ in their error codes.
+        """
+        _, answer = await self._request_tokens({"grant_type": "refresh_token", "refresh_token": refresh_token})
+        return await self._identify(answer, refresh_token)
+
+    async def _request_tokens(self, grant: Mapping[str, str]) -> tuple[int, Mapping[str, Any]]:
+        """Return the token endpoint's response. A client may be registered for either way to send its secret."""
+        first = await self._post_grant(grant, posts_secret=self._posts_secret)
+        if self.client_secret is None or _knows_client(*first):
+            return first
+        other_way = not self._posts_secret
+        second = await self._post_grant(grant, posts_secret=other_way)
+        if not _knows_client(*second):
+            return first
+        self._posts_secret = other_way
+        return second
+
+    async def _post_grant(self, grant: Mapping[str, str], *, posts_secret: bool) -> tuple[int, Mapping[str, Any]]:
+        client_id = self.settings.client_id
+        form = dict(grant)
         headers = {"Content-Type": "application/x-www-form-urlencoded"}
-        client_id = quote_plus(self.settings.client_id)
         if self.client_secret is None:
-            return f"{form}&client_id={client_id}", headers
-        secret = quote_plus(self.client_secret)
-        if "client_secret_post" in endpoints.token_endpoint_auth_methods_supported:
-            return f"{form}&client_id={client_id}&client_secret={secret}", headers
-        return form, {**headers, "Authorization": aiohttp.encode_basic_auth(client_id, secret)}
+            form |= {"client_id": client_id}
+        elif posts_secret:
+            form |= {"client_id": client_id, "client_secret": self.client_secret}
+        else:
+            headers["Authorization"] = aiohttp.encode_basic_auth(quote_plus(client_id), quote_plus(self.client_secret))
+        endpoints = await self._discover()
+        return await self._fetch(endpoints.token_endpoint, urlencode(form, errors="replace"), headers)
 
-    def _verify(self, token: str, keys: Mapping[str, Any], refresh_token: str) -> Identity:
+    async def _identify(self, answer: Mapping[str, Any], refresh_token: str) -> Identity:
+        """Return the identity in a response of the token endpoint. refresh_token: used if it has no new one."""
+        if not isinstance(answer.get("id_token"), str):
+            raise GrantRefusedError(_describe_error(answer) or "the provider has sent no ID token")
         settings = self.settings
+        issuer = await self._fetch_issuer()
+        claims = _verify(answer["id_token"], issuer)
+        profile = claims
+        if settings.groups_claim not in claims or settings.username_claim not in claims:
+            profile = {**await self._fetch_user_info(answer.get("access_token"), claims["sub"]), **claims}
+        renewed = answer.get("refresh_token")
+        return Identity(
+            subject=claims["sub"],
+            name=submitter.read_name(issuer, profile),
+            groups=_read_groups(profile.get(settings.groups_claim)),
+            expires=_read_expiry(claims),
+            nonce=claims.get("nonce"),
+            refresh_token=renewed if isinstance(renewed, str) else refresh_token,
+        )
+
+    async def _fetch_issuer(self) -> Issuer:
+        settings = self.settings
+        endpoints = await self._discover()
+        _, keys = await self._fetch(endpoints.jwks_uri)  # each time, so that a rotation needs no special case
         try:
-            issuer = Issuer(
+            return Issuer(
                 name="console",
                 issuer=settings.issuer,
                 audience=settings.client_id,
@@ -146,19 +182,18 @@ class Provider:
             )
         except ValidationError:
             raise ProviderError(f"its keys have more than {limits.JWKS_CHARACTERS.value} characters") from None
-        claims = tokens.verified(token, issuer, needs_nonce=False)  # a renewed token need not have one
-        if claims.get("azp", settings.client_id) != settings.client_id:
-            raise InvalidToken("was issued to another client (azp)")
-        if not isinstance(claims.get("sub"), str):
-            raise InvalidToken("lacks the claim sub")
-        return Identity(
-            subject=claims["sub"],
-            name=submitter.read_name(issuer, claims),
-            groups=_read_groups(claims.get(settings.groups_claim)),
-            expires=_read_expiry(claims),
-            nonce=claims.get("nonce"),
-            refresh_token=refresh_token,
-        )
+
+    async def _fetch_user_info(self, access_token: object, subject: str) -> Mapping[str, Any]:
+        """Return the claims at the UserInfo endpoint; none if the provider offers none. Raises InvalidToken too."""
+        url = (await self._discover()).userinfo_endpoint or ""
+        if not (url.startswith("https://") and isinstance(access_token, str) and access_token.isprintable()):
+            return {}
+        status, claims = await self._fetch(url, headers={"Authorization": f"Bearer {access_token}"})
+        if status != 200 or not claims:
+            return {}
+        if claims.get("sub") != subject:
+            raise InvalidToken("names another person than the provider's UserInfo endpoint (sub)")
+        return claims
 
     async def _discover(self) -> _Endpoints:
         if self._endpoints is not None and time.monotonic() - self._discovered_at < _CACHE_SECONDS:
@@ -197,11 +232,28 @@ class Provider:
             raise ProviderError(f"{url}: {e.certificate_error}; give the console the provider's CA") from e
         except (aiohttp.ClientError, TimeoutError) as e:
             raise ProviderError(f"{url}: {str(e) or 'timed out'}") from e
+        if reply.status >= 500 or reply.status in _BUSY:
+            raise ProviderError(f"{url} answers {reply.status}")
         try:
             answer = json.loads(content)
         except (ValueError, RecursionError):
             return reply.status, {}
         return reply.status, answer if isinstance(answer, dict) else {}
+
+
+def _knows_client(status: int, answer: Mapping[str, Any]) -> bool:
+    """Return whether the token endpoint has accepted the client's credentials."""
+    return status == 200 or answer.get("error") == "invalid_grant"
+
+
+def _verify(token: str, issuer: Issuer) -> Mapping[str, Any]:
+    """Return the claims of an ID token. Raises InvalidToken."""
+    claims = tokens.verified(token, issuer, needs_nonce=False)  # a renewed token need not have one
+    if claims.get("azp", issuer.audience) != issuer.audience:
+        raise InvalidToken("was issued to another client (azp)")
+    if not isinstance(claims.get("sub"), str):
+        raise InvalidToken("lacks the claim sub")
+    return claims
 
 
 def _describe_error(answer: Mapping[str, Any]) -> str:

@@ -119,7 +119,13 @@ class ConsoleServer:
             add("GET", prefix + "static/{name}", partial(self._answer, _send_static_file))
         add("*", "/{path:.*}", partial(self._answer, self._answer_unknown))
         return await connections.serve(
-            application, address, port, limits.OPEN_CONNECTIONS.value, tls, most_headers=limits.CONSOLE_HEADERS.value
+            application,
+            address,
+            port,
+            limits.OPEN_CONNECTIONS.value,
+            tls,
+            most_headers=limits.CONSOLE_HEADERS.value,
+            most_header_bytes=limits.CONSOLE_HEADER.value,
         )
 
     def show(
@@ -173,7 +179,8 @@ class ConsoleServer:
     async def _find_session(self, request: web.Request) -> Session | None:
         """Return the session of a request if its proof holds now."""
         session = self._sessions.find(request.cookies.get(self.login.cookie_name, ""))
-        if session is not None and time.time() >= session.proof.expires:
+        is_logout = request.path == f"{self.login.base}logout"  # which must work while the provider is down
+        if session is not None and time.time() >= session.proof.expires and not is_logout:
             await asyncio.shield(self._renew(session))  # a closed tab must not lose the next refresh token
             return self._sessions.find(session.key)
         return session

@@ -209,7 +209,9 @@ class TeamLogin:
 
     def _describe_refusal(self, identity: Identity) -> Problem:
         claim = self.provider.settings.groups_claim
-        detail = f"the ID token has no claim {claim}; add it at the provider, or set console.groupsClaim"
+        detail = (
+            f"the ID token has no claim {claim}, nor has UserInfo; add it at the provider, or set console.groupsClaim"
+        )
         if identity.groups is not None:
             groups = one_line(", ".join(sorted(identity.groups)), 1000) or "none"
             detail = f"none of the groups in the claim {claim} is in the console's settings; they are: {groups}"

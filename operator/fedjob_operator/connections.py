@@ -43,6 +43,7 @@ async def serve(
     identify: Identify = lambda _: STRANGERS,
     *,
     most_headers: int = limits.HTTP_HEADERS.value,
+    most_header_bytes: int = 8190,
 ) -> int:
     """Listen, by default on every address. Return the port.
 
@@ -51,7 +52,7 @@ async def serve(
     application.middlewares.append(_tracked)
     runner = web.AppRunner(
         application, access_log=None, logger=log, handler_cancellation=True, auto_decompress=False,
-        read_bufsize=_BUFFER_BYTES, max_headers=most_headers,
+        read_bufsize=_BUFFER_BYTES, max_headers=most_headers, max_field_size=most_header_bytes,
     )  # fmt: skip
     await runner.setup()
     assert runner.server is not None

@@ -184,6 +184,48 @@ def test_an_expired_token_is_renewed_only_with_the_providers_consent(
     assert (site.read_approval(name) is not None) == (status == 200)
 
 
+def test_any_refused_renewal_ends_the_session_and_an_outage_still_allows_a_logout(visitor, provider):
+    other = Visitor(visitor.base, provider.ca)
+    provider.life_seconds = 2.0
+    logout = visitor.get().forms[0]
+    other.get()
+    time.sleep(2.0)  # the life of the tokens
+    provider.is_revoked = True
+    provider.refusal = 502, "server_error"
+    assert visitor.get("inbox").status == 503
+    assert "logged out" in visitor.submit(logout).text
+    provider.refusal = 400, "invalid_request"
+    assert other.get("inbox", allow_redirects=False).response.headers["Location"].startswith(provider.issuer)
+
+
+@pytest.mark.parametrize("method", ["post", "basic"])
+def test_a_client_may_be_registered_for_either_way_to_send_its_secret(visitor, provider, method):
+    provider.method = method
+    assert visitor.get().status == 200
+
+
+@pytest.mark.parametrize(
+    ("claims", "user_info", "status"),
+    [
+        ({}, {}, 200),
+        ({"email": None}, {}, 200),
+        ({}, {"sub": "2"}, 403),
+        ({"email": None}, {"email_verified": False}, 403),
+        ({"email": None, "groups": ["staff"]}, {}, 403),
+    ],
+)
+def test_user_info_of_the_same_person_adds_only_the_missing_claims(visitor, provider, claims, user_info, status):
+    provider.claims = claims
+    provider.user_info |= {"groups": ["governance"], "email": APPROVER, **user_info}
+    assert visitor.get().status == status
+
+
+def test_large_cookies_of_other_applications_do_not_prevent_a_login(visitor):
+    for number in range(10):
+        visitor.session.cookies.set(f"portal-{number}", "x" * 4000)
+    assert visitor.get().status == 200
+
+
 def test_a_logout_ends_the_session_at_the_server(site, visitor):
     site.assign("left")
     page = visitor.get("inbox/left")

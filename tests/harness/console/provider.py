@@ -25,7 +25,10 @@ APPROVER = "approver@hospital.example"
 
 
 class Provider(ThreadingHTTPServer):
-    """claims: of the next tokens; None removes one. signer: their key. is_revoked: it refuses refresh tokens."""
+    """claims: of the next tokens; None removes one. signer: their key. is_revoked: it refuses refresh tokens.
+
+    refusal: its status and error then. user_info: the claims at that endpoint. method: of the client, basic or post.
+    """
 
     def __init__(self, folder: Path) -> None:
         super().__init__(("127.0.0.1", 0), _Handler)
@@ -44,6 +47,9 @@ class Provider(ThreadingHTTPServer):
         """Issue correct tokens for an approver."""
         self.claims = {"groups": ["staff", "governance"]}
         self.signer, self.life_seconds, self.is_revoked = self.key, 3600.0, False
+        self.refusal = 400, "invalid_grant"
+        self.user_info = {"sub": "1"}
+        self.method = "basic"
 
     def describe_client(self, port: int, path: str = "") -> dict:
         """Return the settings of a console that serves TLS and logs in here."""
@@ -81,24 +87,43 @@ class _Handler(BaseHTTPRequestHandler):
             )
         elif url.path == "/staff/keys":
             self._send(200, {"keys": [provider.key.jwk]})
+        elif url.path == "/staff/user":
+            self._send(200 if self.headers["Authorization"] == "Bearer access" else 401, provider.user_info)
         else:
-            paths = {"authorization_endpoint": "authorize", "token_endpoint": "token", "jwks_uri": "keys"}
+            paths = {
+                "userinfo_endpoint": "user",
+                "authorization_endpoint": "authorize",
+                "token_endpoint": "token",
+                "jwks_uri": "keys",
+            }
             self._send(200, {"issuer": provider.issuer} | {k: f"{provider.issuer}/{v}" for k, v in paths.items()})
 
     def do_POST(self) -> None:
         provider = self.server
         form = dict(parse_qsl(self.rfile.read(int(self.headers["Content-Length"])).decode()))
         credentials = base64.b64decode(self.headers.get("Authorization", "").removeprefix("Basic ")).decode()
+        given = {
+            "basic": parse_qsl(credentials.replace(":", "=")),
+            "post": [(form.get("client_id"), form.get("client_secret"))],
+        }
+        if given[provider.method] != [(CLIENT_ID, CLIENT_SECRET)]:
+            self._send(401, {"error": "invalid_client"})
+            return
         grant = provider.grants.pop(form.get("code") or form["refresh_token"], None)  # each works once
         digest = hashlib.sha256(form.get("code_verifier", "").encode()).digest()
         challenge = base64.urlsafe_b64encode(digest).decode().rstrip("=")
-        if parse_qsl(credentials.replace(":", "=")) != [(CLIENT_ID, CLIENT_SECRET)]:
-            self._send(401, {"error": "invalid_client"})
-        elif grant is None or provider.is_revoked or grant.get("code_challenge", challenge) != challenge:
-            self._send(400, {"error": "invalid_grant"})
+        if grant is None or provider.is_revoked or grant.get("code_challenge", challenge) != challenge:
+            self._send(provider.refusal[0], {"error": provider.refusal[1]})
         else:
             provider.grants[refresh_token := secrets.token_hex()] = {}
-            self._send(200, {"id_token": provider.issue(grant.get("nonce")), "refresh_token": refresh_token})
+            self._send(
+                200,
+                {
+                    "id_token": provider.issue(grant.get("nonce")),
+                    "refresh_token": refresh_token,
+                    "access_token": "access",
+                },
+            )
 
     def _send(self, status: int, body: dict, **headers: str) -> None:
         content = json.dumps(body).encode()

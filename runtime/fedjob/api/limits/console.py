@@ -7,10 +7,18 @@ from .limit import Limit
 _CONSOLE: Final = "Web console"
 CONSOLE_HEADERS: Final = Limit(
     _CONSOLE,
-    "Headers of a request, each of up to 8,190 bytes",
+    "Headers of a request",
     64,
     "headers",
     "A browser sends about 20, and proxies add theirs. Connections have the bounds of an operator's metrics port",
+    "The request is refused (400)",
+)
+CONSOLE_HEADER: Final = Limit(
+    _CONSOLE,
+    "One header of a request",
+    64 << 10,
+    "bytes",
+    "A browser also sends the cookies of other applications in the organization's domain",
     "The request is refused (400)",
 )
 CONSOLE_FORM: Final = Limit(
