@@ -281,6 +281,8 @@ console:
     type: ClusterIP
     # Port on the nodes. 0: assigned by the cluster.
     nodePort: 0
+    # Annotations of the Service, such as the one that makes a load balancer internal.
+    annotations: {}
   # Requests and limits of the console.
   resources:
     requests: {cpu: 20m, memory: 128Mi}

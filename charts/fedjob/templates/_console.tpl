@@ -114,7 +114,7 @@ spec:
 ---
 apiVersion: v1
 kind: Service
-metadata: {{ toJson $metadata }}
+metadata: {{ merge (dict "annotations" (dig "service" "annotations" dict $console)) $metadata | toJson }}
 spec:
   type: {{ dig "service" "type" "ClusterIP" $console | quote }}
   selector: {{ toJson $selector }}
@@ -126,6 +126,10 @@ spec:
       {{- with dig "service" "nodePort" 0 $console }}
       nodePort: {{ int64 . }}
       {{- end }}
+    {{- $urlPort := regexFind ":[0-9]+$" $url.host | trimPrefix ":" | default "443" }}
+    {{- if and $servesTls (ne $urlPort "443") }}
+    - {name: url, port: {{ int64 $urlPort }}, targetPort: web, protocol: TCP}
+    {{- end }}
 {{- if $hasIngress }}
 ---
 apiVersion: networking.k8s.io/v1

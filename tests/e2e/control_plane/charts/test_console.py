@@ -50,3 +50,13 @@ def test_one_value_installs_a_console_with_only_the_permissions_of_its_pages(
 def test_a_console_without_a_safe_login_is_refused(helm, chart, console, field):
     with pytest.raises(HelmError, match=field):
         render(helm, chart, console)
+
+
+@pytest.mark.parametrize(("port", "ports"), [("", [443]), (":443", [443]), (":8443", [443, 8443])])
+def test_a_load_balancer_has_its_annotations_and_the_port_of_the_url(helm, port, ports):
+    internal = {"networking.gke.io/load-balancer-type": "Internal"}
+    console = {**LOGIN, "url": f"https://fedjob.example.org{port}", "approvers": ["a"], "tlsSecret": "tls"}
+    console |= {"ingress": {"enabled": False}, "service": {"type": "LoadBalancer", "annotations": internal}}
+    service = one(render(helm, "fedjob-site", console), "Service")
+    assert service["metadata"]["annotations"] == internal
+    assert [each["port"] for each in service["spec"]["ports"]] == ports
