@@ -7,11 +7,11 @@ import contextlib
 import gc
 import logging
 import os
-import resource
 import signal
 import sys
 from collections.abc import Sequence
 
+from fedjob import open_files
 from fedjob.environment import ensure_home
 
 if __name__ == "__main__":
@@ -42,7 +42,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     """Run until a signal or a fatal error. Return the exit code."""
     settings, ports, kubeconfig = read(sys.argv[1:] if arguments is None else arguments)
     _log_as_json()
-    _allow_connections()
+    open_files.raise_limit()
     if kubeconfig:
         os.environ["KUBECONFIG"] = kubeconfig  # kopf reads its credentials from there
     try:
@@ -74,13 +74,6 @@ async def _run(settings: Settings, ports: Ports, kubeconfig: str) -> None:
     else:
         program = site.program(replica, site.link_to_hub(replica))
     await replica.run(program, stop, ports.metrics)
-
-
-def _allow_connections() -> None:
-    """Raise the limit of open files: at a runtime's default of 1,024, callers could leave none for the API server."""
-    _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    with contextlib.suppress(ValueError, OSError):
-        resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
 
 
 def _log_as_json() -> None:

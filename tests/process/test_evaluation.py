@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import json
+import subprocess
+import sys
 from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -100,6 +103,20 @@ def test_a_server_without_descriptors_has_not_failed_the_job(host: Callable[...,
     (tmp_path / "sitecustomize.py").write_text(code)
     hosted = host(["a"], workflow={"rounds": 1}, environment={"PYTHONPATH": str(tmp_path)})
     assert hosted.wait() not in (0, 1, 2)  # 70, or gRPC's own end
+
+
+@pytest.mark.integration
+def test_server_and_script_raise_a_low_soft_limit_of_open_files(new_job):
+    script = """
+import numpy, psutil, fedjob
+fedjob.init({"w": numpy.zeros(1)})
+[server] = [each for each in psutil.Process().parents()[1].children() if "fedjob.server" in str(each.cmdline())]
+limit = min(each.rlimit(psutil.RLIMIT_NOFILE)[0] for each in (server, psutil.Process()))
+fedjob.send(fedjob.FLModel(params=fedjob.receive().params, metrics={"limit": limit}))
+"""
+    job = new_job(script, "a", workflow={"rounds": 1})
+    command = ["prlimit", "--nofile=256:2048", sys.executable, "-m", "fedjob.cli.main", "run", "job.yaml", "-o", "json"]
+    assert json.loads(subprocess.check_output(command, cwd=job / "."))["metrics"] == {"limit": 2048}
 
 
 @pytest.mark.nightly

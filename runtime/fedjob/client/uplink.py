@@ -12,6 +12,7 @@ from datetime import UTC, datetime
 from functools import partial
 from typing import TYPE_CHECKING
 
+from .. import open_files
 from ..config import SiteConfig, job_namespace, proxy_url, site_outputs, tune_malloc
 from ..errors import FedJobError, IdentityError
 from ..security import certificates, spiffe
@@ -53,6 +54,7 @@ def connect(config: SiteConfig, resources: ExitStack) -> Uplink:
     resources: gets whatever must be closed when the process leaves the job, except for the connection itself.
     """
     tune_malloc()
+    open_files.raise_limit()
     identity = spiffe.Identity(config.trust_domain, config.uid, config.site)
     watcher = CertWatcher(config.tls, identity)
     credentials = watcher.current()

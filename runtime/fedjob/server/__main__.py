@@ -22,6 +22,7 @@ from typing import Any
 if __name__ == "__main__":
     gc.disable()  # during the imports, see `imports`
 
+from .. import open_files
 from ..api.result import JobResult
 from ..config import ServerConfig, read_server, tracking_file, tune_malloc
 from ..errors import FedJobError, IdentityError, JobFailed, TransportError
@@ -66,6 +67,7 @@ def main() -> int:
     """Run the server that the configuration file on the command line describes; return the exit code."""
     log_refusals(log)
     tune_malloc()
+    open_files.raise_limit()
     logs.as_text(logging.INFO, "%(asctime)s %(levelname)s %(message)s")
     if len(sys.argv) != 2:
         log.error("usage: python -m fedjob.server CONFIG")

@@ -20,6 +20,7 @@ from pathlib import Path
 if __name__ == "__main__":
     gc.disable()  # during the imports, see `imports`
 
+from ... import open_files
 from ...algorithms import WORKFLOWS
 from ...config import ServerConfig, read_server, tune_malloc
 from ...model.task_kinds import OFFER
@@ -46,6 +47,7 @@ def main() -> None:
     gc.enable()
     log_refusals(log)
     tune_malloc()
+    open_files.raise_limit()
     logs.as_text(logging.INFO, "%(asctime)s %(levelname)s %(message)s")
     threading.excepthook = _crash
     path, address, number = sys.argv[1:]
