@@ -28,7 +28,7 @@ from .engines.engine import Bind, Engine, EngineError, Image, Launch
 from .engines.programs import call
 from .folders import delete_tree, read_end
 from .home import Home
-from .launcher.pod_spec import CPU, MEMORY, Resources
+from .launcher.pod_spec import CPU, GPU, MEMORY, Resources
 from .slurm import commands
 
 IMAGE: Final = "localhost/fedjob-site-trial:1"
@@ -118,14 +118,18 @@ class Trial:
         """Run a container with the data on a compute node. Raises TimeoutError if it waits in the queue for longer."""
         settings = self.config.file.slurm
         name, log = f"fedjob-trial-{secrets.token_hex(4)}", self.folder / "log"
-        commands.write_scripts(self.folder, settings, self.engine.describe(self._describe(self.data), self.folder))
+        resources = Resources(limits={GPU: "1"}) if settings.gpus else Resources()
+        options = commands.list_options(settings, resources)
+        clusters = commands.find_clusters(options)
+        launch = replace(self._describe(self.data), has_allocated_gpus=settings.gpus > 0)
+        commands.write_scripts(self.folder, settings, self.engine.describe(launch, self.folder))
         try:
-            await commands.submit(name, self.folder, log, [*commands.list_options(settings, Resources()), "--time=5"])
+            await commands.submit(name, self.folder, log, [*options, "--time=5"])
             async with asyncio.timeout(seconds):
-                await _await_batch_job(name, self.folder)
+                await _await_batch_job(name, clusters, self.folder)
         finally:
             with contextlib.suppress(EngineError):
-                await commands.cancel(name)
+                await commands.cancel(name, clusters)
         output = read_end(log, _LOG_BYTES).decode(errors="replace")
         if not (self.folder / commands.STARTED).exists():
             why = f"the batch job has not reached {self.config.folder}; set `folder` to one that the compute nodes have"
@@ -176,12 +180,12 @@ async def prepared(config: Config, home: Home, engine: Engine) -> AsyncIterator[
         await delete_tree(folder)
 
 
-async def _await_batch_job(name: str, folder: Path) -> None:
+async def _await_batch_job(name: str, clusters: str, folder: Path) -> None:
     pause_seconds = 0.5
     while commands.read_exit_code(folder) is None:
         await asyncio.sleep(pause_seconds)
         pause_seconds = min(1.5 * pause_seconds, 10.0)
-        entry = await commands.look_up(name)
+        entry = await commands.look_up(name, clusters)
         if entry is None or entry.has_ended:
             return
 

@@ -58,6 +58,7 @@ GPU_VARIABLE = "FEDJOB_GPU"  # nvidia or amd, if the pod has requested such a GP
 TURNS_VARIABLE = "FEDJOB_TURNS"  # in a local run with --sites: the folder through which sites take turns
 SCRIPT_LOG_VARIABLE = "FEDJOB_SCRIPT_LOG"  # ScriptLogSettings as JSON, if the script runs behind the relay of its log
 SCRIPT_LOG_PERMIT = "script-log"  # file beside the configuration, as a job's command could set any variable
+TASK_ANSWER_FILE = "answer"  # in the folder of a task, once its script has answered
 TASK_VARIABLE = "FEDJOB_TASK"  # the folder of the one task for which a script is started; see `per_task`
 _SESSION_VARIABLE = "FEDJOB_SESSION"  # ID of the process that has joined the job; its child processes inherit it
 _sessions: list[int] = []  # the process of each open session; a fork inherits those of its parent

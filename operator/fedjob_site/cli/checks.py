@@ -33,6 +33,7 @@ _PROGRAMS = {
 }
 _USER_NAMESPACES = {
     "/proc/sys/user/max_user_namespaces": ("0", "sudo sysctl user.max_user_namespaces=15000"),
+    "/proc/sys/user/max_net_namespaces": ("0", "sudo sysctl user.max_net_namespaces=15000"),
     "/proc/sys/kernel/unprivileged_userns_clone": ("0", "sudo sysctl kernel.unprivileged_userns_clone=1"),
     "/proc/sys/kernel/apparmor_restrict_unprivileged_userns": (
         "1",
@@ -101,8 +102,9 @@ async def _run_batch_trial(trials: Trial, seconds: float) -> list[Finding]:
             Finding("the trial batch job is still queued; raise --queue-timeout, or set it to 0s to skip the trial")
         ]
     except EngineError as e:
-        fields = "slurm.partition, slurm.account and slurm.setup, and that the compute nodes have the data"
-        return [Finding(f"the trial batch job has failed: {e}; check {fields}")]
+        fields = "slurm.partition, slurm.account, slurm.gres and slurm.setup"
+        nodes = "the compute nodes have the data and allow network namespaces (user.max_net_namespaces)"
+        return [Finding(f"the trial batch job has failed: {e}; check {fields}, and that {nodes}")]
 
 
 def _check_programs(config: Config) -> Iterator[Finding]:
@@ -173,7 +175,7 @@ def _find_remedies(config: Config) -> Iterator[str]:
     for path, (blocking, remedy) in _USER_NAMESPACES.items():
         with contextlib.suppress(OSError):
             if Path(path).read_text(encoding="ascii").strip() == blocking:
-                yield f"this machine restricts user namespaces: {remedy}"
+                yield f"this machine restricts namespaces: {remedy}"
     if config.file.engine != "Podman":
         return
     if not _has_subordinate_ids(account):

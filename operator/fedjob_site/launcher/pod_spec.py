@@ -14,7 +14,8 @@ from fedjob.api.v1alpha1.fields import Part
 from fedjob.jobfile.errors import dotted
 from fedjob_operator.resources.observed import Raw
 
-CPU, MEMORY, DISK, GPU = "cpu", "memory", "ephemeral-storage", "nvidia.com/gpu"
+CPU, MEMORY, DISK = "cpu", "memory", "ephemeral-storage"
+GPU: Final = "nvidia.com/gpu"
 RESOURCES: Final = (CPU, MEMORY, DISK, GPU)
 
 T = TypeVar("T")

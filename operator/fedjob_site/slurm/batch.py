@@ -4,12 +4,13 @@ tasks/     the folders of tasks; the resident client and the script write there
 request/   the task that the resident client wants to be run
 public/    the state and the log of its batch job; read-only for the resident client
 job.json   the record of that batch job, written before it is submitted
-job/       its scripts, files and scratch space
+job-ID/    its scripts, files and scratch space; never reused, as a node may keep a stale NFS handle
 """
 
 from __future__ import annotations
 
 import logging
+import os
 import secrets
 import time
 from collections.abc import Callable
@@ -18,6 +19,8 @@ from typing import Final
 
 from pydantic import BaseModel
 
+from fedjob.api.backoff import backoff_seconds
+from fedjob.config import TASK_ANSWER_FILE
 from fedjob.objects.files import atomic_write, make_folder
 from fedjob.per_task import queue_files
 from fedjob.per_task.queue_files import BatchState
@@ -25,8 +28,9 @@ from fedjob.text.formatting import bytes_text
 
 from .. import folders
 from ..engines.engine import Bind
-from . import commands
+from . import commands, endings
 from .commands import QueueEntry
+from .endings import End
 
 log = logging.getLogger(__name__)
 
@@ -34,27 +38,33 @@ _ID_BYTES: Final = 128
 _POLL_SECONDS: Final = 10.0  # clusters ask their users not to call squeue more often
 _FIRST_POLL_SECONDS: Final = 1.0
 _SUBMIT_PAUSE_SECONDS: Final = 30.0  # after sbatch has failed; a request that timed out may still arrive
-_LATENCY_SECONDS: Final = 60.0  # for which NFS may hide the exit code of a batch job that has ended
+_LONGEST_RETRY_SECONDS: Final = 300.0
 _DISK_CHECK_SECONDS: Final = 60.0
-_PROBLEMS: Final = {
-    "TIMEOUT": "the batch job has reached the site's time limit for a task (slurm.timeLimitMinutes)",
-    "OUT_OF_MEMORY": "the batch job has run out of memory; raise trainer.resources.requests.memory",
-    "CANCELLED": "the batch job was cancelled at the site",
-    "PREEMPTED": "the batch job was preempted",
-    "NODE_FAIL": "the node of the batch job has failed",
-}
 
 Prepare = Callable[[Path, str], list[str]]
 """Writes the scripts of a batch job into a folder, for a task with this ID. Returns the options of sbatch."""
 
 
 class _Record(BaseModel):
-    """name: in Slurm. created: Unix time. is_submitted: Slurm is known to have accepted it."""
+    """name: in Slurm. created: Unix time. is_submitted: Slurm is known to have accepted it.
+
+    clusters: see `find_clusters`. interruptions: of the task's earlier batch jobs. interruption: the latest cause.
+    """
 
     task: str
     name: str
     created: float
     is_submitted: bool = False
+    folder: str = "job"
+    clusters: str = ""
+    interruptions: int = 0
+    interruption: str = ""
+
+
+def _create_record(task: str) -> _Record:
+    # Found by this name after a restart. No earlier batch job that Slurm still lists has it.
+    suffix = secrets.token_hex(6)
+    return _Record(task=task, name=f"fedjob-{task[:-26]}-{suffix}", created=time.time(), folder=f"job-{suffix}")
 
 
 class Batch:
@@ -66,7 +76,6 @@ class Batch:
     def __init__(self, folder: Path) -> None:
         self.folder = folder
         self.activity = ""
-        self._job = folder / "job"
         self._entry: QueueEntry | None = None
         self._due = 0.0  # of the next call of squeue
         self._pause_seconds = _FIRST_POLL_SECONDS
@@ -90,6 +99,11 @@ class Batch:
         """Return the mount that the resident client and the script share."""
         return Bind(self.folder / "tasks", queue_files.TASKS_MOUNT, read_only=False)
 
+    def awaits_submission(self) -> bool:
+        """Return whether the resident client asks for a task that Slurm may not have yet."""
+        record = self._read_record()
+        return bool(self._read_request()) and (record is None or not record.is_submitted)
+
     async def serve(self, prepare: Prepare | None, limit_bytes: int | None) -> None:
         """Take the next step towards what the resident client asks for.
 
@@ -103,9 +117,7 @@ class Batch:
         elif record is not None and not self._has_ended(record):
             await self._follow(record, prepare, limit_bytes)
         elif record is None and wanted and prepare is not None:
-            await folders.delete_tree(self._job)
-            # Found by this name after a restart. No earlier batch job that Slurm still lists has it.
-            record = _Record(task=wanted, name=f"fedjob-{wanted[:-26]}-{secrets.token_hex(6)}", created=time.time())
+            record = _create_record(wanted)
             self._write_record(record)
             await self._submit(record, prepare)
 
@@ -120,18 +132,23 @@ class Batch:
     async def _submit(self, record: _Record, prepare: Prepare) -> None:
         self._due = time.monotonic() + _SUBMIT_PAUSE_SECONDS
         self.activity = f"{_name_task(record.task)}: cannot submit the batch job; see the site's log"
-        make_folder(self._job, 0o700)
-        options = prepare(self._job, record.task)
-        await commands.submit(record.name, self._job, self._name_log(record), options)
+        files = self.folder / record.folder
+        make_folder(files, 0o700)
+        options = prepare(files, record.task)
+        record = record.model_copy(update={"clusters": commands.find_clusters(options)})
+        self._write_record(record)
+        await commands.submit(record.name, files, self._name_log(record), options)
         self._write_record(record.model_copy(update={"is_submitted": True}))
         log.info("submitted a batch job", extra={"object": record.name})
         self._poll_soon()
         self._describe_waiting(record)
 
     async def _follow(self, record: _Record, prepare: Prepare | None, limit_bytes: int | None) -> None:
-        exit_code = commands.read_exit_code(self._job) if self._job.exists() else None
-        if exit_code is not None and exit_code < 128:  # else Slurm may know who has sent the signal
-            self._publish_end(record, exit_code, "")
+        files = self.folder / record.folder
+        exit_code = commands.read_exit_code(files) if files.exists() else None
+        # Otherwise only Slurm knows the cause: a preempted script may exit with any code.
+        if exit_code == 0 and self._has_answer(record):
+            self._publish_end(record, End(exit_code))
             return
         if record.is_submitted:
             self._describe_waiting(record)
@@ -139,29 +156,46 @@ class Batch:
             return
         await self._poll(record)
 
-        has_started = (self._job / commands.STARTED).exists()
+        has_started = (files / commands.STARTED).exists()
         if not record.is_submitted and (self._entry is not None or has_started):
             self._write_record(record.model_copy(update={"is_submitted": True}))
         elif not record.is_submitted:
             if prepare is not None:
                 await self._submit(record, prepare)
         elif self._entry is None or self._entry.has_ended:
-            self._conclude(record, exit_code)
+            await self._conclude(record, exit_code)
         elif limit_bytes is not None and await self._exceeds(record, limit_bytes):
             self._problem = f"the batch job's /tmp and log exceed {bytes_text(limit_bytes)} (limits.ephemeral-storage)"
-            await commands.cancel(record.name)
+            await commands.cancel(record.name, record.clusters)
 
-    def _conclude(self, record: _Record, exit_code: int | None) -> None:
-        """Publish the end of a batch job that has left the queue."""
+    async def _conclude(self, record: _Record, exit_code: int | None) -> None:
+        """Publish the end of a batch job that has left the queue, or replace one that the cluster has ended."""
         state = self._entry.state if self._entry is not None else ""
         self._gone_since = self._gone_since or time.monotonic()
-        if problem := self._problem or _PROBLEMS.get(state, ""):
-            self._publish_end(record, None, problem)
-        elif exit_code is not None:
-            self._publish_end(record, exit_code, "")
-        elif time.monotonic() - self._gone_since > _LATENCY_SECONDS:
-            how = f"in the state {state}" if state else "and Slurm has forgotten it"
-            self._publish_end(record, None, f"the batch job has ended without an exit code, {how}")
+        lacks_data = (self.folder / record.folder / commands.NO_DATA).exists()
+        end = endings.judge(state, exit_code, time.monotonic() - self._gone_since, lacks_data=lacks_data)
+        if self._problem:
+            end = End(problem=self._problem)
+        if end is None:
+            return
+        if self._entry is None:  # it may only be hidden from this account
+            await commands.cancel(record.name, record.clusters)
+        if end.is_interruption and not self._has_answer(record):
+            await self._replace(record, end.problem)
+        else:
+            self._publish_end(record, end)
+
+    async def _replace(self, record: _Record, cause: str) -> None:
+        """Record another batch job for the same task, which is submitted after a pause."""
+        history = {"interruptions": record.interruptions + 1, "interruption": cause, "clusters": record.clusters}
+        self._write_record(_create_record(record.task).model_copy(update=history))
+        log.warning("%s; submitting the task again", cause, extra={"object": record.name})
+        self.activity = f"{_name_task(record.task)}: {cause}; submitting it again"
+        pause_seconds = backoff_seconds(record.interruptions, first=_FIRST_POLL_SECONDS, longest=_LONGEST_RETRY_SECONDS)
+        self._due = time.monotonic() + pause_seconds
+        self._entry = None
+        self._gone_since = None
+        await folders.delete_tree(self.folder / record.folder)
 
     async def _discard(self, record: _Record) -> None:
         """Cancel a batch job, and forget it once none of its processes can write any more."""
@@ -169,14 +203,14 @@ class Batch:
             if time.monotonic() < self._due and self._problem:
                 return
             self._problem = self._problem or "cancelled"
-            await commands.cancel(record.name)
+            await commands.cancel(record.name, record.clusters)
             self._poll_soon()
             await self._poll(record)
             if self._entry is not None and not self._entry.has_ended:
                 return
             log.info("cancelled a batch job", extra={"object": record.name})
             self.activity = "no batch job"
-        await folders.delete_tree(self._job)
+        await folders.delete_tree(self.folder / record.folder)
         for path in (self._name_log(record), self._state_file, self.folder / "job.json"):
             path.unlink(missing_ok=True)
         self._entry, self._gone_since, self._problem = None, None, ""
@@ -184,7 +218,7 @@ class Batch:
     async def _poll(self, record: _Record) -> None:
         self._due = time.monotonic() + self._pause_seconds
         self._pause_seconds = min(2 * self._pause_seconds, _POLL_SECONDS)
-        self._entry = await commands.look_up(record.name)
+        self._entry = await commands.look_up(record.name, record.clusters)
 
     def _poll_soon(self) -> None:
         self._pause_seconds = _FIRST_POLL_SECONDS
@@ -194,31 +228,35 @@ class Batch:
         if time.monotonic() < self._measured_at + _DISK_CHECK_SECONDS:
             return False
         self._measured_at = time.monotonic()
-        return await folders.measure_bytes(self._job, self._name_log(record)) > limit_bytes
+        return await folders.measure_bytes(self.folder / record.folder, self._name_log(record)) > limit_bytes
 
     def _describe_waiting(self, record: _Record) -> None:
         task, queued = _name_task(record.task), self._describe_queue_time(record)
-        if (self._job / commands.STARTED).exists():
-            self.activity = f"{task}: running in Slurm, after {queued} in the queue"
+        again = f"; submitted again because {record.interruption}" if record.interruption else ""
+        if (self.folder / record.folder / commands.STARTED).exists():
+            self.activity = f"{task}: running in Slurm, after {queued} in the queue{again}"
             return
-        is_explained = self._entry is not None and self._entry.reason.isalpha() and self._entry.reason != "None"
-        why = f" ({self._entry.reason})" if self._entry is not None and is_explained else ""
-        self.activity = f"{task}: in the Slurm queue for {queued}{why}"
+        reason = self._entry.public_reason if self._entry is not None else ""
+        why = f" ({reason})" if reason else ""
+        self.activity = f"{task}: in the Slurm queue for {queued}{why}{again}"
 
     def _describe_queue_time(self, record: _Record) -> str:
         """Return the time in whole minutes, as each change is a write at the site and at the hub."""
         try:
-            until = (self._job / commands.STARTED).stat().st_mtime
+            until = (self.folder / record.folder / commands.STARTED).stat().st_mtime
         except FileNotFoundError:
             until = time.time()
         minutes = int(until - record.created) // 60
         return f"{minutes} min" if minutes > 0 else "under 1 min"
 
-    def _publish_end(self, record: _Record, exit_code: int | None, problem: str) -> None:
-        state = BatchState(task=record.task, has_ended=True, exit_code=exit_code, problem=problem)
+    def _publish_end(self, record: _Record, end: End) -> None:
+        state = BatchState(task=record.task, has_ended=True, exit_code=end.exit_code, problem=end.problem)
         atomic_write(self._state_file, state.model_dump_json().encode())
         self.activity = f"no batch job; the last one spent {self._describe_queue_time(record)} in the Slurm queue"
-        log.info("a batch job has ended", extra={"object": record.name, "exit_code": exit_code, "why": problem})
+        log.info("a batch job has ended", extra={"object": record.name, "exit_code": end.exit_code, "why": end.problem})
+
+    def _has_answer(self, record: _Record) -> bool:
+        return os.path.lexists(self.bind_tasks().source / record.task / TASK_ANSWER_FILE)
 
     def _has_ended(self, record: _Record) -> bool:
         try:

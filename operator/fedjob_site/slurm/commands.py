@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import math
 import os
+import re
 import shlex
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -19,12 +21,15 @@ from ..engines.programs import call
 from ..launcher.pod_spec import CPU, GPU, MEMORY, Resources
 
 STARTED: Final = "started"  # a folder, which the batch job creates first
+NO_DATA: Final = "no-data"  # a folder, which it creates instead of starting the script
 EXIT_FILE: Final = "exit"
 _SCRIPT, _RUN = "batch.sh", "run.sh"
 _ENDED: Final = frozenset({
     "BOOT_FAIL", "CANCELLED", "COMPLETED", "DEADLINE", "FAILED", "NODE_FAIL", "OUT_OF_MEMORY", "PREEMPTED", "TIMEOUT",
 })  # fmt: skip
 _MIB: Final = 1 << 20
+_NODE_LIST: Final = re.compile(r",? ?\S*:.*")  # as in "ReqNodeNotAvail, UnavailableNodes:gpu[01-04]"
+_PLAIN_REASON: Final = re.compile("[A-Za-z ,_]{1,120}")
 
 
 @dataclass(frozen=True)
@@ -38,6 +43,12 @@ class QueueEntry:
     def has_ended(self) -> bool:
         """Whether none of its processes is left."""
         return self.state in _ENDED
+
+    @property
+    def public_reason(self) -> str:
+        """The reason without names of nodes, for the hub; "" if there is none."""
+        reason = _NODE_LIST.sub("", self.reason)
+        return reason if _PLAIN_REASON.fullmatch(reason) and reason != "None" else ""
 
 
 def list_options(settings: Slurm, resources: Resources) -> list[str]:
@@ -56,17 +67,27 @@ def list_options(settings: Slurm, resources: Resources) -> list[str]:
     return [*(f"{option}={value}" for option, value in options.items() if value), *settings.options]
 
 
-def write_scripts(folder: Path, settings: Slurm, invocation: Invocation) -> None:
+def find_clusters(options: Sequence[str]) -> str:
+    """Return the clusters to which these options of sbatch submit; "" for the local one."""
+    named = [option.partition("=")[2] for option in options if option.startswith(("--cluster=", "--clusters="))]
+    return named[-1] if named else ""
+
+
+def write_scripts(folder: Path, settings: Slurm, invocation: Invocation, data: Iterable[Path] = ()) -> None:
     """Write the scripts of a batch job. Slurm stores the first, so only the second has the job's variables.
 
     That one starts without Slurm's variables, from which PyTorch and Lightning would take ranks and numbers of GPUs,
-    and without those with which a cluster's modules add mounts to Apptainer.
+    and without those with which a cluster's modules add mounts to Apptainer. data: folders that must not be empty.
     """
     place = shlex.quote(str(folder))
     batch = [
         "#!/bin/bash -l",
         f"cd {place} && mkdir {STARTED} || exit 1",  # a second submission would not run the task again
         *settings.setup,
+        *(
+            f'[ "$(ls -AU {shlex.quote(str(each))}/ | head -n 1)" ] || {{ mkdir {place}/{NO_DATA}; exit 1; }}'
+            for each in data
+        ),
         'env -i PATH="$PATH" HOME="$HOME" LD_LIBRARY_PATH="${LD_LIBRARY_PATH-}" GPUS="${CUDA_VISIBLE_DEVICES-}"'
         f' CPUS="${{SLURM_CPUS_ON_NODE-}}" /bin/sh {place}/{_RUN}',
         f"code=$?; cd {place} && echo $code >{EXIT_FILE}.new && mv {EXIT_FILE}.new {EXIT_FILE}; exit $code",
@@ -91,6 +112,7 @@ async def submit(name: str, folder: Path, log: Path, options: list[str]) -> None
         "--ntasks=1",
         "--no-requeue",
         "--export=NONE",
+        "--open-mode=append",  # a task keeps its log if it is submitted again
         f"--chdir={folder}",
         f"--output={log}",
         f"--error={log}",
@@ -98,16 +120,17 @@ async def submit(name: str, folder: Path, log: Path, options: list[str]) -> None
     await call("sbatch", *options, *fixed, str(folder / _SCRIPT))  # the last of two options counts
 
 
-async def look_up(name: str) -> QueueEntry | None:
+async def look_up(name: str, clusters: str) -> QueueEntry | None:
     """Return the batch job with a name. None if Slurm has none, as some minutes after its end."""
-    listed = await call("squeue", "--noheader", "--states=all", *_select(name), "--format=%T|%r")
+    # --all includes hidden partitions.
+    listed = await call("squeue", "--noheader", "--all", "--states=all", *_select(name, clusters), "--format=%T|%r")
     entries = [QueueEntry(*line.strip().split("|", 1)) for line in listed.splitlines() if "|" in line]
     return min(entries, key=lambda entry: entry.has_ended, default=None)
 
 
-async def cancel(name: str) -> None:
+async def cancel(name: str, clusters: str) -> None:
     """Cancel the batch job with a name, if there is one. Its processes end a moment later."""
-    await call("scancel", *_select(name))
+    await call("scancel", *_select(name, clusters))
 
 
 def read_exit_code(folder: Path) -> int | None:
@@ -132,5 +155,5 @@ async def find_enforced() -> frozenset[str]:
     return frozenset(name for name, is_enforced in enforced.items() if is_enforced)
 
 
-def _select(name: str) -> list[str]:
-    return [f"--name={name}", f"--user={os.getuid()}"]
+def _select(name: str, clusters: str) -> list[str]:
+    return [f"--name={name}", f"--user={os.getuid()}", *([f"--clusters={clusters}"] if clusters else [])]

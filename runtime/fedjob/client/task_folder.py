@@ -20,6 +20,7 @@ from typing import IO, TypeVar
 
 from google.protobuf.message import DecodeError, Message
 
+from ..config import TASK_ANSWER_FILE
 from ..errors import CodecError
 from ..model import PARTS
 from ..model.task_kinds import ADDED
@@ -35,7 +36,7 @@ from .connection import Take
 
 M = TypeVar("M", bound=Message)
 
-_TASK, _ANSWER, _FAREWELL = "task", "answer", "farewell"
+_TASK, _ANSWER, _FAREWELL = "task", TASK_ANSWER_FILE, "farewell"
 _EVENTS = "events"  # a line for each logged value and warning; the script creates it when it joins
 _TAKEN = "events-taken"  # how many bytes of them the resident client has sent
 _ANSWER_PARTS = (*PARTS, ADDED)
