@@ -39,6 +39,7 @@ from .engines.choice import choose_engine
 from .engines.engine import Engine
 from .home import NAMESPACE, Home
 from .launcher import cleanup
+from .launcher.data_folders import DataFolders
 from .launcher.launcher import Launcher
 from .launcher.machine import RELAY_SOCKET, TERMINATION_FILE, Machine
 from .launcher.relay import Route
@@ -138,19 +139,20 @@ async def _serve(home: Home, database: Database) -> bool:
 
 
 def _assemble_machine(config: Config, home: Home, database: Database, engine: Engine) -> Machine:
-    volumes = Volumes(config, home, database)
+    volumes = Volumes(config, database)
+    data = DataFolders(config, home)
     memory_bytes = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
     capacity = Capacity(cgroups.cores(), memory_bytes, config.file.gpus)
-    delegate = Batches(config, database, engine, volumes) if config.file.engine == "Slurm" else None
-    return Machine(config, home, database, engine, volumes, capacity, delegate)
+    delegate = Batches(config, database, engine, volumes, data) if config.file.engine == "Slurm" else None
+    return Machine(config, home, database, engine, volumes, data, capacity, delegate)
 
 
 async def _find_abilities(machine: Machine) -> Abilities:
     """Try the engine in the service's own environment, which differs from the shell's. Raises ConfigError too."""
     config = machine.config
-    async with trial.prepared(config, machine.home, machine.engine) as trials:
-        # Without the data: a file server that is down concerns only the jobs that use it.
-        for finding in await replace(trials, data={}).check_container():
+    # A file server that is down concerns only the jobs that use it.
+    async with trial.prepared(config, machine.home, machine.engine, with_data=False) as trials:
+        for finding in await trials.check_container():
             if finding.is_fatal:
                 raise ConfigError(finding.message)
             log.warning("%s", finding.message)

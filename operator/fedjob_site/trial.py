@@ -163,7 +163,7 @@ _GPU_REMEDIES: Final = {
 
 
 @contextlib.asynccontextmanager
-async def prepared(config: Config, home: Home, engine: Engine) -> AsyncIterator[Trial]:
+async def prepared(config: Config, home: Home, engine: Engine, *, with_data: bool = True) -> AsyncIterator[Trial]:
     """Yield the trials of a site. Raises EngineError and OSError."""
     make_folder(config.folder, 0o700)
     folder = config.folder / f"trial-{secrets.token_hex(4)}"
@@ -174,6 +174,7 @@ async def prepared(config: Config, home: Home, engine: Engine) -> AsyncIterator[
         data = {
             each.name: Path(os.path.realpath(config.claims[each.claim] / (each.sub_path or "")))
             for each in config.policy.data
+            if with_data
         }
         yield Trial(config, home, engine, image, folder, data)
     finally:

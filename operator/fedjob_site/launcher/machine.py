@@ -13,6 +13,7 @@ from ..config import Config
 from ..engines.engine import Bind, Engine, Image
 from ..home import Home
 from ..store.database import Database
+from .data_folders import DataFolders
 from .pod_spec import PodSpec
 from .scheduling import Capacity
 from .volumes import Volumes
@@ -46,6 +47,7 @@ class Machine:
     database: Database
     engine: Engine
     volumes: Volumes
+    data: DataFolders
     capacity: Capacity
     delegate: Delegate | None = None
 

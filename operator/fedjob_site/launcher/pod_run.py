@@ -21,7 +21,7 @@ from fedjob.objects.files import make_folder
 from fedjob.text.formatting import bytes_text
 from fedjob_operator import names
 from fedjob_operator.controllers.audit import archive_job
-from fedjob_operator.resources.observed import Raw, label
+from fedjob_operator.resources.observed import STOPPED, Raw, label
 from fedjob_operator.resources.plan import Manifest
 
 from .. import folders
@@ -32,7 +32,7 @@ from .machine import RELAY_SOCKET, TERMINATION_FILE, Machine, name_container
 from .pod_spec import CPU, MEMORY, PodSpec, read_pod_spec, unescape
 from .scheduling import NoRoom, Placement
 from .statuses import GPUS_ANNOTATION, End
-from .supervised import Supervised
+from .supervised import Exit, Supervised
 from .volumes import MissingError, Volumes
 
 log = logging.getLogger(__name__)
@@ -85,7 +85,8 @@ class PodRun:
         image = Image("") if self._is_archiver else await self._await_image()
         while True:
             try:
-                invocation = self._prepare(image, gpus)
+                data = await self._unless_deleted(self._machine.data.locate(self._spec))
+                invocation = self._prepare(image, gpus, data)
                 break
             except (MissingError, OSError) as e:
                 log.warning("cannot start a container: %s; retrying", e, extra={"object": self._name})
@@ -127,12 +128,12 @@ class PodRun:
             pause = backoff_seconds(failures, first=_RETRY_SECONDS, longest=_LONGEST_PULL_PAUSE_SECONDS)
             await self._unless_deleted(asyncio.sleep(pause))
 
-    def _prepare(self, image: Image, gpus: tuple[str, ...]) -> Invocation:
+    def _prepare(self, image: Image, gpus: tuple[str, ...], data: dict[str, Path]) -> Invocation:
         """Create the pod's folders, and return how to run it. Raises MissingError too."""
         machine = self._machine
         make_folder(self._folder, 0o700)
         make_folder(machine.name_log(self._pod).parent, 0o700)
-        binds = machine.volumes.bind(self._spec, self._folder / "volumes", machine.scratch / self._uid)
+        binds = machine.volumes.bind(self._spec, self._folder / "volumes", machine.scratch / self._uid, data)
         if self._is_archiver:
             return _describe_archiver(self._spec, binds)
 
@@ -194,13 +195,26 @@ class PodRun:
         if recorded.exit_code and not message:
             message = folders.read_end(self._machine.name_log(self._pod), _MESSAGE_BYTES)
         log.info("a container has ended", extra={"object": self._name, "exit_code": recorded.exit_code})
+        interruption = await self._find_interruption(recorded)
         return End(
-            exit_code=recorded.exit_code,
+            # A script that saves its work on SIGTERM and exits with 0 has not finished.
+            exit_code=recorded.exit_code or (STOPPED if interruption else 0),
             message=message.decode(errors="replace"),
             out_of_memory=out_of_memory,
-            interruption="the site's machine has stopped the container" if recorded.is_interrupted else "",
+            interruption=interruption,
             eviction=self._container.read_stop_note(),
         )
+
+    async def _find_interruption(self, recorded: Exit) -> str:
+        """Return the fault of the site that explains a container's end, "" if there is none."""
+        if recorded.is_interrupted:
+            return "the site's machine has stopped the container"
+        if recorded.exit_code:
+            try:
+                await self._machine.data.locate(self._spec)
+            except MissingError as e:
+                return str(e)
+        return ""
 
     # ------------------------------------------------------------------------------------------------------ store
 

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import base64
 import contextlib
-import logging
-import os
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -13,15 +11,12 @@ from pathlib import Path
 from fedjob.objects.files import atomic_write, make_folder
 from fedjob_operator import names
 
-from .. import config as configuration
 from ..config import Config, Folder
 from ..engines.engine import Bind
 from ..folders import make_below
-from ..home import NAMESPACE, Home
+from ..home import NAMESPACE
 from ..store.database import Database
 from .pod_spec import ClaimVolume, ConfigMapVolume, KeyReference, Mount, PodSpec, Variable, Volume, unescape
-
-log = logging.getLogger(__name__)
 
 _LOOPBACK = "127.0.0.1"
 
@@ -35,25 +30,23 @@ class Volumes:
     """Provides what pods mount. Its methods raise MissingError, OSError and ApiError."""
 
     config: Config
-    home: Home
     database: Database
 
-    def bind(self, spec: PodSpec, files: Path, scratch: Path) -> list[Bind]:
+    def bind(self, spec: PodSpec, files: Path, scratch: Path, data: Mapping[str, Path]) -> list[Bind]:
         """Create the folders of a pod, and return its mounts.
 
         files: for the content of ConfigMaps and Secrets. scratch: for its empty folders.
+        data: from `DataFolders.locate`.
         """
-        # Again for each pod, as links may have changed since the settings were checked.
-        if overlap := next(configuration.find_overlaps(self.config, self.home.path), ""):
-            log.error("no container can start: %s", overlap)
-            raise MissingError("a folder of the site's data overlaps another folder; see the site's log")
         self.write_files(spec, files)
         volumes = {volume.name: volume for volume in spec.volumes}
         binds = []
         for mount in spec.container.volume_mounts:
             volume = volumes[mount.name]
-            if volume.persistent_volume_claim is not None:
-                binds.append(self._bind_claim(volume.persistent_volume_claim, mount))
+            if mount.mount_path in data:
+                binds.append(Bind(data[mount.mount_path], mount.mount_path))
+            elif volume.persistent_volume_claim is not None:
+                binds.append(self._bind_own_claim(volume.persistent_volume_claim, mount))
             elif volume.empty_dir is None:
                 binds.append(Bind(files / volume.name, mount.mount_path))
             elif volume.empty_dir.medium is None:  # the engine provides /dev/shm
@@ -73,21 +66,10 @@ class Volumes:
         """Return the values of a container's variables."""
         return {variable.name: self._resolve(variable) for variable in variables}
 
-    def _bind_claim(self, claim: ClaimVolume, mount: Mount) -> Bind:
-        top = self.config.claims.get(claim.claim_name)
-        if top is None:
-            raise MissingError(f"the site has no claim {claim.claim_name}")
-        if claim.claim_name in self.config.own_claims:
-            make_folder(top, 0o700)
-            return Bind(make_below(top, mount.sub_path), mount.mount_path, mount.read_only)
-
-        folder = Path(os.path.realpath(top / mount.sub_path))
-        is_within = folder.is_relative_to(os.path.realpath(top))
-        # With Slurm, only the compute nodes need the data.
-        if not is_within or not (self.config.file.engine == "Slurm" or folder.is_dir()):
-            log.error("%s is no folder, or a link that leaves %s", top / mount.sub_path, top)
-            raise MissingError("the folder of the job's data is missing; see the site's log")
-        return Bind(folder, mount.mount_path)
+    def _bind_own_claim(self, claim: ClaimVolume, mount: Mount) -> Bind:
+        top = self.config.own_claims[claim.claim_name]
+        make_folder(top, 0o700)
+        return Bind(make_below(top, mount.sub_path), mount.mount_path, mount.read_only)
 
     def _read_content(self, volume: Volume) -> Mapping[str, bytes] | None:
         """Return the files of a ConfigMap or a Secret by their paths; None for another volume."""

@@ -21,6 +21,7 @@ from ..engines.engine import Bind, Engine, EngineError, Image
 from ..folders import delete_tree
 from ..home import NAMESPACE
 from ..launcher import statuses
+from ..launcher.data_folders import DataFolders
 from ..launcher.pod_run import describe_launch
 from ..launcher.pod_spec import GPU, PodSpec, read_pod_spec
 from ..launcher.volumes import MissingError, Volumes
@@ -49,11 +50,12 @@ class _Client:
 class Batches:
     """Implements `Delegate`. engine: Apptainer."""
 
-    def __init__(self, config: Config, database: Database, engine: Engine, volumes: Volumes) -> None:
+    def __init__(self, config: Config, database: Database, engine: Engine, volumes: Volumes, data: DataFolders) -> None:
         self._config = config
         self._database = database
         self._engine = engine
         self._volumes = volumes
+        self._data = data
         self._folder = config.folder / "batches"
         self._batches: dict[str, Batch] = {}  # by the name of their folder
         self._keys: dict[str, str] = {}  # that name, by the UID of a pod
@@ -92,6 +94,8 @@ class Batches:
                 await self._serve(batch, self._read_clients().get(key))
                 await asyncio.sleep(_TICK_SECONDS)
             except (ApiError, EngineError, MissingError, OSError) as e:
+                if isinstance(e, MissingError):
+                    batch.activity = str(e)
                 log.warning("cannot manage a batch job: %s; retrying", e, extra={"object": key})
                 await asyncio.sleep(_RETRY_SECONDS)
             except Exception:  # a bug that one client triggers must not stop the others
@@ -101,17 +105,19 @@ class Batches:
 
     async def _serve(self, batch: Batch, client: _Client | None) -> None:
         if client is not None and client.is_wanted and not _has_been_dead_for_long(client.pod):
-            prepare = partial(self._prepare, batch, client.script) if statuses.is_running(client.pod) else None
+            prepare = None
+            if statuses.is_running(client.pod) and batch.awaits_submission():
+                prepare = partial(self._prepare, batch, client.script, await self._data.locate(client.script))
             await batch.serve(prepare, client.script.find_size_limit(in_memory=False))
         elif await batch.withdraw() and batch.folder.name not in self._read_clients():
             await delete_tree(batch.folder)
         else:
             await asyncio.sleep(4 * _TICK_SECONDS)
 
-    def _prepare(self, batch: Batch, script: PodSpec, folder: Path, task: str) -> list[str]:
+    def _prepare(self, batch: Batch, script: PodSpec, data: dict[str, Path], folder: Path, task: str) -> list[str]:
         """See `batch.Prepare`. Slurm enforces the limits, not Apptainer."""
         reference, _, working_folder = (batch.folder / _IMAGE_FILE).read_text(encoding="utf-8").partition("\n")
-        binds = [*self._volumes.bind(script, folder / "volumes", folder / "scratch"), batch.bind_tasks()]
+        binds = [*self._volumes.bind(script, folder / "volumes", folder / "scratch", data), batch.bind_tasks()]
         launch = describe_launch(task, script, Image(reference, working_folder), binds, self._volumes)
         resources = script.container.resources
         launch = replace(
@@ -121,7 +127,7 @@ class Batches:
             cpus=None,
             has_allocated_gpus=resources.request(GPU) > 0,
         )
-        commands.write_scripts(folder, self._config.file.slurm, self._engine.describe(launch, folder))
+        commands.write_scripts(folder, self._config.file.slurm, self._engine.describe(launch, folder), data.values())
         return commands.list_options(self._config.file.slurm, resources)
 
     def _read_clients(self) -> dict[str, _Client]:

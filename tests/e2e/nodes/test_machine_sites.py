@@ -150,7 +150,12 @@ def test_a_job_under_a_budget_waits_for_approval_and_is_charged_once_although_th
         [digest] = set(re.findall(r"--digest (\w+)", podman.run("approvals", job.name)))
         podman.run("approve", job.name, "--digest", digest)
         podman.await_training(job, 1)
+        table = podman.host.folder / BUDGETED_DATA / "table.csv"
+        aside = table.rename(podman.host.folder / table.name)  # as if its file server came up later
         podman.reboot()
+        job.wait("to wait for its data", lambda: "may not be mounted yet" in str(job.raw["status"]))
+        assert podman.count_starts(job, 1) == 1
+        aside.rename(table)
         podman.await_training(job, 1, starts=2)
         (podman.host.folder / BUDGETED_DATA / "open").touch()
         job.complete()
