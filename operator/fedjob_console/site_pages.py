@@ -16,7 +16,7 @@ from fedjob.approvals import answers
 from fedjob.approvals.review import Summary, review, summarize
 from fedjob.approvals.state import State
 from fedjob.approvals.stored import StoredJob, StoredPolicy, UnreadableError
-from fedjob.cli.approvals.site import await_verdict, record
+from fedjob.cli.approvals.site import await_verdict, enforce_denial, record
 from fedjob.cli.cluster.errors import ApiFailure, ClusterError
 
 from . import inbox
@@ -88,10 +88,13 @@ class SitePages:
         policy = await site.get_policy()
         others = [entry.job for entry in await self.source.list_entries()]
         found = await asyncio.to_thread(review, job, policy, site.read_time(), others)
+        # Repeated with every refresh, so that the page shows whether the script could be stopped.
+        stop_remedy = await enforce_denial(site, job)
         return visit.show(
             "job",
             400 if error else 200,
             job=found,
+            stop_remedy=stop_remedy,
             seen_decision=_identify_decision(found.state),
             can_approve=answers.can_approve(found.state),
             can_deny=answers.needs_denial(found.state) and not found.state.has_ended,
@@ -129,7 +132,8 @@ class SitePages:
             facts = {"job": job.job, "decision": visit.form["decision"], "person": visit.person.name}
             log.info("recorded a decision", extra={**facts, "digest": stored.digest})
         with contextlib.suppress(ApiFailure, ClusterError):  # the decision stands, which an error would hide
-            await await_verdict(site, stored, _VERDICT_SECONDS)
+            stored = await await_verdict(site, stored, _VERDICT_SECONDS) or stored
+        await enforce_denial(site, stored)
         return visit.redirect(f"inbox/{job.name}")
 
 

@@ -61,11 +61,11 @@ def explain_terms(texts: Iterable[str]) -> dict[str, str]:
     return {term: meaning for term, meaning in _TERMS.items() if f" {term}" in f" {words}"}
 
 
-def describe_job_at_site(job: Summary) -> Standing:
-    """Return where a job stands at a site."""
+def describe_job_at_site(job: Summary, stop_remedy: str | None = None) -> Standing:
+    """Return where a job stands at a site. stop_remedy: see `enforce_denial`."""
     state = job.state
     if state.reason == DENIED:
-        return _describe_denial(state)
+        return _describe_denial(state, stop_remedy)
     if state.has_ended:
         return _describe_end(job)
     if state.reason == NEEDS_APPROVAL:
@@ -78,11 +78,17 @@ def describe_job_at_site(job: Summary) -> Standing:
     return _describe_run(job)
 
 
-def _describe_denial(state: State) -> Standing:
+def _describe_denial(state: State, stop_remedy: str | None) -> Standing:
     decided = state.decided
     text = f"Denied by {decided.by}." if decided and decided.by else "Denied."
     if decided and decided.reason:
         text += f" Reason: {decided.reason}"
+    if stop_remedy:
+        danger = "The job still runs and can send results, because the site does not respond."
+        return Standing("Still running", "bad", f"{danger} {text} Ask the site's administrator now to {stop_remedy}")
+    if stop_remedy is not None:
+        done = "The site does not respond, so the console has stopped the program itself. It ends within a minute."
+        return Standing("Stopped", "bad", f"{done} {text}")
     if not state.is_confirmed:
         waiting = "The site has not confirmed this yet, so the job may still be running."
         return Standing("Denial recorded", "warn", f"{waiting} {text}")

@@ -15,10 +15,12 @@ from typing import TypeVar
 from fedjob.approvals.answers import Patch
 from fedjob.approvals.stored import StoredJob, StoredPolicy, read_policy
 from fedjob.cli.approvals.site import Site
+from fedjob.errors import FedJobError
+from fedjob.jobfile import JobFileError
 from fedjob_operator import names
 from fedjob_operator.kube.cluster import ApiError
 
-from .. import site_policy
+from .. import site_policy, stopping
 from ..home import NAMESPACE, Home, find_default_home
 from ..store.database import Database
 
@@ -86,6 +88,14 @@ class MachineSite:
             if not (e.conflict or e.gone):
                 raise
             return None
+
+    async def stop_script(self, job: StoredJob) -> str:
+        """See `Site.stop_script`."""
+        try:
+            await stopping.stop_clients(self.home, self.database, job.client_labels)
+        except (ApiError, FedJobError, JobFileError, OSError) as e:
+            return f"fix this error ({e}), then start the site's service or run: {write_command(self.home, 'suspend')}"
+        return ""
 
     async def look_up_user(self) -> str:
         """Return the account's name, after that of the person who has reached it by sudo."""

@@ -148,17 +148,21 @@ class Batches:
         return self._clients
 
     def _find_key(self, pod: Raw) -> str:
-        """Return the name of a pod's folder, which all pods of a job share that would start the same batch jobs."""
         uid = pod["metadata"]["uid"]
         if uid not in self._keys:
-            script = split.describe_script(read_pod_spec(pod["spec"]))
-            self._keys[uid] = f"{label(pod, names.JOB_LABEL)}-{names.digest(script.model_dump_json(), 24)}"
+            self._keys[uid] = name_folder(pod)
         return self._keys[uid]
 
     def _find_batch(self, key: str) -> Batch:
         if key not in self._batches:
             self._batches[key] = Batch(self._folder / key)
         return self._batches[key]
+
+
+def name_folder(pod: Raw) -> str:
+    """Return the name of a pod's folder, which all pods of a job share that would start the same batch jobs."""
+    script = split.describe_script(read_pod_spec(pod["spec"]))
+    return f"{label(pod, names.JOB_LABEL)}-{names.digest(script.model_dump_json(), 24)}"
 
 
 def _has_been_dead_for_long(pod: Raw) -> bool:

@@ -11,7 +11,15 @@ from typing import Any, TypeVar
 from pydantic import BaseModel, ValidationError
 
 from ..api import PolicySpec, SiteJobSpec
-from ..api.v1alpha1.names import ASSIGNMENT_ANNOTATION, COMPLETE_ANNOTATION, ENDED_ANNOTATION, REMOTE_LABEL
+from ..api.v1alpha1.names import (
+    ASSIGNMENT_ANNOTATION,
+    COMPLETE_ANNOTATION,
+    ENDED_ANNOTATION,
+    REMOTE_LABEL,
+    ROLE_LABEL,
+    SITE_LABEL,
+    UID_LABEL,
+)
 from ..jobfile.errors import dotted
 from ..jobfile.schema import as_written
 from ..policy.approval import assignment_digest
@@ -46,6 +54,11 @@ class StoredJob:
     def site(self) -> str:
         """The name of the site."""
         return str(self.raw["spec"]["site"])
+
+    @property
+    def client_labels(self) -> dict[str, str]:
+        """The labels that select the Jobs and pods of its script."""
+        return {UID_LABEL: self.raw["spec"]["job"]["uid"], ROLE_LABEL: "client", SITE_LABEL: self.site}
 
     @property
     def created(self) -> datetime:

@@ -11,7 +11,7 @@ from harness.kubernetes.kube import until
 from harness.machine import daemons, host
 from harness.machine.consortium import CURIOUS, IMAGE, IN_CLUSTER, STEADY, train_locally
 from harness.machine.host import UID
-from harness.machine.site import BUDGETED_DATA, DATA, SERVICE, describe_job
+from harness.machine.site import BUDGETED_DATA, DATA, SERVICE, SUPERVISOR, describe_job
 
 PODMAN, SLURM = "hospital-p", "hospital-s"  # as long as IN_CLUSTER, which gives them equal weights in STEADY
 MASKS = {"secureAggregation": "Masks"}
@@ -163,6 +163,46 @@ def test_a_job_under_a_budget_waits_for_approval_and_is_charged_once_although_th
         assert job.raw["status"]["sites"][0].get("restarts", 0) == 0
     assert "ε 3/8" in podman.read_status()["budgets"]
     assert "intact" in podman.run("audit", "verify")
+
+
+@pytest.mark.security
+def test_a_denial_stops_a_job_without_the_service_and_no_interruption_costs_a_restart(consortium, podman, slurm):
+    script = f"import signal, sys\nsignal.signal(signal.SIGTERM, lambda *_: sys.exit(0))\n{STEADY}"
+    sites = podman, slurm
+    for site in sites:
+        site.gate.let(0)
+    document = describe_job("stopped", IMAGE, script, {PODMAN: DATA, SLURM: DATA}, failurePolicy={"siteRestarts": 0})
+    with consortium.submit(document) as job:
+        slurm.await_training(job, 0)
+        daemons.preempt(slurm.host)
+        slurm.await_training(job, 0, starts=2)
+        job.wait("to name the cause", lambda: "the batch job was preempted" in str(job.raw["status"]))
+        podman.await_training(job, 0)
+
+        for site in sites:
+            site.host.kill(SERVICE)
+            said = site.run("deny", job.name, "--reason=consent", "--yes", "--timeout=1s", code=4)
+            assert "stopping the job's script" in said
+        until("the scripts to end", lambda: not any(site.host.find_processes("train.py") for site in sites))
+        until("an empty queue", lambda: not daemons.list_batch_jobs(slurm.host))
+        until("the relays to end", lambda: not any(site.host.find_processes(SUPERVISOR) for site in sites))
+        for site in sites:
+            site.start_service()
+        job.wait("to learn of both denials", lambda: all("consent" in str(each) for each in job.raw["status"]["sites"]))
+        assert [site.count_starts(job, 0) for site in sites] == [1, 2]
+        assert [each.get("restarts", 0) for each in job.raw["status"]["sites"]] == [0, 0]
+
+
+@pytest.mark.nightly
+def test_a_task_waits_until_its_compute_node_has_the_data(consortium, slurm):
+    slurm.gate.let(1)
+    data = slurm.host.folder / DATA
+    aside = data.rename(data.with_name("unmounted"))
+    document = describe_job("unmounted", IMAGE, STEADY, {SLURM: DATA}, failurePolicy={"siteRestarts": 0})
+    with consortium.submit(document) as job:
+        job.wait("to name the cause", lambda: "missing or empty on the compute node" in str(job.raw.get("status")))
+        aside.rename(data)
+        job.complete()
 
 
 @pytest.mark.nightly

@@ -62,7 +62,10 @@ def _start_slurm(host: Host) -> None:
         "ReturnToService=2",
         "GresTypes=gpu",
         f"NodeName={host.name} NodeAddr=127.0.0.1 CPUs=4 RealMemory=8000 Gres=gpu:{GPUS}",
-        f"PartitionName=main Nodes={host.name} Default=YES State=UP",
+        f"PartitionName=main Nodes={host.name} Default=YES State=UP Hidden=YES",
+        f"PartitionName=urgent Nodes={host.name} PriorityTier=2",
+        "PreemptType=preempt/partition_prio",
+        "PreemptMode=CANCEL",
     ]
     (folder / "slurm.conf").write_text("\n".join([*lines, ""]))
     (folder / "gres.conf").write_text(f"Name=gpu File=/run/dev/nvidia[0-{GPUS - 1}]\n")
@@ -109,7 +112,12 @@ def start_proxy(host: Host) -> str:
 def list_batch_jobs(host: Host, states: str = "") -> list[str]:
     """Return name and state of the account's batch jobs: those in the queue, or with `all` every one so far."""
     selection = [f"--states={states}"] if states else []
-    return host.run("squeue", "--noheader", f"--user={UID}", "--format=%j %T", *selection).stdout.splitlines()
+    return host.run("squeue", "--all", "--noheader", f"--user={UID}", "--format=%j %T", *selection).stdout.splitlines()
+
+
+def preempt(host: Host) -> None:
+    """Let an urgent job of another account take the whole node for a moment."""
+    host.run("sbatch", "--partition=urgent", "--cpus-per-task=4", "--output=/dev/null", "--wrap=true", root=True)
 
 
 def set_partition(host: Host, state: str) -> None:

@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, TypeVar
 
-from ...api.v1alpha1.names import SITE_JOB, SITE_POLICY
+from ...api.v1alpha1.names import JOB, SITE_JOB, SITE_POLICY
 from ...api.v1alpha1.policy import POLICY_NAME
 from ...approvals.answers import Patch
 from ...approvals.stored import StoredJob, StoredPolicy, read_policy
@@ -128,6 +128,17 @@ class ClusterSite:
         except Unreachable as e:
             raise ClusterError(f"{e}; the decision may have been recorded, so repeat this command") from e
         return StoredJob(patched)
+
+    async def stop_script(self, job: StoredJob) -> str:
+        """See `Site.stop_script`. An approver's role need not allow it."""
+        namespace = self.cluster.namespace
+        selector = ",".join(f"{label}={value}" for label, value in job.client_labels.items())
+        query = [("labelSelector", selector), ("propagationPolicy", "Background")]
+        try:
+            await self.cluster.call("DELETE", JOB.path(namespace), f"delete the job's pods {self.where}", query=query)
+        except (ApiFailure, ClusterError):
+            return f"start the site's operator, or run: kubectl -n {namespace} delete jobs -l {shlex.quote(selector)}"
+        return ""
 
     async def look_up_user(self) -> str | None:
         """See `Site.look_up_user`."""

@@ -25,10 +25,11 @@ from ..options import Output
 from ..terminal import confirmed, say
 from . import showing
 from .list_text import to_document
-from .site import Place, Site, await_verdict, find_job, record
+from .site import Place, Site, await_verdict, enforce_denial, find_job, record
 
 EXIT_REFUSED: Final = 1
 _MOST_MESSAGE_BYTES: Final = 1000
+_STOP_SECONDS: Final = 2  # that the operator gets to stop a denied job itself
 
 Decision = Literal["Approved", "Denied"]
 # From a job, its state and the user's name.
@@ -174,12 +175,28 @@ async def _record_and_wait(
     if is_recorded and by is None:
         say("the decision is recorded without your name: the cluster does not answer `kubectl auth whoami`", err=True)
     before = summarize_now(stored).state
-    try:
-        judged = await await_verdict(site, stored, timeout_seconds)
-    except (ApiFailure, Unreachable):
-        judged = stored  # the decision stands, which an error would hide
+    first_seconds = min(timeout_seconds, _STOP_SECONDS)
+    judged = await _await_operator(site, stored, first_seconds)
+    if judged is not None:
+        await _enforce(site, judged)
+        judged = await _await_operator(site, judged, timeout_seconds - first_seconds)
     summary = None if judged is None else summarize_now(judged)
     return Outcome(stored.job, decision, stored.digest, is_recorded, before.is_running, before.has_ended, summary)
+
+
+async def _await_operator(site: Site, job: StoredJob, seconds: int) -> StoredJob | None:
+    try:
+        return await await_verdict(site, job, seconds)
+    except (ApiFailure, Unreachable):
+        return job  # the decision stands, which an error would hide
+
+
+async def _enforce(site: Site, job: StoredJob) -> None:
+    remedy = await enforce_denial(site, job)
+    if remedy:
+        say(f"warning: the job still runs, and can send results; to end it, {remedy}", err=True)
+    elif remedy is not None:
+        say("stopping the job's script without the site's operator; it ends within its grace period", err=True)
 
 
 def _report(request: Request, outcome: Outcome) -> int:
@@ -213,8 +230,7 @@ def _describe_verdict(request: Request, outcome: Outcome) -> tuple[str, int]:
     state = summary.state
     if not state.is_confirmed:
         waited = seconds_text(request.timeout_seconds)
-        risk = ", so the script may still be running" if outcome.was_running and outcome.decision == "Denied" else ""
-        return f"the site's operator has not answered within {waited}{risk}; check that it runs", EXIT_TIMEOUT
+        return f"the site's operator has not answered within {waited}; check that it runs", EXIT_TIMEOUT
 
     message = one_line(state.message, _MOST_MESSAGE_BYTES)
     if outcome.decision == "Denied" and state.reason == DENIED:

@@ -40,6 +40,12 @@ class Site(Protocol):
     async def patch(self, job: StoredJob, patch: Patch) -> StoredJob | None:
         """Return a SiteJob after a merge patch; None if it has changed or is gone."""
 
+    async def stop_script(self, job: StoredJob) -> str:
+        """Stop a denied job's script without the operator. Return "", or else how an administrator can stop it.
+
+        It can be repeated, and raises nothing: the denial is recorded, which an error would hide.
+        """
+
     async def look_up_user(self) -> str | None:
         """Return the user's name, None if it is unknown."""
 
@@ -125,3 +131,14 @@ async def await_verdict(site: Site, job: StoredJob, seconds: float) -> StoredJob
         await asyncio.sleep(_POLL_SECONDS)
         current = await reread_job(site, job)
     return current
+
+
+async def enforce_denial(site: Site, job: StoredJob) -> str | None:
+    """Stop the script of a job whose denial the operator has not applied.
+
+    Returns None if that is not necessary, else the result of `Site.stop_script`.
+    """
+    decided = job.spec.approval
+    is_denied = decided is not None and decided.decision == "Denied"
+    may_run = job.condition("Accepted").get("status") == "True"
+    return await site.stop_script(job) if is_denied and may_run and not job.is_judged else None

@@ -153,6 +153,23 @@ def test_an_approver_approves_exactly_what_was_shown_and_denies_a_running_job(si
 
 
 @pytest.mark.security
+def test_without_the_operator_a_denial_stops_the_job_or_says_how_to(site: Site, start_operator: Any) -> None:
+    decide(site.admin, site.namespace, rules=[RULE])
+    operator = start_operator()
+    site.submit()
+    site.kubelet.run(SERVER, 1)
+    site.kubelet.run(CLIENT, 1)
+    operator.stop()
+
+    deny = partial(site.run, "deny", "digits", "--reason=consent", "--yes", "--timeout=1s", code=4)
+    [selector] = re.findall(r"the job still runs.* delete jobs -l (\S+)", deny().stderr)
+    assert len(site.admin.list(names.JOB, site.namespace, selector)) == 1
+    assert "stopping the job's script" in deny(token=ADMIN).stderr
+    until("the pod to go", lambda: site.kubelet.bury() or not site.kubelet.pods(CLIENT))
+    assert site.kubelet.pods(SERVER)
+
+
+@pytest.mark.security
 def test_a_change_just_before_the_write_approves_nothing(
     site: Site, start_operator: Any, proxy: Any, fedjob: Any
 ) -> None:
