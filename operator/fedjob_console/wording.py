@@ -37,6 +37,8 @@ _BLOCKED: Final = {
 }
 OUTBOUND_LABELS: Final = {
     "Results": "What is sent",
+    "Reveals": "What that reveals",
+    "Recipients": "Who gets the result",
     "Server": "The hub's server",
     "Other sites": "The other sites",
     "Noise": "Protective noise",

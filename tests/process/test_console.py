@@ -1,5 +1,6 @@
 """The console of a site as a process: its logins, its guards by their effect on the store, and hostile text."""
 
+import asyncio
 import sys
 import time
 
@@ -10,6 +11,9 @@ from fedjob.audit import verification
 from fedjob.audit.logs import Logs
 from fedjob.local.ports import reserve_port
 from fedjob.policy import signing, tokens
+from fedjob_site.engines.engine import Invocation
+from fedjob_site.home import NAMESPACE
+from fedjob_site.launcher.supervised import Supervised
 from harness.console import provider as providers
 from harness.console import stored_site
 from harness.console.provider import APPROVER
@@ -70,8 +74,11 @@ def test_an_approver_logs_in_reads_a_job_and_approves_exactly_it(site, visitor):
 
     site.assign("second", study=STUDY, trainer={**TRAINER, "files": {"train.py": "rate = 0.5\nprint(rate)\n"}})
     page = visitor.get("inbox/second")
-    assert "different from those of the approved job team-a/first" in page.text
+    assert "differs from that of the approved job team-a/first in its files" in page.text
     assert [each["class"] for _, each in page.elements if "data-line" in each] == ["Removed", "Added", "Kept"]
+    for part, value in (("image", f"reg.example/digits@sha256:{'2' * 64}"), ("command", ["python", "other.py"])):
+        site.assign(part, trainer={**TRAINER, "files": files, part: value})
+        assert f"differs from that of the approved job team-a/first in its {part}." in visitor.get(f"inbox/{part}").text
 
 
 def test_a_denial_needs_a_reason_and_only_a_page_that_shows_it_can_lift_it(site, visitor):
@@ -87,6 +94,22 @@ def test_a_denial_needs_a_reason_and_only_a_page_that_shows_it_can_lift_it(site,
     assert site.read_approval("denied")["decision"] == "Denied"
     visitor.submit(shown.find_form("Approved"))
     assert site.read_approval("denied")["decision"] == "Approved"
+
+
+def test_stop_ends_only_that_jobs_process_although_the_service_is_down(site, visitor):
+    processes = {}
+    for name in ("stopped", "unaffected"):
+        metadata = {"name": name, "namespace": NAMESPACE, "labels": site.assign(name, "Accepted").client_labels}
+        pod = site.database.create({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": {}})
+        processes[name] = process = Supervised(site.home.pods / pod["metadata"]["uid"])
+        process.folder.mkdir(parents=True)
+        asyncio.run(process.start(Invocation(("sleep", "300")), 1, process.folder / "log", None))
+    page = visitor.submit(visitor.get("inbox/stopped").find_form("Denied"), reason="Consent was withdrawn")
+    assert "the console has stopped the program" in page.text
+    wait_until(lambda: not processes["stopped"].is_alive)
+    assert processes["unaffected"].is_alive
+    processes["unaffected"].stop()
+    wait_until(lambda: not processes["unaffected"].is_alive)
 
 
 @pytest.mark.parametrize("change", [{"study": {**STUDY, "purpose": "Marketing"}}, {"workflow": {"rounds": 11}}])

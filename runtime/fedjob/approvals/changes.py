@@ -11,7 +11,7 @@ import difflib
 import json
 import zlib
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime
 from typing import Any, Final, Literal
 
@@ -25,6 +25,7 @@ from .stored import StoredJob, UnreadableError
 
 _MOST_JSON_BYTES: Final = 2**20  # beside a larger spec, the copy could exceed the size of an object in etcd
 _CONTEXT_LINES: Final = 2
+_PROGRAM: Final = ("image", "command", "files")  # fields of the trainer
 _OF_ONE_JOB: Final = ("job.name", "job.uid", "server.address", "server.name", "token")  # differ between any two
 
 
@@ -57,10 +58,11 @@ class ChangedFile:
 
 @dataclass(frozen=True)
 class Changes:
-    """All differences between two assignments."""
+    """All differences between two assignments. program: which of "image", "command" and "files" differ."""
 
     settings: tuple[ChangedSetting, ...]
     files: tuple[ChangedFile, ...]
+    program: tuple[str, ...]
 
 
 @dataclass(frozen=True)
@@ -108,7 +110,7 @@ def find_precedent(job: StoredJob, others: Sequence[StoredJob]) -> Precedent | N
             changes = _compare(before, job.spec)
             settings = tuple(each for each in changes.settings if each.path not in _OF_ONE_JOB)
             by = other.raw["spec"]["approval"].get("by")
-            return Precedent(other.job, other.created, by, Changes(settings, changes.files))
+            return Precedent(other.job, other.created, by, replace(changes, settings=settings))
     return None
 
 
@@ -126,6 +128,7 @@ def _compare(before: SiteJobSpec, after: SiteJobSpec) -> Changes:
     return Changes(
         settings=tuple(_compare_settings(before, after)),
         files=tuple(_compare_files(before.trainer.files, after.trainer.files)),
+        program=tuple(part for part in _PROGRAM if getattr(before.trainer, part) != getattr(after.trainer, part)),
     )
 
 

@@ -10,30 +10,14 @@ from typing import Final
 
 from ..api import PolicySpec, SiteJobSpec
 from ..api.v1alpha1.privacy import collusion
-from ..api.v1alpha1.traits import Model, Sends
+from ..api.v1alpha1.traits import Model
 from ..api.v1alpha1.workflows import traits_of
 from ..api.v1alpha1.workflows.peer import PeerWorkflow
-from ..api.v1alpha1.workflows.regression import Regression
-from ..api.v1alpha1.workflows.statistics import Statistics
 from ..config import restrictions
 from ..policy import script_log
 from ..policy.aggregates import fewest_sites
 from ..text.formatting import plural
 
-_RESULTS: Final = {
-    Sends.UPDATE: "a model update and the number of training examples",
-    Sends.UPDATE_AND_RATES: "a model update, the number of training examples and the sum of the learning rates",
-    Sends.OWN_MODELS: "a model update and the number of training examples",
-    Sends.ACTIVATIONS: "activations, gradients and usually the labels of every batch, and model updates",
-    Sends.STATISTICS: "statistics of the data",
-    Sends.HISTOGRAMS: "histograms of every column, with counts of rows and sums of labels and gradients",
-    Sends.CROSS_PRODUCTS: "the number of rows, and sums of the columns and of their products",
-    Sends.USER_DEFINED: "whatever the job's own workflow code asks for",
-}
-_BESIDE_RESULTS: Final = {
-    Sends.OWN_MODELS: "; at the end, this site's own model and its scores for the models of the other sites",
-    Sends.HISTOGRAMS: "; also the names of the columns, which are never masked",
-}
 _OF_AN_EVALUATOR: Final = {
     "Results": "metrics of the trained model and the number of examples; this site only evaluates, and sends no weights",
     "Server": "reads this site's own metrics, without masks or noise",
@@ -73,7 +57,9 @@ def describe_outbound(spec: SiteJobSpec, policy: PolicySpec | None) -> Outbound:
     fewest = fewest_sites(spec.workflow, len(set(spec.sites)), spec.privacy).sites
     texts = {
         **(_OF_AN_EVALUATOR if spec.evaluate_only else _describe_training(spec, policy, fewest)),
+        "Recipients": _describe_recipients(spec),
         "Metrics": _describe_channel(sends_metrics, "scores and logged values, which the server can read"),
+        "Test records": _describe_test_rows(spec, may_leave=sends_metrics is not False),
         "Errors": _describe_errors(sends_error_messages),
         "Script log": _describe_channel(sends_script_log, "everything that the script prints"),
     }
@@ -84,15 +70,17 @@ def describe_outbound(spec: SiteJobSpec, policy: PolicySpec | None) -> Outbound:
         sends_metrics=sends_metrics,
         sends_error_messages=sends_error_messages,
         sends_script_log=sends_script_log,
-        columns=_list_columns(spec),
+        columns=spec.workflow.describe_disclosure().columns,
         statements=tuple(Statement(subject, text) for subject, text in texts.items() if text),
     )
 
 
 def _describe_training(spec: SiteJobSpec, policy: PolicySpec | None, fewest: int) -> dict[str, str]:
     evaluators = plural(len(spec.evaluators or ()), "site")
+    disclosure = spec.workflow.describe_disclosure()
     return {
-        "Results": _describe_results(spec),
+        "Results": disclosure.results,
+        "Reveals": disclosure.reveals,
         "Server": _describe_server(spec, policy),
         "Other sites": _describe_other_sites(spec, fewest),
         "Validation": f"the trained model also goes to {evaluators} for external validation" if spec.evaluators else "",
@@ -100,13 +88,6 @@ def _describe_training(spec: SiteJobSpec, policy: PolicySpec | None, fewest: int
         "Clipping": _describe_clipping(spec),
         "Initial model": _describe_initial_model(spec),
     }
-
-
-def _list_columns(spec: SiteJobSpec) -> tuple[str, ...]:
-    if isinstance(spec.workflow, Statistics):
-        options = spec.workflow.options
-        return tuple(column.name for column in (*options.features, options.group_by) if column)
-    return spec.workflow.options.columns if isinstance(spec.workflow, Regression) else ()
 
 
 def _find_side_channels(spec: SiteJobSpec, policy: PolicySpec | None) -> tuple[bool | None, bool | None, bool | None]:
@@ -134,32 +115,20 @@ def _describe_errors(are_sent: bool | None) -> str:
     return _describe_channel(are_sent, "messages and the last lines of a crashed script, which can quote records")
 
 
-def _describe_results(spec: SiteJobSpec) -> str:
-    workflow = spec.workflow
-    if isinstance(workflow, Statistics):
-        return _describe_statistics(workflow)
-    if isinstance(workflow, Regression):
-        iterations = f"up to {workflow.options.max_iterations} iterations"
-        return f"in each of {iterations} of a regression, {_RESULTS[Sends.CROSS_PRODUCTS]}"
-    sends = workflow.traits.sites_send
-    when = "in one round" if workflow.rounds == 1 else f"in each of {workflow.rounds:,} rounds"
-    beside = "".join(_BESIDE_RESULTS.get(traits_of(each).sites_send, "") for each in workflow.discloses_like())
-    return f"{when}, {_RESULTS[sends]}{beside}"
+def _describe_recipients(spec: SiteJobSpec) -> str:
+    product = spec.workflow.describe_disclosure().product
+    readers = f"the hub's administrators and everyone with access to the team {spec.job.namespace}"
+    text = f"{readers} get {product}, and can keep and share copies without a time limit"
+    return f"{text}; the job's sites can keep the model" if spec.workflow.traits.has_global_model else text
 
 
-def _describe_statistics(workflow: Statistics) -> str:
-    options = workflow.options
-    sent = []
-    if numeric := len(options.numeric_features):
-        figures = "counts, means and variances" if workflow.rounds == 1 else "counts, means, variances and histograms"
-        sent.append(f"{figures} of {plural(numeric, 'column')}")
-    if categorical := len(options.features) - numeric:
-        sent.append(f"counts of the categories that the job lists for {plural(categorical, 'column')}")
-    text = ", and ".join(sent)
-    if options.groups:
-        text += f"; the counts and any means and variances also for each of {len(options.groups)} groups"
-    text += f"; each figure covers at least {options.min_count} values"
-    return f"{text}, except the exact numbers of missing values" if options.has_table_one else text
+def _describe_test_rows(spec: SiteJobSpec, *, may_leave: bool) -> str:
+    if not (may_leave and spec.workflow.traits.has_model):
+        return ""
+    return (
+        "if the script calls add_scores, in effect the label and the predicted score of every test record; someone who "
+        "knows a person's other values can look up that label"
+    )
 
 
 def _describe_server(spec: SiteJobSpec, policy: PolicySpec | None) -> str:
@@ -176,8 +145,8 @@ def _describe_server(spec: SiteJobSpec, policy: PolicySpec | None) -> str:
     colluders = f"more than {plural(bounds.colluding_sites, 'site')}" if bounds.colluding_sites else "another site"
     masked = workflow.traits.sites_send.value if workflow.traits.masks_own_sums else "updates"
     text = f"reads {masked} only as sums over {summed} sites (secure aggregation), unless it colludes with {colluders}"
-    if isinstance(workflow, Regression) and workflow.options.site_effects:
-        text += "; the effects of the sites still reveal this site's number of rows and column totals"
+    if unmasked := workflow.describe_disclosure().despite_masks:
+        text += f"; {unmasked}"
     if policy is not None and not policy.peers.keys:
         text += "; the hub vouches for the other sites' keys, as none are pinned"
     return text

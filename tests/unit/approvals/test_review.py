@@ -7,9 +7,10 @@ import zlib
 import pytest
 
 from fedjob.api.limits import COMPARED_LINES, DENIAL_REASON
+from fedjob.api.v1alpha1.disclosure import RESULTS
 from fedjob.api.v1alpha1.names import ASSIGNMENT_ANNOTATION, ENDED_ANNOTATION, REVIEWED_ANNOTATION
 from fedjob.api.v1alpha1.traits import Sends
-from fedjob.approvals import answers, outbound
+from fedjob.approvals import answers
 from fedjob.approvals.changes import ChangedSetting, DiffLine, encode_copy
 from fedjob.approvals.stored import StoredPolicy, UnreadableError, choose
 from harness.approvals import MANUAL, changed_after_approval, judged, reviewed, stored_job, stored_policy
@@ -85,7 +86,26 @@ def test_side_channels_follow_the_policy_and_the_job(exchange, privacy, expected
 
 
 def test_every_type_of_result_is_described():
-    assert outbound._RESULTS.keys() == set(Sends) - {Sends.UNKNOWN}
+    assert RESULTS.keys() == set(Sends) - {Sends.UNKNOWN}
+
+
+@pytest.mark.parametrize(
+    ("workflow", "subject", "said"),
+    [
+        ({}, "Recipients", "the team team-a get the trained model"),
+        ({}, "Test records", "the label and the predicted score of every test record"),
+        ({"type": "Alone"}, "Reveals", "the hub holds this site's own model"),
+        ({"type": "Swarm", "options": {"publish": False, "evaluate": True}}, "Recipients", "without the model"),
+        (
+            {"type": "Regression", "options": {"family": "Linear", "outcome": "y", "predictors": [{"name": "x"}]}},
+            "Reveals",
+            "a single person",
+        ),
+    ],
+)
+def test_the_review_says_who_gets_what(workflow, subject, said):
+    statements = reviewed(stored_job(workflow={"rounds": 1, **workflow})).outbound.statements
+    assert said in {each.subject: each.text for each in statements}[subject]
 
 
 @pytest.mark.parametrize(

@@ -6,6 +6,7 @@ from typing import Any, ClassVar, Final, Literal, NamedTuple, get_args
 from pydantic import Field, GetCoreSchemaHandler, GetPydanticSchema, SerializerFunctionWrapHandler, model_serializer
 from pydantic_core import CoreSchema, core_schema
 
+from fedjob.api.v1alpha1.disclosure import RESULTS, Disclosure
 from fedjob.api.v1alpha1.fields import MAX_ROUND_SECONDS, Broken, MetricName, Part
 from fedjob.api.v1alpha1.traits import Traits
 
@@ -119,6 +120,11 @@ class Workflow(Part):
         Override it if an aggregate can leave out results. results: the fewest of a round. sites: of the job.
         """
         return results
+
+    def describe_disclosure(self) -> Disclosure:
+        """Return what the approval page says about this workflow. Override it if `sites_send` does not tell all."""
+        when = "in one round" if self.rounds == 1 else f"in each of {self.rounds:,} rounds"
+        return Disclosure(f"{when}, {RESULTS[self.traits.sites_send]}", "the trained model and the job's report")
 
     def discloses_like(self) -> tuple[str, ...]:
         """Return the types that a site's policy must allow: this one, and any whose steps an option adds."""

@@ -189,8 +189,11 @@ def _add_differences(page: Page, changes: Changes) -> None:
         for each in changes.settings
     ]
     page.add_rows("Settings", settings or ["unchanged"])
-    if not changes.files:
-        page.add_row("Files", "unchanged")
+    if changes.program:
+        caveat = "; the contents of images are not compared" if "image" in changes.program else ""
+        page.add_row("Program", f"differs in its {' and '.join(changes.program)}{caveat}")
+    else:
+        page.add_row("Files", "unchanged; the contents of images are not compared")
     lines_left = _MOST_DIFF_LINES
     for file in changes.files:
         lines_left -= _add_changed_file(page, file, lines_left)

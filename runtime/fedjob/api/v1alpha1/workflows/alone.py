@@ -6,6 +6,7 @@ from typing import Literal
 from pydantic import Field
 
 from fedjob.api.limits import MATRIX_SITES
+from fedjob.api.v1alpha1.disclosure import OWN_MODEL_AT_END, Disclosure
 from fedjob.api.v1alpha1.fields import Broken
 from fedjob.api.v1alpha1.traits import Aggregation, Correction, Model, Schedule, Sends, Step, Traits
 from fedjob.api.v1alpha1.workflow import Options, Workflow
@@ -61,3 +62,12 @@ class Alone(Workflow):
     def discloses_like(self) -> tuple[str, ...]:
         """See `Workflow.discloses_like`."""
         return (self.type, "CrossSiteEvaluation") if self.options.cross_site else (self.type,)
+
+    def describe_disclosure(self) -> Disclosure:
+        """See `Workflow.describe_disclosure`."""
+        results = super().describe_disclosure().results
+        return Disclosure(
+            results=f"{results}; {OWN_MODEL_AT_END}" if self.options.cross_site else results,
+            product="each site's own model and the job's report",
+            reveals="the hub holds this site's own model, trained on its data alone and averaged with no other",
+        )

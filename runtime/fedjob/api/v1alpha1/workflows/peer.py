@@ -1,10 +1,12 @@
 """Options of workflows whose models stay at the sites."""
 
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from typing import Literal
 
 from pydantic import Field
 
+from fedjob.api.v1alpha1.disclosure import Disclosure
 from fedjob.api.v1alpha1.fields import Broken
 from fedjob.api.v1alpha1.workflow import Options, Workflow
 
@@ -37,6 +39,11 @@ class PeerWorkflow(Workflow):
     """A workflow whose sites send tensors to each other."""
 
     options: PeerOptions = Field(default_factory=PeerOptions, description="Options of the workflow.")
+
+    def describe_disclosure(self) -> Disclosure:
+        """See `Workflow.describe_disclosure`."""
+        usual = super().describe_disclosure()
+        return usual if self.options.publish else replace(usual, product="the job's report without the model")
 
     def broken_site_rules(self, sites: Sequence[str]) -> Iterator[Broken]:
         """See `Workflow.broken_site_rules`."""

@@ -6,6 +6,7 @@ from typing import Literal
 from pydantic import Field
 
 from fedjob.api.limits import REGRESSION_PARAMETERS
+from fedjob.api.v1alpha1.disclosure import RESULTS, Disclosure
 from fedjob.api.v1alpha1.fields import Broken, Part, repeated
 from fedjob.api.v1alpha1.traits import Aggregation, Correction, Model, Schedule, Sends, Step, Traits
 from fedjob.api.v1alpha1.workflow import FewestSites, Workflow
@@ -129,3 +130,16 @@ class Regression(Workflow):
         if self.options.site_effects:
             return FewestSites(1, "workflow.options.siteEffects: sites get a coefficient that describes one site")
         return results
+
+    def describe_disclosure(self) -> Disclosure:
+        """See `Workflow.describe_disclosure`."""
+        options = self.options
+        site_effects = "the effects of the sites still reveal this site's number of rows and column totals"
+        return Disclosure(
+            results=f"in each of up to {options.max_iterations} iterations of a regression, {RESULTS[Sends.CROSS_PRODUCTS]}",
+            product="the coefficients and the job's report",
+            reveals="the sums include cross-tabulations of the categories, in which a cell can count a single person; "
+            "a dishonest server can also concentrate a sum on a few records",
+            despite_masks=site_effects if options.site_effects else "",
+            columns=options.columns,
+        )

@@ -7,9 +7,11 @@ from unicodedata import normalize
 from pydantic import Field
 
 from fedjob.api.limits import TABLE_ONE_CELLS
+from fedjob.api.v1alpha1.disclosure import Disclosure
 from fedjob.api.v1alpha1.fields import Broken, Part, repeated
 from fedjob.api.v1alpha1.traits import Aggregation, Correction, Model, Schedule, Sends, Step, Traits
 from fedjob.api.v1alpha1.workflow import FewestSites, Workflow
+from fedjob.text.formatting import plural
 
 LARGEST = 1e18  # of the magnitude of a value, so that no sum of squares overflows
 ColumnName = Annotated[
@@ -152,3 +154,26 @@ class Statistics(Workflow):
             cause = "workflow.options.features: without low and high, sites get a range that can be one site's"
             return FewestSites(1, cause)
         return results
+
+    def describe_disclosure(self) -> Disclosure:
+        """See `Workflow.describe_disclosure`."""
+        named = (*self.options.features, self.options.group_by)
+        columns = tuple(column.name for column in named if column)
+        return Disclosure(
+            _describe_statistics(self), "the statistics of each site and of all together", columns=columns
+        )
+
+
+def _describe_statistics(workflow: Statistics) -> str:
+    options = workflow.options
+    sent = []
+    if numeric := len(options.numeric_features):
+        figures = "counts, means and variances" if workflow.rounds == 1 else "counts, means, variances and histograms"
+        sent.append(f"{figures} of {plural(numeric, 'column')}")
+    if categorical := len(options.features) - numeric:
+        sent.append(f"counts of the categories that the job lists for {plural(categorical, 'column')}")
+    text = ", and ".join(sent)
+    if options.groups:
+        text += f"; the counts and any means and variances also for each of {len(options.groups)} groups"
+    text += f"; each figure covers at least {options.min_count} values"
+    return f"{text}, except the exact numbers of missing values" if options.has_table_one else text
