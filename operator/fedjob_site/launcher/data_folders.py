@@ -33,10 +33,12 @@ class DataFolders:
     async def locate(self, spec: PodSpec) -> dict[str, Path]:
         """Return the real folder of each mount of data, by its path in the container. Raises MissingError."""
         claims = {each.name: each.persistent_volume_claim for each in spec.volumes}
+        # A claim that also holds data must reach the check for overlaps.
+        own = self._config.own_claims.keys() - {entry.claim for entry in self._config.policy.data}
         found = {}
         for mount in spec.container.volume_mounts:
             claim = claims[mount.name]
-            if claim is not None and claim.claim_name not in self._config.own_claims:
+            if claim is not None and claim.claim_name not in own:
                 found[mount.mount_path] = await self._await_folder(claim.claim_name, mount.sub_path)
         return found
 
