@@ -313,13 +313,8 @@ def encode(result: Result) -> tuple[Header, dict[str, Encoder]]:
     model = result.model
     known = result.forms
     config = result.config
-    if not isinstance(model, FLModel):
-        raise TypeError(f"send(model): expected an FLModel, got {type(model).__name__}")
     evaluating = not FOR_SCRIPTS[task.key.kind].returns
-    if model.metrics is None and (evaluating or model.params is None):
-        raise ValueError(
-            "send(model): " + ("an evaluation needs metrics" if evaluating else "neither params nor metrics are set")
-        )
+    _check_content(model, evaluating=evaluating)
     given = result.received
     report = result.report_steps()
     if model.keep is not None:
@@ -336,9 +331,7 @@ def encode(result: Result) -> tuple[Header, dict[str, Encoder]]:
         report |= {ADDED: listed(list(result.added))}
     if config.evaluate_only and result.has_changed_params():
         report |= {FINE_TUNED: True}
-    tested = values.examples(model.meta or {}, (MetaKey.NUM_EXAMPLES,))  # an evaluation has no steps of training
-    if not tested and MetaKey.NUM_EVALUATED in (model.meta or {}):
-        tested = 1.0  # a site that only evaluates has no training examples
+    tested = _count_tested(model.meta or {})
     header = Header(
         num_examples=tested if evaluating else model.num_examples,
         metrics=values.scores(model.metrics),
@@ -351,6 +344,24 @@ def encode(result: Result) -> tuple[Header, dict[str, Encoder]]:
     if config.noise and parts:  # no tensor may leave without noise, which only the layer for it adds
         raise LocalProtocolError(NO_OPTIMIZER)
     return header, parts
+
+
+def _check_content(model: object, *, evaluating: bool) -> None:
+    """Raise TypeError or ValueError unless the argument of `send` can answer its task."""
+    if not isinstance(model, FLModel):
+        raise TypeError(f"send(model): expected an FLModel, got {type(model).__name__}")
+    if model.metrics is None and evaluating:
+        raise ValueError("send(model): an evaluation needs metrics")
+    if model.metrics is None and model.params is None:
+        raise ValueError("send(model): neither params nor metrics are set")
+
+
+def _count_tested(meta: Mapping[str, Any]) -> float:
+    """Return the examples of an evaluation, for which steps of training cannot stand in."""
+    examples = values.examples(meta, (MetaKey.NUM_EXAMPLES,))
+    if not examples and MetaKey.NUM_EVALUATED in meta:
+        return 1.0  # a site that only evaluates has no training examples
+    return examples
 
 
 def sendable_meta(model: FLModel, config: SiteConfig) -> dict[str, Any]:
