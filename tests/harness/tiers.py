@@ -9,7 +9,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
 TESTS = ROOT / "tests"
-SECURITY_PAGES = ("docs/concepts/security.md", "docs/reference/threats.md", "docs/contributing/tests.md")
+SECURITY_PAGES = ("docs/privacy/threats.md", "docs/contributing/tests.md")
 
 MIXED = ("quick", "integration")  # the tiers that share folders and files
 IN_CI = (*MIXED, "lint", "trainers", "e2e")

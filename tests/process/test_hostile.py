@@ -162,7 +162,7 @@ def test_silent_connections_are_bounded_and_lose_their_place(
 def test_connections_of_one_site_hurt_none_that_is_open_and_lose_their_place(
     limited: Callable[..., Hosted], until: Callable[..., Any]
 ) -> None:
-    """All connections share one limit, as docs/concepts/security.md says: a new site waits until others were idle too long."""
+    """All connections share one limit, as docs/privacy/threats.md says: a new site waits until others were idle too long."""
     lowered = {"CONNECTIONS": 30, "IDLE_SECONDS": scale(1), "HANDSHAKE_SECONDS": scale(1)}
     hosted = limited(lowered, sites=["good", "late", MALLORY], failurePolicy={"siteLostSeconds": 120})
     good = hosted.puppet("good")

@@ -1,6 +1,6 @@
 """What leaves a site in a job, by the job's settings and the site's policy.  PURE
 
-It summarizes docs/reference/outbound-data.md, from the same settings that the operator gives the job's client.
+It summarizes docs/privacy/outbound-data.md, from the same settings that the operator gives the job's client.
 """
 
 from __future__ import annotations

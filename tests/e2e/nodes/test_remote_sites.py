@@ -82,7 +82,7 @@ def far(
         if has_nightly_tests:
             made.paste(cluster, folder, pages.blocks("guides/hub-admin/connect-a-site.md")[-1])
             until("the site to be revoked", lambda: made.connection()[0] == "NotApproved")
-            made.paste(site, folder, pages.blocks("guides/site-admin/connect-to-a-hub.md")[-1])
+            made.paste(site, folder, *pages.blocks_under(remote_site.SITE_GUIDE, "Stop"))
 
 
 @pytest.mark.measure("X1")

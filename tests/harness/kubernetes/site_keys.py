@@ -16,7 +16,7 @@ from fedjob_operator.resources.observed import condition
 from .control_plane import ADMIN, ControlPlane
 from .kube import Kube
 
-GUIDE = "guides/site-admin/pin-keys.md"
+GUIDE = "guides/site-admin/identity.md"
 
 
 @dataclass

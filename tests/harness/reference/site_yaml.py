@@ -14,7 +14,7 @@ All settings of a [site on one machine](../guides/site-admin/one-machine.md). Un
 for each entry of a list.
 
 `policy` has the fields of a [SitePolicy's `spec`](resources.md#sitepolicy), and an entry of `data` also has those of
-`spec.data[]`, such as `budget`. [A few are not supported](machine-sites.md#what-a-machine-refuses).
+`spec.data[]`, such as `budget`. [A few are not supported](../guides/site-admin/one-machine.md#unsupported-settings).
 `fedjob policy check` and `fedjob run --policy` read this file too.
 
 """

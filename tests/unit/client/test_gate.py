@@ -99,7 +99,7 @@ def custom(code):
 
 
 def test_the_guide_has_a_row_for_each_purpose_with_its_workflows():
-    text = (ROOT / "docs/reference/outbound-data.md").read_text()
+    text = (ROOT / "docs/privacy/outbound-data.md").read_text()
     rows = dict(re.findall(r"^\| `(\w+)` \| ([^|]+) \|", text.partition("## Through the client")[2], re.MULTILINE))
     assert list(rows)[: len(Purpose)] == list(Purpose)
     types = {*WORKFLOWS, "Custom"}

@@ -158,7 +158,7 @@ def test_a_rule_that_is_said_never_to_apply_decides_no_job():
 
 
 def strictest_limits():
-    page = (ROOT / "docs/guides/site-admin/what-leaves.md").read_text()
+    page = (ROOT / "docs/privacy/outbound-data.md").read_text()
     block = page.partition("## Set the strictest limits")[2].partition("```yaml\n")[2].partition("```")[0]
     return yaml.safe_load(block)
 

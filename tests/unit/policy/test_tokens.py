@@ -181,7 +181,7 @@ def test_an_address_that_entra_id_has_not_verified_names_nobody(verified: Any, u
 def test_the_recipe_for_rotated_keys_keeps_jobs_running_and_drops_unused_keys(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    page = (Path(__file__).parents[3] / "docs/reference/tokens.md").read_text("utf-8")
+    page = (Path(__file__).parents[3] / "docs/guides/site-admin/identity.md").read_text("utf-8")
     [recipe] = re.findall(r"```python\n(.*?)```", page, re.DOTALL)
     monkeypatch.chdir(tmp_path)
 

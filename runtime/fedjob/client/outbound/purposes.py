@@ -1,6 +1,6 @@
 """The purposes for which something may leave a site, and which of them a workflow has.  PURE
 
-docs/reference/outbound-data.md has a row for each; a test compares the two.
+docs/privacy/outbound-data.md has a row for each; a test compares the two.
 """
 
 from __future__ import annotations

@@ -256,7 +256,7 @@ def signing(helm: Helm, tmp_path: Path) -> Iterator[dict[str, str]]:
 
 def verify_as_the_guide_says(name: str, folder: Path, environment: dict[str, str]) -> subprocess.CompletedProcess[str]:
     """Run the commands of the site's guide on the release in `name`, and print the digest of the operator."""
-    commands = "".join(pages.blocks_under("guides/site-admin/verify-signatures.md", "Verify a release"))
+    commands = "".join(pages.blocks_under("guides/site-admin/connect-to-a-hub.md", "Verify a release"))
     commands = commands.replace("registry.example.com/fedjob", name).rstrip() + ' && echo "$operator"'
     shutil.rmtree(folder / "fedjob-site", ignore_errors=True)
     return subprocess.run(["sh", "-c", commands], cwd=folder, env=environment, capture_output=True, text=True)

@@ -24,7 +24,7 @@ from .images import Images
 from .node_registry import on_the_node
 from .remote_site import SITE_GUIDE, RemoteSite
 
-RELEASE_GUIDE, MIRROR_GUIDE = "guides/hub-admin/images.md", "guides/site-admin/mirror.md"
+RELEASE_GUIDE, MIRROR_GUIDE = "guides/hub-admin/images.md", "guides/site-admin/kubernetes.md"
 
 
 @dataclass(frozen=True)

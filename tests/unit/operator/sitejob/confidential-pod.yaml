@@ -1,4 +1,4 @@
-# The client's pod under the policy in docs/guides/site-admin/confidential-computing.md, without its variables.
+# The client's pod under the policy in docs/guides/site-admin/kubernetes.md, without its variables.
 # It has never run on confidential hardware.
 apiVersion: v1
 kind: Pod

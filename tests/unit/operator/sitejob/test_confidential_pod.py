@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from pathlib import Path
 
 import yaml
@@ -14,8 +13,9 @@ from fedjob_operator.controllers.common.manifests.meta import Owner
 from fedjob_operator.controllers.sitejob.manifests import client
 from fedjob_operator.resources.observed import moment
 from fedjob_operator.settings import Settings
+from harness.kubernetes import pages
 
-GUIDE = Path(__file__).parents[4] / "docs" / "guides" / "site-admin" / "confidential-computing.md"
+GUIDE = "guides/site-admin/kubernetes.md"
 GOLDEN = Path(__file__).with_name("confidential-pod.yaml")
 SPEC = {
     "trustDomain": "hub.example", "job": {"name": "digits", "namespace": "team-a", "uid": "u", "attempt": 1},
@@ -26,7 +26,7 @@ SPEC = {
 
 
 def policy() -> PolicySpec:
-    [values] = re.findall(r"```yaml\n(.*?)```", GUIDE.read_text(encoding="utf-8"), re.S)
+    [values] = pages.blocks_under(GUIDE, "Confidential VMs", "yaml")
     return PolicySpec.model_validate(
         {**yaml.safe_load(values)["policy"], "data": [{"name": "scans", "claim": "scans"}]}
     )

@@ -147,7 +147,7 @@ def test_the_quota_that_the_guide_recommends_admits_a_default_job(
     admin: Kube, plane: Any, start_operator: Any, submit: Any, kubelet: Any, namespace: str, tmp_path: Path
 ) -> None:
     (block,) = (
-        each for each in pages.read("guides/site-admin/set-up.md").split("```") if "kind: ResourceQuota" in each
+        each for each in pages.read("guides/site-admin/kubernetes.md").split("```") if "kind: ResourceQuota" in each
     )
     (tmp_path / "quota.yaml").write_text(block.removeprefix("yaml").replace("hospital-a", namespace))
     plane.kubectl("apply", "-f", str(tmp_path / "quota.yaml"))
