@@ -143,19 +143,19 @@ spec:
                         minimum: 0.0001
                         maximum: 1000000000
                       lastWords:
-                        description: 'What the status of a SiteJob and its job reveals about a failed script. ExitCode: its exit code and the
-                          cluster''s message about the pod. Full: also the end of its log, at most 1000 characters. With ExitCode, the client
-                          also keeps the texts of exceptions, warnings and declined tasks at the site, and images of fedjob 0.2.0 and earlier
-                          do not run.'
+                        description: 'What the hub learns about a failed script. ExitCode: its exit code and the cluster''s message about the
+                          pod. Location: also the exception''s type, and its file and line in the approved code. Full: also the messages of exceptions,
+                          warnings and skipped tasks, which can quote records. Images of fedjob 0.2.0 and earlier run only with Full. Default:
+                          Location; Full if the script''s log is sent, and for a policy that was created with fedjob 0.4.0 or earlier.'
                         type: string
                         enum:
-                        - Full
                         - ExitCode
-                        default: Full
+                        - Location
+                        - Full
                       scriptLog:
                         description: 'Whether the output of scripts goes to the job''s server, where `fedjob logs` reads it. It can contain anything,
-                          so it stays despite Send with lastWords: ExitCode, metrics: Withhold, differential privacy or secure aggregation. Default:
-                          Withhold.'
+                          so it stays despite Send with lastWords: ExitCode or Location, metrics: Withhold, differential privacy or secure aggregation.
+                          Default: Withhold.'
                         type: string
                         enum:
                         - Send
@@ -299,19 +299,19 @@ spec:
                         minimum: 0.0001
                         maximum: 1000000000
                       lastWords:
-                        description: 'What the status of a SiteJob and its job reveals about a failed script. ExitCode: its exit code and the
-                          cluster''s message about the pod. Full: also the end of its log, at most 1000 characters. With ExitCode, the client
-                          also keeps the texts of exceptions, warnings and declined tasks at the site, and images of fedjob 0.2.0 and earlier
-                          do not run.'
+                        description: 'What the hub learns about a failed script. ExitCode: its exit code and the cluster''s message about the
+                          pod. Location: also the exception''s type, and its file and line in the approved code. Full: also the messages of exceptions,
+                          warnings and skipped tasks, which can quote records. Images of fedjob 0.2.0 and earlier run only with Full. Default:
+                          Location; Full if the script''s log is sent, and for a policy that was created with fedjob 0.4.0 or earlier.'
                         type: string
                         enum:
-                        - Full
                         - ExitCode
-                        default: Full
+                        - Location
+                        - Full
                       scriptLog:
                         description: 'Whether the output of scripts goes to the job''s server, where `fedjob logs` reads it. It can contain anything,
-                          so it stays despite Send with lastWords: ExitCode, metrics: Withhold, differential privacy or secure aggregation. Default:
-                          Withhold.'
+                          so it stays despite Send with lastWords: ExitCode or Location, metrics: Withhold, differential privacy or secure aggregation.
+                          Default: Withhold.'
                         type: string
                         enum:
                         - Send

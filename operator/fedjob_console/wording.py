@@ -312,6 +312,8 @@ def describe_entry(entry: Entry) -> str:
             return f"The site's policy was {str(facts.get('reason', 'changed')).lower()}."
         case "operator", "charge":
             return f"ε {facts.get('cost')} was charged to the privacy budget {facts.get('budget')}."
+        case "operator", "release":
+            return f"Reported to the hub: {facts.get('message')}"
         case "client", "release":
             return _describe_release(facts)
     return _EVENTS.get((entry.writer, entry.event), entry.event)

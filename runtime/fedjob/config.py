@@ -34,6 +34,8 @@ from .api.v1alpha1.workflows import traits_of
 from .environment import MALLOC_BYTES, UNIX_SCHEME
 from .environment import MALLOC_ENVIRONMENT as MALLOC_ENVIRONMENT
 from .environment import OWN_PREFIX as OWN_PREFIX
+from .environment import RECORD_FILE_VARIABLE as RECORD_FILE_VARIABLE
+from .environment import TASK_VARIABLE as TASK_VARIABLE
 from .environment import inherited as inherited
 from .errors import ConfigError
 
@@ -45,7 +47,6 @@ OUTPUT_VARIABLE = "FEDJOB_OUTPUT"  # a folder for the script's own files, which 
 # Not fields, as older images are to run without them.
 MODEL_FOLDER_VARIABLE = "FEDJOB_MODEL_FOLDER"  # for the final model and the site's record; unset: it keeps no model
 RECORD_VARIABLE = "FEDJOB_RECORD"  # the counts of earlier pods, as far as the operator has them
-RECORD_FILE_VARIABLE = "FEDJOB_RECORD_FILE"  # from which the operator takes the record, after the process
 PROXY_VARIABLE = "FEDJOB_PROXY_URL"  # URL of the HTTP proxy to the server, which may contain a password
 NAMESPACE_VARIABLE = "FEDJOB_JOB_NAMESPACE"  # not a field: older images would reject the configuration for a mere label
 PEER_HOST_VARIABLE = "FEDJOB_PEER_HOST"  # IP address at which other sites reach this one: that of the pod
@@ -59,7 +60,6 @@ TURNS_VARIABLE = "FEDJOB_TURNS"  # in a local run with --sites: the folder throu
 SCRIPT_LOG_VARIABLE = "FEDJOB_SCRIPT_LOG"  # ScriptLogSettings as JSON, if the script runs behind the relay of its log
 SCRIPT_LOG_PERMIT = "script-log"  # file beside the configuration, as a job's command could set any variable
 TASK_ANSWER_FILE = "answer"  # in the folder of a task, once its script has answered
-TASK_VARIABLE = "FEDJOB_TASK"  # the folder of the one task for which a script is started; see `per_task`
 _SESSION_VARIABLE = "FEDJOB_SESSION"  # ID of the process that has joined the job; its child processes inherit it
 _sessions: list[int] = []  # the process of each open session; a fork inherits those of its parent
 LogFormat = Literal["text", "json"]
@@ -249,14 +249,16 @@ class SiteConfig(_Config):
         return self.noise is not None and self.withhold_metrics
 
 
+_WITHOUT_LIMITS = {"limits": {"exchange": {"lastWords": "Full"}}}
+
+
 def restrictions(workflow: Workflow, privacy: Privacy, policy: PolicySpec | None = None) -> dict[str, Any]:
     """Return the fields of a SiteConfig that restrict what leaves: the stricter of the job's and the policy's."""
-    policy = policy or PolicySpec()
+    policy = policy or PolicySpec.model_validate(_WITHOUT_LIMITS)
     limits = [each.exchange for each in (policy.limits, policy.floor) if each is not None]
     withholds = privacy.withholds_metrics or any(each.metrics == "Withhold" for each in limits)
-    outside_epsilon = withholds and privacy.differential is not None  # texts can tell what metrics can
     found: dict[str, Any] = {
-        "withhold_words": outside_epsilon or any(each.last_words == "ExitCode" for each in limits),
+        "withhold_words": policy.choose_last_words(privacy) != "Full",
         "withhold_metrics": withholds,
         "job_withholds_metrics": privacy.withholds_metrics,
         "min_sites": max(each.min_sites for each in limits),

@@ -1,8 +1,8 @@
 """The sites' audit logs, as reconciles use them.
 
-Reconciles and the watch of policies queue sightings, and never wait for a write. Only the start of a run is taken out of
-its plan until its entry is stored; the SiteJob is then reconciled again. Each namespace has a writer and an archiver of
-its own, so a log that is slow or unwritable delays nothing but the starts of its site.
+Reconciles and the watch of policies queue sightings, and never wait for a write. Only the start of a run, and a
+status that quotes a script, are held until their entry is stored; the SiteJob is then reconciled again. Each namespace has
+a writer and an archiver of its own, so a log that is slow or unwritable delays no other site.
 """
 
 from __future__ import annotations
@@ -77,6 +77,10 @@ class AuditLogs:
         """Note that a resource was deleted."""
         if key.controller == SITE and key.namespace in self._logs:
             self._logs[key.namespace].gone(key.name)
+
+    def can_record(self, namespace: str) -> bool:
+        """Return whether the log of a namespace takes new entries."""
+        return self._log(namespace).can_record
 
     def record(self, key: Key, seen: object, plan: Plan) -> tuple[Plan, str]:
         """Record a plan for a SiteJob. Return it, without a start that is not stored, and why if that may last."""
@@ -160,6 +164,11 @@ class _SiteLog:
         refused = writer.error is not None and writer.error.refused
         return AuditHealth(len(writer.numbers), writer.trouble, refused, self.archiver.trouble)
 
+    @property
+    def can_record(self) -> bool:
+        """Whether the log takes new entries."""
+        return not (self.writer.trouble or self.writer.full)
+
     def look(self) -> None:
         """Queue the policy and the ledger if they have changed."""
         if self._namespace in self._store.forbidden or not self._has_room:  # an unreadable policy is not deleted
@@ -196,10 +205,14 @@ class _SiteLog:
         """Queue the sighting of a plan if it is new. Return the plan to execute now, and why its start is held."""
         self.look()
         job = self._sight(name, seen, plan)
+        is_stored = name not in self._skipped and self.writer.has(job.serial)
+        if self.can_record and not is_stored and sightings.may_quote_script(seen, plan):
+            self._held[job.serial] = name
+            return Plan(again=SLOW_SECONDS), ""
         if not plan.create:
             return plan, ""
         health = self.health
-        is_started = name not in self._skipped and self.writer.has(job.serial) and self.writer.open_run(job.uid)
+        is_started = is_stored and self.writer.open_run(job.uid)
         if is_started or status.may_start_unrecorded(seen.policy, health):
             return _release(job, plan), ""
         self._hold(name, job, plan)

@@ -165,6 +165,8 @@ class Reconciler:
         return replace(seen, certificate=present)
 
     def _decide(self, key: Key, seen: Snapshot) -> Plan:
+        if isinstance(seen, ObservedSite):
+            seen = replace(seen, is_audited=self.audit.can_record(key.namespace))
         return self.controllers[key.controller].decide(seen, datetime.now(UTC), self.settings, self.signer.trust)
 
     # ------------------------------------------------------------------------------------------------ acting
@@ -420,7 +422,8 @@ class Reconciler:
         seen = self.controllers[key.controller].observe(key)
         if seen is None:
             return
-        plan, raw = self._decide(key, seen), seen.raw
+        plan, _ = self.audit.record(key, seen, self._decide(key, seen))
+        raw = seen.raw
         try:
             if plan.status is not None and await self._write_status(key, raw, plan.status):
                 await gather_all(*(events.tell(self.cluster, self.metrics, raw, event) for event in plan.events))

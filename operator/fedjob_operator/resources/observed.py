@@ -90,6 +90,7 @@ class Pod:
     mounting: its volumes or its network are not ready. audit_head: the last audit entry in its termination message.
     record: a client's, in that message. address: its own IP address, "" without one.
     activity: what a running pod waits for or does, if its launcher says so.
+    output: the whole termination message after a failure. notice: the part of `words` that no container wrote.
     """
 
     name: str
@@ -121,6 +122,8 @@ class Pod:
     record: site_record.SiteRecord | None = None
     address: str = ""
     activity: str = ""
+    output: str = ""
+    notice: str = ""
 
     @property
     def live(self) -> bool:
@@ -415,6 +418,7 @@ class ObservedSite:
     ledger: Ledger | None = None  # None without budgets, and until it has been read
     cost: Raw | None = None  # see `sitejob.policy.cost`
     scraped: tuple[site_record.SiteRecord, ...] = ()  # from its running pods
+    is_audited: bool = True  # False while the audit log cannot record what the status tells the hub
 
     @property
     def raw(self) -> Raw:
@@ -576,6 +580,8 @@ def _add_process_end(pod: Pod, inside: containers.Containers) -> Pod:
         exit_code=None if inside.failed_init else end.get("exitCode"),
         out_of_memory=inside.out_of_memory,
         verdict=verdict,
+        output=message if end.get("exitCode") else "",
+        notice=_of_an_init_container(inside.failed_init).partition(": ")[0],
         words=_of_an_init_container(inside.failed_init) or words,
         report=final_report.read(end["message"]) if verdict else None,
         audit_head=chain.last_head(message),
@@ -594,6 +600,7 @@ def _add_interruption(pod: Pod, raw: Raw, conditions: Mapping[str, Raw], inside:
         disrupted=conditions.get("DisruptionTarget", {}).get("status") == "True",
         deleted=pod.leaving and _asked_first(raw["metadata"], containers.ended(inside.own)),
         words="; ".join(filter(None, (message, pod.words))),
+        notice="; ".join(filter(None, (message, pod.notice))),
     )
 
 

@@ -29,6 +29,10 @@ from ..resources.plan import Manifest
 _UID = TypeAdapter[str](Uid)
 _DIGEST = TypeAdapter[str](Sha256Hex)
 _MOST_TEXT = 800  # bytes of a refusal, which may quote the hub
+_REPORTED = frozenset({
+    "attempt", "approvedDigest", "certificateIssuer", "certificateNotAfter", "conditions", "lastTermination",
+    "observedGeneration", "restarts", "run", "trustBundle", "usage",
+})  # fmt: skip
 
 
 class Unacceptable(ValueError):  # noqa: N818 - the assignment
@@ -117,8 +121,7 @@ def held(raw: Raw) -> Held | None:
 
 def _for_the_hub(status: Raw) -> dict[str, Any]:
     """Return a status without the site's own name for an issuer of tokens, its budget, its counts and its folder."""
-    kept_at_site = ("decidedBy", "signedBy", "budget", "progress", "outputs")
-    return {key: value for key, value in status.items() if key not in kept_at_site}
+    return {key: value for key, value in status.items() if key in _REPORTED}
 
 
 def size_bytes(site_job: Raw) -> int:

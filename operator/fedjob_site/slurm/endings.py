@@ -5,10 +5,9 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
-_OF_THE_SCRIPT: Final = {
-    "TIMEOUT": "the batch job has reached the site's time limit for a task (slurm.timeLimitMinutes)",
-    "OUT_OF_MEMORY": "the batch job has run out of memory; raise trainer.resources.requests.memory",
-}
+from fedjob.api.endings import BATCH_OUT_OF_MEMORY, BATCH_TIMEOUT
+
+_OF_THE_SCRIPT: Final = {"TIMEOUT": BATCH_TIMEOUT, "OUT_OF_MEMORY": BATCH_OUT_OF_MEMORY}
 _OF_THE_CLUSTER: Final = {
     "BOOT_FAIL": "the node of the batch job did not boot",
     "CANCELLED": "the batch job was cancelled at the site",

@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
+from fedjob.api.endings import TOO_OLD_FOR_SLURM
 from fedjob.config import DATA_VARIABLE, GPU_VARIABLE, MALLOC_ENVIRONMENT, OUTPUT_VARIABLE, OWN_PREFIX, script_work
 from fedjob.config import is_for_task as is_variable_for_task
 from fedjob_operator import names
@@ -14,11 +15,11 @@ from fedjob_operator import names
 from ..launcher.pod_spec import Mount, PodSpec, Resources, Variable
 
 _PYTHON: Final = re.compile(r"(.*/)?python[0-9.]*")
-_RESIDENT: Final = """import runpy, sys
+_RESIDENT: Final = f"""import runpy, sys
 try:
     import fedjob.per_task
 except ImportError:
-    sys.exit("this site uses Slurm, which needs a newer fedjob in the job's image")
+    sys.exit("{TOO_OLD_FOR_SLURM}")
 runpy.run_module("fedjob.per_task", run_name="__main__")"""
 _RESIDENT_VARIABLES: Final = {
     **MALLOC_ENVIRONMENT,

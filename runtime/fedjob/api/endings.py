@@ -28,6 +28,27 @@ EVALUATE_ONLY_HINT = "if a site should never train, set evaluateOnly: true on it
 _LOOP = "receive and send in `while fedjob.is_running()`"
 _UNCAUGHT = 1  # the exit code after any uncaught exception in Python
 
+BATCH_TIMEOUT = "the batch job has reached the site's time limit for a task (slurm.timeLimitMinutes)"
+BATCH_OUT_OF_MEMORY = "the batch job has run out of memory; raise trainer.resources.requests.memory"
+TOO_OLD_FOR_SLURM = "this site uses Slurm, which needs a newer fedjob in the job's image"
+FAILED_AFTER_RESULT = (
+    "the script failed after sending its result, which therefore does not count (see its log); it starts "
+    "again for each task, so loop with `while fedjob.is_running()` instead of counting rounds"
+)
+_NO_PROGRAM = "the image cannot start the job's program; check spec.trainer.command"
+_KNOWN_CAUSES = {  # by a phrase of fedjob, Python or a container runtime
+    **{each: each for each in (BATCH_TIMEOUT, BATCH_OUT_OF_MEMORY, TOO_OLD_FOR_SLURM, FAILED_AFTER_RESULT)},
+    "; check spec.trainer.command": _NO_PROGRAM,
+    "receive(into=…): the received model": "receive(into=…): the received model does not fit the script's model",
+    "not found in $PATH": _NO_PROGRAM,
+    ": can't open file '": "Python cannot open the script; check spec.trainer.command",
+}
+
+
+def find_known_cause(output: str) -> str:
+    """Return a fixed sentence for a cause that a process's output shows, else "". It quotes nothing of the output."""
+    return next((cause for phrase, cause in _KNOWN_CAUSES.items() if phrase in output), "")
+
 
 def ended_early(rounds: int, *, joined: bool) -> str:
     """Return the message for a script that ended with exit code 0 before its job.
@@ -51,14 +72,14 @@ class Exit:
     @property
     def status(self) -> str:
         """The signal or the exit code, which tells nothing of a site's data."""
-        if self._is_signal:
+        if self.is_signal:
             return f"signal {signal.Signals(self.code - 128).name}"
         return f"exit code {self.code}"
 
     @property
     def error(self) -> str:
         """The error that ended the process. A signal leaves no time to write one."""
-        return "" if self._is_signal else self.said
+        return "" if self.is_signal else self.said
 
     @property
     def cause(self) -> str:
@@ -68,7 +89,8 @@ class Exit:
         return str(self)
 
     @property
-    def _is_signal(self) -> bool:
+    def is_signal(self) -> bool:
+        """Whether a signal has ended the process."""
         return self.code > 128 and self.code - 128 in set(signal.Signals)
 
     def __str__(self) -> str:

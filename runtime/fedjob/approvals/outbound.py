@@ -18,6 +18,7 @@ from ..policy import script_log
 from ..policy.aggregates import fewest_sites
 from ..text.formatting import plural
 
+_STATUS: Final = "sent: decisions, restarts, and why the job waits, which can name this site's computers and storage"
 _OF_AN_EVALUATOR: Final = {
     "Results": "metrics of the trained model and the number of examples; this site only evaluates, and sends no weights",
     "Server": "reads this site's own metrics, without masks or noise",
@@ -58,9 +59,13 @@ def describe_outbound(spec: SiteJobSpec, policy: PolicySpec | None) -> Outbound:
     texts = {
         **(_OF_AN_EVALUATOR if spec.evaluate_only else _describe_training(spec, policy, fewest)),
         "Recipients": _describe_recipients(spec),
-        "Metrics": _describe_channel(sends_metrics, "scores and logged values, which the server can read"),
+        "Metrics": _describe_channel(
+            sends_metrics,
+            "scores, logged values and notes that the script attaches to results, which the server can read",
+        ),
         "Test records": _describe_test_rows(spec, may_leave=sends_metrics is not False),
-        "Errors": _describe_errors(sends_error_messages),
+        "Errors": _describe_errors(spec, policy, sends_error_messages),
+        "Job status": _STATUS,
         "Script log": _describe_channel(sends_script_log, "everything that the script prints"),
     }
     return Outbound(
@@ -109,10 +114,12 @@ def _describe_channel(is_sent: bool | None, content: str) -> str:
     return f"sent: {content}" if is_sent else "kept at the site"
 
 
-def _describe_errors(are_sent: bool | None) -> str:
-    if are_sent is False:
-        return "messages are kept at the site; only exit codes and fixed reasons are sent"
-    return _describe_channel(are_sent, "messages and the last lines of a crashed script, which can quote records")
+def _describe_errors(spec: SiteJobSpec, policy: PolicySpec | None, are_sent: bool | None) -> str:
+    if are_sent is not False:
+        return _describe_channel(are_sent, "the messages of errors and warnings, which can quote records")
+    if policy is not None and policy.choose_last_words(spec.privacy) == "Location":
+        return "messages are kept at the site; only an error's type and its place in the approved program are sent"
+    return "messages are kept at the site; only exit codes and fixed reasons are sent"
 
 
 def _describe_recipients(spec: SiteJobSpec) -> str:

@@ -22,6 +22,7 @@ from ..api.v1alpha1.names import (
 )
 from ..jobfile.errors import dotted
 from ..jobfile.schema import as_written
+from ..policy import last_words
 from ..policy.approval import assignment_digest
 from ..text.sanitize import one_line
 
@@ -123,7 +124,7 @@ class StoredPolicy:
 def read_policy(raw: Raw) -> StoredPolicy:
     """Return a SitePolicy, with its status only if that is about the present spec."""
     try:
-        spec = _read_spec(PolicySpec, raw)
+        spec = last_words.apply_default(_read_spec(PolicySpec, raw), last_words.find_default(raw))
     except UnreadableError as e:
         return StoredPolicy(why_unknown=str(e))
     status = raw.get("status") or {}

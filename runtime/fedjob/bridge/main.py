@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import NoReturn
 
 from .. import client as api
+from ..client import first_error
 from ..config import is_site
 from ..errors import FedJobError
 from ..telemetry import logs
@@ -59,6 +60,7 @@ def run(command: Sequence[str], folder: str | None, latency_seconds: int, *, ini
                 signal.signal(signal.SIGTERM, previous)
     except FedJobError as e:
         log.error("%s: %s", type(e).__name__, e)
+        first_error.leave(e)
         return e.exit_code
     return 0
 

@@ -407,6 +407,8 @@ def flatten_parts(model: FLModel, names: Sequence[str], config: SiteConfig) -> d
 
 def _check_names(params: Encoder, known: Forms, config: SiteConfig) -> None:
     """Raise LocalProtocolError for a name that the receiver would quote in its refusal, if the site withholds texts."""
+    if config.traits.runs_user_code and not config.withhold_metrics:
+        return  # its workflow may expect other tensors, and metrics have names of the script too
     if config.withhold_words and _RECEIVED in known and (new := params.layout.by_name.keys() - known[_RECEIVED]):
         raise LocalProtocolError(f"params have tensors that the received model lacks: {listed(sorted(new))}")
 

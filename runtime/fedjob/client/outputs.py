@@ -12,7 +12,7 @@ import threading
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NoReturn
+from typing import TYPE_CHECKING
 
 from typing_extensions import override
 
@@ -24,9 +24,8 @@ from ..objects import disk_space, model_files
 from ..objects.files import atomic_write, remove_temporary
 from ..telemetry import site_record
 from ..telemetry.site_record import MODEL_FILE, REASONS, RECORD_BYTES, RECORD_FILE, SiteRecord
-from ..text.last_error import of_exit
 from ..wire import wire_pb2 as wire
-from . import final_model, signals
+from . import final_model, first_error, signals
 from .connection import JobOver
 from .inbox import Inbox
 from .messages import Result, declined
@@ -52,7 +51,6 @@ class Outputs(Observer):
         self._path, self._process = where.folder / RECORD_FILE if where.folder else config.work / _OWN_FILE, os.getpid()
         self._lock = threading.RLock()
         self._offered = self._stored = self._past_last_round = self._complained = self._concluded = False
-        self._exit_text = ""
         known = self._saved().at_least(site_record.of_json(where.record))
         has_model = where.folder is not None and known.model_digest and os.path.isfile(where.folder / MODEL_FILE)  # noqa: PTH113 - never raises
         self._record = replace(known, reason="") if has_model else replace(known, model_digest="", reason="NotComplete")
@@ -63,18 +61,6 @@ class Outputs(Observer):
         if where.termination_file is not None:
             atexit.register(self._leave_record, where.termination_file)  # runs after the client has left the job
             signals.before_sigterm.append(lambda: self._leave_record(where.termination_file, stopped=True))
-            self._watch_exit()
-
-    def _watch_exit(self) -> None:
-        """Keep the text of `sys.exit`, which no hook gets: with the record in the termination message, the log is not."""
-        before = sys.exit
-
-        def noting(status: Any = None, /) -> NoReturn:
-            if threading.current_thread() is threading.main_thread():
-                self._exit_text = "" if status is None or isinstance(status, int) else f"{of_exit(str(status))}\n"
-            before(status)
-
-        sys.exit = noting
 
     def record(self) -> SiteRecord:
         """Return the totals of the job, with the bytes of this process."""
@@ -223,9 +209,10 @@ class Outputs(Observer):
         """
         if file is None or self._process != os.getpid():
             return
+        first_error.leave()
         done = (self._past_last_round or self._end() is not None) and not hasattr(sys, "last_value")
         with contextlib.suppress(OSError), file.open("ab") as out:
             if done or stopped or out.tell():
-                os.write(out.fileno(), f"{self._exit_text}{self.record().line()}".encode())
+                os.write(out.fileno(), self.record().line().encode())
             else:
                 os.write(_STDERR, self.record().line().encode())

@@ -33,7 +33,7 @@ def main(arguments: Sequence[str]) -> NoReturn:
         os.execvp(command[0], command)
     except OSError as e:
         os.write(2, os.fsencode(f"cannot start {command[0]}: {e.strerror}; check spec.trainer.command\n"))
-        sys.exit(_CANNOT_START)
+        raise SystemExit(_CANNOT_START) from None
 
 
 def _enter_copy(command: list[str]) -> list[str]:

@@ -16,7 +16,9 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-ROOT: Final = Path("/tmp/fedjob-work")
+from ..environment import CODE_COPY
+
+ROOT: Final = Path(CODE_COPY)
 # Above the default limits of `fedjob image build`, with room for bytecode.
 MOST_BYTES: Final = 128 << 20
 MOST_ENTRIES: Final = 25_000

@@ -11,7 +11,7 @@ import traceback
 from collections.abc import Sequence
 from pathlib import Path
 
-from ..client import signals
+from ..client import first_error, signals
 from ..client.outbound.withheld import STARTS_PER_TASK
 from ..config import read_site
 from ..errors import FedJobError
@@ -39,6 +39,7 @@ def main(command: Sequence[str]) -> int:
         return choose_exit_code(e)
     except FedJobError as e:
         log.error("%s: %s", type(e).__name__, e)
+        first_error.leave(e)
         return e.exit_code
     return 0
 

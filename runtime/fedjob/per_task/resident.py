@@ -14,6 +14,7 @@ from typing import Any
 from blake3 import blake3
 from typing_extensions import override
 
+from ..api.endings import FAILED_AFTER_RESULT
 from ..client import messages
 from ..client.assembly import Stack, assemble_exchange_observers, assemble_layers
 from ..client.client import Client
@@ -249,11 +250,7 @@ def _check_exit(ending: Ending) -> None:
     if ending.exit_code is None:
         log.warning("the script was ended after it had answered its task (%s); the answer counts", ending.problem)
     elif ending.exit_code:
-        problem = (
-            "the script failed after sending its result, which therefore does not count (see its log); it starts "
-            "again for each task, so loop with `while fedjob.is_running()` instead of counting rounds"
-        )
-        raise NoAnswerError(Ending(ending.exit_code, problem), None)
+        raise NoAnswerError(Ending(ending.exit_code, FAILED_AFTER_RESULT), None)
 
 
 def choose_exit_code(error: NoAnswerError) -> int:

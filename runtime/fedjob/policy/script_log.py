@@ -17,7 +17,8 @@ def overridden_by(policy: PolicySpec, privacy: Privacy) -> list[str]:
     found = {}
     for name, limits in sections(policy).items():
         found[f"{name}.exchange.scriptLog: Withhold"] = limits.exchange.script_log == "Withhold"
-        found[f"{name}.exchange.lastWords: ExitCode"] = limits.exchange.last_words == "ExitCode"
+        last_words = limits.exchange.last_words
+        found[f"{name}.exchange.lastWords: {last_words}"] = last_words not in (None, "Full")
         found[f"{name}.exchange.metrics: Withhold"] = limits.exchange.metrics == "Withhold"
     found["the job's spec.privacy.differential"] = privacy.differential is not None
     found["the job's spec.privacy.secureAggregation"] = privacy.masks

@@ -30,7 +30,7 @@ _RETRY = re.compile(rf"{_NO_CONNECTION} \S+: .*; {_RETRYING}")
 _RANK = "rank"
 _OF_A_RANK = re.compile(rf"{_RANK} \d+: ")
 _AUDIT = re.compile(r'^\{"audit":|"hash":"[0-9a-f]{64}"\}\}$')  # an entry of the client; the log may begin within one
-_RECORD = re.compile(r'\{"siteRecord":.*')  # of the client, which may follow an unfinished line
+_RECORD = re.compile(r'\{"(siteRecord|scriptError)":.*')  # of the client, which may follow an unfinished line
 _OWN = re.compile(r'\{"line": \d+, "time": "[^"]+", "level": "(DEBUG|INFO|WARNING)".*')  # see `telemetry.logs`
 _CUT = re.compile(r"\A(?!\{)[^\n]*\}$", re.MULTILINE)  # the rest of such a line, at the start of a log's end
 _LOGGED = re.compile(r"[IWEF]\d{4} \d\d:")  # torchrun's log lines, after those of the script
@@ -44,12 +44,17 @@ def last_error(text: str) -> str:
 
     One line of at most 300 characters, without control characters.
     """
-    rest, own = _OWN.subn("", _RECORD.sub("", text))
-    lines = [line for line in (_CUT.sub("", rest) if own else rest).splitlines() if not _AUDIT.search(line)]
+    lines = script_lines(text)
     found = _exception(lines)
     if not found or is_secondary(found):
         found = _root_cause(text) or found
-    return _one_line(found or _last(lines))
+    return shorten(found or _last(lines))
+
+
+def script_lines(text: str) -> list[str]:
+    """Return the lines in the end of a log, without the client's own records."""
+    rest, own = _OWN.subn("", _RECORD.sub("", text))
+    return [line for line in (_CUT.sub("", rest) if own else rest).splitlines() if not _AUDIT.search(line)]
 
 
 def last_traceback(text: str, error: str = "") -> str:
@@ -63,7 +68,7 @@ def last_traceback(text: str, error: str = "") -> str:
         by_rank.setdefault(prefix.strip(), []).append(line.removeprefix(prefix))
     found = [each for lines in by_rank.values() for each in _tracebacks(lines)]
     causes = [(whole, raised) for whole, raised in found if not is_secondary(raised)]
-    named = [whole for whole, raised in causes if _one_line(raised)[: _MOST_CHARACTERS // 2] in error]
+    named = [whole for whole, raised in causes if shorten(raised)[: _MOST_CHARACTERS // 2] in error]
     if named:
         return named[-1]
     return causes[-1][0] if causes else ""
@@ -98,14 +103,9 @@ def _starts_traceback(lines: list[str], at: int) -> bool:
     return line.endswith(_TRACEBACK) and not is_quoted
 
 
-def of_exit(text: str) -> str:
-    """Return the text of `sys.exit`, in the form of `last_error`."""
-    return _one_line(text)
-
-
 def of_rank(rank: str, error: str) -> str:
     """Return the error of a rank, in the form of `last_error`."""
-    return _one_line(f"{_RANK} {rank}: {error}")
+    return shorten(f"{_RANK} {rank}: {error}")
 
 
 def names_a_cause(error: str) -> bool:
@@ -127,7 +127,8 @@ def _root_cause(text: str) -> str:
     return next(iter(killed + exited), "")
 
 
-def _one_line(text: str) -> str:
+def shorten(text: str) -> str:
+    """Return a text as one line of at most 300 printable characters."""
     line = " ".join(text.split())
     plain = "".join(c if c.isprintable() else "\N{REPLACEMENT CHARACTER}" for c in line)
     return plain if len(plain) <= _MOST_CHARACTERS else f"{plain[: _MOST_CHARACTERS - 1]}…"

@@ -71,13 +71,15 @@ def test_without_the_policy_only_what_is_certain_is_claimed():
 @pytest.mark.parametrize(
     ("exchange", "privacy", "expected"),
     [
-        ({}, {}, (True, True, False)),
+        ({}, {}, (True, False, False)),
+        ({"lastWords": "Full"}, {}, (True, True, False)),
+        ({"lastWords": "Location", "scriptLog": "Send"}, {}, (True, False, False)),
         ({"scriptLog": "Send"}, {}, (True, True, True)),
-        ({"scriptLog": "Send"}, {"secureAggregation": "Masks"}, (True, True, False)),
-        ({"metrics": "Withhold"}, {}, (False, True, False)),
+        ({"scriptLog": "Send"}, {"secureAggregation": "Masks"}, (True, False, False)),
+        ({"metrics": "Withhold"}, {}, (False, False, False)),
         ({"lastWords": "ExitCode"}, {}, (True, False, False)),
         ({}, NOISED["privacy"], (False, False, False)),
-        ({}, {**NOISED["privacy"], "metrics": "Send"}, (True, True, False)),
+        ({"lastWords": "Full"}, {**NOISED["privacy"], "metrics": "Send"}, (True, True, False)),
     ],
 )
 def test_side_channels_follow_the_policy_and_the_job(exchange, privacy, expected):

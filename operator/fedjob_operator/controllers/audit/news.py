@@ -86,6 +86,9 @@ def of_job(recorded: Recorded, job: JobSighting) -> Iterator[News]:
     if runs.anchor is not None and record.anchor != (mark := _mark(runs.anchor[1].hash)):
         recorded.jobs[key] = record = record._replace(anchor=mark)
         yield News("anchor", {**job.identity, "run": runs.anchor[0], "head": vars(runs.anchor[1])})
+    if job.report is not None and record.report != (mark := _mark(job.report)):
+        recorded.jobs[key] = record = record._replace(report=mark)
+        yield News("release", {**job.identity, "purpose": "Status", "receiver": "hub", **job.report})
     if (run := runs.starts or runs.active) and not record.run:
         started = {**job.identity, "run": run}
         recorded.jobs[key] = record._replace(run=started)

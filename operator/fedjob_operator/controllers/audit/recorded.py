@@ -13,11 +13,12 @@ _UID_DIGITS: Final = 12  # the API server draws them at random
 
 
 class JobRecord(NamedTuple):
-    """A SiteJob. decision, anchor: digests of its last such entries. run: facts of a run with a start and no end."""
+    """A SiteJob. decision, anchor, report: digests of its last such entries. run: facts of a run without an end."""
 
     decision: str = ""
     anchor: str = ""
     run: Mapping[str, str | int] | None = None
+    report: str = ""
 
     @property
     def open_run(self) -> int:
@@ -49,6 +50,7 @@ class _Stored(BaseModel):
     parts: dict[str, str] = {}
     decisions: dict[str, str] = {}
     anchors: dict[str, str] = {}
+    reports: dict[str, str] = {}
     runs: dict[str, dict[_RunFact, str | int]] = {}
     full: bool = False
     ledger: str = ""
@@ -69,6 +71,7 @@ def dumps(recorded: Recorded, since: int | None) -> str:
         parts=dict(recorded.parts),
         decisions={key: job.decision for key, job in jobs.items()},
         anchors={key: job.anchor for key, job in jobs.items() if job.anchor},
+        reports={key: job.report for key, job in jobs.items() if job.report},
         runs={key: dict(job.run) for key, job in jobs.items() if job.run},
         full=recorded.full,
         ledger=recorded.ledger,
@@ -82,7 +85,12 @@ def loads(text: str) -> tuple[Recorded, int | None]:
     """Return the state in a JSON form, and its `since`. Raises pydantic's ValidationError."""
     stored = _Stored.model_validate_json(text)
     jobs = {
-        key: JobRecord(stored.decisions.get(key, ""), stored.anchors.get(key, ""), stored.runs.get(key))
+        key: JobRecord(
+            stored.decisions.get(key, ""),
+            stored.anchors.get(key, ""),
+            stored.runs.get(key),
+            stored.reports.get(key, ""),
+        )
         for key in (*stored.decisions, *stored.anchors, *stored.runs)
     }
     return Recorded(stored.policy, stored.parts, stored.ledger, stored.archive, stored.full, jobs), stored.since

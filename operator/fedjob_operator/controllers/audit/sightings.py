@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any
@@ -23,6 +24,8 @@ from ..common.conditions import TRUE
 Facts = Mapping[str, Any]
 _BY_A_RULE = ("Accepted", "NeedsApproval")
 _REPLACED = "Replaced"
+_ROUTINE = ("Pending", "Running")  # their messages name a pod that starts, or repeat the last failure
+_NUMBER = re.compile(r"[\d.]+")
 
 
 @dataclass(frozen=True)
@@ -67,13 +70,17 @@ class Runs:
 
 @dataclass(frozen=True)
 class JobSighting:
-    """A SiteJob. identity: facts of all its entries. decision: None while its status is of an earlier spec."""
+    """A SiteJob. identity: facts of all its entries. decision: None while its status is of an earlier spec.
+
+    report: the facts of a message that its status is about to tell the hub, if there is a new one.
+    """
 
     uid: str
     identity: Facts
     decision: Facts | None
     start: Facts
     runs: Runs
+    report: Facts | None = None
 
 
 @dataclass(frozen=True)
@@ -116,7 +123,29 @@ def signature(seen: ObservedSite, plan: Plan) -> object:
     """Return a value that changes whenever `of_job` has news, and is cheaper."""
     raw = _planned(seen, plan)
     generations = raw["metadata"]["generation"], raw["status"].get("observedGeneration")
-    return raw["metadata"]["uid"], generations, condition(raw, "Accepted"), _runs(seen, plan)
+    return raw["metadata"]["uid"], generations, condition(raw, "Accepted"), _runs(seen, plan), _find_report(seen, plan)
+
+
+def may_quote_script(seen: ObservedSite, plan: Plan) -> bool:
+    """Return whether a plan's status may tell the hub something that a script has written."""
+    run = (seen.site_job.get("status") or {}).get("run")
+    has_output = any(pod.output for pod in seen.pods if pod.run == run)
+    return has_output and _find_report(seen, plan) is not None
+
+
+def _find_report(seen: ObservedSite, plan: Plan) -> Facts | None:
+    """Return the message about the script that a plan adds to the status. That of Accepted is part of the decision."""
+    raw = _planned(seen, plan)
+    for kind in ("Finished", "Running"):
+        status, reason, message = condition(raw, kind)
+        before = condition(seen.site_job, kind)[2]
+        if (kind, status) == ("Running", TRUE):  # the time in a batch queue changes every minute
+            is_new = _NUMBER.sub("", message) != _NUMBER.sub("", before)
+        else:
+            is_new = message != before
+        if message and is_new and reason not in _ROUTINE:
+            return {"run": (seen.site_job.get("status") or {}).get("run"), "reason": reason, "message": message}
+    return None
 
 
 def has_lost_its_job(seen: ObservedSite, plan: Plan) -> bool:
@@ -139,7 +168,7 @@ def of_job(seen: ObservedSite, plan: Plan) -> JobSighting:
         under = {"policyGeneration": policy["metadata"]["generation"]} if policy else {}
         decision = {**_verdict(raw), **origin, "workflow": (spec.get("workflow") or {}).get("type"), **asked, **under}
     start = {"attempt": job["attempt"], **asked, "claim": _claim(policy.get("spec") or {})}
-    return JobSighting(metadata["uid"], identity, decision, start, _runs(seen, plan))
+    return JobSighting(metadata["uid"], identity, decision, start, _runs(seen, plan), _find_report(seen, plan))
 
 
 def _planned(seen: ObservedSite, plan: Plan) -> Raw:

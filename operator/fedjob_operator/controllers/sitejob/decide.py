@@ -58,7 +58,7 @@ def _plan_assignment(seen: ObservedSite, now: datetime, settings: Settings, trus
         return NOTHING
     try:
         spec = acceptance.read_spec(seen)
-        policy = acceptance.read_policy(seen)
+        policy = acceptance.read_policy(seen, settings.compatibility_version)
     except ValidationError as error:
         return phases.plan_unreadable(seen, acceptance.explain_unreadable(error), now)
     if refusal := acceptance.check_inputs(seen, spec, policy):

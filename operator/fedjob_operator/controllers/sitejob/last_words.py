@@ -1,20 +1,30 @@
-"""What the status of a SiteJob, which the hub reads, tells of a script's end.  PURE"""
+"""The one exit for what a site reports about its pods, on a cluster and on a machine.  PURE
+
+The hub reads the status of a SiteJob, so the steps that compose it get only the pods of `as_told`. Their messages are
+rebuilt from what the policy releases; no line of a log is among that. `engine.audit` records each new message.
+"""
 
 from __future__ import annotations
 
 from dataclasses import replace
+from posixpath import normpath
+from typing import Final
 
-from fedjob.api import PolicySpec, SiteJobSpec
+from fedjob import errors
+from fedjob.api import PolicySpec, SiteJobSpec, endings
 from fedjob.api.v1alpha1.privacy import protections_of
+from fedjob.api.v1alpha1.site_job import AssignedTrainer
 from fedjob.config import SiteConfig, restrictions
 from fedjob.earlier_messages import Rejection, read_rejection
+from fedjob.environment import CODE_COPY
+from fedjob.text import script_error
 
 from ... import names
 from ...resources.observed import ObservedSite, Pod
 
-_CONFIG = f"{names.CONFIG_FOLDER}/{names.CONFIG_FILE}"
-_SETTINGS = {  # by the field of the configuration that earlier releases reject
-    "withhold_words": "lastWords: ExitCode",
+_CONFIG: Final = f"{names.CONFIG_FOLDER}/{names.CONFIG_FILE}"
+_SETTINGS: Final = {  # by the field of the configuration that earlier releases reject
+    "withhold_words": "lastWords other than Full",
     "withhold_metrics": "metrics: Withhold",
     "min_sites": "minSites",
     "forbid_deltas": "losslessDeltas: Forbid",
@@ -22,36 +32,72 @@ _SETTINGS = {  # by the field of the configuration that earlier releases reject
     "require_encryption": "peerEncryption: Required",
     "peer_keys": "peers.keys",
 }
-_INTERNAL = frozenset({*_SETTINGS, "masking", "noise"})  # users know these by other names
+_INTERNAL: Final = frozenset({*_SETTINGS, "masking", "noise"})  # users know these by other names
+_OWN_ERRORS: Final = frozenset(vars(errors))
+# Container runtimes and storage drivers can quote the names of data files, and the values of variables.
+_NODE_PROBLEMS: Final = {
+    "ContainerError": "the container cannot start",
+    "MountFailed": "a volume cannot be mounted",
+}
+_AT_THE_SITE: Final = "the site's administrator can read why"
 
 
 def as_told(seen: ObservedSite, spec: SiteJobSpec, policy: PolicySpec) -> ObservedSite:
-    """Return the pods without what their scripts wrote, if the policy or differential privacy hides that. Exit codes stay."""
-    old_image, hides = _old_image(spec, policy), restrictions(spec.workflow, spec.privacy, policy)["withhold_words"]
-    return replace(seen, pods=tuple(_told(pod, old_image, hides=hides) for pod in seen.pods))
+    """Return the snapshot with only those messages of its pods that may leave the site."""
+    level = policy.choose_last_words(spec.privacy) if seen.is_audited else "ExitCode"
+    told = (
+        replace(pod, words=_describe(pod, spec, policy, level), output="", verdict="", report=None, previous=None)
+        for pod in seen.pods
+    )
+    return replace(seen, pods=tuple(told))
 
 
-def _old_image(spec: SiteJobSpec, policy: PolicySpec) -> str:
+def _describe(pod: Pod, spec: SiteJobSpec, policy: PolicySpec, level: str) -> str:
+    if pod.problem in _NODE_PROBLEMS and level != "Full":
+        return endings.find_known_cause(pod.words) or f"{_NODE_PROBLEMS[pod.problem]}; {_AT_THE_SITE}"
+    if pod.problem:
+        return pod.words
+    has_failed = pod.exit_code and not endings.Exit(pod.exit_code).is_signal
+    cause = _describe_failure(pod, spec, policy, level) if has_failed else ""
+    return "; ".join(filter(None, (pod.notice, cause)))
+
+
+def _describe_failure(pod: Pod, spec: SiteJobSpec, policy: PolicySpec, level: str) -> str:
+    """Return why a script has exited, as far as the level of lastWords allows."""
+    if (rejection := read_rejection(pod.words, _CONFIG)) is not None:
+        return _explain_old_image(rejection, spec, policy)
+    if level == "ExitCode":
+        return ""
+    error = script_error.read_record(pod.output)
+    known = endings.find_known_cause(pod.words)
+    if known and not (error and error.place):
+        return known
+    error = error or script_error.read_traceback(pod.output, _list_approved_files(spec.trainer), _OWN_ERRORS)
+    if error is None:
+        return ""
+    place = error.place.removeprefix(f"{names.CODE_FOLDER}/")
+    told = replace(error, place=place, text=error.text if level == "Full" else "")
+    return f"{told}; {known}" if known and not told.text else str(told)
+
+
+def _list_approved_files(trainer: AssignedTrainer) -> dict[str, str]:
+    """Return the files that the assignment names, by their paths in a traceback."""
+    scripts = (word for word in trainer.command if word.endswith(".py"))
+    paths = {normpath(name if name.startswith("/") else f"/app/{name}"): name for name in scripts}
+    paths |= {f"{names.CODE_FOLDER}/{name}": name for name in trainer.files}
+    return paths | {f"{CODE_COPY}{path}": name for path, name in paths.items()}
+
+
+def _explain_old_image(rejection: Rejection, spec: SiteJobSpec, policy: PolicySpec) -> str:
     """Return the message for an image that rejects its configuration, with the restrictions that are in force."""
     given = restrictions(spec.workflow, spec.privacy, policy)
     changed = {field for field, value in given.items() if value != SiteConfig.model_fields[field].default}
     named = ", ".join(setting for field, setting in _SETTINGS.items() if field in changed)
     named = protections_of(spec.privacy) or named
+    rejected = [field for field in SiteConfig.model_fields if field in rejection.fields]
+    if rejected and _INTERNAL.isdisjoint(rejected):
+        named = ", ".join(rejected)
     return (
         "the image's fedjob rejects its configuration: it is too old for a setting of the job or of the site's policy"
         f"{f' ({named})' if named else ''}; use an image with the fedjob of the site's operator"
     )
-
-
-def _names_settings(rejection: Rejection) -> bool:
-    """Return whether an image's own error says which settings to remove."""
-    return bool(rejection.fields) and _INTERNAL.isdisjoint(rejection.fields)
-
-
-def _told(pod: Pod, old_image: str, *, hides: bool) -> Pod:
-    if pod.exit_code is None:
-        return replace(pod, previous=pod.previous and _told(pod.previous, old_image, hides=hides))
-    rejection = read_rejection(pod.words, _CONFIG)
-    if rejection is not None and (hides or not _names_settings(rejection)):
-        return replace(pod, words=old_image, verdict="", report=None)  # our own text, which tells nothing of the data
-    return replace(pod, words="", verdict="", report=None) if hides else pod

@@ -1,7 +1,7 @@
 """SitePolicy: the jobs that a site's administrator allows on the site's data. Without one, nothing runs."""
 
 from collections.abc import Iterator
-from typing import Annotated, Literal
+from typing import Annotated, Literal, get_args
 
 from pydantic import Field
 
@@ -36,12 +36,13 @@ from fedjob.api.v1alpha1.fields import (
 from fedjob.api.v1alpha1.job import OTHER_THAN_OWN, Toleration
 from fedjob.api.v1alpha1.metadata import ObjectMetadata
 from fedjob.api.v1alpha1.names import is_own
-from fedjob.api.v1alpha1.privacy import Metrics, PeerEncryption, PeerKey
+from fedjob.api.v1alpha1.privacy import Metrics, PeerEncryption, PeerKey, Privacy
 from fedjob.api.v1alpha1.submitter import Issuer, Username
 from fedjob.api.v1alpha1.work import WorkStatus
 from fedjob.api.v1alpha1.workflows.custom import FreeForm
 
 POLICY_NAME = "default"
+LastWords = Literal["ExitCode", "Location", "Full"]  # the strictest first
 NodeLabelValues = Annotated[tuple[LabelValue, ...], Field(strict=False, min_length=1, max_length=32)]
 
 # A list of what is allowed, so that an upgrade never lets a workflow send other data, or send to other sites.
@@ -88,19 +89,20 @@ class ExchangeLimits(Part):
         description="Largest L2 norm of an update: jobs must clip theirs to it or less "
         "(model.exchange.filters; with bufferClip, both norms together). Default: unlimited.",
     )
-    last_words: Literal["Full", "ExitCode"] = Field(
-        default="Full",
-        description="What the status of a SiteJob and its job reveals about a failed script. ExitCode: its "
-        "exit code and the cluster's message about the pod. Full: also the end of its log, at most 1000 "
-        "characters. With ExitCode, the client also keeps the texts of exceptions, warnings and declined tasks at the "
-        "site, and images of fedjob 0.2.0 and earlier do not run.",
+    # No defaults in the definition: the API server would store them, and an earlier operator would reject the policy.
+    last_words: LastWords | None = Field(
+        default=None,
+        description="What the hub learns about a failed script. ExitCode: its exit code and the cluster's message "
+        "about the pod. Location: also the exception's type, and its file and line in the approved code. Full: also "
+        "the messages of exceptions, warnings and skipped tasks, which can quote records. Images of fedjob 0.2.0 and "
+        "earlier run only with Full. Default: Location; Full if the script's log is sent, and for a policy that was "
+        "created with fedjob 0.4.0 or earlier.",
     )
-    # No default in the definition: the API server would store it, and an earlier operator would reject the policy.
     script_log: Literal["Withhold", "Send"] | None = Field(
         default=None,
         description="Whether the output of scripts goes to the job's server, where `fedjob logs` reads it. It can "
-        "contain anything, so it stays despite Send with lastWords: ExitCode, metrics: Withhold, differential privacy "
-        "or secure aggregation. Default: Withhold.",
+        "contain anything, so it stays despite Send with lastWords: ExitCode or Location, metrics: Withhold, "
+        "differential privacy or secure aggregation. Default: Withhold.",
     )
     lossless_deltas: Literal["Allow", "Forbid"] | None = Field(
         default=None,
@@ -566,6 +568,18 @@ class PolicySpec(Part):
                 yield Broken((field, "claim"), claim, "a claim that is not in data, which scripts can mount")
         yield from self._broken_state_rules()
         yield from self._broken_budget_rules()
+
+    def choose_last_words(self, privacy: Privacy) -> LastWords:
+        """Return the value of limits.exchange.lastWords that holds for a job."""
+        limits = [each.exchange for each in (self.limits, self.floor) if each is not None]
+        withholds_metrics = privacy.withholds_metrics or any(each.metrics == "Withhold" for each in limits)
+        if withholds_metrics and privacy.differential is not None:
+            return "ExitCode"  # errors are outside epsilon, like metrics
+        if given := [each.last_words for each in limits if each.last_words is not None]:
+            return min(given, key=get_args(LastWords).index)
+        asks_for_log = {each.script_log for each in limits} - {None} == {"Send"}
+        is_protected = withholds_metrics or privacy.masks or privacy.differential is not None
+        return "Full" if asks_for_log and not is_protected else "Location"
 
     def _broken_state_rules(self) -> Iterator[Broken]:
         field, claim = ("pods", "stateClaim"), self.pods.state_claim

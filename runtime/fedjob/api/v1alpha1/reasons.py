@@ -101,7 +101,10 @@ _PODS: Final = {
         "Create what the message names in the pod's namespace.",
         promise="The pod then starts automatically.",
     ),
-    "ContainerError": Reason("The kubelet cannot start the container.", "See the message from the kubelet."),
+    "ContainerError": Reason(
+        "The kubelet cannot start the container.",
+        "See the message from the kubelet, which `kubectl describe pod` shows in the pod's cluster.",
+    ),
     "Unschedulable": Reason(
         "No node has room for the pod; the scheduler's message counts the nodes that each cause rules out.",
         "If no node has the resource, follow the message. Otherwise wait, request less, or free, add or restore a node.",
@@ -132,7 +135,7 @@ _PODS: Final = {
     "MountFailed": Reason(
         "A volume of the pod cannot be mounted: a ConfigMap or its key is missing (for the volume ca-bundle: "
         "the one in caBundle), or the storage fails.",
-        "See the message from the kubelet.",
+        "See the message from the kubelet, which `kubectl describe pod` shows in the pod's cluster.",
         promise="The pod starts automatically once the cause is fixed.",
     ),
     "NodeLost": Reason(
@@ -775,6 +778,13 @@ POLICY_CONDITIONS: Final[Mapping[str, Condition]] = {
                 "An expression is invalid. Jobs that its rule would otherwise match are refused.",
                 "Correct the expression that the message names; `fedjob policy check` tries it without a cluster.",
             ),
+        },
+    ),
+    "LastWordsDefault": Condition(
+        "Always true. Its reason is the value of limits.exchange.lastWords if the policy sets none.",
+        {
+            "Location": Reason("The messages of errors stay at the site."),
+            "Full": Reason("The policy is from fedjob 0.4.0 or earlier, so the messages of errors reach the hub."),
         },
     ),
     "SettingsEffective": Condition(

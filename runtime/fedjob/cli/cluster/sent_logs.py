@@ -127,11 +127,15 @@ def withheld(job: Raw, wanted: Wanted) -> str:
         why = f"under the job's spec.privacy.{setting}, whatever limits.exchange.scriptLog of the SitePolicy says"
     else:
         why = (
-            "unless the SitePolicy has limits.exchange.scriptLog: Send, without lastWords: ExitCode or metrics: "
+            "unless the SitePolicy has limits.exchange.scriptLog: Send, without a stricter lastWords or metrics: "
             "Withhold, and the script has started with an image whose fedjob can send them"
         )
     names = ", ".join(
         site["name"] + " (since it stopped its script)" * (site.get("scriptLog") == STOPPED) for site in far
     )
-    how = f"its administrator can read them: kubectl -n fedjob logs -l fedjob.dev/job={job['metadata']['name']}"
+    name = job["metadata"]["name"]
+    how = (
+        f"its administrator can read them: kubectl -n fedjob logs -l fedjob.dev/job={name}, or on a machine: "
+        f"fedjob-site logs {name}"
+    )
     return f"{names}: in another cluster, where the logs stay {why}; {how}"

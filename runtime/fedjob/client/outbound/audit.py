@@ -24,6 +24,7 @@ from ...audit import chain
 from ...config import SiteConfig, audit_file, audit_head_file
 from ...errors import AuditUnwritable
 from ...objects.files import make_folder, read_at, sync_descriptor, sync_folder, write_at
+from .. import first_error
 
 log = logging.getLogger("fedjob")
 _REQUIRED = (
@@ -76,11 +77,14 @@ class ClientAudit:
     def _leave_head(self, file: Path, process: int) -> None:
         """Give the last entry to the site's operator, as the pod's termination message.
 
-        After a failure the file stays empty, and the kubelet takes the end of the log, which has that entry too.
+        After a failure an empty file stays so, and the kubelet takes the end of the log, which has that entry too.
         """
-        if self._final and process == os.getpid() and not hasattr(sys, "last_value"):
-            with contextlib.suppress(OSError), file.open("a", encoding="ascii") as out:
-                out.write(self._last.log_line if self._last else "")
+        if process != os.getpid() or self._last is None:
+            return
+        first_error.leave()
+        with contextlib.suppress(OSError), file.open("a", encoding="ascii") as out:
+            if out.tell() or (self._final and not hasattr(sys, "last_value")):
+                out.write(self._last.log_line)
 
     def _new_chain(self) -> chain.Head:
         return chain.Head(f"client/{self._config.site}/{self._config.uid}/{secrets.token_hex(4)}")

@@ -181,7 +181,9 @@ class Gate(Layer):
                 return
             warning = wire.SiteWarning(reason=warning.reason, message=withheld.WARNINGS_UNDER_NOISE[warning.reason])
         elif self._config.withhold_words:
-            warning = wire.SiteWarning(reason=withheld.warning_reason(warning.reason), message=withheld.TEXT)
+            warning = wire.SiteWarning(
+                reason=withheld.warning_reason(warning.reason), message=withheld.warning_text(warning.reason)
+            )
         self._tell_warning(warning)
 
     def _tell_warning(self, warning: wire.SiteWarning) -> None:

@@ -48,14 +48,17 @@ WARNINGS = _UNTRUSTED | frozenset({
     "ModelNotLoaded", "PenaltyIgnored", "ProbesSkipped", "StartsPerTask", "TaskNotAnswered",
 })  # fmt: skip
 """Reasons of the warnings that fedjob itself gives at a site."""
-WARNINGS_UNDER_NOISE = dict.fromkeys([*_UNTRUSTED, "GpuUnusable", "NotEncrypted", "StateUnwritable"], UNDER_NOISE) | {
-    TRAINED_AGAIN: "the site has trained a round twice, or with other noise; its epsilon may not last for all rounds",
-    "IntegersUnchanged": "the site returns integer tensors as it received them, because no noise covers them; make a "
-    "tensor a float if it must be trained",
+_FIXED_WARNINGS = {
     "ProbesSkipped": PROBES_SKIPPED,
     "StartsPerTask": STARTS_PER_TASK,
     "ModelNotLoaded": NOT_LOADED,
     "TaskNotAnswered": NOT_ANSWERED,
+}
+WARNINGS_UNDER_NOISE = dict.fromkeys([*_UNTRUSTED, "GpuUnusable", "NotEncrypted", "StateUnwritable"], UNDER_NOISE) | {
+    TRAINED_AGAIN: "the site has trained a round twice, or with other noise; its epsilon may not last for all rounds",
+    "IntegersUnchanged": "the site returns integer tensors as it received them, because no noise covers them; make a "
+    "tensor a float if it must be trained",
+    **_FIXED_WARNINGS,
 }
 """Those of them that no data can cause, each with the text that leaves."""
 _REASONS = _UNTRUSTED | frozenset({
@@ -90,6 +93,11 @@ def under_noise(text: str) -> str:
 def warning_reason(reason: str) -> str:
     """Return the reason under which a warning leaves."""
     return reason if reason in WARNINGS else SCRIPT_WARNING
+
+
+def warning_text(reason: str) -> str:
+    """Return the fixed text that replaces the message of a warning."""
+    return _FIXED_WARNINGS.get(reason, TEXT)
 
 
 def refusals(header: str) -> str:

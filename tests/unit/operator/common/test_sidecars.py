@@ -11,6 +11,7 @@ from fedjob_operator import names
 from fedjob_operator.kube.cache import Store
 from fedjob_operator.names import CLIENT, SERVER
 from fedjob_operator.resources.observed import BatchJob, Pod, read_pod, stamp
+from harness.script_errors import raised
 
 RUNS = {"state": {"running": {}}, "ready": True}
 DONE = json.dumps({"reason": "RoundsCompleted", "message": ""})
@@ -98,7 +99,7 @@ def test_a_finished_script_loses_its_pod(world):
 def test_a_crash_counts_once_and_the_next_run_waits_for_the_sidecar(world, role):
     key = world.submit(sites=[{"name": "a"}])
     world.up(key)
-    ends_beside_a_sidecar(world, world.pods(role)[0], 70, "out of luck")
+    ends_beside_a_sidecar(world, world.pods(role)[0], 70, raised("KeyError"))
     after(world, 1)
     assert world.jobs(role) == []
     world.store = Store()  # a new operator
@@ -106,7 +107,7 @@ def test_a_crash_counts_once_and_the_next_run_waits_for_the_sidecar(world, role)
         world.store.see(kind, found)
     after(world, 1)
     assert world.jobs(role) == []
-    assert "out of luck" in json.dumps(world.status(key))
+    assert "KeyError" in json.dumps(world.status(key))
     world.orphans_die()
     after(world, 1)
     assert [job["metadata"]["labels"][names.RUN_LABEL] for job in world.jobs(role)] == ["2"]

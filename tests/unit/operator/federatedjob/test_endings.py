@@ -8,6 +8,7 @@ import pytest
 
 from fedjob_operator import names
 from fedjob_operator.hub_api.progress import answer
+from harness.script_errors import raised
 
 EARLY = "ScriptEnded: the script ended after 1 round"
 
@@ -29,9 +30,9 @@ def test_the_server_learns_of_scripts_without_restarts_left(world: Any) -> None:
     world.up(key)
     assert answer(job_of(world, key), 1) == {"suspend": False, "waiting": False, "gone": {}, "revoked": []}
     world.end_pod(world.script("a"), 0)
-    world.end_pod(world.script("b"), 1, "ValueError: x")
+    world.end_pod(world.script("b"), 1, raised("ValueError: x", "lib.py"))
     world.settle()
-    gone = {"a": "ScriptEnded: ", "b": "RestartBudgetExhausted: ValueError: x (no restarts allowed)"}
+    gone = {"a": "ScriptEnded: ", "b": "RestartBudgetExhausted: ValueError (no restarts allowed)"}
     reasons = {"a": "ScriptEnded", "b": "RestartBudgetExhausted"}
     told = {"suspend": False, "waiting": False, "gone": gone, "goneReasons": reasons, "revoked": []}
     assert answer(job_of(world, key), 1) == told

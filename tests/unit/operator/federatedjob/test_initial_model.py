@@ -227,5 +227,5 @@ def test_a_script_that_cannot_load_the_model_fails_the_job_with_the_files_name(w
     world.up(key)
     world.end_pod(world.script("a"), 1, "ValueError: receive(into=…): the received model has 'module.w', yours has not")
     world.next_run(timedelta(minutes=1))
-    assert "'module.w'" in said(world, key, "Failed")
+    assert "does not fit the script's model" in said(world, key, "Failed")
     assert "the tensors of start.safetensors (spec.model.initial)" in said(world, key, "Failed")

@@ -15,6 +15,7 @@ from fedjob_operator.controllers.sitejob import decide as site
 from fedjob_operator.names import CLIENT, SERVER
 from fedjob_operator.resources.observed import read_mount_failure, read_refusal
 from fedjob_operator.settings import Settings
+from harness.script_errors import raised
 
 QUOTA = 'pods "fj-digits-0a1b-s1-x7k2p" is forbidden: exceeded quota: small, requested: pods=1, used: pods=2, limited: pods=2'
 
@@ -50,7 +51,7 @@ def test_a_site_decides_whether_log_excerpts_leave_it(world: Any, told: str) -> 
     key = world.submit(failurePolicy={"siteRestarts": 1})
     world.up(key)
     for _ in range(2):
-        world.end_pod(world.script("a"), 3, secret)
+        world.end_pod(world.script("a"), 3, raised(secret))
         world.next_run(timedelta(minutes=10))
     assert site_of(world, key, "a")["reason"] == "RestartBudgetExhausted"
     statuses = json.dumps([raw.get("status") for (kind, _, _), raw in world.objects.items() if kind != names.POD.name])
@@ -65,12 +66,12 @@ def test_a_failure_rule_ends_a_site_and_the_job_continues(world: Any) -> None:
     workflow = {"type": "FedAvg", "rounds": 3, "quorum": 1}
     key = world.submit(workflow=workflow, failurePolicy={"siteRestarts": 3, "rules": [rule("FailSite", **BAD_DATA)]})
     world.up(key)
-    world.end_pod(world.script("b"), 42, "no such column")
+    world.end_pod(world.script("b"), 42, raised("KeyError"))
     world.settle()
     entry = site_of(world, key, "b")
     assert (entry["state"], entry["reason"], entry["restarts"]) == ("Failed", "SiteFailedByRule", 0)
     assert "rule r of failurePolicy: FailSite" in entry["message"]
-    assert "no such column" in entry["message"]
+    assert "KeyError" in entry["message"]
     assert world.condition(key, "Degraded") == ("True", "SiteFailed")
     assert world.condition(key, "Failed")[0] == "False"
 
@@ -83,10 +84,10 @@ def test_a_failure_rule_ends_the_whole_job(world: Any) -> None:
         pods = [
             p for p in world.pods(CLIENT if victim else SERVER) if p["metadata"]["labels"][names.JOB_LABEL] == key.name
         ]
-        world.end_pod(pods[0], 42, "wrong cohort")
+        world.end_pod(pods[0], 42, raised("KeyError"))
         world.settle()
         assert world.condition(key, "Failed") == ("True", "FailedByRule")
-        assert "wrong cohort" in message(world, key, "Failed")
+        assert "KeyError" in message(world, key, "Failed")
 
 
 def test_ignored_failures_restart_without_being_counted(world: Any) -> None:
@@ -384,7 +385,7 @@ def test_a_missing_secret_is_named(world: Any, words: str, reason: str) -> None:
     world.settle()
     site = world.status(key)["sites"][0]
     assert site["reason"] == reason
-    assert words in site["message"]
+    assert (words in site["message"]) == (reason == "ConfigMissing"), "a runtime may quote files and variables"
 
 
 @pytest.mark.parametrize(

@@ -9,6 +9,7 @@ from typing import Any
 from fedjob_operator import names
 from fedjob_operator.kube.cluster import ApiError
 from fedjob_operator.names import CLIENT, SERVER
+from harness.script_errors import raised
 
 
 def test_approving_a_site_starts_a_waiting_job(world: Any) -> None:
@@ -100,12 +101,12 @@ def test_a_failed_site_degrades_the_job(world: Any) -> None:
     key = world.submit(workflow={"type": "FedAvg", "rounds": 3, "quorum": 1}, failurePolicy={"siteRestarts": 0})
     world.up(key)
     victim = world.script("b")
-    world.end_pod(victim, 1, "ValueError: bad data")
+    world.end_pod(victim, 1, raised("ValueError: bad data"))
     world.settle()
     assert world.condition(key, "Degraded") == ("True", "SiteFailed")
     assert world.condition(key, "Failed")[0] == "False"
     entry = next(site for site in world.status(key)["sites"] if site["name"] == "b")
-    assert "bad data" in entry["message"]
+    assert "ValueError" in entry["message"]
 
 
 def test_a_removed_site_loses_its_assignment(world: Any) -> None:

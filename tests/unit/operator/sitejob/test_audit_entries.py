@@ -62,8 +62,8 @@ def test_every_run_has_one_start_and_one_end(world: Any) -> None:
     world.end_pod(world.script("a"), 0, last.log_line)
     world.settle()
     assert told(entries) == [
-        "decision Accepted", "start 1", "end 1 Failed", "start 2", "decision SiteSuspended", "end 2 SiteSuspended",
-        "decision Accepted", "start 2", "end 2 Succeeded", "anchor 2",
+        "decision Accepted", "start 1", "end 1 Failed", "release 1 Restarting", "start 2", "decision SiteSuspended",
+        "end 2 SiteSuspended", "decision Accepted", "start 2", "end 2 Succeeded", "anchor 2",
     ]  # fmt: skip
     assert (entries[0].facts["rule"], entries[1].facts["claim"], entries[2].facts["exitCode"]) == ("all", "logs", 3)
     assert entries[-1].facts["head"] == vars(last.head)

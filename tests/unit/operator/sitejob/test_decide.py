@@ -26,6 +26,7 @@ from fedjob_operator.resources.observed import BatchJob, Certificate, Child, Obs
 from fedjob_operator.resources.plan import NOTHING, Delete, Plan
 from fedjob_operator.resources.trust import Trust
 from fedjob_operator.settings import Settings
+from harness.script_errors import raised
 
 END = datetime(2030, 1, 1, tzinfo=UTC)
 LATER = END + timedelta(hours=1)
@@ -128,7 +129,7 @@ def test_a_script_with_exit_code_0_has_succeeded() -> None:
 # -------------------------------------------------------------------------------------------------- after a crash
 
 
-DEAD = pod(exit_code=1, words="ValueError")
+DEAD = pod(exit_code=1, words="ValueError", output=raised("ValueError", "lib.py"))
 WORDS = "pod p ended with exit code 1: ValueError"
 
 
@@ -608,8 +609,8 @@ def test_an_image_that_is_too_old_for_the_policy_is_named_without_its_words(said
     dead = pod(exit_code=1, words=f"fedjob.errors.ConfigError: /etc/fedjob/config.json: {said}")
     plan = look(site_job(told()), FAILED, dead, policy=policy)
     assert plan.status is not None
-    [(field, value)] = exchange.items()
-    assert f"of the job or of the site's policy ({field}: {value});" in plan.status["lastTermination"]
+    further = ", metrics: Withhold" if "metrics" in exchange else ""
+    assert f"of the site's policy (lastWords other than Full{further});" in plan.status["lastTermination"]
     assert said not in str(plan.status)
 
 
@@ -621,4 +622,5 @@ def test_an_old_images_error_is_shown_unless_it_has_internal_names(fields, shown
     said = f"fedjob 0.2.0 in this image does not support {fields}, written by fedjob 0.3.0"
     dead = pod(exit_code=1, words=f"fedjob.errors.ConfigError: /etc/fedjob/config.json: {said}")
     message = look(site_job(told()), FAILED, dead).status["lastTermination"]
-    assert (said if shown else "too old for a setting") in message
+    assert "too old for a setting" in message
+    assert (fields in message) == shown

@@ -12,6 +12,7 @@ import pytest
 from fedjob.api import PolicySpec
 from fedjob_operator import names
 from fedjob_operator.site_link.assignments import held
+from harness.script_errors import raised
 
 pytestmark = pytest.mark.security
 MARKER = re.compile("mk[a-z]+", re.IGNORECASE)
@@ -121,14 +122,13 @@ def test_a_decision_tells_the_hub_only_what_the_guide_lists(world: Any, job: Any
     assert at_the_hub(world) == listed
 
 
-@pytest.mark.parametrize("words", ["KeyError: mkwords", '{"reason": "Mkreason", "message": "mkwords"}'])
-@pytest.mark.parametrize("told", ["Full", "ExitCode"])
-def test_a_termination_message_reaches_the_hub_only_by_default(world: Any, told: str, words: str) -> None:
+@pytest.mark.parametrize("told", ["Full", "Location", "ExitCode"])
+def test_the_text_of_an_exception_reaches_the_hub_only_with_full(world: Any, told: str) -> None:
     key, found = submitted(world, {"lastWords": told}, failurePolicy={"siteRestarts": 1}), set()
     world.approve_all()
     world.up(key)
     for _ in range(2):
-        world.end_pod(world.script("a"), 3, words)
+        world.end_pod(world.script("a"), 3, "mkprinted\n" + raised("KeyError: mkwords"))
         world.next_run(timedelta(minutes=10))
         found |= at_the_hub(world)
     assert found == ({"mkrule", "mkwords"} if told == "Full" else {"mkrule"})

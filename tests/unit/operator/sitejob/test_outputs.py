@@ -19,6 +19,7 @@ from fedjob_operator.controllers.sitejob.manifests.outputs import folder
 from fedjob_operator.resources import link
 from fedjob_operator.settings import SITE
 from fedjob_operator.site_link.assignments import held
+from harness.script_errors import raised
 
 DIGEST = "ab" * 32
 
@@ -42,10 +43,10 @@ def test_counts_outlast_a_crash_and_the_end_names_the_model(world: Any) -> None:
     paths = [m["subPath"] for m in pod_spec(world)["containers"][0]["volumeMounts"] if "outputs" in m["mountPath"]]
     assert paths == [place["folder"], f"{place['folder']}/script"]
     world.store.scraped[world.script("a")["metadata"]["uid"]] = SiteRecord(2, 20, 99)
-    world.end_pod(world.script("a"), 1, "ValueError: no\n" + SiteRecord(3, 30, 40).line())
+    world.end_pod(world.script("a"), 1, raised("ValueError: no", "lib.py") + SiteRecord(3, 30, 40).line())
     world.next_run(timedelta(seconds=30))
     counts = {"rounds": 3, "bytesSent": 30, "bytesReceived": 99}
-    assert site_job()["status"]["lastTermination"].endswith("ValueError: no")
+    assert site_job()["status"]["lastTermination"].endswith("ValueError")
     variables = {each["name"]: each.get("value") for each in pod_spec(world)["containers"][0]["env"]}
     assert site_job()["status"]["progress"] == counts == json.loads(variables["FEDJOB_RECORD"])
     world.end_pod(world.script("a"), 0, SiteRecord(4, 50, 200, 4, DIGEST).line())

@@ -26,7 +26,7 @@ def limit(**exchange):
     ("before", "after", "restarts"),
     [
         ({}, limit(maxRounds=10), False),
-        ({}, limit(lastWords="ExitCode"), True),
+        (limit(lastWords="Full"), {}, True),
         ({}, limit(minSites=2), True),
         ({}, limit(peerEncryption="Required"), True),
         ({}, limit(scriptLog="Withhold"), False),

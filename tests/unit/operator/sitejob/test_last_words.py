@@ -1,0 +1,93 @@
+"""What the status says about a script that has really failed, under each value of lastWords."""
+
+import os
+import subprocess
+import sys
+
+import pytest
+
+from fedjob.api import PolicySpec, Privacy, SiteJobSpec
+from fedjob.approvals.stored import read_policy
+from fedjob_operator import names
+from fedjob_operator.controllers.sitejob.last_words import as_told
+from fedjob_operator.controllers.sitepolicy.status import policy_status
+from fedjob_operator.resources.observed import ObservedSite, moment, read_pod
+from harness.policies import SPEC
+from harness.script_errors import raised
+
+pytestmark = pytest.mark.security
+ASSIGNED = SiteJobSpec.model_validate({**SPEC, "trainer": {**SPEC["trainer"], "files": {"train.py": "main()"}}})
+
+
+def tell(output, level=None, code=1, *, status=None, is_audited=True):
+    ended = {"name": "client", "state": {"terminated": {"exitCode": code, "message": output}}}
+    metadata = {"name": "p", "uid": "u", "labels": {names.ROLE_LABEL: "client"}}
+    pod = read_pod({"metadata": metadata, "status": status or {"phase": "Failed", "containerStatuses": [ended]}})
+    policy = PolicySpec.model_validate({"limits": {"exchange": {"lastWords": level}}})
+    return as_told(ObservedSite({}, pods=(pod,), is_audited=is_audited), ASSIGNED, policy).pods[0].words
+
+
+@pytest.mark.parametrize(
+    ("ending", "kind", "text"),
+    [
+        ("int('secret')", "ValueError", "invalid literal for int() with base 10: 'secret'"),
+        ("import json; json.loads('')", "JSONDecodeError", "Expecting value: line 1 column 1 (char 0)"),
+        ("raise type('secret', (OSError,), {})('a\\n  b')", "OSError", "a b"),
+        ("sys.excepthook = lambda *_: None; {}['secret']", "KeyError", "'secret'"),
+        ("sys.exit('secret')", "SystemExit", "secret"),
+        ("try: {}['secret']\nexcept KeyError: sys.exit(2)", "KeyError", "'secret'"),
+        ("open('secret.py', 'w').write('1/0'); import secret", "ZeroDivisionError", "division by zero"),
+    ],
+)
+def test_the_client_records_the_parts_of_an_exception(tmp_path, ending, kind, text):
+    original, root, message = tmp_path / "train.py", tmp_path / "copy", tmp_path / "message"
+    copy = root / original.relative_to("/")
+    copy.parent.mkdir(parents=True)
+    for file in (original, copy):
+        file.write_text(f"import sys, fedjob\nfedjob.client.first_error.CODE_COPY = {str(root)!r}\n{ending}\n")
+    variables = {**os.environ, "FEDJOB_RECORD_FILE": str(message)}
+    subprocess.run([sys.executable, copy], cwd=copy.parent, env=variables, check=False)
+    output = message.read_text()
+    assert tell(output) == f"{kind} (at {original}:3)"
+    assert tell(output, "Full") == f"{kind}: {text} (at {original}:3)"
+    assert tell(output, "ExitCode") == tell(output, "Full", is_audited=False) == tell(output, "Full", 137) == ""
+
+
+@pytest.mark.parametrize(
+    ("log", "location", "full"),
+    [
+        ("4 P-0004 68\n", "", ""),
+        ("KeyError: secret\n", "", ""),
+        ('{"reason": "Secret", "message": "secret"}', "", ""),
+        (raised("KeyError: 'x'"), "KeyError (at train.py:1)", "KeyError: 'x' (at train.py:1)"),
+        (raised("KeyError: 'x'")[20:], "KeyError (at train.py:1)", "KeyError: 'x' (at train.py:1)"),
+        (raised("KeyError: 'x'") + "   id age\n", "KeyError (at train.py:1)", "KeyError (at train.py:1)"),
+        (raised("Secret", "/data/secret.py"), "an exception", "an exception"),
+        ('{"scriptError": {"kind": "4 P-0004", "place": [1]}}', "an exception", "an exception"),
+    ],
+)
+def test_no_line_of_a_log_is_told(log, location, full):
+    assert (tell(log), tell(log, "Full")) == (location, full)
+
+
+def test_the_log_of_an_injected_container_is_not_told():
+    failed = {"name": "vault", "state": {"terminated": {"exitCode": 2, "message": "secret"}}}
+    status = {"phase": "Failed", "initContainerStatuses": [failed]}
+    assert tell("", "Full", status=status) == "container vault ended with exit code 2"
+
+
+@pytest.mark.parametrize(
+    ("status", "spec", "level"),
+    [
+        ({}, {}, "Location"),
+        ({}, {"floor": {"exchange": {"lastWords": "Full"}}}, "Full"),
+        ({"activeJobs": 0}, {}, "Full"),
+        ({"activeJobs": 0}, {"floor": {"exchange": {"lastWords": "Location"}}}, "Location"),
+    ],
+)
+def test_a_policy_keeps_the_default_that_it_began_with(status, spec, level):
+    raw = {"spec": spec, "status": status}
+    for generation in (1, 2, 3):
+        raw["metadata"] = {"generation": generation}
+        assert read_policy(raw).spec.choose_last_words(Privacy()) == level
+        raw["status"] = policy_status(raw, [], None, None, moment("2030-01-01T00:00:00Z"))
