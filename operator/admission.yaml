@@ -25,6 +25,8 @@ spec:
     expression: request.resource.resource == "configmaps" && variables.written.metadata.name.matches("^fj-audit-[0-9]{6}$")
   - name: auditArchive
     expression: request.resource.resource == "persistentvolumeclaims" && variables.written.metadata.name == "fj-audit-archive"
+  - name: history
+    expression: request.resource.resource == "configmaps" && variables.written.metadata.name.startsWith("fj-history.")
   - name: ledger
     expression: request.resource.resource == "configmaps" && variables.written.metadata.name in ["fj-ledger", "fj-ledger-head"]
   validations:
@@ -38,7 +40,9 @@ spec:
     expression: >-
       variables.authority || variables.siteKey || request.resource.resource == "sitejobs" || request.operation == "DELETE"
       || variables.written.metadata.?ownerReferences.orValue([]).exists(o, o.apiVersion.startsWith("fedjob.dev/"))
-      || variables.audit || variables.auditArchive || variables.ledger
+      || variables.audit || variables.auditArchive || variables.ledger || variables.history
+  - message: the operator may only add records to a site's history, which have no owner
+    expression: '!variables.history || (oldObject == null && object.metadata.?ownerReferences.orValue([]).size() == 0)'
   - message: the only ConfigMaps that the operator may delete are those of an audit log
     expression: >-
       request.operation != "DELETE" || request.resource.resource != "configmaps"

@@ -48,7 +48,9 @@ class AuditPage:
         """Show the newest entries, or those of one job, or those whose description contains the search."""
         audit = await self._read()
         search = read_search(visit.request.query)
-        entries = await asyncio.to_thread(_search, audit.entries, search)
+        records = (await self.source.site.read_history()).records if search else ()
+        studies = {each.job_uid for each in records if each.mentions(search)}
+        entries = await asyncio.to_thread(_search, audit.entries, search, studies)
         return visit.show("audit", audit=audit, page=select_page(entries, visit.request.query), search=search)
 
     async def download(self, visit: Visit) -> web.StreamResponse:
@@ -68,13 +70,18 @@ class AuditPage:
         return audit
 
 
-def _search(entries: Sequence[Entry], search: str) -> list[Entry]:
-    """Return the entries that match, the newest first."""
+def _search(entries: Sequence[Entry], search: str, studies: set[str]) -> list[Entry]:
+    """Return the entries that match, the newest first. studies: the UIDs of jobs whose study matches."""
     if not search:
         return list(reversed(entries))
     wanted = search.casefold()
     job = search.rpartition("/")[2]
-    return [entry for entry in reversed(entries) if is_of_job(entry, job) or wanted in describe_entry(entry).casefold()]
+
+    def matches(entry: Entry) -> bool:
+        is_of_study = not studies.isdisjoint((str(entry.facts.get("jobUID")), *entry.chain.split("/")[2:-1]))
+        return is_of_study or is_of_job(entry, job) or wanted in describe_entry(entry).casefold()
+
+    return list(filter(matches, reversed(entries)))
 
 
 def _verify(read: AuditLogs) -> Audit:

@@ -16,11 +16,13 @@ from fedjob.approvals import answers
 from fedjob.approvals.review import Summary, review, summarize
 from fedjob.approvals.state import State
 from fedjob.approvals.stored import StoredJob, StoredPolicy, UnreadableError
+from fedjob.cli.approvals.records import read_earlier
 from fedjob.cli.approvals.site import await_verdict, enforce_denial, record
 from fedjob.cli.cluster.errors import ApiFailure, ClusterError
 
 from . import inbox
 from .audit_page import AuditPage
+from .history_pages import HistoryPages
 from .paging import Page, read_search, select_page
 from .problems import Problem, not_found
 from .server import Route, Visit
@@ -28,7 +30,8 @@ from .site_source import SiteSource
 
 log = logging.getLogger(__name__)
 
-_JOB: Final = "inbox/{name:[a-z0-9][a-z0-9.-]{0,252}}"
+_NAME: Final = "{name:[a-z0-9][a-z0-9.-]{0,252}}"
+_JOB: Final = f"inbox/{_NAME}"
 _VERDICT_SECONDS: Final = 3.0
 
 
@@ -53,10 +56,13 @@ class SitePages:
     def list_routes(self) -> list[Route]:
         """Return the routes of all pages of the site."""
         audit = AuditPage(self.source)
+        history = HistoryPages(self.source.site)
         return [
             Route("GET", "inbox", self._show_inbox, "Inbox"),
             Route("GET", _JOB, self._show_job),
             Route("POST", _JOB, self._decide),
+            Route("GET", "history", history.show_list, "History"),
+            Route("GET", f"history/{_NAME}", history.show_record),
             Route("GET", "audit", audit.show, "Audit log"),
             Route("GET", "audit/download", audit.download),
         ]
@@ -84,16 +90,23 @@ class SitePages:
     async def _show_job(self, visit: Visit, error: str = "") -> web.Response:
         """Show a job. error: about the reason in the form that was sent."""
         site = self.source.site
-        job = await self._find_job(visit)
+        try:
+            job = await self._find_job(visit)
+        except Problem as e:
+            if e.status != 404:
+                raise
+            return await HistoryPages(site).show_record(visit)  # the hub may have deleted it
         policy = await site.get_policy()
         others = [entry.job for entry in await self.source.list_entries()]
-        found = await asyncio.to_thread(review, job, policy, site.read_time(), others)
+        earlier = [] if visit.is_refresh else await read_earlier(site, job)
+        found = await asyncio.to_thread(review, job, policy, site.read_time(), others, earlier)
         # Repeated with every refresh, so that the page shows whether the script could be stopped.
         stop_remedy = await enforce_denial(site, job)
         return visit.show(
             "job",
             400 if error else 200,
             job=found,
+            record=None,
             stop_remedy=stop_remedy,
             seen_decision=_identify_decision(found.state),
             can_approve=answers.can_approve(found.state),

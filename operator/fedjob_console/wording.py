@@ -6,6 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final, Literal
 
+from fedjob.approvals.history import BY_A_PERSON, Record
 from fedjob.approvals.review import Summary
 from fedjob.approvals.state import ACCEPTED, DENIED, NEEDS_APPROVAL, UNKNOWN, State
 from fedjob.audit.chain import Entry
@@ -78,6 +79,16 @@ def describe_job_at_site(job: Summary, stop_remedy: str | None = None) -> Standi
         label, text = _BLOCKED.get(state.reason, _NOT_ALLOWED)
         return Standing(label, "bad", f"{text} {_ASK_ADMINISTRATOR}", state.message)
     return _describe_run(job)
+
+
+def describe_record(record: Record) -> Standing:
+    """Return a decision in the site's history."""
+    tone: Tone = "good" if record.decision in ("Approved", "Allowed") else "bad"
+    who = record.by or ("an unnamed person" if record.decision in BY_A_PERSON else "the site's policy")
+    reason = f" Reason: {record.reason}" if record.reason else ""
+    return Standing(
+        record.decision, tone, f"{record.decision} by {who} on {record.time:%Y-%m-%d at %H:%M} UTC.{reason}"
+    )
 
 
 def _describe_denial(state: State, stop_remedy: str | None) -> Standing:

@@ -24,6 +24,7 @@ from . import names
 from .backend import Backend
 from .engine.audit import AuditLogs
 from .engine.controller import Controllers, Signer
+from .engine.histories import Histories
 from .engine.ledgers import Ledgers
 from .engine.reconcile import Reconciler
 from .engine.workqueue import WorkQueue
@@ -152,7 +153,7 @@ class Replica:
         ledgers = Ledgers(self.cluster, self.store, self.queue.add)
         reconciler = Reconciler(
             self.cluster, self.store, self.queue, self.settings, self.metrics, program.controllers, program.signer,
-            self.access.doubt, self._audit, ledgers,
+            self.access.doubt, self._audit, ledgers, Histories(self.cluster, self.store),
         )  # fmt: skip
 
         async def one_pass(key: Key) -> None:

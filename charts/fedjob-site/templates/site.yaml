@@ -72,6 +72,7 @@ metadata:
 rules:
   - {apiGroups: [fedjob.dev], resources: [sitejobs], verbs: [get, list, watch, patch]}
   - {apiGroups: [fedjob.dev], resources: [sitepolicies], verbs: [get, list, watch]}
+  - {apiGroups: [""], resources: [configmaps], verbs: [list]}  # the history and the audit log
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

@@ -37,6 +37,7 @@ from ..settings import Settings
 from ..telemetry.metrics import Metrics
 from .audit import AuditLogs
 from .controller import Controllers, Signer, Snapshot
+from .histories import Histories
 from .ledgers import Ledgers
 from .workqueue import WorkQueue
 
@@ -77,6 +78,7 @@ class Reconciler:
     doubt: Callable[[], None]
     audit: AuditLogs
     ledgers: Ledgers
+    histories: Histories
     _advanced: set[Key] = field(default_factory=set)  # keys whose current reconcile has changed something
     _fresh: set[Key] = field(default_factory=set)  # keys whose first status we wrote, so that no certificate exists yet
 
@@ -124,17 +126,19 @@ class Reconciler:
             self.store.certificates.pop((key.namespace, key.name), None)  # of a SiteJob, whose Secret has its name
             self._fresh.discard(key)
             self.audit.gone(key)
+            self.histories.gone(key)
             await self.controllers[key.controller].gone(key)
             return None
         plan = self._decide(key, seen)
         if isinstance(seen, ObservedSite) and sightings.has_lost_its_job(seen, plan):
             await self._check_is_current(seen.raw)
-        plan, held = self.audit.record(key, seen, plan)
+        plan, held = await self._record(key, seen, plan)
         try:
             unchanged = await self._act(key, seen, plan) or held
         except Outdated:
             await self._look_again(seen.raw["kind"], seen.raw)
             raise
+        await self.histories.keep(key, seen, plan)  # of a plan without a start: no record may delay a stop
         if unchanged:
             await self._complain(key, await limit_ranges.named(self.cluster, key.namespace, unchanged))
             return min(plan.again or _REFUSED_SECONDS, _REFUSED_SECONDS)
@@ -143,6 +147,12 @@ class Reconciler:
         if key in self.store.rejected_site_jobs:
             return min(plan.again or _REFUSED_SECONDS, _REFUSED_SECONDS)
         return plan.again
+
+    async def _record(self, key: Key, seen: Snapshot, plan: Plan) -> tuple[Plan, str]:
+        """Return a plan without what the site's history or audit log does not have yet, and why if that may last."""
+        unkept = await self.histories.keep(key, seen, plan) if plan.create else ""
+        plan, held = self.audit.record(key, seen, replace(plan, create=()) if unkept else plan)
+        return plan, unkept or held
 
     async def _observe(self, key: Key) -> Any:
         """Return the snapshot of a key. Reads the Secret of its certificate if this process has not done so yet."""
@@ -422,9 +432,9 @@ class Reconciler:
         seen = self.controllers[key.controller].observe(key)
         if seen is None:
             return
-        plan, _ = self.audit.record(key, seen, self._decide(key, seen))
         raw = seen.raw
         try:
+            plan, _ = await self._record(key, seen, self._decide(key, seen))
             if plan.status is not None and await self._write_status(key, raw, plan.status):
                 await gather_all(*(events.tell(self.cluster, self.metrics, raw, event) for event in plan.events))
         except ApiError as e:

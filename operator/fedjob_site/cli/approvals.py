@@ -12,8 +12,9 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import TypeVar
 
+from fedjob.approvals import history
 from fedjob.approvals.answers import Patch
-from fedjob.approvals.stored import StoredJob, StoredPolicy, read_policy
+from fedjob.approvals.stored import Raw, StoredJob, StoredPolicy, read_policy
 from fedjob.cli.approvals.site import Site
 from fedjob.errors import FedJobError
 from fedjob.jobfile import JobFileError
@@ -71,6 +72,19 @@ class MachineSite:
         for raw in self.database.select(names.SITE_JOB.name, NAMESPACE):
             if name in (None, raw["metadata"]["name"]):
                 yield StoredJob(raw)
+
+    async def read_history(self) -> history.History:
+        """See `Site.read_history`."""
+        found = self.database.select(names.CONFIG_MAP.name, NAMESPACE, only_metadata=True)
+        return history.read_index(raw for raw in found if raw["metadata"]["name"].startswith(history.PREFIX))
+
+    async def read_record(self, name: str) -> Raw:
+        """See `Site.read_record`."""
+        return self.database.get(names.CONFIG_MAP.name, NAMESPACE, name) or {}
+
+    async def remove_record(self, name: str) -> None:
+        """See `Site.remove_record`."""
+        self.database.remove(await self.read_record(name))
 
     async def get_policy(self) -> StoredPolicy:
         """See `Site.get_policy`."""

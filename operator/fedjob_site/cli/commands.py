@@ -181,6 +181,8 @@ def status(output: OutputFormat = "table", home: HomeOption = None) -> None:
 def approvals(
     job: OptionalJob = None,
     everything: Everything = False,
+    history: approval_commands.InHistory = False,
+    archive: approval_commands.Archive = None,
     full: Full = False,
     output: OutputFormat = "table",
     home: HomeOption = None,
@@ -190,7 +192,9 @@ def approvals(
     Example: `fedjob-site approvals digits --full`
     """
     with _site(home) as site:
-        approval_commands.run_approvals(MachinePlace(site), job, output, everything=everything, full=full)
+        approval_commands.run_approvals(
+            MachinePlace(site), job, output, archive, everything=everything, history=history, full=full
+        )
 
 
 @app.command(epilog=_EXIT_CODES, rich_help_panel=_JOBS)

@@ -1,7 +1,7 @@
 """What has changed in an assignment since a person decided on it, or since the last approved job.  PURE
 
-A decision is stored with a copy of the assignment. Anyone who may edit the SiteJob can replace the copy, so it counts
-only if it has the digest of that decision.
+Earlier versions come from the site's history. For approvers who may not read that, and for operators of earlier
+releases, a decision also has a copy of its assignment. Either counts only if it has the digest of the decision.
 """
 
 from __future__ import annotations
@@ -82,12 +82,13 @@ def encode_copy(spec: SiteJobSpec) -> str | None:
     return encoded if len(text) <= _MOST_JSON_BYTES and len(encoded) <= REVIEWED_COPY.value else None
 
 
-def find_changes(job: StoredJob) -> Changes | None:
+def find_changes(job: StoredJob, earlier: Sequence[StoredJob]) -> Changes | None:
     """Return the changes since the decision in spec.approval; None if there are none, or if they are unknown."""
     decided = job.spec.approval
     if decided is None or decided.digest == job.digest:
         return None
-    before = _read_decided_spec(job)
+    recorded = (each.spec for each in earlier if each.digest == decided.digest)
+    before = next(recorded, None) or _read_decided_spec(job)
     return None if before is None else _compare(before, job.spec)
 
 

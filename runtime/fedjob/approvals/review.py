@@ -134,8 +134,14 @@ def summarize(job: StoredJob, policy: StoredPolicy, now: datetime) -> Summary:
     return _summarize(job, policy, decide_without_person(job, policy.spec, now), now)
 
 
-def review(job: StoredJob, policy: StoredPolicy, now: datetime, others: Sequence[StoredJob] = ()) -> Review:
-    """Return the full description of a job. others: the site's jobs. Raises UnreadableError."""
+def review(
+    job: StoredJob,
+    policy: StoredPolicy,
+    now: datetime,
+    others: Sequence[StoredJob] = (),
+    earlier: Sequence[StoredJob] = (),
+) -> Review:
+    """Return the full description of a job. others: the site's jobs. earlier: from its history. Raises UnreadableError."""
     spec = job.spec
     trainer = spec.trainer
     undecided = decide_without_person(job, policy.spec, now)
@@ -150,8 +156,8 @@ def review(job: StoredJob, policy: StoredPolicy, now: datetime, others: Sequence
         data=_describe_data(spec, policy.spec),
         resources=Resources(trainer.nodes, trainer.resources.limits, trainer.resources.requests, trainer.gpu_type),
         outbound=describe_outbound(spec, policy.spec),
-        changes=find_changes(job),
-        precedent=find_precedent(job, others),
+        changes=find_changes(job, earlier),
+        precedent=find_precedent(job, [*others, *earlier]),
         findings=_explain(spec, policy.spec, undecided),
         settings=list_settings(spec),
         uncharged_jobs=find_uncharged(job, summary.cost.budget, others) if summary.cost else (),

@@ -109,7 +109,7 @@ def read_state(job: StoredJob, policy: StoredPolicy, undecided: Decision, now: d
         reason_if_undecided=UNKNOWN if policy.why_unknown else undecided.verdict.reason,
         message_if_undecided="" if policy.why_unknown else undecided.verdict.message,
         rule=undecided.rule.name if undecided.rule else None,
-        decided=_read_decision(job),
+        decided=read_decision(job),
         is_running=job.condition("Running").get("status") == "True",
         has_ended=job.has_ended,
     )
@@ -127,7 +127,8 @@ def read_activity(job: StoredJob) -> Activity:
     )
 
 
-def _read_decision(job: StoredJob) -> Decided | None:
+def read_decision(job: StoredJob) -> Decided | None:
+    """Return the decision of a person on a job, if it has one."""
     given = job.spec.approval
     if given is None:
         return None

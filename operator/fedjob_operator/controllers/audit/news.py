@@ -17,6 +17,7 @@ from .recorded import JobRecord, Recorded, key_of
 from .sightings import ArchiveSighting, DeletionSighting, Facts, JobSighting, LedgerSighting, PolicySighting, Sighting
 
 _MARK_DIGITS = 32
+_NO_NEWS = frozenset({"policyGeneration", "title", "ethicsReference"})  # in a decision; its digest covers the study
 _UNQUOTED = frozenset({"pods.env"})  # may hold a proxy's password, and entries are logged
 
 
@@ -73,7 +74,7 @@ def of_job(recorded: Recorded, job: JobSighting) -> Iterator[News]:
     key, runs = key_of(job.uid), job.runs
     record = recorded.jobs.get(key, JobRecord())
     if job.decision is not None and not recorded.full:
-        mark = _mark({name: value for name, value in job.decision.items() if name != "policyGeneration"})
+        mark = _mark({name: value for name, value in job.decision.items() if name not in _NO_NEWS})
         if record.decision != mark:
             recorded.jobs[key] = record = record._replace(decision=mark)
             yield News("decision", {**job.identity, **job.decision})

@@ -167,6 +167,8 @@ def of_job(seen: ObservedSite, plan: Plan) -> JobSighting:
         origin = {"hub": spec.get("trustDomain"), "namespace": job["namespace"], "submitter": spec.get("submitter")}
         under = {"policyGeneration": policy["metadata"]["generation"]} if policy else {}
         decision = {**_verdict(raw), **origin, "workflow": (spec.get("workflow") or {}).get("type"), **asked, **under}
+        study = spec.get("study") or {}
+        decision |= {name: study.get(name) for name in ("title", "ethicsReference")}
     start = {"attempt": job["attempt"], **asked, "claim": _claim(policy.get("spec") or {})}
     return JobSighting(metadata["uid"], identity, decision, start, _runs(seen, plan), _find_report(seen, plan))
 

@@ -53,7 +53,7 @@ REVIEWED_COPY: Final = Limit(
     128 * 2**10,
     "bytes",
     "It is an annotation, and all annotations of an object may have 256 KiB",
-    "The decision is stored without it, and `fedjob approvals` cannot show later changes",
+    "The decision is stored without it, and `fedjob approvals` compares with the site's history",
 )
 COMPARED_LINES: Final = Limit(
     _APPROVALS,
@@ -62,4 +62,20 @@ COMPARED_LINES: Final = Limit(
     "lines",
     "The time of a comparison grows faster than its length",
     "Further files are listed as changed, without their differences",
+)
+HISTORY_RECORDS: Final = Limit(
+    _APPROVALS,
+    "Decisions in a site's history",
+    5000,
+    "records",
+    "Each is an object in the site's store, and a hub can assign jobs at will",
+    "Nothing is deleted. New jobs start only under a Manual rule. Refusals are not kept once a quarter is used",
+)
+HISTORY_BYTES: Final = Limit(
+    _APPROVALS,
+    "Size of a site's history, compressed",
+    256 * 2**20,
+    "bytes",
+    "It takes space in etcd",
+    "As for the number of decisions",
 )

@@ -9,10 +9,11 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, TypeVar
 
-from ...api.v1alpha1.names import JOB, SITE_JOB, SITE_POLICY
+from ...api.v1alpha1.names import CONFIG_MAP, JOB, SITE_JOB, SITE_POLICY, Kind
 from ...api.v1alpha1.policy import POLICY_NAME
+from ...approvals import history
 from ...approvals.answers import Patch
-from ...approvals.stored import StoredJob, StoredPolicy, read_policy
+from ...approvals.stored import Raw, StoredJob, StoredPolicy, read_policy
 from ...text.formatting import names_text
 from ..cluster import needs
 from ..cluster.errors import ApiFailure, ClusterError, Unreachable
@@ -23,6 +24,7 @@ if TYPE_CHECKING:  # imported late, so that a missing package is reported on con
     from ..cluster.client import Connection
 
 _Result = TypeVar("_Result")
+_METADATA: Final = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1"
 _PAGE_SIZE: Final = "100"
 
 
@@ -69,17 +71,48 @@ class ClusterSite:
         """See `Site.list_jobs`. All reads are lists, so that `list` is the only permission they need."""
         cluster = self.cluster
         query = [] if name is None else [("fieldSelector", f"metadata.name={name}")]
+        try:
+            async for raw in self._list(SITE_JOB, f"list the SiteJobs {self.where}", query):
+                yield StoredJob(raw)
+        except ApiFailure as e:
+            if e.no_such_kind:
+                raise ClusterError(f"{cluster.server} has no fedjob site; choose its cluster with --context") from e
+            raise
+
+    async def read_history(self) -> history.History:
+        """See `Site.read_history`."""
+        listing = self._list(
+            CONFIG_MAP, f"list the history {self.where}", [("labelSelector", history.LABEL)], _METADATA
+        )
+        try:
+            return history.read_index([raw async for raw in listing])
+        except ApiFailure as e:
+            if e.status != 403:
+                raise
+            return history.History(gaps=(f"you may not read the site's history (list configmaps {self.where})",))
+
+    async def read_record(self, name: str) -> Raw:
+        """See `Site.read_record`."""
+        query = [("fieldSelector", f"metadata.name={name}")]
+        found = [raw async for raw in self._list(CONFIG_MAP, f"read the record {name} {self.where}", query)]
+        return found[0] if found else {}
+
+    async def remove_record(self, name: str) -> None:
+        """See `Site.remove_record`."""
+        path = CONFIG_MAP.path(self.cluster.namespace, name)
+        await self.cluster.call("DELETE", path, f"delete the record {name} {self.where}")
+
+    async def _list(
+        self, kind: Kind, what: str, query: list[tuple[str, str]], accept: str = "application/json"
+    ) -> AsyncIterator[Raw]:
         token = ""
         while True:
             paged = [*query, ("limit", _PAGE_SIZE), ("continue", token)]
-            try:
-                page = await cluster.get(SITE_JOB.path(cluster.namespace), f"list the SiteJobs {self.where}", paged)
-            except ApiFailure as e:
-                if e.no_such_kind:
-                    raise ClusterError(f"{cluster.server} has no fedjob site; choose its cluster with --context") from e
-                raise
-            for raw in page["items"]:
-                yield StoredJob(raw)
+            _, page = await self.cluster.call(
+                "GET", kind.path(self.cluster.namespace), what, query=paged, accept=accept
+            )
+            for raw in page["items"] or ():
+                yield raw
             token = page["metadata"].get("continue") or ""
             if not token:
                 return

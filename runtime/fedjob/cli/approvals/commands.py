@@ -56,6 +56,20 @@ Digest = Annotated[
 ]
 OptionalJob = Annotated[str | None, typer.Argument(metavar="JOB", help=_JOB_HELP, show_default=False)]
 Everything = Annotated[bool, typer.Option("--all", help="Also list the jobs that do not wait.")]
+InHistory = Annotated[
+    bool,
+    typer.Option(
+        "--history", help="List the site's decisions, also on deleted jobs. JOB is then a text to search for."
+    ),
+]
+Archive = Annotated[
+    Path | None,
+    typer.Option(
+        metavar="DIR",
+        help="Make room in the history: move automatic decisions on deleted jobs to files in this directory.",
+        show_default=False,
+    ),
+]
 LiftDenial = Annotated[bool, typer.Option("--lift-denial", help="With --digest: approve the job even if it is denied.")]
 Reason = Annotated[
     str, typer.Option(metavar="TEXT", help="Why, for the job's author and the audit log.", show_default=False)
@@ -67,6 +81,8 @@ Timeout = Annotated[str, typer.Option(metavar="TIME", help="How long to wait for
 def approvals(
     job: OptionalJob = None,
     everything: Everything = False,
+    history: InHistory = False,
+    archive: Archive = None,
     full: Full = False,
     output: Annotated[Output, OutputOption] = "table",
     namespace: Namespace = None,
@@ -81,7 +97,15 @@ def approvals(
 
     One job with its code: `fedjob approvals digits -n hospital-a --full`
     """
-    run_approvals(_find_place(kubeconfig, context, namespace), job, output, everything=everything, full=full)
+    run_approvals(
+        _find_place(kubeconfig, context, namespace),
+        job,
+        output,
+        archive,
+        everything=everything,
+        history=history,
+        full=full,
+    )
 
 
 def approve(
@@ -127,15 +151,25 @@ def deny(
     run_deny(_find_place(kubeconfig, context, namespace), job, reason, digest, timeout, output, full=full, yes=yes)
 
 
-def run_approvals(place: Place, job: str | None, output: Output, *, everything: bool, full: bool) -> None:
+def run_approvals(
+    place: Place, job: str | None, output: Output, archive: Path | None, *, everything: bool, history: bool, full: bool
+) -> None:
     """Carry out `approvals` at any kind of site."""
+    if archive is not None and (job or everything or full):
+        refuse("--archive: applies to the whole history; remove JOB, --all and --full")
+    if history and full:
+        refuse(f"--full: shows one record, as in: {place.write_command('approvals', 'RECORD', '--full')}")
     if job is None and full:
         refuse(f"--full: needs JOB, as in: {place.write_command('approvals', 'digits', '--full')}")
     if job is not None and everything:
         refuse("--all: lists jobs; remove it, or remove JOB")
     from . import showing
 
-    if job is None:
+    if archive is not None:
+        showing.archive_history(place, archive)
+    elif history:
+        showing.show_history(place, job or "", output)
+    elif job is None:
         showing.show_list(place, output, everything=everything)
     else:
         showing.show_job(place, job, output, is_full=full)

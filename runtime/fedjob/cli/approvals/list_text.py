@@ -10,6 +10,7 @@ from typing import Any, Final
 
 from pydantic.alias_generators import to_camel
 
+from ...approvals.history import Record
 from ...approvals.review import Summary
 from ...approvals.state import ACCEPTED, Submitter
 from ...policy.budgets import shown
@@ -35,6 +36,20 @@ def render_list(summaries: Sequence[Summary], now: datetime) -> str:
     return table.text(rows)
 
 
+def render_history(records: Sequence[Record]) -> str:
+    """Return a row for each decision. Texts of people are quoted, so that none can pass for another column."""
+    rows = [["TIME (UTC)", "JOB", "DECISION", "RECORD", "BY", "ETHICS", "TITLE"]]
+    for each in records:
+        texts = [_quote(text) if text else "-" for text in (each.by, each.ethics_reference, each.title)]
+        rows.append([f"{each.time:%Y-%m-%d %H:%M}", reveal(each.job), each.decision, each.name, *texts])
+    return table.text(rows)
+
+
+def _quote(text: str) -> str:
+    rest = "…" if len(text) > _MOST_NAME_CHARACTERS else ""
+    return reveal(json.dumps(text[:_MOST_NAME_CHARACTERS], ensure_ascii=False)) + rest
+
+
 def _format_age(seconds: int) -> str:
     return f"{seconds} s" if seconds < 60 else seconds_text(seconds)  # a creation time has no fraction of a second
 
@@ -57,9 +72,7 @@ def _describe_cost(summary: Summary) -> str:
 def _name_submitter(submitter: Submitter) -> str:
     if submitter.name is None:
         return "unknown"
-    name = reveal(json.dumps(submitter.name[:_MOST_NAME_CHARACTERS], ensure_ascii=False))
-    rest = "…" if len(submitter.name) > _MOST_NAME_CHARACTERS else ""
-    return f"{'verified' if submitter.is_verified else 'unverified'} {name}{rest}"
+    return f"{'verified' if submitter.is_verified else 'unverified'} {_quote(submitter.name)}"
 
 
 def to_document(view: Any) -> dict[str, Any]:

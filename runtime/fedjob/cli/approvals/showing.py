@@ -8,17 +8,21 @@ import sys
 from dataclasses import dataclass, field
 from datetime import datetime
 from functools import partial
+from pathlib import Path
 from typing import Any, Final
 
 from ...approvals import answers
+from ...approvals.history import History, Record
 from ...approvals.review import Review, Summary, review, summarize
 from ...approvals.state import NEEDS_APPROVAL
-from ...approvals.stored import StoredJob, StoredPolicy, UnreadableError
+from ...approvals.stored import StoredJob, StoredPolicy, UnreadableError, is_named
 from ...text.formatting import names_text, plural
 from ..cluster.errors import ClusterError
+from ..cluster.runner import refuse
 from ..options import Output
 from ..terminal import emit, say
-from .list_text import render_list, to_document
+from . import records
+from .list_text import render_history, render_list, to_document
 from .review_text import render_review
 from .site import Place, Site, find_job
 
@@ -94,6 +98,8 @@ def _print_notes(listing: _Listing, place: Place, *, everything: bool) -> None:
     if listing.hidden:
         others = plural(listing.hidden, "other job")
         notes.append(f"to include {others}, use: {place.write_command('approvals', '--all')}")
+    if everything:
+        notes.append(f"for jobs that the hub has deleted, use: {place.write_command('approvals', '--history')}")
     if listing.policy.why_unknown:
         notes.append(f"the site's policy is unknown: {listing.policy.why_unknown}")
     elif listing.policy.spec is None:
@@ -106,11 +112,14 @@ def _print_notes(listing: _Listing, place: Place, *, everything: bool) -> None:
 
 def show_job(place: Place, name: str, output: Output, *, is_full: bool) -> None:
     """Print one job, and the commands that decide on exactly this version."""
-    _, found = place.run(partial(read_review, name=name))
+    record, found = place.run(partial(_read_job_or_record, name=name))
     if output == "json":
-        print_json(to_document(found))
+        print_json(to_document(found) | ({"record": record.model_dump(mode="json")} if record else {}))
         return
     print_review(found, is_full=is_full, err=False)
+    if record is not None:
+        say(f"\nThis is the site's record of {record.time:%Y-%m-%d %H:%M} UTC, under the policy of that time.")
+        return
     decided_on = (found.job, "--digest", found.digest)
     commands = []
     if answers.can_approve(found.state):
@@ -122,13 +131,63 @@ def show_job(place: Place, name: str, output: Output, *, is_full: bool) -> None:
         say("\n".join(["", *commands]))
 
 
+async def _read_job_or_record(site: Site, *, name: str) -> tuple[Record | None, Review]:
+    """Return the description of a job at the site, or else of the last record with this name."""
+    is_present = any([is_named(job, name) async for job in site.list_jobs()])
+    for record in () if is_present else (await site.read_history()).records:
+        if name in (record.name, record.site_job, record.job, record.job.partition("/")[2]):
+            try:
+                return record, await records.review_record(site, record)
+            except UnreadableError as e:
+                raise ClusterError(str(e)) from None
+    _, found = await read_review(site, name=name)
+    return None, found
+
+
+def show_history(place: Place, search: str, output: Output) -> None:
+    """Print the site's decisions that contain a text, the newest first."""
+    history = place.run(_read_history)
+    found = [each for each in history.records if each.matches(search)]
+    if output == "json":
+        print_json({"records": [each.model_dump(mode="json") for each in found], "gaps": history.gaps})
+    elif found:
+        say(render_history(found))
+        say(f"\nshow one with: {place.write_command('approvals', 'RECORD', '--full')}", err=True)
+    else:
+        say("no decision matches" if search else "the site has not decided on any job", err=True)
+    for gap in history.gaps:
+        say(gap, err=True)
+
+
+async def _read_history(site: Site) -> History:
+    history = await site.read_history()
+    if not history.records:
+        if history.gaps:
+            raise ClusterError(history.gaps[0])
+        await site.require_site(await site.get_policy())
+    return history
+
+
+def archive_history(place: Place, folder: Path) -> None:
+    """Make room in the site's history, and print how much."""
+
+    async def archive(site: Site) -> int:
+        return await records.archive(site, await _read_history(site), folder)
+
+    try:
+        count = place.run(archive)
+    except OSError as e:
+        refuse(f"--archive: cannot write to {folder}: {e.strerror}")
+    say(f"moved {plural(count, 'record')} to {folder}")
+
+
 async def read_review(site: Site, *, name: str) -> tuple[StoredJob, Review]:
     """Return the SiteJob with this name, and its description. Raises ClusterError."""
     job = await find_job(site, name)
     policy = await site.get_policy()
     others = [each async for each in site.list_jobs() if "budget" in each.status or "approval" in each.raw["spec"]]
     try:
-        return job, review(job, policy, site.read_time(), others)
+        return job, review(job, policy, site.read_time(), others, await records.read_earlier(site, job))
     except UnreadableError as e:
         raise ClusterError(f"cannot read the SiteJob {job.name}: {e}") from None
 

@@ -8,7 +8,8 @@ from datetime import datetime
 from typing import Final, Protocol, TypeVar
 
 from ...approvals.answers import Patch
-from ...approvals.stored import StoredJob, StoredPolicy, choose, is_named
+from ...approvals.history import History
+from ...approvals.stored import Raw, StoredJob, StoredPolicy, choose, is_named
 from ...text.formatting import names_text
 from ..cluster.errors import ClusterError
 from ..cluster.runner import EXIT_USAGE
@@ -30,6 +31,15 @@ class Site(Protocol):
 
     def list_jobs(self, name: str | None = None) -> AsyncIterator[StoredJob]:
         """Yield all SiteJobs, or the one with this name."""
+
+    async def read_history(self) -> History:
+        """Return the index of the site's decisions, which is empty if the user may not read it."""
+
+    async def read_record(self, name: str) -> Raw:
+        """Return the ConfigMap of a decision, empty if it does not exist."""
+
+    async def remove_record(self, name: str) -> None:
+        """Delete the ConfigMap of a decision."""
 
     async def get_policy(self) -> StoredPolicy:
         """Return the site's policy, which is unknown if the user may not read it."""

@@ -7,7 +7,7 @@ import tarfile
 import tempfile
 
 from ...api.limits import AUDIT_FILE
-from ...api.v1alpha1.names import STATE_FOLDER, VOLUME_CLAIM, Kind
+from ...api.v1alpha1.names import CONFIG_MAP, STATE_FOLDER, VOLUME_CLAIM
 from ...audit import AUDIT_FOLDER, SEGMENT_LABEL, verification
 from ...audit.logs import Finding, Logs
 from ...text.formatting import plural
@@ -17,7 +17,6 @@ from ..cluster.errors import ApiFailure, ClusterError, ExecFailed
 from ..cluster.site_claim import reader
 from .files import FILES_ON_CLAIM, read_segment, read_stream
 
-_CONFIG_MAP = Kind("ConfigMap", "", "v1", "configmaps")
 _NAME = re.compile("[a-z0-9][a-z0-9.-]*")
 _PAGE = "50"
 # Needs only Python, so that any image with it serves. Scripts can make links and pipes in their folders.
@@ -43,7 +42,7 @@ async def read_operator(logs: Logs, cluster: Connection) -> str:
     namespace, token = cluster.namespace, ""
     while True:
         query = [("labelSelector", SEGMENT_LABEL), ("limit", _PAGE), ("continue", token)]
-        page = await cluster.get(_CONFIG_MAP.path(namespace), f"list configmaps in namespace {namespace}", query)
+        page = await cluster.get(CONFIG_MAP.path(namespace), f"list configmaps in namespace {namespace}", query)
         for raw in page["items"]:
             read_segment(logs, f"configmap/{raw['metadata']['name']}", raw)
         if not (token := page["metadata"].get("continue") or ""):

@@ -1,0 +1,69 @@
+"""The writer of the sites' histories of decisions. No script starts before the record of its assignment is stored."""
+
+from __future__ import annotations
+
+import logging
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+
+from fedjob.approvals.history import Record
+from fedjob.approvals.stored import StoredJob
+
+from .. import names
+from ..controllers.audit import history
+from ..kube.cache import Store
+from ..kube.cluster import ApiError, Cluster
+from ..resources.keys import Key
+from ..resources.observed import ObservedSite, condition
+from ..resources.plan import Plan
+
+log = logging.getLogger(__name__)
+
+_EARLIER_ADMISSION = "must be owned by a FederatedJob or SiteJob"  # such a policy refuses every record
+_FULL = "the site's history of decisions is full; its administrator makes room with `approvals --archive DIR`"
+
+
+@dataclass
+class Histories:
+    """The histories of all sites of this operator."""
+
+    cluster: Cluster
+    store: Store
+    _settled: dict[Key, object] = field(default_factory=dict)  # spares the digest of an unchanged assignment
+
+    def gone(self, key: Key) -> None:
+        """Note that a resource was deleted."""
+        self._settled.pop(key, None)
+
+    async def keep(self, key: Key, seen: object, plan: Plan) -> str:
+        """Store the decision in a plan for a SiteJob. Return why its script may not start, else "". Raises ApiError."""
+        if not isinstance(seen, ObservedSite):
+            return ""
+        job = StoredJob({**seen.raw, "status": plan.status or seen.raw.get("status")})
+        metadata = job.raw["metadata"]
+        version = metadata["uid"], metadata["generation"], job.is_judged, condition(job.raw, "Accepted")
+        if self._settled.get(key) == version:
+            return ""
+        record = history.find_decision(job, seen, datetime.now(UTC))
+        obstacle = ""
+        if record is not None and not self.store.uid(names.CONFIG_MAP.name, key.namespace, record.name):
+            obstacle = await self._write(key, record, job, seen)
+        if not obstacle:
+            self._settled[key] = version
+        return obstacle
+
+    async def _write(self, key: Key, record: Record, job: StoredJob, seen: ObservedSite) -> str:
+        sizes = history.list_sizes(self.store.digests(names.CONFIG_MAP.name, key.namespace))
+        if not history.has_room(record, sizes):
+            return "" if record.decision == "Refused" else _FULL
+        try:
+            written = await self.cluster.create(history.manifest(record, job, seen.policy))
+        except ApiError as e:
+            if e.conflict:
+                return ""  # by an earlier reconcile
+            if not e.refused:
+                raise
+            log.warning("cannot store a decision in the site's history", extra={"key": str(key), "error": str(e)})
+            return "" if _EARLIER_ADMISSION in e.message else f"the site cannot store the job in its history: {e}"
+        self.store.wrote(names.CONFIG_MAP.name, written)
+        return ""
