@@ -85,7 +85,7 @@ def _accepts_all_of(wide: Rule, narrow: Rule, policy: PolicySpec) -> bool:
         (wide.from_.submitters, narrow.from_.submitters),
         (wide.workflows or DEFAULT_WORKFLOWS, narrow.workflows or DEFAULT_WORKFLOWS),
         (wide.data, volumes if narrow.data is None and volumes else narrow.data),
-        (wide.env, narrow.env),
+        (wide.allowed_env, narrow.allowed_env),
         (wide.secrets, narrow.secrets),
         (wide.config_maps, narrow.config_maps),
     )

@@ -446,6 +446,11 @@ class Rule(Part):
         max_length=64,
         description="Environment variables that the job may set. Default: none.",
     )
+    any_env: bool | None = Field(
+        default=None,
+        description="Whether the job may set any environment variable. It counts only with inlineCode: Allow, under "
+        "which the job's code can set them too. Secrets and ConfigMaps must still be listed. Default: false.",
+    )
     secrets: tuple[DnsName, ...] = Field(
         default=(),
         strict=False,
@@ -484,6 +489,11 @@ class Rule(Part):
         "Automatic: immediately.",
     )
     valid_until: Timestamp | None = Field(default=None, description="Expiry time of the rule. Default: never.")
+
+    @property
+    def allowed_env(self) -> tuple[str, ...] | None:
+        """The variables that a job may set, None for all."""
+        return None if self.any_env and self.inline_code == "Allow" else self.env
 
     @property
     def vets_code(self) -> bool:
