@@ -295,7 +295,7 @@ class SiteApi:
     def _jobs(self, site: str) -> list[SiteJob]:
         """Return the SiteJobs that a site should have: those of ended jobs stay for a while, for their logs."""
         jobs = sorted(self.registry.store.remote_jobs(site), key=lambda job: job.created, reverse=True)
-        # A site cannot tell an ended job from a suspended one, and would ask for its approval for ever.
+        # An older site cannot tell an ended job from a suspended one, and would ask for its approval for ever.
         ended = [job for job in jobs if job.over and job.accepted[1] != "NeedsApproval"]
         return [*_running(jobs), *ended[:_MOST_ENDED]]
 
@@ -308,8 +308,9 @@ class SiteApi:
                 continue
             try:
                 spec = SiteJobSpec.model_validate(raw["spec"], by_name=False)
+                has_ended = names.ENDED_ANNOTATION in (raw["metadata"].get("annotations") or {})
                 made = link.assignment(
-                    job.name, _digest(job, features), spec, features, complete=is_of_complete_job(raw)
+                    job.name, _digest(job, features), spec, features, complete=is_of_complete_job(raw), ended=has_ended
                 )
             except ValueError as e:
                 self._unreadable[job.uid] = version

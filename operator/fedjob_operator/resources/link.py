@@ -164,12 +164,13 @@ class Sync(Message):
 
 
 class Assignment(Message):
-    """A SiteJob that the site should have. spec: without default values. complete: it has COMPLETE_ANNOTATION."""
+    """A SiteJob that the site should have. spec: without default values. complete, ended: it has that annotation."""
 
     name: DnsLabel
     digest: Sha256Hex
     spec: dict[str, Any]
     complete: bool = False
+    ended: bool = False
 
 
 class Synced(Message):
@@ -191,7 +192,13 @@ class Synced(Message):
 
 
 def assignment(
-    name: str, digest: str, spec: SiteJobSpec, features: Collection[str] = FEATURES, *, complete: bool = False
+    name: str,
+    digest: str,
+    spec: SiteJobSpec,
+    features: Collection[str] = FEATURES,
+    *,
+    complete: bool = False,
+    ended: bool = False,
 ) -> Assignment:
     """Return a SiteJob for its site, without the decision of the site's administrator. digest: changes with the spec.
 
@@ -202,4 +209,4 @@ def assignment(
     unsent = {"approval", *(field for feature, field in optional.items() if feature not in features)}
     plain = spec.model_dump(mode="json", exclude_defaults=True, exclude=unsent)
     plain["workflow"]["type"] = spec.workflow.type  # also the default, as in earlier versions
-    return Assignment(name=name, digest=digest, spec=plain, complete=complete)
+    return Assignment(name=name, digest=digest, spec=plain, complete=complete, ended=ended)

@@ -78,6 +78,8 @@ def site_job(given: Assignment, site: str, trust_domain: str, hub: str, namespac
         names.ROLE_LABEL: names.CLIENT, names.SITE_LABEL: site,
     }  # fmt: skip
     marks = {names.COMPLETE_ANNOTATION: "true"} if given.complete else {}
+    if given.ended:
+        marks[names.ENDED_ANNOTATION] = "true"
     return {
         "apiVersion": names.SITE_JOB.api_version,
         "kind": names.SITE_JOB.name,

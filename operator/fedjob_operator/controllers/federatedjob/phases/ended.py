@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from fedjob.api.v1alpha1.adoption import adoption_of
 
-from ....names import COMPLETE_ANNOTATION, ENDED_ANNOTATION, FEDERATED_JOB, REMOTE_LABEL
+from ....names import COMPLETE_ANNOTATION, ENDED_ANNOTATION, FEDERATED_JOB
 from ....resources.observed import moment
 from ....resources.plan import Delete, Manifest, Plan
 from ...common import sidecars
@@ -121,11 +121,7 @@ def _mark_ended(site_job: Manifest, *, is_complete: bool) -> Manifest:
     """Return a SiteJob that tells its site of the job's end, which its spec does not distinguish from a pause."""
     metadata = site_job["metadata"]
     marks = {COMPLETE_ANNOTATION: "true"} if is_complete else {}
-    if REMOTE_LABEL not in metadata["labels"]:  # this one does not reach another cluster
-        marks[ENDED_ANNOTATION] = "true"
-    if not marks:
-        return site_job
-    annotations = {**metadata["annotations"], **marks}
+    annotations = {**metadata["annotations"], ENDED_ANNOTATION: "true", **marks}
     return signed({**site_job, "metadata": {**metadata, "annotations": annotations}})
 
 
