@@ -28,6 +28,10 @@ _NO_IMAGE: Final = frozenset({
 })  # fmt: skip
 _NO_CONTAINER: Final = frozenset({"CreateContainerConfigError", "CreateContainerError", "RunContainerError"})
 _NEVER_RAN: Final = frozenset({"StartError", "ContainerCannotRun"})  # of terminated containers
+_LOST: Final = frozenset({"Unknown", "ContainerStatusUnknown"})  # likewise
+_OF_THE_JOB: Final = re.compile('exec: "|executable file|exec format|argument list|chdir|memory limit')
+_NODE_PRESSURE: Final = re.compile("The node (was low on resource|had condition)")
+_ABOVE_REQUEST: Final = re.compile("Container client was using")
 _NO_SHELL: Final = re.compile("stat /bin/sh: no such file|`/bin/sh` not found")  # in the words of runc, and of crun
 _NO_CONFIG: Final = re.compile('(secret|configmap) "[^"]+" not found|couldn\'t find key|references non-existent')
 _NAMES: Final = re.compile(r'"[^"]*"|\S*/\S*')  # image names and addresses, with or without quotes
@@ -81,6 +85,23 @@ def container(reason: str, words: str) -> str:
     if reason in _NO_CONTAINER | _NEVER_RAN:
         return "ConfigMissing" if _NO_CONFIG.search(words) else "ContainerError"
     return ""
+
+
+def site_fault(raw: Mapping[str, Any]) -> str:
+    """Return the fault of the cluster that has kept a failed pod's script from starting, or has ended it; else ""."""
+    status, inside = raw.get("status") or {}, containers.read(raw)
+    end = containers.ended(inside.own)
+    if status.get("phase") != "Failed" or status.get("reason") == "DeadlineExceeded":
+        return ""
+    if status.get("reason") == "Evicted":
+        words = str(status.get("message", ""))
+        is_of_others = _NODE_PRESSURE.search(words) and not _ABOVE_REQUEST.search(words)
+        return "its node is short of resources" if is_of_others else ""
+    if end.get("reason") in _NEVER_RAN:
+        return "" if _OF_THE_JOB.search(str(end.get("message", ""))) else "its node cannot start the container"
+    if end.get("reason") in _LOST:
+        return "its node has lost the container, as in a reboot"
+    return "" if inside.started else "the cluster has not started the script"
 
 
 def lacks_shell(words: str) -> bool:

@@ -20,6 +20,7 @@ from fedjob.text.sanitize import one_line
 
 from ..names import (
     ACTIVITY_CONDITION,
+    CLIENT,
     COMPLETE_ANNOTATION,
     FEDERATED_JOB,
     HASH_ANNOTATION,
@@ -85,7 +86,7 @@ class Pod:
     problem: why the pod does not run, a reason such as ImagePull or NodeLost, else "".
     words: the message for `problem`, or the termination message of a container.
     verdict: the reason in the termination message, if a fedjob server wrote it.
-    disrupted: terminated by an eviction, a preemption or the loss of its node.
+    disrupted: terminated by an eviction, a preemption, the loss of its node, or another fault of a site.
     deleted: deleted before its process ended. out_of_memory: one of fedjob's containers was OOM-killed.
     mounting: its volumes or its network are not ready. audit_head: the last audit entry in its termination message.
     record: a client's, in that message. address: its own IP address, "" without one.
@@ -593,11 +594,13 @@ def _add_interruption(pod: Pod, raw: Raw, conditions: Mapping[str, Raw], inside:
     """Add whether the cluster has ended the pod, and put the cluster's message before that of the process."""
     status = raw.get("status") or {}
     message = _of_the_pod(status, conditions)
-    if status.get("reason") in _KILLS:
+    fault = diagnosis.site_fault(raw) if label(raw, ROLE_LABEL) == CLIENT and not pod.leaving else ""
+    message = message or fault
+    if status.get("reason") in _KILLS and not fault:
         pod = replace(pod, killed=status["reason"], killed_for=message)
     return replace(
         pod,
-        disrupted=conditions.get("DisruptionTarget", {}).get("status") == "True",
+        disrupted=bool(fault) or conditions.get("DisruptionTarget", {}).get("status") == "True",
         deleted=pod.leaving and _asked_first(raw["metadata"], containers.ended(inside.own)),
         words="; ".join(filter(None, (message, pod.words))),
         notice="; ".join(filter(None, (message, pod.notice))),

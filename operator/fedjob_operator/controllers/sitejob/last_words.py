@@ -54,7 +54,7 @@ def as_told(seen: ObservedSite, spec: SiteJobSpec, policy: PolicySpec) -> Observ
 
 def _describe(pod: Pod, spec: SiteJobSpec, policy: PolicySpec, level: str) -> str:
     if pod.problem in _NODE_PROBLEMS and level != "Full":
-        return endings.find_known_cause(pod.words) or f"{_NODE_PROBLEMS[pod.problem]}; {_AT_THE_SITE}"
+        return endings.find_known_cause(pod.words) or f"{pod.notice or _NODE_PROBLEMS[pod.problem]}; {_AT_THE_SITE}"
     if pod.problem:
         return pod.words
     has_failed = pod.exit_code and not endings.Exit(pod.exit_code).is_signal
