@@ -923,6 +923,10 @@ spec:
                         maxLength: 128
                         pattern: ^[A-Za-z_][A-Za-z0-9_]*$
                       x-kubernetes-list-type: atomic
+                    anyEnv:
+                      description: 'Whether the job may set any environment variable. It counts only with inlineCode: Allow, under which the job''s
+                        code can set them too. Secrets and ConfigMaps must still be listed. Default: false.'
+                      type: boolean
                     secrets:
                       description: 'Secrets in the policy''s namespace that the job''s variables may reference (env[].valueFrom). The author of
                         the script can read their values. Default: none.'

@@ -22,6 +22,10 @@ REPETITION = "only avoids saying something twice"
 SHARED = "looks for a constant that the writer of the message uses too"
 PATH = "takes a temporary or repeated path out of an error"
 SEARCHES = {
+    OPERATOR + "controllers/audit/sightings.py": REPETITION,
+    OPERATOR + "engine/histories.py": "the text is that of the admission policies of earlier releases",
+    OPERATOR + "resources/diagnosis.py": FOREIGN,
+    RUNTIME + "text/script_error.py": "finds a JSON record in a container's termination message",
     OPERATOR + "controllers/federatedjob/end.py": f"{REPETITION}, and {SHARED}",
     OPERATOR + "engine/reconcile.py": FOREIGN,
     OPERATOR + "hub_api/server.py": FOREIGN,

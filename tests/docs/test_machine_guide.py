@@ -29,7 +29,7 @@ def test_a_job_without_an_image_reaches_the_approver(
     [settings] = pages.blocks_under("guides/site-admin/one-machine.md", "Write site.yaml", "yaml")
     spec = {
         "workflow": {"type": workflow, "rounds": 1, "options": OPTIONS[workflow]},
-        "trainer": {"command": ["python", "train.py"]},
+        "trainer": {"command": ["python", "train.py"], "env": [{"name": "LR", "value": "0.1"}]},
         "sites": [{"name": name, "data": "scans"} for name in "ab"],
     }
     job = {"apiVersion": "fedjob.dev/v1alpha1", "kind": "FederatedJob", "metadata": {"name": "first"}, "spec": spec}

@@ -341,3 +341,24 @@ def test_the_link_of_a_console_on_loopback_works_once_and_only_at_its_own_name(t
             assert (page.status, "Confidential" in page.text) == (421, False)
         visitor.submit(visitor.get("inbox/local").find_form("Approved"))
         assert site.read_approval("local")["by"]
+
+
+def test_the_history_shows_a_deleted_job_with_its_text_as_text(site, visitor):
+    study = {"title": MARKUP, "purpose": "Predict mortality.", "ethicsReference": "EC 2026-117"}
+    spec = {"study": study, "trainer": {**TRAINER, "files": {"train.py": "print('kept')\n"}}}
+    approval = {"decision": "Approved", "digest": site.assign("deleted", **spec).digest, "by": "officer"}
+    site.assign("deleted", "Accepted", approval=approval, **spec)
+    site.retire("deleted")
+
+    assert "No decision matches" in visitor.get("history?search=2026-118").text
+    listing = visitor.get("history?search=ec+2026-117")
+    assert REVEALED in listing.text
+    [link] = (each for each in listing.list_links() if "fj-history" in each)
+    for page in (visitor.get(link), visitor.get("inbox/deleted")):
+        for said in (REVEALED, "Approved by officer", "Predict mortality.", "print('kept')", "an error's type"):
+            assert said in page.text
+        assert "Your decision" not in page.text
+    site.write_audit_log({"job": "deleted", "jobUID": "deleted", "reason": "Accepted", "approver": "officer"})
+    wait_until(lambda: "Approved by officer" in visitor.get("audit?search=2026-117").text)
+    site.assign("deleted")
+    assert "differs from that of the approved job team-a/deleted" in visitor.get("inbox/deleted").text

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
@@ -20,6 +21,7 @@ from ..resources.plan import Plan
 log = logging.getLogger(__name__)
 
 _EARLIER_ADMISSION = "must be owned by a FederatedJob or SiteJob"  # such a policy refuses every record
+_WRITE_SECONDS = 5.0  # a denial of the same job waits for the write
 _FULL = "the site's history of decisions is full; its administrator makes room with `approvals --archive DIR`"
 
 
@@ -57,7 +59,10 @@ class Histories:
         if not history.has_room(record, sizes):
             return "" if record.decision == "Refused" else _FULL
         try:
-            written = await self.cluster.create(history.manifest(record, job, seen.policy))
+            async with asyncio.timeout(_WRITE_SECONDS):
+                written = await self.cluster.create(history.manifest(record, job, seen.policy))
+        except TimeoutError:
+            raise ApiError(0, "Timeout", "the record of a decision is not stored", "POST configmaps") from None
         except ApiError as e:
             if e.conflict:
                 return ""  # by an earlier reconcile

@@ -582,7 +582,7 @@ def _add_process_end(pod: Pod, inside: containers.Containers) -> Pod:
         out_of_memory=inside.out_of_memory,
         verdict=verdict,
         output=message if end.get("exitCode") else "",
-        notice=_of_an_init_container(inside.failed_init).partition(": ")[0],
+        notice=_name_init_failure(inside.failed_init),
         words=_of_an_init_container(inside.failed_init) or words,
         report=final_report.read(end["message"]) if verdict else None,
         audit_head=chain.last_head(message),
@@ -595,7 +595,8 @@ def _add_interruption(pod: Pod, raw: Raw, conditions: Mapping[str, Raw], inside:
     status = raw.get("status") or {}
     message = _of_the_pod(status, conditions)
     fault = diagnosis.site_fault(raw) if label(raw, ROLE_LABEL) == CLIENT and not pod.leaving else ""
-    message = message or fault
+    if not (message or inside.failed_init):
+        message = fault
     if status.get("reason") in _KILLS and not fault:
         pod = replace(pod, killed=status["reason"], killed_for=message)
     return replace(
@@ -701,9 +702,12 @@ def _of_an_init_container(failed: Raw) -> str:
     """Return the message of a failed init container, such as the one that creates the initial model; "" for none."""
     if not failed:
         return ""
-    end = containers.ended(failed)
-    words = _last_words(end)[1]
-    return f"container {failed['name']} ended with exit code {end['exitCode']}" + (f": {words}" if words else "")
+    words = _last_words(containers.ended(failed))[1]
+    return _name_init_failure(failed) + (f": {words}" if words else "")
+
+
+def _name_init_failure(failed: Raw) -> str:
+    return f"container {failed['name']} ended with exit code {containers.ended(failed)['exitCode']}" if failed else ""
 
 
 def _mounting(status: Raw, conditions: Mapping[str, Raw]) -> bool:

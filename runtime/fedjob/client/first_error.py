@@ -110,12 +110,13 @@ def _encode(error: ScriptError) -> bytes:
 
 def _describe(error: BaseException) -> ScriptError:
     kind = next(each for each in type(error).__mro__ if _is_declared(each))
-    lines = [line for line in traceback.format_exception_only(error) if not line.startswith(" ")]
+    summary = traceback.TracebackException(type(error), error, None)  # copes with a broken __str__
+    text = " ".join(map(str, (summary, *getattr(error, "__notes__", ()))))
     frames = reversed(list(traceback.walk_tb(error.__traceback__)))
     place = _find_place(frames)
     if isinstance(error, SyntaxError) and (name := _name_approved(error.filename or "")):
         place = f"{name}:{error.lineno}"
-    return ScriptError(kind.__name__, shorten("".join(lines).partition(": ")[2]), place)
+    return ScriptError(kind.__name__, shorten(text), place)
 
 
 def _is_declared(kind: type) -> bool:

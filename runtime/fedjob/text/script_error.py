@@ -18,7 +18,11 @@ from .last_error import is_secondary, script_lines, shorten
 
 UNNAMED: Final = "an exception"
 _RECORD: Final = re.compile(r'\{"scriptError": (\{.*\})\}$', re.MULTILINE)
-_FIELDS: Final = {"kind": r"\w{1,64}", "place": r"([\w./ +-]{1,200}:\d{1,6})?", "rank": r"\d{0,5}"}
+_FIELDS: Final = {
+    "kind": re.compile(r"\w{1,64}"),
+    "place": re.compile(r"[\w./ +-]{1,200}:\d{1,6}"),
+    "rank": re.compile(r"\d{1,5}"),
+}
 _FRAME: Final = re.compile(r'  File "(.*)", line (\d{1,6})(, in .*)?')
 _RAISED: Final = re.compile(r"(?:[\w<>]+\.)*(\w+)(?:: (.*))?")
 _BUILT_IN: Final = frozenset(
@@ -53,7 +57,7 @@ def read_record(message: str) -> ScriptError | None:
         given = {name: str(value) for name, value in json.loads(records[-1]).items()}
     except (IndexError, ValueError, RecursionError):
         return None
-    valid = {name: given[name] for name in _FIELDS.keys() & given if re.fullmatch(_FIELDS[name], given[name])}
+    valid = {name: given[name] for name in _FIELDS.keys() & given if _FIELDS[name].fullmatch(given[name])}
     return ScriptError(**{"kind": UNNAMED, "text": shorten(given.get("text", "")), **valid})
 
 

@@ -210,6 +210,12 @@ def test_in_a_browser_two_sites_approve_a_study_and_its_lead_watches_it_train(co
         assert job.condition("Complete")[0] != "True"
         await_text(north, "is running at this site")
         browser.inspect(north, "job-running")
+        click_link(machine, "History")
+        await_text(machine, "keeps its own copy")
+        browser.inspect(machine, "history")
+        click_link(machine, STUDY["title"])
+        await_text(machine, "the site's own record")
+        browser.inspect(machine, "record")
         job.complete()
         await_text(hub, "12 of 12")
         hub.wait_for_selector(".state:text('Complete')")

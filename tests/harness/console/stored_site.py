@@ -11,9 +11,11 @@ from typing import Any
 
 import yaml
 
+from fedjob.approvals.history import describe_decision
 from fedjob.approvals.stored import StoredJob
 from fedjob.audit import ENTRIES_KEY, SEGMENT_LABEL, chain
 from fedjob_operator import names
+from fedjob_operator.controllers.audit import history
 from fedjob_site import site_policy
 from fedjob_site.home import NAMESPACE, Home
 from fedjob_site.store.database import Database
@@ -36,6 +38,13 @@ class StoredSite:
         condition = {"type": "Accepted", "status": str(reason == "Accepted"), "reason": reason, "message": message}
         status = {"observedGeneration": raw["metadata"]["generation"], "conditions": [condition]}
         return StoredJob(self.database.replace({**raw, "status": status}, status=True))
+
+    def retire(self, name: str) -> None:
+        """Record the decision on a job as the operator does, and delete the job as its hub does."""
+        job = self.read(name)
+        record = describe_decision(job, datetime.now(UTC))
+        self.database.create(history.manifest(record, job, site_policy.read(self.database)))
+        self.database.remove(job.raw)
 
     def read(self, name: str) -> StoredJob:
         """Return a SiteJob."""

@@ -39,6 +39,12 @@ _NODE_PROBLEMS: Final = {
     "ContainerError": "the container cannot start",
     "MountFailed": "a volume cannot be mounted",
 }
+_MACHINE_FAULTS: Final = {  # by the reason of a waiting container
+    "DataUnavailable": "the job's data is unavailable, and may not be mounted yet",
+    "DiskFull": "a disk of the site is full or read-only",
+    "EngineUnavailable": "the site's container engine is unavailable",
+    "GpuUnavailable": "a GPU of the site is unavailable",
+}
 _AT_THE_SITE: Final = "the site's administrator can read why"
 
 
@@ -54,12 +60,17 @@ def as_told(seen: ObservedSite, spec: SiteJobSpec, policy: PolicySpec) -> Observ
 
 def _describe(pod: Pod, spec: SiteJobSpec, policy: PolicySpec, level: str) -> str:
     if pod.problem in _NODE_PROBLEMS and level != "Full":
-        return endings.find_known_cause(pod.words) or f"{pod.notice or _NODE_PROBLEMS[pod.problem]}; {_AT_THE_SITE}"
+        return endings.find_known_cause(pod.words) or f"{_name_node_problem(pod)}; {_AT_THE_SITE}"
     if pod.problem:
         return pod.words
     has_failed = pod.exit_code and not endings.Exit(pod.exit_code).is_signal
     cause = _describe_failure(pod, spec, policy, level) if has_failed else ""
     return "; ".join(filter(None, (pod.notice, cause)))
+
+
+def _name_node_problem(pod: Pod) -> str:
+    faults = (fault for reason, fault in _MACHINE_FAULTS.items() if f": {reason}: " in pod.words)
+    return next(faults, "") or pod.notice or _NODE_PROBLEMS[pod.problem]
 
 
 def _describe_failure(pod: Pod, spec: SiteJobSpec, policy: PolicySpec, level: str) -> str:

@@ -95,7 +95,7 @@ OPEN_UPLOADS: Final = Limit(
 )
 CARD_BYTES: Final = Limit(
     _SITE,
-    "Key card of a site, with its certificate",
+    "Signed public key of a site, with its certificate",
     8 << 10,
     "bytes",
     "The server and every other site hold it in memory",
@@ -119,11 +119,11 @@ CARD_WAIT_SECONDS: Final = Limit(
 )
 QUEUED_CARDS: Final = Limit(
     _SITE,
-    "Messages that wait for a site's control stream when a key card is added",
+    "Queued messages per site during key distribution",
     4096,
     "messages",
-    "Sites that keep changing their cards, and one that does not read, must not fill the server's memory",
-    "The stream is closed; the site reconnects and gets the current cards",
+    "Sites that keep changing their keys, and one that does not read, must not fill the server's memory",
+    "The stream is closed; the site reconnects and gets the current keys",
 )
 TASKS_OF_A_SITE: Final = Limit(
     _SITE,

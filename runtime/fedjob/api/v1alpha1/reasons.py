@@ -784,7 +784,7 @@ POLICY_CONDITIONS: Final[Mapping[str, Condition]] = {
         "Always true. Its reason is the value of limits.exchange.lastWords if the policy sets none.",
         {
             "Location": Reason("The messages of errors stay at the site."),
-            "Full": Reason("The policy is from fedjob 0.4.0 or earlier, so the messages of errors reach the hub."),
+            "Full": Reason("The policy predates the default Location, so the messages of errors reach the hub."),
         },
     ),
     "SettingsEffective": Condition(

@@ -32,7 +32,7 @@ async def archive(site: Site, index: history.History, folder: Path) -> int:
     """Move the policy's decisions on jobs that are gone to files, and return their number. Raises OSError too."""
     present = {job.name async for job in site.list_jobs()}
     old = [each for each in index.records if each.decision not in history.BY_A_PERSON and each.site_job not in present]
-    make_folder(folder, 0o700)
+    make_folder(folder)
     for record in old:
         raw = await site.read_record(record.name)
         atomic_write(folder / f"{record.name}.json", json.dumps(raw).encode(), durable=True)

@@ -19,7 +19,7 @@ from fedjob_operator.resources.observed import BatchJob, read_pod
 
 PROMISE = re.compile(r"automatically|\b(is|are) (starting|retried|restarted)|\b(starts|resumes|continues|takes part)\b")
 DISK = 'Usage of EmptyDir volume "scratch" exceeds the limit "50Mi". '
-LOW = "The node was low on resource: memory. Threshold quantity: 100Mi, available: 9Mi. "
+LOW = "The node was low on resource: memory. Threshold quantity: 100Mi, available: 9Mi. Container client was using 9Gi"
 BY_KUBELET = [{"type": "DisruptionTarget", "status": "True", "reason": "TerminationByKubelet"}]
 
 

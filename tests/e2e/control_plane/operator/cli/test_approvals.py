@@ -24,7 +24,7 @@ from fedjob.policy import signing
 from fedjob_operator import names
 from fedjob_operator.names import CLIENT, SERVER
 from harness import releases
-from harness.kubernetes.control_plane import ADMIN, LIMITED, ControlPlane
+from harness.kubernetes.control_plane import ADMIN, LIMITED, OPERATOR, ControlPlane
 from harness.kubernetes.helm import Helm
 from harness.kubernetes.kube import MERGE, Kube, RefusedError, until
 
@@ -391,3 +391,22 @@ def test_a_denial_stops_a_job_whose_status_the_api_server_rejects(site, shared_o
     finally:
         for kind in specs:
             admin.call("DELETE", f"{ADMISSION}/validatingadmission{kind}/{namespace}")
+
+
+@pytest.mark.security
+def test_the_history_keeps_an_approved_job_that_its_author_deletes(site, shared_operator):
+    site.submit(study={"title": "Mortality", "ethicsReference": "EC 2026-117"})
+    site.run("approve", "digits", "--digest", site.view()["digest"], PATIENT)
+    [raw] = until("the record", lambda: site.admin.list(names.CONFIG_MAP, site.namespace, "fedjob.dev/history"))
+    site.admin.delete(names.FEDERATED_JOB, site.namespace, "digits")
+    until("the SiteJob to go", lambda: not site.site_job())
+
+    place = names.CONFIG_MAP, site.namespace, raw["metadata"]["name"]
+    with pytest.raises(RefusedError, match=r"may delete|may only add"):
+        site.plane.user(OPERATOR).delete(*place)
+    with pytest.raises(RefusedError, match="may only add records"):
+        site.plane.user(OPERATOR).patch(*place, {"metadata": {"annotations": None}})
+    assert re.search('digits +Approved .* "limited"', site.run("approvals", "--history", "2026-117").stdout)
+    assert "1 | print()" in site.run("approvals", "digits", "--full").stdout
+    site.submit("next")
+    assert site.view("next")["precedent"]["job"] == f"{site.namespace}/digits"

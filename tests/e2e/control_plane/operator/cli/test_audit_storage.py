@@ -19,7 +19,8 @@ from e2e.control_plane.operator.cli.conftest import place
 from e2e.control_plane.operator.cli.test_audit import FIRST, Site
 from e2e.control_plane.operator.conftest import allow_all
 from e2e.control_plane.operator.test_acceptance import decide, say
-from fedjob.api.limits import AUDIT_LIVE_SEGMENTS
+from fedjob.api.limits import AUDIT_LIVE_SEGMENTS, HISTORY_BYTES
+from fedjob.approvals import history
 from fedjob.audit import SEGMENT_LABEL, archives
 from fedjob.audit.verification import verify
 from fedjob_operator import names
@@ -32,6 +33,7 @@ from harness.kubernetes.audit_log import store_old_segments
 from harness.kubernetes.control_plane import ADMIN, OPERATOR
 from harness.kubernetes.kube import RefusedError, until
 from harness.kubernetes.replica import LONG_LEASE
+from harness.script_errors import raised
 
 # Run by release 0.3.0: prints the ConfigMap of its log after 600 SiteJobs have started.
 LARGE_LOG = """
@@ -302,3 +304,47 @@ def test_many_site_jobs_have_each_entry_once_despite_kills_and_lost_responses(
     assert collections.Counter(site.events()) == expected
     assert not verify(site.logs()).problems
     assert condition(admin.get(names.SITE_POLICY, site.namespace, "default"), "Audited")[0] == "True"
+
+
+@pytest.mark.nightly
+def test_an_error_stays_at_the_site_while_the_log_cannot_record_it(site, admin, start_operator, kubelet, proxy):
+    start_operator(url=proxy.url)
+    site.assign()
+    kubelet.run(SERVER, 1)
+    [pod] = kubelet.run(CLIENT, 1)
+    proxy.judge = lambda call: Delay(3600) if site.is_entry(call) else None
+    kubelet.end(pod, 1, raised("KeyError: 1"))
+
+    def read_failure():
+        status = admin.list(names.SITE_JOB, site.namespace)[0]["status"]
+        assert "KeyError" not in str(status)
+        return status["lastTermination"]
+
+    assert until("the failure", read_failure, 90).endswith("exit code 1")
+
+
+@pytest.mark.nightly
+def test_a_full_history_holds_automatic_jobs_until_it_is_archived(
+    site, admin, start_operator, submit, kubelet, fedjob, tmp_path
+):
+    operator = start_operator()
+    submit("old")
+    records = until("the records", lambda: admin.list(CONFIG_MAP, site.namespace, history.LABEL))
+    name = records[0]["metadata"]["name"]
+    admin.delete(names.FEDERATED_JOB, site.namespace, "old")
+    until(
+        "the old job to go",
+        lambda: kubelet.bury() or not [*admin.list(names.SITE_JOB, site.namespace), *kubelet.pods(SERVER)],
+    )
+    operator.stop()
+    large = {"metadata": {"annotations": {names.HASH_ANNOTATION: str(HISTORY_BYTES.value)}}}
+    admin.patch(CONFIG_MAP, site.namespace, name, large)
+    start_operator()
+    site.assign()
+    kubelet.run(SERVER, 1)
+    until("the reason", lambda: "history of decisions is full" in str(admin.list(names.SITE_JOB, site.namespace)))
+    assert not site.runs()
+
+    fedjob("approvals", "--archive", str(tmp_path / "old"), token=ADMIN)
+    assert json.loads((tmp_path / "old" / f"{name}.json").read_text())["binaryData"] == records[0]["binaryData"]
+    until("the start", site.runs, 120)

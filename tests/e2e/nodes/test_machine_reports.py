@@ -1,0 +1,151 @@
+"""What the hub learns from a site in its cluster and from a machine, and what a machine keeps across an upgrade."""
+
+import json
+import re
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from fedjob_operator import names
+from harness import releases
+from harness.kubernetes.cluster.installation import SYSTEM
+from harness.kubernetes.cluster.job_fixture import TEAM
+from harness.kubernetes.kube import until
+from harness.machine import host
+from harness.machine.consortium import IMAGE, IN_CLUSTER, STEADY, train_locally
+from harness.machine.site import DATA, SERVICE, describe_job
+
+pytestmark = [pytest.mark.security, pytest.mark.timeout(900)]
+CANARY = Path(host.__file__).with_name("canary.py").read_text()
+
+
+@pytest.fixture(scope="module", params=["Podman", pytest.param("Slurm", marks=pytest.mark.nightly)])
+def machine(consortium, request):
+    with consortium.prepare("hospital-m", request.param, 8) as site:
+        site.join()
+        yield site
+
+
+def read_hub(job):
+    """Return the objects and metrics of the hub. The pods of the site in its cluster belong to that site."""
+    cluster = job.cluster
+    pods = [*cluster.admin.list(names.POD, SYSTEM), *job.pods(names.SERVER)]
+    texts = [json.dumps([job.raw, job.site_jobs(), pods, cluster.admin.list(names.FEDERATED_SITE, SYSTEM)])]
+    for pod in pods:
+        ports = {each.get("name"): each["containerPort"] for each in pod["spec"]["containers"][0].get("ports", ())}
+        if pod["status"]["phase"] == "Running" and "metrics" in ports:
+            url = f"http://{pod['status']['podIP']}:{ports['metrics']}/metrics"
+            command = [*cluster.node(pod["spec"]["nodeName"]).enter, "curl", "-s", "-m3", "--noproxy", "*", url]
+            texts.append(subprocess.run(command, capture_output=True, text=True, check=False).stdout)
+    return texts
+
+
+def run_canary(consortium, machine, name, *endings):
+    """Return all that the hub has had during the job, and each site's messages about the failures of its script."""
+    trainer = {"files": {"train.py": CANARY}, "resources": {"limits": {"memory": "300Mi"}}}
+    folders = {IN_CLUSTER: names.STATE_FOLDER, machine.name: "$FEDJOB_OUTPUT"}
+    restarts = {"siteRestarts": len(endings)}
+    document = describe_job(name, IMAGE, CANARY, dict.fromkeys(folders), trainer=trainer, failurePolicy=restarts)
+    for site in document["spec"]["sites"]:
+        site["args"] = [machine.engine, folders[site["name"]], *endings]
+    texts, failures = [], {site: set() for site in folders}
+    kubectl = consortium.cluster.plane.kubectl
+
+    def is_complete():
+        for raw in job.site_jobs():
+            known, last = failures[raw["spec"]["site"]], raw.get("status", {}).get("lastTermination")
+            if last and last not in known:
+                known.add(last)
+                texts.extend(read_hub(job))
+        return job.condition("Complete")[0] == "True"
+
+    with consortium.submit(document) as job:
+        job.wait("to complete", is_complete, 600)
+        texts += [*read_hub(job), kubectl("get", "events,jobreports", "-A", "-o", "json")]
+        for pod in (*consortium.cluster.admin.list(names.POD, SYSTEM), *job.pods(names.SERVER)):
+            texts.append(kubectl("logs", "-n", pod["metadata"]["namespace"], pod["metadata"]["name"]))
+        for path in job.run.parent.rglob("*"):
+            texts += [path.name, path.read_text(errors="replace") if path.is_file() else ""]
+    assert f"Canary{machine.engine}-printed" in machine.read_logs(name)
+    return "\n".join(texts), failures
+
+
+def find_line(text):
+    return f"(at train.py:{CANARY[: CANARY.index(text)].count(chr(10)) + 1})"
+
+
+def test_under_the_default_policy_the_hub_learns_where_a_script_fails_and_none_of_its_text(consortium, machine):
+    endings = "before-import", "before-init", "after-init", "exit", "signal", "memory"
+    hub, failures = run_canary(consortium, machine, "canary", *endings)
+    assert [line[:500] for line in hub.splitlines() if f"Canary{machine.engine}" in line] == []
+    assert "fedjob_server_site_connected" in hub
+    assert "fedjob_operator_leader" in hub
+    for told in map(str, failures.values()):
+        assert f"FileNotFoundError {find_line('/data/')}" in told
+        assert f"ValueError {find_line('runpy.run_path')}" in told
+        assert f"KeyError {find_line('raise type')}" in told
+        assert "exit code 3" in told
+        assert re.search(r"exit code 13\d", told)
+    assert "OOM-killed" in str(failures[IN_CLUSTER])
+
+
+def test_with_full_each_text_has_its_audit_entry_and_the_log_still_stays(consortium, machine):
+    limits = {"limits": {"exchange": {"lastWords": "Full"}}}
+    machine.run("apply", machine.write_settings(policy=limits))
+    consortium.cluster.admin.patch(names.SITE_POLICY, TEAM, "default", {"spec": limits})
+    try:
+        hub, failures = run_canary(consortium, machine, "frank", "before-init", "after-init", "signal")
+    finally:
+        consortium.cluster.admin.patch(names.SITE_POLICY, TEAM, "default", {"spec": {"limits": None}})
+    assert set(re.findall(rf"Canary{machine.engine}-(\w+)", hub)) == {"raised", "warned"}
+
+    show = "audit", "show", "--job", "frank", "--event", "release", "-o", "json"
+    logs = {
+        IN_CLUSTER: machine.run_at_hub(*show, "-n", TEAM, "--clients"),
+        machine.name: machine.host.run("fedjob-site", *show).stdout,
+    }
+    for site, log in logs.items():
+        entries = [json.loads(line) for line in log.splitlines()]
+        assert len([each for each in failures[site] if f"Canary{machine.engine}" in each]) == 2
+        assert failures[site] <= {each.get("message") for each in entries}
+        assert {"Warning", "Farewell"} <= {each["purpose"] for each in entries}
+
+
+@pytest.mark.nightly
+def test_a_site_of_the_last_release_upgrades_under_an_approved_job(consortium, tmp_path, monkeypatch):
+    rule = {"name": "study", "images": [{"repository": IMAGE[:-2]}], "inlineCode": "Allow", "env": ["ROUND_SECONDS"]}
+    study = {"title": "Mortality", "ethicsReference": "EC 2026-117"}
+    document = describe_job("upgraded", IMAGE, STEADY, {"hospital-u": DATA}, workflow={"rounds": 2}, study=study)
+    expected = train_locally(document, tmp_path)
+    with consortium.prepare("hospital-u", "Podman", 9) as site:
+
+        def view(*words):
+            return json.loads(site.host.run("fedjob-site", "approvals", *words, "-o", "json").stdout)
+
+        old = releases.unpack("4b6c906c", site.host.folder / "release")
+        monkeypatch.setenv("PYTHONPATH", f"{old}/runtime:{old}/operator")
+        site.join(policy={"rules": [rule]})
+        assert "--history" not in site.run("approvals", "--help")
+        with consortium.submit(document) as job:
+            job.wait("to wait for approval", lambda: "NeedsApproval" in str(job.raw.get("status")))
+            digest = view(job.name)["digest"]
+            site.run("approve", job.name, "--digest", digest)
+            site.gate.let(1)
+            site.await_training(job, 1)
+
+            site.host.kill(SERVICE)
+            monkeypatch.delenv("PYTHONPATH")
+            site.start_service()
+            site.await_connection()
+            site.run("apply", "site.yaml")
+            [record] = until("the record", lambda: view("--history", "2026-117")["records"])
+            assert (record["decision"], record["digest"]) == ("Approved", digest)
+            assert view(job.name)["outbound"]["sendsErrorMessages"]
+            site.gate.let(2)
+            job.complete()
+            assert job.model() == expected
+            assert [site.count_starts(job, number) for number in (0, 1)] == [1, 1]
+        until("the hub's deletion to arrive", lambda: not view("--all")["jobs"])
+        assert view(job.name)["code"]["files"][0]["text"] == STEADY
+        assert "intact" in site.run("audit", "verify")
