@@ -9,6 +9,7 @@ from __future__ import annotations
 import atexit
 import contextlib
 import os
+import re
 import sys
 import threading
 import traceback
@@ -22,6 +23,7 @@ from ..environment import CODE_COPY, RECORD_FILE_VARIABLE, TASK_VARIABLE
 from ..text.last_error import TERMINATION_VARIABLE, is_secondary, last_error, shorten
 from ..text.script_error import ScriptError
 
+_QUOTED_FRAME = re.compile(r'\n  File ".*(\n    .*)*')  # in the error of a data loader, before its cause
 _STDERR = 2  # whatever the script has done to `sys.stderr`
 _rank_file: Path | None = None
 _owner: int | None = None  # the process that has yet to leave its error
@@ -116,7 +118,7 @@ def _describe(error: BaseException) -> ScriptError:
     place = _find_place(frames)
     if isinstance(error, SyntaxError) and (name := _name_approved(error.filename or "")):
         place = f"{name}:{error.lineno}"
-    return ScriptError(kind.__name__, shorten(text), place)
+    return ScriptError(kind.__name__, shorten(_QUOTED_FRAME.sub("", text)), place)
 
 
 def _is_declared(kind: type) -> bool:

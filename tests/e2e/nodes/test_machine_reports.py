@@ -16,7 +16,7 @@ from harness.machine import host
 from harness.machine.consortium import IMAGE, IN_CLUSTER, STEADY, train_locally
 from harness.machine.site import DATA, SERVICE, describe_job
 
-pytestmark = [pytest.mark.security, pytest.mark.timeout(900)]
+pytestmark = pytest.mark.timeout(900)
 CANARY = Path(host.__file__).with_name("canary.py").read_text()
 
 
@@ -75,6 +75,7 @@ def find_line(text):
     return f"(at train.py:{CANARY[: CANARY.index(text)].count(chr(10)) + 1})"
 
 
+@pytest.mark.security
 def test_under_the_default_policy_the_hub_learns_where_a_script_fails_and_none_of_its_text(consortium, machine):
     endings = "before-import", "before-init", "after-init", "exit", "signal", "memory"
     hub, failures = run_canary(consortium, machine, "canary", *endings)
@@ -90,6 +91,7 @@ def test_under_the_default_policy_the_hub_learns_where_a_script_fails_and_none_o
     assert "OOM-killed" in str(failures[IN_CLUSTER])
 
 
+@pytest.mark.security
 def test_with_full_each_text_has_its_audit_entry_and_the_log_still_stays(consortium, machine):
     limits = {"limits": {"exchange": {"lastWords": "Full"}}}
     machine.run("apply", machine.write_settings(policy=limits))
