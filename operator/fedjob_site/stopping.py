@@ -1,9 +1,10 @@
-"""Stops one job's containers and batch jobs while the site's service is down or hung."""
+"""Stops containers and batch jobs while the site's service is down or hung."""
 
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
+from pathlib import Path
 
 from fedjob_operator import names
 
@@ -15,6 +16,8 @@ from .slurm.batch import Batch
 from .slurm.batches import name_folder
 from .store.database import Database
 
+_REMOVED_FILE = "removed"  # in the folder of a container without a supervisor
+
 
 async def stop_clients(home: Home, database: Database, labels: Mapping[str, str]) -> None:
     """Have the pods with these labels ended. Raises ApiError, FedJobError, JobFileError and OSError."""
@@ -22,16 +25,46 @@ async def stop_clients(home: Home, database: Database, labels: Mapping[str, str]
     for job in database.select(names.JOB.name, NAMESPACE, labels):
         database.remove(job)
     pods = database.select(names.POD.name, NAMESPACE, labels)
-    containers = [Supervised(home.pods / pod["metadata"]["uid"]) for pod in pods]
+    await _stop_containers(home, [home.pods / pod["metadata"]["uid"] for pod in pods])
+    config = home.read_config()
+    if config.file.engine == "Slurm":
+        for name in set(map(name_folder, pods)):
+            await Batch(config.folder / "batches" / name).withdraw()
+
+
+async def stop_all(home: Home, database: Database) -> None:
+    """Have all scripts ended, also those that the store has lost. Raises what `stop_clients` does."""
+    await stop_clients(home, database, {names.ROLE_LABEL: names.CLIENT})
+    await _stop_containers(home, home.pods.glob("*"))
+    for folder in _list_batches(home):
+        await Batch(folder).withdraw()
+
+
+def count_scripts(home: Home) -> int:
+    """Return how many containers and batch jobs may be running."""
+    containers = [each for each in map(Supervised, home.pods.glob("*")) if each.is_alive or _is_orphan(each)]
+    return len(containers) + len(_list_batches(home))
+
+
+def _list_batches(home: Home) -> list[Path]:
+    return [record.parent for record in (home.read_config().folder / "batches").glob("*/job.json")]
+
+
+def _is_orphan(container: Supervised) -> bool:
+    """Return whether a container may have outlived its supervisor."""
+    has_lost_supervisor = container.has_started and not container.is_alive and container.read_exit() is None
+    return has_lost_supervisor and not (container.folder / _REMOVED_FILE).exists()
+
+
+async def _stop_containers(home: Home, folders: Iterable[Path]) -> None:
+    containers = list(map(Supervised, folders))
     for container in containers:
         with contextlib.suppress(FileNotFoundError):  # it has not started, or has ended
             container.stop()
 
     config = home.read_config()
-    for container in containers:
-        if container.has_started and not container.is_alive and container.read_exit() is None:  # it has no supervisor
-            container.kill_leftovers()
-            await choose_engine(config).remove(name_container(container.folder.name))
-    if config.file.engine == "Slurm":
-        for name in set(map(name_folder, pods)):
-            await Batch(config.folder / "batches" / name).withdraw()
+    for container in filter(_is_orphan, containers):
+        container.kill_leftovers()
+        await choose_engine(config).remove(name_container(container.folder.name))
+        with contextlib.suppress(FileNotFoundError):
+            (container.folder / _REMOVED_FILE).touch()

@@ -17,26 +17,24 @@ from fedjob_operator import names
 from fedjob_operator.kube import site_key
 from fedjob_operator.kube.certificate_secret import encoded
 
-from .. import site_policy
-from ..config import Config
+from .. import site_policy, stopping
 from ..engines import images
 from ..engines.choice import choose_engine
 from ..home import NAMESPACE, Home
-from ..launcher.supervised import Supervised
-from ..slurm.batch import Batch
 from ..store.backend import SqliteCluster
+from ..store.database import Database
 from .approvals import write_command
 
 _STOP_SECONDS: Final = 90.0  # a script's grace period, and Slurm's
+_SERVICE_SECONDS: Final = 5.0  # after which the service may be hung
 _LOOK_SECONDS: Final = 0.5
 
 
 def suspend(home: Home) -> int:
     """Suspend the site, wait until no script runs, and return the exit code."""
-    config = home.read_config()
     with contextlib.closing(home.open_database()) as database:
         site_policy.suspend(database, is_suspended=True)
-    left = asyncio.run(_stop_scripts(home, config))
+        left = asyncio.run(_stop_scripts(home, database))
     if left:
         say(f"the site is suspended, but {plural(left, 'script')} still run; repeat this command", err=True)
         return EXIT_TIMEOUT
@@ -44,21 +42,18 @@ def suspend(home: Home) -> int:
     return 0
 
 
-async def _stop_scripts(home: Home, config: Config) -> int:
-    """Return how many containers and batch jobs are left after the wait. Without the service, end them here."""
-    batches: dict[Path, Batch] = {}
+async def _stop_scripts(home: Home, database: Database) -> int:
+    """Return how many containers and batch jobs are left after the wait. End those that the service does not."""
     deadline = time.monotonic() + _STOP_SECONDS
+    stop_at = time.monotonic() + (_SERVICE_SECONDS if home.has_service() else 0)
     while True:
         await asyncio.sleep(_LOOK_SECONDS)  # first, as the service may be starting a container
-        containers = [each for each in map(Supervised, home.pods.glob("*")) if each.is_alive]
-        queued = [record.parent for record in (config.folder / "batches").glob("*/job.json")]
-        if not (containers or queued) or time.monotonic() > deadline:
-            return len(containers) + len(queued)
-        if not home.has_service():
-            for container in containers:
-                container.stop()
-            for folder in queued:
-                await batches.setdefault(folder, Batch(folder)).withdraw()
+        left = stopping.count_scripts(home)
+        if not left or time.monotonic() > deadline:
+            return left
+        if time.monotonic() > stop_at:
+            await stopping.stop_all(home, database)
+            stop_at = time.monotonic() + _SERVICE_SECONDS
 
 
 def resume(home: Home) -> None:
