@@ -214,6 +214,16 @@ class Config:
         return {name: self.claims[name] for name in names if name is not None}
 
     @property
+    def written_folders(self) -> list[Path]:
+        """The folders in which jobs write."""
+        return [self.folder, *self.own_claims.values()]
+
+    @property
+    def data_folders(self) -> dict[str, Path]:
+        """The folder of each dataset, by its name."""
+        return {each.name: self.claims[each.claim] / (each.sub_path or "") for each in self.policy.data}
+
+    @property
     def state_folder(self) -> Path:
         """The folder with the state of scripts."""
         return self.claims[self.policy.pods.state_claim or machine_values.STATE_CLAIM]
@@ -259,8 +269,16 @@ def parse(text: str, source: str, home: Path) -> Config:
     return config
 
 
-def find_overlaps(config: Config, home: Path) -> Iterator[str]:
-    """Yield each pair of folders through which a script could read what it may not. Follows links."""
+def find_overlaps(config: Config, home: Path, resolved: Mapping[Path, Path] | None = None) -> Iterator[str]:
+    """Yield each pair of folders through which a script could read what it may not.
+
+    Follows links. resolved: the real paths of folders that must not be touched, as their file system may hang.
+    """
+
+    def overlap(*paths: Path) -> bool:
+        one, other = ((resolved or {}).get(path) or Path(os.path.realpath(path)) for path in paths)
+        return one.is_relative_to(other) or other.is_relative_to(one)
+
     data = {f"data {entry.name}": (config.claims[entry.claim], entry.budget) for entry in config.policy.data}
     hidden = {
         "the site's keys": home,
@@ -273,17 +291,12 @@ def find_overlaps(config: Config, home: Path) -> Iterator[str]:
         hidden |= {f"console.{field}": Path(path) for field, path in files.items() if path is not None}
     for name, (path, _) in data.items():
         for other, other_path in hidden.items():
-            if _overlap(path, other_path):
+            if overlap(path, other_path):
                 yield f"{name} ({path}) overlaps {other} ({other_path}); keep data in a folder of its own"
                 break
     for (name, (path, budget)), (other, (other_path, other_budget)) in combinations(data.items(), 2):
-        if budget != other_budget and _overlap(path, other_path):
+        if budget != other_budget and overlap(path, other_path):
             yield f"{name} ({path}) overlaps {other} ({other_path}), which has another budget; give both the same"
-
-
-def _overlap(one: Path, other: Path) -> bool:
-    one, other = Path(os.path.realpath(one)), Path(os.path.realpath(other))
-    return one.is_relative_to(other) or other.is_relative_to(one)
 
 
 def _check_policy(document: Document, file: SiteFile, policy: PolicySpec) -> None:

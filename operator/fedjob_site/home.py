@@ -4,6 +4,7 @@ site.db      the store, with the site's keys; its version is that of the whole f
 site.yaml    the settings in force          join-code    the last join code
 hub.json     where relays connect           lock         held by the service
 pods/UID     what belongs to one container  logs/JOB     the output of its scripts
+filled/      a marker for each data folder that was last seen with content
 """
 
 from __future__ import annotations

@@ -105,6 +105,7 @@ async def _serve(home: Home, database: Database) -> bool:
     site_policy.store(database, config.policy)
     engine = choose_engine(config)
     machine = _assemble_machine(config, home, database, engine)
+    machine.data.survey()
     abilities = await _find_abilities(machine)
 
     replica = Replica(_describe_settings(config, home, abilities), Metrics(), SqliteBackend(database))

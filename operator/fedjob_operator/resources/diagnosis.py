@@ -26,7 +26,10 @@ _NO_IMAGE: Final = frozenset({
     "ErrImagePull", "ImagePullBackOff", "InvalidImageName", "ImageInspectError", "ErrImageNeverPull",
     "RegistryUnavailable", "SignatureValidationFailed",
 })  # fmt: skip
-_NO_CONTAINER: Final = frozenset({"CreateContainerConfigError", "CreateContainerError", "RunContainerError"})
+_NO_CONTAINER: Final = frozenset({
+    "CreateContainerConfigError", "CreateContainerError", "RunContainerError",
+    "DataUnavailable", "DiskFull", "EngineUnavailable", "GpuUnavailable",  # of a site on one machine
+})  # fmt: skip
 _NEVER_RAN: Final = frozenset({"StartError", "ContainerCannotRun"})  # of terminated containers
 _LOST: Final = frozenset({"Unknown", "ContainerStatusUnknown"})  # likewise
 _OF_THE_JOB: Final = re.compile('exec: "|executable file|exec format|argument list|chdir|memory limit')

@@ -19,7 +19,7 @@ from fedjob_operator.site_link import registration
 
 from .. import site_policy, systemd
 from ..home import NAMESPACE, Home
-from ..launcher import statuses
+from ..launcher import health, statuses
 from ..store.database import Database
 from .approvals import write_command
 
@@ -75,6 +75,9 @@ def _read_report(home: Home, database: Database) -> Report:
         message = f"start it, or see why it fails, with: {how}"
     failing = [each for each in status.get("conditions", ()) if each["status"] == "False"]
     pods = database.select(names.POD.name, NAMESPACE)
+    problems = [f"{each['type']}: {each['message']}" for each in failing if each["type"] != "Connected"]
+    if health.is_full(home.path):  # which the service cannot store
+        problems.append(f"DiskFull: jobs wait until {home.path} has free space")
     return Report(
         site=find_site_name(database),
         engine=home.read_config().file.engine,
@@ -83,7 +86,7 @@ def _read_report(home: Home, database: Database) -> Report:
         is_suspended=bool(policy.get("spec", {}).get("suspend")),
         site_key=status.get("siteKey", ""),
         budgets=status.get("budgetSummary", ""),
-        problems=[f"{each['type']}: {each['message']}" for each in failing if each["type"] != "Connected"],
+        problems=problems,
         jobs=[_describe_job(raw, home, pods) for raw in database.select(names.SITE_JOB.name, NAMESPACE)],
     )
 

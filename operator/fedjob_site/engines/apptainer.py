@@ -87,9 +87,11 @@ class Apptainer:
         prefixed = {VARIABLE_PREFIX + name: value for name, value in variables.items()}
         return Invocation(tuple(arguments), prefixed, files={profile: _SECCOMP_PROFILE})
 
-    async def remove(self, name: str) -> bool:  # noqa: ARG002
+    async def inspect(self, name: str) -> None:
+        """See `Engine.inspect`."""
+
+    async def remove(self, name: str) -> None:
         """See `Engine.remove`. Nothing remains of a container but its processes, which its supervisor ends."""
-        return False
 
     def _name_file(self, name: str) -> Path:
         return self._folder / f"{hashlib.sha256(name.encode()).hexdigest()}.sif"

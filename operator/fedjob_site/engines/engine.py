@@ -72,6 +72,20 @@ class Invocation:
             path.write_text(text, encoding="utf-8")
 
 
+@dataclass(frozen=True)
+class Remains:
+    """An engine's record of a container.
+
+    exit_code: None unless the engine has seen its end. was_stopped: by a command such as `podman stop`.
+    """
+
+    exists: bool = False
+    has_started: bool = False
+    exit_code: int | None = None
+    out_of_memory: bool = False
+    was_stopped: bool = False
+
+
 class Engine(Protocol):
     """A container engine. Its coroutines raise EngineError."""
 
@@ -84,5 +98,8 @@ class Engine(Protocol):
     def describe(self, launch: Launch, folder: Path) -> Invocation:
         """Return how to run a container. folder: a private one, for the invocation's files. Does no I/O."""
 
-    async def remove(self, name: str) -> bool:
-        """Kill and delete a container if it exists. Return whether it had run out of memory."""
+    async def inspect(self, name: str) -> Remains | None:
+        """Return the record of a container; None if this engine keeps no records."""
+
+    async def remove(self, name: str) -> None:
+        """Kill and delete a container if it exists."""

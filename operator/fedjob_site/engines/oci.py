@@ -2,18 +2,24 @@
 
 from __future__ import annotations
 
+import contextlib
+import json
 import os
 import re
+import time
 from abc import ABC, abstractmethod
+from dataclasses import replace
 from pathlib import Path
 
 from . import images
-from .engine import EngineError, Image, Invocation, Launch
+from .engine import EngineError, Image, Invocation, Launch, Remains
 from .programs import call
 
 _VISIBLE_GPUS = "NVIDIA_VISIBLE_DEVICES"
 _LINE_BYTES = 60_000  # the engines read lines of at most 64 KiB from a file of variables
 _DEFAULT_SHARED_MEMORY_BYTES = 64 << 20  # that of both engines
+_NEVER = "0001-"  # how a time begins that is not set
+_STOPS = {"kill 2", "kill 3", "kill 9", "kill 15", "stop"}  # among Docker's events, with their signal
 _LOADED = re.compile(r"Loaded image(?:\(s\)| ID)?: (\S+)")
 
 
@@ -29,6 +35,10 @@ class _OciEngine(ABC):
     @abstractmethod
     async def _pull(self, name: str) -> None:
         """Pull an image by its qualified name."""
+
+    @abstractmethod
+    async def _add_events(self, remains: Remains, name: str, since: str) -> Remains:
+        """Add what only the engine's events tell of a container that has started."""
 
     async def provide_image(self, name: str) -> Image:
         """See `Engine.provide_image`."""
@@ -92,14 +102,32 @@ class _OciEngine(ABC):
         # NVIDIA's images ask for all GPUs in this variable, and a machine may have a runtime that obeys.
         return {**launch.variables, _VISIBLE_GPUS: "void"}
 
-    async def remove(self, name: str) -> bool:
+    async def inspect(self, name: str) -> Remains:
+        """See `Engine.inspect`."""
+        if not await self._exists(name):
+            return Remains()
+        state = json.loads(await call(self.program, "container", "inspect", "--format={{json .State}}", name))
+        remains = Remains(
+            exists=True,
+            has_started=not state["StartedAt"].startswith(_NEVER),
+            exit_code=None if state["Running"] else state["ExitCode"],
+            out_of_memory=state["OOMKilled"],
+            was_stopped=state.get("StoppedByUser", False) or state["Status"] in ("stopping", "removing"),
+        )
+        return await self._add_events(remains, name, state["StartedAt"]) if remains.has_started else remains
+
+    async def remove(self, name: str) -> None:
         """See `Engine.remove`."""
+        if await self._exists(name):
+            await call(self.program, "rm", "--force", "--volumes", *self._removal_options(), name)
+
+    async def _exists(self, name: str) -> bool:
         listed = await call(self.program, "ps", "--all", "--quiet", f"--filter=name={name}")
-        if not listed.strip():
-            return False
-        killed = await call(self.program, "container", "inspect", "--format={{.State.OOMKilled}}", name)
-        await call(self.program, "rm", "--force", "--volumes", *self._removal_options(), name)
-        return killed.strip() == "true"
+        return bool(listed.strip())
+
+    async def _list_events(self, name: str, since: str, *options: str) -> set[str]:
+        listed = await call(self.program, "events", f"--filter=container={name}", f"--since={since}", *options)
+        return {line.strip() for line in listed.splitlines()}
 
     def _removal_options(self) -> list[str]:
         return []
@@ -127,6 +155,13 @@ class Podman(_OciEngine):
     def _removal_options(self) -> list[str]:
         return ["--time=0"]
 
+    async def _add_events(self, remains: Remains, name: str, since: str) -> Remains:
+        # For Podman before 4.7, which lacks StoppedByUser. A machine may have turned events off.
+        with contextlib.suppress(EngineError):
+            if {"kill", "stop"} & await self._list_events(name, since, "--stream=false", "--format={{.Status}}"):
+                return replace(remains, was_stopped=True)
+        return remains
+
     async def _pull(self, name: str) -> None:
         await call(self.program, "pull", "--quiet", f"docker://{name}", seconds=images.PULL_SECONDS)
 
@@ -146,6 +181,13 @@ class Docker(_OciEngine):
         proxies = [f"{scheme}_proxy" for scheme in ("http", "https", "ftp", "all")]
         unset = dict.fromkeys([*proxies, *map(str.upper, proxies)], "")
         return unset | {**launch.variables, _VISIBLE_GPUS: ",".join(launch.gpus) or "void"}
+
+    async def _add_events(self, remains: Remains, name: str, since: str) -> Remains:
+        layout = '--format={{.Action}} {{index .Actor.Attributes "signal"}}'
+        events = await self._list_events(name, since, f"--until={time.time():.6f}", layout)
+        if "die" not in events:  # a daemon that restarts stops its containers, and forgets its events
+            return replace(remains, exit_code=None)
+        return replace(remains, was_stopped=remains.was_stopped or bool(events & _STOPS))
 
     async def _pull(self, name: str) -> None:
         await call(self.program, "pull", "--quiet", name, seconds=images.PULL_SECONDS)

@@ -56,6 +56,11 @@ class Machine:
         """The folder with the empty folders of each pod."""
         return self.config.folder / "scratch"
 
+    @property
+    def written_folders(self) -> list[Path]:
+        """The folders in which a container and its supervisor write."""
+        return [self.home.path, *self.config.written_folders]
+
     def name_log(self, pod: Raw) -> Path:
         """Return the file with the output of a pod's container."""
         job = label(pod, names.JOB_LABEL) or f"_{label(pod, names.ROLE_LABEL)}"

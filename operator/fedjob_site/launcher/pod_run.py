@@ -27,12 +27,13 @@ from fedjob_operator.resources.plan import Manifest
 from .. import folders
 from ..engines.engine import Bind, EngineError, Image, Invocation, Launch
 from ..home import NAMESPACE
-from . import scheduling, statuses, supervisor
+from . import faults, health, scheduling, statuses, supervisor
+from .inquest import IMAGE_FILE, Inquest
 from .machine import RELAY_SOCKET, TERMINATION_FILE, Machine, name_container
 from .pod_spec import CPU, MEMORY, PodSpec, read_pod_spec, unescape
 from .scheduling import NoRoom, Placement
 from .statuses import GPUS_ANNOTATION, End
-from .supervised import Exit, Supervised
+from .supervised import Supervised
 from .volumes import MissingError, Volumes
 
 log = logging.getLogger(__name__)
@@ -45,7 +46,6 @@ _LONGEST_PULL_PAUSE_SECONDS: Final = 300.0
 _DISK_CHECK_SECONDS: Final = 30.0
 _MESSAGE_BYTES: Final = 4096  # as in a kubelet
 _KILLED: Final = 137
-_LOST: Final = "the site's machine has restarted, or the container's supervisor was killed"
 
 
 class _DeletedError(Exception):
@@ -85,13 +85,13 @@ class PodRun:
         image = Image("") if self._is_archiver else await self._await_image()
         while True:
             try:
+                await self._unless_deleted(self._check_machine(gpus))
                 data = await self._unless_deleted(self._machine.data.locate(self._spec))
                 invocation = self._prepare(image, gpus, data)
                 break
             except (MissingError, OSError) as e:
                 log.warning("cannot start a container: %s; retrying", e, extra={"object": self._name})
-                why = f"cannot prepare its folders: {e.strerror}" if isinstance(e, OSError) else str(e)
-                self._write_status(statuses.waiting(self._read(), "CreateContainerConfigError", why, _now()))
+                self._report(MissingError(f"cannot prepare its folders: {e.strerror}") if isinstance(e, OSError) else e)
                 await self._unless_deleted(asyncio.sleep(_RETRY_SECONDS))
         if self._is_deleted():
             raise _DeletedError
@@ -99,6 +99,11 @@ class PodRun:
         grace_seconds = self._spec.termination_grace_period_seconds
         await self._container.start(invocation, grace_seconds, self._machine.name_log(self._pod), route_file)
         log.info("started a container", extra={"object": self._name, "gpus": gpus})
+
+    async def _check_machine(self, gpus: tuple[str, ...]) -> None:
+        if not self._is_archiver:
+            await health.require_space(self._machine.written_folders)
+            await health.require_gpus(self._machine.config, gpus)
 
     async def _await_room(self) -> tuple[str, ...]:
         """Return the pod's GPUs once it is placed. Nothing else runs between the check and the record."""
@@ -124,9 +129,17 @@ class PodRun:
             except EngineError as e:
                 failures += 1
                 log.warning("cannot pull an image: %s; retrying", e, extra={"object": self._name})
-                self._write_status(statuses.waiting(self._read(), "ErrImagePull", str(e), _now()))
+                self._report(await self._unless_deleted(self._explain_failed_pull(e)))
             pause = backoff_seconds(failures, first=_RETRY_SECONDS, longest=_LONGEST_PULL_PAUSE_SECONDS)
             await self._unless_deleted(asyncio.sleep(pause))
+
+    async def _explain_failed_pull(self, error: EngineError) -> MissingError:
+        try:
+            await health.require_space(self._machine.written_folders)
+            await health.ask_engine(self._machine.engine, name_container(self._uid))
+        except MissingError as e:
+            return e
+        return MissingError(str(error), "ErrImagePull")
 
     def _prepare(self, image: Image, gpus: tuple[str, ...], data: dict[str, Path]) -> Invocation:
         """Create the pod's folders, and return how to run it. Raises MissingError too."""
@@ -140,6 +153,7 @@ class PodRun:
         relay_folder = (self._folder / supervisor.SOCKET_FILE).parent
         make_folder(relay_folder)
         self._termination_file.touch()
+        (self._folder / IMAGE_FILE).write_text(image.reference, encoding="utf-8")
         binds += [Bind(relay_folder, str(RELAY_SOCKET.parent)), Bind(self._termination_file, TERMINATION_FILE, False)]
         if self._delegate is not None:
             binds += self._delegate.connect(self._pod, image)
@@ -176,45 +190,53 @@ class PodRun:
             disk_check.cancel()
 
     async def _enforce_disk_limit(self) -> None:
-        limit_bytes = self._spec.find_size_limit(in_memory=False)
-        while limit_bytes is not None:
+        while True:
             began = time.monotonic()
-            if await folders.measure_bytes(self._machine.scratch / self._uid, self._termination_file) > limit_bytes:
-                # In a kubelet's words, for which the controller knows the field to raise.
-                self._container.stop(f'Usage of EmptyDir volume "scratch" exceeds the limit {bytes_text(limit_bytes)}')
+            await self._evict_if_too_large()
             await asyncio.sleep(max(_DISK_CHECK_SECONDS, 10 * (time.monotonic() - began)))
+
+    async def _evict_if_too_large(self) -> None:
+        limit_bytes = self._spec.find_size_limit(in_memory=False)
+        if limit_bytes is None:
+            return
+        if await folders.measure_bytes(self._machine.scratch / self._uid, self._termination_file) > limit_bytes:
+            # In a kubelet's words, for which the controller knows the field to raise.
+            self._container.stop(f'Usage of EmptyDir volume "scratch" exceeds the limit {bytes_text(limit_bytes)}')
 
     async def _conclude(self) -> End:
         """Make sure that nothing is left of the container, before the controller may start the next one."""
         self._container.kill_leftovers()
-        out_of_memory = not self._is_archiver and await self._machine.engine.remove(name_container(self._uid))
+        interruption, out_of_memory = await self._hold_inquest()
         recorded = self._container.read_exit()
         if recorded is None:
-            return End(_KILLED, interruption=_LOST)
+            return End(_KILLED, interruption=interruption or faults.RESTART)
         message = folders.read_end(self._termination_file, _MESSAGE_BYTES)
         if recorded.exit_code and not message:
             message = folders.read_end(self._machine.name_log(self._pod), _MESSAGE_BYTES)
         log.info("a container has ended", extra={"object": self._name, "exit_code": recorded.exit_code})
-        interruption = await self._find_interruption(recorded)
         return End(
-            # A script that saves its work on SIGTERM and exits with 0 has not finished.
-            exit_code=recorded.exit_code or (STOPPED if interruption else 0),
+            # An interrupted script has neither finished nor failed, whatever it exits with.
+            exit_code=STOPPED if interruption else recorded.exit_code,
             message=message.decode(errors="replace"),
             out_of_memory=out_of_memory,
             interruption=interruption,
             eviction=self._container.read_stop_note(),
         )
 
-    async def _find_interruption(self, recorded: Exit) -> str:
-        """Return the fault of the site that explains a container's end, "" if there is none."""
-        if recorded.is_interrupted:
-            return "the site's machine has stopped the container"
-        if recorded.exit_code:
-            try:
-                await self._machine.data.locate(self._spec)
-            except MissingError as e:
-                return str(e)
-        return ""
+    async def _hold_inquest(self) -> tuple[str, bool]:
+        """See `Inquest.conclude`."""
+        recorded = self._container.read_exit()
+        if self._is_archiver:
+            return faults.SHUTDOWN if recorded is not None and recorded.is_interrupted else "", False
+        if recorded is not None and recorded.exit_code:
+            await self._evict_if_too_large()  # a disk that the script has filled in this way is not the site's fault
+        placement = find_placement(self._machine, self._pod)
+        inquest = Inquest(self._machine, self._container, self._spec, placement.gpus if placement else (), self._report)
+        fault, out_of_memory = await inquest.conclude()
+        if fault in (faults.ENGINE, faults.GPU):
+            with contextlib.suppress(_DeletedError):
+                await self._unless_deleted(inquest.await_repair())
+        return fault, out_of_memory
 
     # ------------------------------------------------------------------------------------------------------ store
 
@@ -236,6 +258,9 @@ class PodRun:
     def _identify(self, **more: Any) -> Manifest:
         metadata = {"name": self._name, "namespace": NAMESPACE, "uid": self._uid, **more}
         return {"apiVersion": names.POD.api_version, "kind": names.POD.name, "metadata": metadata}
+
+    def _report(self, wait: MissingError) -> None:
+        self._write_status(statuses.waiting(self._read(), wait.reason, str(wait), _now()))
 
     def _write_status(self, status: Manifest) -> None:
         if status != self._pod.get("status"):

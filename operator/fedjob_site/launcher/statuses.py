@@ -11,6 +11,8 @@ from fedjob_operator.controllers.common.manifests.meta import Owner, owner_refer
 from fedjob_operator.resources.observed import Raw, stamp
 from fedjob_operator.resources.plan import Manifest
 
+from . import faults
+
 GPUS_ANNOTATION: Final = f"{names.GROUP}/gpus"  # of a pod that is placed: its GPUs, separated by commas
 CREATING: Final = "ContainerCreating"
 _ENDS: Final = {"Succeeded": "Complete", "Failed": "Failed"}  # of a Job, by the phase of its pod
@@ -20,7 +22,7 @@ _ENDS: Final = {"Succeeded": "Complete", "Failed": "Failed"}  # of a Job, by the
 class End:
     """How a container has ended.
 
-    message: its termination message. interruption: how the machine has ended it, which costs the script no restart.
+    message: its termination message. interruption: one of `faults`, which costs the script no restart.
     eviction: which limit it has exceeded.
     """
 
@@ -108,7 +110,7 @@ def unschedulable(message: str) -> Manifest:
 
 
 def waiting(pod: Raw, reason: str, message: str, now: datetime) -> Manifest:
-    """Return the status of a placed pod whose container has not started. reason: a kubelet's."""
+    """Return the status of a placed pod whose container does not run. reason: a kubelet's, or one of `faults`."""
     return _describe(pod, "Pending", {"waiting": {"reason": reason, "message": message}}, now)
 
 
@@ -128,7 +130,8 @@ def ended(pod: Raw, end: End, now: datetime) -> Manifest:
         terminated["reason"] = "OOMKilled"
     status = _describe(pod, "Failed" if has_failed else "Succeeded", {"terminated": terminated}, now)
     if end.interruption:
-        status["conditions"].append(_condition("DisruptionTarget", "True", now, message=end.interruption))
+        cause = {"reason": end.interruption, "message": faults.MESSAGES[end.interruption]}
+        status["conditions"].append(_condition("DisruptionTarget", "True", now, **cause))
     if end.eviction:
         status |= {"reason": "Evicted", "message": end.eviction}
     return status

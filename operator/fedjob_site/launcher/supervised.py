@@ -7,6 +7,7 @@ import contextlib
 import fcntl
 import json
 import os
+import shutil
 import sys
 from dataclasses import asdict, dataclass
 from pathlib import Path
@@ -15,6 +16,8 @@ from ..engines.engine import Invocation
 from ..engines.programs import inherit_environment
 from . import processes, supervisor
 from .supervisor import Orders
+
+_FAULT_PREFIX = "fault-"  # of an empty file, which even a full disk allows
 
 
 @dataclass(frozen=True)
@@ -65,18 +68,27 @@ class Supervised:
         lock = os.open(self.folder / supervisor.LOCK_FILE, os.O_RDWR | os.O_CREAT | os.O_EXCL, 0o600)
         try:
             fcntl.flock(lock, fcntl.LOCK_EX)
-            with log.open("ab") as errors:
-                process = await asyncio.create_subprocess_exec(
-                    *(sys.executable, "-P", "-m", supervisor.__name__, self.folder),
-                    env=inherit_environment(),
-                    stdin=asyncio.subprocess.DEVNULL,
-                    stdout=errors,
-                    stderr=errors,
-                    pass_fds=[lock],
-                    start_new_session=True,
-                )
+            if "MANAGERPID" in os.environ and shutil.which("systemd-run"):  # the account's systemd runs the service
+                # In a scope of its own, a supervisor gets SIGTERM at a shutdown, and time to record that.
+                unit = f"--unit=fedjob-supervisor-{self.folder.name}"
+                scope = ("systemd-run", "--user", "--scope", "--quiet", "--collect", "--property=Delegate=yes", unit)
+                await self._spawn(scope, lock, log)
+            if (self.folder / supervisor.ORDERS_FILE).exists():  # no supervisor has taken them
+                await self._spawn((), lock, log)
         finally:
             os.close(lock)
+
+    async def _spawn(self, prefix: tuple[str, ...], lock: int, log: Path) -> None:
+        with log.open("ab") as errors:
+            process = await asyncio.create_subprocess_exec(
+                *(*prefix, sys.executable, "-P", "-m", supervisor.__name__, str(self.folder)),
+                env=inherit_environment(),
+                stdin=asyncio.subprocess.DEVNULL,
+                stdout=errors,
+                stderr=errors,
+                pass_fds=[lock],
+                start_new_session=True,
+            )
         await process.wait()
 
     def stop(self, note: str = "") -> None:
@@ -86,6 +98,21 @@ class Supervised:
             path.touch()  # which even a full disk allows
             with contextlib.suppress(OSError):
                 path.write_text(note, encoding="utf-8")
+
+    @property
+    def was_told_to_stop(self) -> bool:
+        """Whether `stop` was called."""
+        return (self.folder / supervisor.STOP_FILE).exists()
+
+    def record_fault(self, fault: str) -> None:
+        """Record which fault of the site has ended the container, "" for none. The first record stays."""
+        if self.read_fault() is None:
+            with contextlib.suppress(OSError):
+                (self.folder / f"{_FAULT_PREFIX}{fault}").touch()
+
+    def read_fault(self) -> str | None:
+        """Return what `record_fault` was given, None before its first call."""
+        return next((path.name.removeprefix(_FAULT_PREFIX) for path in self.folder.glob(f"{_FAULT_PREFIX}*")), None)
 
     def read_stop_note(self) -> str:
         """Return the note of the first call of `stop`, also by an earlier service."""

@@ -99,9 +99,21 @@ def main(folder: str) -> None:
     except OSError as e:
         log.write(f"cannot start {orders.arguments[0]}: {e.strerror or e}\n".encode())
         exit_code = CANNOT_START
+    is_interrupted = _is_shutting_down() or signalled.is_set()
     temporary = Path(f"{EXIT_FILE}.new")
-    temporary.write_text(json.dumps({"exitCode": exit_code, "interrupted": signalled.is_set()}), encoding="ascii")
+    temporary.write_text(json.dumps({"exitCode": exit_code, "interrupted": is_interrupted}), encoding="ascii")
     temporary.rename(EXIT_FILE)
+
+
+def _is_shutting_down() -> bool:
+    """Return whether systemd is stopping all units. It may reach a container well before its supervisor."""
+    for manager in ("--system", "--user"):
+        with contextlib.suppress(OSError, subprocess.TimeoutExpired):
+            command = ["systemctl", manager, "is-system-running"]
+            state = subprocess.run(command, capture_output=True, timeout=_KILL_SECONDS, check=False).stdout
+            if state.strip() == b"stopping":
+                return True
+    return False
 
 
 def _start_relay(route_file: Path, log: _Log) -> None:

@@ -24,6 +24,10 @@ _LOOPBACK = "127.0.0.1"
 class MissingError(Exception):
     """A pod cannot start until something appears. The hub reads the message, so it has no path of the machine."""
 
+    def __init__(self, message: str, reason: str = "CreateContainerConfigError") -> None:
+        super().__init__(message)
+        self.reason = reason
+
 
 @dataclass(frozen=True)
 class Volumes:

@@ -100,9 +100,11 @@ class Batch:
         return Bind(self.folder / "tasks", queue_files.TASKS_MOUNT, read_only=False)
 
     def awaits_submission(self) -> bool:
-        """Return whether the resident client asks for a task that Slurm may not have yet."""
+        """Return whether the resident client asks for a task that is due to be submitted."""
         record = self._read_record()
-        return bool(self._read_request()) and (record is None or not record.is_submitted)
+        if record is None:
+            return bool(self._read_request())
+        return record.task == self._read_request() and not record.is_submitted and time.monotonic() >= self._due
 
     async def serve(self, prepare: Prepare | None, limit_bytes: int | None) -> None:
         """Take the next step towards what the resident client asks for.
@@ -172,8 +174,8 @@ class Batch:
         """Publish the end of a batch job that has left the queue, or replace one that the cluster has ended."""
         state = self._entry.state if self._entry is not None else ""
         self._gone_since = self._gone_since or time.monotonic()
-        lacks_data = (self.folder / record.folder / commands.NO_DATA).exists()
-        end = endings.judge(state, exit_code, time.monotonic() - self._gone_since, lacks_data=lacks_data)
+        fault = commands.read_fault(self.folder / record.folder)
+        end = endings.judge(state, exit_code, time.monotonic() - self._gone_since, fault)
         if self._problem:
             end = End(problem=self._problem)
         if end is None:

@@ -17,10 +17,11 @@ from fedjob_operator.kube.cluster import ApiError
 from fedjob_operator.resources.observed import Raw, keeps, label, read_pod
 
 from ..config import Config
+from ..engines import probe
 from ..engines.engine import Bind, Engine, EngineError, Image
 from ..folders import delete_tree
 from ..home import NAMESPACE
-from ..launcher import statuses
+from ..launcher import health, statuses
 from ..launcher.data_folders import DataFolders
 from ..launcher.pod_run import describe_launch
 from ..launcher.pod_spec import GPU, PodSpec, read_pod_spec
@@ -107,6 +108,7 @@ class Batches:
         if client is not None and client.is_wanted and not _has_been_dead_for_long(client.pod):
             prepare = None
             if statuses.is_running(client.pod) and batch.awaits_submission():
+                await health.require_space(self._config.written_folders)
                 prepare = partial(self._prepare, batch, client.script, await self._data.locate(client.script))
             await batch.serve(prepare, client.script.find_size_limit(in_memory=False))
         elif await batch.withdraw() and batch.folder.name not in self._read_clients():
@@ -127,7 +129,13 @@ class Batches:
             cpus=None,
             has_allocated_gpus=resources.request(GPU) > 0,
         )
-        commands.write_scripts(folder, self._config.file.slurm, self._engine.describe(launch, folder), data.values())
+        needs = commands.Needs(
+            data={path: self._data.needs_content(path) for path in data.values()},
+            written_folders=_select_written_folders(self._config, binds),
+            has_gpus=launch.has_allocated_gpus,
+            probe=self._engine.describe(probe.prepare(task, launch.image, folder), folder),
+        )
+        commands.write_scripts(folder, self._config.file.slurm, self._engine.describe(launch, folder), needs)
         return commands.list_options(self._config.file.slurm, resources)
 
     def _read_clients(self) -> dict[str, _Client]:
@@ -163,6 +171,13 @@ def name_folder(pod: Raw) -> str:
     """Return the name of a pod's folder, which all pods of a job share that would start the same batch jobs."""
     script = split.describe_script(read_pod_spec(pod["spec"]))
     return f"{label(pod, names.JOB_LABEL)}-{names.digest(script.model_dump_json(), 24)}"
+
+
+def _select_written_folders(config: Config, binds: list[Bind]) -> list[Path]:
+    """Return a folder of the site on each file system to which a script writes."""
+    sources = [bind.source for bind in binds if not bind.read_only]
+    used = [top for top in config.written_folders if any(source.is_relative_to(top) for source in sources)]
+    return list({top.stat().st_dev: top for top in used}.values())
 
 
 def _has_been_dead_for_long(pod: Raw) -> bool:

@@ -6,7 +6,7 @@ import math
 import os
 import re
 import shlex
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -18,12 +18,15 @@ from ..config import Slurm
 from ..engines.apptainer import VARIABLE_PREFIX
 from ..engines.engine import Invocation
 from ..engines.programs import call
+from ..launcher import faults
+from ..launcher.health import LEAST_FREE_BYTES
 from ..launcher.pod_spec import CPU, GPU, MEMORY, Resources
 
 STARTED: Final = "started"  # a folder, which the batch job creates first
-NO_DATA: Final = "no-data"  # a folder, which it creates instead of starting the script
+# The empty files with which it reports a fault of its node.
+_MARKERS: Final = {faults.DATA: "no-data", faults.DISK: "no-space", faults.GPU: "no-gpu", faults.ENGINE: "no-engine"}
 EXIT_FILE: Final = "exit"
-_SCRIPT, _RUN = "batch.sh", "run.sh"
+_SCRIPT, _RUN, _PROBE = "batch.sh", "run.sh", "probe.sh"
 _ENDED: Final = frozenset({
     "BOOT_FAIL", "CANCELLED", "COMPLETED", "DEADLINE", "FAILED", "NODE_FAIL", "OUT_OF_MEMORY", "PREEMPTED", "TIMEOUT",
 })  # fmt: skip
@@ -51,6 +54,16 @@ class QueueEntry:
         return reason if _PLAIN_REASON.fullmatch(reason) and reason != "None" else ""
 
 
+@dataclass(frozen=True)
+class Needs:
+    """What a task needs of its node. data: for each folder, whether it must have content. probe: see `engines.probe`."""
+
+    data: Mapping[Path, bool]
+    written_folders: Sequence[Path]
+    has_gpus: bool
+    probe: Invocation
+
+
 def list_options(settings: Slurm, resources: Resources) -> list[str]:
     """Return the options of sbatch for a task. Only amounts come from the job."""
     cpus = resources.limit(CPU) or resources.request(CPU) or settings.cpus
@@ -73,35 +86,60 @@ def find_clusters(options: Sequence[str]) -> str:
     return named[-1] if named else ""
 
 
-def write_scripts(folder: Path, settings: Slurm, invocation: Invocation, data: Iterable[Path] = ()) -> None:
+def write_scripts(folder: Path, settings: Slurm, invocation: Invocation, needs: Needs | None = None) -> None:
     """Write the scripts of a batch job. Slurm stores the first, so only the second has the job's variables.
 
     That one starts without Slurm's variables, from which PyTorch and Lightning would take ranks and numbers of GPUs,
-    and without those with which a cluster's modules add mounts to Apptainer. data: folders that must not be empty.
+    and without those with which a cluster's modules add mounts to Apptainer.
     """
     place = shlex.quote(str(folder))
-    batch = [
+    scripts = {_RUN: _list_run_lines(invocation)}
+    checks = []
+    diagnosis = []
+    if needs is not None:
+        scripts[_PROBE] = _list_run_lines(needs.probe)
+        checks = list(_list_checks(needs))
+        unclear = "|".join(map(str, faults.UNCLEAR_EXIT_CODES))
+        probing = f"case $code in {unclear}) fedjob_run {_PROBE} || fedjob_fault {_MARKERS[faults.ENGINE]} ;; esac"
+        diagnosis = ["if [ $code != 0 ]; then", *checks, probing, "fi"]
+    scripts[_SCRIPT] = [
         "#!/bin/bash -l",
         f"cd {place} && mkdir {STARTED} || exit 1",  # a second submission would not run the task again
         *settings.setup,
-        *(
-            f'[ "$(ls -AU {shlex.quote(str(each))}/ | head -n 1)" ] || {{ mkdir {place}/{NO_DATA}; exit 1; }}'
-            for each in data
-        ),
-        'env -i PATH="$PATH" HOME="$HOME" LD_LIBRARY_PATH="${LD_LIBRARY_PATH-}" GPUS="${CUDA_VISIBLE_DEVICES-}"'
-        f' CPUS="${{SLURM_CPUS_ON_NODE-}}" /bin/sh {place}/{_RUN}',
-        f"code=$?; cd {place} && echo $code >{EXIT_FILE}.new && mv {EXIT_FILE}.new {EXIT_FILE}; exit $code",
+        f'fedjob_fault() {{ touch {place}/"$1"; exit 1; }}',
+        'fedjob_run() { env -i PATH="$PATH" HOME="$HOME" LD_LIBRARY_PATH="${LD_LIBRARY_PATH-}"'
+        f' GPUS="${{CUDA_VISIBLE_DEVICES-}}" CPUS="${{SLURM_CPUS_ON_NODE-}}" /bin/sh {place}/"$1"; }}',
+        *checks,
+        f"code=0; fedjob_run {_RUN} || code=$?",
+        *diagnosis,
+        f"cd {place} && echo $code >{EXIT_FILE}.new && mv {EXIT_FILE}.new {EXIT_FILE}; exit $code",
     ]
-    run = [
+    invocation.write_files()
+    for name, lines in scripts.items():
+        (folder / name).write_text("\n".join([*lines, ""]), encoding="utf-8")
+
+
+def _list_checks(needs: Needs) -> Iterator[str]:
+    """Yield the commands that end a batch job on a faulty node: before the script, and again if that has failed."""
+    for path, needs_content in needs.data.items():
+        listing = f"ls -{'A' if needs_content else 'a'}U {shlex.quote(str(path))}/"
+        yield f'[ "$({listing} | head -n 1)" ] || fedjob_fault {_MARKERS[faults.DATA]}'
+    for path in needs.written_folders:
+        # Unlinked before it is filled, so that no kill leaves it behind.
+        opening = f'file=$(mktemp -p {shlex.quote(str(path))}) && exec >>"$file" && rm -f "$file"'
+        yield f"({opening} && head -c {LEAST_FREE_BYTES} /dev/zero) || fedjob_fault {_MARKERS[faults.DISK]}"
+    if needs.has_gpus:
+        yield f"! command -v nvidia-smi >/dev/null || nvidia-smi -L >/dev/null || fedjob_fault {_MARKERS[faults.GPU]}"
+
+
+def _list_run_lines(invocation: Invocation) -> list[str]:
+    return [
         *(f"export {name}={shlex.quote(value)}" for name, value in invocation.variables.items()),
         f'export {VARIABLE_PREFIX}CUDA_VISIBLE_DEVICES="$GPUS"',
         f'export {VARIABLE_PREFIX}{CPUS_VARIABLE}="$CPUS"',  # not every cluster confines a job to its allocation
         f'export PATH="$PATH":{shlex.quote(os.environ.get("PATH", ""))}',  # for an Apptainer that only the service finds
         f"exec {shlex.join(invocation.arguments)}",
     ]
-    invocation.write_files()
-    for name, lines in ((_SCRIPT, batch), (_RUN, run)):
-        (folder / name).write_text("\n".join([*lines, ""]), encoding="utf-8")
 
 
 async def submit(name: str, folder: Path, log: Path, options: list[str]) -> None:
@@ -139,6 +177,11 @@ def read_exit_code(folder: Path) -> int | None:
         return None
     text = (folder / EXIT_FILE).read_text(encoding="ascii").strip()
     return int(text) if text.isdecimal() else None
+
+
+def read_fault(folder: Path) -> str:
+    """Return the fault that a batch job has found on its node, "" for none."""
+    return next((fault for fault, name in _MARKERS.items() if (folder / name).exists()), "")
 
 
 async def find_enforced() -> frozenset[str]:

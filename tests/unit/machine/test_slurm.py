@@ -22,11 +22,11 @@ from fedjob_site.slurm import commands, endings
     ],
 )
 def test_only_an_end_that_the_script_has_not_caused_is_an_interruption(state, exit_code, is_interruption):
-    assert endings.judge(state, exit_code, 61, lacks_data=False).is_interruption == is_interruption
+    assert endings.judge(state, exit_code, 61).is_interruption == is_interruption
 
 
 def test_an_exit_code_gets_time_to_appear_on_a_network_file_system():
-    assert endings.judge("COMPLETED", None, 5, lacks_data=False) is None
+    assert endings.judge("COMPLETED", None, 5) is None
 
 
 @pytest.mark.parametrize(
