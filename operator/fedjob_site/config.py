@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ipaddress
 import os
+import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from itertools import combinations
@@ -36,6 +37,13 @@ _Gpu = Annotated[
     ),
     BeforeValidator(lambda value: str(value) if type(value) is int else value),
 ]
+_VARIABLE_NAME = re.compile("[A-Za-z_][A-Za-z0-9_]*")
+# These would add mounts to a container, change a batch job's resources, or let an engine talk to systemd as the service.
+WITHHELD_VARIABLES = re.compile(
+    r"(APPTAINER|SINGULARITY)(?!_(DOCKER_|AUTH_FILE$|CONFIGDIR$)).*|SBATCH_.*|SQUEUE_.*|SCANCEL_.*|SLURM_(?!CONF).*"
+    r"|NOTIFY_SOCKET|WATCHDOG_.*|LISTEN_.*|FEDJOB_.*"
+)
+_Value = Annotated[str, Field(max_length=32_768, pattern=r"^[^\x00\n]*$", title="one line of text")]
 _LEAST_MEMORY_BYTES = 64 << 20
 
 
@@ -173,6 +181,12 @@ class SiteFile(Part):
         default_factory=dict, max_length=8, description="As spec.caBundle of a SitePolicy."
     )
     proxy: Proxy = Field(default_factory=Proxy, description="The way to the hub.")
+    environment: dict[str, _Value] = Field(
+        default_factory=dict,
+        max_length=64,
+        description="Variables for the service, its engine and Slurm's commands, such as PATH, or https_proxy for "
+        "pulling images. Scripts do not get them.",
+    )
     network_policy: NetworkPolicy = Field(default_factory=NetworkPolicy, description="Where containers may connect.")
     metrics: Metrics = Field(default_factory=Metrics, description="The port for Prometheus and for health checks.")
     console: SiteConsole | None = Field(
@@ -196,6 +210,15 @@ class SiteFile(Part):
             yield Broken(("gpus",), list(self.gpus), "no list, as Slurm assigns the GPUs; set slurm.gpus")
         if self.engine != "Slurm" and "slurm" in self.model_fields_set:
             yield Broken(("engine",), self.engine, "Slurm, as the file has the section slurm")
+        for name, value in self.environment.items():
+            if not _VARIABLE_NAME.fullmatch(name):
+                yield Broken(("environment", name), name, "a name of letters, digits and _")
+            elif WITHHELD_VARIABLES.fullmatch(name):
+                yield Broken(
+                    ("environment", name), name, "another variable, as the site withholds this one from engines"
+                )
+            elif name.endswith("PATH") and any(part.startswith(("$", "~")) for part in value.split(":")):
+                yield Broken(("environment", name), value, "every folder in full, as $ and ~ are not expanded")
 
 
 @dataclass(frozen=True)

@@ -63,6 +63,7 @@ def main(home: Home) -> int:
     logging.getLogger().setLevel(logging.INFO)
     as_json(logging.getLogger())
     os.umask(0o077)
+    environment = dict(os.environ)  # without the variables of the settings
     try:
         has_new_settings = _run_locked(home)
     except (FedJobError, JobFileError, ApiError, UnknownFormatError, OSError) as e:
@@ -71,7 +72,7 @@ def main(home: Home) -> int:
         return 1
     if has_new_settings:
         log.info("the settings have changed; starting over")
-        os.execv(sys.executable, sys.orig_argv)  # which keeps the process that systemd watches
+        os.execve(sys.executable, sys.orig_argv, environment)  # which keeps the process that systemd watches
     return 0
 
 
@@ -102,6 +103,7 @@ async def _serve(home: Home, database: Database) -> bool:
         asyncio.get_running_loop().add_signal_handler(number, stop.set)
     settings_version = _identify_settings(home)
     config = home.read_config()
+    os.environ.update(config.file.environment)
     site_policy.store(database, config.policy)
     engine = choose_engine(config)
     machine = _assemble_machine(config, home, database, engine)
@@ -149,14 +151,11 @@ def _assemble_machine(config: Config, home: Home, database: Database, engine: En
 
 
 async def _find_abilities(machine: Machine) -> Abilities:
-    """Try the engine in the service's own environment, which differs from the shell's. Raises ConfigError too."""
+    """Try the engine again, as the machine may have changed since `join`. Raises ConfigError too."""
     config = machine.config
-    # A file server that is down concerns only the jobs that use it.
-    async with trial.prepared(config, machine.home, machine.engine, with_data=False) as trials:
-        for finding in await trials.check_container():
-            if finding.is_fatal:
-                raise ConfigError(finding.message)
-            log.warning("%s", finding.message)
+    async with trial.prepared(config, machine.home, machine.engine) as trials:
+        if findings := await trials.check_isolation():
+            raise ConfigError(findings[0].message)
         enforced = await trials.find_enforced()
     log.info("the engine works", extra={"engine": config.file.engine, "enforced_limits": sorted(enforced)})
     if machine.delegate is not None:

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import contextlib
+import os
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 
 from fedjob_operator import names
 
+from . import systemd
 from .engines.choice import choose_engine
 from .home import NAMESPACE, Home
 from .launcher.machine import name_container
@@ -63,6 +65,7 @@ async def _stop_containers(home: Home, folders: Iterable[Path]) -> None:
             container.stop()
 
     config = home.read_config()
+    os.environ.update(systemd.find_variables(home, config))  # with which the engine and Slurm are found
     for container in filter(_is_orphan, containers):
         container.kill_leftovers()
         await choose_engine(config).remove(name_container(container.folder.name))

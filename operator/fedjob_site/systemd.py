@@ -5,20 +5,24 @@ from __future__ import annotations
 import contextlib
 import os
 import re
+import shlex
 import socket
+import subprocess
 import sys
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
+from fedjob.objects.files import atomic_write, make_folder
+
+from .config import Config
 from .home import DEFAULT_NAME, Home, find_default_home
 
 WATCHDOG_SECONDS: Final = 120
-# What engines and Slurm take from the shell in which `join` has tried them. A unit starts with almost nothing.
-_KEPT_VARIABLES: Final = re.compile(
-    r"PATH|LD_LIBRARY_PATH|PYTHONPATH|SLURM_CONF\w*|DOCKER_(HOST|CONTEXT|CONFIG)|CONTAINERS_\w+|REGISTRY_AUTH_FILE"
-    r"|APPTAINER_(DOCKER_\w+|AUTH_FILE|CONFIGDIR)|XDG_(CONFIG|DATA)_HOME|SSL_CERT_(FILE|DIR)|(?i:(https?|no)_proxy)"
-)
+PYTHON_VARIABLES: Final = ("LD_LIBRARY_PATH", "PYTHONPATH")  # needed before the service can read site.yaml
+_FROM_SETTINGS: Final = "# From site.yaml:"
+_ASSIGNMENT: Final = re.compile(r'^Environment="(\w+)=(.*)"$', re.MULTILINE)
+_ANSWER_SECONDS: Final = 60.0
 
 
 def is_running() -> bool:
@@ -39,10 +43,47 @@ def name_unit_file(home: Home) -> Path:
     return configuration / "systemd" / "user" / f"{name_unit(home)}.service"
 
 
-def describe_unit(home: Home, environment: Mapping[str, str]) -> str:
-    """Return the text of a site's unit. environment: that of `join`."""
+def ask(*command: str) -> str | None:
+    """Return the output of one of systemd's commands, None if it fails."""
+    try:
+        done = subprocess.run(command, input=b"", capture_output=True, timeout=_ANSWER_SECONDS, check=True)
+    except (OSError, subprocess.SubprocessError):
+        return None
+    return os.fsdecode(done.stdout)
+
+
+def find_variables(home: Home, config: Config) -> dict[str, str]:
+    """Return the variables that the service gets from its unit, from `systemctl edit` and from its settings."""
+    if not is_running():
+        return dict(config.file.environment)
+    shown = ask("systemctl", "--user", "show", "--property=Environment", "--value", name_unit(home)) or ""
+    loaded = {name: value for name, _, value in (word.partition("=") for word in shlex.split(shown))}
+    written = _parse_assignments(_read_unit(home))
+    edited = dict(loaded.items() - written.items())
+    return find_inherited(home, config) | edited | config.file.environment
+
+
+def find_inherited(home: Home, config: Config) -> dict[str, str]:
+    """Return the variables that release 0.4 has copied from a shell to the unit, and that the settings do not replace."""
+    written = _parse_assignments(_read_unit(home).partition(_FROM_SETTINGS)[0])
+    return {name: value for name, value in written.items() if name not in config.file.environment}
+
+
+def write_unit(home: Home, config: Config) -> bool:
+    """Bring the unit's file up to date. Return whether an existing one has changed. Raises OSError."""
+    before = _read_unit(home)
+    text = describe_unit(home, config.file.environment, find_inherited(home, config))
+    if text == before:
+        return False
+    make_folder(name_unit_file(home).parent)
+    atomic_write(name_unit_file(home), text.encode())
+    return bool(before)
+
+
+def describe_unit(home: Home, environment: Mapping[str, str], inherited: Mapping[str, str]) -> str:
+    """Return the text of a site's unit. environment: of its settings. inherited: see `find_inherited`."""
     command = (sys.executable, "-P", "-m", "fedjob_site.service", str(home.path))
-    kept = [f"{name}={value}" for name, value in sorted(environment.items()) if _KEPT_VARIABLES.fullmatch(name)]
+    for_python = {name: environment[name] for name in PYTHON_VARIABLES if name in environment}
     lines = [
         "# Written by `fedjob-site join` and `fedjob-site apply`. For your own settings, use `systemctl --user edit`.",
         "[Unit]",
@@ -54,13 +95,14 @@ def describe_unit(home: Home, environment: Mapping[str, str]) -> str:
         "[Service]",
         "Type=notify",
         f"ExecStart={' '.join(_quote(word).replace('$', '$$') for word in command)}",
-        *(f"Environment={_quote(each)}" for each in kept),
+        *_list_assignments(inherited),
+        *([_FROM_SETTINGS, *_list_assignments(for_python)] if for_python else []),
         "Restart=always",
         "RestartSec=10",
         "TimeoutStartSec=600",
         f"WatchdogSec={WATCHDOG_SECONDS}",
         "# Containers outlive a restart of the service, and one that runs out of memory does not stop it.",
-        "KillMode=process",
+        "KillMode=process",  # for supervisors without a scope: those of release 0.4, or if systemd has refused one
         "OOMPolicy=continue",
         "Delegate=yes",
         "",
@@ -76,6 +118,25 @@ def notify(*lines: str) -> None:
     if address:
         with contextlib.suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as connection:
             connection.sendto("\n".join(lines).encode(), socket.MSG_DONTWAIT, re.sub("^@", "\0", address))
+
+
+def _read_unit(home: Home) -> str:
+    try:
+        return name_unit_file(home).read_text(encoding="utf-8")
+    except FileNotFoundError:
+        return ""
+
+
+def _list_assignments(variables: Mapping[str, str]) -> list[str]:
+    return [f"Environment={_quote(f'{name}={value}')}" for name, value in variables.items()]
+
+
+def _parse_assignments(unit: str) -> dict[str, str]:
+    return {name: _unescape(value) for name, value in _ASSIGNMENT.findall(unit)}
+
+
+def _unescape(text: str) -> str:
+    return re.sub(r"\\.|%%", lambda found: "\n" if found[0] == "\\n" else found[0][1], text)
 
 
 def _quote(word: str) -> str:

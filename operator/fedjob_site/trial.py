@@ -15,7 +15,7 @@ import platform
 import secrets
 import tarfile
 from collections.abc import AsyncIterator, Iterator, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
@@ -24,8 +24,8 @@ from fedjob.text.sanitize import one_line
 from fedjob_operator import names
 
 from .config import Config
+from .engines import probe
 from .engines.engine import Bind, Engine, EngineError, Image, Launch
-from .engines.programs import call
 from .folders import delete_tree, read_end
 from .home import Home
 from .launcher.pod_spec import CPU, GPU, MEMORY, Resources
@@ -36,7 +36,6 @@ _PROGRAM_FOLDERS: Final = ("/usr", "/bin", "/lib", "/lib64")
 _MEMORY_BYTES: Final = 256 << 20
 _CPUS: Final = 0.5
 _CPU_QUOTA: Final = "50000"  # microseconds of each 100,000
-_SECONDS: Final = 300.0
 _LOG_BYTES: Final = 1 << 16
 _ARCHITECTURES: Final = {"x86_64": "amd64", "aarch64": "arm64"}
 # Prints lines of a key and a value. $1: the site's store.
@@ -46,7 +45,7 @@ echo "routes $(sed 1d /proc/net/route | wc -l)"
 sed -n 's/^\(Seccomp\|NoNewPrivs\|CapEff\):\s*/\1 /p' /proc/self/status
 test -e "$1" && echo "sees-keys yes"
 touch /tmp/written && echo "writes yes"
-shared=$(mktemp -p /dev/shm) && rm "$shared" && echo "shares-memory yes"
+shared=$(mktemp -p /dev/shm) && rm "$shared" || echo "lacks-shared-memory yes"
 for top in /sys/fs/cgroup "/sys/fs/cgroup$(sed -n 's/^0:://p' /proc/self/cgroup)"; do
   echo "memory $(cat "$top/memory.max" "$top/memory/memory.limit_in_bytes" 2>/dev/null | tr '\n' ' ')"
   echo "cpu $(cat "$top/cpu.max" "$top/cpu/cpu.cfs_quota_us" 2>/dev/null | tr '\n' ' ')"
@@ -57,6 +56,9 @@ for folder in /data/*; do
   test -x "$folder" && ls "$folder" >/dev/null 2>&1 || { echo "closed/$name yes"; continue; }
   test -n "$(ls -A "$folder" | head -n 1)" || echo "empty/$name yes"
   echo "unreadable/$name $(timeout 20 find "$folder" -name lost+found -prune -o ! -readable -printf '%P' -quit 2>/dev/null)"
+  file=$(timeout 20 find "$folder" -type f -readable -print -quit 2>/dev/null)
+  test -z "$file" || head -c 1 "$file" >/dev/null 2>&1 || echo "closed/$name yes"
+  test -z "$file" || echo "readable/$name yes"
   grep -q "^[^ ]* [^ ]* [^ ]* [^ ]* $folder\(/[^ ]*\)\? rw" /proc/self/mountinfo && echo "writable/$name yes"
 done
 echo "done yes"
@@ -65,10 +67,20 @@ echo "done yes"
 
 @dataclass(frozen=True)
 class Finding:
-    """What is wrong, and the remedy. is_fatal: no job may run like this."""
+    """What is wrong, and the remedy.
+
+    is_fatal: no job may run like this. leaves_doubt: jobs may fail. empty_data: the dataset that was found empty.
+    """
 
     message: str
     is_fatal: bool = True
+    leaves_doubt: bool = False
+    empty_data: str = ""
+
+    @property
+    def has_passed(self) -> bool:
+        """Whether the machine is ready all the same."""
+        return not (self.is_fatal or self.leaves_doubt)
 
 
 @dataclass(frozen=True)
@@ -80,7 +92,15 @@ class Trial:
     engine: Engine
     image: Image
     folder: Path
-    data: Mapping[str, Path] = field(default_factory=dict)
+
+    @property
+    def data(self) -> dict[str, Path]:
+        """The real folder of each dataset."""
+        return {name: Path(os.path.realpath(path)) for name, path in self.config.data_folders.items()}
+
+    async def check_isolation(self) -> list[Finding]:
+        """Run a container without data, as a file server that is down concerns only the jobs that use it."""
+        return list(_judge_isolation(await self._run(self._describe({})), self.config.file.engine))
 
     async def check_container(self) -> list[Finding]:
         """Run a container on this machine. With Slurm, it has no data, as the resident client has none."""
@@ -104,14 +124,16 @@ class Trial:
         return frozenset(enforced)
 
     async def check_gpus(self) -> list[Finding]:
-        """Run a container with the site's GPUs. A failure is no proof, as this image lacks what NVIDIA's hooks expect."""
+        """Run a container with the site's GPUs."""
         gpus = self.config.file.gpus
         try:
             if gpus:
-                await self._run(replace(self._describe({}), gpus=gpus))
+                await probe.require_gpus(gpus, self.config.file.engine)
+                launch = probe.prepare(_name_container(), self.image, self.folder)
+                await probe.run(self.engine, replace(launch, gpus=gpus), self.folder)
         except EngineError as e:
             remedy = _GPU_REMEDIES[self.config.file.engine]
-            return [Finding(f"a container with the GPUs {', '.join(gpus)} does not start: {e}; {remedy}", False)]
+            return [Finding(f"a container with the GPUs {', '.join(gpus)} does not start: {e}; {remedy}")]
         return []
 
     async def check_batch_job(self, seconds: float) -> list[Finding]:
@@ -143,27 +165,22 @@ class Trial:
             Bind(self.folder / "tmp", names.SCRATCH_FOLDER, read_only=False),
         ]
         command = ("/bin/sh", "-c", _SCRIPT, "trial", str(self.home.database_file))
-        return Launch(f"fedjob-trial-{secrets.token_hex(8)}", self.image, command, {"PATH": "/usr/bin:/bin"}, (*binds,))
+        return Launch(_name_container(), self.image, command, {"PATH": "/usr/bin:/bin"}, (*binds,))
 
     async def _run(self, launch: Launch) -> dict[str, str]:
-        invocation = self.engine.describe(launch, self.folder)
-        invocation.write_files()
-        try:
-            return _parse(await call(*invocation.arguments, variables=invocation.variables, seconds=_SECONDS))
-        finally:
-            with contextlib.suppress(EngineError):
-                await self.engine.remove(launch.name)
+        return _parse(await probe.run(self.engine, launch, self.folder))
 
 
 _GPU_REMEDIES: Final = {
-    "Podman": "install the NVIDIA Container Toolkit, then run: sudo nvidia-ctk cdi generate --output=/etc/cdi/nvidia.yaml",
+    "Podman": "install the NVIDIA Container Toolkit, then run: sudo nvidia-ctk cdi generate --output=/etc/cdi/nvidia.yaml; "
+    "for Podman 4 with toolkit 1.19 or later, add: --feature-flag no-additional-gids-for-device-nodes",
     "Docker": "install the NVIDIA Container Toolkit, then run: sudo nvidia-ctk runtime configure --runtime=docker",
     "Apptainer": "check that `nvidia-smi -L` lists them",
 }
 
 
 @contextlib.asynccontextmanager
-async def prepared(config: Config, home: Home, engine: Engine, *, with_data: bool = True) -> AsyncIterator[Trial]:
+async def prepared(config: Config, home: Home, engine: Engine) -> AsyncIterator[Trial]:
     """Yield the trials of a site. Raises EngineError and OSError."""
     make_folder(config.folder, 0o700)
     folder = config.folder / f"trial-{secrets.token_hex(4)}"
@@ -171,14 +188,13 @@ async def prepared(config: Config, home: Home, engine: Engine, *, with_data: boo
         (folder / "tmp").mkdir(parents=True)
         _write_empty_image(folder / "image.tar")
         image = await engine.load_image(folder / "image.tar", IMAGE)
-        data = {
-            each.name: Path(os.path.realpath(config.claims[each.claim] / (each.sub_path or "")))
-            for each in config.policy.data
-            if with_data
-        }
-        yield Trial(config, home, engine, image, folder, data)
+        yield Trial(config, home, engine, image, folder)
     finally:
         await delete_tree(folder)
+
+
+def _name_container() -> str:
+    return f"fedjob-trial-{secrets.token_hex(8)}"
 
 
 async def _await_batch_job(name: str, clusters: str, folder: Path) -> None:
@@ -204,6 +220,15 @@ def _parse(output: str) -> dict[str, str]:
 
 def _judge(seen: Mapping[str, str], data: Mapping[str, Path], engine: str) -> Iterator[Finding]:
     """Yield what a container could do that it must not, and what it could not do."""
+    yield from _judge_isolation(seen, engine)
+    if "lacks-shared-memory" in seen:
+        remedy = f"check the machine's configuration of {engine}"
+        yield Finding(f"a container cannot write to /dev/shm, which data loaders need; {remedy}")
+    for name, path in data.items():
+        yield from _judge_data(seen, name, path, engine)
+
+
+def _judge_isolation(seen: Mapping[str, str], engine: str) -> Iterator[Finding]:
     broken = {
         "has a network": seen["routes"] != "0" or "lo" not in seen["interfaces"].split(),
         "sees the site's keys": "sees-keys" in seen,
@@ -216,11 +241,6 @@ def _judge(seen: Mapping[str, str], data: Mapping[str, Path], engine: str) -> It
         yield Finding(
             "a container cannot write to its own folder; set `folder` to a file system that the engine can use"
         )
-    if "shares-memory" not in seen:
-        remedy = f"check the machine's configuration of {engine}"
-        yield Finding(f"a container cannot write to /dev/shm, which data loaders need; {remedy}", is_fatal=False)
-    for name, path in data.items():
-        yield from _judge_data(seen, name, path, engine)
 
 
 def _judge_data(seen: Mapping[str, str], name: str, path: Path, engine: str) -> Iterator[Finding]:
@@ -231,12 +251,16 @@ def _judge_data(seen: Mapping[str, str], name: str, path: Path, engine: str) -> 
     if f"writable/{name}" in seen:
         yield Finding(f"data {name}: a file system below {path} stays writable; mount that one read-only")
     if f"empty/{name}" in seen:
-        yield Finding(f"data {name}: {path} is empty; check that its file system is mounted", is_fatal=False)
+        message = (
+            f"data {name}: {path} is empty, and jobs will run on it as it is; check that its file system is mounted"
+        )
+        yield Finding(message, is_fatal=False, leaves_doubt=True, empty_data=name)
     if file := seen.get(f"unreadable/{name}"):
         why = (
             "a link that leaves the folder; copy the file" if (path / file).is_symlink() else f"allow it with: {grant}"
         )
-        yield Finding(f"data {name}: a container cannot read {one_line(file, 200)} in {path}: {why}", is_fatal=False)
+        message = f"data {name}: a container cannot read {one_line(file, 200)} in {path}: {why}"
+        yield Finding(message, is_fatal=f"readable/{name}" not in seen, leaves_doubt=True)
 
 
 def _write_empty_image(archive: Path) -> None:

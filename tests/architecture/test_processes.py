@@ -29,6 +29,8 @@ STARTERS = {
     "runtime/fedjob/per_task/runners.py": "the script, behind the subreaper",
     "operator/fedjob_site/cli/commands.py": "the service, which replaces the command",
     "operator/fedjob_site/cli/job_files.py": "the reader of outputs, which is killed when the copy ends",
+    "operator/fedjob_site/cli/rehearsal.py": "the trial, which ends when its input closes",
+    "operator/fedjob_site/systemd.py": "commands of systemd, each with a deadline",
     "operator/fedjob_site/engines/programs.py": "commands of engines and Slurm, each with a deadline",
     "operator/fedjob_site/folders.py": "du, chmod and rm, which end by themselves",
     "operator/fedjob_site/launcher/supervised.py": "a supervisor, which outlives the service on purpose",

@@ -79,6 +79,7 @@ WRITERS = {
     "runtime/fedjob/client/task_folder.py": "logged values and warnings; a torn line is not taken",
     "runtime/fedjob/per_task/runners.py": "the standard error",
     "operator/fedjob_site/home.py": "a lock",
+    "operator/fedjob_site/stopping.py": "a marker; without it, a container is removed again",
     "operator/fedjob_site/trial.py": "an empty image, in a temporary folder",
     "operator/fedjob_site/engines/apptainer.py": "an image, synced before it takes its name",
     "operator/fedjob_site/engines/engine.py": "of a container that is being started",

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
 import time
 from pathlib import Path
 from typing import Final
@@ -17,7 +18,7 @@ from fedjob_operator import names
 from fedjob_operator.kube import site_key
 from fedjob_operator.kube.certificate_secret import encoded
 
-from .. import site_policy, stopping
+from .. import site_policy, stopping, systemd
 from ..engines import images
 from ..engines.choice import choose_engine
 from ..home import NAMESPACE, Home
@@ -75,6 +76,7 @@ def load_image(home: Home, archive: Path, name: str) -> None:
         raise ConfigError(f"IMAGE: got {name}, expected a name with another tag; {why}")
 
     say(f"loading {archive}; a large image takes minutes", err=True)
+    os.environ.update(systemd.find_variables(home, config))
     asyncio.run(choose_engine(config).load_image(archive, qualified))
     say(f"stored {qualified}")
 

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import contextlib
+import grp
 import os
+import re
 import shutil
 import socket
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from fedjob.cli.terminal import say
@@ -25,12 +27,16 @@ from .approvals import find_account
 _PROGRAMS = {
     "Podman": {"podman": "sudo apt install podman uidmap, or sudo dnf install podman"},
     "Docker": {"docker": "install Docker, or choose engine: Podman"},
-    "Apptainer": {"apptainer": "install Apptainer, or load its module"},
+    "Apptainer": {"apptainer": "install Apptainer"},
     "Slurm": {
-        "apptainer": "install Apptainer, or load its module",
+        "apptainer": "install Apptainer",
         **dict.fromkeys(("sbatch", "squeue", "scancel", "scontrol"), "run the site where you submit batch jobs"),
     },
 }
+_ENGINE_VARIABLES = re.compile(
+    r"PATH|LD_LIBRARY_PATH|SLURM_CONF\w*|DOCKER_(HOST|CONTEXT|CONFIG)|CONTAINERS_\w+|REGISTRY_AUTH_FILE"
+    r"|APPTAINER_(DOCKER_\w+|AUTH_FILE|CONFIGDIR)|XDG_(CONFIG|DATA)_HOME|SSL_CERT_(FILE|DIR)|(?i:(https?|no)_proxy)"
+)
 _USER_NAMESPACES = {
     "/proc/sys/user/max_user_namespaces": ("0", "sudo sysctl user.max_user_namespaces=15000"),
     "/proc/sys/user/max_net_namespaces": ("0", "sudo sysctl user.max_net_namespaces=15000"),
@@ -61,6 +67,32 @@ async def check_machine(config: Config, home: Home, before: Config | None, queue
         return [*findings, Finding(f"{config.file.engine} cannot run a container: {e}{remedies}")]
 
 
+def select_engine_variables(environment: Mapping[str, str]) -> dict[str, str]:
+    """Return the variables that configure an engine or Slurm."""
+    return {name: value for name, value in environment.items() if _ENGINE_VARIABLES.fullmatch(name)}
+
+
+def compare_with_shell(shell: Mapping[str, str], *, has_failed: bool) -> Iterator[Finding]:
+    """Yield what the administrator's shell has, and this process lacks. shell: its variables for engines."""
+    # If a search path mattered, the trial would have failed. It pulls no image, so that does not hold for the others.
+    unset = [name for name in sorted(shell) if name not in os.environ and (has_failed or not name.endswith("PATH"))]
+    if unset:
+        remedy = "add those that it needs to `environment` in site.yaml"
+        yield Finding(f"the service does not get this shell's {', '.join(unset)}; {remedy}", is_fatal=False)
+    late = set(os.getgrouplist(find_account(), os.getgid())) - {os.getgid(), *os.getgroups()}
+    if late and has_failed:
+        groups = ", ".join(map(_name_group, sorted(late)))
+        remedy = f"run `sudo systemctl restart user@{os.getuid()}`, which interrupts running scripts, and log in again"
+        yield Finding(f"the service lacks groups that the account has joined lately ({groups}); {remedy}", False)
+
+
+def _name_group(number: int) -> str:
+    try:
+        return grp.getgrgid(number).gr_name
+    except KeyError:
+        return str(number)
+
+
 async def _run_trials(trials: Trial, queue_seconds: float) -> list[Finding]:
     engine = trials.config.file.engine
     findings = await trials.check_container()
@@ -81,6 +113,8 @@ async def _run_trials(trials: Trial, queue_seconds: float) -> list[Finding]:
         findings.append(Finding(f"Podman's storage driver vfs copies an image for each container; {how}", False))
     if engine == "Slurm" and queue_seconds:
         findings += await _run_batch_trial(trials, queue_seconds)
+    elif engine == "Slurm":
+        findings.append(Finding("no trial has run on a compute node", is_fatal=False, leaves_doubt=True))
     return findings
 
 
@@ -110,7 +144,7 @@ async def _run_batch_trial(trials: Trial, seconds: float) -> list[Finding]:
 def _check_programs(config: Config) -> Iterator[Finding]:
     for program, remedy in _PROGRAMS[config.file.engine].items():
         if shutil.which(program) is None:
-            yield Finding(f"{program} is not in PATH; {remedy}")
+            yield Finding(f"{program} is not in the service's PATH; {remedy}, or set environment.PATH in site.yaml")
 
 
 def _check_folders(config: Config, home: Home) -> Iterator[Finding]:
@@ -118,9 +152,7 @@ def _check_folders(config: Config, home: Home) -> Iterator[Finding]:
     needed = {f"secrets {each.name}": Path(each.path) for each in config.file.secrets}
     needed |= {f"configMaps {each.name}": Path(each.path) for each in config.file.config_maps}
     if config.file.engine != "Slurm":  # whose trial runs on a compute node
-        needed |= {
-            f"data {each.name}": config.claims[each.claim] / (each.sub_path or "") for each in config.policy.data
-        }
+        needed |= {f"data {name}": path for name, path in config.data_folders.items()}
     for name, path in needed.items():
         try:
             with os.scandir(path):

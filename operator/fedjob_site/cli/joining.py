@@ -10,10 +10,10 @@ from pathlib import Path
 from typing import Final
 
 from fedjob.cli.terminal import say
-from fedjob.errors import ConfigError, FedJobError, IdentityError
-from fedjob.jobfile import JobFileError, resources
+from fedjob.errors import ConfigError, IdentityError
+from fedjob.jobfile import resources
 from fedjob.jobfile.load import text_of
-from fedjob.objects.files import atomic_write, make_folder
+from fedjob.objects.files import atomic_write
 from fedjob.security import certificates, join_code
 from fedjob.security.join_code import JoinCode
 from fedjob_operator import names
@@ -28,12 +28,12 @@ from ..config import Config
 from ..engines.engine import EngineError
 from ..engines.programs import call
 from ..home import NAMESPACE, Home
-from ..launcher import relay
+from ..launcher import data_folders, relay
 from ..service import refuse_root
 from ..store.database import Database
-from . import console
+from ..trial import Finding
+from . import console, rehearsal
 from .approvals import find_account, write_command
-from .checks import check_machine
 
 _EXIT_FAILED: Final = 1
 _CODE_START: Final = "fedjob1."
@@ -51,7 +51,8 @@ def join(home: Home, given_code: str, policy: Path | None, queue_seconds: float)
     policy = policy or home.config_file
     text, config = _read_settings(policy, home)
     home.create()
-    if not _passes_checks(config, home, queue_seconds):
+    findings = _run_checks(text, config, home, queue_seconds)
+    if any(finding.is_fatal for finding in findings):
         return _EXIT_FAILED
 
     with contextlib.closing(Database(home.database_file)) as database:
@@ -69,7 +70,13 @@ def join(home: Home, given_code: str, policy: Path | None, queue_seconds: float)
     if key:
         steps.append(f"Send this line to the hub's administrator, by another way than the code came:\n  {key}")
     steps.append(f"Check the connection:\n  {write_command(home, 'status')}")
-    say(f"\nThis machine is ready to be the site {code.site}.")
+    if all(finding.has_passed for finding in findings):
+        say(f"\nThis machine is ready to be the site {code.site}.")
+    else:
+        say(f"\nThis machine has asked to join as {code.site}, but has not passed the whole trial.")
+        steps.insert(
+            0, f"Resolve the warnings above, and repeat the trial:\n  {write_command(home, 'apply', str(policy))}"
+        )
     say("\n".join(f"{number}. {step}" for number, step in enumerate(steps, 1)))
     return 0
 
@@ -78,7 +85,7 @@ def apply(home: Home, policy: Path, queue_seconds: float) -> int:
     """Put new settings in force, and return the exit code."""
     with contextlib.closing(home.open_database()) as database:
         text, config = _read_settings(policy, home)
-        if not _passes_checks(config, home, queue_seconds):
+        if not _passes_checks(text, config, home, queue_seconds):
             return _EXIT_FAILED
         _store_settings(home, database, text, config)
     when = "the service puts them in force now" if home.has_service() else "they apply once the service runs"
@@ -110,18 +117,22 @@ def _read_settings(policy: Path, home: Home) -> tuple[str, Config]:
     return text, config
 
 
-def _passes_checks(config: Config, home: Home, queue_seconds: float) -> bool:
-    try:
-        before = home.read_config()
-    except (FedJobError, JobFileError):
-        before = None
-    findings = asyncio.run(check_machine(config, home, before, queue_seconds))
+def _passes_checks(text: str, config: Config, home: Home, queue_seconds: float) -> bool:
+    return not any(finding.is_fatal for finding in _run_checks(text, config, home, queue_seconds))
+
+
+def _run_checks(text: str, config: Config, home: Home, queue_seconds: float) -> list[Finding]:
+    """Print and return the findings. After a trial without errors, record which datasets have content."""
+    findings = rehearsal.check(text, config, home, queue_seconds)
     for finding in sorted(findings, key=lambda finding: finding.is_fatal):
         say(f"{'error' if finding.is_fatal else 'warning'}: {finding.message}", err=True)
     if any(finding.is_fatal for finding in findings):
         say("nothing was changed", err=True)
-        return False
-    return True
+    elif queue_seconds or config.file.engine != "Slurm":
+        empty = {finding.empty_data for finding in findings}
+        for name, folder in config.data_folders.items():
+            data_folders.record_content(home, folder, has_content=name not in empty)
+    return findings
 
 
 async def _ask_to_join(database: Database, code: JoinCode, config: Config) -> str:
@@ -175,9 +186,20 @@ def _store_settings(home: Home, database: Database, text: str, config: Config, c
     atomic_write(home.config_file, text.encode())
     if code_text:
         atomic_write(home.join_code_file, code_text.encode())
-    unit = systemd.name_unit_file(home)
-    make_folder(unit.parent)
-    atomic_write(unit, systemd.describe_unit(home, os.environ).encode())
+    _update_unit(home, config)
+
+
+def _update_unit(home: Home, config: Config) -> None:
+    has_changed = systemd.write_unit(home, config)
+    if not systemd.is_running():
+        return
+    if inherited := systemd.find_inherited(home, config):
+        where = f"{systemd.name_unit_file(home)} still sets {', '.join(inherited)}"
+        say(f"note: {where}; to change a variable, add it to `environment` in site.yaml", err=True)
+    if has_changed and systemd.ask("systemctl", "--user", "daemon-reload") is None:
+        say("note: the unit has changed; run: systemctl --user daemon-reload", err=True)
+    if has_changed and home.has_service():
+        say(f"note: the unit has changed; run: systemctl --user restart {systemd.name_unit(home)}", err=True)
 
 
 def _describe_start(home: Home) -> str:

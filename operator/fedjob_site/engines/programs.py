@@ -10,20 +10,16 @@ from collections.abc import Mapping
 
 from fedjob.text.sanitize import one_line
 
+from ..config import WITHHELD_VARIABLES
 from .engine import EngineError
 
 _SECONDS = 120.0
 _ERROR_BYTES = 600
-# These would add mounts to a container, change a batch job's resources, or let an engine talk to systemd as the service.
-_NOT_INHERITED = re.compile(
-    r"(APPTAINER|SINGULARITY)(?!_(DOCKER_|AUTH_FILE$|CONFIGDIR$)).*|SBATCH_.*|SQUEUE_.*|SCANCEL_.*|SLURM_(?!CONF).*"
-    r"|NOTIFY_SOCKET|WATCHDOG_.*|LISTEN_.*|FEDJOB_.*"
-)
 
 
 def inherit_environment() -> dict[str, str]:
     """Return the variables of this process that such a program gets."""
-    return {name: value for name, value in os.environ.items() if not _NOT_INHERITED.fullmatch(name)}
+    return {name: value for name, value in os.environ.items() if not WITHHELD_VARIABLES.fullmatch(name)}
 
 
 async def call(*words: str, variables: Mapping[str, str] | None = None, seconds: float = _SECONDS) -> str:

@@ -183,9 +183,10 @@ def test_join_names_the_remedy_for_each_mistake_and_then_succeeds_with_the_same_
     assert not (site.home / "site.yaml").exists()
 
     (data / "private.csv").touch(0o600)
-    printed = join(gpus=[0])
+    assert re.search("error: .*nvidia-ctk cdi generate.*no-additional-gids", join(gpus=[0]))
+    printed = join()
     assert f"warning: data {DATA}: a container cannot read private.csv" in printed
-    assert "nvidia-ctk cdi generate" in printed
+    assert "is ready" not in printed
     assert "fedjob site approve" in printed
     assert "must not be root" in site.host.run("fedjob-site", "join", "x", root=True, code=2).stderr
 

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import json
 import shutil
 import sqlite3
 import subprocess
@@ -18,6 +19,7 @@ from fedjob_site.launcher import cleanup
 from fedjob_site.store.database import FORMAT, Database
 
 DAY = 86_400
+INHERITED = {"PATH": '/opt/my "tools":/usr/bin', "https_proxy": "http://ward\\nurse:p%40@proxy:1"}
 
 
 def test_a_newer_store_is_refused_unchanged(tmp_path):
@@ -41,12 +43,30 @@ def test_a_damaged_store_is_named(tmp_path):
 @pytest.mark.integration
 @pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="needs systemd-analyze: hack/packages systemd")
 def test_systemd_accepts_the_unit(tmp_path):
-    environment = {"PATH": '/opt/my "tools":/usr/bin', "https_proxy": "http://a:p%40@proxy:1", "TOKEN": "secret"}
-    text = systemd.describe_unit(Home(tmp_path / "a $site"), environment)
+    text = systemd.describe_unit(Home(tmp_path / "a $site"), {"TOKEN": "secret", "PYTHONPATH": "/opt"}, INHERITED)
     (unit := tmp_path / "fedjob-site.service").write_text(text)
     done = subprocess.run(["systemd-analyze", "verify", unit], capture_output=True, text=True, check=False)
     assert (done.returncode, [line for line in done.stderr.splitlines() if "fedjob" in line]) == (0, [])
     assert "secret" not in text
+
+
+def test_the_variables_of_an_earlier_unit_stay_until_the_settings_replace_them(tmp_path, monkeypatch):
+    def write(**environment):
+        settings = config.parse(json.dumps({"engine": "Podman", "environment": environment}), "site.yaml", home.path)
+        return systemd.write_unit(home, settings), systemd.find_inherited(home, settings)
+
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
+    home = Home(tmp_path / "site")
+    assert write() == write(https_proxy="http://other:1") == (False, {})
+    unit = systemd.name_unit_file(home)
+    earlier = r"""Environment="PATH=/opt/my \"tools\":/usr/bin"
+Environment="https_proxy=http://ward\\nurse:p%%40@proxy:1"
+"""
+    unit.write_text(unit.read_text().replace("Restart=", f"{earlier}Restart="))
+    assert write() == (False, INHERITED)
+    assert write(https_proxy="", PYTHONPATH="/opt") == (True, {"PATH": INHERITED["PATH"]})
+    assert 'Environment="PYTHONPATH=/opt"' in unit.read_text()
+    assert write() == (True, {"PATH": INHERITED["PATH"]})
 
 
 def test_only_the_state_and_logs_of_long_deleted_jobs_are_cleaned_up(tmp_path):
