@@ -37,11 +37,11 @@ class Consortium:
     address: str
 
     @contextlib.contextmanager
-    def prepare(self, name: str, engine: str, index: int) -> Iterator[MachineSite]:
+    def prepare(self, name: str, engine: str, index: int, system: Path | None = None) -> Iterator[MachineSite]:
         """Yield a machine whose registry has IMAGE. Skips the test if the engine is missing."""
         if why := host.lacking(engine):
             pytest.skip(why)
-        with site.prepared(self.cluster, name, engine, index) as machine:
+        with site.prepared(self.cluster, name, engine, index, system) as machine:
             daemons.serve_image(machine.host, *self.images.archives_of("server"), IMAGE, engine)
             try:
                 yield machine

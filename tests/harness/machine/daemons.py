@@ -96,7 +96,7 @@ def announce_gpus(host: Host) -> None:
     ]
     devices = [{"name": str(number), "containerEdits": {"mounts": [mount]}} for number, mount in enumerate(mounts)]
     (file := host.folder / "nvidia.json").write_text(
-        json.dumps({"cdiVersion": "0.3.0", "kind": "nvidia.com/gpu", "devices": devices})
+        json.dumps({"cdiVersion": "0.5.0", "kind": "nvidia.com/gpu", "devices": devices})
     )
     host.run("install", "-D", file, "/run/cdi/nvidia.json", root=True)
 

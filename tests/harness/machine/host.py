@@ -19,6 +19,8 @@ from pathlib import Path
 from harness.patience import SCALE, wait_until
 from harness.sources import ROOT
 
+from . import debian
+
 FOLDER = Path("/var/tmp/fedjob-machines")  # on a disk, which overlays need
 USER, UID = "hospital", 61234
 APPTAINER, PODMAN = "FEDJOB_APPTAINER", "FEDJOB_PODMAN"  # the variables with the folders that hack/engine prints
@@ -42,10 +44,12 @@ class Host:
     """A machine. network: the command prefix that enters its network; none for that of the tests.
 
     programs: folders that come before the system's on its PATH.
+    system: its root file system, from `debian.find`; None for that of the tests.
     """
 
     name: str
     network: Sequence[str] = ()
+    system: Path | None = None
     variables: dict[str, str] = field(default_factory=dict)
     programs: list[str] = field(default_factory=list)
     _holder: subprocess.Popen[bytes] | None = None
@@ -75,19 +79,22 @@ class Host:
             "hosts": f"127.0.0.1 {self.name}",
         }
         for name, line in lines.items():
-            (self.folder / name).write_text(f"{Path('/etc', name).read_text().rstrip()}\n{line}\n".lstrip())
+            original = Path(self.system or "/", "etc", name)
+            text = original.read_text() if original.exists() else "127.0.0.1 localhost"  # a new system has no hosts
+            (self.folder / name).write_text(f"{text.rstrip()}\n{line}\n".lstrip())
 
     def boot(self) -> None:
         """Start the machine, with an empty /run."""
         runtime = f"/run/user/{UID}"
         steps = [
             f"hostname {self.name}",
+            *(self._enter_system(self.system) if self.system else ()),
             "mount -t tmpfs -o mode=755 tmpfs /run",
             *(
                 f"mount --bind {self.folder / name} /etc/{name}"
                 for name in ("passwd", "group", "subuid", "subgid", "hosts")
             ),
-            *_open_closed_folders(),
+            *(() if self.system else _open_closed_folders()),
             "mkdir -p /run/dev && mknod -m 666 /run/dev/fuse c 10 229",
             "if [ -e /dev/fuse ]; then mount --bind /run/dev/fuse /dev/fuse; fi",  # which only root may open here
             "mount -o remount,dev /run",
@@ -102,6 +109,17 @@ class Host:
         assert self._holder.stdout.readline() == b"up\n"
         self._init = int(Path(f"/proc/{self._holder.pid}/task/{self._holder.pid}/children").read_text())
 
+    def _enter_system(self, system: Path) -> Iterator[str]:
+        """Yield commands that change the root. Unlike chroot, pivot_root still allows user namespaces."""
+        root = self.folder / "root"
+        yield from debian.list_mount_steps(system, root)
+        yield f"touch {root}/etc/hosts && chmod 755 {root}/root"  # where the engines of conda-forge may be
+        for folder in ("/dev", "/proc", "/sys"):
+            yield f"mount --rbind {folder} {root}{folder}"
+        for folder in (self.folder, *_list_engine_folders()):
+            yield f"mount -o bind,X-mount.mkdir {folder} {root}{folder}"
+        yield f"cd {root} && pivot_root . mnt && cd / && umount --lazy /mnt"
+
     def cut_power(self) -> None:
         """Kill all processes at once."""
         if self._holder is not None:
@@ -109,6 +127,7 @@ class Host:
             self._holder.wait()
             self._holder.stdout.close()
             while self._started:
+                self._started[-1].send_signal(signal.SIGCONT)  # nsenter stops together with its child
                 self._started.pop().wait()
             wait_until(lambda: not Path(f"/proc/{self._init}/ns/pid").exists())
             self._holder = None
@@ -122,7 +141,8 @@ class Host:
         """Return the command that runs a program on the machine, by default under the account."""
         user = [] if root else ["setpriv", f"--reuid={UID}", f"--regid={UID}", "--init-groups"]
         apptainer = filter(None, [os.environ.get(APPTAINER)])
-        programs = [str(Path(sys.executable).parent), *self.programs, *apptainer, _SYSTEM_PATH]
+        first = "/usr/bin" if self.system else str(Path(sys.executable).parent)
+        programs = [first, *self.programs, *apptainer, _SYSTEM_PATH]
         variables = {
             "HOME": "/" if root else str(self.home),
             "PATH": ":".join(programs),
@@ -202,10 +222,17 @@ class Host:
         return False
 
 
+def _list_engine_folders() -> set[Path]:
+    """Return the installations of engines outside the system's folders."""
+    return {Path(os.environ[engine]).parent for engine in (APPTAINER, PODMAN) if os.environ.get(engine)} - {
+        Path("/usr")
+    }
+
+
 def _open_closed_folders() -> Iterator[str]:
     """Yield commands that let the account reach this checkout, Python and the engines, such as below root's home."""
     needed = {ROOT, Path(sys.prefix), Path(sys.base_prefix)}
-    needed |= {Path(os.environ[engine]).parent for engine in (APPTAINER, PODMAN) if os.environ.get(engine)}
+    needed |= _list_engine_folders()
     needed |= {path.resolve() for path in needed}
     closed: dict[Path, list[Path]] = {}
     for path in sorted(needed):
@@ -220,9 +247,9 @@ def _open_closed_folders() -> Iterator[str]:
 
 
 @contextlib.contextmanager
-def running(name: str, network: Sequence[str] = ()) -> Iterator[Host]:
+def running(name: str, network: Sequence[str] = (), system: Path | None = None) -> Iterator[Host]:
     """Run a new machine inside the block."""
-    host = Host(name, network)
+    host = Host(name, network, system)
     host.create()
     try:
         host.boot()

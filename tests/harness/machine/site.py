@@ -175,9 +175,12 @@ def _take_end(log: str) -> str:
 
 
 @contextlib.contextmanager
-def prepared(hub: Cluster, name: str, engine: str, index: int) -> Iterator[MachineSite]:
-    """Yield a machine with an engine, in a network of its own. index: see `network.beside`."""
-    with network.beside(hub.layout, index) as place, host.running(f"{hub.layout.name}-{index}", place.enter) as machine:
+def prepared(hub: Cluster, name: str, engine: str, index: int, system: Path | None = None) -> Iterator[MachineSite]:
+    """Yield a machine with an engine, in a network of its own. index: see `network.beside`. system: see `Host`."""
+    with (
+        network.beside(hub.layout, index) as place,
+        host.running(f"{hub.layout.name}-{index}", place.enter, system) as machine,
+    ):
         daemons.start(machine, engine)
         yield MachineSite(name, engine, machine, hub)
 
