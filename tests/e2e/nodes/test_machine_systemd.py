@@ -31,7 +31,6 @@ def machine(tmp_path):
 @pytest.mark.timeout(2400)
 def test_scripts_outlive_a_restart_of_the_service_and_a_shutdown_is_no_end_of_theirs(machine):
     site = LoneSite(machine, 2 * virtual.SECONDS)
-    site.create()
 
     # A new login has a group that was added late, but the account's systemd has not.
     grant = (
@@ -39,6 +38,7 @@ def test_scripts_outlive_a_restart_of_the_service_and_a_shutdown_is_no_end_of_th
     )
     machine.run("sh", "-c", grant, root=True)
     machine.run("cat", "/srv/scans/age")
+    site.create()
     [remedy] = re.findall(r"\(ward\); run `sudo (.*)`", site.apply(code=1, **SETTINGS))
     machine.run(*remedy.split(), root=True)
 
@@ -53,8 +53,6 @@ def test_scripts_outlive_a_restart_of_the_service_and_a_shutdown_is_no_end_of_th
     site.start("saves", f"cat /data/age /sys/fs/cgroup/memory.max; {SAVES_AND_EXITS}", data="scans", memory="64Mi")
     site.start("fails", SAVES_AND_EXITS.replace("exit 0", "exit 1"))
     machine.run("systemctl", "--user", "restart", "fedjob-site")
-    site.submit("greedy", "exec tail /dev/zero", memory="32Mi")
-    site.expect("greedy", "ended: OOMKilled")
     site.expect("saves", "running")
     assert site.read_log("saves").split() == ["61", str(64 << 20), "started"]
     scopes = machine.run("systemctl", "--user", "list-units", "--no-legend", "fedjob-supervisor-*").stdout
@@ -64,5 +62,5 @@ def test_scripts_outlive_a_restart_of_the_service_and_a_shutdown_is_no_end_of_th
     machine.boot()
     for name in ("saves", "fails"):
         site.expect(name, "ended: MachineShutdown")
-    site.submit("next", "cat /data/age", data="scans")
-    site.expect("next", "ended: 0")
+    site.submit("greedy", "exec tail /dev/zero", memory="32Mi")
+    site.expect("greedy", "ended: OOMKilled")

@@ -42,7 +42,8 @@ class VirtualMachine:
         root = self.folder / "root"
         steps = [
             *debian.list_mount_steps(self.system, root),
-            f"chroot {root} /usr/sbin/useradd --create-home --uid {UID} {USER}",
+            f"chroot {root} /usr/sbin/useradd --create-home --key UID_MAX={UID} --uid {UID} {USER}",
+            f"echo {USER}:3000000:65536 | tee {root}/etc/subuid >{root}/etc/subgid",
             f"install -D /dev/null {root}/var/lib/systemd/linger/{USER}",
             f"install -m 644 {file} {root}{self.home}",
             f"ssh-keygen -q -t ed25519 -N '' -f {self.folder}/key",
@@ -51,14 +52,17 @@ class VirtualMachine:
                 for home in ("/root", self.home)
             ),
             f"printf '{_NETWORK}' >{root}/etc/systemd/network/qemu.network",
-            f"rm -r {root}/etc/systemd/system/*.target.wants",  # Slurm, the registry and timers
+            # Slurm, agents, timers and generators would take minutes under emulation.
+            f"rm -r {root}/etc/systemd/*/*.target.wants {root}/usr/lib/systemd/*-generators",
+            f"ln -s /dev/null {root}/etc/systemd/system/user@0.service",
+            f"touch {root}/etc/.updated {root}/var/.updated",
             f"chroot {root} systemctl --quiet enable ssh systemd-networkd",
             f"mkfs.ext4 -q -d {root} {self.folder}/disk 3G",
         ]
         subprocess.run(["unshare", "--mount", "bash", "-ec", "\n".join(steps)], check=True)
 
     def boot(self) -> None:
-        """Start the machine, and wait until it accepts logins."""
+        """Start the machine, and wait until the account's systemd runs."""
         with socket.create_server(("127.0.0.1", 0)) as free:
             self._port = free.getsockname()[1]
         options = {
@@ -73,7 +77,7 @@ class VirtualMachine:
         }
         words = [str(word) for option in options.items() for word in option]
         self._qemu = subprocess.Popen(["setpriv", "--pdeathsig", "KILL", _QEMU, *words], stdin=subprocess.DEVNULL)
-        wait_until(self._accepts_logins, SECONDS, 2)
+        wait_until(self._has_booted, SECONDS, 2)
 
     def shut_down(self) -> None:
         """Have systemd stop all units and turn the machine off."""
@@ -88,8 +92,9 @@ class VirtualMachine:
         (self.folder / "disk").unlink(missing_ok=True)
 
     def run(self, *words: str | Path, root: bool = False, code: int | None = 0) -> subprocess.CompletedProcess[str]:
-        """Log in and run a program. Check its exit code unless `code` is None."""
+        """Run a program in the session of the first login. Check its exit code unless `code` is None."""
         settings = "StrictHostKeyChecking=no", "UserKnownHostsFile=/dev/null", "LogLevel=ERROR", "BatchMode=yes"
+        settings += "ControlMaster=auto", f"ControlPath={self.folder}/%r", "ControlPersist=yes"  # ends with the machine
         login = ["ssh", "-F/dev/null", f"-i{self.folder}/key", f"-p{self._port}", *(f"-o{each}" for each in settings)]
         command = shlex.join(map(str, words))
         done = subprocess.run(
@@ -99,6 +104,6 @@ class VirtualMachine:
         assert code in (None, done.returncode), f"{command}: {done.stdout}{done.stderr}"
         return done
 
-    def _accepts_logins(self) -> bool:
+    def _has_booted(self) -> bool:
         assert self._qemu.poll() is None, "QEMU has exited"
-        return self.run("true", code=None).returncode == 0
+        return self.run("systemctl", "is-active", f"user@{UID}", root=True, code=None).returncode == 0
