@@ -105,6 +105,15 @@ def test_jobs_wait_for_a_daemon_that_restarts(site):
     site.expect("new", "ended: 0")
 
 
+@nightly
+@on(CURRENT, "Docker")
+def test_a_container_that_outlives_its_engine_is_removed(site):
+    site.start("job")
+    site.host.kill(" run --name=fedjob-")
+    site.expect("job", "ended: EngineUnavailable")
+    assert not site.host.find_processes(lone_site.SAVES_AND_EXITS)
+
+
 @on("Apptainer")
 def test_a_job_waits_for_an_engine_that_starts_no_container(site):
     settings = f"{os.environ[host.APPTAINER]}/../etc/apptainer"
