@@ -1,4 +1,7 @@
-"""Hospitals without Kubernetes: one with rootless Podman and one with Slurm, each an unprivileged account."""
+"""Hospitals without Kubernetes: one with rootless Podman and one with Slurm, each an unprivileged account.
+
+Both run Debian 13 if it is built. test_machine_engines.py uses the engines of this machine.
+"""
 
 import json
 import os
@@ -8,7 +11,7 @@ from functools import partial
 import pytest
 
 from harness.kubernetes.kube import until
-from harness.machine import daemons, host
+from harness.machine import daemons, debian, host
 from harness.machine.consortium import CURIOUS, IMAGE, IN_CLUSTER, STEADY, train_locally
 from harness.machine.host import UID
 from harness.machine.site import BUDGETED_DATA, DATA, SERVICE, SUPERVISOR, describe_job
@@ -20,15 +23,14 @@ SCRIPT_PROCESS, RESIDENT_PROCESS = "python train.py", "fedjob.per_task"
 
 @pytest.fixture(scope="module")
 def podman(consortium):
-    with consortium.prepare(PODMAN, "Podman", 8) as site:
-        site.host.programs += filter(None, [os.environ.get(host.PODMAN)])  # a current one, instead of Debian's
+    with consortium.prepare(PODMAN, "Podman", 8, debian.find()) as site:
         site.join()
         yield site
 
 
 @pytest.fixture(scope="module")
 def slurm(consortium):
-    with consortium.prepare(SLURM, "Slurm", 9) as site:
+    with consortium.prepare(SLURM, "Slurm", 9, debian.find()) as site:
         site.join(slurm={"partition": "main", "gpus": 1})
         yield site
 
@@ -178,6 +180,8 @@ def test_a_denial_stops_a_job_without_the_service_and_no_interruption_costs_a_re
         slurm.await_training(job, 0, starts=2)
         job.wait("to name the cause", lambda: "the batch job was preempted" in str(job.raw["status"]))
         podman.await_training(job, 0)
+        podman.host.run("podman", "stop", "--all")
+        podman.await_training(job, 0, starts=2)
 
         for site in sites:
             site.host.kill(SERVICE)
@@ -189,19 +193,23 @@ def test_a_denial_stops_a_job_without_the_service_and_no_interruption_costs_a_re
         for site in sites:
             site.start_service()
         job.wait("to learn of both denials", lambda: all("consent" in str(each) for each in job.raw["status"]["sites"]))
-        assert [site.count_starts(job, 0) for site in sites] == [1, 2]
+        assert [site.count_starts(job, 0) for site in sites] == [2, 2]
         assert [each.get("restarts", 0) for each in job.raw["status"]["sites"]] == [0, 0]
 
 
 @pytest.mark.nightly
-def test_a_task_waits_until_its_compute_node_has_the_data(consortium, slurm):
+def test_a_task_waits_until_its_compute_node_has_the_data_and_starts_containers(consortium, slurm):
     slurm.gate.let(1)
     data = slurm.host.folder / DATA
     aside = data.rename(data.with_name("unmounted"))
     document = describe_job("unmounted", IMAGE, STEADY, {SLURM: DATA}, failurePolicy={"siteRestarts": 0})
     with consortium.submit(document) as job:
         job.wait("to name the cause", lambda: "missing or empty on the compute node" in str(job.raw.get("status")))
+        settings = f"{os.environ[host.APPTAINER]}/../etc/apptainer"
+        slurm.host.run("mount", "-t", "tmpfs", "none", settings, root=True)
         aside.rename(data)
+        job.wait("to name the next cause", lambda: "Apptainer could not start" in str(job.raw["status"]))
+        slurm.host.run("umount", settings, root=True)
         job.complete()
 
 
