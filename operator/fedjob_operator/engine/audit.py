@@ -36,7 +36,6 @@ log = logging.getLogger(__name__)
 _LOOK_SECONDS = 5.0
 _FLUSH_SECONDS = 2.0
 _UNKNOWN = "?"  # equals no version of a policy
-_HELD = "the site's audit log cannot record the start; see the condition Audited of its SitePolicy"
 
 
 class AuditLogs:
@@ -217,7 +216,7 @@ class _SiteLog:
             return _release(job, plan), ""
         self._hold(name, job, plan)
         may_last = bool(health.not_stored) or self.writer.full
-        return replace(plan, create=(), again=SLOW_SECONDS), _HELD if may_last else ""
+        return replace(plan, create=(), again=SLOW_SECONDS), sightings.UNRECORDED if may_last else ""
 
     # --------------------------------------------------------------------------------------- for the writer
 

@@ -11,7 +11,7 @@ from fedjob.approvals.history import Record
 from fedjob.approvals.stored import StoredJob
 
 from .. import names
-from ..controllers.audit import history
+from ..controllers.audit import history, sightings
 from ..kube.cache import Store
 from ..kube.cluster import ApiError, Cluster
 from ..resources.keys import Key
@@ -69,6 +69,10 @@ class Histories:
             if not e.refused:
                 raise
             log.warning("cannot store a decision in the site's history", extra={"key": str(key), "error": str(e)})
-            return "" if _EARLIER_ADMISSION in e.message else f"the site cannot store the job in its history: {e}"
+            # As with the audit log, an upgrade must not stop a site whose admission rules allow no record at all.
+            is_required = bool(sizes or (seen.policy and sightings.required_claim(seen.policy["spec"])))
+            if is_required and _EARLIER_ADMISSION not in e.message:
+                return f"the site cannot store the job in its history: {e}"
+            return ""
         self.store.wrote(names.CONFIG_MAP.name, written)
         return ""

@@ -43,12 +43,12 @@ def read_hub(job):
 
 def run_canary(consortium, machine, name, *endings):
     """Return all that the hub has had during the job, and each site's messages about the failures of its script."""
-    trainer = {"files": {"train.py": CANARY}, "resources": {"limits": {"memory": "300Mi"}}}
     folders = {IN_CLUSTER: names.STATE_FOLDER, machine.name: "$FEDJOB_OUTPUT"}
     restarts = {"siteRestarts": len(endings)}
-    document = describe_job(name, IMAGE, CANARY, dict.fromkeys(folders), trainer=trainer, failurePolicy=restarts)
+    document = describe_job(name, IMAGE, CANARY, dict.fromkeys(folders), failurePolicy=restarts)
     for site in document["spec"]["sites"]:
         site["args"] = [machine.engine, folders[site["name"]], *endings]
+    document["spec"]["sites"][0]["resources"] = {"limits": {"memory": "300Mi"}}  # the machine has no cgroups
     texts, failures = [], {site: set() for site in folders}
     kubectl = consortium.cluster.plane.kubectl
 
@@ -61,7 +61,7 @@ def run_canary(consortium, machine, name, *endings):
         return job.condition("Complete")[0] == "True"
 
     with consortium.submit(document) as job:
-        job.wait("to complete", is_complete, 600)
+        job.wait("to complete", is_complete, 240)
         texts += [*read_hub(job), kubectl("get", "events,jobreports", "-A", "-o", "json")]
         for pod in (*consortium.cluster.admin.list(names.POD, SYSTEM), *job.pods(names.SERVER)):
             texts.append(kubectl("logs", "-n", pod["metadata"]["namespace"], pod["metadata"]["name"]))

@@ -23,6 +23,7 @@ from ..common.conditions import TRUE
 
 Facts = Mapping[str, Any]
 _BY_A_RULE = ("Accepted", "NeedsApproval")
+UNRECORDED = "the site's audit log cannot record the start; see the condition Audited of its SitePolicy"
 _REPLACED = "Replaced"
 _ROUTINE = ("Pending", "Running")  # their messages name a pod that starts, or repeat the last failure
 _NUMBER = re.compile(r"[\d.]+")
@@ -143,7 +144,7 @@ def _find_report(seen: ObservedSite, plan: Plan) -> Facts | None:
             is_new = _NUMBER.sub("", message) != _NUMBER.sub("", before)
         else:
             is_new = message != before
-        if message and is_new and reason not in _ROUTINE:
+        if message and is_new and reason not in _ROUTINE and UNRECORDED not in message:
             return {"run": (seen.site_job.get("status") or {}).get("run"), "reason": reason, "message": message}
     return None
 

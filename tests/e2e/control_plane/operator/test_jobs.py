@@ -147,11 +147,12 @@ def test_a_job_can_be_deleted_while_the_operator_is_down(
         names.FEDERATED_JOB, names.SITE_JOB, names.JOB, names.POD, names.SERVICE, names.CONFIG_MAP, names.SECRET,
         names.DISRUPTION_BUDGET, names.NETWORK_POLICY,
     )  # fmt: skip
+    kept = "kube-root-ca.crt", names.SITE_KEY_SECRET, "fj-audit-000001", "fj-history."
 
     def left() -> list[str]:
         kubelet.bury()
         found = [raw["metadata"]["name"] for kind in kinds for raw in admin.list(kind, job.namespace)]
-        return [name for name in found if name not in ("kube-root-ca.crt", names.SITE_KEY_SECRET, "fj-audit-000001")]
+        return [name for name in found if not name.startswith(kept)]
 
     until("nothing to be left", lambda: not left())
 

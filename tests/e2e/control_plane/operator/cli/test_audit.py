@@ -25,6 +25,7 @@ from fedjob_operator.resources.observed import condition
 from harness.kubernetes.api_proxy import Answer, Call, Cut
 from harness.kubernetes.control_plane import ADMIN, OPERATOR
 from harness.kubernetes.kube import RefusedError, until
+from harness.script_errors import raised
 
 pytestmark = pytest.mark.security
 
@@ -66,7 +67,7 @@ class Site:
         return list(self.admin.list(names.JOB, self.namespace, f"{names.ROLE_LABEL}={CLIENT}"))
 
     def is_entry(self, call: Call) -> bool:
-        """Whether a request writes the log. The operator creates no other ConfigMap by POST."""
+        """Whether a request writes the log or the history. The operator creates no other ConfigMap by POST."""
         path = CONFIG_MAP.path(self.namespace)
         return call.is_write and (call.path == path or call.path.startswith(f"{path}/fj-audit-"))
 
@@ -103,17 +104,17 @@ def test_the_log_tells_a_jobs_life_once_across_leaders_and_outlives_job_and_poli
     own = segments.read(None, "client/a/u/1").extended(datetime.now(UTC), [News("start", {}), News("end", {})])
     (file := tmp_path / "claim" / mount["subPath"] / "client.jsonl").parent.mkdir(parents=True)
     file.write_text(own.text)
-    kubelet.end(pod, 1, f"ValueError: x\n{chain.read(own.text.splitlines()[-1]).log_line}")
+    kubelet.end(pod, 1, raised("ValueError: x", "lib.py") + chain.read(own.text.splitlines()[-1]).log_line)
     second = start_operator()
     kubelet.run(CLIENT, 1)
-    assert admin.list(names.SITE_JOB, namespace)[0]["status"]["lastTermination"].endswith("ValueError: x")
+    assert admin.list(names.SITE_JOB, namespace)[0]["status"]["lastTermination"].endswith("ValueError")
     assert second.stop() == 0
     admin.delete(names.SITE_JOB, namespace, asked["metadata"]["name"])
     admin.delete(names.FEDERATED_JOB, namespace, job.name)
     admin.delete(names.SITE_POLICY, namespace, "default")
     third = start_operator()
-    until("the last entries", lambda: site.events()[7:] == ["start", "policy Deleted", "end Deleted"])
-    assert sorted(site.events()[4:7]) == ["anchor", "end Failed", "policy Changed"]
+    until("the last entries", lambda: site.events()[8:] == ["start", "policy Deleted", "end Deleted"])
+    assert sorted(site.events()[4:8]) == ["anchor", "end Failed", "policy Changed", "release Restarting"]
     entries = list(site.logs().entries())
     assert "limits.exchange" in entries[4].facts["changed"]
     assert not verify(site.logs()).problems
@@ -124,7 +125,7 @@ def test_the_log_tells_a_jobs_life_once_across_leaders_and_outlives_job_and_poli
 
     until("each entry to be logged once", lambda: printed() == entries)
     shown = fedjob("audit", "show", "--job", "digits", token=ADMIN)
-    assert len(shown.stdout.splitlines()) == 1 + 7
+    assert len(shown.stdout.splitlines()) == 1 + 8
     assert "\x1b" not in shown.stdout
     assert "add --clients" in shown.stderr
 
@@ -137,7 +138,7 @@ def test_the_log_tells_a_jobs_life_once_across_leaders_and_outlives_job_and_poli
         result = json.loads(checked.result().stdout)
     assert [(each["chain"].split("/")[0], each["seq"]) for each in result["chains"]] == [
         ("client", 1),
-        ("operator", 10),
+        ("operator", 11),
     ]
     assert [each["message"].partition(":")[0] for each in result["problems"]] == ["truncated, rewritten or deleted"]
     assert "deletionTimestamp" in kubelet.pods("reader")[0]["metadata"]
