@@ -13,6 +13,7 @@ from fedjob.cli.options import Output
 from fedjob.cli.terminal import say
 from fedjob.text.sanitize import one_line
 from fedjob_operator import names
+from fedjob_operator.resources import containers
 from fedjob_operator.resources.observed import Raw, condition, label
 from fedjob_operator.resources.plan import Manifest
 from fedjob_operator.site_link import registration
@@ -118,8 +119,16 @@ def _describe_job(raw: Raw, home: Home, pods: list[Manifest]) -> JobRow:
     elif running[1] == "Pending" and _is_pulling(raw, pods):
         state, message = "Pending", "downloading the job's image, which can take minutes"
     else:
-        _, state, message = running
+        state, message = running[1], _find_obstacle(raw, pods) or running[2]
     return JobRow(job.job, state or "Received", job.status.get("restarts", 0), one_line(message, _MESSAGE_BYTES))
+
+
+def _find_obstacle(site_job: Raw, pods: list[Manifest]) -> str:
+    """Return why a job's container waits, with the details that the hub is not told."""
+    uid = label(site_job, names.UID_LABEL)
+    own = (pod for pod in pods if label(pod, names.UID_LABEL) == uid)
+    states = (containers.read(pod).own.get("state", {}) for pod in own)
+    return next((state["waiting"]["message"] for state in states if "waiting" in state), "")
 
 
 def _is_pulling(site_job: Raw, pods: list[Manifest]) -> bool:

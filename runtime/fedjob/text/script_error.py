@@ -46,7 +46,7 @@ class ScriptError:
     def __str__(self) -> str:
         rank = f"rank {self.rank}: " if self.rank else ""
         text = f": {self.text}" if self.text else ""
-        place = f" (at {self.place})" if self.place else ""
+        place = f", at {self.place}" if self.place else ""
         return f"{rank}{self.kind}{text}{place}"
 
 

@@ -31,6 +31,12 @@ ENDINGS = {
     "exits": ("import sys; print('no licence'); sys.exit(3)", "exit code 3: no licence (1 restart used up)"),
     "crashes": ("import ctypes; ctypes.string_at(0)", "signal SIGSEGV (1 restart used up)"),
 }
+# What a local run says, and what the default policy lets a site say instead.
+WITHHELD = {
+    ": No module named 'nosuchmodule'": ", at train.py:1",
+    ": no data": ", at train.py:4",
+    ": no licence": "",
+}
 IN_CI = ("raises",)
 SECONDS = 120.0  # for all of them concurrently; a single one takes about ten
 
@@ -71,9 +77,12 @@ def test_an_end_is_told_in_the_same_words_here_and_there(
     there = submitted[name]
     until(f"{name} to fail", partial(_failed, there), SECONDS)
     reason, message = there.condition("Failed")[1:]
-    assert (reason, message) == run_here(name, tmp_path)
-    assert reason == "QuorumUnreachable"
-    assert ENDINGS[name][1] in message
+    local_reason, expected = run_here(name, tmp_path)
+    assert reason == local_reason == "QuorumUnreachable"
+    assert ENDINGS[name][1] in expected
+    for text, instead in WITHHELD.items():
+        expected = expected.replace(text, instead)
+    assert message == expected
 
 
 def _failed(there: Submitted) -> bool:

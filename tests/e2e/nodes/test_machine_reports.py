@@ -72,7 +72,7 @@ def run_canary(consortium, machine, name, *endings):
 
 
 def find_line(text):
-    return f"(at train.py:{CANARY[: CANARY.index(text)].count(chr(10)) + 1})"
+    return f"at train.py:{CANARY[: CANARY.index(text)].count(chr(10)) + 1}"
 
 
 @pytest.mark.security
@@ -83,9 +83,9 @@ def test_under_the_default_policy_the_hub_learns_where_a_script_fails_and_none_o
     assert "fedjob_server_site_connected" in hub
     assert "fedjob_operator_leader" in hub
     for told in map(str, failures.values()):
-        assert f"FileNotFoundError {find_line('/data/')}" in told
-        assert f"ValueError {find_line('runpy.run_path')}" in told
-        assert f"KeyError {find_line('raise type')}" in told
+        assert f"FileNotFoundError, {find_line('/data/')}" in told
+        assert f"ValueError, {find_line('runpy.run_path')}" in told
+        assert f"KeyError, {find_line('raise type')}" in told
         assert "exit code 3" in told
         assert re.search(r"exit code 13\d", told)
     assert "OOM-killed" in str(failures[IN_CLUSTER])

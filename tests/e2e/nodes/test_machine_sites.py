@@ -157,6 +157,7 @@ def test_a_job_under_a_budget_waits_for_approval_and_is_charged_once_although_th
         podman.reboot()
         job.wait("to wait for its data", lambda: "may not be mounted yet" in str(job.raw["status"]))
         assert podman.count_starts(job, 1) == 1
+        assert "if it is meant to be empty" in str(podman.read_status())
         aside.rename(table)
         podman.await_training(job, 1, starts=2)
         (podman.host.folder / BUDGETED_DATA / "open").touch()

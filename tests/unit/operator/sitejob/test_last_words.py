@@ -48,8 +48,8 @@ def test_the_client_records_the_parts_of_an_exception(tmp_path, ending, kind, te
     variables = {**os.environ, "FEDJOB_RECORD_FILE": str(message)}
     subprocess.run([sys.executable, copy], cwd=copy.parent, env=variables, check=False)
     output = message.read_text()
-    assert tell(output) == f"{kind} (at {original}:3)"
-    assert tell(output, "Full") == f"{kind}: {text} (at {original}:3)"
+    assert tell(output) == f"{kind}, at {original}:3"
+    assert tell(output, "Full") == f"{kind}: {text}, at {original}:3"
     assert tell(output, "ExitCode") == tell(output, "Full", is_audited=False) == tell(output, "Full", 137) == ""
 
 
@@ -59,9 +59,9 @@ def test_the_client_records_the_parts_of_an_exception(tmp_path, ending, kind, te
         ("4 P-0004 68\n", "", ""),
         ("KeyError: secret\n", "", ""),
         ('{"reason": "Secret", "message": "secret"}', "", ""),
-        (raised("KeyError: 'x'"), "KeyError (at train.py:1)", "KeyError: 'x' (at train.py:1)"),
-        (raised("KeyError: 'x'")[20:], "KeyError (at train.py:1)", "KeyError: 'x' (at train.py:1)"),
-        (raised("KeyError: 'x'") + "   id age\n", "KeyError (at train.py:1)", "KeyError (at train.py:1)"),
+        (raised("KeyError: 'x'"), "KeyError, at train.py:1", "KeyError: 'x', at train.py:1"),
+        (raised("KeyError: 'x'")[20:], "KeyError, at train.py:1", "KeyError: 'x', at train.py:1"),
+        (raised("KeyError: 'x'") + "   id age\n", "KeyError, at train.py:1", "KeyError, at train.py:1"),
         (raised("Secret", "/data/secret.py"), "an exception", "an exception"),
         ('{"scriptError": {"kind": "4 P-0004", "place": [1]}}', "an exception", "an exception"),
     ],
