@@ -86,7 +86,7 @@ def container(reason: str, words: str) -> str:
     if reason in _NO_IMAGE:
         return _first(_IMAGES, f"{reason} {_NAMES.sub('', words)}", "ImagePull")
     if reason in _NO_CONTAINER | _NEVER_RAN:
-        return "ConfigMissing" if _NO_CONFIG.search(words) else "ContainerError"
+        return "ConfigMissing" if lacks_config(words) else "ContainerError"
     return ""
 
 
@@ -105,6 +105,11 @@ def site_fault(raw: Mapping[str, Any]) -> str:
     if end.get("reason") in _LOST:
         return "its node has lost the container, as in a reboot"
     return "" if inside.started else "the cluster has not started the script"
+
+
+def lacks_config(words: str) -> bool:
+    """Return whether a kubelet's message is about a missing Secret or ConfigMap, or a key of one."""
+    return bool(_NO_CONFIG.search(words))
 
 
 def lacks_shell(words: str) -> bool:

@@ -36,10 +36,12 @@ FAILED_AFTER_RESULT = (
     "again for each task, so loop with `while fedjob.is_running()` instead of counting rounds"
 )
 _NO_PROGRAM = "the image cannot start the job's program; check spec.trainer.command"
-_KNOWN_CAUSES = {  # by a phrase of fedjob, Python or a container runtime
+_KNOWN_CAUSES = {  # by a phrase of fedjob, Python, PyTorch or a container runtime
     **{each: each for each in (BATCH_TIMEOUT, BATCH_OUT_OF_MEMORY, TOO_OLD_FOR_SLURM, FAILED_AFTER_RESULT)},
     "; check spec.trainer.command": _NO_PROGRAM,
     "receive(into=…): the received model": "receive(into=…): the received model does not fit the script's model",
+    "Error(s) in loading state_dict": "a state_dict does not fit the script's model",
+    "CERTIFICATE_VERIFY_FAILED": "CERTIFICATE_VERIFY_FAILED; for a private CA, the site sets caBundle",
     "not found in $PATH": _NO_PROGRAM,
     ": can't open file '": "Python cannot open the script; check spec.trainer.command",
 }

@@ -441,12 +441,21 @@ def test_masks_give_the_bytes_of_a_local_run_although_sites_lose_their_updates(f
 
 
 @pytest.fixture(scope="module")
-def old_image(far: RemoteSite, images: Images, tmp_path_factory: pytest.TempPathFactory) -> str:
-    """The runtime image of the last release without encryption, in both clusters."""
+def old_image(far: RemoteSite, images: Images, tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+    """The runtime image of the last release without encryption, in both clusters. It cannot withhold messages."""
+
+    def set_last_words(level: str | None) -> None:
+        for cluster in (far.hub, far.cluster):
+            for raw in cluster.admin.list(SITE_POLICY):
+                change = {"spec": {"limits": {"exchange": {"lastWords": level}}}}
+                cluster.admin.patch(SITE_POLICY, raw["metadata"]["namespace"], "default", change)
+
     name, archive = release_image.write(images, "20a10a60", tmp_path_factory.mktemp("old"))
     for cluster in (far.hub, far.cluster):
         cluster.import_image(archive)
-    return name
+    set_last_words("Full")
+    yield name
+    set_last_words(None)
 
 
 @pytest.mark.nightly

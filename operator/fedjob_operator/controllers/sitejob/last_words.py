@@ -20,6 +20,7 @@ from fedjob.environment import CODE_COPY
 from fedjob.text import script_error
 
 from ... import names
+from ...resources import diagnosis
 from ...resources.observed import ObservedSite, Pod
 
 _CONFIG: Final = f"{names.CONFIG_FOLDER}/{names.CONFIG_FILE}"
@@ -59,7 +60,7 @@ def as_told(seen: ObservedSite, spec: SiteJobSpec, policy: PolicySpec) -> Observ
 
 
 def _describe(pod: Pod, spec: SiteJobSpec, policy: PolicySpec, level: str) -> str:
-    if pod.problem in _NODE_PROBLEMS and level != "Full":
+    if pod.problem in _NODE_PROBLEMS and level != "Full" and not diagnosis.lacks_config(pod.words):
         return endings.find_known_cause(pod.words) or f"{_name_node_problem(pod)}; {_AT_THE_SITE}"
     if pod.problem:
         return pod.words

@@ -123,15 +123,15 @@ SCRIPTS = (
     _with_data(script("VolumeNotFound"), "data whose claim is not there", _SCANS),
     _with_data(script("VolumeNotBound"), "data whose volume is not there", _SCANS, _claim(script("VolumeNotBound"))),
     _with_data(
-        script("MountFailed"), "data whose folder is gone", _NOWHERE,
+        script("MountFailed"), "data whose folder is gone", "cannot be mounted",
         _volume(script("MountFailed"), _NOWHERE), _claim(script("MountFailed")),
     ),
     _with_data(
-        script("ContainerError"), "a subPath that leads through a file", "subPath",
+        script("ContainerError"), "a subPath that leads through a file", "cannot start",
         _volume(script("ContainerError"), "/etc"), _claim(script("ContainerError")), subPath="passwd/scans",
     ),
     Case(
-        script("Restarting"), "a script that cannot import", (_SITE, "nosuchmodule"),
+        script("Restarting"), "a script that cannot import", (_SITE, "ModuleNotFoundError"),
         spec={"code": scripts.CRASHES, "failurePolicy": {"siteRestarts": 20}}, act=died,
     ),
     Case(
