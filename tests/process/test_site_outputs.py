@@ -282,4 +282,4 @@ def test_the_termination_message_has_the_text_of_an_exit_beside_the_record(host,
     site, file = server.run.processes["a"], tmp_path / "termination"
     environment = {**site.environment, RECORD_FILE_VARIABLE: str(file)}
     assert subprocess.run(site.command, cwd=site.directory, env=environment, check=False, timeout=120).returncode == 1
-    assert (last_error(file.read_text()), of_message(file.read_text()).rounds) == ("no test data", 1)
+    assert (last_error(file.read_text()), of_message(file.read_text()).rounds) == ("SystemExit: no test data", 1)

@@ -14,7 +14,7 @@ from fedjob.cli.terminal import say
 from fedjob.text.sanitize import one_line
 from fedjob_operator import names
 from fedjob_operator.resources import containers
-from fedjob_operator.resources.observed import Raw, condition, label
+from fedjob_operator.resources.observed import Raw, condition, is_denied, label
 from fedjob_operator.resources.plan import Manifest
 from fedjob_operator.site_link import registration
 
@@ -106,6 +106,8 @@ def _describe_job(raw: Raw, home: Home, pods: list[Manifest]) -> JobRow:
     accepted, running, finished = (condition(raw, kind) for kind in ("Accepted", "Running", "Finished"))
     if finished[0] == "True":
         _, state, message = finished
+    elif is_denied(raw) and not job.is_judged:
+        state, message = "Denied", "the service has not confirmed the denial yet"
     elif accepted[1] == "NeedsApproval":
         state, message = accepted[1], f"review it with: {write_command(home, 'approvals', job.job)}"
     elif accepted[1] == "SiteSuspended":

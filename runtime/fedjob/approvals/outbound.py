@@ -18,7 +18,9 @@ from ..policy import script_log
 from ..policy.aggregates import fewest_sites
 from ..text.formatting import plural
 
-_STATUS: Final = "sent: decisions, restarts, and why the job waits, which can name this site's computers and storage"
+_STATUS: Final = (
+    "sent: decisions, timings, restarts, and why the job waits, which can name this site's computers and storage"
+)
 _OF_AN_EVALUATOR: Final = {
     "Results": "metrics of the trained model and the number of examples; this site only evaluates, and sends no weights",
     "Server": "reads this site's own metrics, without masks or noise",

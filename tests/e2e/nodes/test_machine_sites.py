@@ -188,6 +188,7 @@ def test_a_denial_stops_a_job_without_the_service_and_no_interruption_costs_a_re
             site.host.kill(SERVICE)
             said = site.run("deny", job.name, "--reason=consent", "--yes", "--timeout=1s", code=4)
             assert "stopping the job's script" in said
+            assert "not confirmed the denial" in str(site.read_status())
         until("the scripts to end", lambda: not any(site.host.find_processes("train.py") for site in sites))
         until("an empty queue", lambda: not daemons.list_batch_jobs(slurm.host))
         until("the relays to end", lambda: not any(site.host.find_processes(SUPERVISOR) for site in sites))

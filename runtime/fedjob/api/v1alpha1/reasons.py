@@ -103,7 +103,7 @@ _PODS: Final = {
     ),
     "ContainerError": Reason(
         "The kubelet cannot start the container.",
-        "See the message from the kubelet, which `kubectl describe pod` shows in the pod's cluster.",
+        "See the message. Details are in `kubectl describe pod`, or on a machine in `fedjob-site status`.",
     ),
     "Unschedulable": Reason(
         "No node has room for the pod; the scheduler's message counts the nodes that each cause rules out.",
@@ -135,7 +135,7 @@ _PODS: Final = {
     "MountFailed": Reason(
         "A volume of the pod cannot be mounted: a ConfigMap or its key is missing (for the volume ca-bundle: "
         "the one in caBundle), or the storage fails.",
-        "See the message from the kubelet, which `kubectl describe pod` shows in the pod's cluster.",
+        "See the message. Details are in `kubectl describe pod`, or on a machine in `fedjob-site status`.",
         promise="The pod starts automatically once the cause is fixed.",
     ),
     "NodeLost": Reason(
@@ -149,7 +149,7 @@ _PODS: Final = {
     ),
     "Restarting": Reason(
         "The process failed. It is restarted after a back-off while it has restarts left.",
-        "See the message for its last output.",
+        "See the message, and the log (`fedjob logs`). If a site keeps its log, try the job with `fedjob run`.",
     ),
     "OOMKilled": Reason(
         "The process exceeded its container's memory limit and was killed. It is restarted after a back-off "
@@ -463,11 +463,11 @@ JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
             ),
             "RestartBudgetExhausted": Reason(
                 "The server has no restarts left, as it kept failing without completing a round.",
-                "See the message for its last output, and its log.",
+                "See the message, and the log (`fedjob logs`). If a site keeps its log, try the job with `fedjob run`.",
             ),
             "FailedByRule": Reason(
                 "A rule of spec.failurePolicy failed the job; the message names it.",
-                "See the message for the last output of the process, and its log.",
+                "See the message, and the log (`fedjob logs`). If a site keeps its log, try the job with `fedjob run`.",
             ),
             "RequiredSiteFailed": Reason(
                 "A required site has failed or refused the job.",
@@ -651,15 +651,15 @@ SITE_JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
             "Succeeded": Reason("The script ended with exit code 0."),
             "RestartBudgetExhausted": Reason(
                 "The script failed and has no restarts left.",
-                "See the message for its last output, and its log.",
+                "See the message, and the log (`fedjob logs`). If a site keeps its log, try the job with `fedjob run`.",
             ),
             "SiteFailedByRule": Reason(
                 "A rule of the job's failurePolicy removed the site from the job; the message names it.",
-                "See the message for the script's last output, and its log.",
+                "See the message, and the log (`fedjob logs`). If a site keeps its log, try the job with `fedjob run`.",
             ),
             "JobFailedByRule": Reason(
                 "A rule of the job's failurePolicy failed the whole job; the message names it.",
-                "See the message for the script's last output, and its log.",
+                "See the message, and the log (`fedjob logs`). If a site keeps its log, try the job with `fedjob run`.",
             ),
         },
     ),

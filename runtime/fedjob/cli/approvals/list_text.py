@@ -19,6 +19,7 @@ from ...text.reveal import reveal
 from ..cluster import table
 
 _MOST_NAME_CHARACTERS: Final = 32
+_MOST_STUDY_CHARACTERS: Final = 80
 
 
 def render_list(summaries: Sequence[Summary], now: datetime) -> str:
@@ -40,14 +41,17 @@ def render_history(records: Sequence[Record]) -> str:
     """Return a row for each decision. Texts of people are quoted, so that none can pass for another column."""
     rows = [["TIME (UTC)", "JOB", "DECISION", "RECORD", "BY", "ETHICS", "TITLE"]]
     for each in records:
-        texts = [_quote(text) if text else "-" for text in (each.by, each.ethics_reference, each.title)]
+        texts = [
+            _quote(text, _MOST_STUDY_CHARACTERS) if text else "-"
+            for text in (each.by, each.ethics_reference, each.title)
+        ]
         rows.append([f"{each.time:%Y-%m-%d %H:%M}", reveal(each.job), each.decision, each.name, *texts])
     return table.text(rows)
 
 
-def _quote(text: str) -> str:
-    rest = "…" if len(text) > _MOST_NAME_CHARACTERS else ""
-    return reveal(json.dumps(text[:_MOST_NAME_CHARACTERS], ensure_ascii=False)) + rest
+def _quote(text: str, most: int = _MOST_NAME_CHARACTERS) -> str:
+    rest = "…" if len(text) > most else ""
+    return reveal(json.dumps(text[:most], ensure_ascii=False)) + rest
 
 
 def _format_age(seconds: int) -> str:

@@ -82,9 +82,11 @@ class ClientAudit:
         if process != os.getpid() or self._last is None:
             return
         first_error.leave()
-        with contextlib.suppress(OSError), file.open("a", encoding="ascii") as out:
-            if out.tell() or (self._final and not hasattr(sys, "last_value")):
-                out.write(self._last.log_line)
+        has_succeeded = self._final and not hasattr(sys, "last_value")
+        with contextlib.suppress(OSError):
+            if has_succeeded or file.stat().st_size:
+                with file.open("a", encoding="ascii") as out:
+                    out.write(self._last.log_line)
 
     def _new_chain(self) -> chain.Head:
         return chain.Head(f"client/{self._config.site}/{self._config.uid}/{secrets.token_hex(4)}")
