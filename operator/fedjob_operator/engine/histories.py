@@ -46,16 +46,16 @@ class Histories:
         version = metadata["uid"], metadata["generation"], job.is_judged, condition(job.raw, "Accepted")
         if self._settled.get(key) == version:
             return ""
-        record = history.find_decision(job, seen, datetime.now(UTC))
+        stored = self.store.digests(names.CONFIG_MAP.name, key.namespace)
+        record = history.find_decision(job, seen, datetime.now(UTC), stored)
         obstacle = ""
-        if record is not None and not self.store.uid(names.CONFIG_MAP.name, key.namespace, record.name):
-            obstacle = await self._write(key, record, job, seen)
+        if record is not None and record.name not in stored:
+            obstacle = await self._write(key, record, job, seen, history.list_sizes(stored))
         if not obstacle:
             self._settled[key] = version
         return obstacle
 
-    async def _write(self, key: Key, record: Record, job: StoredJob, seen: ObservedSite) -> str:
-        sizes = history.list_sizes(self.store.digests(names.CONFIG_MAP.name, key.namespace))
+    async def _write(self, key: Key, record: Record, job: StoredJob, seen: ObservedSite, sizes: list[int]) -> str:
         if not history.has_room(record, sizes):
             return "" if record.decision == "Refused" else _FULL
         try:
@@ -64,8 +64,10 @@ class Histories:
         except TimeoutError:
             raise ApiError(0, "Timeout", "the record of a decision is not stored", "POST configmaps") from None
         except ApiError as e:
-            if e.conflict:
-                return ""  # by an earlier reconcile
+            if e.conflict:  # written by an earlier reconcile; the next record's name depends on it
+                if found := await self.cluster.find(names.CONFIG_MAP, key.namespace, record.name):
+                    self.store.see(names.CONFIG_MAP.name, found)
+                return ""
             if not e.refused:
                 raise
             log.warning("cannot store a decision in the site's history", extra={"key": str(key), "error": str(e)})

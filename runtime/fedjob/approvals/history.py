@@ -75,8 +75,11 @@ class History:
     gaps: tuple[str, ...] = ()
 
 
-def describe_decision(job: StoredJob, now: datetime) -> Record | None:
-    """Return the index entry for a judged SiteJob, None while nothing is decided. Raises UnreadableError."""
+def describe_decision(job: StoredJob, now: datetime, stored: Iterable[str] = ()) -> Record | None:
+    """Return the index entry for a judged SiteJob, None while nothing is decided. Raises UnreadableError.
+
+    stored: the names of the present records.
+    """
     accepted, decided = job.condition("Accepted"), read_decision(job)
     decision: Decision
     by = reason = None
@@ -88,11 +91,11 @@ def describe_decision(job: StoredJob, now: datetime) -> Record | None:
         decision = "Refused"
     else:
         return None
-    identity = hashlib.sha256(json.dumps([job.digest, decision, by, reason]).encode()).hexdigest()
+    identity = hashlib.sha256(json.dumps([decision, by, reason]).encode()).hexdigest()
     study = job.raw["spec"].get("study") or {}
     return Record(
-        name=f"{PREFIX}{identity[:32]}",
-        time=now,
+        name=_choose_name(job.digest, identity, stored),
+        time=now.replace(microsecond=0),  # as in a condition; the name orders decisions within a second
         decision=decision,
         by=by,
         reason=reason and reason[:_INDEXED_CHARACTERS],
@@ -146,7 +149,7 @@ def read_index(config_maps: Iterable[Raw]) -> History:
             gaps.append(f"the record {name} has {version_text(record.format, VERSION)}")
         else:
             records.append(record.model_copy(update={"name": name}))
-    return History(tuple(sorted(records, key=lambda each: each.time, reverse=True)), tuple(gaps))
+    return History(tuple(sorted(records, key=lambda each: (each.time, each.name), reverse=True)), tuple(gaps))
 
 
 def choose_earlier(job: StoredJob, history: History) -> Record | None:
@@ -160,6 +163,17 @@ def choose_earlier(job: StoredJob, history: History) -> Record | None:
     latest = {each.digest: each for each in reversed(history.records) if each.decision in BY_A_PERSON}
     approved = (each for each in latest.values() if each.decision == "Approved" and each.site == job.site)
     return max(approved, key=rank, default=None)
+
+
+def _choose_name(digest: str, identity: str, stored: Iterable[str]) -> str:
+    """Return the name of an assignment's last record if that has the same decision, else that of its next record."""
+    start, end = f"{PREFIX}{digest[:32]}-", f"-{identity[:6]}"
+    last = max((name for name in stored if name.startswith(start)), default="")
+    if last.endswith(end):
+        return last
+    count = last.removeprefix(start).partition("-")[0]
+    number = int(count) + 1 if count.isdecimal() else 1
+    return f"{start}{number:04d}{end}"
 
 
 def _reduce_policy(raw: Raw) -> dict[str, Any]:

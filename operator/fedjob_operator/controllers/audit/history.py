@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from datetime import datetime
 from typing import Final
 
@@ -18,13 +18,13 @@ from ...resources.plan import Manifest
 _SHARE_FOR_REFUSALS: Final = 0.25  # anyone at the hub can cause them
 
 
-def find_decision(job: StoredJob, seen: ObservedSite, now: datetime) -> Record | None:
-    """Return the record that a SiteJob needs, if any. job: with its planned status."""
+def find_decision(job: StoredJob, seen: ObservedSite, now: datetime, stored: Iterable[str]) -> Record | None:
+    """Return the record that a SiteJob needs, if any. job: with its planned status. stored: names of ConfigMaps."""
     before = StoredJob(seen.site_job).condition("Accepted")
-    if before == job.condition("Accepted"):  # decided earlier, as before an upgrade
+    if before == job.condition("Accepted") and before.get("status") == "True":  # earlier, as before an upgrade
         now = moment(before.get("lastTransitionTime")) or now
     try:
-        return history.describe_decision(job, now) if job.is_judged else None
+        return history.describe_decision(job, now, stored) if job.is_judged else None
     except UnreadableError:  # from a newer hub; it does not run
         return None
 

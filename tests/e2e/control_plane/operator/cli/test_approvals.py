@@ -398,6 +398,8 @@ def test_the_history_keeps_an_approved_job_that_its_author_deletes(site, shared_
     site.submit(study={"title": "Mortality", "ethicsReference": "EC 2026-117"})
     site.run("approve", "digits", "--digest", site.view()["digest"], PATIENT)
     [raw] = until("the record", lambda: site.admin.list(names.CONFIG_MAP, site.namespace, "fedjob.dev/history"))
+    site.run("deny", "digits", "--reason=wait", "--yes", PATIENT)
+    site.run("approve", "digits", "--digest", site.view()["digest"], "--lift-denial", PATIENT)
     site.admin.delete(names.FEDERATED_JOB, site.namespace, "digits")
     until("the SiteJob to go", lambda: not site.site_job())
 
@@ -406,7 +408,8 @@ def test_the_history_keeps_an_approved_job_that_its_author_deletes(site, shared_
         site.plane.user(OPERATOR).delete(*place)
     with pytest.raises(RefusedError, match="may only add records"):
         site.plane.user(OPERATOR).patch(*place, {"metadata": {"annotations": None}})
-    assert re.search('digits +Approved .* "limited"', site.run("approvals", "--history", "2026-117").stdout)
+    listing = site.run("approvals", "--history", "2026-117").stdout
+    assert re.findall(r'digits +(\w+) .* "limited"', listing) == ["Approved", "Denied", "Approved"]
     assert "1 | print()" in site.run("approvals", "digits", "--full").stdout
     site.submit("next")
     assert site.view("next")["precedent"]["job"] == f"{site.namespace}/digits"
