@@ -47,12 +47,13 @@ def _trainer(spec: JobSpec, site: Site, default_image: str) -> dict[str, Any]:
     env = {variable.name: variable for variable in (*trainer.env, *site.env)}
     resources = site.resources if site.resources is not None else trainer.resources
     gpu_type = site.gpu_type or trainer.gpu_type
+    mappings = {"files": dict(trainer.files), "resources": resources.model_dump(exclude_defaults=True)}
     return {
         "image": trainer.image or default_image,
         "command": [*trainer.command, *site.args],
-        "files": dict(trainer.files),
         "env": [variable.model_dump(mode="json", by_alias=True, exclude_none=True) for variable in env.values()],
-        "resources": resources.model_dump(exclude_defaults=True),
+        # Server-side apply turns a mapping that has become empty into null, which the API server rejects.
+        **{name: mapping for name, mapping in mappings.items() if mapping},
         **({"gpuType": gpu_type} if gpu_type else {}),
         "processesPerNode": trainer.processes_per_node,
         "nodes": trainer.nodes,

@@ -30,6 +30,9 @@ def lines(job: Raw) -> list[str]:
         namespace = job["metadata"]["namespace"]
         found.append(f"to continue it: {call('resume', job)}")
         found.append(f"to continue it with a changed file: {program()} submit FILE --resume -n {namespace}")
+        trainer = job["spec"].get("trainer") or {}
+        if trainer.get("image") and trainer.get("files"):
+            found[-1] += "  # and --files, if you used it"
         if has_checkpoint(job):
             found.append(f"to save the model of its last round: {call('download', job)} --checkpoint")
     return [*found, *filter(None, [expiry(job)])]

@@ -413,3 +413,12 @@ def test_the_history_keeps_an_approved_job_that_its_author_deletes(site, shared_
     assert "1 | print()" in site.run("approvals", "digits", "--full").stdout
     site.submit("next")
     assert site.view("next")["precedent"]["job"] == f"{site.namespace}/digits"
+
+
+def test_a_site_gets_a_job_that_has_lost_all_its_resources_and_files(site, shared_operator):
+    trainer = {"image": "fedjob-runtime:1", "command": ["python", "train.py"]}
+    job = site.submit(trainer={**trainer, "files": {"train.py": "1"}, "resources": {"limits": {"memory": "1Gi"}}})
+    job.edit(suspend=True)
+    job.wait("Suspended", "True", "Suspended")
+    job.edit(suspend=False, trainer={"files": None, "resources": None})
+    until("the change", lambda: not any(map(site.site_job()["spec"]["trainer"].get, ("files", "resources"))), 20)
