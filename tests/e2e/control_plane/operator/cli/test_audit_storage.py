@@ -246,7 +246,7 @@ def test_the_log_of_the_last_release_continues(site, admin, start_operator, kube
     assert earlier.stop() == 0
     start_operator()
     kubelet.end(pod, 1)
-    until("the next run", lambda: site.events()[3:] == ["end Failed", "start"])
+    until("the next run", lambda: site.events()[3:] == ["end Failed", "release Restarting", "start"])
     assert (len(site.logs().chains), verify(site.logs()).problems) == (1, ())
 
 
