@@ -243,10 +243,13 @@ def test_the_log_of_the_last_release_continues(site, admin, start_operator, kube
     kubelet.run(SERVER, 1)
     (pod,) = kubelet.run(CLIENT, 1)
     assert site.events() == ["policy Created", "decision Accepted", "start"]
+    # A policy without a status counts as new, and its stricter default would replace the client.
+    until("the status of the policy", lambda: admin.get(names.SITE_POLICY, site.namespace, "default").get("status"))
     assert earlier.stop() == 0
     start_operator()
     kubelet.end(pod, 1)
-    until("the next run", lambda: site.events()[3:] == ["end Failed", "release Restarting", "start"])
+    until("the next run", lambda: site.events().count("start") == 2)
+    assert site.events()[3:] == ["end Failed", "release Restarting", "start"]
     assert (len(site.logs().chains), verify(site.logs()).problems) == (1, ())
 
 
