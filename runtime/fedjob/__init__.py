@@ -124,6 +124,7 @@ __all__ = [
 if not TYPE_CHECKING:  # else type checkers would accept any name
     __all__ += deprecated.names_in(__name__)
     __getattr__ = deprecated.forwarding(__name__)
+    __path__.append(os.path.join(__path__[0], "compat"))  # noqa: PTH118 - pathlib is slow to import
 
 
 def partition(

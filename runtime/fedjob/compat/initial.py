@@ -3,9 +3,9 @@
 import sys
 from pathlib import Path
 
-from . import deprecated
-from .errors import exit_code_of
-from .server.model_from_code import evaluate, make
+from fedjob import deprecated
+from fedjob.errors import exit_code_of
+from fedjob.server.model_from_code import evaluate, make
 
 __all__ = ["evaluate", "main"]
 

@@ -2,8 +2,8 @@
 
 import sys
 
-from . import deprecated
-from .cli.cluster.read_file import EXIT_NO_FILE, SIZE_BYTES, main
+from fedjob import deprecated
+from fedjob.cli.cluster.read_file import EXIT_NO_FILE, SIZE_BYTES, main
 
 __all__ = ["EXIT_NO_FILE", "SIZE_BYTES", "main"]
 
