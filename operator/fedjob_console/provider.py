@@ -21,9 +21,9 @@ from pydantic import BaseModel, Field, ValidationError
 
 from fedjob.api import limits
 from fedjob.api.v1alpha1.submitter import Issuer
+from fedjob.base.text.sanitize import one_line
 from fedjob.policy import submitter, tokens
 from fedjob.policy.tokens import InvalidToken
-from fedjob.text.sanitize import one_line
 
 from .settings import TeamSettings
 

@@ -13,10 +13,10 @@ from typing import Any
 
 from jinja2 import Environment, PackageLoader, StrictUndefined
 
+from fedjob.base.text.formatting import bytes_text, count_text, metric_text, names_text, plural, seconds_text
+from fedjob.base.text.reveal import reveal, reveal_line, reveal_prose, split_lines
 from fedjob.policy.budgets import shown
 from fedjob.report import picture
-from fedjob.text.formatting import bytes_text, count_text, metric_text, names_text, plural, seconds_text
-from fedjob.text.reveal import reveal, reveal_line, reveal_prose, split_lines
 
 from . import wording
 

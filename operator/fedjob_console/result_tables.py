@@ -7,12 +7,12 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from fedjob.base.text.formatting import count_text, metric_text, plural
 from fedjob.report import statistics
 from fedjob.report.summary import Outcome
 from fedjob.report.tables import cells
 from fedjob.telemetry import coverage
 from fedjob.telemetry.records import FeatureStatistics, Table
-from fedjob.text.formatting import count_text, metric_text, plural
 
 _MOST_ROWS: Final = 50
 

@@ -9,7 +9,7 @@ import ssl
 from pathlib import Path
 from typing import Final
 
-from fedjob.cli.terminal import say
+from fedjob.base.terminal import say
 from fedjob.errors import ConfigError
 from fedjob.telemetry import logs
 

@@ -20,9 +20,9 @@ import jwt
 from aiohttp import web
 
 from fedjob.api import limits
+from fedjob.base.text.sanitize import one_line
 from fedjob.errors import ConfigError
 from fedjob.policy.tokens import InvalidToken
-from fedjob.text.sanitize import one_line
 from fedjob_operator.rate import Rate
 
 from .login import is_same

@@ -10,8 +10,8 @@ from fedjob.approvals.history import BY_A_PERSON, Record
 from fedjob.approvals.review import Summary
 from fedjob.approvals.state import ACCEPTED, DENIED, NEEDS_APPROVAL, UNKNOWN, State
 from fedjob.audit.chain import Entry
+from fedjob.base.text.formatting import bytes_text, metric_text
 from fedjob.cli.cluster.job_view import Obstacle, Score, SiteView
-from fedjob.text.formatting import bytes_text, metric_text
 
 Tone = Literal["good", "busy", "warn", "bad", "soft"]
 

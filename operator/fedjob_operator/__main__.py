@@ -11,11 +11,11 @@ import signal
 import sys
 from collections.abc import Sequence
 
-from fedjob import open_files
-from fedjob.environment import ensure_home
+from fedjob.base import open_files
+from fedjob.base.environment import ensure_home
 
 if __name__ == "__main__":
-    gc.disable()  # during the imports, see `fedjob.imports`
+    gc.disable()  # during the imports, see `fedjob.base.imports`
     ensure_home()
 
 import uvloop

@@ -23,7 +23,7 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
 
-from fedjob.text.sanitize import one_line
+from fedjob.base.text.sanitize import one_line
 
 from . import names
 from .kube.lease import read_why_not_ready

@@ -17,8 +17,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from fedjob.base.files import make_folder
 from fedjob.errors import ConfigError
-from fedjob.objects.files import make_folder
 from fedjob_operator import names
 
 from . import config

@@ -19,10 +19,10 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from fedjob import cgroups
+from fedjob.base import cgroups
+from fedjob.base.files import atomic_write
 from fedjob.errors import ConfigError, FedJobError
 from fedjob.jobfile import JobFileError
-from fedjob.objects.files import atomic_write
 from fedjob.telemetry.logs import as_json
 from fedjob_operator import site
 from fedjob_operator.controllers.common.conditions import TRUE

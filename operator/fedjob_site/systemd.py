@@ -13,7 +13,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
-from fedjob.objects.files import atomic_write, make_folder
+from fedjob.base.files import atomic_write, make_folder
 
 from .config import Config
 from .home import DEFAULT_NAME, Home, find_default_home

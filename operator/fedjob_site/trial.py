@@ -19,8 +19,8 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
-from fedjob.objects.files import make_folder
-from fedjob.text.sanitize import one_line
+from fedjob.base.files import make_folder
+from fedjob.base.text.sanitize import one_line
 from fedjob_operator import names
 
 from .config import Config

@@ -24,7 +24,8 @@ from typing import TYPE_CHECKING, Any, Literal
 # First, because the modules below read it.
 __version__ = "0.4.0"
 
-from . import deprecated, errors
+from . import errors
+from .base import deprecated
 from .client import (
     Client,
     Receipt,

@@ -31,12 +31,12 @@ from .api import Exchange, FederatedJob, Filter, PolicySpec, Privacy, Workflow
 from .api.v1alpha1.privacy import PeerKey, has_keys
 from .api.v1alpha1.traits import Traits
 from .api.v1alpha1.workflows import traits_of
-from .environment import MALLOC_BYTES, UNIX_SCHEME
-from .environment import MALLOC_ENVIRONMENT as MALLOC_ENVIRONMENT
-from .environment import OWN_PREFIX as OWN_PREFIX
-from .environment import RECORD_FILE_VARIABLE as RECORD_FILE_VARIABLE
-from .environment import TASK_VARIABLE as TASK_VARIABLE
-from .environment import inherited as inherited
+from .base.environment import MALLOC_BYTES, UNIX_SCHEME
+from .base.environment import MALLOC_ENVIRONMENT as MALLOC_ENVIRONMENT
+from .base.environment import OWN_PREFIX as OWN_PREFIX
+from .base.environment import RECORD_FILE_VARIABLE as RECORD_FILE_VARIABLE
+from .base.environment import TASK_VARIABLE as TASK_VARIABLE
+from .base.environment import inherited as inherited
 from .errors import ConfigError
 
 T = TypeVar("T", bound=BaseModel)

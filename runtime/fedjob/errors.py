@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable
 
-from .failure import Failure, Values
+from .base.failure import Failure, Values
 
 
 class FedJobError(Exception):

@@ -11,11 +11,12 @@ from functools import cached_property, partial
 from pathlib import Path
 from typing import Any
 
+from .base.screen import console
+from .base.text.sanitize import one_line
 from .cli.compared_runs import distinct, labels, read_comparison
 from .cli.comparison_text import summary
 from .cli.live import showing
 from .cli.policy import for_run
-from .cli.screen import console
 from .errors import JobFailed
 from .export.source import best_of
 from .jobfile import Override, load, validate
@@ -32,7 +33,6 @@ from .report.page import build, leading_charts
 from .report.picture import svg
 from .report.summary import read_outcome
 from .telemetry.records import BEST_FILE, HISTORY_FILE, to_json
-from .text.sanitize import one_line
 from .trackers.companion import Companion
 
 log = logging.getLogger("fedjob.local")

@@ -11,7 +11,7 @@ import pytest
 from harness.sources import SOURCES, nodes, offenders
 
 INSPECTORS = {
-    "runtime/fedjob/heap.py": "the heap, on behalf of the others",
+    "runtime/fedjob/base/heap.py": "the heap, on behalf of the others",
     "runtime/fedjob/client/module_buffers.py": "the heap, for the buffers of modules",
     "runtime/fedjob/client/optimizer_watch.py": "the heap, for the names of parameters",
     "runtime/fedjob/client/temporaries.py": "reference counts and the caller's bytecode, for temporary copies",
@@ -28,7 +28,7 @@ INSPECTORS = {
     "runtime/fedjob/client/__init__.py": "a traceback, for a collective of torch that has timed out",
     "runtime/fedjob/client/first_error.py": "a traceback or the stack, for the line at which a script fails",
     "runtime/fedjob/debug/job.py": "a traceback, to hide its own frames",
-    "runtime/fedjob/deprecated.py": "the stack, for a star import and for the line of a warning",
+    "runtime/fedjob/base/deprecated.py": "the stack, for a star import and for the line of a warning",
     "runtime/fedjob/server/model_from_code.py": "the literal arguments in spec.model.initial.object",
     "runtime/fedjob/cli/cluster/checkpoint.py": "fedjob's own source, which it runs in a pod",
     "runtime/fedjob/cli/cluster/site_download.py": "the same",
@@ -100,7 +100,7 @@ def test_only_the_listed_modules_inspect_a_program():
 def test_only_one_module_lists_the_heap():
     """Done naively, that makes other threads of the user's program fail."""
     listing = offenders(lambda source: inspections(source) & {"get_objects", "get_referrers"})
-    assert listing.keys() == {"runtime/fedjob/heap.py"}
+    assert listing.keys() == {"runtime/fedjob/base/heap.py"}
 
 
 @pytest.mark.parametrize("interface", INTERFACES)

@@ -9,7 +9,7 @@ import pytest
 from harness.sources import nodes, offenders
 
 WRITERS = {
-    "runtime/fedjob/objects/files.py": "forced to disk before it takes its name",
+    "runtime/fedjob/base/files.py": "forced to disk before it takes its name",
     "runtime/fedjob/server/final_model.py": "the published model, which `model_files.place` forces to disk",
     "runtime/fedjob/server/script_logs.py": "lines for people to read; a torn one is skipped",
     "runtime/fedjob/server/initial_file.py": "an arriving model: synced and checked by its digest before it takes its name",
@@ -72,7 +72,7 @@ WRITERS = {
     "runtime/fedjob/cli/image/install.py": "inside a build, which is repeated if it fails",
     "runtime/fedjob/cli/new/project.py": "copies of a template",
     "runtime/fedjob/cli/sign.py": "a new private key, synced before its public key is printed",
-    "runtime/fedjob/cli/terminal.py": "/dev/null",
+    "runtime/fedjob/base/terminal.py": "/dev/null",
     "runtime/fedjob/cli/cluster/results.py": "copies of what a cluster has",
     "runtime/fedjob/cli/cluster/download.py": "a copy of what a cluster has, checked by its digest",
     "operator/fedjob_operator/crds/generate.py": "the resource definitions, for the repository",

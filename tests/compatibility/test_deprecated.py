@@ -9,7 +9,7 @@ from safetensors.numpy import load_file
 
 import fedjob.api
 import fedjob.jobfile
-from fedjob import deprecated
+from fedjob.base import deprecated
 
 
 def found(path):

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from fedjob import deprecated
+from fedjob.base import deprecated
 from fedjob.state import formats
 from harness.surface import current, python_api, snapshot
 

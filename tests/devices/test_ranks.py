@@ -8,7 +8,7 @@ import pytest
 import torch
 
 import fedjob
-from fedjob.text.last_error import last_error
+from fedjob.base.text.last_error import last_error
 
 START = """
 import os, signal, sys, time

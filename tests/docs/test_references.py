@@ -5,7 +5,7 @@ import re
 
 import pytest
 
-from fedjob import deprecated
+from fedjob.base import deprecated
 from harness.reference import api, job_warnings
 from harness.reference.docstrings import markdown
 from harness.reference.pages import FOLDER, PAGES

@@ -16,6 +16,7 @@ from hypothesis import strategies as st
 
 from fedjob.api import FederatedJob
 from fedjob.api.limits import ANSWER_TEXT
+from fedjob.base.text.formatting import count_text, metric_text, seconds_text
 from fedjob.config import read_server, read_site
 from fedjob.errors import ConfigError, StateError
 from fedjob.jobfile import loads
@@ -34,7 +35,6 @@ from fedjob.telemetry.records import (
     read_status,
     to_json,
 )
-from fedjob.text.formatting import count_text, metric_text, seconds_text
 from harness.fuzz.bounds import allocating_at_most
 from harness.fuzz.mutate import BOMBS, JSON, altered
 from harness.fuzz.parsers import AUTHORITY, GOOD, NOW

@@ -14,9 +14,10 @@ from typing import Any
 import numpy as np
 
 from fedjob.api.result import Absence, JobResult
+from fedjob.base import files
 from fedjob.errors import StateError
 from fedjob.local import processes
-from fedjob.objects import files, tensor_file
+from fedjob.objects import tensor_file
 from fedjob.objects.chunks import CHUNK_BYTES
 from fedjob.security import certificates
 from fedjob.server import final_model

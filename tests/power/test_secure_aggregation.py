@@ -10,7 +10,7 @@ import pytest
 
 from fedjob import testing
 from fedjob.api import Exchange, FedAvg
-from fedjob.objects.files import make_folder
+from fedjob.base.files import make_folder
 from fedjob.secure_aggregation.roster import Roster
 from fedjob.secure_aggregation.site.frozen_updates import FrozenUpdates
 from fedjob.simulation.network import Network

@@ -17,12 +17,12 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from fedjob import config
+from fedjob.base.text.last_error import last_error
 from fedjob.errors import ServerLost
 from fedjob.local.child import SERVER
 from fedjob.local.run import Run
 from fedjob.objects.tensor_file import file_digest
 from fedjob.security import certificates
-from fedjob.text.last_error import last_error
 from harness.chaos.proxy import Line
 from harness.patience import scale
 from harness.volumes import mount

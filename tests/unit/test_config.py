@@ -11,8 +11,8 @@ import pytest
 from pydantic import ConfigDict, ValidationError, create_model
 
 from fedjob import __version__, config
+from fedjob.base.earlier_messages import read_rejection
 from fedjob.config import Ranks, ServerConfig, SiteConfig, read_ranks, read_server, read_site
-from fedjob.earlier_messages import read_rejection
 from fedjob.errors import ConfigError
 from fedjob.jobfile import loads
 

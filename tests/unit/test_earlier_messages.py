@@ -7,7 +7,7 @@ import json
 import pytest
 
 from fedjob.api.result import Absence, JobResult
-from fedjob.failure import RAN_SECONDS, Failure
+from fedjob.base.failure import RAN_SECONDS, Failure
 from fedjob.rounds.task import TaskKey, TaskState, absence_facts, restore
 from fedjob.server import hub_reporter
 from fedjob.state.job_record import FILE, JobRecord

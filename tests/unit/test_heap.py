@@ -4,7 +4,7 @@ import sys
 import threading
 from queue import Queue
 
-from fedjob.heap import find_instances
+from fedjob.base.heap import find_instances
 
 
 class Layer:

@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from fedjob.imports import gc_paused
+from fedjob.base.imports import gc_paused
 
 
 @pytest.mark.parametrize("enabled", [True, False])
@@ -22,7 +22,7 @@ def test_the_collector_is_restored_after_an_error(enabled: bool, request: pytest
 def test_only_what_the_script_has_frozen_is_frozen(frozen: bool) -> None:
     code = f"""
 import gc
-from fedjob.imports import gc_paused
+from fedjob.base.imports import gc_paused
 own = []
 if {frozen}:
     gc.freeze()

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 
-from fedjob.text.formatting import cause
+from fedjob.base.text.formatting import cause
 
 from .. import names
 from ..kube import events

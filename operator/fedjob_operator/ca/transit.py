@@ -18,7 +18,7 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import load_pem_public_key
 
-from fedjob.text.sanitize import one_line
+from fedjob.base.text.sanitize import one_line
 
 from ..settings import Kms
 from .pki import KmsKey

@@ -12,8 +12,8 @@ from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
 
 from fedjob.api import limits
+from fedjob.base.text.sanitize import one_line
 from fedjob.errors import IdentityError
-from fedjob.text.sanitize import one_line
 
 from ..ca.keys import UNAVAILABLE
 from ..ca.transit import KmsError

@@ -15,9 +15,9 @@ from typing import Any
 
 from fedjob.api.endings import SCRIPT_ENDED
 from fedjob.api.limits import HUB_METRICS, HUB_REPORT, NAME, STATUS_WARNINGS, WARNING_TEXT
-from fedjob.failure import Failure
+from fedjob.base.failure import Failure
+from fedjob.base.text.sanitize import one_line
 from fedjob.telemetry.records import Contribution, FinalModel, JobWarning, PrivacyStatus, Progress, Status
-from fedjob.text.sanitize import one_line
 
 from .. import names
 from ..controllers.federatedjob.delivery import has_begun

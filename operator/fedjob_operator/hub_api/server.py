@@ -24,11 +24,11 @@ from aiohttp import web
 from fedjob.api import limits
 from fedjob.api.v1alpha1.adoption import job_uid
 from fedjob.api.v1alpha1.job_report import JobReportSpec
+from fedjob.base.text.sanitize import one_line
 from fedjob.errors import IdentityError
 from fedjob.security import certificates, spiffe
 from fedjob.security.tls import server_context
 from fedjob.telemetry.records import Status, from_json
-from fedjob.text.sanitize import one_line
 
 from .. import connections, names
 from ..ca import pki

@@ -11,7 +11,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 from fedjob.api import SiteJobStatus
-from fedjob.text.sanitize import one_line
+from fedjob.base.text.sanitize import one_line
 
 from ..resources.observed import Raw, stamp
 

@@ -17,7 +17,7 @@ from aiohttp import web
 
 from fedjob.api import SiteJobSpec, limits
 from fedjob.api.v1alpha1.site import SentJob
-from fedjob.text.sanitize import one_line
+from fedjob.base.text.sanitize import one_line
 
 from .. import names
 from ..controllers.common.conditions import FALSE, TRUE, State

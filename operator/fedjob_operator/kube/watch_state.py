@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 
-from fedjob.text.formatting import names_text
-from fedjob.text.sanitize import one_line
+from fedjob.base.text.formatting import names_text
+from fedjob.base.text.sanitize import one_line
 
 from ..names import Kind
 

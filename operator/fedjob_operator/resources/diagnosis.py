@@ -10,7 +10,7 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final
 
-from fedjob.text.sanitize import one_line
+from fedjob.base.text.sanitize import one_line
 
 from ..names import OWN_INIT_CONTAINERS
 from . import capacity, containers

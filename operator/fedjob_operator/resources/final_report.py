@@ -9,7 +9,7 @@ from typing import Any
 from pydantic import ValidationError
 
 from fedjob.api.v1alpha1.status import FailureValues, FinalModel, Metric, Progress
-from fedjob.failure import Values
+from fedjob.base.failure import Values
 
 
 @dataclass(frozen=True, slots=True)

@@ -18,7 +18,7 @@ from pydantic.alias_generators import to_camel
 
 from fedjob.api import SiteJobSpec
 from fedjob.api.v1alpha1.fields import Count, DnsLabel, Note, Sha256Hex, Uid, Word
-from fedjob.text.sanitize import one_line
+from fedjob.base.text.sanitize import one_line
 
 ENROL, RENEW, SYNC, SIGN = "/v1/enrol", "/v1/renew", "/v1/sync", "/v1/sign"
 MOST_JOBS = 2048  # in one message

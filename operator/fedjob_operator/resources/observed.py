@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING, Any, Final, Literal
 
 from fedjob.api.quantity import number
 from fedjob.audit import chain
+from fedjob.base.text.last_error import last_error
+from fedjob.base.text.sanitize import one_line
 from fedjob.telemetry import site_record
-from fedjob.text.last_error import last_error
-from fedjob.text.sanitize import one_line
 
 from ..names import (
     ACTIVITY_CONDITION,

@@ -14,12 +14,12 @@ from pydantic import TypeAdapter, ValidationError
 
 from fedjob.api import SiteJobSpec, limits
 from fedjob.api.v1alpha1.fields import Sha256Hex, Uid
+from fedjob.base.text.sanitize import one_line
 from fedjob.errors import IdentityError
 from fedjob.jobfile.errors import dotted
 from fedjob.jobfile.schema import as_written
 from fedjob.policy.approval import assignment_digest
 from fedjob.security.spiffe import Identity
-from fedjob.text.sanitize import one_line
 
 from .. import names
 from ..resources.link import Assignment, Held, check_values

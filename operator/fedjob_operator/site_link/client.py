@@ -14,9 +14,9 @@ from aiohttp.http_exceptions import HttpProcessingError
 from cryptography import x509
 
 from fedjob.api import limits
+from fedjob.base.text.sanitize import one_line
 from fedjob.security import tls
 from fedjob.security.certificates import Credentials
-from fedjob.text.sanitize import one_line
 
 from .. import names
 from ..resources import link

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 
 from fedjob.api import limits, refusal
-from fedjob.text.sanitize import one_line
+from fedjob.base.text.sanitize import one_line
 
 from .. import names
 from ..controllers.common.conditions import TRUE

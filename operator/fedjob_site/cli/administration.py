@@ -9,11 +9,11 @@ import time
 from pathlib import Path
 from typing import Final
 
+from fedjob.base.terminal import say
+from fedjob.base.text.formatting import plural
 from fedjob.cli.cluster.runner import EXIT_TIMEOUT
-from fedjob.cli.terminal import say
 from fedjob.errors import ConfigError
 from fedjob.security.cards import fingerprint
-from fedjob.text.formatting import plural
 from fedjob_operator import names
 from fedjob_operator.kube import site_key
 from fedjob_operator.kube.certificate_secret import encoded

@@ -11,8 +11,8 @@ import socket
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
-from fedjob.cli.terminal import say
-from fedjob.text.formatting import seconds_text
+from fedjob.base.terminal import say
+from fedjob.base.text.formatting import seconds_text
 
 from .. import trial
 from ..config import Config, find_overlaps

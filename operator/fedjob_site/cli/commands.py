@@ -14,6 +14,7 @@ import typer
 
 from fedjob import __version__
 from fedjob.api.limits import OUTPUT_BYTES
+from fedjob.base.terminal import say
 from fedjob.cli.approvals import commands as approval_commands
 from fedjob.cli.approvals.commands import (
     DEFAULT_TIMEOUT,
@@ -34,7 +35,6 @@ from fedjob.cli.cluster.options import parse_duration
 from fedjob.cli.cluster.runner import refuse
 from fedjob.cli.console import Port
 from fedjob.cli.options import Output, OutputOption
-from fedjob.cli.terminal import say
 from fedjob.errors import FedJobError
 from fedjob.jobfile import JobFileError
 from fedjob_operator.kube.cluster import ApiError

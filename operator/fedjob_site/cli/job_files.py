@@ -18,14 +18,14 @@ from fedjob.api.v1alpha1.fields import can_be_job
 from fedjob.audit import AUDIT_FOLDER, SEGMENT_LABEL
 from fedjob.audit.chain import LOG_FIELD
 from fedjob.audit.logs import Logs
+from fedjob.base.terminal import say
+from fedjob.base.text.formatting import names_text
+from fedjob.base.text.sanitize import one_line
 from fedjob.cli.audit.files import FILES_ON_CLAIM, read_segment, read_stream
 from fedjob.cli.cluster import read_outputs, site_download
 from fedjob.cli.cluster.errors import ClusterError, ExecFailed
 from fedjob.cli.cluster.log_merge import shorten
-from fedjob.cli.terminal import say
 from fedjob.errors import ConfigError
-from fedjob.text.formatting import names_text
-from fedjob.text.sanitize import one_line
 from fedjob_operator import names
 
 from ..home import NAMESPACE, Home

@@ -9,11 +9,11 @@ import sys
 from pathlib import Path
 from typing import Final
 
-from fedjob.cli.terminal import say
+from fedjob.base.files import atomic_write
+from fedjob.base.terminal import say
 from fedjob.errors import ConfigError, IdentityError
 from fedjob.jobfile import resources
 from fedjob.jobfile.load import text_of
-from fedjob.objects.files import atomic_write
 from fedjob.security import certificates, join_code
 from fedjob.security.join_code import JoinCode
 from fedjob_operator import names

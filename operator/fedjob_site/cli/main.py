@@ -8,7 +8,7 @@ import signal
 import sys
 from importlib.util import find_spec
 
-from fedjob.cli.terminal import say_error
+from fedjob.base.terminal import say_error
 
 _EXIT_USAGE = 2
 

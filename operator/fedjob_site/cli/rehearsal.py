@@ -17,7 +17,7 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Final
 
-from fedjob.cli.terminal import emit
+from fedjob.base.terminal import emit
 from fedjob.errors import FedJobError
 from fedjob.jobfile import JobFileError
 

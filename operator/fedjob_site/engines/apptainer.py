@@ -8,7 +8,7 @@ import json
 import re
 from pathlib import Path
 
-from fedjob.objects.files import atomic_write, sync_file
+from fedjob.base.files import atomic_write, sync_file
 from fedjob_operator import names
 
 from ..folders import delete_tree

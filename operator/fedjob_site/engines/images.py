@@ -6,8 +6,8 @@ import re
 import tarfile
 from pathlib import Path
 
+from fedjob.base.text.sanitize import one_line
 from fedjob.policy.allow_list import repository_of
-from fedjob.text.sanitize import one_line
 from fedjob_operator.controllers.sitejob.mirrors import in_full
 
 from .engine import EngineError

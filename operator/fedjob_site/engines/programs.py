@@ -8,7 +8,7 @@ import os
 import re
 from collections.abc import Mapping
 
-from fedjob.text.sanitize import one_line
+from fedjob.base.text.sanitize import one_line
 
 from ..config import WITHHELD_VARIABLES
 from .engine import EngineError

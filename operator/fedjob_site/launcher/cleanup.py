@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-from fedjob.objects.files import make_folder
+from fedjob.base.files import make_folder
 from fedjob_operator import names
 from fedjob_operator.kube.cluster import ApiError
 from fedjob_operator.resources.observed import label

@@ -14,7 +14,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from fedjob.objects.files import atomic_write, make_folder
+from fedjob.base.files import atomic_write, make_folder
 from fedjob_operator import names
 
 from ..config import Config, find_overlaps

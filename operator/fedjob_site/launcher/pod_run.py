@@ -17,8 +17,8 @@ from pathlib import Path
 from typing import Any, Final, TypeVar
 
 from fedjob.api.backoff import backoff_seconds
-from fedjob.objects.files import make_folder
-from fedjob.text.formatting import bytes_text
+from fedjob.base.files import make_folder
+from fedjob.base.text.formatting import bytes_text
 from fedjob_operator import names
 from fedjob_operator.controllers.audit import archive_job
 from fedjob_operator.resources.observed import STOPPED, Raw, label

@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from fedjob.objects.files import atomic_write, make_folder
+from fedjob.base.files import atomic_write, make_folder
 from fedjob_operator import names
 
 from ..config import Config, Folder

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from fedjob.api.quantity import number
-from fedjob.environment import CPUS_VARIABLE
+from fedjob.base.environment import CPUS_VARIABLE
 
 from ..config import Slurm
 from ..engines.apptainer import VARIABLE_PREFIX

@@ -16,8 +16,8 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any, Final
 
+from fedjob.base.text.formatting import version_text
 from fedjob.errors import StateError
-from fedjob.text.formatting import version_text
 from fedjob_operator import names
 from fedjob_operator.kube.cluster import ApiError
 from fedjob_operator.resources.observed import Raw, stamp

@@ -6,7 +6,6 @@ docs/reference/job.md and resources.md in snake_case, as in `job.spec.workflow.c
 
 from typing import TYPE_CHECKING
 
-from fedjob import deprecated
 from fedjob.api.v1alpha1.conditions import Condition, Status
 from fedjob.api.v1alpha1.fields import can_be_job
 from fedjob.api.v1alpha1.job import (
@@ -67,6 +66,7 @@ from fedjob.api.v1alpha1.workflows.split import Split
 from fedjob.api.v1alpha1.workflows.statistics import Statistics
 from fedjob.api.v1alpha1.workflows.swarm import Swarm
 from fedjob.api.v1alpha1.workflows.trimmed_mean import TrimmedMean
+from fedjob.base import deprecated
 
 __all__ = [
     "API_VERSION",

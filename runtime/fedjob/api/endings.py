@@ -16,8 +16,8 @@ import signal
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 
-from ..text.absences import grouped
-from ..text.formatting import plural
+from ..base.text.absences import grouped
+from ..base.text.formatting import plural
 from . import FailureRule
 from .restart_policy import PRIVACY_RULE
 from .result import Absence

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Literal
 
-from ..failure import Failure, Values
+from ..base.failure import Failure, Values
 
 
 @dataclass(frozen=True)

@@ -11,7 +11,7 @@ from typing import Any, Literal
 from ..api.limits import DENIAL_REASON
 from ..api.v1alpha1.names import DENIAL_REASON_ANNOTATION, REVIEWED_ANNOTATION
 from ..api.v1alpha1.site_job import Approval
-from ..text.sanitize import cut, one_line
+from ..base.text.sanitize import cut, one_line
 from .changes import encode_copy
 from .state import ACCEPTED, DENIED, NEEDS_APPROVAL, UNKNOWN, State
 from .stored import StoredJob

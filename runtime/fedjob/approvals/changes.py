@@ -18,8 +18,8 @@ from typing import Any, Final, Literal
 from ..api import SiteJobSpec
 from ..api.limits import COMPARED_LINES, REVIEWED_COPY
 from ..api.v1alpha1.names import REVIEWED_ANNOTATION
+from ..base.text.reveal import split_lines
 from ..policy.approval import assignment_digest
-from ..text.reveal import split_lines
 from .settings import list_settings
 from .stored import StoredJob, UnreadableError
 

@@ -20,8 +20,8 @@ from pydantic import AwareDatetime, BaseModel, ConfigDict, ValidationError
 from pydantic.alias_generators import to_camel
 
 from ..api.v1alpha1.names import CHILD_PREFIX, DENIAL_REASON_ANNOTATION, GROUP
+from ..base.text.formatting import version_text
 from ..policy import last_words
-from ..text.formatting import version_text
 from .state import ACCEPTED, read_decision
 from .stored import Raw, StoredJob, StoredPolicy, UnreadableError, read_policy
 

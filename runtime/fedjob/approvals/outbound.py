@@ -13,10 +13,10 @@ from ..api.v1alpha1.privacy import collusion
 from ..api.v1alpha1.traits import Model
 from ..api.v1alpha1.workflows import traits_of
 from ..api.v1alpha1.workflows.peer import PeerWorkflow
+from ..base.text.formatting import plural
 from ..config import restrictions
 from ..policy import script_log
 from ..policy.aggregates import fewest_sites
-from ..text.formatting import plural
 
 _STATUS: Final = (
     "sent: decisions, timings, restarts, and why the job waits, which can name this site's computers and storage"

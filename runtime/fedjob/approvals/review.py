@@ -11,10 +11,10 @@ from typing import Final
 from ..api import PolicySpec, SiteJobSpec, Study
 from ..api.v1alpha1.job import EnvVar
 from ..api.v1alpha1.site_job import AssignedTrainer
+from ..base.text.reveal import count_hidden, split_lines
 from ..policy import explanation
 from ..policy.decision import Decision
 from ..policy.explanation import Finding
-from ..text.reveal import count_hidden, split_lines
 from .changes import Changes, Precedent, find_changes, find_precedent
 from .cost import Cost, UnchargedJob, find_uncharged, read_cost
 from .outbound import Outbound, describe_outbound

@@ -20,11 +20,11 @@ from ..api.v1alpha1.names import (
     SITE_LABEL,
     UID_LABEL,
 )
+from ..base.text.sanitize import one_line
 from ..jobfile.errors import dotted
 from ..jobfile.schema import as_written
 from ..policy import last_words
 from ..policy.approval import assignment_digest
-from ..text.sanitize import one_line
 
 Raw = Mapping[str, Any]
 _Spec = TypeVar("_Spec", bound=BaseModel)

@@ -17,9 +17,9 @@ from itertools import islice
 from typing import Any, Final
 
 from ..api.limits import AUDIT_ENTRY, AUDIT_TEXT
+from ..base.text import sanitize
+from ..base.text.formatting import version_text
 from ..errors import FedJobError
-from ..text import sanitize
-from ..text.formatting import version_text
 
 VERSION: Final = 1
 LOG_FIELD: Final = "audit"  # of a log line that carries an entry

@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
 from itertools import pairwise
 
-from ..text.formatting import plural
+from ..base.text.formatting import plural
 from .archives import Archive, Span, named_in
 from .chain import Entry, Head
 from .logs import Finding, Logs

@@ -20,6 +20,7 @@ from pydantic import Field
 
 from ..api.limits import CARD_BYTES, TREE_FEATURES
 from ..api.result import Absence
+from ..base.text.formatting import round_text
 from ..errors import JobFailed
 from ..model.header import Header
 from ..model.task_kinds import TaskKind, table
@@ -27,7 +28,6 @@ from ..secure_aggregation import secure_sum
 from ..secure_aggregation.roster import read, to_json
 from ..telemetry import scores
 from ..tensors.tree import Block, LazyTree, Tree
-from ..text.formatting import round_text
 from ..workflows.encodings import Encoding, OpaqueBytes, bytes_in
 from ..workflows.peers import Message, ServerPeers
 from ..workflows.requests import ANSWER, TRIES, BeginAgain, Requester

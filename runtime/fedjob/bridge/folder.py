@@ -21,7 +21,7 @@ from typing import Any
 
 from blake3 import blake3
 
-from ..objects.files import atomic_writer
+from ..base.files import atomic_writer
 from ..tensors.dtypes import Bytes
 from .errors import BridgeError
 from .reading import RESULT, names

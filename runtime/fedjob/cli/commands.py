@@ -15,6 +15,7 @@ from typer.core import TyperCommand, TyperGroup
 
 from .. import FedJobError, __version__
 from ..api import FederatedJob
+from ..base.terminal import emit, say, say_error
 from ..jobfile import JobFileError, cluster_only, json_schema, load, parse_override, reason
 from ..jobfile.load import text_of
 from . import EXIT_INTERRUPTED, bridge, export, sign, track
@@ -27,7 +28,6 @@ from .cluster import options as cluster_options
 from .data import commands as data_commands
 from .image import commands as image_commands
 from .options import Baseline, OptionalJobFile, Output, OutputOption, Overrides, Seeds, Vary, choose_job_file
-from .terminal import emit, say, say_error
 
 if TYPE_CHECKING:
     from ..local.policies import PolicyFile
@@ -305,8 +305,8 @@ def validate(job: OptionalJobFile = None) -> None:
 
     Example: `fedjob validate job.yaml`
     """
+    from ..base.text.formatting import plural
     from ..local.python_command import describe_missing_script
-    from ..text.formatting import plural
 
     job = choose_job_file(job)
     parsed = _load(job)

@@ -12,6 +12,8 @@ from pathlib import Path
 from ..api import FederatedJob
 from ..api.globs import fits_name
 from ..api.limits import COMPARED_BYTES, WORKING_FILES
+from ..base.text.formatting import names_text
+from ..base.text.sanitize import one_line
 from ..errors import ConfigError
 from ..jobfile import JobFileError, load
 from ..local import run_folder
@@ -19,8 +21,6 @@ from ..report.compared_run import ComparedRun
 from ..report.comparison import Comparison
 from ..report.groups import REPEATED_FIELDS, find_varied_fields
 from ..report.summary import read_outcome
-from ..text.formatting import names_text
-from ..text.sanitize import one_line
 from .job_folder import is_job_file, walk
 
 # Not JSON, CSV or text, which scripts also write.

@@ -9,10 +9,10 @@ from collections.abc import Iterator, Sequence
 from rich.cells import cell_len
 
 from ..api.limits import SUMMARY_SITES
+from ..base.text.formatting import name_text, names_text, plural
+from ..base.text.sanitize import one_line
 from ..report.comparison import Column, Comparison
 from ..report.gain import Gain
-from ..text.formatting import name_text, names_text, plural
-from ..text.sanitize import one_line
 
 _COLUMNS = 6
 _FIELDS = 12

@@ -10,15 +10,15 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from ..api import can_be_job
+from ..base.progress import bar
+from ..base.terminal import emit, say, say_error
+from ..base.text.formatting import bytes_text, plural
 from ..errors import ConfigError, ExportError, FedJobError
 from ..export.target import DirectoryTarget, MlflowTarget, OciTarget, Target, parse_target
-from ..text.formatting import bytes_text, plural
 from .cluster import needs
 from .cluster.options import Context, Image, Kubeconfig, Namespace
 from .cluster.runner import EXIT_USAGE, from_cluster, refuse
 from .options import BestOption, Output, OutputOption
-from .progress import bar
-from .terminal import emit, say, say_error
 
 if TYPE_CHECKING:
     from ..export.lineage import Lineage
@@ -182,8 +182,8 @@ def _to_oci(target: OciTarget, scheme: str, *, keep_card: bool) -> Upload:
 
 
 def _to_mlflow(target: MlflowTarget, *, keep_card: bool) -> Upload:
+    from ..base.screen import console
     from ..export import mlflow_registry
-    from .screen import console
 
     client = mlflow_registry.connect()
 

@@ -17,14 +17,14 @@ from rich.table import Table
 from rich.text import Text
 
 from fedjob.api.limits import STATUS_CELLS, SUMMARY_NAMED_ROWS, SUMMARY_ROWS, SUMMARY_SITES, SUMMARY_VALUES
-from fedjob.cli.screen import Harmless
+from fedjob.base.screen import Harmless
+from fedjob.base.text.formatting import count_text, metric_text, name_text, names_text, plural
 from fedjob.report import matrix
 from fedjob.report.statistics import quantile_text, title
 from fedjob.report.summary import Outcome, SiteOutcome
 from fedjob.report.tables import cells as table_cells
 from fedjob.telemetry import contribution, coverage, records
 from fedjob.telemetry.records import Cell, FeatureStatistics, last_rows
-from fedjob.text.formatting import count_text, metric_text, name_text, names_text, plural
 
 _GLOBAL = "global"
 _FRAME = 3  # cells of rich's box per column: a line and two blanks

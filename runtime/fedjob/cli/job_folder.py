@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Collection, Iterator
 from pathlib import Path
 
-from ..text.formatting import names_text, plural
+from ..base.text.formatting import names_text, plural
 
 REQUIREMENT_FILES = ("requirements.txt", "pyproject.toml")
 _OF_TOOLS = frozenset({"__pycache__", "runs", "node_modules", "site-packages", "lightning_logs", "mlruns", "wandb"})

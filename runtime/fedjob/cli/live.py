@@ -20,24 +20,24 @@ from rich.progress_bar import ProgressBar
 from rich.table import Table
 from rich.text import Text
 
-from fedjob.cli.final_table import Summary
-from fedjob.cli.live_sites import SITES_IN_FULL, explain_state, site_view
-from fedjob.cli.round_lines import METRICS_IN_LINE, History, describe_rounds, find_new_rounds, format_metrics
-from fedjob.cli.screen import Harmless
-from fedjob.cli.screen import console as filtered
-from fedjob.cli.warning_lines import WarningLines
-from fedjob.report.summary import read_outcome, short_message
-from fedjob.telemetry import contribution
-from fedjob.telemetry.records import RoundRecord, SiteStatus, Status
-from fedjob.text.absences import DEATHS
-from fedjob.text.formatting import (
+from fedjob.base.screen import Harmless
+from fedjob.base.screen import console as filtered
+from fedjob.base.text.absences import DEATHS
+from fedjob.base.text.formatting import (
     bytes_text,
     names_text,
     plural,
     rate_text,
     seconds_text,
 )
-from fedjob.text.sanitize import one_line
+from fedjob.base.text.sanitize import one_line
+from fedjob.cli.final_table import Summary
+from fedjob.cli.live_sites import SITES_IN_FULL, explain_state, site_view
+from fedjob.cli.round_lines import METRICS_IN_LINE, History, describe_rounds, find_new_rounds, format_metrics
+from fedjob.cli.warning_lines import WarningLines
+from fedjob.report.summary import read_outcome, short_message
+from fedjob.telemetry import contribution
+from fedjob.telemetry.records import RoundRecord, SiteStatus, Status
 
 Latest = Callable[[], Status | None]
 

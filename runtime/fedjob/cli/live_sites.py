@@ -11,12 +11,12 @@ from rich.progress_bar import ProgressBar
 from rich.table import Table
 from rich.text import Text
 
-from fedjob.failure import Failure
+from fedjob.base.failure import Failure
+from fedjob.base.text.absences import explain
+from fedjob.base.text.formatting import bytes_text, count_text, metric_text, name_text, names_text, plural
 from fedjob.report.summary import IN_TROUBLE
 from fedjob.telemetry import contribution
 from fedjob.telemetry.records import SiteState, SiteStatus, Status
-from fedjob.text.absences import explain
-from fedjob.text.formatting import bytes_text, count_text, metric_text, name_text, names_text, plural
 
 SITES_IN_FULL = 16  # above this, sites are summarized, whatever the terminal's height
 _NOTES = 4

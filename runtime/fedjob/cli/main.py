@@ -10,9 +10,9 @@ import sys
 from importlib.util import find_spec
 from typing import TYPE_CHECKING, NoReturn
 
-from ..environment import ensure_home
+from ..base.environment import ensure_home
+from ..base.imports import gc_paused
 from ..errors import ConfigError, exit_code_of, require_posix
-from ..imports import gc_paused
 from . import EXIT_INTERRUPTED
 
 if TYPE_CHECKING:
@@ -87,7 +87,7 @@ def _flush() -> None:
 
 def _say_unwritten(error: OSError) -> NoReturn:
     """Exit with one line if stdout caused the error, which writing a newline tells; else raise the error."""
-    from .terminal import discard_output, say
+    from ..base.terminal import discard_output, say
 
     try:
         os.write(1, b"\n")

@@ -8,7 +8,7 @@ from typing import Annotated, Literal
 
 import typer
 
-from .terminal import say_error
+from ..base.terminal import say_error
 
 _DEFAULT_JOB_FILE = Path("job.yaml")
 _OTHER_JOB_FILES = ("job.yml", "job.json", "job.toml")

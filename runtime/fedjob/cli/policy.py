@@ -13,13 +13,13 @@ import typer
 from pydantic import ValidationError
 
 from ..api import FederatedJob, PolicySpec, SiteJobSpec
+from ..base.terminal import emit, say, say_error
 from ..errors import ConfigError
 from ..jobfile import JobFileError, Override, load, parse_override, resources
 from ..jobfile.load import text_of
 from ..policy.assignment import DEFAULT_HUB, DEFAULT_IMAGE, imagined
 from .cluster.commands import Files, Include
 from .options import Output, OutputOption, Overrides
-from .terminal import emit, say, say_error
 
 if TYPE_CHECKING:
     from ..local.policies import PolicyFile

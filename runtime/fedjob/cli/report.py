@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from ..api import can_be_job
+from ..base.terminal import say, say_error
 from ..errors import FedJobError
 from ..jobfile import JobFileError, load
 from ..local import series_folder
@@ -26,7 +27,6 @@ from .cluster import needs
 from .cluster.runner import from_cluster, refuse
 from .compared_runs import distinct, labels, read_comparison
 from .comparison_text import summary
-from .terminal import say, say_error
 
 if TYPE_CHECKING:
     from .cluster.client import Connection

@@ -10,10 +10,10 @@ from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
+from fedjob.base.text.formatting import metric_text, name_text, seconds_text
 from fedjob.errors import StateError
 from fedjob.telemetry import contribution, coverage
 from fedjob.telemetry.records import HISTORY_FILE, RoundRecord, Status
-from fedjob.text.formatting import metric_text, name_text, seconds_text
 from fedjob.trackers.source import Replaced, Tail
 
 METRICS_IN_LINE = 4

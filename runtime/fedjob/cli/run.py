@@ -12,6 +12,9 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from ..api.endings import NEW_RUN
+from ..base.screen import console
+from ..base.terminal import discard_output, emit, say, say_error
+from ..base.text.formatting import plural
 from ..errors import FedJobError
 from ..local import debug_run, supervisor
 from ..local.run import Run
@@ -21,13 +24,10 @@ from ..report.summary import read_outcome
 from ..report.table_csv import TABLES_FILE
 from ..telemetry import logs, privacy
 from ..telemetry.records import BEST_FILE, SITE_MODELS_FOLDER, STATISTICS_FILE, STATUS_FILE, read_status, to_json
-from ..text.formatting import plural
 from ..trackers.companion import Companion
 from . import EXIT_INTERRUPTED
 from .live import final_table, saving_text, showing
 from .options import Output
-from .screen import console
-from .terminal import discard_output, emit, say, say_error
 
 EXIT_REFUSED = 2
 _REPEATING = ("WorkflowFailed", "OutOfRange")  # the same job would fail in the same way

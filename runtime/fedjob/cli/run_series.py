@@ -10,6 +10,8 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from ..api import FederatedJob
+from ..base.terminal import emit, say_error
+from ..base.text.formatting import names_text
 from ..errors import FedJobError
 from ..jobfile import JobFileError, load
 from ..jobfile.job_series import Member, Series
@@ -21,12 +23,10 @@ from ..report.differences import differences
 from ..report.results import results
 from ..report.summary import read_outcome
 from ..telemetry.records import STATUS_FILE, read_status, to_json
-from ..text.formatting import names_text
 from . import EXIT_INTERRUPTED
 from .options import Output
 from .report import compare_folders, write_comparison
 from .run import EXIT_REFUSED, resume_command, run_and_show
-from .terminal import emit, say_error
 
 PrepareRun = Callable[[FederatedJob, Path], Run]
 """Returns the run of a job in a run folder."""

@@ -15,12 +15,12 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from ..api import FederatedJob
+from ..base.terminal import emit, say, secret
 from ..jobfile import JobFileError, validate
 from ..jobfile.load import dumped
 from .cluster.commands import Files, Include, parsed_source, pinned_source
 from .cluster.runner import refuse
 from .options import Overrides
-from .terminal import emit, say, secret
 
 if TYPE_CHECKING:
     from ..policy.signing import SigningKey
@@ -205,7 +205,7 @@ def _key(path: Path) -> SigningKey:
 
 
 def _created(path: Path) -> SigningKey:
-    from ..objects.files import sync_file
+    from ..base.files import sync_file
     from ..policy.signing import new_key, read_key
 
     data = new_key()

@@ -13,12 +13,12 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from ..api import can_be_job
+from ..base.terminal import say, say_error
+from ..base.text.formatting import cause, plural
 from ..errors import ConfigError, StateError
-from ..text.formatting import cause, plural
 from .cluster import needs
 from .cluster.options import Context, Image, Kubeconfig, Namespace
 from .cluster.runner import EXIT_USAGE, from_cluster, refuse
-from .terminal import say, say_error
 
 if TYPE_CHECKING:
     from ..trackers.follower import Follower
@@ -197,7 +197,7 @@ def _status_line() -> Iterator[Callable[[str], None]]:
 
         yield tell
         return
-    from .screen import console
+    from ..base.screen import console
 
     with console(stderr=True).status("") as status:
         yield status.update

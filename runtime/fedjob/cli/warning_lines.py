@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from ..base.text.formatting import plural, warning_text
 from ..telemetry.records import JobWarning, Status
-from ..text.formatting import plural, warning_text
 
 _GATHER_SECONDS = 2.0  # for further sites to give the same warning
 

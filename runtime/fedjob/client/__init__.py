@@ -22,7 +22,7 @@ from traceback import walk_tb
 from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
-from .. import deprecated
+from ..base import deprecated
 from ..errors import OUT_OF_STEP, FedJobError, LocalProtocolError
 from ..model import AnalyticsDataType, FLModel, MetaKey, ParamsType, Weights
 from ..model.receipt import Receipt

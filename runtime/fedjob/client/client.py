@@ -13,12 +13,12 @@ from collections.abc import Collection, Mapping
 from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
+from ..base.imports import gc_paused
+from ..base.text import sanitize
 from ..errors import LocalProtocolError
-from ..imports import gc_paused
 from ..model import FLModel, Weights, values
 from ..model.receipt import Receipt
 from ..model.task_kinds import EVALUATE, FOR_SCRIPTS, TRAIN
-from ..text import sanitize
 from . import first_error
 from .initial_offer import InitialOffer, check_offer
 

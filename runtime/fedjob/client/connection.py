@@ -23,6 +23,8 @@ from typing import TypeVar
 
 from ..api.limits import DRAIN_SECONDS, FLUSH_SECONDS, QUEUED_PACKETS
 from ..api.result import JobResult
+from ..base.text.formatting import cause, plural, round_text
+from ..base.text.last_error import RETRY_LINE
 from ..config import is_relayed
 from ..errors import (
     CodecError,
@@ -42,8 +44,6 @@ from ..security.certificates import Credentials
 from ..telemetry.counters import ClientCounters
 from ..tensors.dtypes import Bytes
 from ..tensors.safetensors import MAX_HEADER_BYTES, Encoder
-from ..text.formatting import cause, plural, round_text
-from ..text.last_error import RETRY_LINE
 from ..wire import wire_pb2 as wire
 from ..wire.channel import Channel, hello
 from ..wire.status import Gone, PermissionDenied

@@ -19,9 +19,9 @@ from pathlib import Path
 from types import FrameType, TracebackType
 from typing import Any, NoReturn
 
-from ..environment import CODE_COPY, RECORD_FILE_VARIABLE, TASK_VARIABLE
-from ..text.last_error import TERMINATION_VARIABLE, is_secondary, last_error, shorten
-from ..text.script_error import ScriptError
+from ..base.environment import CODE_COPY, RECORD_FILE_VARIABLE, TASK_VARIABLE
+from ..base.text.last_error import TERMINATION_VARIABLE, is_secondary, last_error, shorten
+from ..base.text.script_error import ScriptError
 
 _QUOTED_FRAME = re.compile(r'\n  File ".*(\n    .*)*')  # in the error of a data loader, before its cause
 _STDERR = 2  # whatever the script has done to `sys.stderr`

@@ -11,9 +11,10 @@ from pathlib import Path
 from typing import IO, Any, BinaryIO, Protocol
 
 from .. import __version__
+from ..base.failure import Failure
+from ..base.files import atomic_writer, remove_temporary
 from ..config import SiteConfig
 from ..errors import CodecError, LocalProtocolError, PeerFailed
-from ..failure import Failure
 from ..filters import passed, stages
 from ..filters.integers import UnchangedIntegers
 from ..filters.stage import Update
@@ -22,7 +23,6 @@ from ..model.description import listed
 from ..model.header import Cutback, Header, read_header
 from ..model.task_kinds import ADDED, CONTROL, DESCRIBE, EVALUATE, FINE_TUNED, FOR_SCRIPTS, SUBMIT, TRAIN
 from ..objects.chunks import whole_digest
-from ..objects.files import atomic_writer, remove_temporary
 from ..objects.tensor_file import TensorFile, read_layout
 from ..tensors import int8, model_buffers, precision, ties
 from ..tensors.dtypes import Bytes

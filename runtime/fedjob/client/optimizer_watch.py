@@ -15,7 +15,7 @@ import weakref
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any
 
-from ..heap import find_instances
+from ..base.heap import find_instances
 from ..tensors import torch_module
 from ..tensors.extents import extent_of
 from . import frozen, leaves

@@ -16,12 +16,12 @@ from typing import TYPE_CHECKING
 
 from typing_extensions import override
 
+from ..base.files import atomic_write, remove_temporary
 from ..config import SiteConfig, SiteOutputs, job_namespace
 from ..errors import FedJobError
 from ..model.receipt import Receipt
 from ..model.task_kinds import TRAIN
 from ..objects import disk_space, model_files
-from ..objects.files import atomic_write, remove_temporary
 from ..telemetry import site_record
 from ..telemetry.site_record import MODEL_FILE, REASONS, RECORD_BYTES, RECORD_FILE, SiteRecord
 from ..wire import wire_pb2 as wire

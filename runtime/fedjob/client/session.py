@@ -10,13 +10,13 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
+from ..base.text.formatting import round_text
 from ..config import SiteConfig
 from ..errors import LocalProtocolError
 from ..model import FLModel
 from ..model.receipt import Receipt
 from ..model.task_kinds import FOR_SCRIPTS
 from ..tensors.safetensors import Layout
-from ..text.formatting import round_text
 from ..wire import wire_pb2 as wire
 from . import fused
 from .initial_offer import InitialOffer

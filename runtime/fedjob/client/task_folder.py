@@ -20,12 +20,12 @@ from typing import IO, TypeVar
 
 from google.protobuf.message import DecodeError, Message
 
+from ..base.files import atomic_write, atomic_writer, read_at, remove_temporary
 from ..config import TASK_ANSWER_FILE
 from ..errors import CodecError
 from ..model import PARTS
 from ..model.task_kinds import ADDED
 from ..objects.chunks import CHUNK_BYTES
-from ..objects.files import atomic_write, atomic_writer, read_at, remove_temporary
 from ..telemetry.warnings import checked
 from ..tensors.safetensors import Encoder
 from ..tensors.tree import from_reader, to_encoder

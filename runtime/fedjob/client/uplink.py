@@ -12,7 +12,7 @@ from datetime import UTC, datetime
 from functools import partial
 from typing import TYPE_CHECKING
 
-from .. import open_files
+from ..base import open_files
 from ..config import SiteConfig, job_namespace, proxy_url, site_outputs, tune_malloc
 from ..errors import FedJobError, IdentityError
 from ..security import certificates, spiffe

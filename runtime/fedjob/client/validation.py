@@ -5,10 +5,10 @@ from __future__ import annotations
 import re
 
 from ..api.limits import PART_BYTES, SENTENCE
+from ..base.text.sanitize import one_line
 from ..errors import RemoteProtocolError, TransportError
 from ..model import PARTS
 from ..model.task_kinds import CONTROL, FOR_SCRIPTS, SEALED_TASK
-from ..text.sanitize import one_line
 from ..wire import wire_pb2 as wire
 from ..wire.versions import common
 

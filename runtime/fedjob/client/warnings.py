@@ -14,7 +14,7 @@ from pathlib import Path
 from typing_extensions import override
 
 from ..api.limits import SITE_WARNINGS
-from ..objects.files import atomic_write
+from ..base.files import atomic_write
 from ..telemetry.warnings import NOT_ENCRYPTED, Text, bounded, checked
 from ..wire import wire_pb2 as wire
 from .observer import Observer

@@ -3,7 +3,7 @@
 import sys
 from pathlib import Path
 
-from fedjob import deprecated
+from fedjob.base import deprecated
 from fedjob.errors import exit_code_of
 from fedjob.server.model_from_code import evaluate, make
 

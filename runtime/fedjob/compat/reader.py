@@ -2,7 +2,7 @@
 
 import sys
 
-from fedjob import deprecated
+from fedjob.base import deprecated
 from fedjob.cli.cluster.read_file import EXIT_NO_FILE, SIZE_BYTES, main
 
 __all__ = ["EXIT_NO_FILE", "SIZE_BYTES", "main"]

@@ -12,8 +12,9 @@ from pathlib import Path
 from types import TracebackType
 
 from ..api.endings import Exit
+from ..base.terminal import say, say_error
+from ..base.text.sanitize import one_line
 from ..cli.live import GatheredLines
-from ..cli.terminal import say, say_error
 from ..cli.warning_lines import WarningLines
 from ..client.client import error_text
 from ..config import CONFIG_VARIABLE, ServerConfig, read_site
@@ -25,7 +26,6 @@ from ..server.job_run import limits_of, new_run, task_kinds_of
 from ..server.status import status
 from ..telemetry.events import Event, JobEnded, RoundCompleted, to_all
 from ..telemetry.records import STATUS_FILE, RoundRecord, Status, write_status
-from ..text.sanitize import one_line
 from .output import Output
 from .site_process import SiteProcess
 from .sites import ScriptFailed, ScriptNetwork, ScriptSite

@@ -7,8 +7,8 @@ from collections.abc import Iterable
 
 from ..api import Privacy
 from ..api.v1alpha1.privacy import DEFAULT_BATCH_SIZE
+from ..base.text.formatting import plural
 from ..config import Noise
-from ..text.formatting import plural
 from .accounting import Mechanism, calibrated, epsilon
 
 

@@ -12,10 +12,10 @@ from dataclasses import dataclass
 import yaml
 
 from ..api import JobSpec
+from ..base.text.formatting import metric_text, plural
+from ..base.text.sanitize import one_line
 from ..telemetry.coverage import describe_interval, metric_sites
 from ..telemetry.records import AucInterval, PrivacyStatus, RoundRecord, Status
-from ..text.formatting import metric_text, plural
-from ..text.sanitize import one_line
 from .lineage import Lineage
 
 CARD_FILE = "README.md"

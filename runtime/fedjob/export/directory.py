@@ -9,8 +9,8 @@ import tempfile
 from collections.abc import Mapping
 from pathlib import Path
 
+from ..base.files import sync_file
 from ..errors import ConfigError
-from ..objects.files import sync_file
 from ..telemetry.records import LINEAGE_FILE
 from .card import CARD_FILE, is_card_of
 from .lineage import Lineage

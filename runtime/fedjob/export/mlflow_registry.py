@@ -12,9 +12,9 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+from ..base.text.sanitize import cut, one_line
 from ..errors import ConfigError, ExportError
 from ..telemetry.records import LINEAGE_FILE
-from ..text.sanitize import cut, one_line
 from ..trackers.mlflow_search import all_results
 from .card import CARD_FILE
 from .lineage import Lineage

@@ -8,9 +8,9 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
+from ..base.text.sanitize import one_line
 from ..errors import ExportError
 from ..telemetry.records import LINEAGE_FILE
-from ..text.sanitize import one_line
 from .card import CARD_FILE
 from .lineage import Lineage
 from .oci_client import Repository

@@ -21,10 +21,10 @@ from requests.adapters import HTTPAdapter
 from requests.utils import parse_dict_header
 
 from ..api.limits import EXPORT_ATTEMPTS, EXPORT_REDIRECTS, EXPORT_WAIT_SECONDS
+from ..base.text.formatting import seconds_text
+from ..base.text.retry_after import retry_after_seconds
+from ..base.text.sanitize import one_line
 from ..errors import ExportError
-from ..text.formatting import seconds_text
-from ..text.retry_after import retry_after_seconds
-from ..text.sanitize import one_line
 from . import replies
 from .oci_login import Login
 from .replies import host_of, origin

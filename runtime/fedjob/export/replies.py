@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from urllib.parse import urljoin, urlsplit
 
+from ..base.text.sanitize import one_line
 from ..errors import ExportError
-from ..text.sanitize import one_line
 
 _SHOWN_CHARACTERS = 100
 

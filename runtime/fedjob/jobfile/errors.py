@@ -12,6 +12,7 @@ from pydantic_core import ErrorDetails
 from fedjob.api.v1alpha1.fields import RULES_BROKEN, Broken
 from fedjob.api.v1alpha1.job import FederatedJob
 from fedjob.api.v1alpha1.workflows import types_where
+from fedjob.base.text.sanitize import one_line
 from fedjob.jobfile.list_hints import advise_list
 from fedjob.jobfile.quoting import advise_quotes
 from fedjob.jobfile.schema import (
@@ -27,7 +28,6 @@ from fedjob.jobfile.schema import (
     type_of,
 )
 from fedjob.jobfile.variants import ONLY_IN, VARIANTS
-from fedjob.text.sanitize import one_line
 
 MAX_PROBLEMS = 20  # reported in full; the rest is only counted
 MAX_SHOWN = 60  # characters of a value in a message

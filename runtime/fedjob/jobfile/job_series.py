@@ -13,11 +13,11 @@ from typing import NoReturn
 
 from fedjob.api import FederatedJob
 from fedjob.api.limits import SERIES_JOBS
+from fedjob.base.text.formatting import names_text, plural
 from fedjob.jobfile.baseline import baseline_of
 from fedjob.jobfile.errors import JobFileError, Problem, shown
 from fedjob.jobfile.load import loads
 from fedjob.jobfile.overrides import Override
-from fedjob.text.formatting import names_text, plural
 
 SEED_FIELD = "workflow.seed"
 _TYPE_FIELD = "workflow.type"

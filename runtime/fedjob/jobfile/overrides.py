@@ -5,11 +5,11 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
+from fedjob.base.text.formatting import names_text
 from fedjob.jobfile.empty_fields import value_at
 from fedjob.jobfile.errors import JobFileError, Problem, Spot, shown, unknown_field
 from fedjob.jobfile.parse import read_yaml
 from fedjob.jobfile.schema import FieldPath, Schema, allowed, find, type_of
-from fedjob.text.formatting import names_text
 
 _STEP = re.compile(r'\.?(?:\["(?P<quoted>[^"]*)"\]|\[(?P<bracketed>[^\]"]+)\]|(?P<word>[^.\[]+))')
 

@@ -16,12 +16,12 @@ from typing import Any, NoReturn
 
 import yaml
 
+from fedjob.base.text.sanitize import one_line
 from fedjob.jobfile import syntax_hints
 from fedjob.jobfile.errors import JobFileError, Problem, Spot, shown
 from fedjob.jobfile.quoting import advise_quotes
 from fedjob.jobfile.schema import FieldPath, Schema, allowed, find, type_of
 from fedjob.jobfile.toml_lines import toml_spots
-from fedjob.text.sanitize import one_line
 
 MAX_FILE_BYTES = 1_048_576  # with aliases expanded
 MAX_DEPTH = 32  # the deepest field is at level 7

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from ..api import JobSpec
 from ..api.v1alpha1.workflows.peer import PeerWorkflow
-from ..text.formatting import names_text
+from ..base.text.formatting import names_text
 
 
 def losses(before: JobSpec, after: JobSpec, *, recreated: bool = False) -> dict[str, str]:

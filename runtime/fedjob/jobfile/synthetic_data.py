@@ -6,8 +6,8 @@ A script sees only its own site, so the commands check that the setting holds fo
 from collections.abc import Iterable
 
 from fedjob.api.v1alpha1.job import EnvVar, JobSpec
+from fedjob.base.text.formatting import names_text
 from fedjob.errors import ConfigError
-from fedjob.text.formatting import names_text
 
 VARIABLE = "TEMPLATE_DATA"
 VALUE = "synthetic"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from ..text.formatting import names_text
+from ..base.text.formatting import names_text
 
 _QUIET_SECONDS = 4.0  # most scripts exit sooner
 _LATE_SECONDS = 20.0  # for a script that is still busy with a task that the job did without

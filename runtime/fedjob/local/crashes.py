@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 
 from ..api.endings import Exit
-from ..text.sanitize import lines
+from ..base.text.sanitize import lines
 from .child import Process
 
 log = logging.getLogger("fedjob.local")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import BinaryIO
 
-from ..text.last_error import last_error, last_traceback
+from ..base.text.last_error import last_error, last_traceback
 
 _TAIL_BYTES = 16_384
 _TRACEBACK_BYTES = 1 << 18  # several ranks may each print a long chain

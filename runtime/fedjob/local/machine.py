@@ -7,7 +7,7 @@ import time
 
 import psutil
 
-from .. import cgroups
+from ..base import cgroups
 
 _SAMPLE_SECONDS = 0.2
 _BUSY_SHARE = 0.05  # of a core

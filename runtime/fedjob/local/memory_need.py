@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from ..base.text.formatting import bytes_text
 from ..errors import ConfigError
-from ..text.formatting import bytes_text
 
 _TRAINING_COPIES = 3  # of the model: gradients, and two moments of an optimizer such as Adam
 

@@ -17,15 +17,17 @@ from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
-from .. import cgroups
 from .. import config as configuration
 from ..api import EnvVar, FederatedJob, Site, Trainer
 from ..api.restart_policy import Budget
 from ..audit import AUDIT_FOLDER
-from ..environment import FIXED_HASH_SEED, local_server_environment
+from ..base import cgroups
+from ..base.environment import FIXED_HASH_SEED, local_server_environment
+from ..base.files import atomic_write, make_folder, sync_folder
+from ..base.text.formatting import names_text
+from ..base.text.last_error import TERMINATION_VARIABLE
 from ..errors import ConfigError, JobFailed, StateError
 from ..jobfile import JobFileError, changes, load, synthetic_data, to_yaml
-from ..objects.files import atomic_write, make_folder, sync_folder
 from ..privacy.settings import protections
 from ..security import certificates, spiffe
 from ..security.certificates import Credentials
@@ -35,8 +37,6 @@ from ..telemetry.records import (
     METRICS_FILE,
 )
 from ..telemetry.site_record import SCRIPT_FOLDER
-from ..text.formatting import names_text
-from ..text.last_error import TERMINATION_VARIABLE
 from . import gpus, policies, run_folder, site_folder, subreaper
 from .child import AGGREGATOR, SERVER, TURNS, Process
 from .ports import ADDRESS, reserve_port

@@ -8,10 +8,10 @@ from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from .. import cgroups
 from .. import config as configuration
 from ..api import FederatedJob
 from ..api.result import JobResult
+from ..base import cgroups
 from ..errors import StateError
 from ..state.job_record import JobRecord
 from ..telemetry.records import (

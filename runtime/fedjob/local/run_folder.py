@@ -10,12 +10,12 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import IO, Any
 
+from ..base.files import atomic_write
+from ..base.text.formatting import version_text
 from ..errors import ConfigError, StateError
 from ..jobfile import JobFileError, load
-from ..objects.files import atomic_write
 from ..state import formats
 from ..telemetry.records import HISTORY_FILE, STATUS_FILE
-from ..text.formatting import version_text
 
 JOB_FILE = "job.yaml"
 RECORD = Path("state") / "run.json"

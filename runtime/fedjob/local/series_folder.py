@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from ..base.files import atomic_write
 from ..errors import ConfigError
-from ..objects.files import atomic_write
 from . import run_folder
 
 _COMMAND_FILE = "series.txt"  # marks the folder, and tells people how it was made

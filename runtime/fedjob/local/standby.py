@@ -14,7 +14,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
-from ..environment import local_server_environment
+from ..base.environment import local_server_environment
 from .subreaper import die_with_parent
 
 _COMMAND = (sys.executable, "-P", "-m", "fedjob.server.standby")  # -P: the user's folder may contain a signal.py

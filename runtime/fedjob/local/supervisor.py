@@ -21,13 +21,13 @@ from .. import config as configuration
 from ..api import FailureRule, endings
 from ..api.restart_policy import End, decide, delay_seconds
 from ..api.result import Absence, JobResult
+from ..base.text.absences import grouped
+from ..base.text.formatting import names_text
+from ..base.text.last_error import TERMINATION_VARIABLE
 from ..client import local_exit
 from ..errors import ConfigError, JobFailed, NotAdmitted, ServerLost, StaleAttempt, Superseded
 from ..security import certificates
 from ..telemetry.records import STATUS_FILE, Status, write_status
-from ..text.absences import grouped
-from ..text.formatting import names_text
-from ..text.last_error import TERMINATION_VARIABLE
 from . import disk_check, subreaper, task_directory
 from .after_job import AfterJob
 from .child import SERVER, Process, Started

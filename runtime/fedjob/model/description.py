@@ -19,7 +19,7 @@ from dataclasses import asdict, dataclass, field, replace
 from typing import Any
 
 from ..api.limits import DESCRIPTION_BYTES, DESCRIPTION_TEXT, NAME
-from ..text.sanitize import one_line
+from ..base.text.sanitize import one_line
 
 # Settings of PEFT that change what the same tensors compute. Others, such as the dropout, may differ between sites.
 _SETTINGS = ("peft_type", "lora_alpha", "alpha_pattern", "use_rslora", "use_dora", "alpha", "scaling")

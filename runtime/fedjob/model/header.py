@@ -9,7 +9,7 @@ from typing import Any
 
 from ..api import limits
 from ..api.result import Absence
-from ..text.sanitize import one_line
+from ..base.text.sanitize import one_line
 from . import MetaKey, ParamsType
 from .held import Held, read_held
 from .score_counts import unpacked

@@ -7,8 +7,8 @@ import operator
 from collections.abc import Mapping
 from typing import Any
 
-from .. import deprecated
-from ..text.sanitize import legible
+from ..base import deprecated
+from ..base.text.sanitize import legible
 
 _TEXTS = (str, bytes, bytearray)
 _MOST_STEPS = 1 << 63

@@ -12,7 +12,7 @@ from typing import Any, TypeVar
 
 import numpy as np
 
-from .. import cgroups
+from ..base import cgroups
 from ..errors import CodecError
 from ..tensors.safetensors import Layout
 from . import deltas

@@ -13,10 +13,10 @@ from typing_extensions import override
 from xxhash import xxh3_128
 
 from ..api.limits import INLINE_BYTES, INLINE_SUM_BYTES, INLINE_SUMS_BYTES
+from ..base.files import read_at, write_at
 from ..errors import CodecError, TransportError
 from ..tensors.tree import Tree, from_reader, to_encoder
 from . import chunks
-from .files import read_at, write_at
 from .tensor_file import TensorFile
 
 _PIECE_OVERHEAD = 1 << 10  # so that empty pieces cannot fill the memory

@@ -15,7 +15,8 @@ from typing import Any
 
 import numpy as np
 
-from .. import cgroups
+from ..base import cgroups
+from ..base.files import atomic_writer, read_at, remove_temporary, write_at
 from ..errors import CodecError, StateError
 from ..tensors.dtypes import ITEM_BYTES, numpy_dtype
 from ..tensors.precision import rounded
@@ -23,7 +24,6 @@ from ..tensors.safetensors import Decoder, Layout, TensorSpec, header_length, pa
 from ..tensors.tree import BLOCK_ELEMENTS, Block, LazyTree, Tree, in_memory
 from . import page_cache
 from .chunks import CHUNK_BYTES, DIGEST_BYTES, ChunkTable, digest
-from .files import atomic_writer, read_at, remove_temporary, write_at
 
 _WORKERS = min(4, cgroups.cores())  # each holds one chunk; with more, memory and disk bandwidth are the limit
 

@@ -15,6 +15,7 @@ from blake3 import blake3
 from typing_extensions import override
 
 from ..api.endings import FAILED_AFTER_RESULT
+from ..base.text.formatting import round_text
 from ..client import messages
 from ..client.assembly import Stack, assemble_exchange_observers, assemble_layers
 from ..client.client import Client
@@ -33,7 +34,6 @@ from ..model.receipt import Receipt
 from ..model.task_kinds import ADDED, DESCRIBE
 from ..objects.tensor_file import read_values
 from ..tensors.safetensors import flatten
-from ..text.formatting import round_text
 from ..wire import wire_pb2 as wire
 from .runners import Ending, Runner
 

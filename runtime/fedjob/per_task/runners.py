@@ -12,9 +12,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol
 
+from ..base.files import atomic_write
 from ..config import task_environment
 from ..local import subreaper, task_directory
-from ..objects.files import atomic_write
 from . import queue_files
 from .queue_files import BatchState
 

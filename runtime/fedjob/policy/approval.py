@@ -10,8 +10,8 @@ from fedjob.api import SiteJobSpec
 from fedjob.api.limits import DENIAL_REASON
 from fedjob.api.v1alpha1.policy import Rule
 from fedjob.api.v1alpha1.site_job import Approval
+from fedjob.base.text.sanitize import one_line
 from fedjob.policy.verdict import Verdict
-from fedjob.text.sanitize import one_line
 
 FORMER_MAX_EXAMPLES: Final = 10**9
 """The default of workflow.maxExamples in 0.2.0, whose definitions stored it in every job and assignment."""

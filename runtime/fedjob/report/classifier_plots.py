@@ -2,9 +2,9 @@
 
 from collections.abc import Mapping
 
+from fedjob.base.text.formatting import metric_text, name_text
 from fedjob.report.plots import Chart, Key, escaped, plotted
 from fedjob.telemetry.records import Curve, Details
-from fedjob.text.formatting import metric_text, name_text
 
 
 def curve_charts(details: Details) -> list[Chart]:

@@ -9,6 +9,7 @@ from functools import cached_property
 
 from fedjob.api.v1alpha1.traits import Schedule
 from fedjob.api.v1alpha1.workflows import traits_of
+from fedjob.base.text.formatting import count_text, metric_text, names_text, plural, round_text
 from fedjob.report import gain
 from fedjob.report import groups as grouping
 from fedjob.report.compared_run import ComparedRun
@@ -16,7 +17,6 @@ from fedjob.report.differences import Difference, differences
 from fedjob.report.scripts import ChangedFile, changed_files
 from fedjob.report.series import Point
 from fedjob.telemetry.privacy import rounded_up
-from fedjob.text.formatting import count_text, metric_text, names_text, plural, round_text
 
 _SETTINGS = 3  # with more differences, none explains a curve by itself
 _SETTING_CHARACTERS = 24

@@ -1,13 +1,13 @@
 """The comparison of several runs on one self-contained page."""
 
 from fedjob.api.limits import REPORT_NAMES
+from fedjob.base.text.formatting import plural
 from fedjob.report.comparison import Comparison, by_value
 from fedjob.report.comparison_plots import logged_charts, score_charts
 from fedjob.report.gain import Gain
 from fedjob.report.group_plots import gain_chart
 from fedjob.report.layout import Section, fill, in_rows
 from fedjob.telemetry.warnings import MODEL_NOT_LOADED
-from fedjob.text.formatting import plural
 
 COMPARISON_FILE = "comparison.html"
 

@@ -5,12 +5,12 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from fedjob.api.limits import REPORT_NAMES
+from fedjob.base.text.formatting import metric_text, name_text, names_text
 from fedjob.report.compared_run import ComparedRun
 from fedjob.report.comparison import Comparison, logged_in
 from fedjob.report.group_plots import mean_chart
 from fedjob.report.plots import Chart, Key, Trace, escaped, line_style, plotted, round_axis, value_axis
 from fedjob.report.series import Point
-from fedjob.text.formatting import metric_text, name_text, names_text
 
 _THICK_RUNS = 10  # more runs get thinner lines
 

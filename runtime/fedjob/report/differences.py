@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from fedjob.api import FederatedJob
-from fedjob.text.formatting import names_text, plural
+from fedjob.base.text.formatting import names_text, plural
 
 _COMMANDS = ("command", "args")
 _SITES_NAMED = 8

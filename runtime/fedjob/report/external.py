@@ -3,10 +3,10 @@
 import math
 from collections.abc import Sequence
 
+from fedjob.base.text.absences import explain, grouped
+from fedjob.base.text.formatting import names_text
 from fedjob.telemetry.contribution import has_example_counts
 from fedjob.telemetry.records import ExternalScore, Table
-from fedjob.text.absences import explain, grouped
-from fedjob.text.formatting import names_text
 
 TITLE = "External validation"
 

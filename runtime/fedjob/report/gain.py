@@ -8,9 +8,9 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import NamedTuple
 
+from fedjob.base.text.formatting import metric_text, names_text
 from fedjob.report.compared_run import ComparedRun
 from fedjob.report.groups import Group, Spread, describe_coverage, has_diverged, is_usable
-from fedjob.text.formatting import metric_text, names_text
 
 ALL_SITES = "all sites"  # no site can have this name
 # A baseline must agree with its job in what decides a site's training and its scores.

@@ -2,10 +2,10 @@
 
 from collections.abc import Mapping, Sequence
 
+from fedjob.base.text.formatting import name_text
 from fedjob.report.gain import Gain
 from fedjob.report.groups import Group, Spread
 from fedjob.report.plots import Chart, Key, Trace, escaped, line_style, plotted, round_axis, value_axis
-from fedjob.text.formatting import name_text
 
 _BAND_OPACITY = 0.16
 _ROW_PIXELS = 38

@@ -10,10 +10,10 @@ from functools import cached_property
 from statistics import fmean, stdev
 
 from fedjob.api.globs import fits_name
+from fedjob.base.text.formatting import metric_text, name_text, names_text, plural
 from fedjob.jobfile.job_series import SEED_FIELD
 from fedjob.report.compared_run import ComparedRun
 from fedjob.report.differences import Fields
-from fedjob.text.formatting import metric_text, name_text, names_text, plural
 
 FOLD_FIELD = "trainer.env.FOLD"
 REPEATED_FIELDS = (SEED_FIELD, FOLD_FIELD)

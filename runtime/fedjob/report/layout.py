@@ -10,9 +10,17 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+from fedjob.base.text.formatting import (
+    bytes_text,
+    count_text,
+    metric_text,
+    names_text,
+    plural,
+    seconds_text,
+    share_text,
+)
+from fedjob.base.text.sanitize import lines
 from fedjob.report.plots import Chart
-from fedjob.text.formatting import bytes_text, count_text, metric_text, names_text, plural, seconds_text, share_text
-from fedjob.text.sanitize import lines
 
 
 @dataclass(frozen=True)

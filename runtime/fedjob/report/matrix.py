@@ -6,9 +6,9 @@ from itertools import groupby
 
 from fedjob.api.limits import MATRIX_METRICS
 from fedjob.api.v1alpha1.job import SERVER_NAME
+from fedjob.base.text.formatting import metric_text
 from fedjob.report.plots import Chart, escaped, plotted
 from fedjob.telemetry.records import Cell
-from fedjob.text.formatting import metric_text
 
 _LABELLED_SITES = 12  # with more, the text of a cell does not fit; it shows on hover
 

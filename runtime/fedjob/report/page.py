@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from fedjob.api.limits import REPORT_NAMES, REPORT_ROWS
+from fedjob.base.text.formatting import bytes_text, metric_text, names_text, plural, round_text, seconds_text
 from fedjob.report.classifier_plots import curve_charts, importance_charts
 from fedjob.report.layout import Section, fill, in_rows, write
 from fedjob.report.matrix import matrix_charts
@@ -25,7 +26,6 @@ from fedjob.telemetry.contribution import has_example_counts
 from fedjob.telemetry.coverage import describe_interval, pooled_sites
 from fedjob.telemetry.records import HISTORY_FILE, METRICS_FILE, RoundRecord, Status
 from fedjob.telemetry.warnings import MODEL_NOT_LOADED
-from fedjob.text.formatting import bytes_text, metric_text, names_text, plural, round_text, seconds_text
 
 REPORT_FILE = "report.html"
 

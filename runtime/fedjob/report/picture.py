@@ -11,9 +11,9 @@ from html import escape, unescape
 from itertools import pairwise
 from typing import Any
 
+from fedjob.base.text.formatting import name_text
+from fedjob.base.text.sanitize import one_line
 from fedjob.report.plots import Chart, Trace
-from fedjob.text.formatting import name_text
-from fedjob.text.sanitize import one_line
 
 _CHARTS = 4
 _WIDTH, _HEIGHT, _LINE, _LETTER = 440, 210, 17, 6.6  # in pixels: of a chart, of its plot, of text

@@ -11,9 +11,9 @@ from dataclasses import dataclass
 from html import escape
 from typing import Any
 
+from fedjob.base.text.formatting import names_text, plural
+from fedjob.base.text.sanitize import one_line
 from fedjob.report.summary import Outcome
-from fedjob.text.formatting import names_text, plural
-from fedjob.text.sanitize import one_line
 
 COLOURS = 7  # more colours cannot be told apart; above this, sites are thin grey lines named on hover
 LINED_SITES = 20  # above this, bands replace the lines

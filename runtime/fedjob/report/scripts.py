@@ -5,7 +5,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from fedjob.api.limits import COMPARED_LINES
-from fedjob.text.formatting import plural
+from fedjob.base.text.formatting import plural
 
 
 @dataclass(frozen=True)

@@ -5,8 +5,8 @@ from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 from statistics import fmean
 
+from fedjob.base.text.formatting import plural
 from fedjob.report.summary import Outcome
-from fedjob.text.formatting import plural
 
 
 @dataclass(frozen=True)

@@ -5,8 +5,8 @@ import re
 from collections.abc import Collection, Mapping, Sequence
 from statistics import median
 
+from fedjob.base.text.formatting import metric_text, name_text, plural
 from fedjob.report.plots import Chart, Key, Trace, bar_gap, escaped, gaps, plotted
-from fedjob.text.formatting import metric_text, name_text, plural
 
 _TOGETHER = 4  # metrics in a chart
 _NAMED_SITES = 12  # more are ranked, and named on hover

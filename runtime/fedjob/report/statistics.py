@@ -4,10 +4,10 @@ import math
 from collections.abc import Iterator, Sequence
 from itertools import pairwise
 
+from fedjob.base.text.formatting import count_text, metric_text
 from fedjob.report.plots import Chart, Key, Trace, escaped
 from fedjob.telemetry import coverage
 from fedjob.telemetry.records import Difference, FeatureStatistics, Histogram
-from fedjob.text.formatting import count_text, metric_text
 
 _SITES = 16  # in the chart of a feature: those that differ, then those with the most values
 

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
+from fedjob.base.text.formatting import names_text, round_text
 from fedjob.report import external
 from fedjob.telemetry import coverage
 from fedjob.telemetry.contribution import has_example_counts, summed
@@ -32,7 +33,6 @@ from fedjob.telemetry.records import (
     read_status,
 )
 from fedjob.telemetry.warnings import MODEL_NOT_LOADED
-from fedjob.text.formatting import names_text, round_text
 
 # Reasons for which a site sent no result. Every other reason means that its result was refused.
 _SENT_NOTHING = frozenset({"PeerLost", "DeadlineExceeded", "Declined"})

@@ -1,7 +1,7 @@
 """The tables that a workflow has published, as text."""
 
+from fedjob.base.text.formatting import count_text, metric_text
 from fedjob.telemetry.records import Table
-from fedjob.text.formatting import count_text, metric_text
 
 
 def cells(table: Table, most: int) -> dict[str, tuple[str, ...]]:

@@ -4,11 +4,11 @@ from collections.abc import Sequence
 from statistics import fmean
 from typing import Any
 
+from fedjob.base.text.formatting import binary_unit, bytes_text, seconds_text
 from fedjob.report.bands import BAND_KEYS, bands
 from fedjob.report.plots import LINED_SITES, Chart, Key, Trace, bar_gap, escaped, plotted, round_axis
 from fedjob.report.summary import Outcome
 from fedjob.telemetry.records import SiteRound
-from fedjob.text.formatting import binary_unit, bytes_text, seconds_text
 
 _SLOWEST = 8  # sites in a bar chart, which is then as tall as its neighbour
 _TALL_ROWS = 16

@@ -5,6 +5,7 @@ from collections import Counter
 from collections.abc import Sequence
 
 from fedjob.api.limits import REPORT_NAMES
+from fedjob.base.text.formatting import plural, round_text
 from fedjob.report.bands import BAND_KEYS, bands
 from fedjob.report.plots import (
     COLOURS,
@@ -25,7 +26,6 @@ from fedjob.report.site_bars import bars_by_site, related
 from fedjob.report.summary import Outcome
 from fedjob.telemetry.coverage import pooled_sites
 from fedjob.telemetry.records import LoggedValue, RoundRecord
-from fedjob.text.formatting import plural, round_text
 
 _POINTS_PER_CHART = 12_000  # of logged values, so that the page stays fast
 _POINTS_PER_BAND = 200

@@ -6,11 +6,11 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
+from fedjob.base.text.formatting import binary_unit, bytes_text
 from fedjob.report.plots import Chart, Key, Trace, escaped, plotted, round_axis
 from fedjob.report.site_bars import bars_by_site
 from fedjob.report.summary import Outcome
 from fedjob.telemetry.records import Transfer
-from fedjob.text.formatting import binary_unit, bytes_text
 
 _FEW_SITES = 12  # with more, rows are low, and values show only on hover
 _ROWS = 24  # more sites share this height; the axis names some of them, and all show on hover

@@ -14,8 +14,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from ..base.files import atomic_write, remove_temporary
 from ..model.held import MODEL, Held, read_held
-from ..objects.files import atomic_write, remove_temporary
 from ..objects.tensor_file import TensorFile
 from ..wire import wire_pb2 as wire
 from .membership import Member

@@ -21,14 +21,14 @@ from functools import partial
 from pathlib import Path
 
 from ..api.result import Absence
+from ..base.files import recycle
+from ..base.text.absences import grouped
+from ..base.text.formatting import round_text
 from ..errors import JobFailed, StateError
 from ..model.task_kinds import TRAIN
-from ..objects.files import recycle
 from ..objects.tensor_file import TensorFile, linked, open_tensor_file
 from ..telemetry.records import Missing
 from ..tensors.tree import Tree
-from ..text.absences import grouped
-from ..text.formatting import round_text
 from ..workflows.peers import Buffer, Buffering, Message, Train
 from .dispatcher import Dispatcher
 from .events import Begin

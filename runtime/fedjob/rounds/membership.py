@@ -6,9 +6,9 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 
 from ..api.result import Absence
-from ..failure import Failure
+from ..base.failure import Failure
+from ..base.text.absences import explain, root_cause
 from ..telemetry.records import SiteRound, SiteState
-from ..text.absences import explain, root_cause
 
 JOB_OVER = Absence("JobOver", "the job is over")  # why a site departed that stayed to the end
 REVOKED = Absence("Revoked", "the hub has revoked the site's access to this job")

@@ -6,8 +6,8 @@ import threading
 from collections.abc import Callable
 from contextlib import AbstractContextManager
 
+from ..base.failure import RAN_SECONDS
 from ..errors import JobFailed
-from ..failure import RAN_SECONDS
 from .clock import Clock, Stopwatch
 from .limits import Limits
 

@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 
 from ..api.result import Absence
-from ..text.absences import grouped
+from ..base.text.absences import grouped
 from ..workflows.peers import Close
 
 

@@ -8,8 +8,8 @@ from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
+from ..base.files import reclaim, recycle
 from ..objects import disk_space
-from ..objects.files import reclaim, recycle
 from ..state import journal
 from ..state.journal import Journal
 from ..telemetry.conditions import Conditions

@@ -6,10 +6,10 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
-from .. import earlier_messages
 from ..api.result import Absence
-from ..failure import Failure
-from ..text.formatting import round_text
+from ..base import earlier_messages
+from ..base.failure import Failure
+from ..base.text.formatting import round_text
 from .quorum import Rule
 
 

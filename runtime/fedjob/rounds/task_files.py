@@ -13,6 +13,7 @@ from typing import Any
 
 from ..api.limits import INLINE_BYTES, OFFER_HEADER_BYTES, SENTENCE
 from ..api.result import Absence
+from ..base.text.sanitize import one_line
 from ..errors import CodecError, JobFailed, OutOfRange, StateError
 from ..model import ParamsType
 from ..model.header import Header, read_header
@@ -26,7 +27,6 @@ from ..state.journal import Journal
 from ..telemetry.records import Clipped, SiteRound, Transfer
 from ..tensors import int8, model_buffers, precision, ties
 from ..tensors.tree import LazyTree, Tree, from_bytes, with_layout
-from ..text.sanitize import one_line
 from ..wire import wire_pb2 as wire
 from ..workflows.aggregation import stepped
 from ..workflows.encodings import Encoding

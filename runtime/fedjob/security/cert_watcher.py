@@ -14,8 +14,8 @@ from collections.abc import Callable
 from datetime import UTC, datetime
 from pathlib import Path
 
+from ..base.text.formatting import cause
 from ..errors import IdentityError, TransportError
-from ..text.formatting import cause
 from . import certificates
 from .certificates import CA_FILE, CERT_FILE, KEY_FILE, Credentials
 from .spiffe import Identity

@@ -23,8 +23,8 @@ from pathlib import Path
 
 from cryptography import x509
 
-from ..environment import SERVER_ENVIRONMENT as SERVER_ENVIRONMENT
-from ..environment import UNIX_SCHEME
+from ..base.environment import SERVER_ENVIRONMENT as SERVER_ENVIRONMENT
+from ..base.environment import UNIX_SCHEME
 from .certificates import CA_FILE, CERT_FILE, KEY_FILE, Credentials, problems, write
 
 _ALERTS = {

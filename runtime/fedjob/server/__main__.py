@@ -22,12 +22,12 @@ from typing import Any
 if __name__ == "__main__":
     gc.disable()  # during the imports, see `imports`
 
-from .. import open_files
 from ..api.result import JobResult
+from ..base import open_files
+from ..base.files import make_folder
 from ..config import ServerConfig, read_server, tracking_file, tune_malloc
 from ..errors import FedJobError, IdentityError, JobFailed, TransportError
 from ..objects.disk_space import DELTAS_FOLDER
-from ..objects.files import make_folder
 from ..rounds.coordinator import Coordinator
 from ..rounds.site_events import SiteEvents
 from ..security import certificates, spiffe

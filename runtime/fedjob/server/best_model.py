@@ -14,15 +14,15 @@ from functools import partial
 
 from ..api import Best
 from ..api.v1alpha1.traits import Sends
+from ..base.files import atomic_write, make_folder, sync_file
+from ..base.text.formatting import plural
 from ..config import ServerConfig
 from ..errors import JobFailed, StateError
-from ..objects.files import atomic_write, make_folder, sync_file
 from ..objects.tensor_file import linked, open_tensor_file
 from ..rounds.coordinator import Coordinator
 from ..rounds.record import score_of
 from ..telemetry.records import BEST_FILE, BestModel, RoundRecord, from_json, to_json
 from ..tensors.tree import Tree
-from ..text.formatting import plural
 from ..workflows.ranking import Ranking, Score
 from ..workflows.scored_sites import ScoredSites
 from . import final_model

@@ -8,6 +8,7 @@ import numpy as np
 
 from ..api import JobSpec
 from ..api.v1alpha1.workflows.shared import BufferOptions
+from ..base.text.formatting import round_text
 from ..errors import JobFailed
 from ..model import ParamsType
 from ..rounds.coordinator import Coordinator
@@ -18,7 +19,6 @@ from ..tensors.dtypes import FLOATS
 from ..tensors.precision import KEEP
 from ..tensors.safetensors import TensorSpec
 from ..tensors.tree import Block, Tree, blocks
-from ..text.formatting import round_text
 from ..workflows.aggregation import Summed
 from ..workflows.peers import Message
 

@@ -6,10 +6,10 @@ import os
 from collections.abc import Callable
 from pathlib import Path
 
+from ..base.text.formatting import plural
 from ..config import COMPLETED_ROUNDS_VARIABLE
 from ..errors import JobFailed
 from ..state import attempts
-from ..text.formatting import plural
 
 
 def check(found: int | None, folder: Path, warn: Callable[[str, str], None]) -> None:

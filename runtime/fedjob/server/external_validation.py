@@ -10,15 +10,15 @@ import logging
 from dataclasses import replace
 from functools import partial
 
+from ..base.files import atomic_write
+from ..base.text.absences import explain, grouped, root_cause
 from ..errors import JobFailed
 from ..model.header import read_evaluated
 from ..model.score_counts import MASKED
 from ..model.task_kinds import FINE_TUNED
-from ..objects.files import atomic_write
 from ..telemetry.events import ExternallyValidated
 from ..telemetry.records import ExternalScore, Participation, ScoredModel, from_json, to_json
 from ..tensors.tree import Tree
-from ..text.absences import explain, grouped, root_cause
 from ..workflows import pooled_evaluation
 from ..workflows.algorithm import State
 from ..workflows.peers import Evaluate, Message

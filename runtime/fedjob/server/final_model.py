@@ -8,10 +8,10 @@ from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
 
+from ..base.files import make_folder
 from ..config import ServerConfig
 from ..model.description import Description
 from ..objects import model_files
-from ..objects.files import make_folder
 from ..objects.tensor_file import existing_file, file_digest, open_tensor_file, write
 from ..state.description_record import DescriptionRecord
 from ..telemetry.records import SITE_MODELS_FOLDER, FinalModel

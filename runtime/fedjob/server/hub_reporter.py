@@ -18,15 +18,15 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from urllib.parse import urljoin, urlsplit
 
-from .. import earlier_messages
 from ..api.limits import HUB_METRICS, HUB_REPORT, NAME, SENTENCE
+from ..base import earlier_messages
+from ..base.failure import Failure, is_reason
+from ..base.text.sanitize import one_line
 from ..config import Report
 from ..errors import IdentityError
-from ..failure import Failure, is_reason
 from ..security import certificates
 from ..security.tls import client_context
 from ..telemetry.records import SiteStatus, Status, to_json
-from ..text.sanitize import one_line
 
 log = logging.getLogger(__name__)
 

@@ -9,6 +9,8 @@ from functools import partial
 from pathlib import Path, PurePath
 
 from ..api.v1alpha1.names import INITIAL_FILE
+from ..base.files import reclaim
+from ..base.text.absences import grouped
 from ..client.adapters import replaced
 from ..config import ServerConfig
 from ..errors import JobFailed, PeerFailed, StateError
@@ -16,13 +18,11 @@ from ..model.description import Description, read_description
 from ..model.held import MODEL, Held
 from ..model.task_kinds import DESCRIBE
 from ..objects.adapter_files import CONFIG_FILE, WEIGHTS_FILE
-from ..objects.files import reclaim
 from ..objects.tensor_file import TensorFile, existing_file, open_tensor_file
 from ..rounds.coordinator import Coordinator
 from ..telemetry.records import InitialModel
 from ..tensors import precision
 from ..tensors.tree import Tree, with_layout
-from ..text.absences import grouped
 from ..workflows.peers import Offer
 from . import buffer_checks
 

@@ -18,13 +18,13 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from ..api.limits import DRAIN_SECONDS, FLUSH_SECONDS, LOGGED_KEYS, LOGGED_VALUES, NAME, SITE_WARNINGS, UNSENT_VALUES
-from ..objects.files import sync_file, sync_folder
+from ..base.files import sync_file, sync_folder
+from ..base.text.formatting import plural
+from ..base.text.sanitize import one_line
 from ..rounds.coordinator import Coordinator
 from ..telemetry.events import Emit, ValuesLogged
 from ..telemetry.records import HISTORY_FILE, METRICS_FILE, LoggedValue
 from ..telemetry.warnings import REASON
-from ..text.formatting import plural
-from ..text.sanitize import one_line
 from ..wire import wire_pb2 as wire
 
 log = logging.getLogger(__name__)

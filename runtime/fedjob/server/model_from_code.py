@@ -23,9 +23,9 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from ..base.files import atomic_writer, remove_temporary
 from ..errors import ConfigError, exit_code_of
 from ..model import Weights, holds_tensors
-from ..objects.files import atomic_writer, remove_temporary
 
 _BLOCK_BYTES = 1 << 20
 _EXPECTED = "expected a class or function with its arguments as Python literals, such as net:Net(64, norm='batch')"

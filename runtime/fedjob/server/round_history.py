@@ -6,11 +6,11 @@ import logging
 import time
 from dataclasses import dataclass, replace
 
+from ..base.text.formatting import round_text
 from ..rounds.coordinator import Coordinator
 from ..rounds.record import round_record
 from ..telemetry.events import RoundCompleted
 from ..telemetry.records import RoundKind, RoundRecord
-from ..text.formatting import round_text
 from ..workflows.algorithm import State
 from ..workflows.scored_sites import SiteList
 from . import buffer_checks, held_models

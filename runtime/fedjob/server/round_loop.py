@@ -7,13 +7,13 @@ import time
 from collections.abc import Iterator
 from functools import cache, partial
 
+from ..base.text.absences import grouped
+from ..base.text.formatting import plural
 from ..errors import FedJobError
 from ..rounds.monitor import Interrupted
 from ..rounds.record import pool_scores
 from ..telemetry.records import HISTORY_FILE, RoundKind
 from ..tensors.tree import Tree
-from ..text.absences import grouped
-from ..text.formatting import plural
 from ..workflows import finite
 from ..workflows.algorithm import AnyAlgorithm, State
 from . import held_models

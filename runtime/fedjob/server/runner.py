@@ -5,8 +5,8 @@ from __future__ import annotations
 from functools import cache, partial
 
 from ..api.result import JobResult
+from ..base.files import reclaim
 from ..objects import model_files, page_cache
-from ..objects.files import reclaim
 from ..state import checkpoint
 from ..telemetry import participation
 from ..telemetry.events import BestPublished, ModelPublished, RoundsStarted

@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from ..api.limits import SCRIPT_LOG_BURST, SCRIPT_LOG_FILE, SCRIPT_LOG_SECONDS, SCRIPT_LOG_WAITING
-from ..objects.files import atomic_writer, remove_temporary
+from ..base.files import atomic_writer, remove_temporary
 from ..telemetry.script_log import SCRIPT_LOGS_FILE, SENT, STOPPED, Allowance, Record, compacted, newest, records
 from ..wire import wire_pb2 as wire
 

@@ -10,6 +10,7 @@ from pathlib import Path
 
 from .. import __version__
 from ..api.limits import DRAIN_SECONDS, FLUSH_SECONDS, INLINE_BYTES, QUEUED_CARDS, QUEUED_PACKETS
+from ..base.text.sanitize import one_line
 from ..errors import TransportError
 from ..objects.enclosed import Pieces
 from ..objects.windows import Windows
@@ -17,7 +18,6 @@ from ..rounds.site_events import SiteEvents
 from ..rounds.site_table import Push
 from ..rounds.task_files import task_key
 from ..telemetry.events import ChunksReceived, ChunksSent, Emit
-from ..text.sanitize import one_line
 from ..wire import versions
 from ..wire import wire_pb2 as wire
 from ..wire.server import Refused

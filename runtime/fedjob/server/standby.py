@@ -11,7 +11,7 @@ import os
 import sys
 from pathlib import Path
 
-from ..imports import gc_paused
+from ..base.imports import gc_paused
 
 
 def main() -> int:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-from ..objects.files import atomic_write
+from ..base.files import atomic_write
 from ..telemetry.events import Emit, Event, RoundCompleted
 from ..telemetry.records import to_json
 

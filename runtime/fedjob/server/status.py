@@ -8,8 +8,9 @@ from dataclasses import dataclass, field
 
 from ..api import Best, StopWhen
 from ..api.limits import STATUS_CELLS, STATUS_METRICS, STATUS_SITE_METRICS
+from ..base.failure import Values
+from ..base.text.absences import root_cause
 from ..differential_privacy.server.spent_epsilon import SpentEpsilon
-from ..failure import Values
 from ..model.task_kinds import EVALUATE, SUBMIT
 from ..privacy import attempt_settings
 from ..rounds.coordinator import Coordinator
@@ -44,7 +45,6 @@ from ..telemetry.records import (
     Traffic,
     last_rows,
 )
-from ..text.absences import root_cause
 from ..workflows.ranking import Ranking
 
 

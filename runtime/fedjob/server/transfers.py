@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Protocol
 
 from ..api.limits import ANSWER_PARTS, CONNECTIONS, OPEN_FETCHES, SITE_CONNECTIONS
+from ..base.text.formatting import plural
 from ..errors import CodecError, IdentityError, TransportError
 from ..model.receipt import Receipt
 from ..objects import disk_space
@@ -23,7 +24,6 @@ from ..objects.windows import BUDGET_CHUNKS, Windows
 from ..rounds.task_files import Upload
 from ..security.certificates import admit
 from ..telemetry.events import ChunksReceived, ChunksSent, Emit, ResultJudged
-from ..text.formatting import plural
 from ..wire import wire_pb2 as wire
 from ..wire.calls import end_current_call
 from ..wire.frames import chunk

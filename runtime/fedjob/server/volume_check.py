@@ -9,6 +9,7 @@ import math
 
 import numpy as np
 
+from ..base.text.formatting import bytes_text
 from ..config import ServerConfig
 from ..objects import disk_space
 from ..rounds.coordinator import Coordinator
@@ -17,7 +18,6 @@ from ..tensors.dtypes import ITEM_BYTES
 from ..tensors.precision import master_form
 from ..tensors.safetensors import Layout, TensorSpec
 from ..tensors.tree import LazyTree, Tree
-from ..text.formatting import bytes_text
 from ..workflows.algorithm import AnyAlgorithm, State, typical_model
 from .disk_estimate import delta_bytes, needed_bytes, sites_bytes
 

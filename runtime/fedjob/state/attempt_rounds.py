@@ -8,7 +8,7 @@ from pathlib import Path
 
 from pydantic import BaseModel, ConfigDict
 
-from ..objects.files import atomic_write, make_folder
+from ..base.files import atomic_write, make_folder
 
 _FILE = "attempt-rounds.json"
 

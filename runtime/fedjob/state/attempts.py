@@ -14,16 +14,16 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from ..api import FederatedJob, JobSpec
+from ..base.files import atomic_write, remove_temporary
+from ..base.text.formatting import round_text
 from ..config import ServerConfig
 from ..errors import JobFailed, StateError
 from ..jobfile import site_state
 from ..jobfile.changes import Change, Repeats, changes, repeated
-from ..objects.files import atomic_write, remove_temporary
 from ..privacy import attempt_settings
 from ..secure_aggregation.settings import masking_of
 from ..secure_aggregation.tasks import OPEN, SECOND_SUM
 from ..telemetry.records import HISTORY_FILE, STATISTICS_FILE, STATUS_FILE, read_history
-from ..text.formatting import round_text
 from . import opened_round
 from .job_record import JobRecord
 from .journal import Journal

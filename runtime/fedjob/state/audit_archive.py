@@ -14,7 +14,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from ..audit.archives import content_of
-from ..objects.files import atomic_write, remove_temporary
+from ..base.files import atomic_write, remove_temporary
 
 
 class WrongDigest(Exception):  # noqa: N818 - what was found

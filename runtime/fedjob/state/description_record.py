@@ -5,9 +5,9 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
+from ..base.files import atomic_write, remove_temporary
 from ..errors import StateError
 from ..model.description import Description, read_description
-from ..objects.files import atomic_write, remove_temporary
 
 _FILE = "description.json"
 

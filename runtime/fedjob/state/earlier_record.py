@@ -7,10 +7,10 @@ import logging
 from pathlib import Path
 from typing import Any
 
-from .. import earlier_messages
 from ..api.result import Absence, JobResult
+from ..base import earlier_messages
+from ..base.text.formatting import version_text
 from ..errors import StateError
-from ..text.formatting import version_text
 
 _VERSION = 1  # of conclusion.json
 log = logging.getLogger(__name__)

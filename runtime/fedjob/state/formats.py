@@ -11,10 +11,10 @@ import json
 from collections.abc import Mapping
 from pathlib import Path
 
+from ..base.files import atomic_write, make_folder, remove_temporary
+from ..base.text.formatting import version_text
 from ..errors import StateError
-from ..objects.files import atomic_write, make_folder, remove_temporary
 from ..telemetry import records
-from ..text.formatting import version_text
 from . import CHECKPOINT_VERSION, job_record, journal
 
 FILE = "formats.json"

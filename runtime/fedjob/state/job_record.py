@@ -16,13 +16,13 @@ from typing import Any
 
 from blake3 import blake3
 
-from .. import earlier_messages
 from ..api.result import Absence, JobResult
+from ..base import earlier_messages
+from ..base.failure import Values
+from ..base.files import atomic_write, remove_temporary
+from ..base.text.formatting import version_text
 from ..errors import StateError
-from ..failure import Values
-from ..objects.files import atomic_write, remove_temporary
 from ..telemetry.records import InitialModel, from_json, to_json
-from ..text.formatting import version_text
 from . import earlier_record
 
 VERSION = 1

@@ -26,9 +26,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from ..api.limits import INLINE_SUMS_BYTES
+from ..base.files import sync_descriptor, sync_file, sync_folder, take_recycled, write_at
+from ..base.text.formatting import version_text
 from ..errors import StateError
-from ..objects.files import sync_descriptor, sync_file, sync_folder, take_recycled, write_at
-from ..text.formatting import version_text
 
 if TYPE_CHECKING:
     from ..objects.enclosed import EnclosedFile

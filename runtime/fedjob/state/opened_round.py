@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from ..base.files import atomic_write
 from ..errors import StateError
-from ..objects.files import atomic_write
 
 _FILE = "opened-round"
 

@@ -9,7 +9,7 @@ from collections import Counter
 from pathlib import Path
 
 from ..api.limits import SERVER_WARNINGS, SITE_WARNINGS, STATUS_WARNINGS
-from ..objects.files import atomic_write, remove_temporary
+from ..base.files import atomic_write, remove_temporary
 from ..telemetry.records import JobWarning, from_json, to_json
 from ..telemetry.warnings import Text, bounded, checked, varied
 

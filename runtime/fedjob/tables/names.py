@@ -6,7 +6,7 @@ import difflib
 from collections.abc import Collection, Sequence
 from unicodedata import normalize
 
-from ..text.sanitize import one_line
+from ..base.text.sanitize import one_line
 
 
 class NoSuchColumnError(ValueError):

@@ -7,7 +7,7 @@ from dataclasses import dataclass, fields
 from numbers import Integral, Real
 from typing import Any
 
-from ..text.formatting import bytes_text
+from ..base.text.formatting import bytes_text
 
 Marker = str | float
 Missing = Marker | Sequence[Marker] | Mapping[str, Marker | Sequence[Marker]]

@@ -20,7 +20,7 @@ import yaml
 from pydantic import BaseModel, BeforeValidator, ConfigDict, StrictBool, model_validator
 from pydantic.alias_generators import to_camel
 
-from ..text.sanitize import one_line
+from ..base.text.sanitize import one_line
 from .dates import parse_dates
 from .names import name_of, quoted
 

@@ -17,7 +17,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
-from ..text.sanitize import one_line
+from ..base.text.sanitize import one_line
 from .fields import Typed, convert_fields
 from .names import NoSuchColumnError, find_column, quoted
 from .options import Options

@@ -6,7 +6,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 
-from ..text.formatting import bytes_text, metric_text, names_text, plural, share_text
+from ..base.text.formatting import bytes_text, metric_text, names_text, plural, share_text
 from .records import Contribution, Details, RoundRecord
 
 _NOTABLE = 0.01  # difference between a site's share in the model and its share of the examples

@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 
 from ..api.limits import METRIC_SERIES, NAME
-from ..text.sanitize import one_line
+from ..base.text.sanitize import one_line
 from .events import ChunksReceived, ChunksSent, Event, ResultJudged, RoundCompleted, ValuesLogged
 from .records import RoundRecord
 from .site_record import SiteRecord

@@ -5,8 +5,8 @@ from __future__ import annotations
 import math
 from collections.abc import Sequence
 
-from ..text.absences import grouped
-from ..text.formatting import names_text, plural
+from ..base.text.absences import grouped
+from ..base.text.formatting import names_text, plural
 from .records import AucInterval, FeatureStatistics, Missing, RoundRecord
 
 _TOLERANCE = 0.002

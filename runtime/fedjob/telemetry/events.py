@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
-from ..failure import Values
+from ..base.failure import Values
 from .records import BestModel, ExternalScore, FinalModel, JobState, LoggedValue, RoundRecord, append
 
 

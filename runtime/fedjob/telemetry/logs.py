@@ -14,7 +14,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 from ..api.limits import SITE_LINES
-from ..text.sanitize import lines, one_line
+from ..base.text.sanitize import lines, one_line
 
 log = logging.getLogger(__name__)
 

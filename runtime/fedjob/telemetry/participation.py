@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
-from ..text.absences import explain, root_cause
-from ..text.formatting import names_text, plural
-from ..text.sanitize import cut
+from ..base.text.absences import explain, root_cause
+from ..base.text.formatting import names_text, plural
+from ..base.text.sanitize import cut
 from .records import Participation, RoundRecord
 
 _MOST_NAMED = 8

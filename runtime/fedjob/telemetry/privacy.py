@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Sequence
 
-from ..text.formatting import plural
+from ..base.text.formatting import plural
 from .records import JobWarning, PrivacyStatus, RoundRecord
 from .warnings import TOO_MANY, TRAINED_AGAIN
 

@@ -21,10 +21,10 @@ from pathlib import Path
 from types import UnionType
 from typing import Any, Literal, TypeVar, get_args, get_origin
 
-from .. import earlier_messages
-from ..failure import Failure
-from ..text.formatting import plural, version_text
-from ..text.sanitize import one_line
+from ..base import earlier_messages
+from ..base.failure import Failure
+from ..base.text.formatting import plural, version_text
+from ..base.text.sanitize import one_line
 
 VERSION = 1  # in each record of these files; raised only for a change that older readers would misread
 HISTORY_FILE = "history.jsonl"

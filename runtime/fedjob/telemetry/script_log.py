@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import NamedTuple, TypeVar
 
 from ..api.limits import SCRIPT_LOG_LINE, SCRIPT_LOG_RATE, SCRIPT_LOG_SLOW_RATE, SCRIPT_LOG_TOTAL
-from ..text.sanitize import one_line
+from ..base.text.sanitize import one_line
 
 T = TypeVar("T")
 SCRIPT_LOGS_FILE = "script-logs.tsv"

@@ -6,7 +6,7 @@ import contextlib
 import json
 from pathlib import Path
 
-from ..text.sanitize import one_line
+from ..base.text.sanitize import one_line
 from .records import Condition, from_json
 
 TYPE = "Tracking"

@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Sequence
 
 from ..api.limits import WARNING_TEXT
-from ..text.sanitize import one_line
+from ..base.text.sanitize import one_line
 from .records import JobWarning
 
 REASON = re.compile("[A-Z][A-Za-z0-9]{0,63}")

@@ -14,8 +14,8 @@ from pathlib import Path
 from typing import NoReturn
 
 from ..api.limits import TRACKER_DRAIN_SECONDS
+from ..base.text.formatting import cause
 from ..telemetry import logs
-from ..text.formatting import cause
 from .follower import Follower
 from .source import RunFolder
 from .target import Target

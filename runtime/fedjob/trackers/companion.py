@@ -14,9 +14,9 @@ from typing import Self
 
 from ..api import FederatedJob
 from ..api.limits import TRACKER_DRAIN_SECONDS
+from ..base.text.formatting import plural
 from ..errors import ConfigError
 from ..telemetry.records import STATUS_FILE
-from ..text.formatting import plural
 from .follower import Progress
 from .target import Target, targets_of
 

@@ -12,9 +12,9 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 
 from ..api.limits import TRACKER_WAIT_SECONDS
+from ..base.text.formatting import plural
 from ..errors import ConfigError, StateError
 from ..telemetry.records import HISTORY_FILE, METRICS_FILE, STATUS_FILE, LoggedValue, RoundRecord
-from ..text.formatting import plural
 from .description import Description, describe, epsilon_of
 from .marks import Diverged, Stream, Tally
 from .points import Epsilon, LoggedPoints, Point, RoundPoints

@@ -12,8 +12,8 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import UTC, datetime
 from typing import Any
 
+from ..base.text.sanitize import cut
 from ..errors import ConfigError, TransportError
-from ..text.sanitize import cut
 from .description import Description
 from .marks import STREAMS, Mark, Stream, read_mark
 from .mlflow_search import all_results

@@ -9,6 +9,8 @@ from pathlib import Path
 from typing import BinaryIO, Generic, TypeVar
 
 from ..api import FederatedJob
+from ..base.text.formatting import version_text
+from ..base.text.sanitize import one_line
 from ..errors import StateError
 from ..jobfile import JobFileError, load
 from ..telemetry.records import (
@@ -21,8 +23,6 @@ from ..telemetry.records import (
     from_json,
     read_status,
 )
-from ..text.formatting import version_text
-from ..text.sanitize import one_line
 
 Record = TypeVar("Record", RoundRecord, LoggedValue)
 _JOB_FILE = "job.yaml"

@@ -10,8 +10,8 @@ from pathlib import Path
 from urllib.parse import unquote
 
 from ..api import FederatedJob
+from ..base.text.sanitize import cut, one_line
 from ..errors import ConfigError
-from ..text.sanitize import cut, one_line
 from .description import Description
 from .sink import ReportWait, Sink
 

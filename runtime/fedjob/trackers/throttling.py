@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from datetime import datetime
 
 from ..api.limits import TRACKER_WAIT_SECONDS
-from ..text.retry_after import retry_after_seconds
+from ..base.text.retry_after import retry_after_seconds
 
 _LONGEST_BACK_OFF_SECONDS = 30
 _latest = threading.local()

@@ -14,8 +14,8 @@ import torch
 import torch.distributed as dist
 from torch.distributed.tensor import DTensor, distribute_tensor
 
+from ..base.files import sync_descriptor
 from ..model import FLModel
-from ..objects.files import sync_descriptor
 from . import weights
 from .exchange import ModelExchange
 

@@ -13,10 +13,10 @@ from typing import Any
 import grpc
 
 from .. import __version__
+from ..base.text.sanitize import legible
 from ..errors import TransportError
 from ..objects.chunks import CHUNK_BYTES, WINDOW_CHUNKS, Chunk, Range
 from ..security.certificates import Credentials
-from ..text.sanitize import legible
 from . import frames
 from . import wire_pb2 as wire
 from .decode import read_message

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from .. import earlier_messages
 from ..api.limits import NAME, SENTENCE
 from ..api.result import Absence
-from ..failure import Failure, is_reason
-from ..text.sanitize import cut, legible
+from ..base import earlier_messages
+from ..base.failure import Failure, is_reason
+from ..base.text.sanitize import cut, legible
 from . import wire_pb2 as wire
 
 

@@ -10,7 +10,7 @@ from google.protobuf.descriptor import Descriptor, FieldDescriptor
 from google.protobuf.message import Message
 
 from ..api.limits import SENTENCE
-from ..text.sanitize import one_line
+from ..base.text.sanitize import one_line
 
 M = TypeVar("M", bound=Message)
 # Fields left as they are: the JSON parser's caller validates them.

@@ -14,9 +14,9 @@ from ..api import FedAvg
 from ..api.limits import MATRIX_METRICS
 from ..api.v1alpha1.job import SERVER_NAME
 from ..api.v1alpha1.workflows.cross_site import CrossSiteEvaluation
+from ..base.text.sanitize import one_line
 from ..model.task_kinds import EVALUATE, SUBMIT, TRAIN, table
 from ..telemetry.records import Cell, Details
-from ..text.sanitize import one_line
 from . import fedavg
 from .peers import Evaluate, Message, ServerPeers
 

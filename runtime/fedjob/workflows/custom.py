@@ -23,11 +23,11 @@ from pydantic import BaseModel, ValidationError
 from ..api import Custom
 from ..api.endings import NEW_RUN
 from ..api.limits import SENTENCE
+from ..base.text.sanitize import one_line
 from ..errors import JobFailed
 from ..tensors.dtypes import FLOATS
 from ..tensors.safetensors import Layout, difference_between
 from ..tensors.tree import LazyTree, Tree, with_layout
-from ..text.sanitize import one_line
 from . import determinism, fedavg, finite
 from .evaluation import final_evaluation
 from .peers import ServerPeers, SitePeers, Train

@@ -7,7 +7,7 @@ import re
 from collections.abc import Sequence
 
 from ..api import StopWhen
-from ..text.sanitize import one_line
+from ..base.text.sanitize import one_line
 from .ranking import Ranking
 
 _LOSSES = frozenset({"loss", "logloss", "error", "mse", "rmse", "mae", "perplexity"})

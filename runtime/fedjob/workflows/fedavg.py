@@ -11,10 +11,10 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 
 from ..api import FedAvg
+from ..base.text.formatting import round_text
 from ..model.task_kinds import ADDED, EVALUATE, TRAIN, table
 from ..telemetry.records import Details
 from ..tensors.tree import Tree
-from ..text.formatting import round_text
 from . import aggregation
 from .evaluation import final_evaluation
 from .growth import grown

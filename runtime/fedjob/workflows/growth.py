@@ -8,10 +8,10 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from ..api.limits import SENTENCE
+from ..base.text.sanitize import one_line
 from ..model.task_kinds import ADDED
 from ..tensors import precision
 from ..tensors.tree import Tree
-from ..text.sanitize import one_line
 from . import aggregation
 from .peers import Message, ServerPeers
 

@@ -10,8 +10,8 @@ import hashlib
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
 
+from ..base.text.formatting import names_text
 from ..telemetry.records import RoundRecord, SiteData
-from ..text.formatting import names_text
 
 _GRACE_ROUNDS = 3
 

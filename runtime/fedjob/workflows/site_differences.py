@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
+from ..base.text.formatting import names_text, plural
 from ..telemetry.records import Comparison, Difference
 from ..tensors.tree import Block
-from ..text.formatting import names_text, plural
 from . import difference_rules as rules
 from .peers import ServerPeers
 from .profiles import Profile

@@ -15,12 +15,12 @@ from typing import Any
 
 import numpy as np
 
-from .. import earlier_messages
 from ..api.v1alpha1.workflows.statistics import Feature, Statistics, StatisticsOptions
+from ..base import earlier_messages
+from ..base.text.sanitize import one_line
 from ..model.task_kinds import SUMMARIZE, table
 from ..telemetry import coverage
 from ..telemetry.records import Details, FeatureStatistics, Histogram, Missing, Moments, Table
-from ..text.sanitize import one_line
 from . import quantiles, site_differences, summaries
 from .peers import Message, ServerPeers
 from .profiles import Profile, with_histogram

@@ -8,9 +8,9 @@ from dataclasses import replace
 
 from ..api import Workflow
 from ..api.v1alpha1.workflows.shared import DriftOptions
+from ..base.text.formatting import round_text
 from ..model.task_kinds import EVALUATE, TRAIN, TaskKind, table
 from ..telemetry.records import Details
-from ..text.formatting import round_text
 from .aggregation import shares
 from .peers import Message, Peers
 from .sampling import sample

@@ -25,6 +25,7 @@ from fedjob.api.v1alpha1.budget import PrivacyBudget
 from fedjob.api.v1alpha1.submitter import Issuer
 from fedjob.audit import chain, verification
 from fedjob.audit.logs import Logs
+from fedjob.base.text.retry_after import retry_after_seconds
 from fedjob.cli.audit import files as audit_files
 from fedjob.cli.audit import views as audit_views
 from fedjob.cli.cluster.errors import ClusterError
@@ -70,7 +71,6 @@ from fedjob.telemetry import script_log, site_record, tracker_condition
 from fedjob.telemetry.records import LoggedValue, RoundRecord, Status, read_history, read_metrics, read_status, to_json
 from fedjob.tensors.safetensors import Decoder, Layout, flatten, header_length, parse
 from fedjob.tensors.tree import LazyTree
-from fedjob.text.retry_after import retry_after_seconds
 from fedjob.trackers import marks, names, points
 from fedjob.trackers.source import Tail
 from fedjob.wire import wire_pb2 as wire

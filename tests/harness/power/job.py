@@ -13,12 +13,12 @@ from unittest import mock
 import numpy as np
 
 from fedjob.api import FederatedJob
+from fedjob.base.files import make_folder
 from fedjob.config import ServerConfig
 from fedjob.errors import TransportError
 from fedjob.model import FLModel
 from fedjob.model.header import Header
 from fedjob.objects.chunks import CHUNK_BYTES, Chunk, ChunkTable, digest
-from fedjob.objects.files import make_folder
 from fedjob.objects.tensor_file import write_values
 from fedjob.rounds.coordinator import Coordinator
 from fedjob.rounds.site_events import SiteEvents

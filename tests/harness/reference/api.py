@@ -16,7 +16,7 @@ from typing import Any
 from pydantic import BaseModel
 
 import fedjob
-from fedjob import deprecated
+from fedjob.base import deprecated
 
 from ..surface.python_api import MODULES, exported
 from .docstrings import markdown, summary

@@ -15,9 +15,9 @@ from typer.testing import CliRunner
 
 from fedjob.audit import chain
 from fedjob.audit.logs import Logs
+from fedjob.base.text.last_error import last_error
 from fedjob.cli.commands import app
 from fedjob.telemetry.records import SiteStatus, Status, write_status
-from fedjob.text.last_error import last_error
 
 START = datetime(2030, 1, 1, tzinfo=UTC)
 

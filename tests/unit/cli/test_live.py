@@ -10,9 +10,9 @@ from typing import get_args
 import pytest
 from rich.console import Console, RenderableType
 
+from fedjob.base.failure import Failure
 from fedjob.cli.live import GatheredLines, final_table, lines, render, showing, watch
 from fedjob.cli.live_sites import site_view
-from fedjob.failure import Failure
 from fedjob.telemetry.records import (
     HISTORY_FILE,
     METRICS_FILE,

@@ -17,10 +17,10 @@ from fedjob.algorithms import WORKFLOWS
 from fedjob.api import Custom, Exchange, JobSpec, Privacy
 from fedjob.api.limits import REPEATED_UPDATES
 from fedjob.api.v1alpha1.workflow_lists import AVERAGING
+from fedjob.base.failure import Failure
 from fedjob.client.outbound import gate, withheld
 from fedjob.client.outbound.purposes import Purpose, purposes
 from fedjob.errors import AuditUnwritable, LocalProtocolError, PeerFailed
-from fedjob.failure import Failure
 from fedjob.filters.optimizer_state import untraced
 from fedjob.security.sealing import Untrusted
 from fedjob.simulation.site import Site

@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from fedjob.environment import MALLOC_ENVIRONMENT
+from fedjob.base.environment import MALLOC_ENVIRONMENT
 
 pytestmark = pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="other allocators return memory themselves")
 

@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
+from fedjob.base.text.retry_after import retry_after_seconds
 from fedjob.export.oci_client import Repository
 from fedjob.export.oci_login import find_login
 from fedjob.export.target import parse_target
-from fedjob.text.retry_after import retry_after_seconds
 
 
 @pytest.mark.parametrize(

@@ -4,7 +4,7 @@ import logging
 
 import pytest
 
-from fedjob import cgroups
+from fedjob.base import cgroups
 from fedjob.jobfile import JobFileError, loads, parse_override
 from fedjob.local import machine, python_command
 from fedjob.local.memory_need import MemoryNeed

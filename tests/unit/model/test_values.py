@@ -17,8 +17,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 import fedjob
+from fedjob.base.text import sanitize
 from fedjob.model import FLModel, values
-from fedjob.text import sanitize
 from fedjob.wire.wire_pb2 import Announce, Farewell, Value
 
 

@@ -17,7 +17,7 @@ from fedjob.wire import wire_pb2 as wire
 KILLED_WRITER = """
 import os, signal, sys
 from pathlib import Path
-from fedjob.objects.files import atomic_writer
+from fedjob.base.files import atomic_writer
 
 with atomic_writer(Path(sys.argv[1])):
     os.kill(os.getpid(), signal.SIGKILL)

@@ -12,10 +12,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from fedjob.base.files import recycle
 from fedjob.errors import CodecError, TransportError
 from fedjob.objects import chunks
 from fedjob.objects.chunks import Chunk, ChunkTable, digest
-from fedjob.objects.files import recycle
 from fedjob.objects.partial import PartialUpload, journal_entry
 from fedjob.objects.tensor_file import open_tensor_file
 from fedjob.tensors.safetensors import flatten
@@ -31,7 +31,7 @@ def small_chunks(monkeypatch: pytest.MonkeyPatch) -> None:
     """Chunks of a few bytes, so that small files have many."""
     monkeypatch.setattr("fedjob.objects.partial.CHUNK_BYTES", CHUNK)
     monkeypatch.setattr("fedjob.objects.tensor_file.CHUNK_BYTES", CHUNK)
-    monkeypatch.setattr("fedjob.objects.files._RECYCLED_BYTES", CHUNK)
+    monkeypatch.setattr("fedjob.base.files._RECYCLED_BYTES", CHUNK)
     monkeypatch.setattr(ChunkTable.__init__, "__defaults__", (b"", CHUNK))
 
 

@@ -16,9 +16,9 @@ import torch
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from fedjob.base.files import atomic_write, atomic_writer, recycle, remove_temporary, take_recycled, write_at
 from fedjob.errors import StateError
 from fedjob.objects.chunks import CHUNK_BYTES, DIGEST_BYTES, digest
-from fedjob.objects.files import atomic_write, atomic_writer, recycle, remove_temporary, take_recycled, write_at
 from fedjob.objects.tensor_file import existing_file, file_digest, open_tensor_file, write, write_values
 from fedjob.tensors.safetensors import Layout, TensorSpec, flatten
 from fedjob.tensors.tree import BLOCK_ELEMENTS, Block, LazyTree, in_memory, not_finite

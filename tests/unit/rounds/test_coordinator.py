@@ -13,8 +13,8 @@ import numpy as np
 import pytest
 
 from fedjob.api.result import Absence, JobResult
+from fedjob.base.failure import RAN_SECONDS
 from fedjob.errors import JobFailed, PeerFailed
-from fedjob.failure import RAN_SECONDS
 from fedjob.model.receipt import Receipt
 from fedjob.rounds.clock import Clock
 from fedjob.rounds.coordinator import Coordinator

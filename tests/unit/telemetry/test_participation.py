@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from fedjob.failure import Failure
+from fedjob.base.failure import Failure
 from fedjob.telemetry import participation
 from fedjob.telemetry.records import Missing, Participation, RoundKind, RoundRecord
 

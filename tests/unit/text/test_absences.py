@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from fedjob.api.result import Absence
-from fedjob.failure import Failure
-from fedjob.text.absences import explain, grouped, root_cause
+from fedjob.base.failure import Failure
+from fedjob.base.text.absences import explain, grouped, root_cause
 
 SPENT = "ValueError: BOOM (3 restarts used up)"
 LOST = Absence("PeerLost", "in any words", Failure("RestartBudgetExhausted", SPENT))

@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 import pytest
 
-from fedjob.text.formatting import bytes_text, count_text, metric_text, plural, rate_text, seconds_text
+from fedjob.base.text.formatting import bytes_text, count_text, metric_text, plural, rate_text, seconds_text
 
 
 @pytest.mark.parametrize(

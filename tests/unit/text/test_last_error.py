@@ -11,9 +11,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from fedjob.base.text.last_error import last_error, last_traceback
 from fedjob.local.log_tail import last_error_of
 from fedjob.telemetry.logs import JsonLines
-from fedjob.text.last_error import last_error, last_traceback
 
 CHAINED = """
 try:

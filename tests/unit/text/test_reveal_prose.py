@@ -2,7 +2,7 @@
 
 import pytest
 
-from fedjob.text.reveal import reveal_prose
+from fedjob.base.text.reveal import reveal_prose
 
 
 @pytest.mark.parametrize(

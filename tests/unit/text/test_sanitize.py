@@ -18,12 +18,13 @@ from rich.live import Live
 from rich.table import Table
 from rich.text import Text
 
+from fedjob.base.screen import Harmless, console
+from fedjob.base.terminal import say
+from fedjob.base.text.sanitize import cut, lines, one_line
 from fedjob.cli import live
 from fedjob.cli.cluster.log_merge import Line, Page
 from fedjob.cli.cluster.views import lines as cluster_lines
 from fedjob.cli.cluster.views import render as cluster_view
-from fedjob.cli.screen import Harmless, console
-from fedjob.cli.terminal import say
 from fedjob.model.header import Header, read_header
 from fedjob.report.page import render
 from fedjob.telemetry import logs
@@ -45,7 +46,6 @@ from fedjob.telemetry.records import (
     to_json,
     write_status,
 )
-from fedjob.text.sanitize import cut, lines, one_line
 from fedjob_operator.hub_api.progress import manifest
 from fedjob_operator.resources.observed import read_refusal
 

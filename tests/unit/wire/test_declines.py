@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from fedjob.api.limits import NAME, SENTENCE
-from fedjob.failure import Failure
+from fedjob.base.failure import Failure
 from fedjob.wire import wire_pb2 as wire
 from fedjob.wire.declines import decline, read_decline
 from fedjob.wire.decode import read_message

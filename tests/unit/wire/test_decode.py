@@ -12,7 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from fedjob.api.limits import SENTENCE
-from fedjob.text.sanitize import one_line
+from fedjob.base.text.sanitize import one_line
 from fedjob.wire import frames
 from fedjob.wire import wire_pb2 as wire
 from fedjob.wire.decode import JSON, read_message

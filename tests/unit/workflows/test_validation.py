@@ -15,12 +15,12 @@ from hypothesis import strategies as st
 
 from fedjob.api import limits
 from fedjob.api.result import Absence
+from fedjob.base.text.sanitize import one_line
 from fedjob.model import ParamsType
 from fedjob.model.header import Header, read_header
 from fedjob.model.held import Held
 from fedjob.model.task_kinds import EVALUATE, OFFER, TRAIN, TaskKind
 from fedjob.tensors.tree import LazyTree, in_memory
-from fedjob.text.sanitize import one_line
 from fedjob.wire.wire_pb2 import Verdict
 from fedjob.workflows import validation
 from fedjob.workflows.aggregation import mean_metrics

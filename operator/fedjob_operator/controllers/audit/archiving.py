@@ -10,7 +10,7 @@ from typing import Final
 from fedjob.api.limits import AUDIT_LIVE_SEGMENTS
 from fedjob.audit import SEGMENT_PREFIX, archives, chain
 from fedjob.audit.archives import Archive, Span
-from fedjob.text.sanitize import one_line
+from fedjob.base.text.sanitize import one_line
 
 from ... import names
 from ...resources.observed import BatchJob, Pod, Raw

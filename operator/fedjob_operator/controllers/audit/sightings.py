@@ -10,10 +10,10 @@ from typing import Any
 
 from pydantic import ValidationError
 
-from fedjob import earlier_messages
 from fedjob.api import SiteJobSpec
 from fedjob.audit.archives import Archive
 from fedjob.audit.chain import Entry, Head
+from fedjob.base import earlier_messages
 from fedjob.policy.approval import assignment_digest
 
 from ... import names

@@ -8,7 +8,7 @@ from datetime import datetime
 from typing import Any, Literal
 
 from fedjob.api.v1alpha1.reasons import DERIVED, remedy
-from fedjob.text.sanitize import one_line
+from fedjob.base.text.sanitize import one_line
 
 from ...resources import observed
 from ...resources.plan import Event

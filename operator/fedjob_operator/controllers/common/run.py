@@ -11,7 +11,7 @@ from fedjob.api import FailureRule
 from fedjob.api.endings import Exit, by_rule, for_good
 from fedjob.api.restart_policy import Budget, Decision, End, decide, delay_seconds
 from fedjob.api.v1alpha1.reasons import remedy
-from fedjob.text.last_error import names_a_cause
+from fedjob.base.text.last_error import names_a_cause
 
 from ...resources import diagnosis
 from ...resources.observed import STOPPED, BatchJob, Pod

@@ -20,7 +20,7 @@ from fedjob.api.v1alpha1.adoption import (
     job_uid,
     requested_claim,
 )
-from fedjob.text.sanitize import one_line
+from fedjob.base.text.sanitize import one_line
 
 from ... import names
 from ...resources.observed import EarlierVolume, Observed, Raw, condition, stamp

@@ -13,8 +13,8 @@ from typing import Any, Final
 from fedjob.api import JobSpec
 from fedjob.api.result import JobResult
 from fedjob.api.v1alpha1.reasons import REMOVED
-from fedjob.failure import RAN_SECONDS
-from fedjob.text.formatting import plural
+from fedjob.base.failure import RAN_SECONDS
+from fedjob.base.text.formatting import plural
 
 from ...resources.observed import Observed, Raw
 from ..common.conditions import FALSE, State

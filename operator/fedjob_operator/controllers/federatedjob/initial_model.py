@@ -15,7 +15,7 @@ from fedjob.api.v1alpha1.adoption import job_uid
 from fedjob.api.v1alpha1.fields import byte_count
 from fedjob.api.v1alpha1.names import upload_place
 from fedjob.api.v1alpha1.workflows import traits_of
-from fedjob.text.formatting import bytes_text
+from fedjob.base.text.formatting import bytes_text
 
 from ... import names
 from ...resources.initial_model import InitialModel

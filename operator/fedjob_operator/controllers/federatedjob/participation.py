@@ -9,8 +9,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from fedjob.api.v1alpha1.reasons import site_remedy
+from fedjob.base.text.formatting import names_text, plural
 from fedjob.telemetry.records import Participation
-from fedjob.text.formatting import names_text, plural
 
 from ...resources.observed import Raw
 from ..common.conditions import FALSE, TRUE, State

@@ -5,10 +5,10 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 
-from fedjob import earlier_messages
 from fedjob.api import JobSpec
 from fedjob.api.restart_policy import Budget
 from fedjob.api.result import JobResult
+from fedjob.base import earlier_messages
 
 from ...resources.initial_model import NO_INITIAL_MODEL, InitialModel, read_initial_model
 from ...resources.observed import Raw, condition, moment

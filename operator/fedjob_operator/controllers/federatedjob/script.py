@@ -14,7 +14,7 @@ from posixpath import normpath
 from typing import Final
 
 from fedjob.api import Custom, JobSpec, Trainer
-from fedjob.text.formatting import names_text
+from fedjob.base.text.formatting import names_text
 
 from ... import names
 from ..common.conditions import FALSE, State

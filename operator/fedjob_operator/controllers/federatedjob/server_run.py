@@ -17,7 +17,7 @@ from fedjob.api.restart_policy import Budget
 from fedjob.api.result import JobResult
 from fedjob.api.v1alpha1.privacy import protections_of
 from fedjob.api.v1alpha1.reasons import FAILURES, SUCCESSES
-from fedjob.earlier_messages import read_rejection
+from fedjob.base.earlier_messages import read_rejection
 
 from ... import names
 from ...resources.observed import BatchJob, Observed, Pod

@@ -8,14 +8,14 @@ from dataclasses import dataclass, field, replace
 from difflib import get_close_matches
 from typing import Final
 
-from fedjob import earlier_messages
 from fedjob.api import JobSpec, refusal
 from fedjob.api.endings import SCRIPT_ENDED, unreachable
 from fedjob.api.result import Absence, JobResult
 from fedjob.api.v1alpha1.job import FailureRule
-from fedjob.failure import Failure
+from fedjob.base import earlier_messages
+from fedjob.base.failure import Failure
+from fedjob.base.text.formatting import names_text
 from fedjob.telemetry.records import Participation
-from fedjob.text.formatting import names_text
 
 from ...resources.observed import Observed, Raw, SiteJob
 from ..common.conditions import FALSE, TRUE, UNKNOWN, State

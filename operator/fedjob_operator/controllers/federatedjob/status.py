@@ -10,7 +10,7 @@ from typing import Any
 from fedjob.api import FederatedJob
 from fedjob.api.v1alpha1.adoption import job_uid
 from fedjob.api.v1alpha1.reasons import REMOVED
-from fedjob.text.formatting import seconds_text
+from fedjob.base.text.formatting import seconds_text
 
 from ... import names
 from ...resources import standing

@@ -11,7 +11,7 @@ from collections.abc import Iterable
 
 from fedjob.api.result import JobResult
 from fedjob.api.v1alpha1.adoption import job_uid
-from fedjob.text.formatting import plural
+from fedjob.base.text.formatting import plural
 
 from ... import names
 from ...resources.observed import Observed, Raw, condition

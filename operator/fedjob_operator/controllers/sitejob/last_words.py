@@ -14,10 +14,10 @@ from fedjob import errors
 from fedjob.api import PolicySpec, SiteJobSpec, endings
 from fedjob.api.v1alpha1.privacy import protections_of
 from fedjob.api.v1alpha1.site_job import AssignedTrainer
+from fedjob.base.earlier_messages import Rejection, read_rejection
+from fedjob.base.environment import CODE_COPY
+from fedjob.base.text import script_error
 from fedjob.config import SiteConfig, restrictions
-from fedjob.earlier_messages import Rejection, read_rejection
-from fedjob.environment import CODE_COPY
-from fedjob.text import script_error
 
 from ... import names
 from ...resources import diagnosis

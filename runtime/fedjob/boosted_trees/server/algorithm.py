@@ -20,10 +20,10 @@ import numpy as np
 
 from ...api.limits import HISTOGRAM_BYTES
 from ...api.v1alpha1.workflows.boosted_trees import BoostedTrees, BoostedTreesOptions
+from ...base.text.formatting import round_text
 from ...errors import JobFailed
 from ...telemetry.records import Comparison, Details, from_json, to_json
 from ...tensors.tree import Block, Tree
-from ...text.formatting import round_text
 from ...workflows import site_differences
 from ...workflows.encodings import bytes_in, opaque
 from ...workflows.peers import ServerPeers

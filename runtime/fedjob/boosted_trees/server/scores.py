@@ -7,10 +7,10 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from ...api.v1alpha1.workflows.boosted_trees import Objective
+from ...base.text.formatting import names_text
 from ...telemetry import scores
 from ...telemetry.records import Details
 from ...tensors.tree import Block
-from ...text.formatting import names_text
 from ...workflows.peers import ServerPeers
 from .. import growth
 from ..ensemble import Ensemble

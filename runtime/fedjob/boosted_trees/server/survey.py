@@ -13,9 +13,9 @@ from itertools import chain
 import numpy as np
 
 from ...api.v1alpha1.workflows.boosted_trees import BoostedTreesOptions
+from ...base.text.formatting import names_text
 from ...telemetry.records import Difference
 from ...tensors.tree import Block
-from ...text.formatting import names_text
 from ...workflows.profiles import Profile
 from .. import bin_fit, cuts, growth
 from ..bin_fit import Span

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 
 from ...api.v1alpha1.workflows.boosted_trees import BoostedTreesOptions
+from ...base.text.formatting import round_text
 from ...client.answering import answer_requests, decline_requests, refuse
 from ...client.outbound.withheld import NOT_ALLOWED
 from ...client.peers.keyring import Keyring
@@ -17,7 +18,6 @@ from ...errors import LocalProtocolError
 from ...secure_aggregation.roster import read, to_json
 from ...secure_aggregation.site.secure_sum import NewKey, SumMasker
 from ...tensors.tree import Block, Tree
-from ...text.formatting import round_text
 from ...workflows.encodings import bytes_in, opaque
 from ...workflows.peers import Message
 from ...workflows.requests import ANSWER, ANSWERED, NEW_KEY, REQUEST, digest_of

@@ -6,9 +6,9 @@ import os
 from pathlib import Path
 from typing import Any
 
+from ...base.files import atomic_write
 from ...errors import CodecError, StateError
 from ...objects import model_files
-from ...objects.files import atomic_write
 from ...objects.tensor_file import open_tensor_file
 from ...tensors.tree import Block
 from .. import objectives

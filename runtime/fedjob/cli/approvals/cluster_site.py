@@ -14,7 +14,7 @@ from ...api.v1alpha1.policy import POLICY_NAME
 from ...approvals import history
 from ...approvals.answers import Patch
 from ...approvals.stored import Raw, StoredJob, StoredPolicy, read_policy
-from ...text.formatting import names_text
+from ...base.text.formatting import names_text
 from ..cluster import needs
 from ..cluster.errors import ApiFailure, ClusterError, Unreachable
 from ..cluster.runner import from_cluster, program

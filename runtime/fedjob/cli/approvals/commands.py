@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from ...text.sanitize import one_line
+from ...base.text.sanitize import one_line
 from ..cluster.options import Context, Kubeconfig, parse_duration
 from ..cluster.runner import refuse
 from ..options import Output, OutputOption

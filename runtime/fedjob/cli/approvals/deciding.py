@@ -16,13 +16,13 @@ from ...approvals import answers
 from ...approvals.review import Review, Summary, summarize
 from ...approvals.state import ACCEPTED, DENIED, NEEDS_APPROVAL, State
 from ...approvals.stored import StoredJob, UnreadableError
-from ...text.formatting import seconds_text
-from ...text.sanitize import one_line
+from ...base.terminal import confirmed, say
+from ...base.text.formatting import seconds_text
+from ...base.text.sanitize import one_line
 from .. import EXIT_INTERRUPTED
 from ..cluster.errors import EXIT_CLUSTER, ApiFailure, ClusterError, Unreachable
 from ..cluster.runner import EXIT_TIMEOUT, EXIT_USAGE, refuse
 from ..options import Output
-from ..terminal import confirmed, say
 from . import showing
 from .list_text import to_document
 from .site import Place, Site, await_verdict, enforce_denial, find_job, record

@@ -13,9 +13,9 @@ from pydantic.alias_generators import to_camel
 from ...approvals.history import Record
 from ...approvals.review import Summary
 from ...approvals.state import ACCEPTED, Submitter
+from ...base.text.formatting import seconds_text
+from ...base.text.reveal import reveal
 from ...policy.budgets import shown
-from ...text.formatting import seconds_text
-from ...text.reveal import reveal
 from ..cluster import table
 
 _MOST_NAME_CHARACTERS: Final = 32

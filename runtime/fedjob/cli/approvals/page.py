@@ -11,8 +11,8 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, TypeVar
 
-from ...text.formatting import plural
-from ...text.reveal import reveal, reveal_line
+from ...base.text.formatting import plural
+from ...base.text.reveal import reveal, reveal_line
 
 _Item = TypeVar("_Item")
 _LABEL_COLUMNS: Final = 15

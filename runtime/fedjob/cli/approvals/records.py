@@ -9,7 +9,7 @@ from ...approvals import history
 from ...approvals.history import Record
 from ...approvals.review import Review, review
 from ...approvals.stored import StoredJob, UnreadableError
-from ...objects.files import atomic_write, make_folder
+from ...base.files import atomic_write, make_folder
 from .site import Site
 
 

@@ -12,10 +12,10 @@ from ...approvals.cost import Cost
 from ...approvals.review import Code, Data, Resources, Review, Variable
 from ...approvals.state import ACCEPTED, DENIED, NEEDS_APPROVAL, UNKNOWN, Decided, State, Submitter
 from ...approvals.study import Description
+from ...base.text.formatting import plural
+from ...base.text.reveal import split_lines
 from ...policy.budgets import rounded_up, shown
 from ...policy.explanation import Finding
-from ...text.formatting import plural
-from ...text.reveal import split_lines
 from .page import Page
 
 _SIGNS: Final = {"Kept": " ", "Removed": "-", "Added": "+"}

@@ -16,11 +16,11 @@ from ...approvals.history import History, Record
 from ...approvals.review import Review, Summary, review, summarize
 from ...approvals.state import NEEDS_APPROVAL
 from ...approvals.stored import StoredJob, StoredPolicy, UnreadableError, is_named
-from ...text.formatting import names_text, plural
+from ...base.terminal import emit, say
+from ...base.text.formatting import names_text, plural
 from ..cluster.errors import ClusterError
 from ..cluster.runner import refuse
 from ..options import Output
-from ..terminal import emit, say
 from . import records
 from .list_text import render_history, render_list, to_document
 from .review_text import render_review

@@ -10,7 +10,7 @@ from typing import Final, Protocol, TypeVar
 from ...approvals.answers import Patch
 from ...approvals.history import History
 from ...approvals.stored import Raw, StoredJob, StoredPolicy, choose, is_named
-from ...text.formatting import names_text
+from ...base.text.formatting import names_text
 from ..cluster.errors import ClusterError
 from ..cluster.runner import EXIT_USAGE
 

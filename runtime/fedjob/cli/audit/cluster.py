@@ -10,7 +10,7 @@ from ...api.limits import AUDIT_FILE
 from ...api.v1alpha1.names import CONFIG_MAP, STATE_FOLDER, VOLUME_CLAIM
 from ...audit import AUDIT_FOLDER, SEGMENT_LABEL, verification
 from ...audit.logs import Finding, Logs
-from ...text.formatting import plural
+from ...base.text.formatting import plural
 from ..cluster import reader_pod
 from ..cluster.client import Connection
 from ..cluster.errors import ApiFailure, ClusterError, ExecFailed

@@ -13,14 +13,14 @@ from typing import TYPE_CHECKING, Annotated, Protocol
 
 import typer
 
+from ...base.terminal import emit, say
+from ...base.text.formatting import plural
+from ...base.text.sanitize import one_line
 from ...errors import FedJobError
-from ...text.formatting import plural
-from ...text.sanitize import one_line
 from ..cluster import needs
 from ..cluster.options import Context, Kubeconfig
 from ..cluster.runner import EXIT_USAGE, from_cluster, refuse
 from ..options import Output, OutputOption
-from ..terminal import emit, say
 
 if TYPE_CHECKING:
     from ...audit.logs import Finding, Logs

@@ -9,7 +9,7 @@ from typing import Any
 
 from ...audit.chain import Entry
 from ...audit.verification import Verified
-from ...text.sanitize import one_line
+from ...base.text.sanitize import one_line
 from ..cluster import table
 
 _CELL = 64  # bytes

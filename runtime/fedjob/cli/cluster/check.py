@@ -9,8 +9,8 @@ from typing import Any
 from rich.console import Console
 
 from ...api.v1alpha1.reasons import REMOVED
-from ...text.formatting import names_text
-from ..terminal import say
+from ...base.terminal import say
+from ...base.text.formatting import names_text
 from .client import Connection
 from .errors import ClusterError
 from .jobs import Raw, changes, condition, verdict

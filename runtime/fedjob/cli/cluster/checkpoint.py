@@ -13,15 +13,15 @@ from functools import partial
 from pathlib import Path
 
 from ...api.v1alpha1.names import INITIAL_FILE, MADE_INITIAL_FILE, STATE_FOLDER
+from ...base.progress import bar
+from ...base.terminal import say
+from ...base.text.formatting import plural
 from ...errors import StateError
 from ...model.description import Description
 from ...objects.tensor_file import TensorFile, existing_file, file_digest, open_tensor_file, write
 from ...server.final_model import assembled
 from ...state.description_record import DescriptionRecord
 from ...state.job_record import JobRecord
-from ...text.formatting import plural
-from ..progress import bar
-from ..terminal import say
 from . import hold_checkpoint, results
 from .client import Connection
 from .download import fetch, part_of

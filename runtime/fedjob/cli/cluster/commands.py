@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Annotated, Any, NoReturn
 
 import typer
 
+from ...base.terminal import confirmed, emit, say
 from ..options import (
     Baseline,
     BestOption,
@@ -24,7 +25,6 @@ from ..options import (
     Vary,
     choose_job_file,
 )
-from ..terminal import confirmed, emit, say
 from . import hub_commands, needs, site_commands
 from .options import EXIT_CODES, Context, Format, Image, JobName, Kubeconfig, Namespace, parse_duration
 from .runner import on_cluster, program, refuse
@@ -163,7 +163,7 @@ def submit(
 async def _submit(
     cluster: Connection, source: Source, document: dict[str, Any], *, check: bool, watch: bool, resume: bool
 ) -> int:
-    from ..screen import console
+    from ...base.screen import console
     from .check import ask_sites
     from .initial_model import prepared, upload, upload_checked
     from .lifecycle import submitted, tell_first_look

@@ -8,9 +8,9 @@ from collections.abc import Mapping
 from ...api.v1alpha1 import adoption
 from ...api.v1alpha1.adoption import ADOPT_ANNOTATION, IGNORE_ANNOTATION
 from ...api.v1alpha1.names import FEDERATED_JOB, JOB_LABEL, ROLE_LABEL, SERVER, VOLUME_CLAIM
-from ...text.formatting import names_text
-from ...text.sanitize import one_line
-from ..terminal import say
+from ...base.terminal import say
+from ...base.text.formatting import names_text
+from ...base.text.sanitize import one_line
 from .client import FIELD_MANAGER, MERGE, Connection
 from .errors import ClusterError
 from .jobs import Raw, condition, find, verdict

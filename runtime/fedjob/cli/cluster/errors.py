@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from ...api import refusal
-from ...text.sanitize import one_line
+from ...base.text.sanitize import one_line
 from .rights import Denial, Right, parse_denial, remedy
 
 EXIT_CLUSTER = 3

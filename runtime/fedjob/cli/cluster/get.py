@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from ...api.v1alpha1.names import FEDERATED_JOB
-from ..terminal import say
+from ...base.terminal import say
 from . import table
 from .client import Connection
 from .jobs import find

@@ -10,10 +10,10 @@ from typing import Any
 from ... import __version__
 from ...api.v1alpha1 import adoption
 from ...api.v1alpha1.names import AUTHORITY_SECRET, FEDERATED_JOB, FEDERATED_SITE, VOLUME_CLAIM
-from ...objects.files import atomic_write
-from ...text.formatting import bytes_text, plural
-from ...text.sanitize import one_line
-from ..terminal import emit, say
+from ...base.files import atomic_write
+from ...base.terminal import emit, say
+from ...base.text.formatting import bytes_text, plural
+from ...base.text.sanitize import one_line
 from . import needs
 from .access_review import explain
 from .backup_contents import INDEX_FILE, SECRET, Backup, SavedJob, SavedVolume, archive_name, claim_name, has_trained

@@ -21,9 +21,9 @@ from ...api.v1alpha1.names import (
     VOLUME_CLAIM,
     Kind,
 )
-from ...text.formatting import names_text
-from ...text.sanitize import one_line
-from ..terminal import say
+from ...base.terminal import say
+from ...base.text.formatting import names_text
+from ...base.text.sanitize import one_line
 from . import backup_contents, needs
 from .access_review import explain
 from .backup_contents import INDEX_FILE, SECRET, Backup, SavedJob, SavedVolume

@@ -22,14 +22,14 @@ from ...api.v1alpha1.names import (
     VOLUME_CLAIM,
     upload_place,
 )
+from ...base.terminal import say
+from ...base.text.formatting import bytes_text
 from ...errors import ConfigError, StateError
 from ...jobfile import JobFileError
 from ...model.description import read_description
 from ...objects import model_file
 from ...objects.tensor_file import TensorFile, file_digest
 from ...tensors import precision
-from ...text.formatting import bytes_text
-from ..terminal import say
 from .client import MERGE, Connection
 from .errors import ClusterError
 from .job_view import obstacles

@@ -8,10 +8,10 @@ from typing import Any, Final
 
 from ...api.v1alpha1.reasons import DERIVED, JOB_CONDITIONS, SITE_JOB_CONDITIONS, SITE_REASONS, Condition
 from ...approvals.study import Description, describe_study
+from ...base.text.formatting import warning_text
+from ...base.text.sanitize import one_line
 from ...telemetry import contribution, privacy
 from ...telemetry.records import Contribution, InitialModel, PrivacyStatus, from_json
-from ...text.formatting import warning_text
-from ...text.sanitize import one_line
 from .repetition import Shown
 
 Raw = Mapping[str, Any]

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import Any
 
 from ...api.v1alpha1.names import FEDERATED_JOB
-from ..terminal import say
+from ...base.terminal import say
 from . import next_steps
 from .client import FIELD_MANAGER, MERGE, Connection
 from .errors import ApiFailure, ClusterError

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from datetime import datetime
 
 from ...audit.chain import LOG_FIELD
-from ...text.sanitize import lines, one_line
+from ...base.text.sanitize import lines, one_line
 
 _COLOURS = (36, 33, 35, 34, 32, 96, 93, 95, 94, 92)  # ANSI codes, without red, which means an error
 _SERVER_COLOUR = 1  # bold

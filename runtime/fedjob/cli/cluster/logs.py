@@ -9,7 +9,7 @@ import sys
 from functools import partial
 
 from ...api.v1alpha1.names import SERVER
-from ..terminal import emit, say
+from ...base.terminal import emit, say
 from .client import Connection
 from .errors import EXIT_CLUSTER, ClusterError
 from .jobs import find, verdict

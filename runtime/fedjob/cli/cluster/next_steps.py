@@ -5,7 +5,7 @@ from __future__ import annotations
 from datetime import datetime, timedelta
 
 from ...api.v1alpha1.workflows import traits_of
-from ...text.formatting import seconds_text
+from ...base.text.formatting import seconds_text
 from .jobs import Raw, condition, publishes, trains_per_site, verdict
 from .runner import program
 

@@ -6,9 +6,9 @@ import json
 from typing import Any
 
 from ...api.v1alpha1.names import Kind
+from ...base.terminal import emit, say
+from ...base.text.sanitize import lines
 from ...jobfile.load import dumped
-from ...text.sanitize import lines
-from ..terminal import emit, say
 from .client import Connection
 from .errors import ApiFailure
 

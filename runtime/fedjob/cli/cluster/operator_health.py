@@ -11,7 +11,7 @@ from datetime import datetime
 from typing import Any
 
 from ...api.v1alpha1.names import FEDERATED_JOB, LEASE, OPERATOR_LEASE
-from ...text.formatting import seconds_text
+from ...base.text.formatting import seconds_text
 from .client import Connection
 from .errors import ApiFailure, Unreachable
 from .jobs import Raw, verdict

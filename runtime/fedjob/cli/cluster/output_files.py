@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import Any, BinaryIO
 
 from ...api.limits import OUTPUT_FILES
+from ...base.text.sanitize import one_line
 from ...telemetry.site_record import MODEL_FILE
-from ...text.sanitize import one_line
 from .errors import ClusterError
 from .read_outputs import MOST_DEPTH, NOT_REGULAR
 

@@ -10,7 +10,7 @@ from typing import Any
 
 from ...api.v1alpha1.adoption import job_uid
 from ...api.v1alpha1.names import POD, ROLE_LABEL, SERVER, SITE_LABEL, UID_LABEL
-from ...text.formatting import names_text
+from ...base.text.formatting import names_text
 from . import needs
 from .access_review import find_lacking
 from .client import Connection, Query

@@ -9,6 +9,8 @@ from pathlib import Path
 from uuid import UUID
 
 from ...api.v1alpha1.names import FEDERATED_JOB
+from ...base.progress import bar
+from ...base.terminal import say
 from ...errors import StateError
 from ...jobfile.load import dumped
 from ...report.page import build
@@ -24,8 +26,6 @@ from ...telemetry.records import (
     from_json,
     read_history,
 )
-from ..progress import bar
-from ..terminal import say
 from . import needs
 from .access_review import explain
 from .client import Connection

@@ -5,13 +5,13 @@ from __future__ import annotations
 from typing import Any
 
 from ...api.v1alpha1 import adoption
-from ...earlier_messages import forbids_other_sites
+from ...base.earlier_messages import forbids_other_sites
+from ...base.terminal import say
+from ...base.text.formatting import names_text
+from ...base.text.sanitize import one_line
 from ...jobfile import JobFileError, site_state
 from ...jobfile.changes import Change
 from ...jobfile.changes import changes as differences
-from ...text.formatting import names_text
-from ...text.sanitize import one_line
-from ..terminal import say
 from .client import Connection
 from .errors import ApiFailure, ClusterError
 from .jobs import Raw, changes, condition, find, publishes, verdict

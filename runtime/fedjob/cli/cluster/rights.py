@@ -13,7 +13,7 @@ import shlex
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
-from ...text.sanitize import one_line
+from ...base.text.sanitize import one_line
 
 _QUOTED = r'("(?:[^"\\]|\\.)*")'
 # Matched from the start, as the words of an admission rule could imitate a denial of another user.

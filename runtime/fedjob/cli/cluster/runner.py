@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, NoReturn, TypeVar
 
 import typer
 
+from ...base.terminal import say
 from .. import EXIT_INTERRUPTED
-from ..terminal import say
 from .errors import ApiFailure, ClusterError
 from .rights import Right
 

@@ -9,9 +9,9 @@ from collections import defaultdict
 from collections.abc import AsyncIterator, Callable, Collection, Iterator
 from dataclasses import dataclass, field
 
+from ...base.text.formatting import names_text, plural
+from ...base.text.sanitize import one_line
 from ...telemetry.script_log import SCRIPT_LOGS_FILE, SENT, STOPPED, Record, records
-from ...text.formatting import names_text, plural
-from ...text.sanitize import one_line
 from . import needs
 from .access_review import find_lacking
 from .errors import ApiFailure, ClusterError, StreamCut, Unreachable

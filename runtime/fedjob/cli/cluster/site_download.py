@@ -15,12 +15,12 @@ from typing import TYPE_CHECKING
 
 from ...api.limits import OUTPUT_FILES
 from ...api.v1alpha1.names import SITE_POLICY, STATE_FOLDER, VOLUME_CLAIM
+from ...base.progress import bar
+from ...base.terminal import say
+from ...base.text.formatting import bytes_text, plural
+from ...base.text.sanitize import one_line
 from ...telemetry import site_record
 from ...telemetry.site_record import MODEL_FILE, OUTPUTS_FOLDER, REASONS, RECORD_BYTES, RECORD_FILE
-from ...text.formatting import bytes_text, plural
-from ...text.sanitize import one_line
-from ..progress import bar
-from ..terminal import say
 from . import download, read_outputs
 from .errors import ApiFailure, ClusterError, ExecFailed, StreamCut
 from .output_files import Unpacker, reserve

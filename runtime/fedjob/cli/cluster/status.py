@@ -10,10 +10,10 @@ from datetime import UTC, datetime
 from rich.console import Console
 from rich.live import Live
 
-from ...text.sanitize import one_line
+from ...base.screen import Harmless, console
+from ...base.terminal import say
+from ...base.text.sanitize import one_line
 from ..options import Output
-from ..screen import Harmless, console
-from ..terminal import say
 from . import next_steps
 from .client import Connection
 from .errors import ClusterError

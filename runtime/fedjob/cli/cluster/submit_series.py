@@ -9,11 +9,11 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
+from ...base.screen import console
+from ...base.terminal import say
+from ...base.text.formatting import names_text
 from ...jobfile import validate
 from ...report.differences import differences
-from ...text.formatting import names_text
-from ..screen import console
-from ..terminal import say
 from .check import ask_sites
 from .client import Connection
 from .errors import ApiFailure, ClusterError, Unreachable

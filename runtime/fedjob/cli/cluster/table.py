@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from ...text.sanitize import one_line
+from ...base.text.sanitize import one_line
 
 ACCEPT = "application/json;as=Table;v=v1;g=meta.k8s.io"
 _GAP = "   "

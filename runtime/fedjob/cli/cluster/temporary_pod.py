@@ -8,8 +8,8 @@ from typing import Any
 
 from ...api import refusal
 from ...api.v1alpha1.names import POD, Kind
-from ...text.sanitize import one_line
-from ..terminal import say
+from ...base.terminal import say
+from ...base.text.sanitize import one_line
 from .client import FIELD_MANAGER, Connection, Query
 from .errors import ApiFailure, ClusterError, explained
 from .reader_pod import READER

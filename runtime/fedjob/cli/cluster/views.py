@@ -13,9 +13,9 @@ from rich.progress_bar import ProgressBar
 from rich.table import Table
 from rich.text import Text
 
+from ...base.text.formatting import bytes_text, count_text, plural, seconds_text
+from ...base.text.sanitize import one_line
 from ...telemetry import contribution
-from ...text.formatting import bytes_text, count_text, plural, seconds_text
-from ...text.sanitize import one_line
 from .job_view import Headline, JobView, Obstacle, Raw, Score, SiteView, describe, summarize
 
 _STYLES: Final[Mapping[str, str]] = {

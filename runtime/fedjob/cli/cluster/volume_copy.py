@@ -13,8 +13,8 @@ from collections.abc import AsyncGenerator
 from pathlib import Path
 
 from ...api.v1alpha1.names import STATE_FOLDER
-from ...text.sanitize import one_line
-from ..progress import bar
+from ...base.progress import bar
+from ...base.text.sanitize import one_line
 from . import volume_archive
 from .errors import ClusterError, ExecFailed, StreamCut
 from .next_steps import call

@@ -12,11 +12,11 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from ... import table_files
+from ...base.terminal import emit, say, say_error
+from ...base.text.formatting import plural
 from ...errors import ConfigError
 from ...tables.options import Options
-from ...text.formatting import plural
 from ..options import Output, OutputOption
-from ..terminal import emit, say, say_error
 from . import options as file_options
 
 if TYPE_CHECKING:

@@ -10,10 +10,10 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
+from ...base.text.formatting import plural
 from ...tables.names import quoted
 from ...tables.overlap import find_shared
 from ...tables.validation import BOUNDS, Checked, Violation, name_columns
-from ...text.formatting import plural
 
 _MOST_VALUES = 10
 

@@ -13,8 +13,8 @@ from pathlib import Path
 from posixpath import normpath
 
 from ...api import FederatedJob
+from ...base.text.formatting import bytes_text, plural
 from ...errors import ConfigError
-from ...text.formatting import bytes_text, plural
 from ..job_folder import files_text
 from . import context, pip_settings
 from .contents import IGNORED, MAY_BE_DATA, Contents, chosen

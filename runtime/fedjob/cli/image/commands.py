@@ -11,12 +11,12 @@ from typing import TYPE_CHECKING, Annotated, Literal
 import typer
 
 from ...api import FederatedJob
+from ...base.terminal import emit, say, say_error
 from ...errors import FedJobError
 from ...jobfile import JobFileError, load, parse_override
 from ..cluster.options import Context, Kubeconfig, Namespace
 from ..cluster.runner import EXIT_USAGE, from_cluster, program, refuse
 from ..options import Output, OutputOption, Overrides
-from ..terminal import emit, say, say_error
 
 if TYPE_CHECKING:
     from ..cluster.client import Connection

@@ -15,8 +15,8 @@ from pathlib import Path, PurePosixPath
 
 from pathspec import GitIgnoreSpec
 
+from ...base.text.formatting import bytes_text
 from ...errors import ConfigError
-from ...text.formatting import bytes_text
 from ..job_folder import files_text, is_job_file, is_worth_naming, walk
 from .text_files import decoded
 

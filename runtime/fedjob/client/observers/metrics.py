@@ -8,12 +8,12 @@ from collections.abc import Sequence
 
 from typing_extensions import override
 
+from ...base.text.formatting import round_text
 from ...config import SiteConfig
 from ...model import values
 from ...model.receipt import Receipt
 from ...telemetry.counters import ClientCounters
 from ...tensors.safetensors import Encoder
-from ...text.formatting import round_text
 from ...wire import wire_pb2 as wire
 from ..messages import Result
 from ..observer import Observer

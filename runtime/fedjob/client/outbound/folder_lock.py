@@ -7,7 +7,7 @@ import fcntl
 from collections.abc import Iterator
 from pathlib import Path
 
-from ...objects.files import make_folder
+from ...base.files import make_folder
 
 LOCK = "lock"
 

@@ -16,8 +16,8 @@ from typing import TYPE_CHECKING
 from typing_extensions import override
 
 from ...api.v1alpha1.job import SERVER_NAME
+from ...base.failure import Failure
 from ...errors import AuditUnwritable, ConfigError, LocalProtocolError, PeerFailed
-from ...failure import Failure
 from ...telemetry.warnings import NOT_ENCRYPTED
 from ...wire import declines
 from ...wire import wire_pb2 as wire

@@ -12,8 +12,8 @@ import mmap
 from pathlib import Path
 from typing import Any
 
+from ...base.files import sync_file, sync_folder
 from ...errors import StateError
-from ...objects.files import sync_file, sync_folder
 from ...objects.tensor_file import TensorFile, linked, open_tensor_file, read_values, write
 from ...tensors.safetensors import view
 from ...tensors.tree import Tree, in_memory

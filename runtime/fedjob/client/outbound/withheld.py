@@ -10,7 +10,7 @@ import json
 from collections.abc import Collection, Mapping
 from typing import Any
 
-from ...failure import Failure
+from ...base.failure import Failure
 from ...model.task_kinds import ADDED, AT_REST, TaskKind
 from ...telemetry.warnings import TRAINED_AGAIN
 from ...workflows.decentralized import leader

@@ -7,9 +7,9 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any, NoReturn
 
+from ...base.failure import Failure
 from ...config import SiteConfig
 from ...errors import CodecError, PeerFailed, ReceiveTimeout, RoundRestarted, ServerLost, TransportError
-from ...failure import Failure
 from ...model.header import Header, read_header
 from ...security.sealing import Untrusted, is_sealed, seal, unseal
 from ...tensors.precision import wire_form

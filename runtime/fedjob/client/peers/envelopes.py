@@ -18,8 +18,8 @@ from pathlib import Path
 from blake3 import blake3
 
 from ...api.limits import ANSWER_TEXT, CARD_BYTES
+from ...base.files import read_at
 from ...errors import CodecError
-from ...objects.files import read_at
 from ...security.cards import Card
 from ...security.sealing import OVERHEAD_BYTES, Opener, Read, Route, Sealer, Untrusted, seal, unseal
 from ...tensors.dtypes import Bytes

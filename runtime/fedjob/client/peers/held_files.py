@@ -9,9 +9,9 @@ from collections.abc import Iterable
 from dataclasses import replace
 from pathlib import Path
 
+from ...base.files import atomic_writer, make_folder, sync_file, sync_folder, write_at
 from ...errors import StateError
 from ...objects.chunks import Chunk
-from ...objects.files import atomic_writer, make_folder, sync_file, sync_folder, write_at
 from ...objects.tensor_file import TensorFile, open_tensor_file, write
 from ...tensors.tree import Tree, with_layout
 

@@ -13,9 +13,9 @@ from dataclasses import dataclass, field
 from datetime import datetime
 
 from ...api.limits import CARD_BYTES
+from ...base.files import atomic_writer
 from ...config import SiteConfig
 from ...errors import IdentityError
-from ...objects.files import atomic_writer
 from ...security import cards, certificates
 from ...security.cards import Card
 from ...security.certificates import Credentials

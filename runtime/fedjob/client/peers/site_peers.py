@@ -17,11 +17,11 @@ from pathlib import Path
 from typing import Protocol, TypeVar
 
 from ...api.v1alpha1.job import SERVER_NAME
+from ...base.files import read_at, write_at
 from ...config import SiteConfig
 from ...errors import CodecError, FedJobError, PeerFailed, StateError
 from ...model import ParamsType, values
 from ...model.header import Header, read_header
-from ...objects.files import read_at, write_at
 from ...objects.scratch_file import ScratchFile
 from ...tensors import precision, scratch
 from ...tensors.safetensors import Encoder

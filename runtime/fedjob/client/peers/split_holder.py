@@ -7,9 +7,9 @@ from collections.abc import Callable, Sequence
 
 from typing_extensions import override
 
+from ...base.failure import Failure
 from ...config import SiteConfig
 from ...errors import ConfigError, RoundRestarted
-from ...failure import Failure
 from ...model import FLModel
 from ...model.cut import Cut
 from ...tensors.safetensors import Encoder

@@ -12,6 +12,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from ...api import JobSpec
+from ...base.text.formatting import count_text
 from ...config import Noise, ServerConfig
 from ...privacy import attempt_settings
 from ...state import attempt_rounds
@@ -21,7 +22,6 @@ from ...telemetry.records import HISTORY_FILE, JobWarning, PrivacyStatus, RoundR
 from ...telemetry.warnings import Text
 from ...tensors.dtypes import FLOATS
 from ...tensors.tree import Tree
-from ...text.formatting import count_text
 from ..accounting import epsilon
 from ..settings import mechanism, noise_of
 

@@ -8,6 +8,7 @@ from dataclasses import replace
 
 from typing_extensions import override
 
+from ...base.text.formatting import round_text
 from ...client import messages
 from ...client.layer import Layer, Offer
 from ...client.messages import Announcement, Result
@@ -20,7 +21,6 @@ from ...model import PARTS, FLModel, ParamsType, values
 from ...model.header import Header
 from ...model.task_kinds import TRAIN
 from ...tensors.safetensors import forms
-from ...text.formatting import round_text
 from ...wire import wire_pb2 as wire
 from . import noised_results
 from .noised_updates import NoisedUpdates

@@ -15,6 +15,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+from ...base.files import atomic_write, sync_file, sync_folder
 from ...client.messages import model_digest
 from ...client.outbound import kept_state
 from ...client.outbound.folder_lock import LOCK, locked
@@ -23,7 +24,6 @@ from ...client.outbound.withheld import WARNINGS_UNDER_NOISE, without_metrics
 from ...config import SiteConfig
 from ...errors import StateError
 from ...model.task_kinds import TRAIN
-from ...objects.files import atomic_write, sync_file, sync_folder
 from ...objects.tensor_file import TensorFile, open_tensor_file, write
 from ...telemetry.warnings import TRAINED_AGAIN
 from ...tensors.tree import LazyTree, Tree, in_memory

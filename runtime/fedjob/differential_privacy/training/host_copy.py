@@ -14,7 +14,7 @@ import torch
 from torch.overrides import TorchFunctionMode, _get_current_function_mode_stack
 from torch.utils._device import DeviceContext
 
-from ... import heap
+from ...base import heap
 from . import backward
 
 _HOST = torch.device("cpu")

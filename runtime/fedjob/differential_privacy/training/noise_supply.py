@@ -9,7 +9,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from ... import cgroups
+from ...base import cgroups
 from .. import noise
 
 _BLOCK_ELEMENTS = 1 << 16  # the temporary arrays of a block stay in the cache

@@ -27,7 +27,7 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any, NoReturn
 
-from ...imports import gc_paused
+from ...base.imports import gc_paused
 from .. import python_command, subreaper
 from . import import_log, script
 from .preload import Preload

@@ -6,7 +6,7 @@ import random
 import sys
 from typing import Any
 
-from ...heap import find_instances
+from ...base.heap import find_instances
 
 _LEAST_ENTROPY = 1 << 96  # numpy takes 128 bits from the system
 _LARGEST_CHOSEN = 1 << 27  # people choose small seeds; a larger one may come from a clock or from entropy

@@ -18,7 +18,7 @@ from pathlib import Path
 from types import FunctionType, ModuleType
 from typing import NoReturn
 
-from ...heap import find_instances
+from ...base.heap import find_instances
 from ..python_command import Script
 
 _FILE = io.IOBase.__base__ or io.IOBase  # the real base class of all files; the abstract one is only registered

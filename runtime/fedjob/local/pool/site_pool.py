@@ -19,10 +19,10 @@ from collections.abc import Callable
 from pathlib import Path
 
 from ... import config
-from ...environment import HASH_SEED_VARIABLE
+from ...base.environment import HASH_SEED_VARIABLE
+from ...base.text.formatting import bytes_text
+from ...base.text.last_error import TERMINATION_VARIABLE
 from ...errors import ConfigError
-from ...text.formatting import bytes_text
-from ...text.last_error import TERMINATION_VARIABLE
 from .. import gpus, machine, python_command, subreaper
 from ..child import TURNS, Process, Started
 from ..memory_need import MemoryNeed, NoMemory

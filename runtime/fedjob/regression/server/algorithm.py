@@ -10,10 +10,10 @@ from typing import Final
 import numpy as np
 
 from ...api.v1alpha1.workflows.regression import Regression, RegressionOptions
+from ...base.text.absences import grouped
 from ...errors import JobFailed
 from ...telemetry.records import Details
 from ...tensors.tree import Block
-from ...text.absences import grouped
 from ...workflows.peers import ServerPeers
 from ...workflows.requests import BeginAgain
 from .. import families

@@ -11,9 +11,9 @@ from typing import Final
 import numpy as np
 
 from ...api.v1alpha1.workflows.regression import RegressionOptions
+from ...base.text.formatting import count_text, metric_text, names_text, plural
 from ...telemetry.records import Table
 from ...tensors.tree import Block
-from ...text.formatting import count_text, metric_text, names_text, plural
 from ..sums import Totals
 from . import student_t
 from .newton import Maximum

@@ -8,9 +8,9 @@ from typing import Final
 
 import numpy as np
 
+from ...base.text.formatting import names_text
 from ...errors import JobFailed
 from ...tensors.tree import Block
-from ...text.formatting import names_text
 from ..sums import Derivatives
 
 # The share of a column's variance that the columns before it must leave unexplained. Below it, rounding would reach

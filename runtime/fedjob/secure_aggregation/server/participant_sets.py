@@ -9,7 +9,7 @@ import math
 from collections.abc import Iterable, Mapping
 
 from ...api import JobSpec
-from ...text.formatting import names_text
+from ...base.text.formatting import names_text
 from ...workflows.sampling import sample
 
 REASON = "ParticipantsChanged"

@@ -18,6 +18,8 @@ import numpy as np
 from ...api import Workflow
 from ...api.limits import CARD_BYTES, MASK_RETRIES
 from ...api.result import Absence
+from ...base.text.absences import grouped
+from ...base.text.formatting import round_text
 from ...config import Masking
 from ...errors import JobFailed
 from ...model.header import Header
@@ -28,8 +30,6 @@ from ...tensors.dtypes import FLOATS
 from ...tensors.precision import first_beyond, wire_form
 from ...tensors.safetensors import Layout, TensorSpec
 from ...tensors.tree import Block, LazyTree, Tree
-from ...text.absences import grouped
-from ...text.formatting import round_text
 from ...workflows.aggregation import WEIGHTINGS, Summed, stepped
 from ...workflows.algorithm import AnyAlgorithm
 from ...workflows.encodings import MaskedIntegers, OpaqueBytes, bytes_in, opaque

@@ -8,9 +8,9 @@ import secrets
 from dataclasses import dataclass
 from pathlib import Path
 
+from ...base.files import atomic_write, make_folder
 from ...client.outbound.folder_lock import locked
 from ...errors import StateError
-from ...objects.files import atomic_write, make_folder
 from ...objects.tensor_file import TensorFile, open_tensor_file, write
 from ...tensors.dtypes import FLOATS
 from ...tensors.safetensors import TensorSpec

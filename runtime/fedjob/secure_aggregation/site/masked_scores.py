@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import contextlib
 
+from ...base.files import atomic_write, make_folder
 from ...client.peers.keyring import Keyring
 from ...config import SiteConfig
 from ...errors import PeerFailed
 from ...model.score_counts import MASKED, unpacked
-from ...objects.files import atomic_write, make_folder
 from ...workflows.peers import Message
 from ..tasks import COUNTS, SCORES
 from .secure_sum import NewKey, SumMasker

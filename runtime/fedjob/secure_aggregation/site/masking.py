@@ -14,6 +14,7 @@ from typing import NoReturn
 from typing_extensions import override
 
 from ...api.endings import EVALUATE_ONLY_HINT
+from ...base.failure import Failure
 from ...client.layer import Layer, Offer
 from ...client.messages import Result, base_path, declined
 from ...client.outbound import withheld
@@ -23,7 +24,6 @@ from ...client.peers.keyring import Keyring
 from ...client.peers.site_peers import SitePeers
 from ...config import SiteConfig
 from ...errors import PeerFailed, StateError
-from ...failure import Failure
 from ...model.task_kinds import TRAIN
 from ...objects.tensor_file import TensorFile, open_tensor_file
 from ...security.sealing import derived

@@ -10,11 +10,11 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from typing import NoReturn
 
+from ...base.files import atomic_write
 from ...client.outbound.folder_lock import locked
 from ...client.peers.keyring import Keyring
 from ...config import SiteConfig
 from ...errors import PeerFailed
-from ...objects.files import atomic_write
 from ...security.sealing import derived
 from ...tensors.tree import Block, Tree
 from ...workflows.encodings import bytes_in

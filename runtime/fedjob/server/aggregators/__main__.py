@@ -20,12 +20,12 @@ from pathlib import Path
 if __name__ == "__main__":
     gc.disable()  # during the imports, see `imports`
 
-from ... import open_files
 from ...algorithms import WORKFLOWS
+from ...base import open_files
+from ...base.files import make_folder
 from ...config import ServerConfig, read_server, tune_malloc
 from ...model.task_kinds import OFFER
 from ...objects.disk_space import DELTAS_FOLDER
-from ...objects.files import make_folder
 from ...security.cert_watcher import CertWatcher
 from ...security.handshake_log import log_refusals
 from ...security.spiffe import Identity, spiffe

@@ -11,16 +11,16 @@ from pathlib import Path
 
 from ...api.limits import ANSWER_TEXT, SENTENCE
 from ...api.result import Absence
+from ...base.files import recycle
+from ...base.text.sanitize import one_line
 from ...errors import TransportError
 from ...model.header import Header, read_header
 from ...model.receipt import Receipt
 from ...model.task_kinds import TaskKind
 from ...objects import chunks, disk_space
-from ...objects.files import recycle
 from ...objects.partial import PartialUpload
 from ...objects.tensor_file import TensorFile, open_tensor_file
 from ...rounds.task_files import TaskFiles, Upload, stem, task_key
-from ...text.sanitize import one_line
 from ...wire import wire_pb2 as wire
 from .uplink import Uplink
 

@@ -9,9 +9,9 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from queue import SimpleQueue
 
+from ...base.text.formatting import cause
 from ...errors import TransportError
 from ...security.certificates import Credentials
-from ...text.formatting import cause
 from ...wire import wire_pb2 as wire
 from ...wire.channel import Channel
 from .batches import batch

@@ -15,7 +15,7 @@ from typing import Any
 
 import torch
 
-from ...objects.files import atomic_writer
+from ...base.files import atomic_writer
 from .. import random_state
 from ..patches import Patches, nothing
 from .classes import overrides

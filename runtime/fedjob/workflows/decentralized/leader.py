@@ -6,16 +6,16 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
 from typing import Any
 
-from ... import earlier_messages
 from ...api.limits import NAME, SENTENCE
 from ...api.result import Absence
+from ...base import earlier_messages
+from ...base.failure import Failure, is_reason
+from ...base.text.absences import grouped
+from ...base.text.sanitize import one_line
 from ...errors import JobFailed, PeerFailed
-from ...failure import Failure, is_reason
 from ...model.held import MODEL, Held
 from ...model.task_kinds import TaskKind
 from ...tensors.precision import master_form
-from ...text.absences import grouped
-from ...text.sanitize import one_line
 from .. import finite
 from ..aggregation import normalized, uniform, weighted_mean
 from ..peers import Holdings, Message, ServerPeers, SitePeers

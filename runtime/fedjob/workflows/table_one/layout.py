@@ -9,8 +9,8 @@ from typing import Final
 
 from ...api.limits import TABLE_ONE_SITES
 from ...api.v1alpha1.workflows.statistics import Feature, StatisticsOptions
+from ...base.text.formatting import count_text, metric_text, names_text
 from ...telemetry.records import FeatureStatistics, Table
-from ...text.formatting import count_text, metric_text, names_text
 from .. import summaries
 from . import pooling, smd
 from .answer import Answer

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from typing import Final
 
 from ...api.v1alpha1.workflows.statistics import StatisticsOptions
-from ...text.formatting import names_text
+from ...base.text.formatting import names_text
 from . import pooling
 from .answer import Answer
 

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from fedjob.failure import RAN_SECONDS
+from fedjob.base.failure import RAN_SECONDS
 from fedjob.server import hub_reporter
 from fedjob.state.job_record import termination_message
 from fedjob.telemetry.records import Status

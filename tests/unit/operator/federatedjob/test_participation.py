@@ -11,7 +11,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from fedjob.api.v1alpha1.reasons import JOB_CONDITIONS, SITE_JOB_CONDITIONS, SITE_REASONS
-from fedjob.failure import Failure
+from fedjob.base.failure import Failure
 from fedjob.telemetry.records import Participation
 from fedjob_operator import names
 from fedjob_operator.controllers.federatedjob.participation import Absence, absences, degraded, text

@@ -11,7 +11,7 @@ from fedjob.api.v1alpha1.disclosure import Disclosure
 from fedjob.api.v1alpha1.fields import Broken, Part, repeated
 from fedjob.api.v1alpha1.traits import Aggregation, Correction, Model, Schedule, Sends, Step, Traits
 from fedjob.api.v1alpha1.workflow import FewestSites, Workflow
-from fedjob.text.formatting import plural
+from fedjob.base.text.formatting import plural
 
 LARGEST = 1e18  # of the magnitude of a value, so that no sum of squares overflows
 ColumnName = Annotated[

@@ -23,8 +23,8 @@ from fedjob.api.v1alpha1.reasons import (
     SITE_JOB_CONDITIONS,
     Reason,
 )
+from fedjob.base.screen import console
 from fedjob.cli.cluster.views import render
-from fedjob.cli.screen import console
 from fedjob_operator.controllers.common.run import DEATHS
 from fedjob_operator.names import FEDERATED_JOB
 

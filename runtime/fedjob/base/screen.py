@@ -9,7 +9,7 @@ from rich.console import Console, ConsoleOptions, ConsoleRenderable, RenderableT
 from rich.control import Control
 from rich.segment import Segment
 
-from ..text.sanitize import lines
+from .text.sanitize import lines
 
 
 class Harmless:

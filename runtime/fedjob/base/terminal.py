@@ -7,7 +7,7 @@ import os
 
 import typer
 
-from ..text.sanitize import lines
+from .text.sanitize import lines
 
 
 def say(message: object, *, err: bool = False) -> None:
