@@ -23,7 +23,7 @@ from figure import GIB, MIB
 from peers.certificates import issue
 from processes import next_line
 
-from fedjob.config import tune_malloc
+from fedjob.api.config import tune_malloc
 
 Step = Literal["receive", "send", "round"]
 _START_SECONDS, _SECONDS_PER_GIB = 120.0, 60.0

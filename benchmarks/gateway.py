@@ -24,7 +24,8 @@ from peers import START_SECONDS
 from processes import await_port, contained, start
 from usage import watched
 
-from fedjob import config, jobfile
+from fedjob import jobfile
+from fedjob.api import config
 from fedjob.local import processes
 from fedjob.local.child import SERVER
 from fedjob.local.run import Run

@@ -20,7 +20,8 @@ from marks import marks
 from processes import contained, start
 from usage import watched
 
-from fedjob import config, jobfile
+from fedjob import jobfile
+from fedjob.api import config
 from fedjob.local import processes
 from fedjob.local.child import SERVER, Process
 from fedjob.local.run import Run

@@ -22,7 +22,7 @@ from typing import Any, cast
 
 import numpy as np
 
-from fedjob import config
+from fedjob.api import config
 from fedjob.client.connection import ServerConnection
 from fedjob.model.receipt import Receipt
 from fedjob.objects import chunks

@@ -8,7 +8,7 @@ import sys
 from dataclasses import replace
 
 from fedjob.api import FederatedJob, JobSpec, limits
-from fedjob.config import ServerConfig
+from fedjob.api.config import ServerConfig
 
 
 def lift() -> None:

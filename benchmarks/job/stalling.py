@@ -7,8 +7,8 @@ import time
 import grpc
 from telling import mark
 
+from fedjob.api.config import read_site
 from fedjob.client.connection import ServerConnection
-from fedjob.config import read_site
 from fedjob.objects.chunks import CHUNK_BYTES
 from fedjob.objects.windows import MOST_CHUNKS
 from fedjob.security import certificates

@@ -193,8 +193,8 @@ def get_data_sites() -> list[str]:
 
         rows = fedjob.partition(len(table), sites=fedjob.get_data_sites())
     """
+    from .api.config import data_sites
     from .client import site_config
-    from .config import data_sites
 
     job = site_config()
     if job is None:

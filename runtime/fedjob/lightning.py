@@ -17,9 +17,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+from .api.config import read_ranks
 from .client import *  # noqa: F403  # so that `import fedjob.lightning as flare` has the whole API
 from .client import __all__ as _api
-from .config import read_ranks
 from .tracking import MLflowWriter, SummaryWriter
 from .training.lightning import callbacks as _callbacks
 from .training.lightning.classes import is_a

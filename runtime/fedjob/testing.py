@@ -30,8 +30,8 @@ from typing import Any
 
 from .api import Exchange, FederatedJob, JobSpec, Metadata, ModelSpec, Privacy, Workflow
 from .api import Site as JobSite
+from .api.config import ServerConfig, SiteConfig, exchanged, restrictions
 from .api.v1alpha1.workflows.custom import file_of
-from .config import ServerConfig, SiteConfig, exchanged, restrictions
 from .model import FLModel
 from .objects.tensor_file import open_tensor_file, read_values, write, write_values
 from .privacy.settings import protections

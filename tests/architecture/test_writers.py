@@ -40,7 +40,7 @@ WRITERS = {
     "runtime/fedjob/training/shards.py": "the state of a rank, forced to disk before the result is sent",
     "runtime/fedjob/differential_privacy/training/fork.py": "a pipe",
     "runtime/fedjob/differential_privacy/training/isolation.py": "/dev/null",
-    "runtime/fedjob/config.py": "of a run that is being started",
+    "runtime/fedjob/api/config.py": "of a run that is being started",
     "runtime/fedjob/local/site_folder.py": "of a run that is being started",
     "runtime/fedjob/state/attempts.py": "a former result gets another name; repeated until the attempt is on disk",
     "runtime/fedjob/local/processes.py": "of a run that is being started: a lock, an empty file",

@@ -13,7 +13,7 @@ import pytest
 import yaml
 from typer.testing import CliRunner
 
-from fedjob import config
+from fedjob.api import config
 from fedjob.cli.cluster import manifest
 from fedjob.cli.commands import app
 from fedjob.cli.new.create import create

@@ -15,9 +15,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from fedjob.api import FederatedJob
+from fedjob.api.config import read_server, read_site
 from fedjob.api.limits import ANSWER_TEXT
 from fedjob.base.text.formatting import count_text, metric_text, seconds_text
-from fedjob.config import read_server, read_site
 from fedjob.errors import ConfigError, StateError
 from fedjob.jobfile import loads
 from fedjob.local import processes

@@ -15,9 +15,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from fedjob.api.config import SiteConfig
 from fedjob.client import messages
 from fedjob.client.connection import ServerConnection
-from fedjob.config import SiteConfig
 from fedjob.errors import FedJobError
 from fedjob.model import FLModel
 from fedjob.objects.chunks import Chunk, ChunkTable, digest

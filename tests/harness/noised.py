@@ -13,7 +13,7 @@ import safetensors.numpy
 
 from fedjob import FLModel, testing
 from fedjob.api import Privacy
-from fedjob.config import SiteConfig
+from fedjob.api.config import SiteConfig
 from fedjob.differential_privacy.site.noised_updates import FOLDER, RECORD
 from fedjob.differential_privacy.spending import Spending, decoded
 from fedjob.simulation.site import Site

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Any, NamedTuple
 
 from fedjob.api import PolicySpec, SiteJobSpec
-from fedjob.config import SCRIPT_LOG_VARIABLE
+from fedjob.api.config import SCRIPT_LOG_VARIABLE
 from fedjob_operator import names
 from fedjob_operator.controllers.common.manifests.meta import Owner
 from fedjob_operator.controllers.sitejob.manifests import client

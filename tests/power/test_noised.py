@@ -9,8 +9,8 @@ import numpy as np
 import pytest
 
 from fedjob.api import FedAvg
+from fedjob.api.config import SiteConfig
 from fedjob.client.outbound import kept_state
-from fedjob.config import SiteConfig
 from fedjob.differential_privacy.noise import gaussian
 from fedjob.differential_privacy.settings import noise_of
 from fedjob.differential_privacy.site.noised_results import leaving

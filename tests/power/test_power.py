@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from fedjob.config import ServerConfig
+from fedjob.api.config import ServerConfig
 from fedjob.objects.tensor_file import file_digest, open_tensor_file
 from fedjob.server import __main__, final_model, saved_states
 from fedjob.server.job_run import new_run

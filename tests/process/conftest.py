@@ -22,7 +22,8 @@ from typing import Any
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
-from fedjob import api, config, jobfile
+from fedjob import api, jobfile
+from fedjob.api import config
 from fedjob.client import messages
 from fedjob.client.connection import ServerConnection
 from fedjob.errors import ReceiveTimeout

@@ -9,7 +9,7 @@ from typing import Any
 import numpy as np
 import pytest
 
-from fedjob import config
+from fedjob.api import config
 from fedjob.errors import FedJobError
 from fedjob.model import FLModel
 from fedjob.objects.tensor_file import read_values

@@ -12,7 +12,8 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 import pytest
 
-from fedjob import client, config
+from fedjob import client
+from fedjob.api import config
 from fedjob.errors import IdentityError, NotAdmitted
 from fedjob.local.child import SERVER
 from fedjob.local.run import Run

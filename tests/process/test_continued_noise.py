@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from fedjob.differential_privacy.accounting import epsilon
+from fedjob.api.accounting import epsilon
 from fedjob.differential_privacy.spending import decoded
 
 pytestmark = pytest.mark.nightly

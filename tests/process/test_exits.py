@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 import pytest
 
-from fedjob import config
+from fedjob.api import config
 from fedjob.errors import JobFailed, ServerLost, StaleAttempt, Superseded
 from fedjob.wire.wire_pb2 import Announce
 from harness import proc

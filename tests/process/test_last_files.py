@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 from rich.console import Console
 
-from fedjob import config
+from fedjob.api import config
 from fedjob.api.endings import Exit
 from fedjob.api.result import JobResult
 from fedjob.cli.live import watch

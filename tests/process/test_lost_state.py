@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 
 from fedjob import FLModel
-from fedjob.config import COMPLETED_ROUNDS_VARIABLE
+from fedjob.api.config import COMPLETED_ROUNDS_VARIABLE
 from fedjob.errors import FedJobError
 
 MODEL = FLModel(params={"w": np.ones(4, np.float32)})

@@ -12,7 +12,7 @@ import numpy as np
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
-from fedjob import config
+from fedjob.api import config
 from fedjob.model import FLModel
 from fedjob.telemetry.counters import MAX_NAMES
 

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from fedjob import config
+from fedjob.api import config
 from fedjob.base.text.last_error import last_error
 from fedjob.errors import ServerLost
 from fedjob.local.child import SERVER

@@ -18,7 +18,8 @@ import numpy as np
 import pytest
 from safetensors.numpy import load
 
-from fedjob import FLModel, config
+from fedjob import FLModel
+from fedjob.api import config
 from fedjob.client import messages
 from fedjob.client.client import Client
 from fedjob.client.peers.peer_link import PeerLink

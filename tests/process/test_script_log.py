@@ -15,8 +15,7 @@ import numpy as np
 import pytest
 from safetensors.numpy import load
 
-from fedjob import config
-from fedjob.api import limits
+from fedjob.api import config, limits
 from fedjob.audit import chain
 from fedjob.local.child import AGGREGATOR
 from fedjob.security import certificates

@@ -12,7 +12,7 @@ import psutil
 import pytest
 from safetensors.numpy import load, save_file
 
-from fedjob.differential_privacy.accounting import calibrated
+from fedjob.api.accounting import calibrated
 from harness.sources import ROOT
 
 FEW = ["site-001", "site-002", "site-003", "site-004"]

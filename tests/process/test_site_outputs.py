@@ -12,10 +12,10 @@ import pytest
 from safetensors.numpy import load_file, save_file
 
 from fedjob import FLModel
+from fedjob.api.config import RECORD_FILE_VARIABLE, RECORD_VARIABLE
 from fedjob.base.text.last_error import last_error
 from fedjob.client import final_model, session
 from fedjob.client.client import Client
-from fedjob.config import RECORD_FILE_VARIABLE, RECORD_VARIABLE
 from fedjob.objects.tensor_file import file_digest
 from fedjob.telemetry.site_record import of_message
 from fedjob.wire import wire_pb2 as wire

@@ -12,8 +12,7 @@ import numpy as np
 import pytest
 from safetensors.numpy import load_file
 
-from fedjob import config
-from fedjob.api import Exchange, FederatedJob
+from fedjob.api import Exchange, FederatedJob, config
 from harness import releases
 
 pytestmark = pytest.mark.integration

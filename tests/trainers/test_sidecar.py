@@ -16,7 +16,7 @@ from typing import Any
 
 import pytest
 
-from fedjob import config
+from fedjob.api import config
 from fedjob.jobfile import loads
 from fedjob.telemetry import tracker_condition
 from fedjob.telemetry.records import JobRef, Status, write_status

@@ -19,9 +19,9 @@ import pytest
 
 from fedjob import testing
 from fedjob.api import Exchange, Workflow
+from fedjob.api.config import SiteConfig, exchanged, write
 from fedjob.api.result import JobResult
 from fedjob.client.client import Client
-from fedjob.config import SiteConfig, exchanged, write
 from fedjob.model import FLModel
 from fedjob.objects.windows import Windows
 from fedjob.rounds.coordinator import Coordinator

@@ -10,9 +10,10 @@ from typing import Any
 import pytest
 from pydantic import ConfigDict, ValidationError, create_model
 
-from fedjob import __version__, config
+from fedjob import __version__
+from fedjob.api import config
+from fedjob.api.config import Ranks, ServerConfig, SiteConfig, read_ranks, read_server, read_site
 from fedjob.base.earlier_messages import read_rejection
-from fedjob.config import Ranks, ServerConfig, SiteConfig, read_ranks, read_server, read_site
 from fedjob.errors import ConfigError
 from fedjob.jobfile import loads
 

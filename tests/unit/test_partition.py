@@ -175,7 +175,7 @@ def test_what_cannot_be_split_is_refused_with_the_cause(labels, arguments, messa
 
 
 def test_site_sites_and_seed_default_to_those_of_the_job_before_init(tmp_path, monkeypatch):
-    from fedjob import config
+    from fedjob.api import config
 
     monkeypatch.setattr("fedjob.client._client", None)
     with pytest.raises(ConfigError, match="not a site of a job"):

@@ -20,9 +20,9 @@ from typing import Final
 from pydantic import BaseModel
 
 from fedjob.api.backoff import backoff_seconds
+from fedjob.api.config import TASK_ANSWER_FILE
 from fedjob.base.files import atomic_write, make_folder
 from fedjob.base.text.formatting import bytes_text
-from fedjob.config import TASK_ANSWER_FILE
 from fedjob.per_task import queue_files
 from fedjob.per_task.queue_files import BatchState
 

@@ -10,7 +10,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from fedjob.config import TASK_VARIABLE
+from fedjob.api.config import TASK_VARIABLE
 from fedjob.per_task import queue_files
 from fedjob_operator import names
 from fedjob_operator.kube.cluster import ApiError

@@ -7,9 +7,9 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
+from fedjob.api.config import DATA_VARIABLE, GPU_VARIABLE, MALLOC_ENVIRONMENT, OUTPUT_VARIABLE, OWN_PREFIX, script_work
+from fedjob.api.config import is_for_task as is_variable_for_task
 from fedjob.api.endings import TOO_OLD_FOR_SLURM
-from fedjob.config import DATA_VARIABLE, GPU_VARIABLE, MALLOC_ENVIRONMENT, OUTPUT_VARIABLE, OWN_PREFIX, script_work
-from fedjob.config import is_for_task as is_variable_for_task
 from fedjob_operator import names
 
 from ..launcher.pod_spec import Mount, PodSpec, Resources, Variable

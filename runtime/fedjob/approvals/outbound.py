@@ -9,12 +9,12 @@ from dataclasses import dataclass
 from typing import Final
 
 from ..api import PolicySpec, SiteJobSpec
+from ..api.config import restrictions
 from ..api.v1alpha1.privacy import collusion
 from ..api.v1alpha1.traits import Model
 from ..api.v1alpha1.workflows import traits_of
 from ..api.v1alpha1.workflows.peer import PeerWorkflow
 from ..base.text.formatting import plural
-from ..config import restrictions
 from ..policy import script_log
 from ..policy.aggregates import fewest_sites
 

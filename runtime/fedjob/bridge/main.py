@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import NoReturn
 
 from .. import client as api
+from ..api.config import is_site
 from ..client import first_error
-from ..config import is_site
 from ..errors import FedJobError
 from ..telemetry import logs
 from . import LATENCY_SECONDS

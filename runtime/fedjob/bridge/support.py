@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from ..algorithms import WORKFLOWS
+from ..api.config import SiteConfig
 from ..api.v1alpha1.traits import Sends
 from ..api.v1alpha1.workflows import traits_of
-from ..config import SiteConfig
 
 _CALLS = {
     Sends.ACTIVATIONS: "received.cut",

@@ -11,7 +11,7 @@ import sys
 from collections.abc import Sequence
 from pathlib import Path
 
-from ..config import DATA_VARIABLE, OUTPUT_VARIABLE
+from ..api.config import DATA_VARIABLE, OUTPUT_VARIABLE
 from ..local import subreaper
 from .errors import BridgeError
 

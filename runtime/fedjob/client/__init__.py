@@ -31,8 +31,8 @@ from .client import Client, checked, error_text
 from .initial_offer import check_offer
 
 if TYPE_CHECKING:
+    from ..api.config import SiteConfig
     from ..boosted_trees.site.trees import Trees
-    from ..config import SiteConfig
 
 __all__ = [
     "AnalyticsDataType",
@@ -117,7 +117,7 @@ def joined() -> Client:
 
 def site_config() -> SiteConfig | None:
     """Return the configuration of this site without joining the job; None if no job has started this process."""
-    from ..config import is_site, read_site
+    from ..api.config import is_site, read_site
 
     if (client := _simulated.get() or _client) is not None:
         return client.config

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, NoReturn
 
-from ..config import SiteConfig
+from ..api.config import SiteConfig
 from ..errors import PeerFailed
 from ..workflows.peers import Handler
 from ..workflows.requests import ANSWERED

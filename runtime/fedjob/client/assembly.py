@@ -9,7 +9,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from ..config import SiteConfig, site_outputs, turns_folder
+from ..api.config import SiteConfig, site_outputs, turns_folder
 from .layer import Layer
 from .module_watch import ModuleWatch
 from .observer import Observer, Warn

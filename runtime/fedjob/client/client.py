@@ -23,7 +23,7 @@ from . import first_error
 from .initial_offer import InitialOffer, check_offer
 
 if TYPE_CHECKING:
-    from ..config import Ranks, SiteConfig
+    from ..api.config import Ranks, SiteConfig
     from ..wire.wire_pb2 import Farewell, Task, Upward
     from ..workflows.peers import Handler
     from .assembly import Stack
@@ -63,7 +63,7 @@ class Client:
         self._resources = contextlib.ExitStack()
 
         with gc_paused():
-            from ..config import enter_session, leave_session
+            from ..api.config import enter_session, leave_session
 
             self.config, self.ranks = self._read_settings(config_file, rank)
             self._create_session(model)
@@ -78,13 +78,13 @@ class Client:
     # `fedjob.testing` replaces `_read_settings` and `_join`, and nothing else.
 
     def _read_settings(self, config_file: str | None, rank: int | str | None) -> tuple[SiteConfig, Ranks]:
-        from ..config import read_ranks, read_site
+        from ..api.config import read_ranks, read_site
 
         return read_site(config_file), read_ranks(rank)
 
     def _create_session(self, model: Weights | None) -> None:
         """Create what every rank has."""
-        from ..config import gpu_vendor
+        from ..api.config import gpu_vendor
         from .local_exit import watch_exit
         from .module_watch import ModuleWatch
         from .observers.gpu import GpuCheck
@@ -101,7 +101,7 @@ class Client:
         self._session.observers += watch_exit(self.config)
 
     def _join(self) -> None:
-        from ..config import task_folder
+        from ..api.config import task_folder
         from ..state import formats
 
         if self.ranks.rank == 0:
@@ -312,7 +312,7 @@ class Client:
 
         Only the supervisor of this process knows whether it will be restarted.
         """
-        from ..config import leave_session
+        from ..api.config import leave_session
 
         if self.closed:
             return

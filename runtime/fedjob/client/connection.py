@@ -21,11 +21,11 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import TypeVar
 
+from ..api.config import is_relayed
 from ..api.limits import DRAIN_SECONDS, FLUSH_SECONDS, QUEUED_PACKETS
 from ..api.result import JobResult
 from ..base.text.formatting import cause, plural, round_text
 from ..base.text.last_error import RETRY_LINE
-from ..config import is_relayed
 from ..errors import (
     CodecError,
     FedJobError,

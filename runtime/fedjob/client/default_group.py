@@ -14,7 +14,7 @@ from typing import Any
 import torch
 import torch.distributed as dist
 
-from ..config import Ranks
+from ..api.config import Ranks
 
 # Function that creates the default group -> packages that define it. Lightning's does nothing if there is a group.
 _CREATORS = {"init_process_group": ("torch.",), "_init_dist_connection": ("lightning.", "lightning_fabric.")}

@@ -8,7 +8,7 @@ import shutil
 import threading
 from pathlib import Path
 
-from ..config import SiteConfig, state_limit_bytes
+from ..api.config import SiteConfig, state_limit_bytes
 from ..errors import CodecError
 from ..objects.tensor_file import TensorFile, read_layout
 

@@ -22,7 +22,7 @@ import torch
 import torch.distributed as dist
 from torch.distributed import PrefixStore  # type: ignore[attr-defined]
 
-from ..config import Ranks
+from ..api.config import Ranks
 from ..errors import OUT_OF_STEP, FedJobError, JobFailed, LocalProtocolError, ReceiveTimeout, ended
 from ..model.receipt import Receipt
 from ..tensors import ties

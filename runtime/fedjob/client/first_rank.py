@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 from typing_extensions import override
 
 from ..algorithms import algorithm_for
-from ..config import SiteConfig
+from ..api.config import SiteConfig
 from ..errors import FedJobError
 from ..model import FLModel
 from ..model.receipt import Receipt

@@ -17,8 +17,8 @@ from typing import TYPE_CHECKING
 
 from typing_extensions import override
 
+from ..api.config import SiteConfig, task_folder
 from ..api.limits import DRAIN_SECONDS
-from ..config import SiteConfig, task_folder
 from .observer import Observer
 
 if TYPE_CHECKING:

@@ -11,9 +11,9 @@ from pathlib import Path
 from typing import IO, Any, BinaryIO, Protocol
 
 from .. import __version__
+from ..api.config import SiteConfig
 from ..base.failure import Failure
 from ..base.files import atomic_writer, remove_temporary
-from ..config import SiteConfig
 from ..errors import CodecError, LocalProtocolError, PeerFailed
 from ..filters import passed, stages
 from ..filters.integers import UnchangedIntegers

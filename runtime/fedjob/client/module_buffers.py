@@ -20,8 +20,8 @@ from typing import Any
 
 import numpy as np
 
+from ..api.config import SiteConfig
 from ..base.heap import find_instances
-from ..config import SiteConfig
 from ..tensors import model_buffers, torch_module
 from ..tensors.dtypes import FLOATS
 from ..tensors.precision import KEEP

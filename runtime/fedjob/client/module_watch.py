@@ -20,7 +20,7 @@ from .frozen import FrozenTensors, Gather, is_dense, is_module, tensors
 from .optimizer_watch import OptimizerWatch
 
 if TYPE_CHECKING:
-    from ..config import SiteConfig
+    from ..api.config import SiteConfig
     from ..wire import wire_pb2 as wire
 
 

@@ -16,8 +16,8 @@ from typing import TYPE_CHECKING
 
 from typing_extensions import override
 
+from ..api.config import SiteConfig, SiteOutputs, job_namespace
 from ..base.files import atomic_write, remove_temporary
-from ..config import SiteConfig, SiteOutputs, job_namespace
 from ..errors import FedJobError
 from ..model.receipt import Receipt
 from ..model.task_kinds import TRAIN

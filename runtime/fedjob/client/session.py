@@ -10,8 +10,8 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
+from ..api.config import SiteConfig
 from ..base.text.formatting import round_text
-from ..config import SiteConfig
 from ..errors import LocalProtocolError
 from ..model import FLModel
 from ..model.receipt import Receipt

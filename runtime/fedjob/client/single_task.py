@@ -14,7 +14,7 @@ from typing import Any, NoReturn
 
 from typing_extensions import override
 
-from ..config import SiteConfig
+from ..api.config import SiteConfig
 from ..errors import ConfigError, LocalProtocolError
 from ..model import ParamsType
 from ..telemetry.counters import ClientCounters

@@ -11,7 +11,7 @@ from concurrent.futures import Future
 from functools import cached_property, partial
 from typing import TYPE_CHECKING
 
-from ..config import SiteConfig
+from ..api.config import SiteConfig
 from ..errors import CodecError, TransportError
 from ..model import ParamsType
 from ..model.header import Header, read_header

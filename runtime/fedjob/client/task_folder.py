@@ -20,8 +20,8 @@ from typing import IO, TypeVar
 
 from google.protobuf.message import DecodeError, Message
 
+from ..api.config import TASK_ANSWER_FILE
 from ..base.files import atomic_write, atomic_writer, read_at, remove_temporary
-from ..config import TASK_ANSWER_FILE
 from ..errors import CodecError
 from ..model import PARTS
 from ..model.task_kinds import ADDED

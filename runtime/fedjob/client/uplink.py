@@ -12,8 +12,8 @@ from datetime import UTC, datetime
 from functools import partial
 from typing import TYPE_CHECKING
 
+from ..api.config import SiteConfig, job_namespace, proxy_url, site_outputs, tune_malloc
 from ..base import open_files
-from ..config import SiteConfig, job_namespace, proxy_url, site_outputs, tune_malloc
 from ..errors import FedJobError, IdentityError
 from ..security import certificates, spiffe
 from ..security.cert_watcher import CertWatcher, Renewal

@@ -8,9 +8,9 @@ import logging
 import sys
 from pathlib import Path
 
+from ..api.config import read_server
 from ..cli import EXIT_INTERRUPTED
 from ..client.local_exit import limit_exit
-from ..config import read_server
 from ..local.debug_run import SITES_FILE
 from ..telemetry.logs import TextLines
 from .job import DebugJob

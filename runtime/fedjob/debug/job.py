@@ -11,13 +11,13 @@ from dataclasses import replace
 from pathlib import Path
 from types import TracebackType
 
+from ..api.config import CONFIG_VARIABLE, ServerConfig, read_site
 from ..api.endings import Exit
 from ..base.terminal import say, say_error
 from ..base.text.sanitize import one_line
 from ..cli.live import GatheredLines
 from ..cli.warning_lines import WarningLines
 from ..client.client import error_text
-from ..config import CONFIG_VARIABLE, ServerConfig, read_site
 from ..rounds.coordinator import Coordinator
 from ..rounds.site_events import SiteEvents
 from ..server import EXIT_COMPLETE

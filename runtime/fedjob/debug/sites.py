@@ -12,9 +12,9 @@ from greenlet import greenlet
 from typing_extensions import override
 
 from .. import client
+from ..api.config import SiteConfig
 from ..api.endings import SCRIPT_ENDED
 from ..client import uplink
-from ..config import SiteConfig
 from ..errors import LocalProtocolError
 from ..simulation.faults import Faults
 from ..simulation.network import Network, T

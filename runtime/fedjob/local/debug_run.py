@@ -13,8 +13,8 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 
 from ..api import FederatedJob
+from ..api.config import TURNS_VARIABLE
 from ..api.endings import Exit
-from ..config import TURNS_VARIABLE
 from ..telemetry.records import STATUS_FILE, write_status
 from . import python_command, subreaper
 from .policies import PolicyFile

@@ -11,8 +11,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
-from .. import config
-from ..api import FederatedJob, PolicySpec
+from ..api import FederatedJob, PolicySpec, config
 from ..api.v1alpha1.policy import AllowedImage, Check, Origin, Rule
 from ..errors import ConfigError
 from ..policy.allow_list import repository_of

@@ -17,8 +17,8 @@ from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
-from .. import config as configuration
 from ..api import EnvVar, FederatedJob, Site, Trainer
+from ..api import config as configuration
 from ..api.restart_policy import Budget
 from ..audit import AUDIT_FOLDER
 from ..base import cgroups

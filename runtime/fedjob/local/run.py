@@ -8,8 +8,8 @@ from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from .. import config as configuration
 from ..api import FederatedJob
+from ..api import config as configuration
 from ..api.result import JobResult
 from ..base import cgroups
 from ..errors import StateError

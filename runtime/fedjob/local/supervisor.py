@@ -17,8 +17,8 @@ from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 
-from .. import config as configuration
 from ..api import FailureRule, endings
+from ..api import config as configuration
 from ..api.restart_policy import End, decide, delay_seconds
 from ..api.result import Absence, JobResult
 from ..base.text.absences import grouped

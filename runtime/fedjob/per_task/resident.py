@@ -14,6 +14,7 @@ from typing import Any
 from blake3 import blake3
 from typing_extensions import override
 
+from ..api.config import Ranks, SiteConfig, read_site, script_work
 from ..api.endings import FAILED_AFTER_RESULT
 from ..base.text.formatting import round_text
 from ..client import messages
@@ -26,7 +27,6 @@ from ..client.module_watch import ModuleWatch
 from ..client.outbound import kept_state
 from ..client.task_folder import Answer, TaskFolder
 from ..client.uplink import Uplink
-from ..config import Ranks, SiteConfig, read_site, script_work
 from ..errors import FedJobError, ReceiveTimeout
 from ..model import PARTS, FLModel, MetaKey
 from ..model.header import Header, read_header

@@ -20,12 +20,11 @@ from typing import Literal
 
 from pydantic import Field
 
-from fedjob.api import PolicySpec, SiteJobSpec
+from fedjob.api import PolicySpec, SiteJobSpec, accounting
+from fedjob.api.config import Charged, restrictions
 from fedjob.api.v1alpha1.budget import PrivacyBudget
 from fedjob.api.v1alpha1.fields import Part
 from fedjob.base.text.formatting import plural
-from fedjob.config import Charged, restrictions
-from fedjob.differential_privacy import accounting
 from fedjob.differential_privacy.settings import mechanism, noise_of
 from fedjob.policy.approval import assignment_digest
 from fedjob.policy.verdict import Objection

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from ..api import Privacy, Workflow
-from ..config import Charged
+from ..api.config import Charged
 from ..differential_privacy.settings import noise_of
 from ..secure_aggregation.settings import masking_of
 

@@ -4,7 +4,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import cache, partial
 
-from fedjob.differential_privacy.accounting import Mechanism, epsilon
+from fedjob.api.accounting import Mechanism, epsilon
 from fedjob.report.bands import BAND_KEYS, bands
 from fedjob.report.plots import LINED_SITES, Chart, Key, round_axis, site_keys, site_line
 from fedjob.report.summary import Outcome

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from ..api import Privacy, Workflow
+from ..api.config import Masking
 from ..api.v1alpha1.privacy import collusion
-from ..config import Masking
 
 
 def masking_of(privacy: Privacy, workflow: Workflow, sites: int) -> Masking | None:

@@ -22,10 +22,10 @@ from typing import Any
 if __name__ == "__main__":
     gc.disable()  # during the imports, see `imports`
 
+from ..api.config import ServerConfig, read_server, tracking_file, tune_malloc
 from ..api.result import JobResult
 from ..base import open_files
 from ..base.files import make_folder
-from ..config import ServerConfig, read_server, tracking_file, tune_malloc
 from ..errors import FedJobError, IdentityError, JobFailed, TransportError
 from ..objects.disk_space import DELTAS_FOLDER
 from ..rounds.coordinator import Coordinator

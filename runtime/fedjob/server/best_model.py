@@ -13,10 +13,10 @@ from dataclasses import replace
 from functools import partial
 
 from ..api import Best
+from ..api.config import ServerConfig
 from ..api.v1alpha1.traits import Sends
 from ..base.files import atomic_write, make_folder, sync_file
 from ..base.text.formatting import plural
-from ..config import ServerConfig
 from ..errors import JobFailed, StateError
 from ..objects.tensor_file import linked, open_tensor_file
 from ..rounds.coordinator import Coordinator

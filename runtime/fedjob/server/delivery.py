@@ -6,8 +6,8 @@ import logging
 from dataclasses import replace
 
 from ..api import Split
+from ..api.config import ServerConfig
 from ..api.v1alpha1.workflows.peer import PeerWorkflow
-from ..config import ServerConfig
 from ..errors import CodecError, FedJobError, StateError
 from ..model.held import MODEL, Held
 from ..objects.tensor_file import TensorFile, open_tensor_file, write

@@ -6,9 +6,9 @@ Not included: `optimizer_params`, further tasks of a Custom workflow, and masked
 from __future__ import annotations
 
 from ..api import JobSpec
+from ..api.config import exchanged
 from ..api.v1alpha1.traits import Correction, Model, Schedule
 from ..api.v1alpha1.workflow import least_results
-from ..config import exchanged
 from ..objects.parallelism import PARALLEL_BYTES
 from ..tensors import int8, model_buffers
 from ..tensors.precision import own_size, wire_form

@@ -6,8 +6,8 @@ import os
 from collections.abc import Callable
 from pathlib import Path
 
+from ..api.config import COMPLETED_ROUNDS_VARIABLE
 from ..base.text.formatting import plural
-from ..config import COMPLETED_ROUNDS_VARIABLE
 from ..errors import JobFailed
 from ..state import attempts
 

@@ -8,8 +8,8 @@ from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
 
+from ..api.config import ServerConfig
 from ..base.files import make_folder
-from ..config import ServerConfig
 from ..model.description import Description
 from ..objects import model_files
 from ..objects.tensor_file import existing_file, file_digest, open_tensor_file, write

@@ -18,11 +18,11 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from urllib.parse import urljoin, urlsplit
 
+from ..api.config import Report
 from ..api.limits import HUB_METRICS, HUB_REPORT, NAME, SENTENCE
 from ..base import earlier_messages
 from ..base.failure import Failure, is_reason
 from ..base.text.sanitize import one_line
-from ..config import Report
 from ..errors import IdentityError
 from ..security import certificates
 from ..security.tls import client_context

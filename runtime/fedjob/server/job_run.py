@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 from ..algorithms import algorithm_for
 from ..api import JobSpec
-from ..config import ServerConfig, exchanged
+from ..api.config import ServerConfig, exchanged
 from ..errors import JobFailed
 from ..model.task_kinds import FOR_SCRIPTS, TaskKind
 from ..rounds.coordinator import Coordinator

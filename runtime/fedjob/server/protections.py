@@ -8,7 +8,7 @@ from __future__ import annotations
 from dataclasses import replace
 from functools import partial
 
-from ..config import ServerConfig
+from ..api.config import ServerConfig
 from ..differential_privacy.server import spent_epsilon
 from ..privacy import attempt_settings
 from ..rounds.coordinator import Coordinator

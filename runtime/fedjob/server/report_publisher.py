@@ -10,8 +10,8 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from ..api.config import Report
 from ..api.limits import STORED_REPORT_RATE
-from ..config import Report
 from ..telemetry import stored_report
 from ..telemetry.records import HISTORY_FILE, METRICS_FILE, Status
 from . import hub_reporter

@@ -18,7 +18,7 @@ def main() -> int:
     """Load the server, wait for a job and run it; return the exit code."""
     try:
         with gc_paused(freeze=True):
-            from ..config import ServerConfig
+            from ..api.config import ServerConfig
             from .__main__ import main as serve
 
             ServerConfig.model_rebuild()

@@ -9,8 +9,8 @@ import math
 
 import numpy as np
 
+from ..api.config import ServerConfig
 from ..base.text.formatting import bytes_text
-from ..config import ServerConfig
 from ..objects import disk_space
 from ..rounds.coordinator import Coordinator
 from ..state import checkpoint

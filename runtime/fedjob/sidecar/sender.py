@@ -10,7 +10,7 @@ import sys
 import threading
 from pathlib import Path
 
-from ..config import read_server
+from ..api.config import read_server
 from ..errors import ConfigError
 from ..telemetry import tracker_condition
 from ..telemetry.tracker_condition import DELIVERED, PENDING, SENDING, SIDECAR_FAILED, TRACKER_FAILED

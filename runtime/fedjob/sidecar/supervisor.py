@@ -18,8 +18,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from ..api.config import inherited
 from ..api.limits import TRACKER_DRAIN
-from ..config import inherited
 from ..errors import ConfigError
 from ..telemetry import logs, tracker_condition
 from ..telemetry.records import STATUS_FILE, Condition, read_status

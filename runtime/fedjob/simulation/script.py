@@ -9,9 +9,9 @@ from dataclasses import dataclass
 from typing_extensions import override
 
 from .. import client as api
+from ..api.config import Ranks, SiteConfig
 from ..client.observer import Observer
 from ..client.uplink import Uplink
-from ..config import Ranks, SiteConfig
 from ..errors import RoundRestarted
 from ..model import FLModel
 from ..model.task_kinds import TRAIN

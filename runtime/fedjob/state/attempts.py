@@ -14,9 +14,9 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from ..api import FederatedJob, JobSpec
+from ..api.config import ServerConfig
 from ..base.files import atomic_write, remove_temporary
 from ..base.text.formatting import round_text
-from ..config import ServerConfig
 from ..errors import JobFailed, StateError
 from ..jobfile import site_state
 from ..jobfile.changes import Change, Repeats, changes, repeated

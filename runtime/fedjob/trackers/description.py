@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from functools import lru_cache
 
 from ..api import FederatedJob
-from ..differential_privacy.accounting import Mechanism, epsilon
+from ..api.accounting import Mechanism, epsilon
 from ..telemetry.privacy import most_trainings, rounded_up, uncounted_sites
 from ..telemetry.records import SiteEpsilon, Status
 from .parameters import Parameters, parameters

@@ -13,8 +13,8 @@ from typing import Any
 
 import torch
 
+from ..api.config import SiteConfig
 from ..client.outbound import local_rule
-from ..config import SiteConfig
 from ..model.optimizers import unwrap_optimizer
 
 

@@ -21,6 +21,7 @@ from jwt import get_algorithm_by_name
 from jwt.utils import base64url_encode
 
 from fedjob.api import PolicySpec
+from fedjob.api.config import Masking, ServerConfig, SiteConfig, read_server, read_site
 from fedjob.api.v1alpha1.budget import PrivacyBudget
 from fedjob.api.v1alpha1.submitter import Issuer
 from fedjob.audit import chain, verification
@@ -37,7 +38,6 @@ from fedjob.client.peers import envelopes
 from fedjob.client.peers.identity import OwnKey, verified
 from fedjob.client.script_log.lines import Lines
 from fedjob.client.script_log.masks import Masks
-from fedjob.config import Masking, ServerConfig, SiteConfig, read_server, read_site
 from fedjob.differential_privacy import spending
 from fedjob.errors import (
     CodecError,

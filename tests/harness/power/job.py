@@ -13,8 +13,8 @@ from unittest import mock
 import numpy as np
 
 from fedjob.api import FederatedJob
+from fedjob.api.config import ServerConfig
 from fedjob.base.files import make_folder
-from fedjob.config import ServerConfig
 from fedjob.errors import TransportError
 from fedjob.model import FLModel
 from fedjob.model.header import Header

@@ -127,7 +127,7 @@ def _keys(path: str, kind: Any) -> Iterator[Entry]:
 
 def installation(root: Path) -> Iterator[Entry]:
     """Yield extras, programs, and the variables that a script is given."""
-    from fedjob import config
+    from fedjob.api import config
 
     project = tomllib.loads((root / "pyproject.toml").read_text("utf-8"))["project"]
     yield from ((f"extra {name}", {}) for name in project["optional-dependencies"])

@@ -10,11 +10,11 @@ from pathlib import Path
 
 import pytest
 
-from fedjob import config as configuration
+from fedjob.api import config as configuration
+from fedjob.api.config import AUDIT_VARIABLE, SiteConfig
 from fedjob.api.limits import AUDIT_ENTRY
 from fedjob.audit import chain
 from fedjob.client.outbound.audit import ClientAudit
-from fedjob.config import AUDIT_VARIABLE, SiteConfig
 from fedjob.errors import AuditUnwritable
 
 CONFIG = SiteConfig(job="j", uid="u", attempt=1, trust_domain="d", site="a", sites=("a",), workflow={"type": "FedAvg"},
@@ -55,7 +55,7 @@ def test_threads_and_restarts_keep_one_chain(file: Path) -> None:
 def test_a_process_and_its_replacement_keep_one_chain(file: Path, tmp_path: Path) -> None:
     configuration.write(tmp_path / "config.json", CONFIG)
     code = (
-        "import sys; from fedjob.client.outbound.audit import ClientAudit; from fedjob.config import read_site\n"
+        "import sys; from fedjob.client.outbound.audit import ClientAudit; from fedjob.api.config import read_site\n"
         "audit = ClientAudit(read_site(sys.argv[1])); print(flush=True); input()\n"
         "for _ in range(500): audit.record('release')"
     )

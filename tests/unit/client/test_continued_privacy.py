@@ -11,8 +11,8 @@ import pytest
 
 from fedjob import FLModel, JobFailed, testing
 from fedjob.api import FedAvg
+from fedjob.api.config import Charged, ServerConfig
 from fedjob.client.peers.identity import OwnKey
-from fedjob.config import Charged, ServerConfig
 from fedjob.differential_privacy.settings import noise_of
 from fedjob.jobfile import validate
 from fedjob.secure_aggregation.server.summing import _Sum

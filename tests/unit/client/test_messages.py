@@ -14,8 +14,8 @@ import torch
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from fedjob.api.config import SiteConfig
 from fedjob.client.messages import announcement, offer
-from fedjob.config import SiteConfig
 from fedjob.errors import CodecError, LocalProtocolError
 from fedjob.model import FLModel, ParamsType
 from fedjob.model.header import Header, read_header

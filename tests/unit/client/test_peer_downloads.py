@@ -13,11 +13,11 @@ import pytest
 
 from fedjob import FLModel, testing
 from fedjob.api import Exchange, Filter
+from fedjob.api.config import SiteConfig
 from fedjob.api.v1alpha1.workflows.split import Split, SplitOptions
 from fedjob.api.v1alpha1.workflows.swarm import Swarm, SwarmOptions
 from fedjob.client.peers.held_files import HeldFiles
 from fedjob.client.peers.peer_link import PeerLink
-from fedjob.config import SiteConfig
 from fedjob.errors import TransportError
 from fedjob.model.held import Held
 from fedjob.security import certificates, spiffe

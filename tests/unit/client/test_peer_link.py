@@ -13,6 +13,7 @@ from typing import Any
 import numpy as np
 import pytest
 
+from fedjob.api.config import SiteConfig
 from fedjob.api.limits import CARD_BYTES
 from fedjob.client.inbox import Inbox
 from fedjob.client.peers import peer_link
@@ -22,7 +23,6 @@ from fedjob.client.peers.keyring import Keyring, Pair
 from fedjob.client.peers.peer_downloads import PeerDownloads
 from fedjob.client.peers.peer_link import Address, PeerLink
 from fedjob.client.peers.sealed_files import Outgoing
-from fedjob.config import SiteConfig
 from fedjob.errors import IdentityError, PeerFailed, StateError, TransportError
 from fedjob.model.header import Header, read_header
 from fedjob.model.held import MODEL, Held

@@ -6,7 +6,7 @@ import math
 
 import pytest
 
-from fedjob.differential_privacy.accounting import ORDERS, Mechanism, calibrated, epsilon
+from fedjob.api.accounting import ORDERS, Mechanism, calibrated, epsilon
 
 TABLE = {Mechanism(1.0, 0.032, 310): 4.1362, Mechanism(1.1, 0.01, 2000): 2.3822, Mechanism(5.0, 1, 20): 4.1619}
 

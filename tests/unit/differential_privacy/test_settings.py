@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from fedjob.api import FedAvg, Privacy
-from fedjob.config import Masking, Noise
-from fedjob.differential_privacy.accounting import epsilon
+from fedjob.api.accounting import epsilon
+from fedjob.api.config import Masking, Noise
 from fedjob.differential_privacy.settings import mechanism
 from fedjob.privacy.settings import protections
 

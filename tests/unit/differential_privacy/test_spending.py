@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from fedjob.differential_privacy.accounting import epsilon
+from fedjob.api.accounting import epsilon
 from fedjob.differential_privacy.settings import mechanism, noise_of
 from fedjob.differential_privacy.spending import FrozenUpdate, Spending, decoded
 from harness.noised import privacy

@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
+from fedjob.api.config import Report, ServerConfig
 from fedjob.cli.cluster.errors import ClusterError
 from fedjob.cli.cluster.resume import mind_site_state
-from fedjob.config import Report, ServerConfig
 from fedjob.jobfile import site_state, validate
 from fedjob.state import attempts
 from fedjob.state.warnings import WARNINGS_FILE, Warnings

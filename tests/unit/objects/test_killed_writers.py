@@ -6,9 +6,9 @@ import sys
 import numpy as np
 import pytest
 
+from fedjob.api.config import SiteConfig
 from fedjob.client import messages
 from fedjob.client.task_folder import TaskFolder
-from fedjob.config import SiteConfig
 from fedjob.objects.tensor_file import read_values, write_values
 from fedjob.server import model_from_code
 from fedjob.tensors.safetensors import flatten

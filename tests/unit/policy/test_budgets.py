@@ -11,9 +11,9 @@ import pytest
 import yaml
 
 from fedjob.api import PolicySpec, SiteJobSpec
+from fedjob.api.config import PRIVACY_VARIABLE
 from fedjob.api.limits import LEDGER_ENTRIES
 from fedjob.audit import ENTRIES_KEY
-from fedjob.config import PRIVACY_VARIABLE
 from fedjob.jobfile import JobFileError
 from fedjob.jobfile.resources import policy_in
 from fedjob.policy import tokens

@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 
-from fedjob.config import Masking
+from fedjob.api.config import Masking
 from fedjob.secure_aggregation import masks
 from fedjob.secure_aggregation.double_masking import Participant, self_seeds
 from fedjob.secure_aggregation.fixed_point import Scale

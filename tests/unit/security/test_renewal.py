@@ -14,10 +14,10 @@ import numpy as np
 import pytest
 
 from fedjob.api import FedAvg
+from fedjob.api.config import SiteConfig
 from fedjob.api.result import JobResult
 from fedjob.client import messages
 from fedjob.client.connection import ServerConnection
-from fedjob.config import SiteConfig
 from fedjob.errors import ServerLost, TransportError
 from fedjob.model import FLModel
 from fedjob.objects.chunks import Range

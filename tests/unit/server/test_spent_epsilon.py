@@ -11,9 +11,9 @@ from rich.console import Console
 
 from fedjob import JobFailed, testing
 from fedjob.api import FedAvg, ModelSpec
+from fedjob.api.accounting import Mechanism, epsilon
 from fedjob.api.v1alpha1.status import Progress
 from fedjob.cli.cluster import job_view, views
-from fedjob.differential_privacy.accounting import Mechanism, epsilon
 from fedjob.differential_privacy.server import spent_epsilon
 from fedjob.differential_privacy.server.spent_epsilon import SpentEpsilon
 from fedjob.differential_privacy.settings import mechanism, noise_of

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from fedjob import api
-from fedjob.config import COMPLETED_ROUNDS_VARIABLE, ServerConfig
+from fedjob.api.config import COMPLETED_ROUNDS_VARIABLE, ServerConfig
 from fedjob.errors import JobFailed
 from fedjob.jobfile import validate
 from fedjob.server import earlier_rounds

@@ -18,8 +18,8 @@ from torch.utils.data import DataLoader, Subset, TensorDataset, WeightedRandomSa
 import fedjob
 from fedjob import FLModel, LocalProtocolError, testing
 from fedjob.api import Exchange, FedAvg, FedProx, Privacy
-from fedjob.config import Ranks
-from fedjob.differential_privacy.accounting import Mechanism, epsilon
+from fedjob.api.accounting import Mechanism, epsilon
+from fedjob.api.config import Ranks
 from fedjob.differential_privacy.settings import noise_of
 from fedjob.errors import ConfigError
 from harness.private_training import Job, Loop, close, epoch, net, privacy, records, sgd, step, with_loss

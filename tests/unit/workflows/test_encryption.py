@@ -12,13 +12,13 @@ import fedjob
 from fedjob import FLModel, JobFailed, testing
 from fedjob.algorithms import WORKFLOWS
 from fedjob.api import Exchange, FedAvg, Gossip, PeerCrossSiteEvaluation, PeerCyclic, Swarm
+from fedjob.api.config import SiteConfig
 from fedjob.api.limits import ANSWER_TEXT
 from fedjob.api.v1alpha1.privacy import PeerKey
 from fedjob.client.peers import sealed_files
 from fedjob.client.peers.held_files import HeldFiles
 from fedjob.client.peers.identity import OwnKey, verified
 from fedjob.client.peers.keyring import Pair
-from fedjob.config import SiteConfig
 from fedjob.errors import PeerFailed, StateError
 from fedjob.model.held import MODEL, SUBMITTED
 from fedjob.rounds.key_cards import KeyCards

@@ -15,11 +15,11 @@ import pytest
 from fedjob import FLModel, JobFailed, LocalProtocolError, testing
 from fedjob.algorithms import WORKFLOWS
 from fedjob.api import Exchange, JobSpec
+from fedjob.api.config import ServerConfig
 from fedjob.api.limits import TASKS_OF_A_SITE
 from fedjob.api.v1alpha1.workflows.split import Split
 from fedjob.base.failure import Failure
 from fedjob.client.inbox import Inbox
-from fedjob.config import ServerConfig
 from fedjob.errors import ConfigError
 from fedjob.objects.tensor_file import write
 from fedjob.rounds.site_events import SiteEvents

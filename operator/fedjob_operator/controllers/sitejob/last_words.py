@@ -12,12 +12,12 @@ from typing import Final
 
 from fedjob import errors
 from fedjob.api import PolicySpec, SiteJobSpec, endings
+from fedjob.api.config import SiteConfig, restrictions
 from fedjob.api.v1alpha1.privacy import protections_of
 from fedjob.api.v1alpha1.site_job import AssignedTrainer
 from fedjob.base.earlier_messages import Rejection, read_rejection
 from fedjob.base.environment import CODE_COPY
 from fedjob.base.text import script_error
-from fedjob.config import SiteConfig, restrictions
 
 from ... import names
 from ...resources import diagnosis

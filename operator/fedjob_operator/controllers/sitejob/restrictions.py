@@ -6,7 +6,7 @@ import json
 from typing import Any
 
 from fedjob.api import PolicySpec, SiteJobSpec
-from fedjob.config import Charged, restrictions
+from fedjob.api.config import Charged, restrictions
 from fedjob.policy import script_log
 from fedjob.policy.approval import assignment_digest
 from fedjob.privacy.settings import protections

@@ -8,12 +8,12 @@ from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
+from ...api.config import SiteConfig
 from ...api.v1alpha1.workflows.boosted_trees import BoostedTreesOptions
 from ...base.text.formatting import round_text
 from ...client.answering import answer_requests, decline_requests, refuse
 from ...client.outbound.withheld import NOT_ALLOWED
 from ...client.peers.keyring import Keyring
-from ...config import SiteConfig
 from ...errors import LocalProtocolError
 from ...secure_aggregation.roster import read, to_json
 from ...secure_aggregation.site.secure_sum import NewKey, SumMasker

@@ -7,7 +7,7 @@ from typing import Any
 
 from typing_extensions import override
 
-from ...config import SiteConfig
+from ...api.config import SiteConfig
 from ...tensors.safetensors import Encoder
 from ..messages import Result
 from ..observer import Observer, Received, Warn

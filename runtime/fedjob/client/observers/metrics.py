@@ -8,8 +8,8 @@ from collections.abc import Sequence
 
 from typing_extensions import override
 
+from ...api.config import SiteConfig
 from ...base.text.formatting import round_text
-from ...config import SiteConfig
 from ...model import values
 from ...model.receipt import Receipt
 from ...telemetry.counters import ClientCounters

@@ -7,7 +7,7 @@ from typing import Any
 
 from typing_extensions import override
 
-from ...config import SiteConfig
+from ...api.config import SiteConfig
 from ...model import FLModel
 from ...model.task_kinds import TRAIN
 from ...tensors.safetensors import Encoder

@@ -19,10 +19,10 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
+from ...api.config import SiteConfig, audit_file, audit_head_file
 from ...api.limits import AUDIT_ENTRY
 from ...audit import chain
 from ...base.files import make_folder, read_at, sync_descriptor, sync_folder, write_at
-from ...config import SiteConfig, audit_file, audit_head_file
 from ...errors import AuditUnwritable
 from .. import first_error
 

@@ -30,7 +30,7 @@ from .releases import Releases
 from .withheld import NOT_ALLOWED
 
 if TYPE_CHECKING:
-    from ...config import SiteConfig
+    from ...api.config import SiteConfig
     from ...tensors.safetensors import Encoder
     from ..line import Connection
 

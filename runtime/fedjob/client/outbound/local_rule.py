@@ -13,7 +13,7 @@ from typing import Any
 import numpy as np
 
 from ...algorithms import WORKFLOWS
-from ...config import SiteConfig
+from ...api.config import SiteConfig
 from ...errors import LocalProtocolError, RemoteProtocolError
 from ...model import FLModel
 from ...model.correction import Correction, LocalRule

@@ -8,8 +8,8 @@ from __future__ import annotations
 import logging
 import shutil
 
+from ...api.config import SiteConfig
 from ...api.v1alpha1.names import STATE_FOLDER
-from ...config import SiteConfig
 from ...filters import passed, stages
 from ...filters.feedback import Feedback, residual_of
 from ...filters.stage import Update

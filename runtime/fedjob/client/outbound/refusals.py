@@ -16,7 +16,7 @@ from . import withheld
 from .purposes import Purpose, task_kinds
 
 if TYPE_CHECKING:
-    from ...config import SiteConfig
+    from ...api.config import SiteConfig
     from ...wire import wire_pb2 as wire
 
 _OPTIMIZER = "optimizer_params"

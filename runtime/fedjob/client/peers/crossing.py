@@ -7,8 +7,8 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any, NoReturn
 
+from ...api.config import SiteConfig
 from ...base.failure import Failure
-from ...config import SiteConfig
 from ...errors import CodecError, PeerFailed, ReceiveTimeout, RoundRestarted, ServerLost, TransportError
 from ...model.header import Header, read_header
 from ...security.sealing import Untrusted, is_sealed, seal, unseal

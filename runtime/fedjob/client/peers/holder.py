@@ -12,9 +12,9 @@ from functools import cached_property, partial
 
 from typing_extensions import override
 
+from ...api.config import SiteConfig
 from ...api.v1alpha1.workflow import least_results
 from ...api.v1alpha1.workflows import CLASSES
-from ...config import SiteConfig
 from ...errors import CodecError, OutOfRange, PeerFailed
 from ...model import ParamsType
 from ...model.header import Header, read_header

@@ -12,9 +12,9 @@ import os
 from dataclasses import dataclass, field
 from datetime import datetime
 
+from ...api.config import SiteConfig
 from ...api.limits import CARD_BYTES
 from ...base.files import atomic_writer
-from ...config import SiteConfig
 from ...errors import IdentityError
 from ...security import cards, certificates
 from ...security.cards import Card

@@ -8,8 +8,8 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
+from ...api.config import SiteConfig
 from ...api.limits import CARD_WAIT_SECONDS
-from ...config import SiteConfig
 from ...errors import PeerFailed, ReceiveTimeout
 from ...security.cards import Card
 from ...security.certificates import Credentials

@@ -16,7 +16,7 @@ from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from typing import Any, Protocol
 
-from ...config import SiteConfig, peer_host
+from ...api.config import SiteConfig, peer_host
 from ...errors import IdentityError, TransportError
 from ...model.held import Held
 from ...objects.chunks import CHUNK_BYTES, Chunk, Range, digest

@@ -14,8 +14,8 @@ from pathlib import Path
 
 from typing_extensions import override
 
+from ...api.config import SiteConfig
 from ...api.result import Absence
-from ...config import SiteConfig
 from ...errors import CodecError, PeerFailed
 from ...model.header import Header, read_header
 from ...model.task_kinds import FOR_SCRIPTS, SEALED_RESULT, SEALED_TASK, TaskKind

@@ -16,9 +16,9 @@ from functools import partial
 from pathlib import Path
 from typing import Protocol, TypeVar
 
+from ...api.config import SiteConfig
 from ...api.v1alpha1.job import SERVER_NAME
 from ...base.files import read_at, write_at
-from ...config import SiteConfig
 from ...errors import CodecError, FedJobError, PeerFailed, StateError
 from ...model import ParamsType, values
 from ...model.header import Header, read_header

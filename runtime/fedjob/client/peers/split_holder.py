@@ -7,8 +7,8 @@ from collections.abc import Callable, Sequence
 
 from typing_extensions import override
 
+from ...api.config import SiteConfig
 from ...base.failure import Failure
-from ...config import SiteConfig
 from ...errors import ConfigError, RoundRestarted
 from ...model import FLModel
 from ...model.cut import Cut

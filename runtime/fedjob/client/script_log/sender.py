@@ -9,9 +9,9 @@ import uuid
 from collections.abc import Iterator
 from pathlib import Path
 
+from ...api.config import ScriptLogSettings, SiteConfig, proxy_url, read_site, script_log, values_of
 from ...api.limits import SCRIPT_LOG_BURST, SCRIPT_LOG_LINE
 from ...base.files import atomic_write, make_folder, remove_temporary
-from ...config import ScriptLogSettings, SiteConfig, proxy_url, read_site, script_log, values_of
 from ...errors import AuditUnwritable, IdentityError, TransportError
 from ...security import certificates
 from ...telemetry.script_log import Allowance, newest

@@ -12,8 +12,9 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from ...api import JobSpec
+from ...api.accounting import epsilon
+from ...api.config import Noise, ServerConfig
 from ...base.text.formatting import count_text
-from ...config import Noise, ServerConfig
 from ...privacy import attempt_settings
 from ...state import attempt_rounds
 from ...state.attempt_rounds import AttemptRounds
@@ -22,7 +23,6 @@ from ...telemetry.records import HISTORY_FILE, JobWarning, PrivacyStatus, RoundR
 from ...telemetry.warnings import Text
 from ...tensors.dtypes import FLOATS
 from ...tensors.tree import Tree
-from ..accounting import epsilon
 from ..settings import mechanism, noise_of
 
 _DROWNING = 10  # norm of the noise divided by that of the updates

@@ -8,6 +8,7 @@ from dataclasses import replace
 
 from typing_extensions import override
 
+from ...api.config import SiteConfig
 from ...base.text.formatting import round_text
 from ...client import messages
 from ...client.layer import Layer, Offer
@@ -15,7 +16,6 @@ from ...client.messages import Announcement, Result
 from ...client.outbound.gate import Gate
 from ...client.outbound.private_training import PrivateTraining
 from ...client.outbound.withheld import NO_OFFER
-from ...config import SiteConfig
 from ...errors import StateError
 from ...model import PARTS, FLModel, ParamsType, values
 from ...model.header import Header

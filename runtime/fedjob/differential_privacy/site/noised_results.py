@@ -12,10 +12,10 @@ from typing import Any
 
 import numpy as np
 
+from ...api.config import Noise, SiteConfig
 from ...client.outbound import kept_state, local_rule, quantization
 from ...client.outbound.private_training import MISSING, PrivateTraining
 from ...client.outbound.withheld import NO_OPTIMIZER
-from ...config import Noise, SiteConfig
 from ...errors import LocalProtocolError
 from ...filters import passed, stages
 from ...filters.stage import Update

@@ -14,8 +14,8 @@ from typing import Any
 from torch.utils.data import DataLoader, Subset
 
 from ... import client as api
+from ...api.config import Noise
 from ...api.v1alpha1.privacy import DEFAULT_BATCH_SIZE
-from ...config import Noise
 from ...errors import ConfigError
 from . import arguments, repeats
 

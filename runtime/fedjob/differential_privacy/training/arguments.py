@@ -8,7 +8,7 @@ from typing import Any
 import torch
 from torch.utils.data import DataLoader, IterableDataset, Sampler
 
-from ...config import Noise
+from ...api.config import Noise
 
 _LOADER_OPTIONS = ("collate_fn", "num_workers", "pin_memory", "prefetch_factor", "worker_init_fn")
 _SAMPLES = "fedjob draws the batches itself, because epsilon depends on the chance of each record to be in one"

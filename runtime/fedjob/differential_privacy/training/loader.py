@@ -16,7 +16,7 @@ import torch
 from numpy.typing import NDArray
 from torch.utils.data import DataLoader
 
-from ...config import Noise
+from ...api.config import Noise
 from ...training import random_state
 from ..noise import uniform
 from .coverage import TakenStep

@@ -11,7 +11,7 @@ from typing import Any
 import torch
 from opacus.optimizers import DPOptimizer
 
-from ...config import Noise
+from ...api.config import Noise
 from ...errors import LocalProtocolError
 from . import support
 from .layers import TWICE, GradientHooks

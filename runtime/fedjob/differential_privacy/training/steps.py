@@ -7,8 +7,8 @@ from contextlib import AbstractContextManager, ExitStack, contextmanager
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
+from ...api.config import Noise
 from ...client.outbound.private_training import PROBES_SKIPPED
-from ...config import Noise
 from ...errors import LocalProtocolError
 from ...tensors.tree import Tree
 from .coverage import Coverage

@@ -61,8 +61,8 @@ class Preload:
         """Import what sites need later, undo the script's variables, and decide whether to fork."""
         for name in [name for package, names in _LATER.items() if package in sys.modules for name in names]:
             self._import(name)
-        if "fedjob.config" in sys.modules:
-            for model in (sys.modules["fedjob.config"].SiteConfig, sys.modules["fedjob.config"].Ranks):
+        if "fedjob.api.config" in sys.modules:
+            for model in (sys.modules["fedjob.api.config"].SiteConfig, sys.modules["fedjob.api.config"].Ranks):
                 model.model_rebuild()  # else each site builds its validator
         for name, before in self._before.items():
             _assign(name, before)

@@ -18,7 +18,7 @@ import sys
 from collections.abc import Callable
 from pathlib import Path
 
-from ... import config
+from ...api import config
 from ...base.environment import HASH_SEED_VARIABLE
 from ...base.text.formatting import bytes_text
 from ...base.text.last_error import TERMINATION_VARIABLE

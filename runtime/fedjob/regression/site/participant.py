@@ -8,12 +8,12 @@ from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
 
+from ...api.config import SiteConfig
 from ...api.limits import REGRESSION_PARAMETERS
 from ...api.v1alpha1.workflows.regression import RegressionOptions
 from ...client.answering import answer_requests, decline_requests, refuse
 from ...client.outbound.withheld import NOT_ALLOWED
 from ...client.peers.keyring import Keyring
-from ...config import SiteConfig
 from ...errors import LocalProtocolError
 from ...secure_aggregation import secure_sum
 from ...secure_aggregation.roster import read

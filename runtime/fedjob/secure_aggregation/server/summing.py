@@ -16,11 +16,11 @@ from typing import Any, cast
 import numpy as np
 
 from ...api import Workflow
+from ...api.config import Masking
 from ...api.limits import CARD_BYTES, MASK_RETRIES
 from ...api.result import Absence
 from ...base.text.absences import grouped
 from ...base.text.formatting import round_text
-from ...config import Masking
 from ...errors import JobFailed
 from ...model.header import Header
 from ...model.task_kinds import TRAIN

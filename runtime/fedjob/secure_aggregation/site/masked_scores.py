@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import contextlib
 
+from ...api.config import SiteConfig
 from ...base.files import atomic_write, make_folder
 from ...client.peers.keyring import Keyring
-from ...config import SiteConfig
 from ...errors import PeerFailed
 from ...model.score_counts import MASKED, unpacked
 from ...workflows.peers import Message

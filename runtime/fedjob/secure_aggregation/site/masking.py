@@ -13,6 +13,7 @@ from typing import NoReturn
 
 from typing_extensions import override
 
+from ...api.config import SiteConfig
 from ...api.endings import EVALUATE_ONLY_HINT
 from ...base.failure import Failure
 from ...client.layer import Layer, Offer
@@ -22,7 +23,6 @@ from ...client.outbound.gate import Gate
 from ...client.peers.identity import OwnKey
 from ...client.peers.keyring import Keyring
 from ...client.peers.site_peers import SitePeers
-from ...config import SiteConfig
 from ...errors import PeerFailed, StateError
 from ...model.task_kinds import TRAIN
 from ...objects.tensor_file import TensorFile, open_tensor_file

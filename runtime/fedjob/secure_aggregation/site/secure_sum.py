@@ -10,10 +10,10 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from typing import NoReturn
 
+from ...api.config import SiteConfig
 from ...base.files import atomic_write
 from ...client.outbound.folder_lock import locked
 from ...client.peers.keyring import Keyring
-from ...config import SiteConfig
 from ...errors import PeerFailed
 from ...security.sealing import derived
 from ...tensors.tree import Block, Tree

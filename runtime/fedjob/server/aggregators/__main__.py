@@ -21,9 +21,9 @@ if __name__ == "__main__":
     gc.disable()  # during the imports, see `imports`
 
 from ...algorithms import WORKFLOWS
+from ...api.config import ServerConfig, read_server, tune_malloc
 from ...base import open_files
 from ...base.files import make_folder
-from ...config import ServerConfig, read_server, tune_malloc
 from ...model.task_kinds import OFFER
 from ...objects.disk_space import DELTAS_FOLDER
 from ...security.cert_watcher import CertWatcher

@@ -14,7 +14,7 @@ import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 
-from fedjob.config import Report
+from fedjob.api.config import Report
 from fedjob.security import certificates
 from fedjob.security.certificates import Credentials
 from fedjob.security.tls import client_context, server_context

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from fedjob.config import Report
+from fedjob.api.config import Report
 from fedjob.server import hub_reporter
 from fedjob.server.hub_reporter import HubReply, push
 from fedjob.telemetry.records import JobRef, Progress, SiteStatus, Status

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
+from fedjob.api.config import SiteConfig
 from fedjob.client.outbound.refusals import of_round
-from fedjob.config import SiteConfig
 from fedjob_operator import names
 
 

@@ -7,7 +7,7 @@ from datetime import timedelta
 
 import pytest
 
-from fedjob.config import COMPLETED_ROUNDS_VARIABLE
+from fedjob.api.config import COMPLETED_ROUNDS_VARIABLE
 from fedjob_operator import names
 from fedjob_operator.names import CLIENT, SERVER
 

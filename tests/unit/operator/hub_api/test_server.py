@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from fedjob.config import Report
+from fedjob.api.config import Report
 from fedjob.security import certificates
 from fedjob.security.tls import client_context
 from fedjob.server.hub_reporter import push

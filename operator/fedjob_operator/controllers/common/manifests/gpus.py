@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 
+from fedjob.api.config import GPU_VARIABLE
 from fedjob.api.quantity import number
-from fedjob.config import GPU_VARIABLE
 
 VISIBLE_GPUS = "NVIDIA_VISIBLE_DEVICES"
 

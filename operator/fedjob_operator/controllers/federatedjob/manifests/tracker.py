@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from fedjob.api import FederatedJob, Tracker
-from fedjob.config import TRACKING_VARIABLE
+from fedjob.api.config import TRACKING_VARIABLE
 
 from .... import names
 from ....destinations import Destination, Tracking

@@ -9,16 +9,7 @@ from pathlib import Path
 from typing import Any, Literal
 
 from fedjob.api import PolicySpec, SiteJobSpec
-from fedjob.api.quantity import number
-from fedjob.api.v1alpha1.fields import byte_count
-from fedjob.api.v1alpha1.policy import DataVolume
-from fedjob.api.v1alpha1.site_job import AssignedTrainer
-from fedjob.api.v1alpha1.workflows.custom import code_in
-from fedjob.api.v1alpha1.workflows.peer import PeerWorkflow
-from fedjob.audit import AUDIT_FOLDER
-from fedjob.base.environment import CPUS_VARIABLE, FIXED_HASH_SEED
-from fedjob.base.text.last_error import TERMINATION_VARIABLE
-from fedjob.config import (
+from fedjob.api.config import (
     AUDIT_HEAD_VARIABLE,
     AUDIT_VARIABLE,
     CONFIG_VARIABLE,
@@ -35,6 +26,15 @@ from fedjob.config import (
     restrictions,
     text,
 )
+from fedjob.api.quantity import number
+from fedjob.api.v1alpha1.fields import byte_count
+from fedjob.api.v1alpha1.policy import DataVolume
+from fedjob.api.v1alpha1.site_job import AssignedTrainer
+from fedjob.api.v1alpha1.workflows.custom import code_in
+from fedjob.api.v1alpha1.workflows.peer import PeerWorkflow
+from fedjob.audit import AUDIT_FOLDER
+from fedjob.base.environment import CPUS_VARIABLE, FIXED_HASH_SEED
+from fedjob.base.text.last_error import TERMINATION_VARIABLE
 from fedjob.policy.budgets import privacy_folder
 from fedjob.policy.limits import accelerators
 from fedjob.policy.script_log import is_sent

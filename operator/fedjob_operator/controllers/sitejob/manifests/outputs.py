@@ -7,8 +7,8 @@ import re
 from typing import Any
 
 from fedjob.api import PolicySpec, SiteJobSpec
+from fedjob.api.config import MODEL_FOLDER_VARIABLE, OUTPUT_VARIABLE, RECORD_FILE_VARIABLE, RECORD_VARIABLE
 from fedjob.api.v1alpha1.policy import DataVolume
-from fedjob.config import MODEL_FOLDER_VARIABLE, OUTPUT_VARIABLE, RECORD_FILE_VARIABLE, RECORD_VARIABLE
 from fedjob.telemetry.site_record import OUTPUTS_FOLDER, SCRIPT_FOLDER
 
 from .... import names

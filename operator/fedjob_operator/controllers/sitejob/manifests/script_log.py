@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from fedjob.config import SCRIPT_LOG_PERMIT, SCRIPT_LOG_VARIABLE, ScriptLogSettings
+from fedjob.api.config import SCRIPT_LOG_PERMIT, SCRIPT_LOG_VARIABLE, ScriptLogSettings
 
 from ...common.manifests.pod import environment
 from ...common.manifests.wrapper import run_python

@@ -10,7 +10,7 @@ import sys
 from pathlib import Path
 from typing import Any
 
-from fedjob.config import PROXY_VARIABLE
+from fedjob.api.config import PROXY_VARIABLE
 from fedjob.objects.chunks import CHUNK_BYTES
 from harness.chaos.plan import Cut
 from harness.chaos.proxy import Line

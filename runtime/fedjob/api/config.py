@@ -26,18 +26,18 @@ from pydantic import (
 )
 from pydantic_core import ErrorDetails
 
-from . import __version__
-from .api import Exchange, FederatedJob, Filter, PolicySpec, Privacy, Workflow
-from .api.v1alpha1.privacy import PeerKey, has_keys
-from .api.v1alpha1.traits import Traits
-from .api.v1alpha1.workflows import traits_of
-from .base.environment import MALLOC_BYTES, UNIX_SCHEME
-from .base.environment import MALLOC_ENVIRONMENT as MALLOC_ENVIRONMENT
-from .base.environment import OWN_PREFIX as OWN_PREFIX
-from .base.environment import RECORD_FILE_VARIABLE as RECORD_FILE_VARIABLE
-from .base.environment import TASK_VARIABLE as TASK_VARIABLE
-from .base.environment import inherited as inherited
-from .errors import ConfigError
+from .. import __version__
+from ..base.environment import MALLOC_BYTES, UNIX_SCHEME
+from ..base.environment import MALLOC_ENVIRONMENT as MALLOC_ENVIRONMENT
+from ..base.environment import OWN_PREFIX as OWN_PREFIX
+from ..base.environment import RECORD_FILE_VARIABLE as RECORD_FILE_VARIABLE
+from ..base.environment import TASK_VARIABLE as TASK_VARIABLE
+from ..base.environment import inherited as inherited
+from ..errors import ConfigError
+from . import Exchange, FederatedJob, Filter, PolicySpec, Privacy, Workflow
+from .v1alpha1.privacy import PeerKey, has_keys
+from .v1alpha1.traits import Traits
+from .v1alpha1.workflows import traits_of
 
 T = TypeVar("T", bound=BaseModel)
 CONFIG_VARIABLE = "FEDJOB_CONFIG"
