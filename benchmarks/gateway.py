@@ -29,7 +29,7 @@ from fedjob.api import config
 from fedjob.local import processes
 from fedjob.local.child import SERVER
 from fedjob.local.run import Run
-from fedjob.security import certificates
+from fedjob.trust.security import certificates
 
 _CONFIG = ROOT / "charts/fedjob/files/gateway.cfg"
 _GATEWAY, _SERVER, _PORT = "127.0.0.1", "127.0.0.2", 8443  # only the gateway's address is behind the link

@@ -27,7 +27,7 @@ from figure import MIB, Figure, Settings
 from folders import ROOT, emptied
 from processes import MeasureError
 
-from fedjob.audit import ENTRIES_KEY, SEGMENT_LABEL, SEGMENT_PREFIX
+from fedjob.trust.audit import ENTRIES_KEY, SEGMENT_LABEL, SEGMENT_PREFIX
 from fedjob_operator import names
 
 sys.path.append(str(ROOT / "tests"))  # the control plane and the releases are those of the tests

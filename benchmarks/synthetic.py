@@ -28,9 +28,9 @@ from fedjob.model.receipt import Receipt
 from fedjob.objects import chunks
 from fedjob.objects.chunks import CHUNK_BYTES, Chunk, ChunkTable, Range
 from fedjob.rounds.site_events import SiteEvents
-from fedjob.security import certificates, spiffe
 from fedjob.server.servicer import JobService
 from fedjob.tensors.safetensors import Encoder
+from fedjob.trust.security import certificates, spiffe
 from fedjob.wire import server as wire_server
 from fedjob.wire import wire_pb2 as wire
 

@@ -11,7 +11,7 @@ from fedjob.api.config import read_site
 from fedjob.client.connection import ServerConnection
 from fedjob.objects.chunks import CHUNK_BYTES
 from fedjob.objects.windows import MOST_CHUNKS
-from fedjob.security import certificates
+from fedjob.trust.security import certificates
 from fedjob.wire import wire_pb2 as wire
 from fedjob.wire.options import SERVICE
 

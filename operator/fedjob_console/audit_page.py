@@ -12,10 +12,10 @@ from typing import Final
 
 from aiohttp import web
 
-from fedjob.audit import verification
-from fedjob.audit.chain import Entry
-from fedjob.audit.verification import Verified
 from fedjob.cli.audit.views import is_of_job
+from fedjob.trust.audit import verification
+from fedjob.trust.audit.chain import Entry
+from fedjob.trust.audit.verification import Verified
 
 from .paging import read_search, select_page
 from .server import Visit

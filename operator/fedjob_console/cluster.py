@@ -6,14 +6,14 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 
 from fedjob.api.v1alpha1.names import SITE_JOB
-from fedjob.approvals.stored import StoredPolicy
-from fedjob.audit.logs import Logs
 from fedjob.cli.approvals.cluster_site import ClusterSite
 from fedjob.cli.audit import cluster as cluster_audit
 from fedjob.cli.cluster import access_review
 from fedjob.cli.cluster.client import Connection
 from fedjob.cli.cluster.errors import ApiFailure, ClusterError
 from fedjob.cli.cluster.rights import Right
+from fedjob.trust.approvals.stored import StoredPolicy
+from fedjob.trust.audit.logs import Logs
 
 from . import inbox
 from .hub_pages import HubPages

@@ -6,9 +6,9 @@ from dataclasses import dataclass
 
 from aiohttp import web
 
-from fedjob.approvals.stored import UnreadableError
 from fedjob.cli.approvals.records import review_record
 from fedjob.cli.approvals.site import Site
+from fedjob.trust.approvals.stored import UnreadableError
 
 from .paging import read_search, select_page
 from .problems import Problem, not_found

@@ -6,9 +6,9 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Final, Literal
 
-from fedjob.approvals.state import ACCEPTED, DENIED, NEEDS_APPROVAL
-from fedjob.approvals.stored import Raw, StoredJob, StoredPolicy
-from fedjob.policy.budgets import rounded_up
+from fedjob.trust.approvals.state import ACCEPTED, DENIED, NEEDS_APPROVAL
+from fedjob.trust.approvals.stored import Raw, StoredJob, StoredPolicy
+from fedjob.trust.policy.budgets import rounded_up
 
 Section = Literal["waiting", "running", "blocked", "finished"]
 SECTIONS: Final[tuple[Section, ...]] = ("waiting", "running", "blocked", "finished")

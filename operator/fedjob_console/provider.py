@@ -22,8 +22,8 @@ from pydantic import BaseModel, Field, ValidationError
 from fedjob.api import limits
 from fedjob.api.v1alpha1.submitter import Issuer
 from fedjob.base.text.sanitize import one_line
-from fedjob.policy import submitter, tokens
-from fedjob.policy.tokens import InvalidToken
+from fedjob.trust.policy import submitter, tokens
+from fedjob.trust.policy.tokens import InvalidToken
 
 from .settings import TeamSettings
 

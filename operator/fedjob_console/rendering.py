@@ -15,8 +15,8 @@ from jinja2 import Environment, PackageLoader, StrictUndefined
 
 from fedjob.base.text.formatting import bytes_text, count_text, metric_text, names_text, plural, seconds_text
 from fedjob.base.text.reveal import reveal, reveal_line, reveal_prose, split_lines
-from fedjob.policy.budgets import shown
 from fedjob.report import picture
+from fedjob.trust.policy.budgets import shown
 
 from . import wording
 

@@ -12,13 +12,13 @@ from typing import Final
 from aiohttp import web
 
 from fedjob.api.limits import DENIAL_REASON
-from fedjob.approvals import answers
-from fedjob.approvals.review import Summary, review, summarize
-from fedjob.approvals.state import State
-from fedjob.approvals.stored import StoredJob, StoredPolicy, UnreadableError
 from fedjob.cli.approvals.records import read_earlier
 from fedjob.cli.approvals.site import await_verdict, enforce_denial, record
 from fedjob.cli.cluster.errors import ApiFailure, ClusterError
+from fedjob.trust.approvals import answers
+from fedjob.trust.approvals.review import Summary, review, summarize
+from fedjob.trust.approvals.state import State
+from fedjob.trust.approvals.stored import StoredJob, StoredPolicy, UnreadableError
 
 from . import inbox
 from .audit_page import AuditPage

@@ -6,9 +6,9 @@ from collections.abc import Collection
 from dataclasses import dataclass
 from typing import Protocol
 
-from fedjob.approvals.stored import StoredPolicy
-from fedjob.audit.logs import Logs
 from fedjob.cli.approvals.site import Site
+from fedjob.trust.approvals.stored import StoredPolicy
+from fedjob.trust.audit.logs import Logs
 
 from .inbox import Entry, Link
 

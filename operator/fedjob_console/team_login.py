@@ -22,7 +22,7 @@ from aiohttp import web
 from fedjob.api import limits
 from fedjob.base.text.sanitize import one_line
 from fedjob.errors import ConfigError
-from fedjob.policy.tokens import InvalidToken
+from fedjob.trust.policy.tokens import InvalidToken
 from fedjob_operator.rate import Rate
 
 from .login import is_same

@@ -6,12 +6,12 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final, Literal
 
-from fedjob.approvals.history import BY_A_PERSON, Record
-from fedjob.approvals.review import Summary
-from fedjob.approvals.state import ACCEPTED, DENIED, NEEDS_APPROVAL, UNKNOWN, State
-from fedjob.audit.chain import Entry
 from fedjob.base.text.formatting import bytes_text, metric_text
 from fedjob.cli.cluster.job_view import Obstacle, Score, SiteView
+from fedjob.trust.approvals.history import BY_A_PERSON, Record
+from fedjob.trust.approvals.review import Summary
+from fedjob.trust.approvals.state import ACCEPTED, DENIED, NEEDS_APPROVAL, UNKNOWN, State
+from fedjob.trust.audit.chain import Entry
 
 Tone = Literal["good", "busy", "warn", "bad", "soft"]
 

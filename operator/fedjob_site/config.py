@@ -19,7 +19,7 @@ from fedjob.api.v1alpha1.fields import Broken, DnsLabel, DnsName, Part, Quantity
 from fedjob.jobfile import machine_values, resources
 from fedjob.jobfile.errors import JobFileError, Problem
 from fedjob.jobfile.resources import Document
-from fedjob.policy.limits import sections
+from fedjob.trust.policy.limits import sections
 from fedjob_console.settings import SiteConsole
 
 # Engines separate the parts of a mount by commas and colons, and sbatch expands % in a path.

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from fedjob.api import SiteJobSpec
 from fedjob.api.quantity import number
 from fedjob.base.text.formatting import bytes_text
-from fedjob.policy import per_task
+from fedjob.trust.policy import per_task
 
 from .launcher.pod_spec import CPU, GPU, MEMORY, RESOURCES
 

@@ -18,7 +18,7 @@ EXEMPT = {
     "runtime/fedjob/state/audit_archive.py",  # our own words, to a pod's termination message
     "runtime/fedjob/cli/image/install.py",  # inside a build, whose lines `image build` filters
     "runtime/fedjob/jobfile/reference.py",  # pages made from our own schema
-    "runtime/fedjob/security/handshake_log.py",  # gRPC's lines, parsed and written anew
+    "runtime/fedjob/trust/security/handshake_log.py",  # gRPC's lines, parsed and written anew
     "runtime/fedjob/errors.py",  # of the processes that make the first model: their own words, and a name in the job
     "runtime/fedjob/local/subreaper.py",  # to a site's log file
     "runtime/fedjob/local/pool/fork_server.py",  # the same

@@ -19,8 +19,8 @@ from fedjob.model.header import Header
 from fedjob.objects.tensor_file import write_values
 from fedjob.rounds.coordinator import Coordinator
 from fedjob.rounds.limits import Limits
-from fedjob.security import certificates
 from fedjob.tensors.safetensors import flatten
+from fedjob.trust.security import certificates
 from fedjob.wire import wire_pb2 as wire
 from fedjob.wire.options import MAX_MESSAGE_BYTES
 from fedjob.workflows import fedavg

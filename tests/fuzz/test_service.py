@@ -24,10 +24,10 @@ from fedjob.rounds.coordinator import Coordinator
 from fedjob.rounds.limits import Limits
 from fedjob.rounds.monitor import Interrupted
 from fedjob.rounds.site_events import SiteEvents
-from fedjob.security.spiffe import TRUST_DOMAIN, Identity, spiffe
 from fedjob.server.servicer import JobService
 from fedjob.telemetry.events import values_file
 from fedjob.tensors.safetensors import flatten
+from fedjob.trust.security.spiffe import TRUST_DOMAIN, Identity, spiffe
 from fedjob.wire import wire_pb2 as wire
 from fedjob.wire.decode import read_message
 from fedjob.wire.frames import read_chunk, read_frame

@@ -23,7 +23,6 @@ from fedjob.jobfile import loads
 from fedjob.local import processes
 from fedjob.local.run import Run
 from fedjob.model.header import Header, read_header
-from fedjob.security import certificates
 from fedjob.state import checkpoint
 from fedjob.telemetry.records import (
     LoggedValue,
@@ -35,6 +34,7 @@ from fedjob.telemetry.records import (
     read_status,
     to_json,
 )
+from fedjob.trust.security import certificates
 from harness.fuzz.bounds import allocating_at_most
 from harness.fuzz.mutate import BOMBS, JSON, altered
 from harness.fuzz.parsers import AUTHORITY, GOOD, NOW

@@ -21,8 +21,8 @@ from fedjob.client.connection import ServerConnection
 from fedjob.errors import FedJobError
 from fedjob.model import FLModel
 from fedjob.objects.chunks import Chunk, ChunkTable, digest
-from fedjob.security import certificates, spiffe
 from fedjob.tensors.safetensors import flatten
+from fedjob.trust.security import certificates, spiffe
 from fedjob.wire import wire_pb2 as wire
 from harness.fuzz.messages import altered, made_up
 from unit.conftest import listening

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from fedjob.approvals import answers
-from fedjob.approvals.review import Review, review
-from fedjob.approvals.stored import StoredJob, StoredPolicy, read_policy
+from fedjob.trust.approvals import answers
+from fedjob.trust.approvals.review import Review, review
+from fedjob.trust.approvals.stored import StoredJob, StoredPolicy, read_policy
 from harness.policies import NOW, RULE, SPEC
 
 MANUAL = {**RULE, "approval": "Manual"}

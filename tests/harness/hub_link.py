@@ -17,7 +17,7 @@ import aiohttp
 import uvloop
 
 from fedjob.api import limits
-from fedjob.security import tls
+from fedjob.trust.security import tls
 from fedjob_operator import names
 from fedjob_operator.ca import pki
 from fedjob_operator.hub_api.enrolment import EnrolmentApi

@@ -6,7 +6,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 from fedjob.api import PolicySpec, SiteJobSpec
-from fedjob.policy.decision import Decision, decide
+from fedjob.trust.policy.decision import Decision, decide
 
 NOW = datetime(2030, 1, 1, tzinfo=UTC)
 TRAINER: dict[str, Any] = {"image": "reg.example/digits:1", "command": ["python", "train.py"]}

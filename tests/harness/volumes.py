@@ -6,7 +6,7 @@ import shutil
 import uuid
 from pathlib import Path
 
-from fedjob.security.certificates import CA_FILE, CERT_FILE, KEY_FILE, Credentials
+from fedjob.trust.security.certificates import CA_FILE, CERT_FILE, KEY_FILE, Credentials
 
 DATA = "..data"
 

@@ -19,8 +19,8 @@ from fedjob.client.client import Client
 from fedjob.local import processes
 from fedjob.local.child import AGGREGATOR
 from fedjob.objects.chunks import Range
-from fedjob.security import certificates
 from fedjob.telemetry.records import read_metrics
+from fedjob.trust.security import certificates
 from fedjob.wire import wire_pb2 as wire
 from fedjob.wire.channel import Channel, hello
 from fedjob.wire.status import Gone, PermissionDenied

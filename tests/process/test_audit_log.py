@@ -7,10 +7,10 @@ from typing import Any
 
 import pytest
 
-from fedjob.audit import chain
-from fedjob.audit.logs import Logs
-from fedjob.audit.verification import verify
 from fedjob.cli.audit.files import read_path
+from fedjob.trust.audit import chain
+from fedjob.trust.audit.logs import Logs
+from fedjob.trust.audit.verification import verify
 
 SCRIPT = """
 import signal, numpy, fedjob

@@ -18,7 +18,7 @@ from fedjob.errors import IdentityError, NotAdmitted
 from fedjob.local.child import SERVER
 from fedjob.local.run import Run
 from fedjob.model import FLModel
-from fedjob.security import certificates, spiffe
+from fedjob.trust.security import certificates, spiffe
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -7,10 +7,10 @@ import time
 import pytest
 
 from fedjob.api import limits
-from fedjob.audit import verification
-from fedjob.audit.logs import Logs
 from fedjob.local.ports import reserve_port
-from fedjob.policy import signing, tokens
+from fedjob.trust.audit import verification
+from fedjob.trust.audit.logs import Logs
+from fedjob.trust.policy import signing, tokens
 from fedjob_site.engines.engine import Invocation
 from fedjob_site.home import NAMESPACE
 from fedjob_site.launcher.supervised import Supervised

@@ -19,7 +19,7 @@ import pytest
 from fedjob.api import limits
 from fedjob.client import messages
 from fedjob.model import FLModel
-from fedjob.security import certificates
+from fedjob.trust.security import certificates
 from fedjob.wire import wire_pb2 as wire
 from fedjob.wire.channel import Channel
 from harness import proc

@@ -22,7 +22,7 @@ from fedjob.errors import ServerLost
 from fedjob.local.child import SERVER
 from fedjob.local.run import Run
 from fedjob.objects.tensor_file import file_digest
-from fedjob.security import certificates
+from fedjob.trust.security import certificates
 from harness.chaos.proxy import Line
 from harness.patience import scale
 from harness.volumes import mount

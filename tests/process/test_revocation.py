@@ -27,8 +27,8 @@ from fedjob.errors import NotAdmitted, TransportError
 from fedjob.local.child import AGGREGATOR, SERVER
 from fedjob.model.held import Held
 from fedjob.objects.chunks import CHUNK_BYTES, Chunk, Range, digest
-from fedjob.security import certificates
-from fedjob.security.tls import server_context
+from fedjob.trust.security import certificates
+from fedjob.trust.security.tls import server_context
 from fedjob.wire import frames
 from fedjob.wire import wire_pb2 as wire
 from fedjob.wire.channel import Channel, hello

@@ -16,10 +16,10 @@ import pytest
 from safetensors.numpy import load
 
 from fedjob.api import config, limits
-from fedjob.audit import chain
 from fedjob.local.child import AGGREGATOR
-from fedjob.security import certificates
 from fedjob.telemetry.script_log import SCRIPT_LOGS_FILE, Record, records
+from fedjob.trust.audit import chain
+from fedjob.trust.security import certificates
 from fedjob.wire import wire_pb2 as wire
 from fedjob.wire.channel import Channel
 from harness import releases

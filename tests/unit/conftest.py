@@ -26,12 +26,12 @@ from fedjob.model import FLModel
 from fedjob.objects.windows import Windows
 from fedjob.rounds.coordinator import Coordinator
 from fedjob.rounds.site_events import SiteEvents
-from fedjob.security import certificates, spiffe
 from fedjob.server import runner
 from fedjob.server.job_run import algorithm_of, limits_of, new_run
 from fedjob.server.servicer import JobService
 from fedjob.simulation.server import NoSync
 from fedjob.telemetry.events import to_all, values_file
+from fedjob.trust.security import certificates, spiffe
 from fedjob.wire import server as grpc_server
 from fedjob.wire.server import Service
 

@@ -10,8 +10,8 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding
 
-from fedjob.security import certificates
-from fedjob.security.spiffe import Identity
+from fedjob.trust.security import certificates
+from fedjob.trust.security.spiffe import Identity
 
 from . import pki
 from .transit import KmsError, Transit

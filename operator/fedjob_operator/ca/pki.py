@@ -1,7 +1,7 @@
 """The hub's certificate authority (CA) and the certificates that it issues: names and dates in, Secrets out.
 
 The hub has one CA, in a Secret in the operator's namespace; during a rotation it has two
-(`desired.authority`). The URI SAN of a certificate names its job and role (`fedjob.security.certificates`), so a
+(`desired.authority`). The URI SAN of a certificate names its job and role (`fedjob.trust.security.certificates`), so a
 certificate of one job is useless in another. The hub itself uses the reserved UID `hub`, which no
 Kubernetes object can have.
 """
@@ -20,7 +20,7 @@ from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, load_pem_private_key
 
-from fedjob.security import certificates
+from fedjob.trust.security import certificates
 
 from .. import names
 from ..kube.certificate_secret import CA, CERT, FORMAT, KEY, UnknownFormatError, check_format, encoded, fingerprint

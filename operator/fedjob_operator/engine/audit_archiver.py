@@ -14,7 +14,7 @@ import time
 
 from pydantic import ValidationError
 
-from fedjob.audit.archives import Archive
+from fedjob.trust.audit.archives import Archive
 
 from .. import names
 from ..controllers.audit import archive_job, archiving, segments

@@ -20,7 +20,7 @@ from datetime import UTC, datetime
 from typing import NamedTuple, Protocol
 
 from fedjob.api.limits import AUDIT_SEGMENTS
-from fedjob.audit.chain import LOG_FIELD, Head
+from fedjob.trust.audit.chain import LOG_FIELD, Head
 
 from .. import names
 from ..controllers.audit import news, segments, status

@@ -7,8 +7,8 @@ import logging
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 
-from fedjob.approvals.history import Record
-from fedjob.approvals.stored import StoredJob
+from fedjob.trust.approvals.history import Record
+from fedjob.trust.approvals.stored import StoredJob
 
 from .. import names
 from ..controllers.audit import history, sightings

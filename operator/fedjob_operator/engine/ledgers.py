@@ -13,7 +13,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 
-from fedjob.policy.budgets import Quote, rounded_up
+from fedjob.trust.policy.budgets import Quote, rounded_up
 
 from .. import names
 from ..kube.cache import POLICY_NAME, Store

@@ -21,7 +21,7 @@ from typing import Any
 
 from fedjob.api import refusal
 from fedjob.api.v1alpha1.adoption import job_uid
-from fedjob.security import certificates
+from fedjob.trust.security import certificates
 
 from .. import names
 from ..controllers.audit import sightings

@@ -10,7 +10,7 @@ from cryptography import x509
 
 from fedjob.api import SiteSpec, limits
 from fedjob.api.v1alpha1.site import Enrolment
-from fedjob.security import certificates, join_code
+from fedjob.trust.security import certificates, join_code
 
 from ..controllers.federatedsite import enrolment
 from ..controllers.federatedsite.enrolment import Decision

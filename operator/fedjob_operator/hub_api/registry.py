@@ -18,8 +18,8 @@ from cryptography import x509
 
 from fedjob.api import SiteSpec, limits
 from fedjob.api.v1alpha1.site import Connection, Enrolment
-from fedjob.security import certificates, spiffe
-from fedjob.security.spiffe import Identity
+from fedjob.trust.security import certificates, spiffe
+from fedjob.trust.security.spiffe import Identity
 
 from .. import connections, names
 from ..ca import pki

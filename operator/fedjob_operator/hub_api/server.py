@@ -26,9 +26,9 @@ from fedjob.api.v1alpha1.adoption import job_uid
 from fedjob.api.v1alpha1.job_report import JobReportSpec
 from fedjob.base.text.sanitize import one_line
 from fedjob.errors import IdentityError
-from fedjob.security import certificates, spiffe
-from fedjob.security.tls import server_context
 from fedjob.telemetry.records import Status, from_json
+from fedjob.trust.security import certificates, spiffe
+from fedjob.trust.security.tls import server_context
 
 from .. import connections, names
 from ..ca import pki

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes
 
-from fedjob.security.certificates import Credentials
+from fedjob.trust.security.certificates import Credentials
 
 from .. import names
 from ..resources.observed import Certificate, Raw

@@ -9,7 +9,7 @@ import secrets
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from fedjob.errors import IdentityError
-from fedjob.security import cards
+from fedjob.trust.security import cards
 
 from .. import names
 from ..resources.observed import Raw

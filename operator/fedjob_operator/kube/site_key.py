@@ -15,7 +15,7 @@ from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from fedjob.security.cards import fingerprint
+from fedjob.trust.security.cards import fingerprint
 
 from .. import names
 from ..resources.observed import Raw

@@ -14,7 +14,7 @@ from typing import Final
 from pydantic import BaseModel
 
 from fedjob.api import FederatedJob, SiteJobSpec
-from fedjob.policy.approval import FORMER_MAX_EXAMPLES
+from fedjob.trust.policy.approval import FORMER_MAX_EXAMPLES
 
 from .observed import Pod, Raw, condition
 

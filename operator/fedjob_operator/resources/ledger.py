@@ -14,8 +14,8 @@ from typing import Any
 from pydantic import ValidationError
 
 from fedjob.api.limits import LEDGER_ENTRIES
-from fedjob.audit import ENTRIES_KEY, chain
-from fedjob.policy.budgets import Account, Charge
+from fedjob.trust.audit import ENTRIES_KEY, chain
+from fedjob.trust.policy.budgets import Account, Charge
 
 from .. import names
 from .observed import Raw

@@ -13,10 +13,10 @@ from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Any, Final, Literal
 
 from fedjob.api.quantity import number
-from fedjob.audit import chain
 from fedjob.base.text.last_error import last_error
 from fedjob.base.text.sanitize import one_line
 from fedjob.telemetry import site_record
+from fedjob.trust.audit import chain
 
 from ..names import (
     ACTIVITY_CONDITION,

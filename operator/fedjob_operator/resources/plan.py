@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 from datetime import timedelta
 from typing import Any
 
-from fedjob.policy.budgets import Quote
+from fedjob.trust.policy.budgets import Quote
 
 Manifest = dict[str, Any]
 _MOST_CHARACTERS = 1024  # the API server's limit for an event's message
@@ -19,7 +19,7 @@ _MOST_CHARACTERS = 1024  # the API server's limit for an event's message
 class PeerKey:
     """A client's key for other sites and its card, in the Secret of this name.
 
-    assignment: digest of the assignment that the key is for. terms: see `fedjob.security.cards.Card`.
+    assignment: digest of the assignment that the key is for. terms: see `fedjob.trust.security.cards.Card`.
     """
 
     secret: str

@@ -18,8 +18,8 @@ from fedjob.base.text.sanitize import one_line
 from fedjob.errors import IdentityError
 from fedjob.jobfile.errors import dotted
 from fedjob.jobfile.schema import as_written
-from fedjob.policy.approval import assignment_digest
-from fedjob.security.spiffe import Identity
+from fedjob.trust.policy.approval import assignment_digest
+from fedjob.trust.security.spiffe import Identity
 
 from .. import names
 from ..resources.link import Assignment, Held, check_values

@@ -10,8 +10,8 @@ from dataclasses import replace
 
 from cryptography import x509
 
-from fedjob.security import certificates
-from fedjob.security.spiffe import Identity, spiffe
+from fedjob.trust.security import certificates
+from fedjob.trust.security.spiffe import Identity, spiffe
 
 from .. import names
 from ..kube import certificate_secret

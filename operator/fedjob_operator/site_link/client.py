@@ -15,8 +15,8 @@ from cryptography import x509
 
 from fedjob.api import limits
 from fedjob.base.text.sanitize import one_line
-from fedjob.security import tls
-from fedjob.security.certificates import Credentials
+from fedjob.trust.security import tls
+from fedjob.trust.security.certificates import Credentials
 
 from .. import names
 from ..resources import link

@@ -22,9 +22,9 @@ from fedjob import __version__
 from fedjob.api import limits
 from fedjob.base.text.sanitize import one_line
 from fedjob.errors import IdentityError
-from fedjob.security import certificates, join_code
-from fedjob.security.join_code import JoinCode
-from fedjob.security.spiffe import Identity
+from fedjob.trust.security import certificates, join_code
+from fedjob.trust.security.join_code import JoinCode
+from fedjob.trust.security.spiffe import Identity
 
 from .. import names
 from ..controllers.common.certificate import renewal_time

@@ -9,9 +9,9 @@ from dataclasses import dataclass, field
 
 from cryptography import x509
 
-from fedjob.security import certificates
-from fedjob.security.certificates import Credentials
-from fedjob.security.join_code import JoinCode
+from fedjob.trust.security import certificates
+from fedjob.trust.security.certificates import Credentials
+from fedjob.trust.security.join_code import JoinCode
 
 from .. import names
 from ..kube.certificate_secret import CA, CERT, FORMAT, KEY, check_format, encoded, fingerprint

@@ -13,7 +13,7 @@ from fedjob.base.terminal import say
 from fedjob.base.text.formatting import plural
 from fedjob.cli.cluster.runner import EXIT_TIMEOUT
 from fedjob.errors import ConfigError
-from fedjob.security.cards import fingerprint
+from fedjob.trust.security.cards import fingerprint
 from fedjob_operator import names
 from fedjob_operator.kube import site_key
 from fedjob_operator.kube.certificate_secret import encoded

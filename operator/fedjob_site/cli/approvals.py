@@ -12,12 +12,12 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import TypeVar
 
-from fedjob.approvals import history
-from fedjob.approvals.answers import Patch
-from fedjob.approvals.stored import Raw, StoredJob, StoredPolicy, read_policy
 from fedjob.cli.approvals.site import Site
 from fedjob.errors import FedJobError
 from fedjob.jobfile import JobFileError
+from fedjob.trust.approvals import history
+from fedjob.trust.approvals.answers import Patch
+from fedjob.trust.approvals.stored import Raw, StoredJob, StoredPolicy, read_policy
 from fedjob_operator import names
 from fedjob_operator.kube.cluster import ApiError
 

@@ -10,11 +10,11 @@ from collections.abc import Collection
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from fedjob.approvals.stored import StoredPolicy
 from fedjob.cli.cluster.errors import ClusterError
 from fedjob.errors import ConfigError, FedJobError
 from fedjob.jobfile import JobFileError
 from fedjob.telemetry.logs import as_json
+from fedjob.trust.approvals.stored import StoredPolicy
 from fedjob_console import inbox
 from fedjob_console.login import LinkLogin, Login
 from fedjob_console.problems import Problem

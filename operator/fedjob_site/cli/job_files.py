@@ -15,9 +15,6 @@ from pathlib import Path
 from typing import Final
 
 from fedjob.api.v1alpha1.fields import can_be_job
-from fedjob.audit import AUDIT_FOLDER, SEGMENT_LABEL
-from fedjob.audit.chain import LOG_FIELD
-from fedjob.audit.logs import Logs
 from fedjob.base.terminal import say
 from fedjob.base.text.formatting import names_text
 from fedjob.base.text.sanitize import one_line
@@ -26,6 +23,9 @@ from fedjob.cli.cluster import read_outputs, site_download
 from fedjob.cli.cluster.errors import ClusterError, ExecFailed
 from fedjob.cli.cluster.log_merge import shorten
 from fedjob.errors import ConfigError
+from fedjob.trust.audit import AUDIT_FOLDER, SEGMENT_LABEL
+from fedjob.trust.audit.chain import LOG_FIELD
+from fedjob.trust.audit.logs import Logs
 from fedjob_operator import names
 
 from ..home import NAMESPACE, Home

@@ -14,8 +14,8 @@ from fedjob.base.terminal import say
 from fedjob.errors import ConfigError, IdentityError
 from fedjob.jobfile import resources
 from fedjob.jobfile.load import text_of
-from fedjob.security import certificates, join_code
-from fedjob.security.join_code import JoinCode
+from fedjob.trust.security import certificates, join_code
+from fedjob.trust.security.join_code import JoinCode
 from fedjob_operator import names
 from fedjob_operator.resources import link
 from fedjob_operator.site_link import registration

@@ -5,13 +5,13 @@ from __future__ import annotations
 import contextlib
 from dataclasses import dataclass
 
-from fedjob.approvals.stored import StoredJob
 from fedjob.base.terminal import say
 from fedjob.base.text.sanitize import one_line
 from fedjob.cli.approvals.list_text import to_document
 from fedjob.cli.approvals.showing import print_json
 from fedjob.cli.cluster import table
 from fedjob.cli.options import Output
+from fedjob.trust.approvals.stored import StoredJob
 from fedjob_operator import names
 from fedjob_operator.resources import containers
 from fedjob_operator.resources.observed import Raw, condition, is_denied, label

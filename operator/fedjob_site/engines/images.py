@@ -7,7 +7,7 @@ import tarfile
 from pathlib import Path
 
 from fedjob.base.text.sanitize import one_line
-from fedjob.policy.allow_list import repository_of
+from fedjob.trust.policy.allow_list import repository_of
 from fedjob_operator.controllers.sitejob.mirrors import in_full
 
 from .engine import EngineError

@@ -273,7 +273,7 @@ def _check_debug(
 
 
 def _check_per_task(jobs: Sequence[FederatedJob], *, is_pooled: bool) -> None:
-    from ..policy.per_task import find_obstacles
+    from ..trust.policy.per_task import find_obstacles
 
     if is_pooled:
         _refuse("--per-task: cannot be combined with --sites, whose sites share one process's imports")

@@ -17,7 +17,7 @@ from ..base.terminal import emit, say, say_error
 from ..errors import ConfigError
 from ..jobfile import JobFileError, Override, load, parse_override, resources
 from ..jobfile.load import text_of
-from ..policy.assignment import DEFAULT_HUB, DEFAULT_IMAGE, imagined
+from ..trust.policy.assignment import DEFAULT_HUB, DEFAULT_IMAGE, imagined
 from .cluster.commands import Files, Include
 from .options import Output, OutputOption, Overrides
 
@@ -174,7 +174,7 @@ def for_run(options: Sequence[str], job: FederatedJob) -> dict[str, PolicyFile]:
 
 
 def _policy(path: Path) -> PolicySpec:
-    from ..policy.checks import problems
+    from ..trust.policy.checks import problems
 
     policy = resources.load_policy(path)
     if found := list(problems(policy)):
@@ -184,7 +184,7 @@ def _policy(path: Path) -> PolicySpec:
 
 def _warn(path: Path, policy: PolicySpec, job: FederatedJob | None) -> list[str]:
     """Print and return the settings of a policy that protect less than they suggest. Raises JobFileError."""
-    from ..policy import ineffective
+    from ..trust.policy import ineffective
 
     warnings = list(resources.unset_policy_fields(text_of(path), str(path)))
     warnings += (f"{path}: {line}" for line in ineffective.settings(policy))
@@ -240,8 +240,8 @@ def _assignments(job: FederatedJob, site: str | None, namespace: str | None, hub
 
 def _report(policy: PolicySpec, spec: SiteJobSpec, created: datetime | None, *, real: bool) -> dict[str, Any]:
     """Return the decision at one site. real: whether a hub has written the assignment, so that its digest counts."""
-    from ..policy import explanation
-    from ..policy.decision import decide
+    from ..trust.policy import explanation
+    from ..trust.policy.decision import decide
 
     decision = decide(policy, spec, datetime.now(UTC), created=created)
     verdict = decision.verdict

@@ -23,7 +23,7 @@ from .cluster.runner import refuse
 from .options import Overrides
 
 if TYPE_CHECKING:
-    from ..policy.signing import SigningKey
+    from ..trust.policy.signing import SigningKey
 
 EXIT_CODES = "Exit codes: 0 success, 2 invalid job file, key, token or option, 130 interrupted."
 _MOST_BYTES = 65_536  # of a file with a key or a token
@@ -62,7 +62,7 @@ def sign(
     With a site's OpenID Connect provider: `fedjob sign job.yaml -n team-a --nonce`, log in with that nonce, then
     `fedjob sign job.yaml -n team-a --token hospital-a=id-token.txt > signed.yaml`
     """
-    from ..policy import signing
+    from ..trust.policy import signing
 
     _check_options(job, key, new_key=new_key, nonce=nonce, tokens=bool(token))
     if job is None:
@@ -190,7 +190,7 @@ def _read(path: Path, option: str) -> bytes:
 
 
 def _key(path: Path) -> SigningKey:
-    from ..policy.signing import EncryptedKey, read_key
+    from ..trust.policy.signing import EncryptedKey, read_key
 
     data = _read(path, "--key")
     try:
@@ -206,7 +206,7 @@ def _key(path: Path) -> SigningKey:
 
 def _created(path: Path) -> SigningKey:
     from ..base.files import sync_file
-    from ..policy.signing import new_key, read_key
+    from ..trust.policy.signing import new_key, read_key
 
     data = new_key()
     try:

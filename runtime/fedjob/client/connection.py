@@ -39,11 +39,11 @@ from ..errors import (
 )
 from ..objects import chunks
 from ..objects.chunks import Chunk, ChunkTable, Range
-from ..security import tls
-from ..security.certificates import Credentials
 from ..telemetry.counters import ClientCounters
 from ..tensors.dtypes import Bytes
 from ..tensors.safetensors import MAX_HEADER_BYTES, Encoder
+from ..trust.security import tls
+from ..trust.security.certificates import Credentials
 from ..wire import wire_pb2 as wire
 from ..wire.channel import Channel, hello
 from ..wire.status import Gone, PermissionDenied

@@ -15,10 +15,10 @@ from typing import TYPE_CHECKING
 from ..api.config import SiteConfig, job_namespace, proxy_url, site_outputs, tune_malloc
 from ..base import open_files
 from ..errors import FedJobError, IdentityError
-from ..security import certificates, spiffe
-from ..security.cert_watcher import CertWatcher, Renewal
-from ..security.certificates import Credentials
 from ..telemetry import logs
+from ..trust.security import certificates, spiffe
+from ..trust.security.cert_watcher import CertWatcher, Renewal
+from ..trust.security.certificates import Credentials
 from ..wire import wire_pb2 as wire
 from . import delta_base
 from .connection import ServerConnection

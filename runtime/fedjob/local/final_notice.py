@@ -6,7 +6,7 @@ import logging
 import threading
 
 from ..errors import TransportError
-from ..security.certificates import Credentials
+from ..trust.security.certificates import Credentials
 
 log = logging.getLogger("fedjob.local")
 _JOIN_SECONDS = 10.0

@@ -14,8 +14,8 @@ from typing import Any
 from ..api import FederatedJob, PolicySpec, config
 from ..api.v1alpha1.policy import AllowedImage, Check, Origin, Rule
 from ..errors import ConfigError
-from ..policy.allow_list import repository_of
-from ..policy.assignment import DEFAULT_HUB, DEFAULT_IMAGE, imagined
+from ..trust.policy.allow_list import repository_of
+from ..trust.policy.assignment import DEFAULT_HUB, DEFAULT_IMAGE, imagined
 
 _READS_SUBMITTER = re.compile(r"\bsubmitter\s*[.\[]")
 log = logging.getLogger("fedjob.local")
@@ -37,7 +37,7 @@ class PolicyFile:
 
 def admit(job: FederatedJob, policies: Mapping[str, PolicyFile]) -> None:
     """Raise ConfigError if the policy of a site refuses the job."""
-    from ..policy.decision import decide  # slow to import, and most runs have no policy
+    from ..trust.policy.decision import decide  # slow to import, and most runs have no policy
 
     refusals: dict[tuple[Path, str], list[str]] = {}
     for site, policy in policies.items():

@@ -20,7 +20,6 @@ from pathlib import Path
 from ..api import EnvVar, FederatedJob, Site, Trainer
 from ..api import config as configuration
 from ..api.restart_policy import Budget
-from ..audit import AUDIT_FOLDER
 from ..base import cgroups
 from ..base.environment import FIXED_HASH_SEED, local_server_environment
 from ..base.files import atomic_write, make_folder, sync_folder
@@ -29,14 +28,15 @@ from ..base.text.last_error import TERMINATION_VARIABLE
 from ..errors import ConfigError, JobFailed, StateError
 from ..jobfile import JobFileError, changes, load, synthetic_data, to_yaml
 from ..privacy.settings import protections
-from ..security import certificates, spiffe
-from ..security.certificates import Credentials
 from ..state import attempts, formats
 from ..state.job_record import JobRecord
 from ..telemetry.records import (
     METRICS_FILE,
 )
 from ..telemetry.site_record import SCRIPT_FOLDER
+from ..trust.audit import AUDIT_FOLDER
+from ..trust.security import certificates, spiffe
+from ..trust.security.certificates import Credentials
 from . import gpus, policies, run_folder, site_folder, subreaper
 from .child import AGGREGATOR, SERVER, TURNS, Process
 from .ports import ADDRESS, reserve_port

@@ -26,8 +26,8 @@ from ..base.text.formatting import names_text
 from ..base.text.last_error import TERMINATION_VARIABLE
 from ..client import local_exit
 from ..errors import ConfigError, JobFailed, NotAdmitted, ServerLost, StaleAttempt, Superseded
-from ..security import certificates
 from ..telemetry.records import STATUS_FILE, Status, write_status
+from ..trust.security import certificates
 from . import disk_check, subreaper, task_directory
 from .after_job import AfterJob
 from .child import SERVER, Process, Started

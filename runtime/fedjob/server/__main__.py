@@ -30,9 +30,6 @@ from ..errors import FedJobError, IdentityError, JobFailed, TransportError
 from ..objects.disk_space import DELTAS_FOLDER
 from ..rounds.coordinator import Coordinator
 from ..rounds.site_events import SiteEvents
-from ..security import certificates, spiffe
-from ..security.cert_watcher import CertWatcher
-from ..security.handshake_log import log_refusals
 from ..state import attempts, formats
 from ..state.job_record import JobRecord, termination_message
 from ..telemetry import logs, tracker_condition
@@ -43,6 +40,9 @@ from ..telemetry.records import (
     Status,
     write_status,
 )
+from ..trust.security import certificates, spiffe
+from ..trust.security.cert_watcher import CertWatcher
+from ..trust.security.handshake_log import log_refusals
 from ..wire import server
 from ..wire.calls import OpenCalls
 from . import EXIT_COMPLETE, EXIT_FAILED, EXIT_SOFTWARE, EXIT_USAGE, hub_reporter

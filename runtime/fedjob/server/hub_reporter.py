@@ -24,9 +24,9 @@ from ..base import earlier_messages
 from ..base.failure import Failure, is_reason
 from ..base.text.sanitize import one_line
 from ..errors import IdentityError
-from ..security import certificates
-from ..security.tls import client_context
 from ..telemetry.records import SiteStatus, Status, to_json
+from ..trust.security import certificates
+from ..trust.security.tls import client_context
 
 log = logging.getLogger(__name__)
 

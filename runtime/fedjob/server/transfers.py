@@ -22,8 +22,8 @@ from ..objects.chunks import ACK_EVERY, CHUNK_BYTES, Chunk, digest
 from ..objects.tensor_file import TensorFile
 from ..objects.windows import BUDGET_CHUNKS, Windows
 from ..rounds.task_files import Upload
-from ..security.certificates import admit
 from ..telemetry.events import ChunksReceived, ChunksSent, Emit, ResultJudged
+from ..trust.security.certificates import admit
 from ..wire import wire_pb2 as wire
 from ..wire.calls import end_current_call
 from ..wire.frames import chunk

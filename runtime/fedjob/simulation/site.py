@@ -25,9 +25,9 @@ from ..model.task_kinds import FOR_SCRIPTS
 from ..objects.chunks import CHUNK_BYTES, Chunk, Range, digest
 from ..rounds.site_events import SiteEvents
 from ..rounds.task_files import task_key
-from ..security import cards
 from ..telemetry.counters import ClientCounters
 from ..tensors.safetensors import Encoder
+from ..trust.security import cards
 from ..wire import wire_pb2 as wire
 from ..wire.peer import Find
 from ..wire.status import Gone

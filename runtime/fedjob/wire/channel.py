@@ -16,7 +16,7 @@ from .. import __version__
 from ..base.text.sanitize import legible
 from ..errors import TransportError
 from ..objects.chunks import CHUNK_BYTES, WINDOW_CHUNKS, Chunk, Range
-from ..security.certificates import Credentials
+from ..trust.security.certificates import Credentials
 from . import frames
 from . import wire_pb2 as wire
 from .decode import read_message

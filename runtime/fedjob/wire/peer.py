@@ -16,8 +16,8 @@ import grpc
 from ..api.limits import OPEN_FETCHES, STALL_SECONDS, WINDOW_PACKETS
 from ..errors import IdentityError, PeerFailed, StateError, TransportError
 from ..objects.chunks import CHUNK_BYTES, Chunk, Range
-from ..security.certificates import Credentials
-from ..security.spiffe import Identity
+from ..trust.security.certificates import Credentials
+from ..trust.security.spiffe import Identity
 from . import frames
 from . import wire_pb2 as wire
 from .channel import mapped

@@ -27,7 +27,7 @@ from ..api.limits import (
 )
 from ..errors import TransportError
 from ..objects.chunks import Chunk
-from ..security.certificates import Credentials, not_after
+from ..trust.security.certificates import Credentials, not_after
 from . import frames
 from . import wire_pb2 as wire
 from .calls import REVOKED, OpenCalls

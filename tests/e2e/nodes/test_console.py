@@ -13,8 +13,8 @@ import pytest
 import yaml
 
 from fedjob.api import FederatedJob
-from fedjob.policy import signing, tokens
-from fedjob.policy.assignment import DEFAULT_HUB, imagined
+from fedjob.trust.policy import signing, tokens
+from fedjob.trust.policy.assignment import DEFAULT_HUB, imagined
 from fedjob_operator import names
 from harness.console import browser as browsers
 from harness.console import keycloak as keycloaks

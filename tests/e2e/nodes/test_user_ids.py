@@ -9,7 +9,7 @@ import pytest
 import yaml
 
 from fedjob.api.limits import AUDIT_LIVE_SEGMENTS
-from fedjob.audit import SEGMENT_LABEL
+from fedjob.trust.audit import SEGMENT_LABEL
 from fedjob_operator import names
 from fedjob_operator.controllers.audit import segments
 from harness.kubernetes.audit_log import store_old_segments

@@ -10,7 +10,7 @@ import time
 from pathlib import Path
 
 from fedjob.errors import FedJobError
-from fedjob.security import certificates
+from fedjob.trust.security import certificates
 from harness.chaos import processes
 from harness.chaos.damage import MUST_RECOVER, Damaged, damage
 from harness.chaos.intruder import intrude

@@ -8,8 +8,8 @@ from collections.abc import Callable, Iterator
 
 import grpc
 
-from fedjob.security import certificates
-from fedjob.security.tls import client_context
+from fedjob.trust.security import certificates
+from fedjob.trust.security.tls import client_context
 from fedjob.wire import wire_pb2 as wire
 from fedjob.wire.options import MAX_MESSAGE_BYTES
 

@@ -17,7 +17,7 @@ from urllib.parse import parse_qsl, urlencode, urlsplit
 
 import jwt
 
-from fedjob.policy import signing
+from fedjob.trust.policy import signing
 from harness.kubernetes import certificates
 
 CLIENT_ID, CLIENT_SECRET = "fedjob-console", "s3cret+/="

@@ -11,9 +11,9 @@ from typing import Any
 
 import yaml
 
-from fedjob.approvals.history import describe_decision
-from fedjob.approvals.stored import StoredJob
-from fedjob.audit import ENTRIES_KEY, SEGMENT_LABEL, chain
+from fedjob.trust.approvals.history import describe_decision
+from fedjob.trust.approvals.stored import StoredJob
+from fedjob.trust.audit import ENTRIES_KEY, SEGMENT_LABEL, chain
 from fedjob_operator import names
 from fedjob_operator.controllers.audit import history
 from fedjob_site import site_policy

@@ -24,8 +24,6 @@ from fedjob.api import PolicySpec
 from fedjob.api.config import Masking, ServerConfig, SiteConfig, read_server, read_site
 from fedjob.api.v1alpha1.budget import PrivacyBudget
 from fedjob.api.v1alpha1.submitter import Issuer
-from fedjob.audit import chain, verification
-from fedjob.audit.logs import Logs
 from fedjob.base.text.retry_after import retry_after_seconds
 from fedjob.cli.audit import files as audit_files
 from fedjob.cli.audit import views as audit_views
@@ -57,13 +55,9 @@ from fedjob.objects import deltas, model_file
 from fedjob.objects.adapter_files import CONFIG_FILE, WEIGHTS_FILE
 from fedjob.objects.chunks import ChunkTable
 from fedjob.objects.tensor_file import TensorFile
-from fedjob.policy import budgets, signing, tokens
-from fedjob.policy.checks import problems
 from fedjob.secure_aggregation import roster
 from fedjob.secure_aggregation.fixed_point import Scale
 from fedjob.secure_aggregation.server.summing import read_shares
-from fedjob.security import cards, certificates
-from fedjob.security.sealing import Route, Untrusted, seal, unseal
 from fedjob.sidecar.config import credential
 from fedjob.state import attempts
 from fedjob.state.journal import Journal
@@ -73,6 +67,12 @@ from fedjob.tensors.safetensors import Decoder, Layout, flatten, header_length, 
 from fedjob.tensors.tree import LazyTree
 from fedjob.trackers import marks, names, points
 from fedjob.trackers.source import Tail
+from fedjob.trust.audit import chain, verification
+from fedjob.trust.audit.logs import Logs
+from fedjob.trust.policy import budgets, signing, tokens
+from fedjob.trust.policy.checks import problems
+from fedjob.trust.security import cards, certificates
+from fedjob.trust.security.sealing import Route, Untrusted, seal, unseal
 from fedjob.wire import wire_pb2 as wire
 from fedjob.wire.frames import read_chunk, read_frame
 from fedjob.workflows.decentralized import origin

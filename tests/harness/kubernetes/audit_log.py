@@ -5,7 +5,7 @@ from __future__ import annotations
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime
 
-from fedjob.audit import chain
+from fedjob.trust.audit import chain
 from fedjob_operator.controllers.audit import segments
 from fedjob_operator.controllers.audit.news import News
 from fedjob_operator.names import CONFIG_MAP

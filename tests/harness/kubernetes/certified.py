@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from datetime import datetime
 
-from fedjob.security import certificates
+from fedjob.trust.security import certificates
 from fedjob_operator.ca import pki
 from fedjob_operator.kube.certificate_secret import filled
 from fedjob_operator.resources.observed import Certificate

@@ -15,7 +15,7 @@ from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
-from fedjob.security import certificates
+from fedjob.trust.security import certificates
 from fedjob_operator import names
 from fedjob_operator.ca import pki
 from fedjob_operator.kube.cache import Store

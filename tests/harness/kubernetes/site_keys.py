@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from fedjob.security import cards
+from fedjob.trust.security import cards
 from fedjob_operator import names
 from fedjob_operator.resources.observed import condition
 

@@ -17,7 +17,7 @@ import yaml
 
 from fedjob.api import API_VERSION
 from fedjob.api.limits import AUDIT_LIVE_SEGMENTS
-from fedjob.audit import SEGMENT_LABEL
+from fedjob.trust.audit import SEGMENT_LABEL
 from fedjob_operator import names
 from fedjob_operator.controllers.audit import segments
 from fedjob_site.home import NAMESPACE

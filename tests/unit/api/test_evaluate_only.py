@@ -8,12 +8,12 @@ from typing import Any
 import pytest
 
 from fedjob.api import FederatedJob, PolicySpec, SiteJobSpec
-from fedjob.approvals.outbound import describe_outbound
 from fedjob.jobfile import JobFileError, validate
 from fedjob.jobfile.baseline import baseline_of
 from fedjob.jobfile.changes import changes
-from fedjob.policy.assignment import imagined
-from fedjob.policy.decision import decide
+from fedjob.trust.approvals.outbound import describe_outbound
+from fedjob.trust.policy.assignment import imagined
+from fedjob.trust.policy.decision import decide
 
 TRAINING = [{"name": "a"}, {"name": "b"}]
 EVALUATOR = {"name": "x", "evaluateOnly": True}

@@ -10,9 +10,9 @@ from fedjob.api.limits import COMPARED_LINES, DENIAL_REASON
 from fedjob.api.v1alpha1.disclosure import RESULTS
 from fedjob.api.v1alpha1.names import ASSIGNMENT_ANNOTATION, ENDED_ANNOTATION, REVIEWED_ANNOTATION
 from fedjob.api.v1alpha1.traits import Sends
-from fedjob.approvals import answers
-from fedjob.approvals.changes import ChangedSetting, DiffLine, encode_copy
-from fedjob.approvals.stored import StoredPolicy, UnreadableError, choose
+from fedjob.trust.approvals import answers
+from fedjob.trust.approvals.changes import ChangedSetting, DiffLine, encode_copy
+from fedjob.trust.approvals.stored import StoredPolicy, UnreadableError, choose
 from harness.approvals import MANUAL, changed_after_approval, judged, reviewed, stored_job, stored_policy
 from harness.policies import RULE, SPEC, TRAINER
 

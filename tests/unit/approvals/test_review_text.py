@@ -4,11 +4,11 @@ import re
 
 import pytest
 
-from fedjob.approvals.stored import StoredPolicy
 from fedjob.base.text.reveal import count_hidden, reveal_line, split_lines
 from fedjob.cli.approvals.list_text import render_list
 from fedjob.cli.approvals.review_text import render_review
-from fedjob.policy.approval import covered
+from fedjob.trust.approvals.stored import StoredPolicy
+from fedjob.trust.policy.approval import covered
 from harness.approvals import changed_after_approval, reviewed, stored_job, stored_policy
 from harness.kubernetes.samples import sample
 from harness.policies import NOW, TRAINER

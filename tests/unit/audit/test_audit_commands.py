@@ -13,11 +13,11 @@ from typing import Any
 import pytest
 from typer.testing import CliRunner
 
-from fedjob.audit import chain
-from fedjob.audit.logs import Logs
 from fedjob.base.text.last_error import last_error
 from fedjob.cli.commands import app
 from fedjob.telemetry.records import SiteStatus, Status, write_status
+from fedjob.trust.audit import chain
+from fedjob.trust.audit.logs import Logs
 
 START = datetime(2030, 1, 1, tzinfo=UTC)
 

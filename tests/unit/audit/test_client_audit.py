@@ -13,9 +13,9 @@ import pytest
 from fedjob.api import config as configuration
 from fedjob.api.config import AUDIT_VARIABLE, SiteConfig
 from fedjob.api.limits import AUDIT_ENTRY
-from fedjob.audit import chain
 from fedjob.client.outbound.audit import ClientAudit
 from fedjob.errors import AuditUnwritable
+from fedjob.trust.audit import chain
 
 CONFIG = SiteConfig(job="j", uid="u", attempt=1, trust_domain="d", site="a", sites=("a",), workflow={"type": "FedAvg"},
                     params_type="FULL", server="s:1", server_name="s", tls=Path(), work=Path(), server_lost_seconds=1)  # fmt: skip

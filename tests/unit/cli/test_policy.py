@@ -19,8 +19,8 @@ from fedjob.errors import ConfigError
 from fedjob.jobfile import JobFileError, loads
 from fedjob.jobfile.resources import load_policy
 from fedjob.local.policies import restrictions
-from fedjob.policy.approval import assignment_digest
-from fedjob.policy.assignment import DEFAULT_HUB, imagined
+from fedjob.trust.policy.approval import assignment_digest
+from fedjob.trust.policy.assignment import DEFAULT_HUB, imagined
 from fedjob_operator.controllers.federatedjob.manifests.server import ServerContext
 from fedjob_operator.controllers.federatedjob.manifests.site_job import site_job
 from fedjob_operator.settings import Settings

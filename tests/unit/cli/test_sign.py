@@ -18,8 +18,8 @@ from fedjob.cli.cluster import manifest
 from fedjob.cli.commands import app
 from fedjob.jobfile import parse_override, validate
 from fedjob.local.run import Run
-from fedjob.policy import signing
-from fedjob.policy.decision import decide
+from fedjob.trust.policy import signing
+from fedjob.trust.policy.decision import decide
 from fedjob_operator.controllers.federatedjob.manifests import server, site_job
 from fedjob_operator.settings import Settings
 

@@ -16,10 +16,10 @@ from fedjob.client.peers.identity import OwnKey
 from fedjob.differential_privacy.settings import noise_of
 from fedjob.jobfile import validate
 from fedjob.secure_aggregation.server.summing import _Sum
-from fedjob.security import cards
 from fedjob.state import attempts, opened_round
 from fedjob.state.journal import Journal
 from fedjob.testing import Crash
+from fedjob.trust.security import cards
 from fedjob.workflows import finite
 from harness.kubernetes.cluster import private_job
 from harness.masking import MASKS, MODEL, Observer, clients

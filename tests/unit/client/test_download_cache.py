@@ -19,8 +19,8 @@ from fedjob.objects.chunks import CHUNK_BYTES, Chunk, Range
 from fedjob.objects.tensor_file import TensorFile, write_values
 from fedjob.rounds.coordinator import Coordinator
 from fedjob.rounds.limits import Limits
-from fedjob.security import certificates
 from fedjob.tensors.safetensors import Decoder
+from fedjob.trust.security import certificates
 from fedjob.wire.wire_pb2 import Part
 from fedjob.workflows import fedavg
 

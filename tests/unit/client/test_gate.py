@@ -22,9 +22,9 @@ from fedjob.client.outbound import gate, withheld
 from fedjob.client.outbound.purposes import Purpose, purposes
 from fedjob.errors import AuditUnwritable, LocalProtocolError, PeerFailed
 from fedjob.filters.optimizer_state import untraced
-from fedjob.security.sealing import Untrusted
 from fedjob.simulation.site import Site
 from fedjob.tensors.safetensors import flatten
+from fedjob.trust.security.sealing import Untrusted
 from fedjob.wire import wire_pb2 as wire
 from fedjob.workflows.decentralized import leader
 from harness.quadratics import workflow

@@ -17,10 +17,10 @@ from fedjob.client.inbox import Inbox
 from fedjob.client.peers.dialogue import Dialogue
 from fedjob.client.peers.peer_link import PeerLink
 from fedjob.errors import CodecError, TransportError
-from fedjob.security import certificates, spiffe
-from fedjob.security.certificates import Credentials
-from fedjob.security.sealing import sealed_size
 from fedjob.server.servicer import JobService
+from fedjob.trust.security import certificates, spiffe
+from fedjob.trust.security.certificates import Credentials
+from fedjob.trust.security.sealing import sealed_size
 from fedjob.wire.decode import read_message
 from fedjob.wire.wire_pb2 import Downward, KeyCard, Packet, Relayed, Task
 

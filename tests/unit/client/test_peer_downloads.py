@@ -20,9 +20,9 @@ from fedjob.client.peers.held_files import HeldFiles
 from fedjob.client.peers.peer_link import PeerLink
 from fedjob.errors import TransportError
 from fedjob.model.held import Held
-from fedjob.security import certificates, spiffe
 from fedjob.telemetry.counters import ClientCounters
 from fedjob.tensors.tree import in_memory
+from fedjob.trust.security import certificates, spiffe
 from harness.drifting import START, THREE
 from harness.peer_files import downloaded, serving
 

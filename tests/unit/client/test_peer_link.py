@@ -27,10 +27,10 @@ from fedjob.errors import IdentityError, PeerFailed, StateError, TransportError
 from fedjob.model.header import Header, read_header
 from fedjob.model.held import MODEL, Held
 from fedjob.model.task_kinds import TRAIN
-from fedjob.security import cards, certificates, spiffe
-from fedjob.security.sealing import sealed_size
 from fedjob.telemetry.counters import ClientCounters
 from fedjob.tensors.tree import in_memory
+from fedjob.trust.security import cards, certificates, spiffe
+from fedjob.trust.security.sealing import sealed_size
 from fedjob.wire import peer
 from fedjob.wire import wire_pb2 as wire
 from fedjob.wire.status import Gone

@@ -12,12 +12,12 @@ import pytest
 from fedjob.api import FedAvg, PolicySpec, Privacy, SiteJobSpec, limits
 from fedjob.client.script_log.lines import Lines
 from fedjob.client.script_log.masks import Masks
-from fedjob.policy import explanation
-from fedjob.policy.decision import Decision
-from fedjob.policy.script_log import is_sent
-from fedjob.policy.verdict import Objection, Verdict
 from fedjob.server.script_logs import ScriptLogs
 from fedjob.telemetry.script_log import SCRIPT_LOGS_FILE, Allowance, records
+from fedjob.trust.policy import explanation
+from fedjob.trust.policy.decision import Decision
+from fedjob.trust.policy.script_log import is_sent
+from fedjob.trust.policy.verdict import Objection, Verdict
 from fedjob.wire import wire_pb2 as wire
 from fedjob_operator.controllers.common.manifests import wrapper
 from harness.script_log import SEND, client_of

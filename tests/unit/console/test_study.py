@@ -3,10 +3,10 @@
 import pytest
 
 from fedjob.api import SiteJobSpec
-from fedjob.approvals.review import review
 from fedjob.cli.approvals.review_text import render_review
-from fedjob.policy import tokens
-from fedjob.policy.approval import assignment_digest
+from fedjob.trust.approvals.review import review
+from fedjob.trust.policy import tokens
+from fedjob.trust.policy.approval import assignment_digest
 from fedjob_operator.resources import link
 from fedjob_operator.site_link import assignments
 from harness.approvals import changed_after_approval, stored_job, stored_policy

@@ -18,7 +18,7 @@ import pytest
 from fedjob.api import PolicySpec, SiteJobSpec
 from fedjob.api.v1alpha1.policy import Rule
 from fedjob.api.v1alpha1.workflows.fedavg import FedAvgOptions
-from fedjob.policy import approval, limits
+from fedjob.trust.policy import approval, limits
 from fedjob_operator import names
 from fedjob_operator.bounds import server_bounds
 from fedjob_operator.ca import pki

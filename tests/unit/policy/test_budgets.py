@@ -13,14 +13,14 @@ import yaml
 from fedjob.api import PolicySpec, SiteJobSpec
 from fedjob.api.config import PRIVACY_VARIABLE
 from fedjob.api.limits import LEDGER_ENTRIES
-from fedjob.audit import ENTRIES_KEY
 from fedjob.jobfile import JobFileError
 from fedjob.jobfile.resources import policy_in
-from fedjob.policy import tokens
-from fedjob.policy.approval import assignment_digest
-from fedjob.policy.budgets import Account, Charge
-from fedjob.policy.decision import Decision, decide
-from fedjob.security.spiffe import Identity, spiffe
+from fedjob.trust.audit import ENTRIES_KEY
+from fedjob.trust.policy import tokens
+from fedjob.trust.policy.approval import assignment_digest
+from fedjob.trust.policy.budgets import Account, Charge
+from fedjob.trust.policy.decision import Decision, decide
+from fedjob.trust.security.spiffe import Identity, spiffe
 from fedjob_operator import names
 from fedjob_operator.controllers.federatedjob.manifests.site_job import earlier_rounds
 from fedjob_operator.controllers.sitejob import restrictions

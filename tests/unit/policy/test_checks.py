@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from fedjob.api import PolicySpec
-from fedjob.policy.checks import Result, problems
+from fedjob.trust.policy.checks import Result, problems
 from harness.policies import RULE, TRAINER, checking, decided
 
 pytestmark = pytest.mark.security

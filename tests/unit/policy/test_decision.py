@@ -7,7 +7,7 @@ from typing import Any, get_args
 import pytest
 
 from fedjob.api import AnyWorkflow, SiteJobSpec
-from fedjob.policy.approval import assignment_digest
+from fedjob.trust.policy.approval import assignment_digest
 from harness.policies import RULE, SPEC, checking, decided
 
 pytestmark = pytest.mark.security

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from fedjob.api import FedAvg, PolicySpec, Privacy, SiteJobSpec
-from fedjob.policy import explanation
-from fedjob.policy.decision import Decision
-from fedjob.policy.verdict import Objection, Verdict
+from fedjob.trust.policy import explanation
+from fedjob.trust.policy.decision import Decision
+from fedjob.trust.policy.verdict import Objection, Verdict
 
 
 def test_an_objection_fails_the_limit_that_raises_it_whatever_its_message_names():

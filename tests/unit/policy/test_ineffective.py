@@ -12,7 +12,7 @@ from typer.testing import CliRunner
 
 from fedjob.api import PolicySpec
 from fedjob.cli.commands import app
-from fedjob.policy import ineffective
+from fedjob.trust.policy import ineffective
 from fedjob_operator.controllers.sitepolicy.status import policy_status
 from fedjob_operator.resources.ledger import Ledger
 from harness.policies import NOW, RULE, SPEC, TRAINER, checking, decided

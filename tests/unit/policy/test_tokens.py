@@ -15,7 +15,7 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 from jwt.algorithms import RSAAlgorithm
 
 from fedjob.api import SiteJobSpec
-from fedjob.policy import signing, tokens
+from fedjob.trust.policy import signing, tokens
 from fedjob_operator.controllers.sitejob.decide import desired_state
 from fedjob_operator.resources.observed import ObservedSite
 from fedjob_operator.resources.plan import Plan

@@ -19,9 +19,9 @@ from fedjob.objects.tensor_file import write_values
 from fedjob.objects.windows import Windows
 from fedjob.rounds.coordinator import Coordinator
 from fedjob.rounds.limits import Limits
-from fedjob.security import certificates
 from fedjob.tensors.dtypes import Bytes
 from fedjob.tensors.safetensors import Encoder, flatten
+from fedjob.trust.security import certificates
 from fedjob.wire.wire_pb2 import Verdict
 from fedjob.workflows import fedavg
 from harness.patience import SCALE

@@ -13,9 +13,9 @@ from fedjob.secure_aggregation import masks
 from fedjob.secure_aggregation.double_masking import Participant, self_seeds
 from fedjob.secure_aggregation.fixed_point import Scale
 from fedjob.secure_aggregation.roster import Frozen, Member, Roster, objection, objection_to_mask, read, shares, to_json
-from fedjob.security import cards
-from fedjob.security.sealing import Untrusted
 from fedjob.tensors.tree import in_memory
+from fedjob.trust.security import cards
+from fedjob.trust.security.sealing import Untrusted
 
 KEYS = {site: site.encode() * 32 for site in "abcde"}
 MEMBERS = tuple(

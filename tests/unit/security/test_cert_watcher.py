@@ -12,10 +12,10 @@ from pathlib import Path
 import pytest
 
 from fedjob.errors import IdentityError, TransportError
-from fedjob.security import certificates, spiffe
-from fedjob.security.cert_watcher import CertWatcher, Renewal
-from fedjob.security.certificates import CERT_FILE, KEY_FILE, Credentials
-from fedjob.security.spiffe import Identity
+from fedjob.trust.security import certificates, spiffe
+from fedjob.trust.security.cert_watcher import CertWatcher, Renewal
+from fedjob.trust.security.certificates import CERT_FILE, KEY_FILE, Credentials
+from fedjob.trust.security.spiffe import Identity
 from harness.volumes import mount
 
 NOW = datetime.now(UTC)
@@ -145,7 +145,7 @@ def test_a_folder_that_cannot_be_read_is_an_error_at_the_start(tmp_path: Path) -
 def test_what_is_new_is_handed_over_again_until_it_is_taken(
     put: Callable[[Credentials], Path], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("fedjob.security.cert_watcher._LOOK_SECONDS", 0.01)
+    monkeypatch.setattr("fedjob.trust.security.cert_watcher._LOOK_SECONDS", 0.01)
     first, second = issued(), issued()
     watcher = CertWatcher(put(first), A)
     tries: list[Credentials] = []

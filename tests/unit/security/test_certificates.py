@@ -19,7 +19,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from fedjob.errors import IdentityError
-from fedjob.security.certificates import (
+from fedjob.trust.security.certificates import (
     Authority,
     Credentials,
     admit,
@@ -33,7 +33,7 @@ from fedjob.security.certificates import (
     sign,
     write,
 )
-from fedjob.security.spiffe import Identity, parse_spiffe, spiffe
+from fedjob.trust.security.spiffe import Identity, parse_spiffe, spiffe
 
 NOW = datetime(2030, 1, 10, 12, 0, tzinfo=UTC)
 DAY = timedelta(days=1)

@@ -12,8 +12,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from fedjob.errors import IdentityError
-from fedjob.security import join_code
-from fedjob.security.join_code import JoinCode
+from fedjob.trust.security import join_code
+from fedjob.trust.security.join_code import JoinCode
 
 CODE = JoinCode("hospital-b", "hub.example:443", "hub.example", "-----BEGIN CERTIFICATE-----\nMII…\n", "s" * 43)
 

@@ -24,9 +24,9 @@ from fedjob.objects.chunks import Range
 from fedjob.objects.tensor_file import write_values
 from fedjob.rounds.coordinator import Coordinator
 from fedjob.rounds.limits import Limits
-from fedjob.security import certificates, spiffe
-from fedjob.security.certificates import Credentials
 from fedjob.state import checkpoint
+from fedjob.trust.security import certificates, spiffe
+from fedjob.trust.security.certificates import Credentials
 from fedjob.wire import wire_pb2 as wire
 from fedjob.wire.channel import Channel
 from fedjob.workflows import fedavg

@@ -7,8 +7,8 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
 from fedjob.objects import chunks
-from fedjob.security import cards, sealing
-from fedjob.security.sealing import CHUNK_BYTES, RECORD_BYTES, Route, Untrusted, pair_key, seal, unseal
+from fedjob.trust.security import cards, sealing
+from fedjob.trust.security.sealing import CHUNK_BYTES, RECORD_BYTES, Route, Untrusted, pair_key, seal, unseal
 
 pytestmark = pytest.mark.security
 PRIVATE = {site: site.encode() * 32 for site in "abc"}

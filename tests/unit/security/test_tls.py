@@ -19,9 +19,9 @@ import grpc
 import pytest
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
-from fedjob.security import certificates
-from fedjob.security.certificates import Authority, Credentials, create_authority, issue, write
-from fedjob.security.tls import SERVER_ENVIRONMENT, diagnose, look_up
+from fedjob.trust.security import certificates
+from fedjob.trust.security.certificates import Authority, Credentials, create_authority, issue, write
+from fedjob.trust.security.tls import SERVER_ENVIRONMENT, diagnose, look_up
 
 NOW = datetime.now(UTC)
 DAY = timedelta(days=1)
@@ -290,9 +290,9 @@ def drain(connection: socket.socket) -> None:
 PROGRAM = """
 import logging, sys
 from pathlib import Path
-from fedjob.security.certificates import read
+from fedjob.trust.security.certificates import read
 if "log" in sys.argv:
-    from fedjob.security.handshake_log import log_refusals
+    from fedjob.trust.security.handshake_log import log_refusals
     log_refusals(logging.getLogger("fedjob"))
     logging.basicConfig(format="%(levelname)s %(message)s: %(peer)s: %(reason)s")
 import os

@@ -19,12 +19,12 @@ from fedjob.objects.tensor_file import write_values
 from fedjob.rounds.coordinator import Coordinator
 from fedjob.rounds.limits import Limits
 from fedjob.rounds.site_events import SiteEvents
-from fedjob.security.spiffe import TRUST_DOMAIN, Identity, spiffe
 from fedjob.server import conclusion, runner
 from fedjob.server.disk_estimate import first_files
 from fedjob.server.servicer import JobService
 from fedjob.server.transfers import read_chunks
 from fedjob.tensors.tree import in_memory
+from fedjob.trust.security.spiffe import TRUST_DOMAIN, Identity, spiffe
 from fedjob.wire import wire_pb2 as wire
 from fedjob.wire.server import NotThere, Refused
 from fedjob.workflows.peers import Message

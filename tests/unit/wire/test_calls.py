@@ -11,7 +11,7 @@ import pytest
 
 from fedjob.errors import TransportError
 from fedjob.objects.chunks import CHUNK_BYTES, Chunk, Range, digest
-from fedjob.security import certificates
+from fedjob.trust.security import certificates
 from fedjob.wire import frames
 from fedjob.wire.calls import OpenCalls
 from fedjob.wire.channel import Channel

@@ -23,8 +23,8 @@ from fedjob.objects.partial import PartialUpload
 from fedjob.objects.tensor_file import write_values
 from fedjob.rounds.coordinator import Coordinator
 from fedjob.rounds.limits import Limits
-from fedjob.security import certificates
 from fedjob.tensors.safetensors import Decoder, flatten
+from fedjob.trust.security import certificates
 from fedjob.wire import frames
 from fedjob.wire import wire_pb2 as wire
 from fedjob.wire.options import SERVICE, UPLOAD_KEY

@@ -10,7 +10,7 @@ from datetime import UTC, datetime, timedelta
 import grpc
 import pytest
 
-from fedjob.security import certificates
+from fedjob.trust.security import certificates
 from fedjob.wire.channel import Channel
 
 

@@ -16,7 +16,7 @@ import pytest
 from fedjob.errors import TransportError
 from fedjob.objects.chunks import CHUNK_BYTES, Chunk, Range, digest
 from fedjob.objects.tensor_file import write_values
-from fedjob.security import certificates
+from fedjob.trust.security import certificates
 from fedjob.wire import frames
 from fedjob.wire.calls import OpenCalls
 from fedjob.wire.channel import Channel

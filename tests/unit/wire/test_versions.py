@@ -13,7 +13,7 @@ from fedjob.client.validation import protocol_of
 from fedjob.errors import RemoteProtocolError, TransportError
 from fedjob.rounds.coordinator import Coordinator
 from fedjob.rounds.limits import Limits
-from fedjob.security import certificates
+from fedjob.trust.security import certificates
 from fedjob.wire import wire_pb2 as wire
 from fedjob.wire.channel import Channel
 from fedjob.wire.versions import NEWEST, OLDEST, common

@@ -22,10 +22,10 @@ from fedjob.client.peers.keyring import Pair
 from fedjob.errors import PeerFailed, StateError
 from fedjob.model.held import MODEL, SUBMITTED
 from fedjob.rounds.key_cards import KeyCards
-from fedjob.security import cards
-from fedjob.security.sealing import RECORD_BYTES
 from fedjob.simulation.script import SimulatedClient
 from fedjob.tensors.tree import in_memory, with_layout
+from fedjob.trust.security import cards
+from fedjob.trust.security.sealing import RECORD_BYTES
 from fedjob.workflows.decentralized import holding, leader
 from fedjob.workflows.decentralized.holding import by_site
 from fedjob.workflows.peers import Message

@@ -23,8 +23,8 @@ from fedjob.secure_aggregation import masks, secure_sum
 from fedjob.secure_aggregation.server import scores as masked_scores
 from fedjob.secure_aggregation.site.masked_scores import MaskedScores
 from fedjob.secure_aggregation.site.secure_sum import SumMasker
-from fedjob.security.sealing import derived
 from fedjob.simulation.site import Site
+from fedjob.trust.security.sealing import derived
 from fedjob.workflows.encodings import bytes_in
 from harness.masking import MASKS
 from harness.quadratics import workflow

@@ -23,11 +23,11 @@ from fedjob.secure_aggregation.server.summing import _Sum
 from fedjob.secure_aggregation.site.frozen_updates import FrozenUpdates
 from fedjob.secure_aggregation.site.masking import Masker
 from fedjob.secure_aggregation.tasks import OPEN
-from fedjob.security import cards
 from fedjob.simulation.network import Network
 from fedjob.simulation.site import Site
 from fedjob.tensors.tree import from_encoder, to_encoder
 from fedjob.testing import Crash, Faults
+from fedjob.trust.security import cards
 from fedjob.wire.status import Gone
 from fedjob.workflows.encodings import bytes_in, opaque
 from fedjob.workflows.peers import Message

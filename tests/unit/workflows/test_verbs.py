@@ -22,9 +22,9 @@ from fedjob.client.peers.sealed_connection import SealedConnection
 from fedjob.errors import PeerFailed
 from fedjob.model.task_kinds import TaskKind
 from fedjob.rounds.task_files import TaskFiles
-from fedjob.security import certificates
-from fedjob.security.sealing import Route, seal, unseal
 from fedjob.tensors.tree import in_memory
+from fedjob.trust.security import certificates
+from fedjob.trust.security.sealing import Route, seal, unseal
 from fedjob.workflows import custom
 from fedjob.workflows.algorithm import Algorithm
 from fedjob.workflows.peers import Message, Offer, Peers, SitePeers, Train

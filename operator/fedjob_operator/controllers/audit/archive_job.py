@@ -11,8 +11,8 @@ from typing import Any, Final
 
 from fedjob.api import PolicySpec, pod_resources
 from fedjob.api.helper_pod import tolerate_devices
-from fedjob.audit import AUDIT_FOLDER, ENTRIES_KEY, SEGMENT_PREFIX, archives
-from fedjob.audit.archives import Archive
+from fedjob.trust.audit import AUDIT_FOLDER, ENTRIES_KEY, SEGMENT_PREFIX, archives
+from fedjob.trust.audit.archives import Archive
 
 from ... import names
 from ...resources.observed import Raw

@@ -8,9 +8,9 @@ from dataclasses import dataclass, field, replace
 from typing import Final
 
 from fedjob.api.limits import AUDIT_LIVE_SEGMENTS
-from fedjob.audit import SEGMENT_PREFIX, archives, chain
-from fedjob.audit.archives import Archive, Span
 from fedjob.base.text.sanitize import one_line
+from fedjob.trust.audit import SEGMENT_PREFIX, archives, chain
+from fedjob.trust.audit.archives import Archive, Span
 
 from ... import names
 from ...resources.observed import BatchJob, Pod, Raw

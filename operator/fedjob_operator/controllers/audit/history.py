@@ -7,9 +7,9 @@ from datetime import datetime
 from typing import Final
 
 from fedjob.api.limits import HISTORY_BYTES, HISTORY_RECORDS
-from fedjob.approvals import history
-from fedjob.approvals.history import Record
-from fedjob.approvals.stored import StoredJob, UnreadableError
+from fedjob.trust.approvals import history
+from fedjob.trust.approvals.history import Record
+from fedjob.trust.approvals.stored import StoredJob, UnreadableError
 
 from ... import names
 from ...resources.observed import ObservedSite, Raw, moment

@@ -10,7 +10,7 @@ import json
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from fedjob.audit import archives
+from fedjob.trust.audit import archives
 
 from ... import names
 from .recorded import JobRecord, Recorded, key_of

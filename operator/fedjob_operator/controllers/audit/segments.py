@@ -13,7 +13,7 @@ from datetime import datetime
 from pydantic import ValidationError
 
 from fedjob.api.limits import AUDIT_SEGMENT
-from fedjob.audit import ENTRIES_KEY, SEGMENT_LABEL, SEGMENT_PREFIX, chain
+from fedjob.trust.audit import ENTRIES_KEY, SEGMENT_LABEL, SEGMENT_PREFIX, chain
 
 from ... import names
 from ...resources.observed import Raw

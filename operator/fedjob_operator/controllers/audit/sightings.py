@@ -11,10 +11,10 @@ from typing import Any
 from pydantic import ValidationError
 
 from fedjob.api import SiteJobSpec
-from fedjob.audit.archives import Archive
-from fedjob.audit.chain import Entry, Head
 from fedjob.base import earlier_messages
-from fedjob.policy.approval import assignment_digest
+from fedjob.trust.audit.archives import Archive
+from fedjob.trust.audit.chain import Entry, Head
+from fedjob.trust.policy.approval import assignment_digest
 
 from ... import names
 from ...resources.observed import BatchJob, ObservedSite, Raw, condition

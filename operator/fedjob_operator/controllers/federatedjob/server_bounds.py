@@ -12,7 +12,7 @@ from collections.abc import Iterable, Iterator
 from fedjob.api import JobSpec
 from fedjob.api.globs import fits_path
 from fedjob.api.quantity import number
-from fedjob.policy.allow_list import covers, image_fits, taint
+from fedjob.trust.policy.allow_list import covers, image_fits, taint
 
 from ...bounds import ServerBounds
 

@@ -12,11 +12,11 @@ from fedjob.api import PolicySpec, SiteJobSpec
 from fedjob.errors import IdentityError
 from fedjob.jobfile.errors import dotted
 from fedjob.jobfile.schema import as_written
-from fedjob.policy import last_words
-from fedjob.policy.approval import with_denial_reason
-from fedjob.policy.decision import Decision, decide
-from fedjob.policy.verdict import Verdict
-from fedjob.security.spiffe import Identity
+from fedjob.trust.policy import last_words
+from fedjob.trust.policy.approval import with_denial_reason
+from fedjob.trust.policy.decision import Decision, decide
+from fedjob.trust.policy.verdict import Verdict
+from fedjob.trust.security.spiffe import Identity
 
 from ... import names
 from ...resources.observed import ObservedSite, moment

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from typing import Final
 
-from fedjob.security.spiffe import Identity, spiffe
+from fedjob.trust.security.spiffe import Identity, spiffe
 
 from ...resources.plan import Issue
 from ..common import certificate

@@ -27,8 +27,8 @@ from datetime import datetime
 from pydantic import ValidationError
 
 from fedjob.api import PolicySpec, SiteJobSpec
-from fedjob.policy.decision import Decision
-from fedjob.policy.rules import seconds_to_expiry
+from fedjob.trust.policy.decision import Decision
+from fedjob.trust.policy.rules import seconds_to_expiry
 
 from ... import names
 from ...resources import deprecated, diagnosis

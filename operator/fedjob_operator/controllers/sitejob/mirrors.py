@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from fedjob.api.v1alpha1.policy import ImageMirror
-from fedjob.policy.allow_list import repository_of
+from fedjob.trust.policy.allow_list import repository_of
 
 _DOCKER_HUB = "docker.io"
 

@@ -8,7 +8,7 @@ from typing import Any
 
 from fedjob.api import SiteJobSpec
 from fedjob.api.v1alpha1.privacy import has_keys
-from fedjob.policy.approval import FORMER_MAX_EXAMPLES, assignment_digest
+from fedjob.trust.policy.approval import FORMER_MAX_EXAMPLES, assignment_digest
 
 from ...resources.plan import PeerKey
 

@@ -7,7 +7,7 @@ from datetime import datetime
 from typing import Final
 
 from fedjob.api.v1alpha1.reasons import CUT_OFF, CUT_OFF_MESSAGE
-from fedjob.policy.budgets import Quote
+from fedjob.trust.policy.budgets import Quote
 
 from ... import names
 from ...resources.observed import ObservedSite, condition, is_of_complete_job

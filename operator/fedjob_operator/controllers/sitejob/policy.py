@@ -8,9 +8,9 @@ from typing import Any
 
 from fedjob.api import PolicySpec, SiteJobSpec
 from fedjob.api.v1alpha1.policy import DataVolume
-from fedjob.policy.budgets import rounded_up
-from fedjob.policy.decision import Decision, decide
-from fedjob.policy.limits import sections
+from fedjob.trust.policy.budgets import rounded_up
+from fedjob.trust.policy.decision import Decision, decide
+from fedjob.trust.policy.limits import sections
 
 from ... import names
 from ...resources.observed import Raw

@@ -7,9 +7,9 @@ from typing import Any
 
 from fedjob.api import PolicySpec, SiteJobSpec
 from fedjob.api.config import Charged, restrictions
-from fedjob.policy import script_log
-from fedjob.policy.approval import assignment_digest
 from fedjob.privacy.settings import protections
+from fedjob.trust.policy import script_log
+from fedjob.trust.policy.approval import assignment_digest
 
 from ... import names
 from ...resources.observed import BatchJob

@@ -10,7 +10,7 @@ from pydantic import ValidationError
 from fedjob.api import PolicySpec
 from fedjob.api.limits import LEDGER_ENTRIES
 from fedjob.api.v1alpha1.budget import PrivacyBudget
-from fedjob.policy.budgets import rounded_up, shown, spent
+from fedjob.trust.policy.budgets import rounded_up, shown, spent
 
 from ... import names
 from ...resources.ledger import Ledger

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pydantic import ValidationError
 
 from fedjob.api import PolicySpec
-from fedjob.policy.checks import problems
+from fedjob.trust.policy.checks import problems
 
 from ...resources.observed import Raw
 from ..common.conditions import FALSE, TRUE, State, present

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pydantic import ValidationError
 
 from fedjob.api import PolicySpec
-from fedjob.policy import ineffective
+from fedjob.trust.policy import ineffective
 
 from ...resources.observed import Raw
 from ...resources.pruned_fields import pruned_fields

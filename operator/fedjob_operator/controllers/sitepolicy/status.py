@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from datetime import datetime
 
-from fedjob.policy import last_words
+from fedjob.trust.policy import last_words
 
 from ...resources.ledger import Ledger
 from ...resources.observed import Raw, SiteJob

@@ -11,10 +11,10 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 from ...api.v1alpha1.names import CONFIG_MAP, JOB, SITE_JOB, SITE_POLICY, Kind
 from ...api.v1alpha1.policy import POLICY_NAME
-from ...approvals import history
-from ...approvals.answers import Patch
-from ...approvals.stored import Raw, StoredJob, StoredPolicy, read_policy
 from ...base.text.formatting import names_text
+from ...trust.approvals import history
+from ...trust.approvals.answers import Patch
+from ...trust.approvals.stored import Raw, StoredJob, StoredPolicy, read_policy
 from ..cluster import needs
 from ..cluster.errors import ApiFailure, ClusterError, Unreachable
 from ..cluster.runner import from_cluster, program

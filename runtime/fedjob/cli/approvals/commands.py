@@ -194,7 +194,7 @@ def run_deny(
 ) -> None:
     """Carry out `deny` at any kind of site."""
     seconds = parse_duration("--timeout", timeout) or 0
-    from ...approvals.answers import check_reason
+    from ...trust.approvals.answers import check_reason
     from . import deciding
 
     try:

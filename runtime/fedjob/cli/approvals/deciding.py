@@ -12,13 +12,13 @@ from typing import Final, Literal
 
 import typer
 
-from ...approvals import answers
-from ...approvals.review import Review, Summary, summarize
-from ...approvals.state import ACCEPTED, DENIED, NEEDS_APPROVAL, State
-from ...approvals.stored import StoredJob, UnreadableError
 from ...base.terminal import confirmed, say
 from ...base.text.formatting import seconds_text
 from ...base.text.sanitize import one_line
+from ...trust.approvals import answers
+from ...trust.approvals.review import Review, Summary, summarize
+from ...trust.approvals.state import ACCEPTED, DENIED, NEEDS_APPROVAL, State
+from ...trust.approvals.stored import StoredJob, UnreadableError
 from .. import EXIT_INTERRUPTED
 from ..cluster.errors import EXIT_CLUSTER, ApiFailure, ClusterError, Unreachable
 from ..cluster.runner import EXIT_TIMEOUT, EXIT_USAGE, refuse

@@ -10,12 +10,12 @@ from typing import Any, Final
 
 from pydantic.alias_generators import to_camel
 
-from ...approvals.history import Record
-from ...approvals.review import Summary
-from ...approvals.state import ACCEPTED, Submitter
 from ...base.text.formatting import seconds_text
 from ...base.text.reveal import reveal
-from ...policy.budgets import shown
+from ...trust.approvals.history import Record
+from ...trust.approvals.review import Summary
+from ...trust.approvals.state import ACCEPTED, Submitter
+from ...trust.policy.budgets import shown
 from ..cluster import table
 
 _MOST_NAME_CHARACTERS: Final = 32

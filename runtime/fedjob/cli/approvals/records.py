@@ -5,11 +5,11 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-from ...approvals import history
-from ...approvals.history import Record
-from ...approvals.review import Review, review
-from ...approvals.stored import StoredJob, UnreadableError
 from ...base.files import atomic_write, make_folder
+from ...trust.approvals import history
+from ...trust.approvals.history import Record
+from ...trust.approvals.review import Review, review
+from ...trust.approvals.stored import StoredJob, UnreadableError
 from .site import Site
 
 

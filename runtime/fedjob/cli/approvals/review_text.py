@@ -7,15 +7,15 @@ import re
 from collections.abc import Iterator
 from typing import Final
 
-from ...approvals.changes import ChangedFile, Changes, Precedent
-from ...approvals.cost import Cost
-from ...approvals.review import Code, Data, Resources, Review, Variable
-from ...approvals.state import ACCEPTED, DENIED, NEEDS_APPROVAL, UNKNOWN, Decided, State, Submitter
-from ...approvals.study import Description
 from ...base.text.formatting import plural
 from ...base.text.reveal import split_lines
-from ...policy.budgets import rounded_up, shown
-from ...policy.explanation import Finding
+from ...trust.approvals.changes import ChangedFile, Changes, Precedent
+from ...trust.approvals.cost import Cost
+from ...trust.approvals.review import Code, Data, Resources, Review, Variable
+from ...trust.approvals.state import ACCEPTED, DENIED, NEEDS_APPROVAL, UNKNOWN, Decided, State, Submitter
+from ...trust.approvals.study import Description
+from ...trust.policy.budgets import rounded_up, shown
+from ...trust.policy.explanation import Finding
 from .page import Page
 
 _SIGNS: Final = {"Kept": " ", "Removed": "-", "Added": "+"}

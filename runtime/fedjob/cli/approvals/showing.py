@@ -11,13 +11,13 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
-from ...approvals import answers
-from ...approvals.history import History, Record
-from ...approvals.review import Review, Summary, review, summarize
-from ...approvals.state import NEEDS_APPROVAL
-from ...approvals.stored import StoredJob, StoredPolicy, UnreadableError, is_named
 from ...base.terminal import emit, say
 from ...base.text.formatting import names_text, plural
+from ...trust.approvals import answers
+from ...trust.approvals.history import History, Record
+from ...trust.approvals.review import Review, Summary, review, summarize
+from ...trust.approvals.state import NEEDS_APPROVAL
+from ...trust.approvals.stored import StoredJob, StoredPolicy, UnreadableError, is_named
 from ..cluster.errors import ClusterError
 from ..cluster.runner import refuse
 from ..options import Output

@@ -7,10 +7,10 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from datetime import datetime
 from typing import Final, Protocol, TypeVar
 
-from ...approvals.answers import Patch
-from ...approvals.history import History
-from ...approvals.stored import Raw, StoredJob, StoredPolicy, choose, is_named
 from ...base.text.formatting import names_text
+from ...trust.approvals.answers import Patch
+from ...trust.approvals.history import History
+from ...trust.approvals.stored import Raw, StoredJob, StoredPolicy, choose, is_named
 from ..cluster.errors import ClusterError
 from ..cluster.runner import EXIT_USAGE
 

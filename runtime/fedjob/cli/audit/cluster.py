@@ -8,9 +8,9 @@ import tempfile
 
 from ...api.limits import AUDIT_FILE
 from ...api.v1alpha1.names import CONFIG_MAP, STATE_FOLDER, VOLUME_CLAIM
-from ...audit import AUDIT_FOLDER, SEGMENT_LABEL, verification
-from ...audit.logs import Finding, Logs
 from ...base.text.formatting import plural
+from ...trust.audit import AUDIT_FOLDER, SEGMENT_LABEL, verification
+from ...trust.audit.logs import Finding, Logs
 from ..cluster import reader_pod
 from ..cluster.client import Connection
 from ..cluster.errors import ApiFailure, ClusterError, ExecFailed

@@ -23,7 +23,7 @@ from ..cluster.runner import EXIT_USAGE, from_cluster, refuse
 from ..options import Output, OutputOption
 
 if TYPE_CHECKING:
-    from ...audit.logs import Finding, Logs
+    from ...trust.audit.logs import Finding, Logs
 
 app = typer.Typer(no_args_is_help=True, help="Show and verify the audit logs of a site.")
 
@@ -136,7 +136,7 @@ def run_show(
     sources: Sources, output: Output, *, job: str | None, site: str | None, event: list[str] | None, since: str | None
 ) -> None:
     """Carry out `audit show` at any kind of site."""
-    from ...audit import verification
+    from ...trust.audit import verification
     from . import views
 
     logs = sources.read()
@@ -193,7 +193,7 @@ def run_verify(
     no_archive: bool,
 ) -> None:
     """Carry out `audit verify` at any kind of site."""
-    from ...audit import verification
+    from ...trust.audit import verification
     from . import views
 
     logs = sources.read(may_be_empty=bool(head))
@@ -242,7 +242,7 @@ class _Sources:
 
     def read(self, *, may_be_empty: bool = False) -> Logs:
         """See `Sources.read`."""
-        from ...audit.logs import Logs
+        from ...trust.audit.logs import Logs
         from .files import read_path
 
         logs, places = Logs(), [str(path) for path in self.paths]

@@ -13,10 +13,10 @@ from pathlib import Path
 from typing import IO, Any
 
 from ...api.limits import AUDIT_ENTRY, AUDIT_FILE
-from ...audit import AUDIT_FOLDER, ENTRIES_KEY, archives
-from ...audit.logs import Finding, Logs
 from ...errors import ConfigError
 from ...telemetry.records import STATUS_FILE, read_status
+from ...trust.audit import AUDIT_FOLDER, ENTRIES_KEY, archives
+from ...trust.audit.logs import Finding, Logs
 
 FILES_ON_CLAIM = {"client": "*/*/client.jsonl", "operator": f"{archives.FOLDER}/*{archives.SUFFIX}"}
 """Patterns of the logs in the audit folder of a site's claim, by their writer."""

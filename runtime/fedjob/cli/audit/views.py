@@ -7,9 +7,9 @@ import re
 from collections.abc import Iterable
 from typing import Any
 
-from ...audit.chain import Entry
-from ...audit.verification import Verified
 from ...base.text.sanitize import one_line
+from ...trust.audit.chain import Entry
+from ...trust.audit.verification import Verified
 from ..cluster import table
 
 _CELL = 64  # bytes

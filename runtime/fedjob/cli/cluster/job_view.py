@@ -7,11 +7,11 @@ from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from ...api.v1alpha1.reasons import DERIVED, JOB_CONDITIONS, SITE_JOB_CONDITIONS, SITE_REASONS, Condition
-from ...approvals.study import Description, describe_study
 from ...base.text.formatting import warning_text
 from ...base.text.sanitize import one_line
 from ...telemetry import contribution, privacy
 from ...telemetry.records import Contribution, InitialModel, PrivacyStatus, from_json
+from ...trust.approvals.study import Description, describe_study
 from .repetition import Shown
 
 Raw = Mapping[str, Any]

@@ -8,8 +8,8 @@ from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 
-from ...audit.chain import LOG_FIELD
 from ...base.text.sanitize import lines, one_line
+from ...trust.audit.chain import LOG_FIELD
 
 _COLOURS = (36, 33, 35, 34, 32, 96, 93, 95, 94, 92)  # ANSI codes, without red, which means an error
 _SERVER_COLOUR = 1  # bold

@@ -250,7 +250,7 @@ def code_text(document: Mapping[str, Any]) -> str:
 def check_tokens(source: Source, document: Mapping[str, Any]) -> None:
     """Raise Refused if the object to submit is not the one that its tokens were made for."""
     if any(site.token for site in source.job.spec.sites):
-        from ...policy.signing import misfits  # loads PyJWT
+        from ...trust.policy.signing import misfits  # loads PyJWT
 
         if wrong := next(misfits(validate(document)), None):
             raise Refused(f"{source.path}: {wrong}")

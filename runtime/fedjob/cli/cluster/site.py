@@ -11,8 +11,8 @@ from typing import Any
 from ...api.v1alpha1.names import FEDERATED_SITE
 from ...api.v1alpha1.site import SiteChart
 from ...base.terminal import emit, say
-from ...security import join_code
-from ...security.join_code import JoinCode
+from ...trust.security import join_code
+from ...trust.security.join_code import JoinCode
 from . import table
 from .client import APPLY, FIELD_MANAGER, MERGE, Connection
 from .errors import ApiFailure, ClusterError

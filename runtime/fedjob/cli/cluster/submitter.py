@@ -8,7 +8,7 @@ from ...api import FederatedJob
 from ...api.v1alpha1.names import FEDERATED_JOB
 from ...base.terminal import say
 from ...jobfile import JobFileError, validate
-from ...policy.assignment import requested
+from ...trust.policy.assignment import requested
 from .client import APPLY, FIELD_MANAGER, Connection
 from .errors import ApiFailure
 from .identity import look_up_user

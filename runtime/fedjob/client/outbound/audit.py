@@ -21,9 +21,9 @@ from typing import Any
 
 from ...api.config import SiteConfig, audit_file, audit_head_file
 from ...api.limits import AUDIT_ENTRY
-from ...audit import chain
 from ...base.files import make_folder, read_at, sync_descriptor, sync_folder, write_at
 from ...errors import AuditUnwritable
+from ...trust.audit import chain
 from .. import first_error
 
 log = logging.getLogger("fedjob")

@@ -11,10 +11,10 @@ from ...api.config import SiteConfig
 from ...base.failure import Failure
 from ...errors import CodecError, PeerFailed, ReceiveTimeout, RoundRestarted, ServerLost, TransportError
 from ...model.header import Header, read_header
-from ...security.sealing import Untrusted, is_sealed, seal, unseal
 from ...tensors.precision import wire_form
 from ...tensors.safetensors import Decoder
 from ...tensors.tree import from_bytes, in_memory, not_finite, to_encoder
+from ...trust.security.sealing import Untrusted, is_sealed, seal, unseal
 from ...wire import wire_pb2 as wire
 from ...workflows.decentralized.lockstep import BAD_BATCH, FINISHED, INTERRUPTED
 from ...workflows.peers import Message

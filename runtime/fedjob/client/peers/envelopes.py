@@ -20,11 +20,11 @@ from blake3 import blake3
 from ...api.limits import ANSWER_TEXT, CARD_BYTES
 from ...base.files import read_at
 from ...errors import CodecError
-from ...security.cards import Card
-from ...security.sealing import OVERHEAD_BYTES, Opener, Read, Route, Sealer, Untrusted, seal, unseal
 from ...tensors.dtypes import Bytes
 from ...tensors.safetensors import Encoder, Layout, TensorSpec
 from ...tensors.tree import Tree, from_reader
+from ...trust.security.cards import Card
+from ...trust.security.sealing import OVERHEAD_BYTES, Opener, Read, Route, Sealer, Untrusted, seal, unseal
 from .keyring import Keyring, Pair
 from .sealed_files import SEALED, bytes_of
 

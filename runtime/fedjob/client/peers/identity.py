@@ -16,11 +16,11 @@ from ...api.config import SiteConfig
 from ...api.limits import CARD_BYTES
 from ...base.files import atomic_writer
 from ...errors import IdentityError
-from ...security import cards, certificates
-from ...security.cards import Card
-from ...security.certificates import Credentials
-from ...security.sealing import Untrusted, derived
-from ...security.spiffe import Identity
+from ...trust.security import cards, certificates
+from ...trust.security.cards import Card
+from ...trust.security.certificates import Credentials
+from ...trust.security.sealing import Untrusted, derived
+from ...trust.security.spiffe import Identity
 
 _CLAIM = "fedjob: this site has the key card\n"
 

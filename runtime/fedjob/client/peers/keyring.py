@@ -11,10 +11,10 @@ from typing import TYPE_CHECKING
 from ...api.config import SiteConfig
 from ...api.limits import CARD_WAIT_SECONDS
 from ...errors import PeerFailed, ReceiveTimeout
-from ...security.cards import Card
-from ...security.certificates import Credentials
-from ...security.sealing import Route, Untrusted, pair_key
 from ...telemetry.warnings import NOT_ENCRYPTED
+from ...trust.security.cards import Card
+from ...trust.security.certificates import Credentials
+from ...trust.security.sealing import Route, Untrusted, pair_key
 from .identity import OwnKey, verified
 
 if TYPE_CHECKING:

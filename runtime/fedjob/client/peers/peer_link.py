@@ -20,11 +20,11 @@ from ...api.config import SiteConfig, peer_host
 from ...errors import IdentityError, TransportError
 from ...model.held import Held
 from ...objects.chunks import CHUNK_BYTES, Chunk, Range, digest
-from ...security import certificates
-from ...security.certificates import Credentials
-from ...security.spiffe import Identity
 from ...telemetry.counters import ClientCounters
 from ...tensors.dtypes import Bytes
+from ...trust.security import certificates
+from ...trust.security.certificates import Credentials
+from ...trust.security.spiffe import Identity
 from ...wire import peer
 from ...wire.peer import Find
 from ...wire.wire_pb2 import Packet

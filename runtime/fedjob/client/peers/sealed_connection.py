@@ -20,9 +20,9 @@ from ...errors import CodecError, PeerFailed
 from ...model.header import Header, read_header
 from ...model.task_kinds import FOR_SCRIPTS, SEALED_RESULT, SEALED_TASK, TaskKind
 from ...objects.chunks import CHUNK_BYTES
-from ...security.sealing import Untrusted
 from ...tensors.safetensors import Encoder
 from ...tensors.tree import Tree, from_encoder
+from ...trust.security.sealing import Untrusted
 from ...wire import wire_pb2 as wire
 from ...wire.status import Gone
 from ...workflows.algorithm import AnyAlgorithm

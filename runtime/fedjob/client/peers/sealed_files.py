@@ -15,9 +15,9 @@ from ...errors import StateError
 from ...model.held import Held
 from ...objects.chunks import CHUNK_BYTES, Chunk, digest
 from ...objects.tensor_file import TensorFile
-from ...security.sealing import RECORD_BYTES, Opener, Read, Sealer, Untrusted, sealed_size
 from ...tensors.safetensors import Layout, TensorSpec
 from ...tensors.tree import Block, LazyTree, Tree
+from ...trust.security.sealing import RECORD_BYTES, Opener, Read, Sealer, Untrusted, sealed_size
 from .keyring import Pair
 
 SEALED = "sealed"  # the tensor of bytes as which a sealed message passes through the server

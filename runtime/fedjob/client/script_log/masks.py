@@ -9,7 +9,7 @@ import re
 from collections.abc import Iterable, Iterator
 from urllib.parse import quote, quote_plus, unquote
 
-from ...audit.chain import LOG_FIELD
+from ...trust.audit.chain import LOG_FIELD
 
 _CONTROL = re.compile(rb"\x1b\[[0-9;?]{0,32}[A-Za-z]")  # colours and moves of the cursor
 _AUDIT = f'{{"{LOG_FIELD}":{{"format":'.encode()

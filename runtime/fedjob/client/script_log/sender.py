@@ -13,8 +13,8 @@ from ...api.config import ScriptLogSettings, SiteConfig, proxy_url, read_site, s
 from ...api.limits import SCRIPT_LOG_BURST, SCRIPT_LOG_LINE
 from ...base.files import atomic_write, make_folder, remove_temporary
 from ...errors import AuditUnwritable, IdentityError, TransportError
-from ...security import certificates
 from ...telemetry.script_log import Allowance, newest
+from ...trust.security import certificates
 from ...wire import wire_pb2 as wire
 from ...wire.channel import Channel
 from ...wire.status import PermissionDenied

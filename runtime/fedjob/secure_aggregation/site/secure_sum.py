@@ -15,8 +15,8 @@ from ...base.files import atomic_write
 from ...client.outbound.folder_lock import locked
 from ...client.peers.keyring import Keyring
 from ...errors import PeerFailed
-from ...security.sealing import derived
 from ...tensors.tree import Block, Tree
+from ...trust.security.sealing import derived
 from ...workflows.encodings import bytes_in
 from ...workflows.peers import Message
 from .. import masks

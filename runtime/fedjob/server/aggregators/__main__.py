@@ -26,10 +26,10 @@ from ...base import open_files
 from ...base.files import make_folder
 from ...model.task_kinds import OFFER
 from ...objects.disk_space import DELTAS_FOLDER
-from ...security.cert_watcher import CertWatcher
-from ...security.handshake_log import log_refusals
-from ...security.spiffe import Identity, spiffe
 from ...telemetry import logs
+from ...trust.security.cert_watcher import CertWatcher
+from ...trust.security.handshake_log import log_refusals
+from ...trust.security.spiffe import Identity, spiffe
 from ...wire import server
 from ...wire.calls import OpenCalls
 from .. import EXIT_INTERRUPTED, EXIT_SOFTWARE

@@ -18,8 +18,8 @@ from ...base.text.sanitize import one_line
 from ...errors import TransportError
 from ...objects.chunks import CHUNK_BYTES, Chunk
 from ...objects.partial import PartialUpload
-from ...security.spiffe import Identity, spiffe
 from ...telemetry.events import ChunksReceived, ChunksSent, Emit, ResultJudged
+from ...trust.security.spiffe import Identity, spiffe
 from ...wire import wire_pb2 as wire
 from ...wire.frames import read_small
 from ...wire.server import NotThere, Refused

@@ -11,7 +11,7 @@ from queue import SimpleQueue
 
 from ...base.text.formatting import cause
 from ...errors import TransportError
-from ...security.certificates import Credentials
+from ...trust.security.certificates import Credentials
 from ...wire import wire_pb2 as wire
 from ...wire.channel import Channel
 from .batches import batch

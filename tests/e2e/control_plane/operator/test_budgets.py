@@ -14,7 +14,7 @@ import yaml
 
 from e2e.control_plane.operator.conftest import Kubelet, sites_of
 from e2e.control_plane.operator.test_acceptance import MANUAL, RULE, WAIT, accepted, decide, say
-from fedjob.audit import ENTRIES_KEY, SEGMENT_LABEL
+from fedjob.trust.audit import ENTRIES_KEY, SEGMENT_LABEL
 from fedjob_operator import names
 from fedjob_operator.names import CLIENT, CONFIG_MAP, LEDGER, SERVER
 from fedjob_operator.resources.observed import condition

@@ -15,11 +15,11 @@ from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 
 from fedjob.api.config import Report
-from fedjob.security import certificates
-from fedjob.security.certificates import Credentials
-from fedjob.security.tls import client_context, server_context
 from fedjob.server.hub_reporter import push
 from fedjob.telemetry.records import JobRef, Progress, Status
+from fedjob.trust.security import certificates
+from fedjob.trust.security.certificates import Credentials
+from fedjob.trust.security.tls import client_context, server_context
 from fedjob_operator import names
 from fedjob_operator.ca import pki
 from fedjob_operator.names import CLIENT, SERVER

@@ -23,8 +23,8 @@ import yaml
 
 from fedjob.api.v1alpha1.adoption import ADOPT_ANNOTATION
 from fedjob.local.ports import reserve_port
-from fedjob.security import join_code
 from fedjob.telemetry.records import read_history
+from fedjob.trust.security import join_code
 from fedjob_operator import names
 from fedjob_operator.ca import pki
 from fedjob_operator.settings import Ports

@@ -137,7 +137,7 @@ def test_a_report_with_a_forged_certificate_is_rejected(running: Any, keys: Any,
     folder = keys(job.namespace, server_secret(job))
     from datetime import UTC, datetime, timedelta
 
-    from fedjob.security import certificates
+    from fedjob.trust.security import certificates
 
     foreign = certificates.create_authority("other", now=datetime.now(UTC), lifetime=timedelta(days=1))
     forged = certificates.Authority("fedjob.local", job.raw["metadata"]["uid"], foreign.certificate, foreign.key)

@@ -11,7 +11,7 @@ import pytest
 import yaml
 
 from fedjob.local.ports import reserve_port
-from fedjob.security import cards
+from fedjob.trust.security import cards
 from fedjob_operator import names
 from fedjob_operator.names import CLIENT, SERVER
 from harness import releases

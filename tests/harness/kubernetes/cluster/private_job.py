@@ -13,9 +13,9 @@ from typing import Any
 import numpy as np
 from safetensors.numpy import load_file
 
-from fedjob.audit import ENTRIES_KEY
 from fedjob.differential_privacy.spending import decoded
 from fedjob.telemetry.records import STATUS_FILE
+from fedjob.trust.audit import ENTRIES_KEY
 from fedjob_operator import names
 from harness.kubernetes.kube import until
 

@@ -8,9 +8,9 @@ from datetime import UTC, datetime
 import pytest
 from typer.testing import CliRunner
 
-from fedjob.audit import archives, chain
 from fedjob.cli.commands import app
 from fedjob.state import audit_archive
+from fedjob.trust.audit import archives, chain
 from fedjob_operator.controllers.audit import archiving, status
 from fedjob_operator.controllers.audit.news import News
 from fedjob_operator.controllers.audit.segments import Segment

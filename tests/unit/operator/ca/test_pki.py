@@ -15,8 +15,8 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from hypothesis import given
 from hypothesis import strategies as st
 
-from fedjob.security import certificates
-from fedjob.security.spiffe import Identity, spiffe
+from fedjob.trust.security import certificates
+from fedjob.trust.security.spiffe import Identity, spiffe
 from fedjob_operator import names
 from fedjob_operator.ca import pki
 from fedjob_operator.controllers.common import certificate

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from cryptography.hazmat.primitives.serialization import Encoding
 
-from fedjob.security import certificates, spiffe
+from fedjob.trust.security import certificates, spiffe
 from fedjob_operator import names
 from fedjob_operator.ca import pki
 from fedjob_operator.ca.rotation import stepped

@@ -10,7 +10,7 @@ import pytest
 from fedjob.api import SiteJobSpec
 from fedjob.api.config import COMPLETED_ROUNDS_VARIABLE
 from fedjob.api.v1alpha1.adoption import ADOPT_ANNOTATION, IGNORE_ANNOTATION, RECORD_ANNOTATION, RESTORING_ANNOTATION
-from fedjob.policy.approval import assignment_digest
+from fedjob.trust.policy.approval import assignment_digest
 from fedjob_operator import names
 from fedjob_operator.names import CLIENT, SERVER
 from fedjob_operator.resources.keys import Key

@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from fedjob.security import certificates
+from fedjob.trust.security import certificates
 from fedjob_operator.kube.cluster import ApiError
 from fedjob_operator.resources import link
 from harness.hub_link import CLUSTER, DIGEST, NAMESPACE, WEEK, Hub, lower, run

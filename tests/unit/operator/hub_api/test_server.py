@@ -14,10 +14,10 @@ from pathlib import Path
 import pytest
 
 from fedjob.api.config import Report
-from fedjob.security import certificates
-from fedjob.security.tls import client_context
 from fedjob.server.hub_reporter import push
 from fedjob.telemetry.records import JobRef, Status
+from fedjob.trust.security import certificates
+from fedjob.trust.security.tls import client_context
 from fedjob_operator.ca import pki
 from fedjob_operator.hub_api.server import Endpoint
 from fedjob_operator.kube.client import ApiServer

@@ -7,7 +7,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 from aiohttp import web
 
-from fedjob.security import certificates
+from fedjob.trust.security import certificates
 from fedjob_operator import names
 from fedjob_operator.ca import pki
 from fedjob_operator.hub_api import answers, sites

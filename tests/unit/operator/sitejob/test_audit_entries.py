@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from fedjob.api import SiteJobSpec
-from fedjob.audit import chain
-from fedjob.policy.approval import assignment_digest
+from fedjob.trust.audit import chain
+from fedjob.trust.policy.approval import assignment_digest
 from fedjob_operator import names
 from fedjob_operator.controllers.audit import news, segments, sightings, status
 from fedjob_operator.controllers.audit.recorded import Recorded, key_of

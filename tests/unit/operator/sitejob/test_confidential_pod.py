@@ -7,7 +7,7 @@ from pathlib import Path
 import yaml
 
 from fedjob.api import PolicySpec, SiteJobSpec
-from fedjob.policy.decision import decide
+from fedjob.trust.policy.decision import decide
 from fedjob_operator import names
 from fedjob_operator.controllers.common.manifests.meta import Owner
 from fedjob_operator.controllers.sitejob.manifests import client

@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 from fedjob.api import PolicySpec, SiteJobSpec
-from fedjob.policy.approval import assignment_digest
-from fedjob.security.spiffe import Identity, spiffe
 from fedjob.telemetry.site_record import SiteRecord
+from fedjob.trust.policy.approval import assignment_digest
+from fedjob.trust.security.spiffe import Identity, spiffe
 from fedjob_operator import names
 from fedjob_operator.controllers.common.conditions import State
 from fedjob_operator.controllers.federatedjob import decide as hub

@@ -7,7 +7,7 @@ import sys
 import pytest
 
 from fedjob.api import PolicySpec, Privacy, SiteJobSpec
-from fedjob.approvals.stored import read_policy
+from fedjob.trust.approvals.stored import read_policy
 from fedjob_operator import names
 from fedjob_operator.controllers.sitejob.last_words import as_told
 from fedjob_operator.controllers.sitepolicy.status import policy_status

@@ -10,7 +10,7 @@ from pydantic import ValidationError
 
 from fedjob.api import PolicySpec, SiteJobSpec
 from fedjob.api.v1alpha1.policy import AllowedImage, SitePods
-from fedjob.policy.allow_list import image_fits
+from fedjob.trust.policy.allow_list import image_fits
 from fedjob_operator import names
 from fedjob_operator.controllers.common.manifests.meta import Owner
 from fedjob_operator.controllers.sitejob.manifests import client

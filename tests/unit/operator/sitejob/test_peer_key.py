@@ -11,7 +11,7 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519
 
 from fedjob.api import SiteJobSpec
-from fedjob.security import cards
+from fedjob.trust.security import cards
 from fedjob_operator.controllers.sitejob.peer_key import terms, wanted
 from fedjob_operator.kube import site_key
 from fedjob_operator.kube.peer_key import updated

@@ -9,7 +9,7 @@ import pytest
 
 from fedjob.api import PolicySpec, SiteJobSpec
 from fedjob.api.v1alpha1.policy import DataVolume
-from fedjob.policy.limits import objections
+from fedjob.trust.policy.limits import objections
 from fedjob_operator.controllers.common.conditions import State
 from fedjob_operator.controllers.sitejob.policy import judge
 

@@ -15,7 +15,7 @@ from fedjob.api import FederatedJob
 from fedjob.api.config import COMPLETED_ROUNDS_VARIABLE, MALLOC_ENVIRONMENT, Report, ServerConfig, text
 from fedjob.api.v1alpha1.workflows.custom import code_in
 from fedjob.base.environment import FIXED_HASH_SEED
-from fedjob.security.tls import SERVER_ENVIRONMENT
+from fedjob.trust.security.tls import SERVER_ENVIRONMENT
 
 from .... import names
 from ....resources import deprecated

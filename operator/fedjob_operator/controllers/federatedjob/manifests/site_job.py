@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from fedjob.policy.assignment import requested
+from fedjob.trust.policy.assignment import requested
 
 from .... import names
 from ....resources.observed import SiteJob

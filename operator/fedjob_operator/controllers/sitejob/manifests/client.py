@@ -32,13 +32,13 @@ from fedjob.api.v1alpha1.policy import DataVolume
 from fedjob.api.v1alpha1.site_job import AssignedTrainer
 from fedjob.api.v1alpha1.workflows.custom import code_in
 from fedjob.api.v1alpha1.workflows.peer import PeerWorkflow
-from fedjob.audit import AUDIT_FOLDER
 from fedjob.base.environment import CPUS_VARIABLE, FIXED_HASH_SEED
 from fedjob.base.text.last_error import TERMINATION_VARIABLE
-from fedjob.policy.budgets import privacy_folder
-from fedjob.policy.limits import accelerators
-from fedjob.policy.script_log import is_sent
 from fedjob.privacy.settings import protections
+from fedjob.trust.audit import AUDIT_FOLDER
+from fedjob.trust.policy.budgets import privacy_folder
+from fedjob.trust.policy.limits import accelerators
+from fedjob.trust.policy.script_log import is_sent
 
 from .... import names
 from ....resources.plan import Create, Issue, Manifest

@@ -20,7 +20,7 @@ from e2e.control_plane.operator.cli.conftest import CLI_SECONDS, may_list
 from e2e.control_plane.operator.conftest import ADMISSION, RBAC, ROOT, SYSTEM, Kubelet, sites_of
 from e2e.control_plane.operator.test_acceptance import MANUAL, RULE, WAIT, accepted, decide
 from e2e.control_plane.operator.test_budgets import DATA, POLICY
-from fedjob.policy import signing
+from fedjob.trust.policy import signing
 from fedjob_operator import names
 from fedjob_operator.names import CLIENT, SERVER
 from harness import releases

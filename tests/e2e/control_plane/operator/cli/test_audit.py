@@ -14,9 +14,9 @@ from e2e.control_plane.operator.cli.conftest import place
 from e2e.control_plane.operator.conftest import sites_of
 from e2e.control_plane.operator.test_acceptance import MANUAL, RULE, WAIT, accepted, decide, say
 from fedjob.api.limits import AUDIT_SEGMENT, AUDIT_SEGMENTS
-from fedjob.audit import ENTRIES_KEY, SEGMENT_LABEL, chain
-from fedjob.audit.logs import Logs
-from fedjob.audit.verification import verify
+from fedjob.trust.audit import ENTRIES_KEY, SEGMENT_LABEL, chain
+from fedjob.trust.audit.logs import Logs
+from fedjob.trust.audit.verification import verify
 from fedjob_operator import names
 from fedjob_operator.controllers.audit import segments
 from fedjob_operator.controllers.audit.news import News

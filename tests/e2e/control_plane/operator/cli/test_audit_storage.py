@@ -20,9 +20,9 @@ from e2e.control_plane.operator.cli.test_audit import FIRST, Site
 from e2e.control_plane.operator.conftest import allow_all
 from e2e.control_plane.operator.test_acceptance import decide, say
 from fedjob.api.limits import AUDIT_LIVE_SEGMENTS, HISTORY_BYTES
-from fedjob.approvals import history
-from fedjob.audit import SEGMENT_LABEL, archives
-from fedjob.audit.verification import verify
+from fedjob.trust.approvals import history
+from fedjob.trust.audit import SEGMENT_LABEL, archives
+from fedjob.trust.audit.verification import verify
 from fedjob_operator import names
 from fedjob_operator.controllers.audit import archive_job, segments
 from fedjob_operator.names import CLIENT, CONFIG_MAP, SERVER

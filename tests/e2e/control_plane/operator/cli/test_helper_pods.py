@@ -17,9 +17,9 @@ from e2e.control_plane.operator.cli.test_permissions import CLAIM, create_accoun
 from e2e.control_plane.operator.cli.test_results import Hands, finished, volume  # noqa: F401 - a fixture
 from e2e.control_plane.operator.conftest import ADMISSION, sites_of
 from fedjob.api.limits import AUDIT_LIVE_SEGMENTS
-from fedjob.audit import SEGMENT_LABEL
 from fedjob.cli.cluster import reader_pod
 from fedjob.objects.tensor_file import file_digest
+from fedjob.trust.audit import SEGMENT_LABEL
 from fedjob_operator import names
 from fedjob_operator.controllers.audit import archive_job
 from fedjob_operator.names import CLIENT, SERVER

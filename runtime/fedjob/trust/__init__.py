@@ -1,0 +1,1 @@
+"""How a site controls its participation: identities, policies, approvals and audit logs."""

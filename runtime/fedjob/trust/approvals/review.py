@@ -1,0 +1,226 @@
+"""Everything that a person needs to decide on a job at a site.  PURE"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from datetime import datetime
+from typing import Final
+
+from ...api import PolicySpec, SiteJobSpec, Study
+from ...api.v1alpha1.job import EnvVar
+from ...api.v1alpha1.site_job import AssignedTrainer
+from ...base.text.reveal import count_hidden, split_lines
+from ..policy import explanation
+from ..policy.decision import Decision
+from ..policy.explanation import Finding
+from .changes import Changes, Precedent, find_changes, find_precedent
+from .cost import Cost, UnchargedJob, find_uncharged, read_cost
+from .outbound import Outbound, describe_outbound
+from .settings import Setting, list_settings
+from .state import Activity, State, Submitter, decide_without_person, identify_submitter, read_activity, read_state
+from .stored import StoredJob, StoredPolicy
+from .study import Description, describe_study
+
+_PINNED_IMAGE: Final = re.compile("[^@]+@sha256:[0-9a-f]{64}")
+
+
+@dataclass(frozen=True)
+class Summary:
+    """A job in a list.
+
+    site_job: the name of its SiteJob. job: NAMESPACE/NAME at the hub. digest: of the assignment that is described.
+    cost: None if the job's data has no budget, or if that is unknown. why_policy_unknown: None if it was read.
+    """
+
+    site_job: str
+    job: str
+    hub: str
+    site: str
+    created: datetime
+    digest: str
+    study: Description | None
+    workflow: str
+    data_name: str | None
+    submitter: Submitter
+    state: State
+    activity: Activity
+    cost: Cost | None
+    why_policy_unknown: str | None
+
+
+@dataclass(frozen=True)
+class File:
+    """A file of the job. hidden_characters: the number of control, bidirectional and other invisible characters."""
+
+    name: str
+    text: str
+    lines: int
+    hidden_characters: int
+
+
+@dataclass(frozen=True)
+class Variable:
+    """An environment variable of the script. It has a value, or reads a key of a Secret or a ConfigMap of the site."""
+
+    name: str
+    value: str | None = None
+    secret: str | None = None
+    config_map: str | None = None
+    key: str | None = None
+
+
+@dataclass(frozen=True)
+class Code:
+    """What runs at the site. is_pinned: the image is named by a digest, so that its content cannot change."""
+
+    image: str
+    is_pinned: bool
+    command: tuple[str, ...]
+    files: tuple[File, ...]
+    variables: tuple[Variable, ...]
+
+
+@dataclass(frozen=True)
+class Data:
+    """The data that the script can read. claim: None if the policy is unknown or has no data of this name."""
+
+    name: str
+    version: str | None = None
+    claim: str | None = None
+    sub_path: str | None = None
+    is_writable: bool | None = None
+
+
+@dataclass(frozen=True)
+class Resources:
+    """What the script's pods take. limits, requests: of each pod."""
+
+    pods: int
+    limits: dict[str, str]
+    requests: dict[str, str]
+    gpu_type: str | None
+
+
+@dataclass(frozen=True)
+class Review(Summary):
+    """A job in full.
+
+    declared_records: the number of records at this site, for which the job sets its noise.
+    changes: since `state.decided`; None if there are none, or if they are unknown. findings: of each limit and rule of
+    the policy. settings: together with `code.files`, everything that the digest covers.
+    uncharged_jobs: others under the same budget, which `cost` does not include.
+    precedent: the last other job that a person has approved; None if there is none, or if this one has a decision.
+    """
+
+    rounds: int
+    sites: tuple[str, ...]
+    server_address: str
+    declared_records: int | None
+    code: Code
+    data: Data | None
+    resources: Resources
+    outbound: Outbound
+    changes: Changes | None
+    precedent: Precedent | None
+    findings: tuple[Finding, ...]
+    settings: tuple[Setting, ...]
+    uncharged_jobs: tuple[UnchargedJob, ...]
+
+
+def summarize(job: StoredJob, policy: StoredPolicy, now: datetime) -> Summary:
+    """Return the summary of a job. Raises UnreadableError."""
+    return _summarize(job, policy, decide_without_person(job, policy.spec, now), now)
+
+
+def review(
+    job: StoredJob,
+    policy: StoredPolicy,
+    now: datetime,
+    others: Sequence[StoredJob] = (),
+    earlier: Sequence[StoredJob] = (),
+) -> Review:
+    """Return the full description of a job. others: the site's jobs. earlier: from its history. Raises UnreadableError."""
+    spec = job.spec
+    trainer = spec.trainer
+    undecided = decide_without_person(job, policy.spec, now)
+    summary = _summarize(job, policy, undecided, now)
+    return Review(
+        **vars(summary),
+        rounds=spec.workflow.rounds,
+        sites=spec.all_sites,
+        server_address=spec.server.address,
+        declared_records=spec.examples,
+        code=_describe_code(trainer),
+        data=_describe_data(spec, policy.spec),
+        resources=Resources(trainer.nodes, trainer.resources.limits, trainer.resources.requests, trainer.gpu_type),
+        outbound=describe_outbound(spec, policy.spec),
+        changes=find_changes(job, earlier),
+        precedent=find_precedent(job, [*others, *earlier]),
+        findings=_explain(spec, policy.spec, undecided),
+        settings=list_settings(spec),
+        uncharged_jobs=find_uncharged(job, summary.cost.budget, others) if summary.cost else (),
+    )
+
+
+def _summarize(job: StoredJob, policy: StoredPolicy, undecided: Decision, now: datetime) -> Summary:
+    return Summary(
+        site_job=job.name,
+        job=job.job,
+        hub=job.spec.trust_domain,
+        site=job.site,
+        created=job.created,
+        digest=job.digest,
+        study=_describe_study(job.spec.study),
+        workflow=job.spec.workflow.type,
+        data_name=job.spec.data,
+        submitter=identify_submitter(job, undecided),
+        state=read_state(job, policy, undecided, now),
+        activity=read_activity(job),
+        cost=read_cost(job, policy),
+        why_policy_unknown=policy.why_unknown or None,
+    )
+
+
+def _describe_study(study: Study | None) -> Description | None:
+    return None if study is None else describe_study(study.title, study.purpose, study.ethics_reference)
+
+
+def _describe_code(trainer: AssignedTrainer) -> Code:
+    files = (
+        File(name, text, len(split_lines(text)), count_hidden(text)) for name, text in sorted(trainer.files.items())
+    )
+    return Code(
+        image=trainer.image,
+        is_pinned=_PINNED_IMAGE.fullmatch(trainer.image) is not None,
+        command=trainer.command,
+        files=tuple(files),
+        variables=tuple(map(_describe_variable, trainer.env)),
+    )
+
+
+def _describe_variable(variable: EnvVar) -> Variable:
+    source = variable.value_from
+    if source is not None and source.secret_key_ref is not None:
+        return Variable(variable.name, secret=source.secret_key_ref.name, key=source.secret_key_ref.key)
+    if source is not None and source.config_map_key_ref is not None:
+        return Variable(variable.name, config_map=source.config_map_key_ref.name, key=source.config_map_key_ref.key)
+    return Variable(variable.name, variable.value)
+
+
+def _describe_data(spec: SiteJobSpec, policy: PolicySpec | None) -> Data | None:
+    if spec.data is None:
+        return None
+    volumes = () if policy is None else policy.data
+    volume = next((volume for volume in volumes if volume.name == spec.data), None)
+    if volume is None:
+        return Data(spec.data)
+    return Data(spec.data, volume.version, volume.claim, volume.sub_path, not volume.read_only)
+
+
+def _explain(spec: SiteJobSpec, policy: PolicySpec | None, undecided: Decision) -> tuple[Finding, ...]:
+    if policy is None:
+        return ()
+    without_quote = replace(undecided, quote=None)  # it would pass a budget without knowing what is spent
+    return (*explanation.of_limits(policy, without_quote, spec), *explanation.of_rules(policy, undecided))

@@ -1,0 +1,167 @@
+"""A site's SiteJobs and SitePolicy as they are stored, and the SiteJob that a person means by a name.  PURE"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from datetime import datetime
+from functools import cached_property
+from typing import Any, TypeVar
+
+from pydantic import BaseModel, ValidationError
+
+from ...api import PolicySpec, SiteJobSpec
+from ...api.v1alpha1.names import (
+    ASSIGNMENT_ANNOTATION,
+    COMPLETE_ANNOTATION,
+    ENDED_ANNOTATION,
+    REMOTE_LABEL,
+    ROLE_LABEL,
+    SITE_LABEL,
+    UID_LABEL,
+)
+from ...base.text.sanitize import one_line
+from ...jobfile.errors import dotted
+from ...jobfile.schema import as_written
+from ..policy import last_words
+from ..policy.approval import assignment_digest
+
+Raw = Mapping[str, Any]
+_Spec = TypeVar("_Spec", bound=BaseModel)
+
+
+class UnreadableError(ValueError):
+    """A resource has a field or a value that this version does not know."""
+
+
+@dataclass(frozen=True)
+class StoredJob:
+    """A SiteJob. Only `spec` and `digest` need one that this version can read; they raise UnreadableError."""
+
+    raw: Raw
+
+    @property
+    def name(self) -> str:
+        """The name of the SiteJob."""
+        return str(self.raw["metadata"]["name"])
+
+    @property
+    def job(self) -> str:
+        """The job's namespace at the hub and its name, as NAMESPACE/NAME."""
+        job = self.raw["spec"]["job"]
+        return f"{job['namespace']}/{job['name']}"
+
+    @property
+    def site(self) -> str:
+        """The name of the site."""
+        return str(self.raw["spec"]["site"])
+
+    @property
+    def client_labels(self) -> dict[str, str]:
+        """The labels that select the Jobs and pods of its script."""
+        return {UID_LABEL: self.raw["spec"]["job"]["uid"], ROLE_LABEL: "client", SITE_LABEL: self.site}
+
+    @property
+    def created(self) -> datetime:
+        """The time at which the job reached the site."""
+        return datetime.fromisoformat(self.raw["metadata"]["creationTimestamp"])
+
+    @cached_property
+    def spec(self) -> SiteJobSpec:
+        """The assignment."""
+        return _read_spec(SiteJobSpec, self.raw)
+
+    @cached_property
+    def digest(self) -> str:
+        """The digest of the assignment."""
+        return assignment_digest(self.spec)
+
+    @property
+    def status(self) -> Raw:
+        """The status, which may be about an earlier spec."""
+        return self.raw.get("status") or {}
+
+    @property
+    def is_judged(self) -> bool:
+        """Whether the status is about the present spec."""
+        return bool(self.status.get("observedGeneration") == self.raw["metadata"]["generation"])
+
+    @property
+    def is_remote(self) -> bool:
+        """Whether this is the hub's copy for a site in another cluster, on which a decision has no effect."""
+        return bool((self.raw["metadata"].get("labels") or {}).get(REMOTE_LABEL))
+
+    @property
+    def has_ended(self) -> bool:
+        """Whether the job is known to be over at this site, unless it is resumed."""
+        if "deletionTimestamp" in self.raw["metadata"]:
+            return True
+        is_withdrawn = self.annotation(ASSIGNMENT_ANNOTATION) == ""
+        if is_withdrawn or self.annotation(ENDED_ANNOTATION) or self.annotation(COMPLETE_ANNOTATION):
+            return True
+        is_of_this_attempt = self.status.get("attempt") == self.raw["spec"]["job"]["attempt"]
+        return is_of_this_attempt and self.condition("Finished").get("status") == "True"
+
+    def condition(self, kind: str) -> Raw:
+        """Return a condition of the status, empty if it is missing."""
+        return next((each for each in self.status.get("conditions") or () if each["type"] == kind), {})
+
+    def annotation(self, name: str) -> str | None:
+        """Return an annotation, None if it is missing."""
+        annotations: Mapping[str, str] = self.raw["metadata"].get("annotations") or {}
+        return annotations.get(name)
+
+
+@dataclass(frozen=True)
+class StoredPolicy:
+    """A site's policy. spec: None if the site has none, or if it is unknown. why_unknown: "" unless it is unknown."""
+
+    spec: PolicySpec | None = None
+    status: Raw | None = None
+    why_unknown: str = ""
+
+
+def read_policy(raw: Raw) -> StoredPolicy:
+    """Return a SitePolicy, with its status only if that is about the present spec."""
+    try:
+        spec = last_words.apply_default(_read_spec(PolicySpec, raw), last_words.find_default(raw))
+    except UnreadableError as e:
+        return StoredPolicy(why_unknown=str(e))
+    status = raw.get("status") or {}
+    is_current = status.get("observedGeneration") == raw["metadata"]["generation"]
+    return StoredPolicy(spec, status if is_current else None)
+
+
+def _read_spec(model: type[_Spec], raw: Raw) -> _Spec:
+    try:
+        return model.model_validate(raw["spec"], by_name=False)
+    except ValidationError as e:
+        first = e.errors()[0]
+        problem = one_line(f"{dotted(as_written(('spec', *first['loc'])))}: {first['msg']}", 300)
+        raise UnreadableError(f"{problem}; use the fedjob version of the site's operator") from None
+
+
+def is_named(job: StoredJob, name: str) -> bool:
+    """Return whether `name` is that of a SiteJob or of its job, with or without the job's namespace."""
+    return name in (job.name, job.job, job.job.partition("/")[2])
+
+
+def choose(jobs: Sequence[StoredJob], name: str, digest: str | None = None) -> list[StoredJob]:
+    """Return the SiteJobs that a person can mean by a name. digest: of the one that they have seen, if they say so.
+
+    A job that is submitted again shares its name with its predecessor, so ended jobs count only if no other has it.
+    """
+    # A job's author could name a job like another's SiteJob, which must stay addressable.
+    if exact := [job for job in jobs if job.name == name]:
+        return exact
+    named = [job for job in jobs if is_named(job, name)]
+    if digest is not None and (seen := [job for job in named if _has_digest(job, digest)]):
+        return seen
+    return [job for job in named if not job.has_ended] or named
+
+
+def _has_digest(job: StoredJob, digest: str) -> bool:
+    try:
+        return job.digest == digest
+    except UnreadableError:
+        return False

@@ -1,0 +1,136 @@
+"""Limits of a SitePolicy: bounds for every assignment, whichever rule matches.  PURE
+
+A resource without a limit is unbounded. Scheduling options must be listed to be allowed: priorities, queues and
+tolerations affect other workloads of the site's cluster, and a runtime class determines a pod's isolation.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+from pydantic.alias_generators import to_camel
+
+from fedjob.api import PolicySpec, SiteJobSpec
+from fedjob.api.quantity import number
+from fedjob.api.v1alpha1.policy import ExchangeLimits, Limits
+from fedjob.api.v1alpha1.privacy import has_keys, needs_metrics
+from fedjob.api.v1alpha1.site_job import AssignedTrainer
+from fedjob.api.v1alpha1.workflows import traits_of
+from fedjob.api.v1alpha1.workflows.peer import PeerOptions, PeerWorkflow
+from fedjob.trust.policy.aggregates import fewest_sites
+from fedjob.trust.policy.allow_list import covers, taint
+from fedjob.trust.policy.verdict import Objection, by_limit, unlisted
+
+
+def objections(policy: PolicySpec, assignment: SiteJobSpec) -> Iterator[Objection]:
+    """Yield the violations of an assignment, each with the field of the policy's spec."""
+    pods, trainer, asked = policy.pods, assignment.trainer, assignment.scheduling
+    for name, limits in sections(policy).items():
+        yield from _amounts(limits.pod.max_per_job, trainer, name)
+        yield from _exchange(limits.exchange, assignment, name)
+        yield from _privacy(limits.exchange, assignment, name)
+    yield from _unpinned(policy, assignment)
+    if assignment.privacy.differential is not None and pods.state_claim is None:
+        yield Objection(
+            "privacy.differential: needs a volume on which the client counts its rounds; the site's administrator "
+            "names one in the SitePolicy (pods.stateClaim)"
+        )
+    if isinstance(assignment.workflow, PeerWorkflow):
+        yield from _holding(policy, assignment.workflow.options)
+    own = [pods.runtime_class_name] if pods.runtime_class_name else []
+    yield from unlisted("scheduling.runtimeClassName:", asked.runtime_class_name, "pods.runtimeClassName", own)
+    for field, listed in _lists(policy, "priority_class_names"):
+        yield from unlisted("scheduling.priorityClassName:", asked.priority_class_name, field, listed)
+    for field, listed in _lists(policy, "queue_names"):
+        yield from unlisted("scheduling.queueName:", asked.queue_name, field, listed)
+    gpu_types = [gpu.name for gpu in pods.gpu_types]
+    yield from unlisted("trainer.gpuType:", trainer.gpu_type, "pods.gpuTypes", gpu_types, public=True)
+    if trainer.gpu_type is not None and not accelerators(trainer):
+        yield Objection(
+            f"trainer.gpuType: {trainer.gpu_type} needs a GPU in trainer.resources.limits, such as nvidia.com/gpu"
+        )
+    for field, listed in _lists(policy, "tolerations"):
+        for toleration in asked.tolerations:
+            if not any(covers(entry, toleration) for entry in listed):
+                yield by_limit(field, f"scheduling.tolerations: {taint(toleration)} is not allowed")
+
+
+def sections(policy: PolicySpec) -> dict[str, Limits]:
+    """Return the limits of a policy by the name of their field, with the deprecated one. An assignment must satisfy all of them."""
+    return {"limits": policy.limits} | ({"floor": policy.floor} if policy.floor is not None else {})
+
+
+def _lists(policy: PolicySpec, attribute: str) -> list[tuple[str, tuple[Any, ...]]]:
+    """Return path and entries of each allow list that the policy sets for a scheduling option, or an empty one."""
+    field = f"pod.{to_camel(attribute)}"
+    pods = {name: limits.pod for name, limits in sections(policy).items()}
+    given = [
+        (f"{name}.{field}", getattr(pod, attribute)) for name, pod in pods.items() if attribute in pod.model_fields_set
+    ]
+    return given or [(f"limits.{field}", ())]
+
+
+def _exchange(most: ExchangeLimits, assignment: SiteJobSpec, name: str) -> Iterator[Objection]:
+    rounds = assignment.workflow.rounds
+    if most.max_rounds is not None and rounds > most.max_rounds:
+        yield by_limit(f"{name}.exchange.maxRounds", f"workflow.rounds: {rounds} exceeds {most.max_rounds}")
+    norm = min((math.hypot(each.clip, each.buffer_clip or 0) for each in assignment.exchange.filters), default=None)
+    if most.max_norm is not None and (norm is None or norm > most.max_norm):
+        clipped = "not clipped" if norm is None else f"clipped to {norm:g}"
+        yield by_limit(
+            f"{name}.exchange.maxNorm", f"exchange.filters: updates are {clipped}, allowed is {most.max_norm:g}"
+        )
+
+
+def _privacy(most: ExchangeLimits, assignment: SiteJobSpec, name: str) -> Iterator[Objection]:
+    workflow = assignment.workflow
+    fewest, cause = fewest_sites(workflow, len(set(assignment.sites)), assignment.privacy)
+    if fewest < most.min_sites and not assignment.evaluate_only:  # no aggregate has anything of such a site
+        yield by_limit(
+            f"{name}.exchange.minSites", f"{cause}, expected an aggregate of at least {most.min_sites} sites"
+        )
+    variants = (traits_of(each).encrypted_variant for each in workflow.discloses_like())
+    if most.peer_encryption == "Required" and (instead := next(filter(None, variants), None)):
+        why = f"the server of {workflow.type} reads the models that it hands on, use {instead}"
+        yield by_limit(f"{name}.exchange.peerEncryption", f"workflow.type: {why}")
+    if most.secure_aggregation == "Required" and not assignment.privacy.masks:
+        yield by_limit(f"{name}.exchange.secureAggregation", "privacy.secureAggregation: None, expected Masks")
+    why = "evaluators: the job asks only for an evaluation" if assignment.evaluate_only else needs_metrics(workflow)
+    if most.metrics == "Withhold" and why:
+        yield by_limit(f"{name}.exchange.metrics", f"{why.removeprefix('spec.')}, but this site sends no metrics")
+
+
+def _unpinned(policy: PolicySpec, assignment: SiteJobSpec) -> Iterator[Objection]:
+    pinned = {key.site for key in policy.peers.keys}
+    others = sorted(set(assignment.sites) - pinned - {assignment.site})
+    if pinned and others and has_keys(assignment.workflow, assignment.privacy):
+        yield by_limit("peers.keys", f"sites: no key is pinned for {', '.join(others)}")
+
+
+def _holding(policy: PolicySpec, options: PeerOptions) -> Iterator[Objection]:
+    """Check what a workflow needs whose models stay at the sites."""
+    if options.peers == "Direct" and not policy.peers.namespaces:
+        yield Objection("workflow.options.peers: Direct is not allowed, use Auto or Relay (peers.namespaces: none)")
+    if not options.publish and policy.pods.state_claim is None:
+        yield Objection(
+            "workflow.options.publish: false needs a volume, or a suspension would lose the model (pods.stateClaim)"
+        )
+
+
+def _amounts(most_of: Mapping[str, str], trainer: AssignedTrainer, field: str) -> Iterator[Objection]:
+    for name, most in most_of.items():
+        asked = trainer.resources.limits.get(name)
+        if asked is None:
+            if "/" not in name:
+                yield by_limit(
+                    f"{field}.pod.maxPerJob", f"trainer.resources.limits: {name} is required, at most {most}"
+                )
+        elif number(asked) * trainer.nodes > number(most):
+            yield by_limit(f"{field}.pod.maxPerJob", f"{name}: {asked} on {trainer.nodes} nodes exceeds {most}")
+
+
+def accelerators(trainer: AssignedTrainer) -> list[str]:
+    """Return the extended resources, such as nvidia.com/gpu, that a trainer's container gets, sorted by name."""
+    return sorted(name for name, amount in trainer.resources.limits.items() if "/" in name and number(amount) > 0)
