@@ -99,7 +99,7 @@ fuzz: $(VENV)/.installed  ## fuzz files and messages: make fuzz EXAMPLES=5000 SE
 	PYTHONPATH=tests $(PY) -m harness.fuzz.coverage_guided --seconds $(or $(SECONDS),30)
 	FUZZ_EXAMPLES=$(or $(EXAMPLES),1000) $(VENV)/bin/pytest tests/fuzz -m "" --timeout 0
 
-mutants: $(VENV)/.installed  ## run mutation tests: make mutants ONLY=fedjob.objects.chunks,fedjob_operator.kube.lease SAMPLE=50 SEED=7
+mutants: $(VENV)/.installed  ## run mutation tests: make mutants ONLY=fedjob.transport.objects.chunks,fedjob_operator.kube.lease SAMPLE=50 SEED=7
 	$(PIPENV) hack/install $(VENV) mutants
 	ONLY= $(VENV)/bin/pytest -m nightly tests/mutants
 	PYTHONPATH=tests $(PY) -m harness.mutants.run $(if $(ONLY),--only $(ONLY)) $(if $(SAMPLE),--sample $(SAMPLE)) $(if $(SEED),--seed $(SEED))

@@ -23,8 +23,8 @@ from peers import START_SECONDS, Work
 from peers.environment import CACHE
 from processes import MeasureError
 
-from fedjob.objects.tensor_file import write_values
 from fedjob.telemetry.records import read_history
+from fedjob.transport.objects.tensor_file import write_values
 
 GOAL_OF_PEERS = 15.0
 _UPDATES = 7

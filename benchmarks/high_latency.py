@@ -15,8 +15,8 @@ from folders import lightened
 from link import Conditions, Direction, Link
 from processes import MeasureError, contained
 
-from fedjob.objects.chunks import CHUNK_BYTES
-from fedjob.objects.windows import MOST_CHUNKS
+from fedjob.transport.objects.chunks import CHUNK_BYTES
+from fedjob.transport.objects.windows import MOST_CHUNKS
 
 DEFAULT = Conditions("cubic", send_bytes=4 * MIB, receive_bytes=6 * MIB)  # TCP as Linux sets it up
 GOAL_SHARE, GOAL_LOSSY_SHARE, GOAL_AGAIN_MIB = 0.8, 0.6, mib(MOST_CHUNKS * CHUNK_BYTES)

@@ -25,14 +25,14 @@ import numpy as np
 from fedjob.api import config
 from fedjob.client.connection import ServerConnection
 from fedjob.model.receipt import Receipt
-from fedjob.objects import chunks
-from fedjob.objects.chunks import CHUNK_BYTES, Chunk, ChunkTable, Range
 from fedjob.rounds.site_events import SiteEvents
 from fedjob.server.servicer import JobService
 from fedjob.tensors.safetensors import Encoder
+from fedjob.transport.objects import chunks
+from fedjob.transport.objects.chunks import CHUNK_BYTES, Chunk, ChunkTable, Range
+from fedjob.transport.wire import server as wire_server
+from fedjob.transport.wire import wire_pb2 as wire
 from fedjob.trust.security import certificates, spiffe
-from fedjob.wire import server as wire_server
-from fedjob.wire import wire_pb2 as wire
 
 UID, SITE, SERVER, LOCAL = "benchmark", "site-1", "server", "localhost"
 TABLE_FILE = "table"

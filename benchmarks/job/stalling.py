@@ -9,11 +9,11 @@ from telling import mark
 
 from fedjob.api.config import read_site
 from fedjob.client.connection import ServerConnection
-from fedjob.objects.chunks import CHUNK_BYTES
-from fedjob.objects.windows import MOST_CHUNKS
+from fedjob.transport.objects.chunks import CHUNK_BYTES
+from fedjob.transport.objects.windows import MOST_CHUNKS
+from fedjob.transport.wire import wire_pb2 as wire
+from fedjob.transport.wire.options import SERVICE
 from fedjob.trust.security import certificates
-from fedjob.wire import wire_pb2 as wire
-from fedjob.wire.options import SERVICE
 
 config = read_site()
 if config.site == config.sites[0]:

@@ -8,9 +8,9 @@ import sys
 import numpy as np
 from turns import Tensors, serve
 
-from fedjob.objects.chunks import CHUNK_BYTES
 from fedjob.secure_aggregation import dither, fixed_point, masks
 from fedjob.tensors.tree import Tree, blocks, from_reader, in_memory, to_encoder
+from fedjob.transport.objects.chunks import CHUNK_BYTES
 
 SITES = int(sys.argv[1])
 SHARES = [1 / SITES] * SITES

@@ -23,7 +23,6 @@ from .jobfile import Override, load, validate
 from .local import processes, run_folder, series_folder, supervisor
 from .local.run import Run
 from .model import values
-from .objects.tensor_file import read_values
 from .report import comparison_page
 from .report.comparison import Comparison
 from .report.comparison_figures import list_gains, list_means
@@ -34,6 +33,7 @@ from .report.picture import svg
 from .report.summary import read_outcome
 from .telemetry.records import BEST_FILE, HISTORY_FILE, to_json
 from .trackers.companion import Companion
+from .transport.objects.tensor_file import read_values
 
 log = logging.getLogger("fedjob.local")
 

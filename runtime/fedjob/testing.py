@@ -33,7 +33,6 @@ from .api import Site as JobSite
 from .api.config import ServerConfig, SiteConfig, exchanged, restrictions
 from .api.v1alpha1.workflows.custom import file_of
 from .model import FLModel
-from .objects.tensor_file import open_tensor_file, read_values, write, write_values
 from .privacy.settings import protections
 from .rounds.coordinator import Coordinator
 from .rounds.site_events import SiteEvents
@@ -51,6 +50,7 @@ from .state import checkpoint
 from .telemetry.events import Event, ExternallyValidated, RoundCompleted, to_all
 from .telemetry.records import BEST_FILE, ExternalScore, JobWarning, Missing, RoundRecord
 from .tensors import precision
+from .transport.objects.tensor_file import open_tensor_file, read_values, write, write_values
 
 Client = Callable[[FLModel], FLModel]
 

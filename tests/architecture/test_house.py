@@ -35,7 +35,7 @@ def test_the_messages_on_the_wire_are_those_of_wire_proto(tmp_path: Path) -> Non
     """The checked-in code is what the compiler makes of wire.proto today."""
     subprocess.run([ROOT / "hack" / "proto", sys.executable, tmp_path], check=True)
     for name in ("wire_pb2.py", "wire_pb2.pyi"):
-        assert (tmp_path / name).read_text() == (ROOT / "runtime" / "fedjob" / "wire" / name).read_text()
+        assert (tmp_path / name).read_text() == (ROOT / "runtime" / "fedjob" / "transport" / "wire" / name).read_text()
 
 
 def test_nothing_is_dispatched_through_strings() -> None:

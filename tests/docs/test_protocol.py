@@ -6,9 +6,9 @@ import re
 from pathlib import Path
 
 from fedjob.api.limits import INLINE_BYTES
-from fedjob.objects.chunks import CHUNK_BYTES, WINDOW_CHUNKS
-from fedjob.objects.windows import MOST_CHUNKS
-from fedjob.wire.versions import NEWEST, OLDEST
+from fedjob.transport.objects.chunks import CHUNK_BYTES, WINDOW_CHUNKS
+from fedjob.transport.objects.windows import MOST_CHUNKS
+from fedjob.transport.wire.versions import NEWEST, OLDEST
 
 ROOT = Path(__file__).parents[2]
 PAGE = (ROOT / "docs/reference/protocol.md").read_text(encoding="utf-8")

@@ -9,9 +9,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from fedjob.errors import TransportError
-from fedjob.objects.chunks import Chunk
-from fedjob.wire import wire_pb2 as wire
-from fedjob.wire.frames import read_chunk, read_frame
+from fedjob.transport.objects.chunks import Chunk
+from fedjob.transport.wire import wire_pb2 as wire
+from fedjob.transport.wire.frames import read_chunk, read_frame
 from harness.fuzz.bounds import allocating_at_most
 
 EXAMPLES = int(os.environ.get("FUZZ_EXAMPLES", "40"))

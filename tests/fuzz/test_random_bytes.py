@@ -16,13 +16,13 @@ from fedjob.api import FedAvg
 from fedjob.client import messages as exchange
 from fedjob.client.connection import ServerConnection
 from fedjob.model.header import Header
-from fedjob.objects.tensor_file import write_values
 from fedjob.rounds.coordinator import Coordinator
 from fedjob.rounds.limits import Limits
 from fedjob.tensors.safetensors import flatten
+from fedjob.transport.objects.tensor_file import write_values
+from fedjob.transport.wire import wire_pb2 as wire
+from fedjob.transport.wire.options import MAX_MESSAGE_BYTES
 from fedjob.trust.security import certificates
-from fedjob.wire import wire_pb2 as wire
-from fedjob.wire.options import MAX_MESSAGE_BYTES
 from fedjob.workflows import fedavg
 from harness.patience import SCALE
 from unit.conftest import serving

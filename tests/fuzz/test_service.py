@@ -18,8 +18,6 @@ from hypothesis import strategies as st
 
 from fedjob.errors import TransportError
 from fedjob.model.header import Header
-from fedjob.objects.chunks import Chunk, ChunkTable, digest
-from fedjob.objects.tensor_file import write_values
 from fedjob.rounds.coordinator import Coordinator
 from fedjob.rounds.limits import Limits
 from fedjob.rounds.monitor import Interrupted
@@ -27,11 +25,13 @@ from fedjob.rounds.site_events import SiteEvents
 from fedjob.server.servicer import JobService
 from fedjob.telemetry.events import values_file
 from fedjob.tensors.safetensors import flatten
+from fedjob.transport.objects.chunks import Chunk, ChunkTable, digest
+from fedjob.transport.objects.tensor_file import write_values
+from fedjob.transport.wire import wire_pb2 as wire
+from fedjob.transport.wire.decode import read_message
+from fedjob.transport.wire.frames import read_chunk, read_frame
+from fedjob.transport.wire.server import NotThere, Refused
 from fedjob.trust.security.spiffe import TRUST_DOMAIN, Identity, spiffe
-from fedjob.wire import wire_pb2 as wire
-from fedjob.wire.decode import read_message
-from fedjob.wire.frames import read_chunk, read_frame
-from fedjob.wire.server import NotThere, Refused
 from fedjob.workflows.peers import Message, Train
 from harness.fuzz.messages import altered, made_up
 from harness.patience import SCALE

@@ -20,10 +20,10 @@ from fedjob.client import messages
 from fedjob.client.connection import ServerConnection
 from fedjob.errors import FedJobError
 from fedjob.model import FLModel
-from fedjob.objects.chunks import Chunk, ChunkTable, digest
 from fedjob.tensors.safetensors import flatten
+from fedjob.transport.objects.chunks import Chunk, ChunkTable, digest
+from fedjob.transport.wire import wire_pb2 as wire
 from fedjob.trust.security import certificates, spiffe
-from fedjob.wire import wire_pb2 as wire
 from harness.fuzz.messages import altered, made_up
 from unit.conftest import listening
 

@@ -17,7 +17,7 @@ from fedjob.api.config import SiteConfig
 from fedjob.differential_privacy.site.noised_updates import FOLDER, RECORD
 from fedjob.differential_privacy.spending import Spending, decoded
 from fedjob.simulation.site import Site
-from fedjob.wire import wire_pb2 as wire
+from fedjob.transport.wire import wire_pb2 as wire
 
 
 def privacy(epsilon: float = 8, *, unit: str = "Site", clip: float = 1.0, **more: Any) -> Privacy:

@@ -16,7 +16,7 @@ from fedjob.differential_privacy.settings import noise_of
 from fedjob.differential_privacy.site.noised_results import leaving
 from fedjob.differential_privacy.site.noised_updates import NoisedUpdates
 from fedjob.tensors.tree import in_memory
-from fedjob.wire import wire_pb2 as wire
+from fedjob.transport.wire import wire_pb2 as wire
 from harness.noised import privacy, spending
 from power.conftest import PowerDisk
 

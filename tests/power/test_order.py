@@ -17,14 +17,14 @@ from fedjob.api.result import Absence, JobResult
 from fedjob.base import files
 from fedjob.errors import StateError
 from fedjob.local import processes
-from fedjob.objects import tensor_file
-from fedjob.objects.chunks import CHUNK_BYTES
 from fedjob.server import final_model
 from fedjob.state import checkpoint
 from fedjob.state.job_record import JobRecord
 from fedjob.state.journal import Journal
 from fedjob.telemetry import records
 from fedjob.tensors.tree import Tree, in_memory
+from fedjob.transport.objects import tensor_file
+from fedjob.transport.objects.chunks import CHUNK_BYTES
 from fedjob.trust.security import certificates
 from harness.power import job
 from harness.power.disk import Kept

@@ -9,11 +9,11 @@ from pathlib import Path
 import pytest
 
 from fedjob.api.config import ServerConfig
-from fedjob.objects.tensor_file import file_digest, open_tensor_file
 from fedjob.server import __main__, final_model, saved_states
 from fedjob.server.job_run import new_run
 from fedjob.state import checkpoint
 from fedjob.telemetry.records import HISTORY_FILE, RoundRecord, append, read_history
+from fedjob.transport.objects.tensor_file import file_digest, open_tensor_file
 from fedjob.workflows import fedavg
 from harness.power import job
 from harness.power.disk import Kept

@@ -32,8 +32,8 @@ from fedjob.local.child import AGGREGATOR, SERVER
 from fedjob.local.run import Run
 from fedjob.model import FLModel
 from fedjob.telemetry.records import read_history
+from fedjob.transport.wire import wire_pb2 as wire
 from fedjob.trust.security import certificates
-from fedjob.wire import wire_pb2 as wire
 from harness import proc
 from harness.patience import PATIENCE_SECONDS, SCALE, wait_until
 

@@ -18,12 +18,12 @@ from fedjob import FLModel
 from fedjob.client.client import Client
 from fedjob.local import processes
 from fedjob.local.child import AGGREGATOR
-from fedjob.objects.chunks import Range
 from fedjob.telemetry.records import read_metrics
+from fedjob.transport.objects.chunks import Range
+from fedjob.transport.wire import wire_pb2 as wire
+from fedjob.transport.wire.channel import Channel, hello
+from fedjob.transport.wire.status import Gone, PermissionDenied
 from fedjob.trust.security import certificates
-from fedjob.wire import wire_pb2 as wire
-from fedjob.wire.channel import Channel, hello
-from fedjob.wire.status import Gone, PermissionDenied
 
 SITES = "abcdefg"
 

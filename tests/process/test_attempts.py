@@ -12,8 +12,8 @@ import pytest
 from fedjob.api import config
 from fedjob.errors import FedJobError
 from fedjob.model import FLModel
-from fedjob.objects.tensor_file import read_values
 from fedjob.state import attempts
+from fedjob.transport.objects.tensor_file import read_values
 from process.test_split_learning import SCRIPT as SPLIT
 
 # Site b fails in the third round while the file `broken` exists, once site a has answered.

@@ -79,8 +79,8 @@ NOISED_SCRIPT = f"""
 import json, sys
 from pathlib import Path
 import fedjob
-from fedjob.objects.delta_coder import DeltaCoder
-from fedjob.objects.tensor_file import read_values
+from fedjob.transport.objects.delta_coder import DeltaCoder
+from fedjob.transport.objects.tensor_file import read_values
 sys.path.append({str(Path(__file__).parents[1])!r})
 from harness import distant
 

@@ -13,7 +13,7 @@ import numpy as np
 import pytest
 
 from fedjob.model import FLModel
-from fedjob.wire import wire_pb2 as wire
+from fedjob.transport.wire import wire_pb2 as wire
 from harness.patience import scale
 
 if TYPE_CHECKING:

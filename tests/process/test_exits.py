@@ -14,7 +14,7 @@ import pytest
 
 from fedjob.api import config
 from fedjob.errors import JobFailed, ServerLost, StaleAttempt, Superseded
-from fedjob.wire.wire_pb2 import Announce
+from fedjob.transport.wire.wire_pb2 import Announce
 from harness import proc
 from harness.patience import scale
 

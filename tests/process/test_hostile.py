@@ -19,9 +19,9 @@ import pytest
 from fedjob.api import limits
 from fedjob.client import messages
 from fedjob.model import FLModel
+from fedjob.transport.wire import wire_pb2 as wire
+from fedjob.transport.wire.channel import Channel
 from fedjob.trust.security import certificates
-from fedjob.wire import wire_pb2 as wire
-from fedjob.wire.channel import Channel
 from harness import proc
 from harness.patience import scale
 

@@ -11,8 +11,8 @@ import pytest
 
 from fedjob import JobFailed
 from fedjob.export.source import read_lineage
-from fedjob.objects.tensor_file import write_values
 from fedjob.telemetry.records import InitialModel
+from fedjob.transport.objects.tensor_file import write_values
 
 SCRIPT = """
 import numpy as np

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from fedjob.objects.tensor_file import file_digest
+from fedjob.transport.objects.tensor_file import file_digest
 
 if TYPE_CHECKING:
     from conftest import Job, Started

@@ -21,7 +21,7 @@ from fedjob.base.text.last_error import last_error
 from fedjob.errors import ServerLost
 from fedjob.local.child import SERVER
 from fedjob.local.run import Run
-from fedjob.objects.tensor_file import file_digest
+from fedjob.transport.objects.tensor_file import file_digest
 from fedjob.trust.security import certificates
 from harness.chaos.proxy import Line
 from harness.patience import scale

@@ -26,13 +26,13 @@ from fedjob.client.peers.peer_link import PeerLink
 from fedjob.errors import NotAdmitted, TransportError
 from fedjob.local.child import AGGREGATOR, SERVER
 from fedjob.model.held import Held
-from fedjob.objects.chunks import CHUNK_BYTES, Chunk, Range, digest
+from fedjob.transport.objects.chunks import CHUNK_BYTES, Chunk, Range, digest
+from fedjob.transport.wire import frames
+from fedjob.transport.wire import wire_pb2 as wire
+from fedjob.transport.wire.channel import Channel, hello
+from fedjob.transport.wire.status import PermissionDenied
 from fedjob.trust.security import certificates
 from fedjob.trust.security.tls import server_context
-from fedjob.wire import frames
-from fedjob.wire import wire_pb2 as wire
-from fedjob.wire.channel import Channel, hello
-from fedjob.wire.status import PermissionDenied
 from harness.peer_files import downloaded
 
 pytestmark = [pytest.mark.security, pytest.mark.integration]

@@ -11,7 +11,7 @@ import pytest
 
 from fedjob.errors import JobFailed, StaleAttempt
 from fedjob.model import FLModel, ParamsType
-from fedjob.objects.tensor_file import write_values
+from fedjob.transport.objects.tensor_file import write_values
 from harness.patience import scale
 
 if TYPE_CHECKING:

@@ -18,10 +18,10 @@ from safetensors.numpy import load
 from fedjob.api import config, limits
 from fedjob.local.child import AGGREGATOR
 from fedjob.telemetry.script_log import SCRIPT_LOGS_FILE, Record, records
+from fedjob.transport.wire import wire_pb2 as wire
+from fedjob.transport.wire.channel import Channel
 from fedjob.trust.audit import chain
 from fedjob.trust.security import certificates
-from fedjob.wire import wire_pb2 as wire
-from fedjob.wire.channel import Channel
 from harness import releases
 from harness.patience import PATIENCE_SECONDS, SCALE, wait_until
 from harness.script_log import SEND, client_of

@@ -16,10 +16,10 @@ from fedjob.api.config import RECORD_FILE_VARIABLE, RECORD_VARIABLE
 from fedjob.base.text.last_error import last_error
 from fedjob.client import final_model, session
 from fedjob.client.client import Client
-from fedjob.objects.tensor_file import file_digest
 from fedjob.telemetry.site_record import of_message
-from fedjob.wire import wire_pb2 as wire
-from fedjob.wire.status import Gone
+from fedjob.transport.objects.tensor_file import file_digest
+from fedjob.transport.wire import wire_pb2 as wire
+from fedjob.transport.wire.status import Gone
 from harness import releases
 
 pytestmark = pytest.mark.integration

@@ -12,10 +12,10 @@ import transformers
 
 import fedjob
 from fedjob.client.frozen import FrozenTensors
-from fedjob.objects.adapter_files import write_adapter
-from fedjob.objects.tensor_file import write
 from fedjob.tensors.tree import in_memory, with_layout
 from fedjob.training import weights
+from fedjob.transport.objects.adapter_files import write_adapter
+from fedjob.transport.objects.tensor_file import write
 from harness import releases
 from harness.sources import ROOT
 

@@ -27,8 +27,8 @@ import fedjob
 from fedjob.cli.commands import app
 from fedjob.export import oci_client
 from fedjob.model.description import Description
-from fedjob.objects.tensor_file import write
 from fedjob.tensors.tree import from_bytes, in_memory, with_layout
+from fedjob.transport.objects.tensor_file import write
 from harness import boosting, tracker_servers
 from harness.kubernetes.kube import until
 from harness.kubernetes.processes import Processes

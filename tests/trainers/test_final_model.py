@@ -11,8 +11,8 @@ from peft import AutoPeftModelForCausalLM, LoraConfig, get_peft_model
 from transformers import AutoModelForCausalLM, GPT2Config, GPT2LMHeadModel
 
 import fedjob
-from fedjob.objects.tensor_file import write_values
 from fedjob.training import weights
+from fedjob.transport.objects.tensor_file import write_values
 from trainers.lightning_job import Net
 
 TOKENS = torch.arange(10)[None]

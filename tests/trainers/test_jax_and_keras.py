@@ -12,8 +12,8 @@ import fedjob
 from fedjob import testing
 from fedjob.api import FedAvg
 from fedjob.errors import CodecError
-from fedjob.objects.tensor_file import write_values
 from fedjob.tensors.safetensors import flatten
+from fedjob.transport.objects.tensor_file import write_values
 
 STEP = {"a": 1, "b": 3}
 

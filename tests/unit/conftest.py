@@ -23,7 +23,6 @@ from fedjob.api.config import SiteConfig, exchanged, write
 from fedjob.api.result import JobResult
 from fedjob.client.client import Client
 from fedjob.model import FLModel
-from fedjob.objects.windows import Windows
 from fedjob.rounds.coordinator import Coordinator
 from fedjob.rounds.site_events import SiteEvents
 from fedjob.server import runner
@@ -31,9 +30,10 @@ from fedjob.server.job_run import algorithm_of, limits_of, new_run
 from fedjob.server.servicer import JobService
 from fedjob.simulation.server import NoSync
 from fedjob.telemetry.events import to_all, values_file
+from fedjob.transport.objects.windows import Windows
+from fedjob.transport.wire import server as grpc_server
+from fedjob.transport.wire.server import Service
 from fedjob.trust.security import certificates, spiffe
-from fedjob.wire import server as grpc_server
-from fedjob.wire.server import Service
 
 UID = "c0ffee"
 Network = Callable[..., testing.Result]

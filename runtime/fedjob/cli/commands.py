@@ -292,7 +292,7 @@ def digest(
 
     Example: `fedjob digest runs/mnist-01/model.safetensors`
     """
-    from ..objects.tensor_file import file_digest
+    from ..transport.objects.tensor_file import file_digest
 
     say(file_digest(file))
 

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from itertools import islice
 
 from ..api.limits import NAME, UNSENT_VALUES
-from ..wire import wire_pb2 as wire
+from ..transport.wire import wire_pb2 as wire
 
 _Value = tuple[str, float, int, int, float]  # the fields of a wire.Value, in a fraction of its memory
 _BATCH = 400  # with the longest keys, a message still passes an aggregator

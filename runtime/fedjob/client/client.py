@@ -24,7 +24,7 @@ from .initial_offer import InitialOffer, check_offer
 
 if TYPE_CHECKING:
     from ..api.config import Ranks, SiteConfig
-    from ..wire.wire_pb2 import Farewell, Task, Upward
+    from ..transport.wire.wire_pb2 import Farewell, Task, Upward
     from ..workflows.peers import Handler
     from .assembly import Stack
     from .distributed import RankGroup
@@ -329,7 +329,7 @@ class Client:
         self._session.rank.leave(self._write_farewell(failure))
 
     def _write_farewell(self, failure: BaseException | None) -> Farewell:
-        from ..wire.wire_pb2 import Farewell
+        from ..transport.wire.wire_pb2 import Farewell
 
         if failure is not None:
             message = first_error.read() or error_text(failure)[:_FAREWELL_CHARACTERS]

@@ -37,16 +37,16 @@ from ..errors import (
     TransportError,
     ended,
 )
-from ..objects import chunks
-from ..objects.chunks import Chunk, ChunkTable, Range
 from ..telemetry.counters import ClientCounters
 from ..tensors.dtypes import Bytes
 from ..tensors.safetensors import MAX_HEADER_BYTES, Encoder
+from ..transport.objects import chunks
+from ..transport.objects.chunks import Chunk, ChunkTable, Range
+from ..transport.wire import wire_pb2 as wire
+from ..transport.wire.channel import Channel, hello
+from ..transport.wire.status import Gone, PermissionDenied
 from ..trust.security import tls
 from ..trust.security.certificates import Credentials
-from ..wire import wire_pb2 as wire
-from ..wire.channel import Channel, hello
-from ..wire.status import Gone, PermissionDenied
 from .backlog import Backlog, Sent
 from .changes import Changes
 from .download_cache import DownloadCache

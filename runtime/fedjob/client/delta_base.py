@@ -10,7 +10,7 @@ from pathlib import Path
 
 from ..api.config import SiteConfig, state_limit_bytes
 from ..errors import CodecError
-from ..objects.tensor_file import TensorFile, read_layout
+from ..transport.objects.tensor_file import TensorFile, read_layout
 
 log = logging.getLogger("fedjob")
 _PREFIX = "delta-base."

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from ..objects.time_saving import TimeSaving
+from ..transport.objects.time_saving import TimeSaving
 
 
 @dataclass(frozen=True)

@@ -27,7 +27,7 @@ from ..errors import OUT_OF_STEP, FedJobError, JobFailed, LocalProtocolError, Re
 from ..model.receipt import Receipt
 from ..tensors import ties
 from ..tensors.safetensors import Decoder, flatten
-from ..wire.wire_pb2 import Task
+from ..transport.wire.wire_pb2 import Task
 from .default_group import DefaultGroup
 from .messages import Memory
 from .outbound import kept_state

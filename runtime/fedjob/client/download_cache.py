@@ -13,9 +13,9 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from ..objects.chunks import CHUNK_BYTES, Chunk
-from ..objects.partial import PartialUpload
-from ..wire.wire_pb2 import Part
+from ..transport.objects.chunks import CHUNK_BYTES, Chunk
+from ..transport.objects.partial import PartialUpload
+from ..transport.wire.wire_pb2 import Part
 from . import delta_base
 
 log = logging.getLogger("fedjob")

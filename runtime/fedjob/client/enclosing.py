@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from ..api.limits import INLINE_BYTES, SMALL_MESSAGE_BYTES
-from ..objects.enclosed import digest_of
 from ..tensors.safetensors import Encoder
-from ..wire import wire_pb2 as wire
+from ..transport.objects.enclosed import digest_of
+from ..transport.wire import wire_pb2 as wire
 
 _FRAMING_BYTES = 1 << 10  # digests, tags and lengths
 _PIECE_BYTES = SMALL_MESSAGE_BYTES.value - (16 << 10)  # leaves room for the announcement of a sum

@@ -12,12 +12,12 @@ from pathlib import Path
 from ..api.limits import PART_BYTES
 from ..errors import CodecError
 from ..model.description import Description, unpacked
-from ..objects import disk_space, model_files
-from ..objects.tensor_file import TensorFile, file_digest, open_tensor_file, write
 from ..telemetry.site_record import MODEL_FILE
 from ..tensors import precision
 from ..tensors.tree import with_layout
-from ..wire import wire_pb2 as wire
+from ..transport.objects import disk_space, model_files
+from ..transport.objects.tensor_file import TensorFile, file_digest, open_tensor_file, write
+from ..transport.wire import wire_pb2 as wire
 from .connection import Take
 from .download_cache import DownloadCache
 

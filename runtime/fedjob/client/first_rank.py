@@ -17,7 +17,7 @@ from ..errors import FedJobError
 from ..model import FLModel
 from ..model.receipt import Receipt
 from ..model.task_kinds import TaskKind, for_script
-from ..wire import wire_pb2 as wire
+from ..transport.wire import wire_pb2 as wire
 from . import messages
 from .initial_offer import InitialOffer
 from .layer import Offer

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from ..api.limits import CARD_BYTES, QUEUED_PACKETS
 from ..api.v1alpha1.workflows.peer import MAX_PEERS
 from ..model.task_kinds import FOR_SCRIPTS
-from ..wire import wire_pb2 as wire
+from ..transport.wire import wire_pb2 as wire
 
 _MOST_SITES = 1024  # whose cards are kept
 Name = tuple[str, int, int, str, str, int]

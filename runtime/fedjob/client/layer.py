@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 if TYPE_CHECKING:
     from ..model import FLModel
     from ..tensors.safetensors import Encoder
-    from ..wire import wire_pb2 as wire
+    from ..transport.wire import wire_pb2 as wire
     from ..workflows.algorithm import AnyAlgorithm
     from .connection import Take
     from .download_cache import DownloadCache

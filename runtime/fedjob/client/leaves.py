@@ -8,12 +8,12 @@ from typing import Any
 
 import numpy as np
 
-from ..objects.chunks import digest
 from ..tensors import foreign, named_tuples, torch_module
 from ..tensors.conversion import widened
 from ..tensors.dtypes import FLOATS, NAMES, numpy_dtype
 from ..tensors.extents import extent_of, is_plain_tensor
 from ..tensors.tree import blocks, in_memory
+from ..transport.objects.chunks import digest
 from . import frozen
 
 _LEAST_TOLERANCE = 1e-5  # relative; allows for a conversion there and back, such as log and exp

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Protocol
 
 from ..telemetry.counters import ClientCounters
-from ..wire import wire_pb2 as wire
+from ..transport.wire import wire_pb2 as wire
 from .connection import Take
 from .download_cache import DownloadCache
 from .peers.site_peers import Messaging

@@ -22,7 +22,7 @@ from ..api.limits import DRAIN_SECONDS
 from .observer import Observer
 
 if TYPE_CHECKING:
-    from ..wire.wire_pb2 import Task
+    from ..transport.wire.wire_pb2 import Task
 
 JOINED = "joined"
 LEFT_LOOP = "left-loop"

@@ -8,10 +8,10 @@ from typing import Any
 
 from ..errors import CodecError
 from ..model import PARTS, FLModel
-from ..objects.chunks import CHUNK_BYTES, digest
 from ..tensors import ties
 from ..tensors.dtypes import Bytes
 from ..tensors.safetensors import TORCH, Decoder, Encoder, Layout, flatten, forms
+from ..transport.objects.chunks import CHUNK_BYTES, digest
 from . import heap
 from .frozen import is_module
 from .leaves import leaves

@@ -22,15 +22,15 @@ from ..model import PARTS, FLModel, MetaKey, ParamsType, values
 from ..model.description import listed
 from ..model.header import Cutback, Header, read_header
 from ..model.task_kinds import ADDED, CONTROL, DESCRIBE, EVALUATE, FINE_TUNED, FOR_SCRIPTS, SUBMIT, TRAIN
-from ..objects.chunks import whole_digest
-from ..objects.tensor_file import TensorFile, read_layout
 from ..tensors import int8, model_buffers, precision, ties
 from ..tensors.dtypes import Bytes
 from ..tensors.safetensors import Decoder, Encoder, Layout, flatten, forms
 from ..tensors.tree import Tree, from_encoder
-from ..wire import declines
-from ..wire import wire_pb2 as wire
-from ..wire.status import Gone
+from ..transport.objects.chunks import whole_digest
+from ..transport.objects.tensor_file import TensorFile, read_layout
+from ..transport.wire import declines
+from ..transport.wire import wire_pb2 as wire
+from ..transport.wire.status import Gone
 from ..workflows.steps import minus
 from ..workflows.validation import mismatch
 from . import module_buffers, unchanged

@@ -21,7 +21,7 @@ from .optimizer_watch import OptimizerWatch
 
 if TYPE_CHECKING:
     from ..api.config import SiteConfig
-    from ..wire import wire_pb2 as wire
+    from ..transport.wire import wire_pb2 as wire
 
 
 class ModuleWatch:

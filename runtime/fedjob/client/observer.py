@@ -10,7 +10,7 @@ if TYPE_CHECKING:
     from ..model import FLModel
     from ..model.receipt import Receipt
     from ..tensors.safetensors import Encoder, Layout
-    from ..wire import wire_pb2 as wire
+    from ..transport.wire import wire_pb2 as wire
     from .messages import Result
 
 Warn = Callable[[str, str], None]

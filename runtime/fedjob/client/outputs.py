@@ -21,10 +21,10 @@ from ..base.files import atomic_write, remove_temporary
 from ..errors import FedJobError
 from ..model.receipt import Receipt
 from ..model.task_kinds import TRAIN
-from ..objects import disk_space, model_files
 from ..telemetry import site_record
 from ..telemetry.site_record import MODEL_FILE, REASONS, RECORD_BYTES, RECORD_FILE, SiteRecord
-from ..wire import wire_pb2 as wire
+from ..transport.objects import disk_space, model_files
+from ..transport.wire import wire_pb2 as wire
 from . import final_model, first_error, signals
 from .connection import JobOver
 from .inbox import Inbox

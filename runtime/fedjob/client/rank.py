@@ -11,7 +11,7 @@ from ..model import FLModel
 from ..model.receipt import Receipt
 
 if TYPE_CHECKING:
-    from ..wire import wire_pb2 as wire
+    from ..transport.wire import wire_pb2 as wire
     from ..workflows.peers import Handler
     from .memory import Snapshot
     from .messages import Memory, Result

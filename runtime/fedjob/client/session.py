@@ -17,7 +17,7 @@ from ..model import FLModel
 from ..model.receipt import Receipt
 from ..model.task_kinds import FOR_SCRIPTS
 from ..tensors.safetensors import Layout
-from ..wire import wire_pb2 as wire
+from ..transport.wire import wire_pb2 as wire
 from . import fused
 from .initial_offer import InitialOffer
 from .memory import Into, Snapshot, fresh

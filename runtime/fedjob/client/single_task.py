@@ -19,7 +19,7 @@ from ..errors import ConfigError, LocalProtocolError
 from ..model import ParamsType
 from ..telemetry.counters import ClientCounters
 from ..tensors.safetensors import Encoder
-from ..wire import wire_pb2 as wire
+from ..transport.wire import wire_pb2 as wire
 from . import messages
 from .assembly import Stack, assemble_script_checks
 from .connection import Take

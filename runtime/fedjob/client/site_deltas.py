@@ -16,20 +16,20 @@ from ..errors import CodecError, TransportError
 from ..model import ParamsType
 from ..model.header import Header, read_header
 from ..model.task_kinds import OFFER
-from ..objects import chunks
-from ..objects.chunks import Chunk, Range
-from ..objects.payoff import Payoff
-from ..objects.tensor_file import TensorFile
-from ..objects.time_saving import TimeSaving
 from ..tensors.safetensors import Layout
-from ..wire import wire_pb2 as wire
-from ..wire.parallel import Transfer
+from ..transport.objects import chunks
+from ..transport.objects.chunks import Chunk, Range
+from ..transport.objects.payoff import Payoff
+from ..transport.objects.tensor_file import TensorFile
+from ..transport.objects.time_saving import TimeSaving
+from ..transport.wire import wire_pb2 as wire
+from ..transport.wire.parallel import Transfer
 from . import delta_base
 from .delta_choices import DeltaChoices
 from .download_cache import DownloadCache
 
 if TYPE_CHECKING:
-    from ..objects.delta_coder import DeltaCoder
+    from ..transport.objects.delta_coder import DeltaCoder
 
 log = logging.getLogger("fedjob")
 PART = "params"  # optimizer state and control variates change too much from round to round
@@ -51,7 +51,7 @@ class SiteDeltas:
 
     @cached_property
     def _coder(self) -> DeltaCoder:
-        from ..objects.delta_coder import DeltaCoder
+        from ..transport.objects.delta_coder import DeltaCoder
 
         return DeltaCoder()
 

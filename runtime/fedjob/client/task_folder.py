@@ -25,13 +25,13 @@ from ..base.files import atomic_write, atomic_writer, read_at, remove_temporary
 from ..errors import CodecError
 from ..model import PARTS
 from ..model.task_kinds import ADDED
-from ..objects.chunks import CHUNK_BYTES
 from ..telemetry.warnings import checked
 from ..tensors.safetensors import Encoder
 from ..tensors.tree import from_reader, to_encoder
-from ..wire import wire_pb2 as wire
-from ..wire.decode import read_message
-from ..wire.options import MAX_MESSAGE_BYTES
+from ..transport.objects.chunks import CHUNK_BYTES
+from ..transport.wire import wire_pb2 as wire
+from ..transport.wire.decode import read_message
+from ..transport.wire.options import MAX_MESSAGE_BYTES
 from .connection import Take
 
 M = TypeVar("M", bound=Message)

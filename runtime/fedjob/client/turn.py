@@ -26,7 +26,8 @@ class Turn(Observer):
     """model: the initial one that the script offers, whose size tells the runner how much memory training takes."""
 
     def __init__(self, folder: Path, site: str, model: Any) -> None:
-        from ..wire.channel import wake_rarely  # not at the top: the runner imports this module, and needs no gRPC
+        # not at the top: the runner imports this module, and needs no gRPC
+        from ..transport.wire.channel import wake_rarely
 
         self._folder, self._site = folder, site
         tensors = model.values() if isinstance(model, Mapping) else model or ()

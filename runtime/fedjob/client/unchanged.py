@@ -15,13 +15,13 @@ import numpy as np
 
 from ..errors import CodecError
 from ..model import FLModel, ParamsType
-from ..objects.chunks import CHUNK_BYTES, ChunkTable, digest
 from ..tensors import model_buffers
 from ..tensors.conversion import widened
 from ..tensors.dtypes import FLOATS
 from ..tensors.precision import rounded
 from ..tensors.safetensors import Layout, TensorSpec, flatten
 from ..tensors.tree import Block, LazyTree, Tree, blocks, from_encoder, to_encoder
+from ..transport.objects.chunks import CHUNK_BYTES, ChunkTable, digest
 
 MESSAGE = (
     "the site's updates have the same weights as the models that it received, so its training has no effect; send "

@@ -16,10 +16,10 @@ from ..api.config import SiteConfig, job_namespace, proxy_url, site_outputs, tun
 from ..base import open_files
 from ..errors import FedJobError, IdentityError
 from ..telemetry import logs
+from ..transport.wire import wire_pb2 as wire
 from ..trust.security import certificates, spiffe
 from ..trust.security.cert_watcher import CertWatcher, Renewal
 from ..trust.security.certificates import Credentials
-from ..wire import wire_pb2 as wire
 from . import delta_base
 from .connection import ServerConnection
 from .peers.identity import OwnKey, own_key

@@ -9,13 +9,13 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Future
 
-from ..objects import chunks
-from ..objects.chunks import CHUNK_BYTES, Chunk, ChunkTable, Pause, Range
 from ..telemetry.counters import ClientCounters
 from ..tensors.safetensors import Encoder
-from ..wire import frames
-from ..wire import wire_pb2 as wire
-from ..wire.parallel import Transfer
+from ..transport.objects import chunks
+from ..transport.objects.chunks import CHUNK_BYTES, Chunk, ChunkTable, Pause, Range
+from ..transport.wire import frames
+from ..transport.wire import wire_pb2 as wire
+from ..transport.wire.parallel import Transfer
 from .site_deltas import PART, UploadDeltas
 
 _ALIVE_SECONDS = 1.0  # between frames that tell the server of progress on other connections

@@ -9,8 +9,8 @@ from ..base.text.sanitize import one_line
 from ..errors import RemoteProtocolError, TransportError
 from ..model import PARTS
 from ..model.task_kinds import CONTROL, FOR_SCRIPTS, SEALED_TASK
-from ..wire import wire_pb2 as wire
-from ..wire.versions import common
+from ..transport.wire import wire_pb2 as wire
+from ..transport.wire.versions import common
 
 _DIGEST = re.compile(r"[0-9a-f]{64}")
 

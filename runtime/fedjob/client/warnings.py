@@ -16,7 +16,7 @@ from typing_extensions import override
 from ..api.limits import SITE_WARNINGS
 from ..base.files import atomic_write
 from ..telemetry.warnings import NOT_ENCRYPTED, Text, bounded, checked
-from ..wire import wire_pb2 as wire
+from ..transport.wire import wire_pb2 as wire
 from .observer import Observer
 
 log = logging.getLogger("fedjob")

@@ -22,7 +22,7 @@ from ..simulation.site import Site
 from ..telemetry import logs
 from ..telemetry.events import Emit, ValuesLogged
 from ..telemetry.records import LoggedValue
-from ..wire import wire_pb2 as wire
+from ..transport.wire import wire_pb2 as wire
 from .output import Output
 from .site_process import SiteProcess
 

@@ -15,9 +15,6 @@ from pydantic import TypeAdapter, ValidationError
 
 from ..errors import StateError
 from ..jobfile import JobFileError, load
-from ..objects.adapter_files import write_adapter
-from ..objects.tensor_file import file_digest
-from ..objects.xgboost_file import write_xgboost
 from ..state import formats
 from ..telemetry.records import (
     BEST_FILE,
@@ -30,6 +27,9 @@ from ..telemetry.records import (
     read_history,
     read_status,
 )
+from ..transport.objects.adapter_files import write_adapter
+from ..transport.objects.tensor_file import file_digest
+from ..transport.objects.xgboost_file import write_xgboost
 from .card import Run
 from .lineage import Job, Lineage, Model, derive
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import tempfile
 from pathlib import Path
 
-from ..objects import disk_space
 from ..telemetry.records import STATUS_FILE
+from ..transport.objects import disk_space
 
 _LEAST_BYTES = 4096  # one page, the smallest unit that a file takes
 

@@ -32,8 +32,8 @@ class FinalNotices:
             thread.join(_JOIN_SECONDS)
 
     def _say(self, address: str, credentials: Credentials, attempt: int, reason: str, message: str) -> None:
-        from ..wire.channel import Channel, say_final
-        from ..wire.status import PermissionDenied
+        from ..transport.wire.channel import Channel, say_final
+        from ..transport.wire.status import PermissionDenied
 
         pause = 0.1
         while not self._over.is_set():

@@ -7,9 +7,9 @@ import logging
 from pathlib import Path
 
 from ..errors import ConfigError, StateError
-from ..objects import model_file
-from ..objects.tensor_file import TensorFile, file_digest
 from ..state.job_record import JobRecord
+from ..transport.objects import model_file
+from ..transport.objects.tensor_file import TensorFile, file_digest
 
 log = logging.getLogger("fedjob.local")
 

@@ -32,9 +32,9 @@ from ..model import PARTS, FLModel, MetaKey
 from ..model.header import Header, read_header
 from ..model.receipt import Receipt
 from ..model.task_kinds import ADDED, DESCRIBE
-from ..objects.tensor_file import read_values
 from ..tensors.safetensors import flatten
-from ..wire import wire_pb2 as wire
+from ..transport.objects.tensor_file import read_values
+from ..transport.wire import wire_pb2 as wire
 from .runners import Ending, Runner
 
 log = logging.getLogger("fedjob")

@@ -16,8 +16,8 @@ from pathlib import Path
 
 from ..base.files import atomic_write, remove_temporary
 from ..model.held import MODEL, Held, read_held
-from ..objects.tensor_file import TensorFile
-from ..wire import wire_pb2 as wire
+from ..transport.objects.tensor_file import TensorFile
+from ..transport.wire import wire_pb2 as wire
 from .membership import Member
 from .monitor import Monitor
 from .site_table import Push, SiteTable

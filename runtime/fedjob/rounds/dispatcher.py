@@ -12,9 +12,9 @@ from typing import TypeVar, cast
 from ..api.result import Absence, JobResult
 from ..model.receipt import Receipt
 from ..model.task_kinds import TaskKind
-from ..objects import enclosed
 from ..state.job_record import JobRecord
-from ..wire import wire_pb2 as wire
+from ..transport.objects import enclosed
+from ..transport.wire import wire_pb2 as wire
 from .events import Announce, Cancel, Effect, Event, Journal, Log, Relay, Result, Revoke, Tell
 from .limits import Limits
 from .machine import Machine

@@ -26,9 +26,9 @@ from ..base.text.absences import grouped
 from ..base.text.formatting import round_text
 from ..errors import JobFailed, StateError
 from ..model.task_kinds import TRAIN
-from ..objects.tensor_file import TensorFile, linked, open_tensor_file
 from ..telemetry.records import Missing
 from ..tensors.tree import Tree
+from ..transport.objects.tensor_file import TensorFile, linked, open_tensor_file
 from ..workflows.peers import Buffer, Buffering, Message, Train
 from .dispatcher import Dispatcher
 from .events import Begin

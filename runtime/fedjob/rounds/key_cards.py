@@ -8,7 +8,7 @@ from ..api.limits import CARD_BYTES
 from ..model.task_kinds import FOR_SCRIPTS, TaskKind
 from ..state.warnings import Warnings
 from ..telemetry.warnings import NOT_ENCRYPTED
-from ..wire import wire_pb2 as wire
+from ..transport.wire import wire_pb2 as wire
 from .site_table import Push
 
 _NO_CARD = (

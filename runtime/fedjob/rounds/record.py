@@ -7,10 +7,10 @@ from collections import Counter
 from dataclasses import replace
 
 from ..model import MetaKey
-from ..objects.tensor_file import existing_file
 from ..telemetry import scores
 from ..telemetry.records import Missing, RoundKind, RoundRecord, SiteRound, Transfer
 from ..tensors.tree import Tree
+from ..transport.objects.tensor_file import existing_file
 from ..workflows import pooled_evaluation
 from ..workflows.aggregation import mean_metrics
 from ..workflows.peers import Message

@@ -9,10 +9,10 @@ from pathlib import Path
 from typing import TypeVar
 
 from ..base.files import reclaim, recycle
-from ..objects import disk_space
 from ..state import journal
 from ..state.journal import Journal
 from ..telemetry.conditions import Conditions
+from ..transport.objects import disk_space
 from .monitor import Monitor
 
 T = TypeVar("T")

@@ -8,8 +8,8 @@ from typing import NamedTuple
 
 from ..model.header import Header
 from ..model.task_kinds import FOR_SCRIPTS
-from ..objects.tensor_file import TensorFile
 from ..state.description_record import DescriptionRecord
+from ..transport.objects.tensor_file import TensorFile
 from ..workflows.peers import Message
 from .dispatcher import Dispatcher
 from .events import Begin

@@ -22,14 +22,14 @@ from ..model.description import unpacked
 from ..model.header import Header
 from ..model.receipt import Receipt
 from ..model.task_kinds import SUMMARIZE, TaskKind
-from ..objects import disk_space, enclosed
-from ..objects.chunks import whole_digest
-from ..objects.partial import PartialUpload, journal_entry
-from ..objects.tensor_file import TensorFile, existing_file, write
 from ..telemetry.records import SiteRound
 from ..tensors.tree import Tree, from_bytes
-from ..wire import wire_pb2 as wire
-from ..wire.declines import read_decline
+from ..transport.objects import disk_space, enclosed
+from ..transport.objects.chunks import whole_digest
+from ..transport.objects.partial import PartialUpload, journal_entry
+from ..transport.objects.tensor_file import TensorFile, existing_file, write
+from ..transport.wire import wire_pb2 as wire
+from ..transport.wire.declines import read_decline
 from ..workflows.decentralized.lockstep import ROLL_CALL
 from ..workflows.validation import notice
 from .coordinator import Coordinator

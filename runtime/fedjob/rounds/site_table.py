@@ -10,7 +10,7 @@ from ..api.endings import unreachable
 from ..api.result import Absence
 from ..errors import JobFailed
 from ..telemetry.records import SiteRound
-from ..wire import wire_pb2 as wire
+from ..transport.wire import wire_pb2 as wire
 from .limits import Limits
 from .machine import Machine
 from .membership import Member, Stream, absences

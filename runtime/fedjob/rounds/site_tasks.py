@@ -15,10 +15,10 @@ from ..api.result import Absence
 from ..errors import StateError
 from ..model.header import Header, read_header
 from ..model.task_kinds import SEALED_TASK, TaskKind
-from ..objects.partial import journal_entry
-from ..objects.tensor_file import TensorFile, open_tensor_file
 from ..state.journal import Journal
-from ..wire import wire_pb2 as wire
+from ..transport.objects.partial import journal_entry
+from ..transport.objects.tensor_file import TensorFile, open_tensor_file
+from ..transport.wire import wire_pb2 as wire
 from ..workflows.validation import check_task
 from .dispatcher import Dispatcher
 from .events import Begin

@@ -19,15 +19,15 @@ from ..model import ParamsType
 from ..model.header import Header, read_header
 from ..model.held import MODEL, read_held
 from ..model.task_kinds import TaskKind
-from ..objects.chunks import whole_digest
-from ..objects.enclosed import in_message
-from ..objects.partial import PartialUpload
-from ..objects.tensor_file import TensorFile, existing_file, open_tensor_file, write
 from ..state.journal import Journal
 from ..telemetry.records import Clipped, SiteRound, Transfer
 from ..tensors import int8, model_buffers, precision, ties
 from ..tensors.tree import LazyTree, Tree, from_bytes, with_layout
-from ..wire import wire_pb2 as wire
+from ..transport.objects.chunks import whole_digest
+from ..transport.objects.enclosed import in_message
+from ..transport.objects.partial import PartialUpload
+from ..transport.objects.tensor_file import TensorFile, existing_file, open_tensor_file, write
+from ..transport.wire import wire_pb2 as wire
 from ..workflows.aggregation import stepped
 from ..workflows.encodings import Encoding
 from ..workflows.peers import Message

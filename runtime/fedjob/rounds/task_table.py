@@ -7,8 +7,8 @@ from typing import NamedTuple
 
 from ..api.result import Absence
 from ..model.task_kinds import TaskKind
-from ..objects.tensor_file import TensorFile
 from ..telemetry.records import Missing, SiteRound
+from ..transport.objects.tensor_file import TensorFile
 from ..workflows.peers import Message
 from .machine import Machine
 from .monitor import Monitor

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from ..api.limits import OPEN_UPLOADS
 from ..errors import TransportError
-from ..objects.partial import PartialUpload
+from ..transport.objects.partial import PartialUpload
 from .monitor import Monitor
 
 

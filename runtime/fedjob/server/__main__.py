@@ -27,7 +27,6 @@ from ..api.result import JobResult
 from ..base import open_files
 from ..base.files import make_folder
 from ..errors import FedJobError, IdentityError, JobFailed, TransportError
-from ..objects.disk_space import DELTAS_FOLDER
 from ..rounds.coordinator import Coordinator
 from ..rounds.site_events import SiteEvents
 from ..state import attempts, formats
@@ -40,11 +39,12 @@ from ..telemetry.records import (
     Status,
     write_status,
 )
+from ..transport.objects.disk_space import DELTAS_FOLDER
+from ..transport.wire import server
+from ..transport.wire.calls import OpenCalls
 from ..trust.security import certificates, spiffe
 from ..trust.security.cert_watcher import CertWatcher
 from ..trust.security.handshake_log import log_refusals
-from ..wire import server
-from ..wire.calls import OpenCalls
 from . import EXIT_COMPLETE, EXIT_FAILED, EXIT_SOFTWARE, EXIT_USAGE, hub_reporter
 from .aggregators.root_coordinator import RootCoordinator
 from .aggregators.root_service import RootService

@@ -10,12 +10,12 @@ from ..api.config import ServerConfig
 from ..api.v1alpha1.workflows.peer import PeerWorkflow
 from ..errors import CodecError, FedJobError, StateError
 from ..model.held import MODEL, Held
-from ..objects.tensor_file import TensorFile, open_tensor_file, write
 from ..rounds.coordinator import Coordinator
 from ..rounds.deliveries import ABSENT, Offer
 from ..telemetry.site_record import REASONS
 from ..tensors import precision
 from ..tensors.tree import Tree, with_layout
+from ..transport.objects.tensor_file import TensorFile, open_tensor_file, write
 from ..workflows.algorithm import State
 from ..workflows.decentralized import holding
 from ..workflows.decentralized.split import TOP

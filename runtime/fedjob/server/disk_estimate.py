@@ -9,11 +9,11 @@ from ..api import JobSpec
 from ..api.config import exchanged
 from ..api.v1alpha1.traits import Correction, Model, Schedule
 from ..api.v1alpha1.workflow import least_results
-from ..objects.parallelism import PARALLEL_BYTES
 from ..tensors import int8, model_buffers
 from ..tensors.precision import own_size, wire_form
 from ..tensors.ties import download_size
 from ..tensors.tree import Tree
+from ..transport.objects.parallelism import PARALLEL_BYTES
 
 _MASKED_BYTES, _SUM_BYTES = 4, 8  # of a number in a masked update, and in an aggregator's sum
 _KEPT_STATES = 3  # the two that `kept_state` retains, and the next

@@ -20,12 +20,12 @@ from pathlib import Path
 from ..api.limits import DELTA_WAIT_SECONDS
 from ..base.files import read_at, recycle, write_at
 from ..errors import CodecError
-from ..objects.chunks import CHUNK_BYTES, Chunk, digest
-from ..objects.delta_coder import DeltaCoder
-from ..objects.disk_space import RECYCLED_FOLDER, ROUND_PREFIX
-from ..objects.payoff import Payoff
-from ..objects.tensor_file import TensorFile
-from ..wire import wire_pb2 as wire
+from ..transport.objects.chunks import CHUNK_BYTES, Chunk, digest
+from ..transport.objects.delta_coder import DeltaCoder
+from ..transport.objects.disk_space import RECYCLED_FOLDER, ROUND_PREFIX
+from ..transport.objects.payoff import Payoff
+from ..transport.objects.tensor_file import TensorFile
+from ..transport.wire import wire_pb2 as wire
 
 _REMEMBERED_MODELS = 1024
 

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from ..api import Workflow
 from ..api.v1alpha1.workflows.peer import PeerWorkflow
 from ..model.held import MODEL
-from ..objects.tensor_file import existing_file
+from ..transport.objects.tensor_file import existing_file
 from ..workflows.algorithm import AnyAlgorithm, State
 from ..workflows.decentralized import holding
 from ..workflows.peers import ServerPeers

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
-from ..wire import wire_pb2 as wire
+from ..transport.wire import wire_pb2 as wire
 
 _HOLD_SECONDS = 0.25
 

@@ -23,8 +23,8 @@ from typing import IO
 
 from ..api.v1alpha1.names import INITIAL_FILE
 from ..base.files import atomic_write, make_folder, sync_descriptor, sync_folder, write_at
-from ..objects.adapter_files import CONFIG_FILE
-from ..objects.tensor_file import file_digest
+from ..transport.objects.adapter_files import CONFIG_FILE
+from ..transport.objects.tensor_file import file_digest
 
 EXIT_DAMAGED, EXIT_NO_SPACE, EXIT_CUT = 3, 4, 5
 COUNT_BYTES = 8

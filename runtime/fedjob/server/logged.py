@@ -25,7 +25,7 @@ from ..rounds.coordinator import Coordinator
 from ..telemetry.events import Emit, ValuesLogged
 from ..telemetry.records import HISTORY_FILE, METRICS_FILE, LoggedValue
 from ..telemetry.warnings import REASON
-from ..wire import wire_pb2 as wire
+from ..transport.wire import wire_pb2 as wire
 
 log = logging.getLogger(__name__)
 _PROCESSES = 4  # of a site, whose numbers are remembered; one that was superseded sends nothing again

@@ -40,9 +40,9 @@ def main() -> int:
 def make(name: str, target: Path) -> None:
     """Write the state dict that `module:attribute` yields to `target`. Raises ConfigError."""
     from ..client.frozen import FrozenTensors, is_module  # these load numpy, which `copy` does not need
-    from ..objects.tensor_file import write
     from ..tensors.tree import in_memory, with_layout
     from ..training import weights
+    from ..transport.objects.tensor_file import write
 
     sys.path.insert(0, os.getcwd())  # noqa: PTH109 - as for a script in this folder
     made = _made(name)

@@ -6,12 +6,12 @@ from functools import cache, partial
 
 from ..api.result import JobResult
 from ..base.files import reclaim
-from ..objects import model_files, page_cache
 from ..state import checkpoint
 from ..telemetry import participation
 from ..telemetry.events import BestPublished, ModelPublished, RoundsStarted
 from ..telemetry.records import BEST_FILE, Participation
 from ..tensors.tree import LazyTree
+from ..transport.objects import model_files, page_cache
 from ..workflows.algorithm import AnyAlgorithm, State, StatePerSite, typical_model
 from . import (
     delivery,

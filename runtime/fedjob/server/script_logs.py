@@ -19,7 +19,7 @@ from pathlib import Path
 from ..api.limits import SCRIPT_LOG_BURST, SCRIPT_LOG_FILE, SCRIPT_LOG_SECONDS, SCRIPT_LOG_WAITING
 from ..base.files import atomic_writer, remove_temporary
 from ..telemetry.script_log import SCRIPT_LOGS_FILE, SENT, STOPPED, Allowance, Record, compacted, newest, records
-from ..wire import wire_pb2 as wire
+from ..transport.wire import wire_pb2 as wire
 
 _BURST_BYTES = 4 * SCRIPT_LOG_BURST.value  # each pod and each restart of a site has a burst of its own
 _NODES = 1024

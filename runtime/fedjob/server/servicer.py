@@ -12,15 +12,15 @@ from .. import __version__
 from ..api.limits import DRAIN_SECONDS, FLUSH_SECONDS, INLINE_BYTES, QUEUED_CARDS, QUEUED_PACKETS
 from ..base.text.sanitize import one_line
 from ..errors import TransportError
-from ..objects.enclosed import Pieces
-from ..objects.windows import Windows
 from ..rounds.site_events import SiteEvents
 from ..rounds.site_table import Push
 from ..rounds.task_files import task_key
 from ..telemetry.events import ChunksReceived, ChunksSent, Emit
-from ..wire import versions
-from ..wire import wire_pb2 as wire
-from ..wire.server import Refused
+from ..transport.objects.enclosed import Pieces
+from ..transport.objects.windows import Windows
+from ..transport.wire import versions
+from ..transport.wire import wire_pb2 as wire
+from ..transport.wire.server import Refused
 from .held_receipt import HeldReceipt
 from .logged import Logged
 from .script_logs import ScriptLogs

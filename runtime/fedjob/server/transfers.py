@@ -17,21 +17,21 @@ from ..api.limits import ANSWER_PARTS, CONNECTIONS, OPEN_FETCHES, SITE_CONNECTIO
 from ..base.text.formatting import plural
 from ..errors import CodecError, IdentityError, TransportError
 from ..model.receipt import Receipt
-from ..objects import disk_space
-from ..objects.chunks import ACK_EVERY, CHUNK_BYTES, Chunk, digest
-from ..objects.tensor_file import TensorFile
-from ..objects.windows import BUDGET_CHUNKS, Windows
 from ..rounds.task_files import Upload
 from ..telemetry.events import ChunksReceived, ChunksSent, Emit, ResultJudged
+from ..transport.objects import disk_space
+from ..transport.objects.chunks import ACK_EVERY, CHUNK_BYTES, Chunk, digest
+from ..transport.objects.tensor_file import TensorFile
+from ..transport.objects.windows import BUDGET_CHUNKS, Windows
+from ..transport.wire import wire_pb2 as wire
+from ..transport.wire.calls import end_current_call
+from ..transport.wire.frames import chunk
+from ..transport.wire.server import NotThere, Refused
 from ..trust.security.certificates import admit
-from ..wire import wire_pb2 as wire
-from ..wire.calls import end_current_call
-from ..wire.frames import chunk
-from ..wire.server import NotThere, Refused
 from .send_slots import SendSlots
 
 if TYPE_CHECKING:
-    from ..objects.delta_coder import DeltaCoder
+    from ..transport.objects.delta_coder import DeltaCoder
     from .download_deltas import DownloadDeltas
 
 log = logging.getLogger(__name__)
@@ -108,7 +108,7 @@ class Transfers:
     def _start_deltas(self) -> tuple[DeltaCoder, DownloadDeltas]:
         """Return the coder and the cache of lossless deltas. A job without distant sites never imports them."""
         if self._deltas is None:
-            from ..objects.delta_coder import DeltaCoder
+            from ..transport.objects.delta_coder import DeltaCoder
             from .download_deltas import DownloadDeltas
 
             coder = DeltaCoder()

@@ -11,13 +11,13 @@ import numpy as np
 
 from ..api.config import ServerConfig
 from ..base.text.formatting import bytes_text
-from ..objects import disk_space
 from ..rounds.coordinator import Coordinator
 from ..state import checkpoint
 from ..tensors.dtypes import ITEM_BYTES
 from ..tensors.precision import master_form
 from ..tensors.safetensors import Layout, TensorSpec
 from ..tensors.tree import LazyTree, Tree
+from ..transport.objects import disk_space
 from ..workflows.algorithm import AnyAlgorithm, State, typical_model
 from .disk_estimate import delta_bytes, needed_bytes, sites_bytes
 

@@ -14,7 +14,7 @@ from greenlet import getcurrent, greenlet
 
 from ..errors import TransportError
 from ..rounds.clock import Clock
-from ..wire.peer import Find
+from ..transport.wire.peer import Find
 from . import torch_state
 from .faults import Faults, Killed
 

@@ -15,7 +15,7 @@ from ..client.uplink import Uplink
 from ..errors import RoundRestarted
 from ..model import FLModel
 from ..model.task_kinds import TRAIN
-from ..wire.wire_pb2 import Task
+from ..transport.wire.wire_pb2 import Task
 from .network import Network
 from .site import Site
 

@@ -22,15 +22,15 @@ from ..client.validation import validate_task
 from ..errors import PeerFailed, ReceiveTimeout, TransportError
 from ..model.receipt import Receipt
 from ..model.task_kinds import FOR_SCRIPTS
-from ..objects.chunks import CHUNK_BYTES, Chunk, Range, digest
 from ..rounds.site_events import SiteEvents
 from ..rounds.task_files import task_key
 from ..telemetry.counters import ClientCounters
 from ..tensors.safetensors import Encoder
+from ..transport.objects.chunks import CHUNK_BYTES, Chunk, Range, digest
+from ..transport.wire import wire_pb2 as wire
+from ..transport.wire.peer import Find
+from ..transport.wire.status import Gone
 from ..trust.security import cards
-from ..wire import wire_pb2 as wire
-from ..wire.peer import Find
-from ..wire.status import Gone
 from .faults import Crash, Killed
 from .network import Network
 

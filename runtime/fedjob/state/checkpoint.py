@@ -26,8 +26,8 @@ from blake3 import blake3
 from ..base.files import atomic_write, make_folder, recycle, sync_file, sync_folder
 from ..base.text.formatting import version_text
 from ..errors import StateError
-from ..objects import disk_space
-from ..objects.tensor_file import TensorFile, existing_file, open_tensor_file, write
+from ..transport.objects import disk_space
+from ..transport.objects.tensor_file import TensorFile, existing_file, open_tensor_file, write
 from . import CHECKPOINT_VERSION
 
 VERSION = CHECKPOINT_VERSION

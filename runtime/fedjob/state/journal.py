@@ -31,7 +31,7 @@ from ..base.text.formatting import version_text
 from ..errors import StateError
 
 if TYPE_CHECKING:
-    from ..objects.enclosed import EnclosedFile
+    from ..transport.objects.enclosed import EnclosedFile
 
 VERSION = 1
 _FILE = "journal.jsonl"
@@ -95,7 +95,8 @@ class Journal:
     def enclosed(self) -> EnclosedFile:
         """Return the file to which `enclose` writes. Raises OSError."""
         if self._enclosed is None:
-            from ..objects.enclosed import EnclosedFile  # `fedjob run` imports this module, and needs no numpy
+            # `fedjob run` imports this module, and needs no numpy
+            from ..transport.objects.enclosed import EnclosedFile
 
             end = max((part["offset"] + part["size"] for part in self._accepted_parts() if "offset" in part), default=0)
             self._enclosed = EnclosedFile(self.folder / _ENCLOSED_FILE, end)

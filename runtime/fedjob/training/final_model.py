@@ -10,11 +10,11 @@ from typing import Any
 from ..client import adapters, frozen, leaves
 from ..client.target import Target
 from ..model.description import Description, listed
-from ..objects import model_files
-from ..objects.adapter_files import described
 from ..tensors import precision, ties
 from ..tensors.extents import extent_of
 from ..tensors.safetensors import Decoder, Layout, forms
+from ..transport.objects import model_files
+from ..transport.objects.adapter_files import described
 from . import weights
 
 _BLOCK_BYTES = 1 << 20

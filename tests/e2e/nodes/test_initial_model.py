@@ -13,9 +13,9 @@ import pytest
 from safetensors.numpy import load_file, save_file
 
 from fedjob.export.source import read_lineage
-from fedjob.objects.adapter_files import CONFIG_FILE, WEIGHTS_FILE, described
-from fedjob.objects.tensor_file import file_digest
 from fedjob.telemetry.records import STATUS_FILE, InitialModel, read_status
+from fedjob.transport.objects.adapter_files import CONFIG_FILE, WEIGHTS_FILE, described
+from fedjob.transport.objects.tensor_file import file_digest
 from fedjob_operator import names
 from harness.kubernetes.cluster.cluster import Cluster
 from harness.kubernetes.cluster.job_fixture import HOSPITALS, JOB_SECONDS, TEAM, Submitted, applied, local_model

@@ -15,7 +15,7 @@ import pytest
 import yaml
 from safetensors.numpy import save_file
 
-from fedjob.objects.tensor_file import file_digest
+from fedjob.transport.objects.tensor_file import file_digest
 from fedjob_operator.names import SITE_JOB, VOLUME_CLAIM
 from harness.kubernetes import pages
 from harness.kubernetes.cluster import released

@@ -8,10 +8,10 @@ from collections.abc import Callable, Iterator
 
 import grpc
 
+from fedjob.transport.wire import wire_pb2 as wire
+from fedjob.transport.wire.options import MAX_MESSAGE_BYTES
 from fedjob.trust.security import certificates
 from fedjob.trust.security.tls import client_context
-from fedjob.wire import wire_pb2 as wire
-from fedjob.wire.options import MAX_MESSAGE_BYTES
 
 _CALL_SECONDS = 10.0
 _SERVICE = "/fedjob.v1.Federation"

@@ -9,7 +9,7 @@ from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
 from hypothesis import strategies as st
 
-from fedjob.objects.chunks import CHUNK_BYTES
+from fedjob.transport.objects.chunks import CHUNK_BYTES
 
 _F = FieldDescriptor
 TEXTS = st.sampled_from(

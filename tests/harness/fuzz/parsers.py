@@ -51,10 +51,6 @@ from fedjob.export import replies
 from fedjob.jobfile import JobFileError, loads
 from fedjob.jobfile.resources import policy_in
 from fedjob.model.header import Header, read_header
-from fedjob.objects import deltas, model_file
-from fedjob.objects.adapter_files import CONFIG_FILE, WEIGHTS_FILE
-from fedjob.objects.chunks import ChunkTable
-from fedjob.objects.tensor_file import TensorFile
 from fedjob.secure_aggregation import roster
 from fedjob.secure_aggregation.fixed_point import Scale
 from fedjob.secure_aggregation.server.summing import read_shares
@@ -67,14 +63,18 @@ from fedjob.tensors.safetensors import Decoder, Layout, flatten, header_length, 
 from fedjob.tensors.tree import LazyTree
 from fedjob.trackers import marks, names, points
 from fedjob.trackers.source import Tail
+from fedjob.transport.objects import deltas, model_file
+from fedjob.transport.objects.adapter_files import CONFIG_FILE, WEIGHTS_FILE
+from fedjob.transport.objects.chunks import ChunkTable
+from fedjob.transport.objects.tensor_file import TensorFile
+from fedjob.transport.wire import wire_pb2 as wire
+from fedjob.transport.wire.frames import read_chunk, read_frame
 from fedjob.trust.audit import chain, verification
 from fedjob.trust.audit.logs import Logs
 from fedjob.trust.policy import budgets, signing, tokens
 from fedjob.trust.policy.checks import problems
 from fedjob.trust.security import cards, certificates
 from fedjob.trust.security.sealing import Route, Untrusted, seal, unseal
-from fedjob.wire import wire_pb2 as wire
-from fedjob.wire.frames import read_chunk, read_frame
 from fedjob.workflows.decentralized import origin
 from fedjob_operator import destinations
 from fedjob_operator.controllers.audit import segments, tail

@@ -1,6 +1,6 @@
 """Run mutation tests: `make mutants`, or
 
-    python -m mutants.run --only fedjob.objects.chunks,fedjob_operator.kube.lease --sample 100 --seed 7
+    python -m mutants.run --only fedjob.transport.objects.chunks,fedjob_operator.kube.lease --sample 100 --seed 7
 
 Mutates each module listed in modules.toml and runs its tests. Prints surviving mutants as diffs and a
 table, and writes build/mutants.json. Results are cached in build/mutants/MODULE: the next run tests only

@@ -18,8 +18,6 @@ from fedjob.base.files import make_folder
 from fedjob.errors import TransportError
 from fedjob.model import FLModel
 from fedjob.model.header import Header
-from fedjob.objects.chunks import CHUNK_BYTES, Chunk, ChunkTable, digest
-from fedjob.objects.tensor_file import write_values
 from fedjob.rounds.coordinator import Coordinator
 from fedjob.rounds.site_events import SiteEvents
 from fedjob.server import EXIT_SOFTWARE, __main__, runner
@@ -27,7 +25,9 @@ from fedjob.server.conclusion import conclude
 from fedjob.server.job_run import new_run
 from fedjob.state import checkpoint
 from fedjob.tensors.safetensors import flatten
-from fedjob.wire import wire_pb2 as wire
+from fedjob.transport.objects.chunks import CHUNK_BYTES, Chunk, ChunkTable, digest
+from fedjob.transport.objects.tensor_file import write_values
+from fedjob.transport.wire import wire_pb2 as wire
 
 SITES = ("a", "b")
 ROUNDS = 5

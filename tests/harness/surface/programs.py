@@ -70,7 +70,7 @@ def exit_codes() -> Iterator[Entry]:
 
 def routes(root: Path) -> Iterator[Entry]:
     """Yield the operator's HTTP routes, and the calls and fields of the protocol."""
-    from fedjob.wire.wire_pb2 import DESCRIPTOR
+    from fedjob.transport.wire.wire_pb2 import DESCRIPTOR
 
     for path in sorted((root / "operator").rglob("*.py")):
         if _ROUTE.search(source := path.read_text("utf-8")):

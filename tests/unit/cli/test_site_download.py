@@ -17,7 +17,7 @@ import pytest
 from fedjob.cli.cluster import read_outputs, site_download
 from fedjob.cli.cluster.errors import ClusterError, ExecFailed
 from fedjob.cli.cluster.output_files import SOURCE_FILE, Unpacker
-from fedjob.objects.tensor_file import file_digest
+from fedjob.transport.objects.tensor_file import file_digest
 
 MODEL = bytes(range(256)) * 40
 

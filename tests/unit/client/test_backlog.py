@@ -11,7 +11,7 @@ from fedjob.server.aggregators.batches import EVENT_BYTES
 from fedjob.server.logged import Logged
 from fedjob.telemetry.events import values_file
 from fedjob.telemetry.records import read_metrics
-from fedjob.wire import wire_pb2 as wire
+from fedjob.transport.wire import wire_pb2 as wire
 
 
 def logs(process, values, key="x"):

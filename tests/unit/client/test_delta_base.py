@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import numpy as np
 
 from fedjob.client import delta_base
-from fedjob.objects.tensor_file import write_values
+from fedjob.transport.objects.tensor_file import write_values
 
 
 def test_state_that_a_script_keeps_needs_room_to_grow(tmp_path):

@@ -6,13 +6,13 @@ import numpy as np
 
 from fedjob.client.site_deltas import UploadDeltas
 from fedjob.client.upload import Outgoing
-from fedjob.objects.chunks import CHUNK_BYTES, Range
-from fedjob.objects.delta_coder import DeltaCoder
-from fedjob.objects.payoff import Payoff
-from fedjob.objects.time_saving import TimeSaving
 from fedjob.telemetry.counters import ClientCounters
 from fedjob.tensors.safetensors import flatten
-from fedjob.wire import wire_pb2 as wire
+from fedjob.transport.objects.chunks import CHUNK_BYTES, Range
+from fedjob.transport.objects.delta_coder import DeltaCoder
+from fedjob.transport.objects.payoff import Payoff
+from fedjob.transport.objects.time_saving import TimeSaving
+from fedjob.transport.wire import wire_pb2 as wire
 
 
 def test_a_late_chunk_is_coded_again_and_one_that_the_server_wants_again_is_plain():

@@ -15,13 +15,13 @@ from fedjob.api import FedAvg
 from fedjob.client.connection import ServerConnection
 from fedjob.client.download_cache import DownloadCache
 from fedjob.errors import JobFailed
-from fedjob.objects.chunks import CHUNK_BYTES, Chunk, Range
-from fedjob.objects.tensor_file import TensorFile, write_values
 from fedjob.rounds.coordinator import Coordinator
 from fedjob.rounds.limits import Limits
 from fedjob.tensors.safetensors import Decoder
+from fedjob.transport.objects.chunks import CHUNK_BYTES, Chunk, Range
+from fedjob.transport.objects.tensor_file import TensorFile, write_values
+from fedjob.transport.wire.wire_pb2 import Part
 from fedjob.trust.security import certificates
-from fedjob.wire.wire_pb2 import Part
 from fedjob.workflows import fedavg
 
 CHUNKS = 9
@@ -62,7 +62,7 @@ def federation(
         yield coordinator, join
         task = join().next_task(30)
         assert task is not None
-        from fedjob.wire.wire_pb2 import Announce
+        from fedjob.transport.wire.wire_pb2 import Announce
 
         uplinks[-1].submit(Announce(key=task.key, declined="enough"), ())
         thread.join(30)

@@ -24,8 +24,8 @@ from fedjob.errors import AuditUnwritable, LocalProtocolError, PeerFailed
 from fedjob.filters.optimizer_state import untraced
 from fedjob.simulation.site import Site
 from fedjob.tensors.safetensors import flatten
+from fedjob.transport.wire import wire_pb2 as wire
 from fedjob.trust.security.sealing import Untrusted
-from fedjob.wire import wire_pb2 as wire
 from fedjob.workflows.decentralized import leader
 from harness.quadratics import workflow
 

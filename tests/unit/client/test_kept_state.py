@@ -9,7 +9,7 @@ import pytest
 import torch
 
 from fedjob.client.outbound import kept_state
-from fedjob.wire import wire_pb2 as wire
+from fedjob.transport.wire import wire_pb2 as wire
 
 
 @pytest.mark.parametrize(

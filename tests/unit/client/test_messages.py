@@ -19,11 +19,11 @@ from fedjob.client.messages import announcement, offer
 from fedjob.errors import CodecError, LocalProtocolError
 from fedjob.model import FLModel, ParamsType
 from fedjob.model.header import Header, read_header
-from fedjob.objects.tensor_file import write
 from fedjob.tensors import precision
 from fedjob.tensors.safetensors import Decoder, Encoder
 from fedjob.tensors.tree import in_memory
-from fedjob.wire import wire_pb2 as wire
+from fedjob.transport.objects.tensor_file import write
+from fedjob.transport.wire import wire_pb2 as wire
 from harness.sampling import count_examples
 
 BASE_DIGEST = "ab" * 32

@@ -20,8 +20,8 @@ from fedjob.model.header import Header
 from fedjob.model.task_kinds import DESCRIBE
 from fedjob.simulation.site import Site
 from fedjob.testing import Crash, Faults, Script
-from fedjob.wire import wire_pb2
-from fedjob.wire.status import Gone
+from fedjob.transport.wire import wire_pb2
+from fedjob.transport.wire.status import Gone
 from harness import quadratics
 from harness.noised import echo, privacy, record_path, spending, tapped
 from harness.quadratics import workflow

@@ -18,11 +18,11 @@ from fedjob.client.peers.dialogue import Dialogue
 from fedjob.client.peers.peer_link import PeerLink
 from fedjob.errors import CodecError, TransportError
 from fedjob.server.servicer import JobService
+from fedjob.transport.wire.decode import read_message
+from fedjob.transport.wire.wire_pb2 import Downward, KeyCard, Packet, Relayed, Task
 from fedjob.trust.security import certificates, spiffe
 from fedjob.trust.security.certificates import Credentials
 from fedjob.trust.security.sealing import sealed_size
-from fedjob.wire.decode import read_message
-from fedjob.wire.wire_pb2 import Downward, KeyCard, Packet, Relayed, Task
 
 THEN: dict[str, Any] = {"now": datetime.now(UTC) - timedelta(days=2), "lifetime": timedelta(days=1)}
 LIFE: dict[str, Any] = {**THEN, "lifetime": timedelta(days=9)}

@@ -29,11 +29,11 @@ from fedjob.model.held import MODEL, Held
 from fedjob.model.task_kinds import TRAIN
 from fedjob.telemetry.counters import ClientCounters
 from fedjob.tensors.tree import in_memory
+from fedjob.transport.wire import peer
+from fedjob.transport.wire import wire_pb2 as wire
+from fedjob.transport.wire.status import Gone
 from fedjob.trust.security import cards, certificates, spiffe
 from fedjob.trust.security.sealing import sealed_size
-from fedjob.wire import peer
-from fedjob.wire import wire_pb2 as wire
-from fedjob.wire.status import Gone
 from fedjob.workflows.validation import check_held
 from harness.peer_files import downloaded, serving
 

@@ -14,11 +14,11 @@ from fedjob.client.script_log.lines import Lines
 from fedjob.client.script_log.masks import Masks
 from fedjob.server.script_logs import ScriptLogs
 from fedjob.telemetry.script_log import SCRIPT_LOGS_FILE, Allowance, records
+from fedjob.transport.wire import wire_pb2 as wire
 from fedjob.trust.policy import explanation
 from fedjob.trust.policy.decision import Decision
 from fedjob.trust.policy.script_log import is_sent
 from fedjob.trust.policy.verdict import Objection, Verdict
-from fedjob.wire import wire_pb2 as wire
 from fedjob_operator.controllers.common.manifests import wrapper
 from harness.script_log import SEND, client_of
 

@@ -11,8 +11,8 @@ import torch
 
 import fedjob
 from fedjob.client.memory import Into
-from fedjob.objects.tensor_file import write_values
 from fedjob.tensors.safetensors import Decoder, flatten
+from fedjob.transport.objects.tensor_file import write_values
 
 Pair = collections.namedtuple("Pair", "weight bias")
 

@@ -19,7 +19,7 @@ from hypothesis import strategies as st
 import fedjob
 from fedjob.base.text import sanitize
 from fedjob.model import FLModel, values
-from fedjob.wire.wire_pb2 import Announce, Farewell, Value
+from fedjob.transport.wire.wire_pb2 import Announce, Farewell, Value
 
 
 @pytest.mark.parametrize(

@@ -10,8 +10,17 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from fedjob.errors import TransportError
-from fedjob.objects import chunks
-from fedjob.objects.chunks import ChunkTable, Pause, Range, SendQueue, accept, digest, missing_ranges, object_digest
+from fedjob.transport.objects import chunks
+from fedjob.transport.objects.chunks import (
+    ChunkTable,
+    Pause,
+    Range,
+    SendQueue,
+    accept,
+    digest,
+    missing_ranges,
+    object_digest,
+)
 from harness.sampling import count_examples
 
 CHUNK = 4

@@ -13,12 +13,12 @@ from hypothesis import strategies as st
 
 from fedjob.api.limits import DELTA_RUNS
 from fedjob.errors import CodecError
-from fedjob.objects import deltas
-from fedjob.objects.chunks import CHUNK_BYTES, Chunk, digest
-from fedjob.objects.delta_coder import DeltaCoder
-from fedjob.objects.deltas import NO_BASE, Run
-from fedjob.objects.payoff import Payoff
-from fedjob.objects.tensor_file import write_values
+from fedjob.transport.objects import deltas
+from fedjob.transport.objects.chunks import CHUNK_BYTES, Chunk, digest
+from fedjob.transport.objects.delta_coder import DeltaCoder
+from fedjob.transport.objects.deltas import NO_BASE, Run
+from fedjob.transport.objects.payoff import Payoff
+from fedjob.transport.objects.tensor_file import write_values
 from harness.fuzz.bounds import allocating_at_most
 from harness.sampling import count_examples
 

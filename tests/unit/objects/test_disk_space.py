@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from fedjob.objects.chunks import CHUNK_BYTES, Chunk
-from fedjob.objects.disk_space import claim, is_full
-from fedjob.objects.partial import PartialUpload
 from fedjob.telemetry.conditions import Conditions
+from fedjob.transport.objects.chunks import CHUNK_BYTES, Chunk
+from fedjob.transport.objects.disk_space import claim, is_full
+from fedjob.transport.objects.partial import PartialUpload
 
 MIB = 1 << 20
 SIZE = 16 * MIB
@@ -58,7 +58,7 @@ def test_what_is_written_is_not_counted_twice(small: Path) -> None:
     a = partial(small, "a", 12 * MIB)
     for at in range(0, 10 * MIB, CHUNK_BYTES):
         data = bytes([at % 251]) * CHUNK_BYTES
-        from fedjob.objects.chunks import digest
+        from fedjob.transport.objects.chunks import digest
 
         a.write(Chunk(0, at, digest(data), data))
     assert a.unwritten() == 2 * MIB

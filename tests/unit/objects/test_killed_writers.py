@@ -9,10 +9,10 @@ import pytest
 from fedjob.api.config import SiteConfig
 from fedjob.client import messages
 from fedjob.client.task_folder import TaskFolder
-from fedjob.objects.tensor_file import read_values, write_values
 from fedjob.server import model_from_code
 from fedjob.tensors.safetensors import flatten
-from fedjob.wire import wire_pb2 as wire
+from fedjob.transport.objects.tensor_file import read_values, write_values
+from fedjob.transport.wire import wire_pb2 as wire
 
 KILLED_WRITER = """
 import os, signal, sys

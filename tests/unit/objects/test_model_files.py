@@ -8,9 +8,9 @@ from safetensors.numpy import load_file
 
 import fedjob
 from fedjob.model.description import Description
-from fedjob.objects import model_files
-from fedjob.objects.tensor_file import write
 from fedjob.tensors.tree import in_memory, with_layout
+from fedjob.transport.objects import model_files
+from fedjob.transport.objects.tensor_file import write
 from harness import boosting
 
 

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from fedjob.base.files import reclaim, take_recycled
-from fedjob.objects import page_cache
+from fedjob.transport.objects import page_cache
 from harness import proc
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="needs Linux")

@@ -6,10 +6,10 @@ from collections import Counter
 
 import pytest
 
-from fedjob.objects.chunks import CHUNK_BYTES, Range
-from fedjob.objects.parallelism import Parallelism
-from fedjob.objects.schedule import Schedule
-from fedjob.objects.windows import Windows
+from fedjob.transport.objects.chunks import CHUNK_BYTES, Range
+from fedjob.transport.objects.parallelism import Parallelism
+from fedjob.transport.objects.schedule import Schedule
+from fedjob.transport.objects.windows import Windows
 
 
 def usual(parallelism, link, each, begin=0.0):

@@ -14,11 +14,11 @@ from hypothesis import strategies as st
 
 from fedjob.base.files import recycle
 from fedjob.errors import CodecError, TransportError
-from fedjob.objects import chunks
-from fedjob.objects.chunks import Chunk, ChunkTable, digest
-from fedjob.objects.partial import PartialUpload, journal_entry
-from fedjob.objects.tensor_file import open_tensor_file
 from fedjob.tensors.safetensors import flatten
+from fedjob.transport.objects import chunks
+from fedjob.transport.objects.chunks import Chunk, ChunkTable, digest
+from fedjob.transport.objects.partial import PartialUpload, journal_entry
+from fedjob.transport.objects.tensor_file import open_tensor_file
 from harness import proc
 from harness.sampling import count_examples
 
@@ -29,8 +29,8 @@ CHUNK = 64  # of these tests, through `small_chunks`
 @pytest.fixture(autouse=True)
 def small_chunks(monkeypatch: pytest.MonkeyPatch) -> None:
     """Chunks of a few bytes, so that small files have many."""
-    monkeypatch.setattr("fedjob.objects.partial.CHUNK_BYTES", CHUNK)
-    monkeypatch.setattr("fedjob.objects.tensor_file.CHUNK_BYTES", CHUNK)
+    monkeypatch.setattr("fedjob.transport.objects.partial.CHUNK_BYTES", CHUNK)
+    monkeypatch.setattr("fedjob.transport.objects.tensor_file.CHUNK_BYTES", CHUNK)
     monkeypatch.setattr("fedjob.base.files._RECYCLED_BYTES", CHUNK)
     monkeypatch.setattr(ChunkTable.__init__, "__defaults__", (b"", CHUNK))
 

@@ -18,10 +18,10 @@ from hypothesis import strategies as st
 
 from fedjob.base.files import atomic_write, atomic_writer, recycle, remove_temporary, take_recycled, write_at
 from fedjob.errors import StateError
-from fedjob.objects.chunks import CHUNK_BYTES, DIGEST_BYTES, digest
-from fedjob.objects.tensor_file import existing_file, file_digest, open_tensor_file, write, write_values
 from fedjob.tensors.safetensors import Layout, TensorSpec, flatten
 from fedjob.tensors.tree import BLOCK_ELEMENTS, Block, LazyTree, in_memory, not_finite
+from fedjob.transport.objects.chunks import CHUNK_BYTES, DIGEST_BYTES, digest
+from fedjob.transport.objects.tensor_file import existing_file, file_digest, open_tensor_file, write, write_values
 from harness import proc
 from harness.sampling import count_examples
 
@@ -128,7 +128,7 @@ def test_an_error_while_writing_leaves_the_old_file_and_no_trace(tmp_path: Path)
 KILLED_WRITER = """
 import os, signal, sys
 from pathlib import Path
-from fedjob.objects.tensor_file import write
+from fedjob.transport.objects.tensor_file import write
 from fedjob.tensors.safetensors import Layout, TensorSpec
 from fedjob.tensors.tree import LazyTree
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from fedjob.objects.time_saving import TimeSaving
+from fedjob.transport.objects.time_saving import TimeSaving
 
 
 def transfer(saving, count, *, plain, coded):

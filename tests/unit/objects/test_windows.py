@@ -5,8 +5,8 @@ from __future__ import annotations
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from fedjob.objects.chunks import WINDOW_CHUNKS
-from fedjob.objects.windows import BUDGET_CHUNKS, MOST_CHUNKS, Windows
+from fedjob.transport.objects.chunks import WINDOW_CHUNKS
+from fedjob.transport.objects.windows import BUDGET_CHUNKS, MOST_CHUNKS, Windows
 from harness.sampling import count_examples
 
 

@@ -28,7 +28,7 @@ from fedjob.rounds.task import TaskKey
 from fedjob.state.journal import Journal
 from fedjob.telemetry.records import RoundRecord
 from fedjob.tensors.tree import in_memory
-from fedjob.wire import wire_pb2 as wire
+from fedjob.transport.wire import wire_pb2 as wire
 from fedjob.workflows.peers import Answers, Message, Offer
 
 FIRST, SECOND = ["Offer", 0], ["Offer", 1]

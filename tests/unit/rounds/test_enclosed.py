@@ -16,7 +16,6 @@ from fedjob.client.enclosing import fits_one_message, in_pieces
 from fedjob.errors import TransportError
 from fedjob.model.header import Header
 from fedjob.model.receipt import Receipt
-from fedjob.objects.enclosed import Pieces, largest_sum
 from fedjob.rounds.coordinator import Coordinator
 from fedjob.rounds.limits import Limits
 from fedjob.rounds.site_events import SiteEvents
@@ -24,7 +23,8 @@ from fedjob.secure_aggregation import secure_sum
 from fedjob.server.held_receipt import HeldReceipt
 from fedjob.tensors.safetensors import Encoder, flatten
 from fedjob.tensors.tree import to_encoder
-from fedjob.wire import wire_pb2 as wire
+from fedjob.transport.objects.enclosed import Pieces, largest_sum
+from fedjob.transport.wire import wire_pb2 as wire
 from fedjob.workflows.encodings import opaque
 from fedjob.workflows.peers import Message
 from fedjob.workflows.requests import ANSWER, REQUEST

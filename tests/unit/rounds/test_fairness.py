@@ -14,15 +14,15 @@ from fedjob.api import FedAvg
 from fedjob.client import messages
 from fedjob.client.connection import ServerConnection
 from fedjob.model.header import Header
-from fedjob.objects.chunks import CHUNK_BYTES
-from fedjob.objects.tensor_file import write_values
-from fedjob.objects.windows import Windows
 from fedjob.rounds.coordinator import Coordinator
 from fedjob.rounds.limits import Limits
 from fedjob.tensors.dtypes import Bytes
 from fedjob.tensors.safetensors import Encoder, flatten
+from fedjob.transport.objects.chunks import CHUNK_BYTES
+from fedjob.transport.objects.tensor_file import write_values
+from fedjob.transport.objects.windows import Windows
+from fedjob.transport.wire.wire_pb2 import Verdict
 from fedjob.trust.security import certificates
-from fedjob.wire.wire_pb2 import Verdict
 from fedjob.workflows import fedavg
 from harness.patience import SCALE
 

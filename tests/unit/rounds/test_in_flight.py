@@ -21,7 +21,7 @@ from fedjob.rounds.site_events import SiteEvents
 from fedjob.simulation.site import uploaded
 from fedjob.tensors.safetensors import flatten
 from fedjob.tensors.tree import in_memory
-from fedjob.wire import wire_pb2 as wire
+from fedjob.transport.wire import wire_pb2 as wire
 from fedjob.workflows.peers import Buffering, Train
 
 MODEL = {"w": np.zeros(300_000, np.float32)}  # large enough to be recycled

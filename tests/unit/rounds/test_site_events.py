@@ -18,8 +18,6 @@ from fedjob.api.result import Absence
 from fedjob.errors import TransportError
 from fedjob.model.header import Header
 from fedjob.model.receipt import Receipt
-from fedjob.objects.chunks import CHUNK_BYTES, Chunk, digest, whole_digest
-from fedjob.objects.tensor_file import write_values
 from fedjob.rounds.clock import Clock
 from fedjob.rounds.coordinator import Coordinator
 from fedjob.rounds.limits import Limits
@@ -30,7 +28,9 @@ from fedjob.rounds.site_tasks import read_saved_tasks
 from fedjob.rounds.task import TaskKey
 from fedjob.rounds.task_files import Upload, task_key
 from fedjob.tensors.safetensors import flatten
-from fedjob.wire import wire_pb2 as wire
+from fedjob.transport.objects.chunks import CHUNK_BYTES, Chunk, digest, whole_digest
+from fedjob.transport.objects.tensor_file import write_values
+from fedjob.transport.wire import wire_pb2 as wire
 from fedjob.workflows import fedavg
 from fedjob.workflows.peers import Message, Train
 from harness import toy
@@ -318,7 +318,7 @@ def test_an_upload_waits_for_disk_space(training: Job, monkeypatch: pytest.Monke
         if len(asked) == 1:
             raise OSError(errno.ENOSPC, "full")
 
-    monkeypatch.setattr("fedjob.objects.disk_space.claim", claim)
+    monkeypatch.setattr("fedjob.transport.objects.disk_space.claim", claim)
     upload = training.sites.begin("a", announce)
     assert not isinstance(upload, Receipt)
     upload.partial.resume()

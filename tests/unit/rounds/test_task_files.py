@@ -16,9 +16,6 @@ from fedjob.errors import JobFailed
 from fedjob.model import ParamsType
 from fedjob.model.header import Header
 from fedjob.model.task_kinds import EVALUATE, OFFER, TRAIN, TaskKind
-from fedjob.objects.chunks import CHUNK_BYTES, Chunk, digest
-from fedjob.objects.partial import PartialUpload
-from fedjob.objects.tensor_file import write_values
 from fedjob.rounds.limits import Limits
 from fedjob.rounds.task import TaskKey
 from fedjob.rounds.task_files import TaskFiles, Upload, sent_parts
@@ -27,7 +24,10 @@ from fedjob.telemetry.records import SiteRound
 from fedjob.tensors import precision
 from fedjob.tensors.safetensors import flatten
 from fedjob.tensors.tree import in_memory
-from fedjob.wire import wire_pb2 as wire
+from fedjob.transport.objects.chunks import CHUNK_BYTES, Chunk, digest
+from fedjob.transport.objects.partial import PartialUpload
+from fedjob.transport.objects.tensor_file import write_values
+from fedjob.transport.wire import wire_pb2 as wire
 from fedjob.workflows.peers import Message, Train
 
 LIMITS = Limits(*[60.0] * 5)

@@ -20,15 +20,15 @@ from fedjob.client import messages
 from fedjob.client.connection import ServerConnection
 from fedjob.errors import ServerLost, TransportError
 from fedjob.model import FLModel
-from fedjob.objects.chunks import Range
-from fedjob.objects.tensor_file import write_values
 from fedjob.rounds.coordinator import Coordinator
 from fedjob.rounds.limits import Limits
 from fedjob.state import checkpoint
+from fedjob.transport.objects.chunks import Range
+from fedjob.transport.objects.tensor_file import write_values
+from fedjob.transport.wire import wire_pb2 as wire
+from fedjob.transport.wire.channel import Channel
 from fedjob.trust.security import certificates, spiffe
 from fedjob.trust.security.certificates import Credentials
-from fedjob.wire import wire_pb2 as wire
-from fedjob.wire.channel import Channel
 from fedjob.workflows import fedavg
 from harness.patience import SCALE, wait_until
 

@@ -6,7 +6,7 @@ from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
-from fedjob.objects import chunks
+from fedjob.transport.objects import chunks
 from fedjob.trust.security import cards, sealing
 from fedjob.trust.security.sealing import CHUNK_BYTES, RECORD_BYTES, Route, Untrusted, pair_key, seal, unseal
 

@@ -16,7 +16,6 @@ from fedjob.api.v1alpha1.workflow_lists import AVERAGING
 from fedjob.errors import JobFailed
 from fedjob.jobfile import JobFileError, validate
 from fedjob.model.header import Header, read_header
-from fedjob.objects.tensor_file import read_values, write
 from fedjob.rounds.clock import Clock
 from fedjob.rounds.limits import Limits
 from fedjob.server.aggregators.batches import EVENT_BYTES
@@ -25,7 +24,8 @@ from fedjob.server.aggregators.root_events import RootEvents
 from fedjob.server.aggregators.spool import _bare
 from fedjob.server.aggregators.sums import unrounded
 from fedjob.tensors.tree import in_memory
-from fedjob.wire import wire_pb2 as wire
+from fedjob.transport.objects.tensor_file import read_values, write
+from fedjob.transport.wire import wire_pb2 as wire
 
 
 def spec(sites: str, aggregators: int, **workflow: Any) -> api.JobSpec:

@@ -5,12 +5,12 @@ import asyncio
 import numpy as np
 import pytest
 
-from fedjob.objects import deltas, disk_space
-from fedjob.objects.chunks import CHUNK_BYTES, Chunk
-from fedjob.objects.delta_coder import DeltaCoder
-from fedjob.objects.tensor_file import read_values, write_values
 from fedjob.server.download_deltas import DownloadDeltas
-from fedjob.wire import wire_pb2 as wire
+from fedjob.transport.objects import deltas, disk_space
+from fedjob.transport.objects.chunks import CHUNK_BYTES, Chunk
+from fedjob.transport.objects.delta_coder import DeltaCoder
+from fedjob.transport.objects.tensor_file import read_values, write_values
+from fedjob.transport.wire import wire_pb2 as wire
 
 
 class _Server:

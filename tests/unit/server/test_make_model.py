@@ -11,8 +11,8 @@ import pytest
 import torch
 
 from fedjob.errors import ConfigError
-from fedjob.objects.tensor_file import open_tensor_file
 from fedjob.server.model_from_code import evaluate
+from fedjob.transport.objects.tensor_file import open_tensor_file
 
 CODE = """
 import numpy as np

@@ -15,7 +15,6 @@ from fedjob.api import JobSpec
 from fedjob.api.result import JobResult
 from fedjob.errors import PeerFailed
 from fedjob.model.task_kinds import TRAIN, TaskKind, table
-from fedjob.objects.tensor_file import write_values
 from fedjob.rounds.coordinator import Coordinator
 from fedjob.rounds.limits import Limits
 from fedjob.rounds.site_events import SiteEvents
@@ -24,9 +23,10 @@ from fedjob.server.disk_estimate import first_files
 from fedjob.server.servicer import JobService
 from fedjob.server.transfers import read_chunks
 from fedjob.tensors.tree import in_memory
+from fedjob.transport.objects.tensor_file import write_values
+from fedjob.transport.wire import wire_pb2 as wire
+from fedjob.transport.wire.server import NotThere, Refused
 from fedjob.trust.security.spiffe import TRUST_DOMAIN, Identity, spiffe
-from fedjob.wire import wire_pb2 as wire
-from fedjob.wire.server import NotThere, Refused
 from fedjob.workflows.peers import Message
 
 

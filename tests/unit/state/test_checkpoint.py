@@ -16,12 +16,12 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from fedjob.errors import StateError
-from fedjob.objects.chunks import CHUNK_BYTES
-from fedjob.objects.tensor_file import write_values
 from fedjob.state import checkpoint
 from fedjob.state.checkpoint import BackgroundSync, load, make_durable, save, tidy
 from fedjob.tensors.safetensors import TensorSpec
 from fedjob.tensors.tree import Block, LazyTree, Tree, in_memory
+from fedjob.transport.objects.chunks import CHUNK_BYTES
+from fedjob.transport.objects.tensor_file import write_values
 from harness.sampling import count_examples
 
 

@@ -9,12 +9,12 @@ from hypothesis import strategies as st
 from fedjob.api.limits import NAME
 from fedjob.base.text.sanitize import one_line
 from fedjob.client.upload import Outgoing, StreamedUpload
-from fedjob.objects.chunks import CHUNK_BYTES
 from fedjob.telemetry.counters import ACCEPTED, MAX_NAMES, ClientCounters, Scalars, ServerCounters
 from fedjob.telemetry.events import ResultJudged, RoundCompleted
 from fedjob.telemetry.records import Missing, RoundRecord, SiteRound
 from fedjob.tensors.safetensors import flatten
-from fedjob.wire import wire_pb2 as wire
+from fedjob.transport.objects.chunks import CHUNK_BYTES
+from fedjob.transport.wire import wire_pb2 as wire
 
 
 @given(

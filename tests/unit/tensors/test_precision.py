@@ -19,11 +19,11 @@ from hypothesis import strategies as st
 from fedjob import FLModel, JobFailed, testing
 from fedjob.api import Exchange, FedAvg
 from fedjob.errors import OutOfRange
-from fedjob.objects.tensor_file import write, write_values
 from fedjob.tensors import precision
 from fedjob.tensors.dtypes import ITEM_BYTES, numpy_dtype
 from fedjob.tensors.safetensors import Decoder, flatten, own_dtypes
 from fedjob.tensors.tree import BLOCK_ELEMENTS, as_sent, from_encoder, in_memory, not_finite
+from fedjob.transport.objects.tensor_file import write, write_values
 from harness.sampling import count_examples
 from unit.filters.leaving import outgoing
 

@@ -20,10 +20,10 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from fedjob.errors import CodecError
-from fedjob.objects.tensor_file import write
 from fedjob.tensors import precision
 from fedjob.tensors.safetensors import Decoder, Encoder, flatten, forms, parse
 from fedjob.tensors.tree import in_memory
+from fedjob.transport.objects.tensor_file import write
 from harness.sampling import count_examples
 
 SPECIAL = [ml_dtypes.bfloat16, ml_dtypes.float8_e4m3fn, ml_dtypes.float8_e5m2]

@@ -9,7 +9,7 @@ import torch
 
 import fedjob
 from fedjob.errors import CodecError
-from fedjob.objects.tensor_file import write_values
+from fedjob.transport.objects.tensor_file import write_values
 
 
 def net(size: int = 2) -> torch.nn.Sequential:

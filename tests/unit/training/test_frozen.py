@@ -14,10 +14,10 @@ import fedjob
 from fedjob.api.limits import DESCRIPTION_BYTES
 from fedjob.client.frozen import FrozenTensors, digest
 from fedjob.model.description import Description, is_alike, unpacked
-from fedjob.objects.tensor_file import write
 from fedjob.state.description_record import DescriptionRecord
 from fedjob.tensors.tree import in_memory, with_layout
 from fedjob.training import weights
+from fedjob.transport.objects.tensor_file import write
 
 HEAD = ("1.weight", "1.bias")
 

@@ -10,13 +10,13 @@ from types import SimpleNamespace
 import pytest
 
 from fedjob.errors import TransportError
-from fedjob.objects.chunks import CHUNK_BYTES, Chunk, Range, digest
+from fedjob.transport.objects.chunks import CHUNK_BYTES, Chunk, Range, digest
+from fedjob.transport.wire import frames
+from fedjob.transport.wire.calls import OpenCalls
+from fedjob.transport.wire.channel import Channel
+from fedjob.transport.wire.server import serve
+from fedjob.transport.wire.status import PermissionDenied
 from fedjob.trust.security import certificates
-from fedjob.wire import frames
-from fedjob.wire.calls import OpenCalls
-from fedjob.wire.channel import Channel
-from fedjob.wire.server import serve
-from fedjob.wire.status import PermissionDenied
 
 CHUNK = frames.chunk(Chunk(0, 0, digest(bytes(CHUNK_BYTES)), bytes(CHUNK_BYTES)))
 
@@ -60,7 +60,7 @@ def test_a_download_that_is_revoked_during_its_first_chunk_ends_with_a_refusal(t
 
 def test_a_site_that_reads_again_after_a_stall_is_told_to_retry(monkeypatch):
     limit, ended = SimpleNamespace(value=1), threading.Event()
-    monkeypatch.setattr("fedjob.wire.server.STALL_SECONDS", limit)
+    monkeypatch.setattr("fedjob.transport.wire.server.STALL_SECONDS", limit)
 
     async def fetch(*_):
         try:

@@ -6,9 +6,9 @@ import pytest
 
 from fedjob.api.limits import NAME, SENTENCE
 from fedjob.base.failure import Failure
-from fedjob.wire import wire_pb2 as wire
-from fedjob.wire.declines import decline, read_decline
-from fedjob.wire.decode import read_message
+from fedjob.transport.wire import wire_pb2 as wire
+from fedjob.transport.wire.declines import decline, read_decline
+from fedjob.transport.wire.decode import read_message
 
 KEY = wire.Key(kind="Train")
 

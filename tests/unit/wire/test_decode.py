@@ -13,9 +13,9 @@ from hypothesis import strategies as st
 
 from fedjob.api.limits import SENTENCE
 from fedjob.base.text.sanitize import one_line
-from fedjob.wire import frames
-from fedjob.wire import wire_pb2 as wire
-from fedjob.wire.decode import JSON, read_message
+from fedjob.transport.wire import frames
+from fedjob.transport.wire import wire_pb2 as wire
+from fedjob.transport.wire.decode import JSON, read_message
 
 KINDS = [wire.DESCRIPTOR.message_types_by_name[name] for name in sorted(wire.DESCRIPTOR.message_types_by_name)]
 

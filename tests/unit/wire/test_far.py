@@ -13,8 +13,8 @@ import pytest
 from fedjob.errors import TransportError
 from fedjob.rounds.coordinator import Coordinator
 from fedjob.rounds.limits import Limits
+from fedjob.transport.wire.channel import Channel, hello
 from fedjob.trust.security import certificates
-from fedjob.wire.channel import Channel, hello
 from harness.chaos.proxy import Line
 
 

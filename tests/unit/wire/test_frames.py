@@ -8,10 +8,10 @@ from hypothesis import strategies as st
 
 from fedjob.api.limits import CHUNK_FIELDS, SMALL_MESSAGE_BYTES
 from fedjob.errors import TransportError
-from fedjob.objects.chunks import Chunk
-from fedjob.wire import frames
-from fedjob.wire import wire_pb2 as wire
-from fedjob.wire.frames import chunk, chunk_frame, read_chunk, read_frame, read_small
+from fedjob.transport.objects.chunks import Chunk
+from fedjob.transport.wire import frames
+from fedjob.transport.wire import wire_pb2 as wire
+from fedjob.transport.wire.frames import chunk, chunk_frame, read_chunk, read_frame, read_small
 
 pieces = st.builds(
     Chunk,

@@ -18,16 +18,16 @@ from fedjob.client import messages
 from fedjob.client.connection import ServerConnection
 from fedjob.client.download_cache import DownloadCache
 from fedjob.model.header import Header
-from fedjob.objects.chunks import CHUNK_BYTES, Chunk, Range, digest
-from fedjob.objects.partial import PartialUpload
-from fedjob.objects.tensor_file import write_values
 from fedjob.rounds.coordinator import Coordinator
 from fedjob.rounds.limits import Limits
 from fedjob.tensors.safetensors import Decoder, flatten
+from fedjob.transport.objects.chunks import CHUNK_BYTES, Chunk, Range, digest
+from fedjob.transport.objects.partial import PartialUpload
+from fedjob.transport.objects.tensor_file import write_values
+from fedjob.transport.wire import frames
+from fedjob.transport.wire import wire_pb2 as wire
+from fedjob.transport.wire.options import SERVICE, UPLOAD_KEY
 from fedjob.trust.security import certificates
-from fedjob.wire import frames
-from fedjob.wire import wire_pb2 as wire
-from fedjob.wire.options import SERVICE, UPLOAD_KEY
 from fedjob.workflows import fedavg, trees
 from harness.chaos.plan import Cut, Flip
 from harness.chaos.proxy import Line
@@ -144,7 +144,7 @@ def test_both_directions_use_several_connections_of_a_proxy_and_survive_their_fa
 @pytest.mark.integration
 def test_the_client_closes_an_idle_connection_after_every_download(job, monkeypatch):
     """Otherwise the server does so after a minute, and gRPC writes that to the script's log as an error."""
-    monkeypatch.setattr("fedjob.wire.channel._IDLE_SECONDS", 1)
+    monkeypatch.setattr("fedjob.transport.wire.channel._IDLE_SECONDS", 1)
     job.join()
     for downloads in (1, 2):
         [chunk] = job.site._channel.fetch(job.file.digest, Range(0, 0, CHUNK_BYTES))

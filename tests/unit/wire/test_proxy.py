@@ -10,8 +10,8 @@ from datetime import UTC, datetime, timedelta
 import grpc
 import pytest
 
+from fedjob.transport.wire.channel import Channel
 from fedjob.trust.security import certificates
-from fedjob.wire.channel import Channel
 
 
 @pytest.mark.parametrize("variable", ["no_proxy", "no_grpc_proxy"])

@@ -14,13 +14,13 @@ import numpy as np
 import pytest
 
 from fedjob.errors import TransportError
-from fedjob.objects.chunks import CHUNK_BYTES, Chunk, Range, digest
-from fedjob.objects.tensor_file import write_values
+from fedjob.transport.objects.chunks import CHUNK_BYTES, Chunk, Range, digest
+from fedjob.transport.objects.tensor_file import write_values
+from fedjob.transport.wire import frames
+from fedjob.transport.wire.calls import OpenCalls
+from fedjob.transport.wire.channel import Channel
+from fedjob.transport.wire.server import serve
 from fedjob.trust.security import certificates
-from fedjob.wire import frames
-from fedjob.wire.calls import OpenCalls
-from fedjob.wire.channel import Channel
-from fedjob.wire.server import serve
 
 CHUNK = frames.chunk(Chunk(0, 0, digest(bytes(CHUNK_BYTES)), bytes(CHUNK_BYTES)))
 

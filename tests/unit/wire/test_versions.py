@@ -13,10 +13,10 @@ from fedjob.client.validation import protocol_of
 from fedjob.errors import RemoteProtocolError, TransportError
 from fedjob.rounds.coordinator import Coordinator
 from fedjob.rounds.limits import Limits
+from fedjob.transport.wire import wire_pb2 as wire
+from fedjob.transport.wire.channel import Channel
+from fedjob.transport.wire.versions import NEWEST, OLDEST, common
 from fedjob.trust.security import certificates
-from fedjob.wire import wire_pb2 as wire
-from fedjob.wire.channel import Channel
-from fedjob.wire.versions import NEWEST, OLDEST, common
 
 
 @pytest.mark.parametrize(
@@ -36,7 +36,7 @@ def test_a_peer_without_a_common_protocol_is_refused_with_the_side_to_upgrade(
         common(9, 8, "client", "3.0")
     with pytest.raises(TransportError, match=r"^the server .* upgrade the client to fedjob 3\.0$"):
         common(9, 8, "server", "3.0")
-    monkeypatch.setattr("fedjob.wire.versions.OLDEST", 2)
+    monkeypatch.setattr("fedjob.transport.wire.versions.OLDEST", 2)
     with pytest.raises(TransportError, match=rf"upgrade the client to fedjob {__version__}$"):
         common(0, 0, "client", "0.1.0")
 
@@ -56,6 +56,6 @@ def test_a_server_tells_a_client_from_the_future(tmp_path: Path, serving: Any) -
 
 def test_a_client_tells_a_server_from_the_past(monkeypatch: pytest.MonkeyPatch) -> None:
     assert protocol_of(wire.Welcome(version="0.1.0")) == 1
-    monkeypatch.setattr("fedjob.wire.versions.OLDEST", 2)
+    monkeypatch.setattr("fedjob.transport.wire.versions.OLDEST", 2)
     with pytest.raises(RemoteProtocolError, match=rf"^the server .* upgrade the server to fedjob {__version__}$"):
         protocol_of(wire.Welcome(version="0.1.0"))

@@ -15,8 +15,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from fedjob.objects.tensor_file import write, write_values
 from fedjob.tensors.tree import BLOCK_ELEMENTS, in_memory
+from fedjob.transport.objects.tensor_file import write, write_values
 from fedjob.workflows.aggregation import agree, combine, mean, uniform, unlike, weighted_mean
 from fedjob.workflows.peers import Message
 from harness.sampling import count_examples

@@ -11,7 +11,7 @@ from fedjob.api import Cyclic, FedAvg, FedBuff, FedOpt, Median, PeerCyclic, Stop
 from fedjob.errors import StateError
 from fedjob.export.source import read_lineage
 from fedjob.jobfile import JobFileError, validate
-from fedjob.objects.tensor_file import file_digest
+from fedjob.transport.objects.tensor_file import file_digest
 from harness.masking import MASKS
 
 START = {"w": np.zeros(1)}

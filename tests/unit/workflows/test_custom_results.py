@@ -12,12 +12,12 @@ import pytest
 from fedjob import FLModel, testing
 from fedjob.api import Custom
 from fedjob.errors import JobFailed
-from fedjob.objects.scratch_file import ScratchFile
 from fedjob.rounds.coordinator import Coordinator
 from fedjob.rounds.limits import Limits
 from fedjob.state import checkpoint
 from fedjob.tensors import scratch
 from fedjob.tensors.tree import in_memory
+from fedjob.transport.objects.scratch_file import ScratchFile
 from fedjob.workflows.aggregation import combine, weighted_mean
 from fedjob.workflows.custom import UserWorkflow
 from fedjob.workflows.fedavg import State

@@ -9,7 +9,7 @@ import pytest
 
 from fedjob import FLModel, JobFailed, testing
 from fedjob.simulation.site import Site
-from fedjob.wire import wire_pb2 as wire
+from fedjob.transport.wire import wire_pb2 as wire
 from harness.quadratics import workflow
 
 HALVES = {"w": np.zeros(1), "top.w": np.zeros(1)}

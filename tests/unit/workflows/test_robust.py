@@ -15,9 +15,9 @@ from pydantic import ValidationError
 
 from fedjob import FLModel, JobFailed, testing
 from fedjob.api import JobSpec
-from fedjob.objects.tensor_file import write_values
 from fedjob.tensors.tree import in_memory
 from fedjob.testing import Faults, run
+from fedjob.transport.objects.tensor_file import write_values
 from fedjob.workflows import aggregation
 from harness.quadratics import START, error, pushing, sites, workflow
 

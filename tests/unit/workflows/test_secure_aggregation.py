@@ -27,8 +27,8 @@ from fedjob.simulation.network import Network
 from fedjob.simulation.site import Site
 from fedjob.tensors.tree import from_encoder, to_encoder
 from fedjob.testing import Crash, Faults
+from fedjob.transport.wire.status import Gone
 from fedjob.trust.security import cards
-from fedjob.wire.status import Gone
 from fedjob.workflows.encodings import bytes_in, opaque
 from fedjob.workflows.peers import Message
 from harness.masking import MASKS, MODEL, Observer, assert_plain_mean, clients, update

@@ -21,15 +21,15 @@ from fedjob.api.v1alpha1.workflows.split import Split
 from fedjob.base.failure import Failure
 from fedjob.client.inbox import Inbox
 from fedjob.errors import ConfigError
-from fedjob.objects.tensor_file import write
 from fedjob.rounds.site_events import SiteEvents
 from fedjob.server import final_model
 from fedjob.tensors import halves
 from fedjob.tensors.safetensors import flatten
 from fedjob.tensors.tree import in_memory
 from fedjob.testing import Crash, Faults
-from fedjob.wire.declines import decline
-from fedjob.wire.wire_pb2 import Downward, Packet
+from fedjob.transport.objects.tensor_file import write
+from fedjob.transport.wire.declines import decline
+from fedjob.transport.wire.wire_pb2 import Downward, Packet
 from fedjob.workflows.decentralized import holding, split
 
 RNG, LR = np.random.default_rng(0), np.float32(0.02)

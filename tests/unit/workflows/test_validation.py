@@ -21,7 +21,7 @@ from fedjob.model.header import Header, read_header
 from fedjob.model.held import Held
 from fedjob.model.task_kinds import EVALUATE, OFFER, TRAIN, TaskKind
 from fedjob.tensors.tree import LazyTree, in_memory
-from fedjob.wire.wire_pb2 import Verdict
+from fedjob.transport.wire.wire_pb2 import Verdict
 from fedjob.workflows import validation
 from fedjob.workflows.aggregation import mean_metrics
 from fedjob.workflows.validation import (

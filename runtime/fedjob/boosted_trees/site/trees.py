@@ -8,9 +8,9 @@ from typing import Any
 
 from ...base.files import atomic_write
 from ...errors import CodecError, StateError
-from ...objects import model_files
-from ...objects.tensor_file import open_tensor_file
 from ...tensors.tree import Block
+from ...transport.objects import model_files
+from ...transport.objects.tensor_file import open_tensor_file
 from .. import objectives
 from ..ensemble import Ensemble, positional, read_ensemble
 from ..xgboost_json import to_xgboost

@@ -18,10 +18,10 @@ from ...base.terminal import say
 from ...base.text.formatting import plural
 from ...errors import StateError
 from ...model.description import Description
-from ...objects.tensor_file import TensorFile, existing_file, file_digest, open_tensor_file, write
 from ...server.final_model import assembled
 from ...state.description_record import DescriptionRecord
 from ...state.job_record import JobRecord
+from ...transport.objects.tensor_file import TensorFile, existing_file, file_digest, open_tensor_file, write
 from . import hold_checkpoint, results
 from .client import Connection
 from .download import fetch, part_of

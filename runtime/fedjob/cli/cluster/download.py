@@ -78,7 +78,7 @@ async def _copy(stream: AsyncIterator[bytes], file: BinaryIO, part: Path, tell: 
 
 def settle(part: Path, target: Path, digest: str) -> None:
     """Rename a complete download to its target. Raises ClusterError and deletes it if the digest does not match."""
-    from ...objects.tensor_file import file_digest  # loads numpy, which other commands do not need
+    from ...transport.objects.tensor_file import file_digest  # loads numpy, which other commands do not need
 
     found = file_digest(part)
     if digest and found != digest:

@@ -27,9 +27,9 @@ from ...base.text.formatting import bytes_text
 from ...errors import ConfigError, StateError
 from ...jobfile import JobFileError
 from ...model.description import read_description
-from ...objects import model_file
-from ...objects.tensor_file import TensorFile, file_digest
 from ...tensors import precision
+from ...transport.objects import model_file
+from ...transport.objects.tensor_file import TensorFile, file_digest
 from .client import MERGE, Connection
 from .errors import ClusterError
 from .job_view import obstacles

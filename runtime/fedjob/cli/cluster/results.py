@@ -70,8 +70,8 @@ async def download(cluster: Connection, name: str, target: Path, image: str, *, 
 
 def with_other_formats(model: Path) -> int:
     """Write the files of PEFT or XGBoost beside a downloaded model, if it is one of theirs; return the exit code."""
-    from ...objects.adapter_files import write_adapter  # loads numpy, which other commands do not need
-    from ...objects.xgboost_file import write_xgboost
+    from ...transport.objects.adapter_files import write_adapter  # loads numpy, which other commands do not need
+    from ...transport.objects.xgboost_file import write_xgboost
 
     try:
         if write_adapter(model, folder := model.with_name(f"{model.stem}-adapter")):
@@ -183,7 +183,7 @@ async def _described(job: Raw, volume: Volume) -> FinalModel:
 
 
 def _is(path: Path, model: FinalModel) -> bool:
-    from ...objects.tensor_file import file_digest  # loads numpy, which other commands do not need
+    from ...transport.objects.tensor_file import file_digest  # loads numpy, which other commands do not need
 
     return path.stat().st_size == model.size and file_digest(path) == model.digest
 

@@ -172,7 +172,7 @@ async def _beginning(stream: AsyncGenerator[bytes], most: int) -> bytes:
 
 
 async def _model(read: download.Read, target: Path, digest: str) -> None:
-    from ...objects.tensor_file import file_digest  # loads numpy
+    from ...transport.objects.tensor_file import file_digest  # loads numpy
 
     if target.is_file() and await asyncio.to_thread(file_digest, target) == digest:
         return

@@ -13,9 +13,9 @@ from ...api.v1alpha1.names import INITIAL_FOLDER, POD, ROLE_LABEL, SERVER, UID_L
 from ...base.progress import bar
 from ...base.terminal import say
 from ...base.text.formatting import bytes_text
-from ...objects.tensor_file import file_digest
 from ...server import initial_file
 from ...server.initial_file import BLOCK_BYTES, COUNT_BYTES, EXIT_CUT, EXIT_DAMAGED, EXIT_NO_SPACE
+from ...transport.objects.tensor_file import file_digest
 from .errors import ApiFailure, ClusterError, ExecFailed, StreamCut, Unreachable
 from .pod_files import Volume
 from .reader_pod import READER, WRITER

@@ -6,7 +6,7 @@ import sys
 
 from typing_extensions import override
 
-from ...wire import wire_pb2 as wire
+from ...transport.wire import wire_pb2 as wire
 from ..gpu_check import unusable
 from ..observer import Observer, Warn
 

@@ -7,7 +7,7 @@ import logging
 from typing_extensions import override
 
 from ...model.receipt import Receipt
-from ...wire import wire_pb2 as wire
+from ...transport.wire import wire_pb2 as wire
 from ..messages import Result
 from ..observer import Observer
 

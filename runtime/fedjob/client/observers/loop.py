@@ -12,7 +12,7 @@ from ...model.receipt import Receipt
 from ...model.task_kinds import EVALUATE, TRAIN
 from ...telemetry.warnings import MODEL_NOT_LOADED
 from ...tensors.safetensors import Encoder
-from ...wire import wire_pb2 as wire
+from ...transport.wire import wire_pb2 as wire
 from ..messages import Result, model_digest
 from ..observer import Observer, Warn
 from ..outbound.withheld import NOT_ANSWERED, NOT_LOADED

@@ -14,7 +14,7 @@ from ...model import values
 from ...model.receipt import Receipt
 from ...telemetry.counters import ClientCounters
 from ...tensors.safetensors import Encoder
-from ...wire import wire_pb2 as wire
+from ...transport.wire import wire_pb2 as wire
 from ..messages import Result
 from ..observer import Observer
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing_extensions import override
 
 from ...api.config import SiteConfig
-from ...wire import wire_pb2 as wire
+from ...transport.wire import wire_pb2 as wire
 from ..observer import Observer
 from ..outbound import quantization
 

@@ -11,7 +11,7 @@ from ...api.config import SiteConfig
 from ...model import FLModel
 from ...model.task_kinds import TRAIN
 from ...tensors.safetensors import Encoder
-from ...wire import wire_pb2 as wire
+from ...transport.wire import wire_pb2 as wire
 from .. import unchanged
 from ..messages import Result, model_digest
 from ..module_watch import ModuleWatch

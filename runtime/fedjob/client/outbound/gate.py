@@ -19,8 +19,8 @@ from ...api.v1alpha1.job import SERVER_NAME
 from ...base.failure import Failure
 from ...errors import AuditUnwritable, ConfigError, LocalProtocolError, PeerFailed
 from ...telemetry.warnings import NOT_ENCRYPTED
-from ...wire import declines
-from ...wire import wire_pb2 as wire
+from ...transport.wire import declines
+from ...transport.wire import wire_pb2 as wire
 from ...workflows.decentralized.leader import LEAD, read_refusals
 from ..layer import Layer
 from . import refusals, withheld

@@ -14,10 +14,10 @@ from typing import Any
 
 from ...base.files import sync_file, sync_folder
 from ...errors import StateError
-from ...objects.tensor_file import TensorFile, linked, open_tensor_file, read_values, write
 from ...tensors.safetensors import view
 from ...tensors.tree import Tree, in_memory
-from ...wire import wire_pb2 as wire
+from ...transport.objects.tensor_file import TensorFile, linked, open_tensor_file, read_values, write
+from ...transport.wire import wire_pb2 as wire
 
 _SAVED = 2  # a server that has lost power may go back by one round
 _MAPPED_BYTES = 16 << 20  # a smaller file is read, because a mapping holds a file descriptor

@@ -23,7 +23,7 @@ from ...tensors.conversion import widened
 from ...tensors.dtypes import FLOATS, numpy_dtype
 from ...tensors.precision import master_dtype
 from ...tensors.tree import Block, Tree, blocks, in_memory
-from ...wire import wire_pb2 as wire
+from ...transport.wire import wire_pb2 as wire
 from ...workflows.updates import SINCE, STATE_LOST, STEPS, TOTAL_RATE
 from . import kept_state
 

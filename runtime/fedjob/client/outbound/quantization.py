@@ -18,7 +18,7 @@ from ...model.task_kinds import TRAIN
 from ...tensors import int8
 from ...tensors.safetensors import Encoder
 from ...tensors.tree import Tree, to_encoder
-from ...wire import wire_pb2 as wire
+from ...transport.wire import wire_pb2 as wire
 from ...workflows.validation import mismatch
 from . import kept_state
 

@@ -17,7 +17,7 @@ from .purposes import Purpose, task_kinds
 
 if TYPE_CHECKING:
     from ...api.config import SiteConfig
-    from ...wire import wire_pb2 as wire
+    from ...transport.wire import wire_pb2 as wire
 
 _OPTIMIZER = "optimizer_params"
 _KEEP = "omit them, or send them as keep"

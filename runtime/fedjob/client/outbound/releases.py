@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from xxhash import xxh3_128
 
-from ...objects import chunks
+from ...transport.objects import chunks
 from .purposes import Purpose
 
 if TYPE_CHECKING:

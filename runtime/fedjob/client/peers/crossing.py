@@ -14,8 +14,8 @@ from ...model.header import Header, read_header
 from ...tensors.precision import wire_form
 from ...tensors.safetensors import Decoder
 from ...tensors.tree import from_bytes, in_memory, not_finite, to_encoder
+from ...transport.wire import wire_pb2 as wire
 from ...trust.security.sealing import Untrusted, is_sealed, seal, unseal
-from ...wire import wire_pb2 as wire
 from ...workflows.decentralized.lockstep import BAD_BATCH, FINISHED, INTERRUPTED
 from ...workflows.peers import Message
 from ..inbox import Inbox

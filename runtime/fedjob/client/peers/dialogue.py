@@ -11,8 +11,8 @@ from __future__ import annotations
 
 from ...api.limits import BATCH_BYTES, PACKET_BYTES, WINDOW_PACKETS
 from ...errors import CodecError
+from ...transport.wire.wire_pb2 import Packet
 from ...trust.security.sealing import sealed_size
-from ...wire.wire_pb2 import Packet
 
 _WINDOW_BYTES = WINDOW_PACKETS.value * PACKET_BYTES.value
 

@@ -11,9 +11,9 @@ from pathlib import Path
 
 from ...base.files import atomic_writer, make_folder, sync_file, sync_folder, write_at
 from ...errors import StateError
-from ...objects.chunks import Chunk
-from ...objects.tensor_file import TensorFile, open_tensor_file, write
 from ...tensors.tree import Tree, with_layout
+from ...transport.objects.chunks import Chunk
+from ...transport.objects.tensor_file import TensorFile, open_tensor_file, write
 
 _ROUNDS = 3  # the open one, the one that made its model, and one more for a server that has lost power
 log = logging.getLogger("fedjob")

@@ -20,13 +20,13 @@ from ...model import ParamsType
 from ...model.header import Header, read_header
 from ...model.held import MODEL, SUBMITTED, Held
 from ...model.task_kinds import EVALUATE, OFFER, SUBMIT, TRAIN
-from ...objects.chunks import CHUNK_BYTES
-from ...objects.tensor_file import TensorFile
 from ...tensors import model_buffers
 from ...tensors.precision import choosing, master_form, unmatched_patterns, wire_form
 from ...tensors.safetensors import Encoder
 from ...tensors.tree import Tree, from_encoder, with_layout
-from ...wire import wire_pb2 as wire
+from ...transport.objects.chunks import CHUNK_BYTES
+from ...transport.objects.tensor_file import TensorFile
+from ...transport.wire import wire_pb2 as wire
 from ...workflows import peers
 from ...workflows.aggregation import stepped
 from ...workflows.algorithm import AnyAlgorithm

@@ -12,10 +12,10 @@ from typing import TypeVar
 from ...api.v1alpha1.job import SERVER_NAME
 from ...errors import CodecError, PeerFailed, StateError, TransportError
 from ...model.held import MODEL, Held
-from ...objects.chunks import Chunk
-from ...objects.tensor_file import TensorFile
-from ...wire.status import Gone
-from ...wire.wire_pb2 import Packet
+from ...transport.objects.chunks import Chunk
+from ...transport.objects.tensor_file import TensorFile
+from ...transport.wire.status import Gone
+from ...transport.wire.wire_pb2 import Packet
 from ...workflows.decentralized.holding import LOCATE, RELAY
 from ...workflows.decentralized.leader import LOST
 from ...workflows.peers import Message, SitePeers

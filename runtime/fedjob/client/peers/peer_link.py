@@ -19,15 +19,15 @@ from typing import Any, Protocol
 from ...api.config import SiteConfig, peer_host
 from ...errors import IdentityError, TransportError
 from ...model.held import Held
-from ...objects.chunks import CHUNK_BYTES, Chunk, Range, digest
 from ...telemetry.counters import ClientCounters
 from ...tensors.dtypes import Bytes
+from ...transport.objects.chunks import CHUNK_BYTES, Chunk, Range, digest
+from ...transport.wire import peer
+from ...transport.wire.peer import Find
+from ...transport.wire.wire_pb2 import Packet
 from ...trust.security import certificates
 from ...trust.security.certificates import Credentials
 from ...trust.security.spiffe import Identity
-from ...wire import peer
-from ...wire.peer import Find
-from ...wire.wire_pb2 import Packet
 from . import sealed_files
 from .keyring import Pair
 

@@ -19,12 +19,12 @@ from ...api.result import Absence
 from ...errors import CodecError, PeerFailed
 from ...model.header import Header, read_header
 from ...model.task_kinds import FOR_SCRIPTS, SEALED_RESULT, SEALED_TASK, TaskKind
-from ...objects.chunks import CHUNK_BYTES
 from ...tensors.safetensors import Encoder
 from ...tensors.tree import Tree, from_encoder
+from ...transport.objects.chunks import CHUNK_BYTES
+from ...transport.wire import wire_pb2 as wire
+from ...transport.wire.status import Gone
 from ...trust.security.sealing import Untrusted
-from ...wire import wire_pb2 as wire
-from ...wire.status import Gone
 from ...workflows.algorithm import AnyAlgorithm
 from ...workflows.validation import check_sealed_result, check_task
 from ..connection import JobOver, Take

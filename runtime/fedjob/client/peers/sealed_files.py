@@ -13,10 +13,10 @@ import numpy as np
 
 from ...errors import StateError
 from ...model.held import Held
-from ...objects.chunks import CHUNK_BYTES, Chunk, digest
-from ...objects.tensor_file import TensorFile
 from ...tensors.safetensors import Layout, TensorSpec
 from ...tensors.tree import Block, LazyTree, Tree
+from ...transport.objects.chunks import CHUNK_BYTES, Chunk, digest
+from ...transport.objects.tensor_file import TensorFile
 from ...trust.security.sealing import RECORD_BYTES, Opener, Read, Sealer, Untrusted, sealed_size
 from .keyring import Pair
 

@@ -22,12 +22,12 @@ from ...base.files import read_at, write_at
 from ...errors import CodecError, FedJobError, PeerFailed, StateError
 from ...model import ParamsType, values
 from ...model.header import Header, read_header
-from ...objects.scratch_file import ScratchFile
 from ...tensors import precision, scratch
 from ...tensors.safetensors import Encoder
 from ...tensors.tree import Tree, from_bytes, from_reader, to_encoder
-from ...wire import wire_pb2 as wire
-from ...wire.status import Gone
+from ...transport.objects.scratch_file import ScratchFile
+from ...transport.wire import wire_pb2 as wire
+from ...transport.wire.status import Gone
 from ...workflows.aggregation import stepped
 from ...workflows.decentralized.holding import LOCATE, RELAY
 from ...workflows.peers import Close, Handler, Message

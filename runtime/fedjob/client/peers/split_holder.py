@@ -13,7 +13,7 @@ from ...errors import ConfigError, RoundRestarted
 from ...model import FLModel
 from ...model.cut import Cut
 from ...tensors.safetensors import Encoder
-from ...wire import wire_pb2 as wire
+from ...transport.wire import wire_pb2 as wire
 from ...workflows import peers
 from ...workflows.algorithm import AnyAlgorithm
 from ...workflows.decentralized.lockstep import INTERRUPTED, ROLL_CALL

@@ -14,10 +14,10 @@ from ...api.limits import SCRIPT_LOG_BURST, SCRIPT_LOG_LINE
 from ...base.files import atomic_write, make_folder, remove_temporary
 from ...errors import AuditUnwritable, IdentityError, TransportError
 from ...telemetry.script_log import Allowance, newest
+from ...transport.wire import wire_pb2 as wire
+from ...transport.wire.channel import Channel
+from ...transport.wire.status import PermissionDenied
 from ...trust.security import certificates
-from ...wire import wire_pb2 as wire
-from ...wire.channel import Channel
-from ...wire.status import PermissionDenied
 from ..outbound.gate import LogGate
 from .lines import Lines
 from .masks import Masks

@@ -21,7 +21,7 @@ from ...model import PARTS, FLModel, ParamsType, values
 from ...model.header import Header
 from ...model.task_kinds import TRAIN
 from ...tensors.safetensors import forms
-from ...wire import wire_pb2 as wire
+from ...transport.wire import wire_pb2 as wire
 from . import noised_results
 from .noised_updates import NoisedUpdates
 

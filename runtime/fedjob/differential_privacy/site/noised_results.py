@@ -25,7 +25,7 @@ from ...tensors import int8, model_buffers, ties
 from ...tensors.dtypes import FLOATS
 from ...tensors.safetensors import Encoder, TensorSpec
 from ...tensors.tree import Block, LazyTree, Tree, from_encoder, to_encoder
-from ...wire import wire_pb2 as wire
+from ...transport.wire import wire_pb2 as wire
 from ...workflows.updates import STEPS
 from ...workflows.validation import mismatch
 from .noise_stage import ReceivedForm, SiteNoise

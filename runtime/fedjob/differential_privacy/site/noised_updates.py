@@ -25,10 +25,10 @@ from ...client.outbound.purposes import task_kinds
 from ...client.outbound.withheld import WARNINGS_UNDER_NOISE, without_metrics
 from ...errors import StateError
 from ...model.task_kinds import TRAIN
-from ...objects.tensor_file import TensorFile, open_tensor_file, write
 from ...telemetry.warnings import TRAINED_AGAIN
 from ...tensors.tree import LazyTree, Tree, in_memory
-from ...wire import wire_pb2 as wire
+from ...transport.objects.tensor_file import TensorFile, open_tensor_file, write
+from ...transport.wire import wire_pb2 as wire
 from ..spending import FrozenUpdate, Spending, decoded
 
 FOLDER, RECORD = "noised", "spending"  # within the site's work folder, and within its privacy folder

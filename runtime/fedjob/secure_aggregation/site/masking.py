@@ -25,13 +25,13 @@ from ...client.peers.keyring import Keyring
 from ...client.peers.site_peers import SitePeers
 from ...errors import PeerFailed, StateError
 from ...model.task_kinds import TRAIN
-from ...objects.tensor_file import TensorFile, open_tensor_file
 from ...tensors import ties
 from ...tensors.dtypes import FLOATS
 from ...tensors.safetensors import Encoder
 from ...tensors.tree import Tree, from_encoder, to_encoder
+from ...transport.objects.tensor_file import TensorFile, open_tensor_file
+from ...transport.wire import wire_pb2 as wire
 from ...trust.security.sealing import derived
-from ...wire import wire_pb2 as wire
 from ...workflows.encodings import bytes_in, opaque
 from ...workflows.peers import Message
 from ...workflows.sampling import sample

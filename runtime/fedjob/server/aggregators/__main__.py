@@ -25,13 +25,13 @@ from ...api.config import ServerConfig, read_server, tune_malloc
 from ...base import open_files
 from ...base.files import make_folder
 from ...model.task_kinds import OFFER
-from ...objects.disk_space import DELTAS_FOLDER
 from ...telemetry import logs
+from ...transport.objects.disk_space import DELTAS_FOLDER
+from ...transport.wire import server
+from ...transport.wire.calls import OpenCalls
 from ...trust.security.cert_watcher import CertWatcher
 from ...trust.security.handshake_log import log_refusals
 from ...trust.security.spiffe import Identity, spiffe
-from ...wire import server
-from ...wire.calls import OpenCalls
 from .. import EXIT_INTERRUPTED, EXIT_SOFTWARE
 from . import sums
 from .service import AggregatorService

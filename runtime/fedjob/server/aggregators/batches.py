@@ -7,7 +7,7 @@ from collections.abc import Callable
 from queue import SimpleQueue
 
 from ...api.limits import SMALL_MESSAGE_BYTES
-from ...wire import wire_pb2 as wire
+from ...transport.wire import wire_pb2 as wire
 
 Send = Callable[[wire.Item], object]
 # No message of a site may make a batch too long, which would end the link for all sites.

@@ -8,7 +8,7 @@ from ...model.receipt import Receipt
 from ...rounds.events import Result
 from ...rounds.site_events import SiteEvents
 from ...rounds.task_files import task_key
-from ...wire import wire_pb2 as wire
+from ...transport.wire import wire_pb2 as wire
 
 
 class RootEvents(SiteEvents):

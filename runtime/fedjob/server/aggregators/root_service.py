@@ -16,13 +16,13 @@ from pathlib import Path
 from ...api.limits import NAME
 from ...base.text.sanitize import one_line
 from ...errors import TransportError
-from ...objects.chunks import CHUNK_BYTES, Chunk
-from ...objects.partial import PartialUpload
 from ...telemetry.events import ChunksReceived, ChunksSent, Emit, ResultJudged
+from ...transport.objects.chunks import CHUNK_BYTES, Chunk
+from ...transport.objects.partial import PartialUpload
+from ...transport.wire import wire_pb2 as wire
+from ...transport.wire.frames import read_small
+from ...transport.wire.server import NotThere, Refused
 from ...trust.security.spiffe import Identity, spiffe
-from ...wire import wire_pb2 as wire
-from ...wire.frames import read_small
-from ...wire.server import NotThere, Refused
 from ..script_logs import ScriptLogs
 from ..servicer import JobService
 from ..transfers import read_chunks

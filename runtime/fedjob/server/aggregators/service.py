@@ -6,10 +6,10 @@ import asyncio
 from collections.abc import AsyncIterator
 
 from ...errors import TransportError
-from ...objects.tensor_file import TensorFile
-from ...wire import wire_pb2 as wire
-from ...wire.decode import read_message
-from ...wire.server import NotThere, Refused
+from ...transport.objects.tensor_file import TensorFile
+from ...transport.wire import wire_pb2 as wire
+from ...transport.wire.decode import read_message
+from ...transport.wire.server import NotThere, Refused
 from ..transfers import Transfers
 from .batches import EVENT_BYTES, sender
 from .spool import Spool

@@ -7,14 +7,14 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from ...errors import StateError, TransportError
-from ...objects.chunks import CHUNK_BYTES, Chunk
-from ...objects.tensor_file import TensorFile, write
 from ...tensors import ties
 from ...tensors.dtypes import FLOATS
 from ...tensors.precision import with_dtypes
 from ...tensors.tree import Tree, with_layout
-from ...wire import wire_pb2 as wire
-from ...wire.frames import chunk_frame
+from ...transport.objects.chunks import CHUNK_BYTES, Chunk
+from ...transport.objects.tensor_file import TensorFile, write
+from ...transport.wire import wire_pb2 as wire
+from ...transport.wire.frames import chunk_frame
 from ...workflows.aggregation import stepped, weighted_mean
 from .spool import Spool
 from .uplink import Link

@@ -11,9 +11,9 @@ from queue import SimpleQueue
 
 from ...base.text.formatting import cause
 from ...errors import TransportError
+from ...transport.wire import wire_pb2 as wire
+from ...transport.wire.channel import Channel
 from ...trust.security.certificates import Credentials
-from ...wire import wire_pb2 as wire
-from ...wire.channel import Channel
 from .batches import batch
 
 log = logging.getLogger(__name__)

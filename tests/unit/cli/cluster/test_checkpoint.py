@@ -19,9 +19,9 @@ from fedjob.cli.cluster.errors import ClusterError, StreamCut
 from fedjob.cli.cluster.hold_checkpoint import hold
 from fedjob.cli.cluster.pod_files import NoSuchFile
 from fedjob.cli.cluster.results import InTheWay
-from fedjob.objects import disk_space
-from fedjob.objects.tensor_file import in_memory
 from fedjob.state import checkpoint
+from fedjob.transport.objects import disk_space
+from fedjob.transport.objects.tensor_file import in_memory
 
 NUMBERS = 300_000  # enough for a server to reuse the file
 JOB = {"metadata": {"name": "digits"}, "spec": {"workflow": {"rounds": 20}, "sites": [{"name": "a"}]}}

@@ -15,7 +15,7 @@ from fedjob.cli.cluster.client import StreamCut
 from fedjob.cli.cluster.download import fetch, part_of, settle
 from fedjob.cli.cluster.errors import ClusterError
 from fedjob.cli.cluster.read_file import EXIT_NO_FILE
-from fedjob.objects.tensor_file import file_digest
+from fedjob.transport.objects.tensor_file import file_digest
 
 Read = Callable[[int], AsyncGenerator[bytes]]
 

@@ -18,9 +18,9 @@ from fedjob.cli.cluster.errors import ClusterError, StreamCut
 from fedjob.cli.cluster.initial_model import with_digest
 from fedjob.cli.cluster.manifest import Refused, one_file, parsed
 from fedjob.cli.cluster.upload import Damaged, LocalModel, send
-from fedjob.objects.tensor_file import file_digest
 from fedjob.server import initial_file
 from fedjob.server.initial_file import BLOCK_BYTES, EXIT_CUT, EXIT_DAMAGED, NotArrived
+from fedjob.transport.objects.tensor_file import file_digest
 
 GOOD = save({"w": np.ones(100, np.float32), "mask": np.array([0, -np.inf]), "least": np.array([np.inf])})
 

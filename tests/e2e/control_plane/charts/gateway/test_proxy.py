@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from fedjob.api.config import PROXY_VARIABLE
-from fedjob.objects.chunks import CHUNK_BYTES
+from fedjob.transport.objects.chunks import CHUNK_BYTES
 from harness.chaos.plan import Cut
 from harness.chaos.proxy import Line
 from harness.gateway import proxy

@@ -18,7 +18,7 @@ from e2e.control_plane.operator.cli.test_results import Hands, finished, volume 
 from e2e.control_plane.operator.conftest import ADMISSION, sites_of
 from fedjob.api.limits import AUDIT_LIVE_SEGMENTS
 from fedjob.cli.cluster import reader_pod
-from fedjob.objects.tensor_file import file_digest
+from fedjob.transport.objects.tensor_file import file_digest
 from fedjob.trust.audit import SEGMENT_LABEL
 from fedjob_operator import names
 from fedjob_operator.controllers.audit import archive_job

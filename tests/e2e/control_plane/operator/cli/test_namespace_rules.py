@@ -12,7 +12,7 @@ import pytest
 from e2e.control_plane.operator.cli.conftest import CLI_SECONDS, Fedjob
 from e2e.control_plane.operator.cli.test_results import Hands, finished, volume  # noqa: F401 - a fixture
 from e2e.control_plane.operator.conftest import ADMISSION
-from fedjob.objects.tensor_file import file_digest
+from fedjob.transport.objects.tensor_file import file_digest
 from fedjob_operator import names
 from fedjob_operator.names import CLIENT, SERVER
 from harness.kubernetes import pages

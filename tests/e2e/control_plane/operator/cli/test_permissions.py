@@ -23,7 +23,7 @@ from e2e.control_plane.operator.conftest import RBAC, SYSTEM, sites_of
 from e2e.control_plane.operator.test_acceptance import MANUAL, WAIT, accepted, decide
 from fedjob.api.v1alpha1.adoption import RESTORING_ANNOTATION
 from fedjob.cli.cluster.rights import parse_denial, remedy
-from fedjob.objects.tensor_file import write_values
+from fedjob.transport.objects.tensor_file import write_values
 from fedjob_operator import names
 from fedjob_operator.controllers.audit import segments
 from fedjob_operator.names import CLIENT, SERVER

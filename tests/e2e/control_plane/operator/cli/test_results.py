@@ -13,7 +13,6 @@ import pytest
 
 from e2e.control_plane.operator.cli.conftest import CLI_SECONDS, COMPLETE, Fedjob, place, started
 from fedjob.cli.cluster import read_file
-from fedjob.objects.tensor_file import file_digest
 from fedjob.telemetry.records import (
     HISTORY_FILE,
     STATUS_FILE,
@@ -24,6 +23,7 @@ from fedjob.telemetry.records import (
     append,
     write_status,
 )
+from fedjob.transport.objects.tensor_file import file_digest
 from fedjob_operator import names
 from fedjob_operator.names import SERVER
 from harness.kubernetes.fake_kubelet import KubeletPort

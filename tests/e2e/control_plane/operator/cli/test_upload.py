@@ -14,7 +14,7 @@ from safetensors.numpy import save_file
 from e2e.control_plane.operator.cli.conftest import CLI_SECONDS, Fedjob
 from e2e.control_plane.operator.cli.test_results import Hands
 from e2e.control_plane.operator.conftest import TheJob
-from fedjob.objects.tensor_file import file_digest
+from fedjob.transport.objects.tensor_file import file_digest
 from fedjob_operator import names
 from harness.kubernetes.control_plane import SCIENTIST, ControlPlane
 from harness.kubernetes.fake_kubelet import KubeletPort

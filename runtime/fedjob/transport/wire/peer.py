@@ -13,11 +13,11 @@ from typing import Any, Protocol
 
 import grpc
 
-from ..api.limits import OPEN_FETCHES, STALL_SECONDS, WINDOW_PACKETS
-from ..errors import IdentityError, PeerFailed, StateError, TransportError
+from ...api.limits import OPEN_FETCHES, STALL_SECONDS, WINDOW_PACKETS
+from ...errors import IdentityError, PeerFailed, StateError, TransportError
+from ...trust.security.certificates import Credentials
+from ...trust.security.spiffe import Identity
 from ..objects.chunks import CHUNK_BYTES, Chunk, Range
-from ..trust.security.certificates import Credentials
-from ..trust.security.spiffe import Identity
 from . import frames
 from . import wire_pb2 as wire
 from .channel import mapped

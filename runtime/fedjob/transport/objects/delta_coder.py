@@ -12,9 +12,9 @@ from typing import Any, TypeVar
 
 import numpy as np
 
-from ..base import cgroups
-from ..errors import CodecError
-from ..tensors.safetensors import Layout
+from ...base import cgroups
+from ...errors import CodecError
+from ...tensors.safetensors import Layout
 from . import deltas
 from .chunks import CHUNK_BYTES, Chunk
 from .payoff import Payoff

@@ -12,11 +12,11 @@ from typing import Any
 
 import grpc
 
-from .. import __version__
-from ..base.text.sanitize import legible
-from ..errors import TransportError
+from ... import __version__
+from ...base.text.sanitize import legible
+from ...errors import TransportError
+from ...trust.security.certificates import Credentials
 from ..objects.chunks import CHUNK_BYTES, WINDOW_CHUNKS, Chunk, Range
-from ..trust.security.certificates import Credentials
 from . import frames
 from . import wire_pb2 as wire
 from .decode import read_message

@@ -5,12 +5,12 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-from ..base.files import atomic_write, make_folder, sync_file
-from ..errors import CodecError, StateError
-from ..model.description import Description, read_description
-from ..tensors.dtypes import ITEM_BYTES
-from ..tensors.safetensors import TORCH, Layout, TensorSpec
-from ..tensors.tree import LazyTree
+from ...base.files import atomic_write, make_folder, sync_file
+from ...errors import CodecError, StateError
+from ...model.description import Description, read_description
+from ...tensors.dtypes import ITEM_BYTES
+from ...tensors.safetensors import TORCH, Layout, TensorSpec
+from ...tensors.tree import LazyTree
 from .tensor_file import TensorFile, read_layout, write
 
 CONFIG_FILE, WEIGHTS_FILE = "adapter_config.json", "adapter_model.safetensors"

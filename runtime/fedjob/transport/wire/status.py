@@ -6,7 +6,7 @@ from typing import Any
 
 import grpc
 
-from ..errors import TransportError
+from ...errors import TransportError
 
 
 class PermissionDenied(TransportError):  # noqa: N818

@@ -13,8 +13,8 @@ import os
 from collections.abc import Mapping
 from pathlib import Path
 
-from ..base.files import reclaim
-from ..base.text.formatting import bytes_text
+from ...base.files import reclaim
+from ...base.text.formatting import bytes_text
 
 DELTAS_FOLDER = "deltas"  # bases and coded chunks of downloads
 RECYCLED_FOLDER = "recycled"  # see `files.recycle`

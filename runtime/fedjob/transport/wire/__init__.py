@@ -2,7 +2,7 @@
 
 import os
 
-from ..trust.security.tls import SERVER_ENVIRONMENT
+from ...trust.security.tls import SERVER_ENVIRONMENT
 
 # gRPC reads these variables only on its first import. SERVER_ENVIRONMENT restricts a server to TLS 1.3; clients ignore it.
 for _name, _value in SERVER_ENVIRONMENT.items():

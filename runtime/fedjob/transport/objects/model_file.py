@@ -9,13 +9,13 @@ from pathlib import Path
 
 import numpy as np
 
-from ..api.limits import DESCRIPTION_TEXT
-from ..errors import CodecError, ConfigError
-from ..model.description import read_description
-from ..tensors import precision
-from ..tensors.conversion import widened
-from ..tensors.safetensors import Layout, header_length, parse
-from ..tensors.tree import blocks
+from ...api.limits import DESCRIPTION_TEXT
+from ...errors import CodecError, ConfigError
+from ...model.description import read_description
+from ...tensors import precision
+from ...tensors.conversion import widened
+from ...tensors.safetensors import Layout, header_length, parse
+from ...tensors.tree import blocks
 from .adapter_files import CONFIG_FILE, WEIGHTS_FILE
 from .tensor_file import TensorFile
 

@@ -25,10 +25,10 @@ from typing import Any, NamedTuple
 import numpy as np
 import zstandard
 
-from ..api.limits import DELTA_RUNS
-from ..errors import CodecError
-from ..tensors.dtypes import ITEM_BYTES, Bytes
-from ..tensors.safetensors import Layout
+from ...api.limits import DELTA_RUNS
+from ...errors import CodecError
+from ...tensors.dtypes import ITEM_BYTES, Bytes
+from ...tensors.safetensors import Layout
 from .chunks import CHUNK_BYTES
 
 NO_BASE = -1

@@ -9,9 +9,9 @@ import contextlib
 import shutil
 from pathlib import Path
 
-from ..base.files import make_folder, sync_file, sync_folder
-from ..telemetry.records import BEST_FILE, LINEAGE_FILE
-from ..telemetry.site_record import MODEL_FILE
+from ...base.files import make_folder, sync_file, sync_folder
+from ...telemetry.records import BEST_FILE, LINEAGE_FILE
+from ...telemetry.site_record import MODEL_FILE
 from .adapter_files import CONFIG_FILE, WEIGHTS_FILE, write_adapter
 from .xgboost_file import write_xgboost
 

@@ -9,8 +9,8 @@ from typing import Any, TypeVar
 from google.protobuf.descriptor import Descriptor, FieldDescriptor
 from google.protobuf.message import Message
 
-from ..api.limits import SENTENCE
-from ..base.text.sanitize import one_line
+from ...api.limits import SENTENCE
+from ...base.text.sanitize import one_line
 
 M = TypeVar("M", bound=Message)
 # Fields left as they are: the JSON parser's caller validates them.

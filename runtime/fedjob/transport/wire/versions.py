@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from .. import __version__
-from ..errors import TransportError
+from ... import __version__
+from ...errors import TransportError
 
 NEWEST, OLDEST = 4, 1
 """2 (fedjob 0.2): small files travel within messages, and the server grants the window of an upload.

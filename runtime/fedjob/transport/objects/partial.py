@@ -15,11 +15,11 @@ from typing import Any
 
 import numpy as np
 
-from ..base.files import read_at, take_recycled, write_at
-from ..errors import CodecError, TransportError
-from ..tensors.dtypes import FLOATS, ITEM_BYTES, numpy_dtype
-from ..tensors.safetensors import MAX_HEADER_BYTES, Layout, header_length, parse
-from ..tensors.tree import finite
+from ...base.files import read_at, take_recycled, write_at
+from ...errors import CodecError, TransportError
+from ...tensors.dtypes import FLOATS, ITEM_BYTES, numpy_dtype
+from ...tensors.safetensors import MAX_HEADER_BYTES, Layout, header_length, parse
+from ...tensors.tree import finite
 from . import chunks, disk_space
 from .chunks import CHUNK_BYTES, DIGEST_BYTES, Chunk, ChunkTable, Range
 from .tensor_file import TensorFile

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import math
 
-from ..api.limits import SITE_CONNECTIONS
+from ...api.limits import SITE_CONNECTIONS
 from .chunks import CHUNK_BYTES
 
 PARALLEL_BYTES = 16 * CHUNK_BYTES  # a smaller object arrives before further connections are up to speed

@@ -15,7 +15,7 @@ from typing import Any, Protocol, cast, runtime_checkable
 import grpc
 import grpc.aio
 
-from ..api.limits import (
+from ...api.limits import (
     CHUNK_CALLS,
     CONNECTIONS,
     FIRST_MESSAGE_SECONDS,
@@ -25,9 +25,9 @@ from ..api.limits import (
     SPARE_CONNECTIONS,
     STALL_SECONDS,
 )
-from ..errors import TransportError
+from ...errors import TransportError
+from ...trust.security.certificates import Credentials, not_after
 from ..objects.chunks import Chunk
-from ..trust.security.certificates import Credentials, not_after
 from . import frames
 from . import wire_pb2 as wire
 from .calls import REVOKED, OpenCalls

@@ -12,10 +12,10 @@ from pathlib import Path
 from typing_extensions import override
 from xxhash import xxh3_128
 
-from ..api.limits import INLINE_BYTES, INLINE_SUM_BYTES, INLINE_SUMS_BYTES
-from ..base.files import read_at, write_at
-from ..errors import CodecError, TransportError
-from ..tensors.tree import Tree, from_reader, to_encoder
+from ...api.limits import INLINE_BYTES, INLINE_SUM_BYTES, INLINE_SUMS_BYTES
+from ...base.files import read_at, write_at
+from ...errors import CodecError, TransportError
+from ...tensors.tree import Tree, from_reader, to_encoder
 from . import chunks
 from .tensor_file import TensorFile
 

@@ -14,13 +14,13 @@ from typing import Any, Protocol, TypeVar
 
 import grpc
 
-from ..api.limits import STALL_SECONDS
-from ..errors import TransportError
+from ...api.limits import STALL_SECONDS
+from ...errors import TransportError
+from ...tensors.safetensors import MAX_HEADER_BYTES
 from ..objects.chunks import CHUNK_BYTES, Chunk, Range
 from ..objects.parallelism import CHUNKS_PER_CONNECTION, PARALLEL_BYTES, Parallelism
 from ..objects.schedule import Request, Schedule
 from ..objects.windows import MOST_CHUNKS
-from ..tensors.safetensors import MAX_HEADER_BYTES
 from . import frames
 from . import wire_pb2 as wire
 from .decode import read_message

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from ..api.limits import LATE_SECONDS
+from ...api.limits import LATE_SECONDS
 from .chunks import WINDOW_CHUNKS
 
 MOST_CHUNKS = 64  # for one upload: 1 Gbit/s with a round trip of 200 ms needs 25

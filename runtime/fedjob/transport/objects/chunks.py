@@ -29,7 +29,7 @@ from enum import Enum
 from blake3 import blake3
 from xxhash import xxh3_128_digest
 
-from ..errors import TransportError
+from ...errors import TransportError
 
 CHUNK_BYTES = 1 << 20  # 1 to 2 MiB is fastest: smaller chunks cost more calls, larger ones do not fit in the cache
 WINDOW_CHUNKS = 16  # unacknowledged chunks that a sender may have in flight

@@ -8,8 +8,8 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
-from ..base.files import make_folder, read_at, write_at
-from ..tensors.dtypes import Bytes
+from ...base.files import make_folder, read_at, write_at
+from ...tensors.dtypes import Bytes
 
 
 class ScratchFile:

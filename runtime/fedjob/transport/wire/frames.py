@@ -15,8 +15,8 @@ from typing import TypeVar
 
 from google.protobuf.message import Message
 
-from ..api.limits import CHUNK_FIELDS, SMALL_MESSAGE_BYTES
-from ..errors import TransportError
+from ...api.limits import CHUNK_FIELDS, SMALL_MESSAGE_BYTES
+from ...errors import TransportError
 from ..objects.chunks import Chunk
 from . import wire_pb2 as wire
 from .decode import read_message

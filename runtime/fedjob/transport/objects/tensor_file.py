@@ -15,13 +15,13 @@ from typing import Any
 
 import numpy as np
 
-from ..base import cgroups
-from ..base.files import atomic_writer, read_at, remove_temporary, write_at
-from ..errors import CodecError, StateError
-from ..tensors.dtypes import ITEM_BYTES, numpy_dtype
-from ..tensors.precision import rounded
-from ..tensors.safetensors import Decoder, Layout, TensorSpec, header_length, parse
-from ..tensors.tree import BLOCK_ELEMENTS, Block, LazyTree, Tree, in_memory
+from ...base import cgroups
+from ...base.files import atomic_writer, read_at, remove_temporary, write_at
+from ...errors import CodecError, StateError
+from ...tensors.dtypes import ITEM_BYTES, numpy_dtype
+from ...tensors.precision import rounded
+from ...tensors.safetensors import Decoder, Layout, TensorSpec, header_length, parse
+from ...tensors.tree import BLOCK_ELEMENTS, Block, LazyTree, Tree, in_memory
 from . import page_cache
 from .chunks import CHUNK_BYTES, DIGEST_BYTES, ChunkTable, digest
 

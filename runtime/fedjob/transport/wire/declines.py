@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from ..api.limits import NAME, SENTENCE
-from ..api.result import Absence
-from ..base import earlier_messages
-from ..base.failure import Failure, is_reason
-from ..base.text.sanitize import cut, legible
+from ...api.limits import NAME, SENTENCE
+from ...api.result import Absence
+from ...base import earlier_messages
+from ...base.failure import Failure, is_reason
+from ...base.text.sanitize import cut, legible
 from . import wire_pb2 as wire
 
 

@@ -1,0 +1,1 @@
+"""How models travel: content-addressed files in chunks, over mTLS gRPC."""
