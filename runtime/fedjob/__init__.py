@@ -330,7 +330,7 @@ def private(
 
         model, optimizer, loader = fedjob.private(model, optimizer, dataset)
     """
-    from .differential_privacy.training import private
+    from .training.dp_sgd import private
 
     return private(model, optimizer, dataset, loss_reduction, batch_size, micro_batches, loader_options)
 

@@ -9,9 +9,9 @@ import pytest
 from harness.sources import nodes, offenders
 
 STARTERS = {
-    "runtime/fedjob/bridge/trainer.py": "the trainer, behind the subreaper",
+    "runtime/fedjob/training/bridge/trainer.py": "the trainer, behind the subreaper",
     "runtime/fedjob/client/script_log/relay.py": "the script, which it waits for, and which ends with its container",
-    "runtime/fedjob/launch/__init__.py": "the script, which replaces it",
+    "runtime/fedjob/training/launch/__init__.py": "the script, which replaces it",
     "runtime/fedjob/cli/image/engine.py": "the container engine, which is waited for and ended with the command",
     "runtime/fedjob/cli/image/install.py": "pip, inside a build, which the engine ends",
     "runtime/fedjob/trackers/companion.py": "the copy to trackers, which has a deadline once its stdin closes",
@@ -23,10 +23,10 @@ STARTERS = {
     "runtime/fedjob/local/pool/forks.py": "the fork server, which ends when its socket closes",
     "runtime/fedjob/local/pool/fork_server.py": "sites, whose subreaper it is",
     "runtime/fedjob/local/pool/preload.py": "a fork that exits at once",
-    "runtime/fedjob/differential_privacy/training/fork.py": "a copy of the script, which is waited for and dies with it",
+    "runtime/fedjob/training/dp_sgd/fork.py": "a copy of the script, which is waited for and dies with it",
     "runtime/fedjob/sidecar/supervisor.py": "senders, which it kills, and which end with its container",
     "runtime/fedjob/local/processes.py": "the first model's code, which is waited for and has a deadline",
-    "runtime/fedjob/per_task/runners.py": "the script, behind the subreaper",
+    "runtime/fedjob/training/per_task/runners.py": "the script, behind the subreaper",
     "operator/fedjob_site/cli/commands.py": "the service, which replaces the command",
     "operator/fedjob_site/cli/job_files.py": "the reader of outputs, which is killed when the copy ends",
     "operator/fedjob_site/cli/rehearsal.py": "the trial, which ends when its input closes",

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from fedjob.cli.image import install
-from fedjob.launch import code_copy, threads
+from fedjob.training.launch import code_copy, threads
 from fedjob_operator import names
 from fedjob_operator.controllers.common.manifests import wrapper
 from fedjob_site.launcher.pod_spec import unescape

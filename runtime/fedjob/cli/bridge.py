@@ -6,7 +6,7 @@ from typing import Annotated
 
 import typer
 
-from ..bridge import LATENCY_SECONDS
+from ..training.bridge import LATENCY_SECONDS
 
 EXIT_CODES = "Exit codes: those of a training script; 1 also for a failed trainer or invalid result, 2 invalid option."
 
@@ -32,6 +32,6 @@ def bridge(
 
     Example: `fedjob bridge --init -- Rscript train.R`
     """
-    from ..bridge.main import run
+    from ..training.bridge.main import run
 
     raise typer.Exit(run(command or [], folder, latency_wait, init=init))

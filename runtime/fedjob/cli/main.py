@@ -60,7 +60,7 @@ def _command(standby: Standby | None) -> None:
 
 def _bridge() -> int:
     """Run the one command that training images need, without the packages that they leave out."""
-    from ..bridge.main import main as bridge
+    from ..training.bridge.main import main as bridge
 
     return bridge(sys.argv[2:])
 

@@ -434,7 +434,7 @@ def _site_process(run: Run, site: Site, directory: Path, data_sites: list[str], 
     command = _command(spec.trainer, site)
     if run.per_task:
         code = [] if run.in_place else ["--code", str(run.keys / _TASK_CODE)]
-        command = [*_HOLDING, sys.executable, "-m", "fedjob.per_task", *code, *command[len(_HOLDING) :]]
+        command = [*_HOLDING, sys.executable, "-m", "fedjob.training.per_task", *code, *command[len(_HOLDING) :]]
     return Process(site.name, command, directory, environment, budget, withholds_words=config.withhold_words)
 
 

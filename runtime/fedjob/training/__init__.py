@@ -1,1 +1,1 @@
-"""What the patches for Lightning and Hugging Face trainers share."""
+"""Ways to run a user's training code: patched trainers, DP-SGD, other languages, and one process per task."""

@@ -10,12 +10,12 @@ import pytest
 from safetensors.numpy import load_file, save, save_file
 
 from fedjob.algorithms import WORKFLOWS
-from fedjob.bridge import reading, result
-from fedjob.bridge.errors import BridgeError, IncompleteError
-from fedjob.bridge.folder import SiteFolder
-from fedjob.bridge.main import main
-from fedjob.bridge.support import workflow_need
 from fedjob.client.scores import TaskScores
+from fedjob.training.bridge import reading, result
+from fedjob.training.bridge.errors import BridgeError, IncompleteError
+from fedjob.training.bridge.folder import SiteFolder
+from fedjob.training.bridge.main import main
+from fedjob.training.bridge.support import workflow_need
 
 MODEL = {"w": np.arange(6, dtype="f4").reshape(2, 3), "n": np.array(7)}
 

@@ -28,6 +28,6 @@ def repeatable(monkeypatch):
         random.seed(seed)
 
     monkeypatch.setattr("fedjob.differential_privacy.noise.gaussian", np.zeros)
-    monkeypatch.setattr("fedjob.differential_privacy.training.loader.uniform", rng.random)
-    monkeypatch.setattr("fedjob.differential_privacy.training.loader._reseed", reseed)
+    monkeypatch.setattr("fedjob.training.dp_sgd.loader.uniform", rng.random)
+    monkeypatch.setattr("fedjob.training.dp_sgd.loader._reseed", reseed)
     return partial(setattr, rng.bit_generator, "state", rng.bit_generator.state)

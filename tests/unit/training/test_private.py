@@ -86,7 +86,7 @@ def test_the_noise_is_the_booked_one_and_a_seed_does_not_repeat_it_or_the_batche
 
 
 def test_noise_that_is_drawn_ahead_is_used_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    from fedjob.differential_privacy.training import noise_supply
+    from fedjob.training.dp_sgd import noise_supply
 
     monkeypatch.setattr(noise_supply, "_MOST_AHEAD", 2 * 2**16)
     supply = noise_supply.NoiseSupply()
@@ -133,7 +133,7 @@ def test_opacus_813_a_weighted_sampler_cannot_change_the_rate() -> None:
 
 @pytest.mark.parametrize("rate", [0.02, 0.5, 0.97])
 def test_each_record_is_sampled_independently_at_the_rate(rate: float) -> None:
-    from fedjob.differential_privacy.training.loader import poisson_sample
+    from fedjob.training.dp_sgd.loader import poisson_sample
 
     drawn = np.array([np.bincount(poisson_sample(60, rate), minlength=60) for _ in range(3000)])
     assert drawn.shape == (3000, 60)
@@ -174,7 +174,7 @@ def test_one_record_moves_a_step_by_at_most_the_clip(value: float, autocast: boo
 @pytest.mark.usefixtures("fixed_noise")
 def test_an_empty_batch_is_a_step_of_noise_alone(monkeypatch: pytest.MonkeyPatch) -> None:
     noise_alone = Job().update(with_loss(blank))
-    monkeypatch.setattr("fedjob.differential_privacy.training.loader.poisson_sample", lambda *_: np.empty(0, np.int64))
+    monkeypatch.setattr("fedjob.training.dp_sgd.loader.poisson_sample", lambda *_: np.empty(0, np.int64))
     nested = [{"x": (x, "text"), "y": int(y)} for x, y in records()]
 
     def loop(model: Any, optimizer: Any, loader: Any) -> None:

@@ -5,7 +5,7 @@ import torch
 from torch import nn
 from torch.utils.checkpoint import checkpoint
 
-from fedjob.differential_privacy.training import backward
+from fedjob.training.dp_sgd import backward
 
 
 class Scale(torch.autograd.Function):

@@ -460,7 +460,7 @@ def test_a_correct_script_computes_what_it_does_without_probes(case, caplog, rep
     assert warnings_in(caplog) == []
 
     repeatable()
-    monkeypatch.setattr("fedjob.differential_privacy.training.loader.PrivateLoader._probe", lambda *_, **__: ())
+    monkeypatch.setattr("fedjob.training.dp_sgd.loader.PrivateLoader._probe", lambda *_, **__: ())
     assert torch.equal(update, job.update(CORRECT[case]()))
 
 
@@ -578,7 +578,7 @@ def test_a_script_that_hangs_in_a_fork_trains_as_usual_and_the_job_is_warned(mon
         fedjob.send(FLModel(params=model.state_dict()))
 
     expected = Job().update()
-    monkeypatch.setattr("fedjob.differential_privacy.training.fork._IDLE_SECONDS", 0.1)
+    monkeypatch.setattr("fedjob.training.dp_sgd.fork._IDLE_SECONDS", 0.1)
     with ThreadPoolExecutor(1) as threads:
         threads.submit(int).result()
         result = Job().run(main)
@@ -600,7 +600,7 @@ def test_a_fault_is_found_on_a_host_with_little_memory(monkeypatch, caplog):
 
 
 def test_only_the_probes_of_a_model_on_an_accelerator_have_a_time_limit(monkeypatch, caplog):
-    monkeypatch.setattr("fedjob.differential_privacy.training.probes._ATTEMPT_SECONDS", 0)
+    monkeypatch.setattr("fedjob.training.dp_sgd.probes._ATTEMPT_SECONDS", 0)
     assert Job().update().any()
     assert ("take more than 0 s" in caplog.text) == ("ProbesSkipped" in caplog.text) == (DEVICE != "cpu")
 

@@ -20,7 +20,7 @@ from typing import Any
 
 HERE = Path(__file__).parent
 APP = Path("/app")
-APP_COPY = Path("/tmp/fedjob-work/app")  # at a site: see fedjob.launch.code_copy
+APP_COPY = Path("/tmp/fedjob-work/app")  # at a site: see fedjob.training.launch.code_copy
 _SECRETS = Path("/run/secrets")
 _FILE_VARIABLES = {
     "cert": ("PIP_CERT", "SSL_CERT_FILE", "GIT_SSL_CAINFO"),

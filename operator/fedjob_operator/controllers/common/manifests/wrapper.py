@@ -13,7 +13,7 @@ _ANY_PYTHON = 'command -v python3 >/dev/null && exec python3 -c "$0" "$@"; '
 _LAUNCH = """import os, sys
 sys.path[:] = filter(None, sys.path)
 try:
-    from fedjob.launch import main
+    from fedjob.training.launch import main
 except ImportError:
     import signal
     signal.signal(signal.SIGPIPE, signal.SIG_DFL)

@@ -8,9 +8,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from ..client import Client
-from ..errors import CodecError, JobFailed, LocalProtocolError, ReceiveTimeout
-from ..model import FLModel
+from ...client import Client
+from ...errors import CodecError, JobFailed, LocalProtocolError, ReceiveTimeout
+from ...model import FLModel
 from . import reading
 from .errors import BridgeError, IncompleteError
 from .folder import SiteFolder, remove

@@ -7,7 +7,7 @@ import math
 from dataclasses import dataclass, field
 from typing import Any
 
-from ..model import usable_weight
+from ...model import usable_weight
 from .errors import BridgeError, IncompleteError
 
 VERSION = 1  # of the folder's format

@@ -9,11 +9,11 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import NoReturn
 
-from .. import client as api
-from ..api.config import is_site
-from ..client import first_error
-from ..errors import FedJobError
-from ..telemetry import logs
+from ... import client as api
+from ...api.config import is_site
+from ...client import first_error
+from ...errors import FedJobError
+from ...telemetry import logs
 from . import LATENCY_SECONDS
 from .errors import BridgeError
 from .folder import SiteFolder

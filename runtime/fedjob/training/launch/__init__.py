@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import NoReturn
 
-from ..base import cgroups
+from ...base import cgroups
 from . import code_copy, threads
 
 _CANNOT_START = 127  # as a shell

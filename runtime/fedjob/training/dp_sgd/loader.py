@@ -17,8 +17,8 @@ from numpy.typing import NDArray
 from torch.utils.data import DataLoader
 
 from ...api.config import Noise
-from ...training import random_state
-from ..noise import uniform
+from ...differential_privacy.noise import uniform
+from .. import random_state
 from .coverage import TakenStep
 from .probes import ProbeError, Prober
 from .steps import Batch

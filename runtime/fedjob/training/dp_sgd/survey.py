@@ -11,7 +11,7 @@ from typing import Any
 import numpy as np
 from torch.utils.data import DataLoader, get_worker_info
 
-from ...training import random_state
+from .. import random_state
 from . import copies
 from .records import digest_halves, digest_values, locate_record, read_values
 from .unusual import describe_values, find_unusual

@@ -7,10 +7,10 @@ from typing import Any
 
 import numpy as np
 
-from ..tensors.conversion import rounded_to, widened
-from ..tensors.dtypes import FLOATS, ITEM_BYTES, Bytes, numpy_dtype
-from ..tensors.safetensors import Decoder, Layout, TensorSpec
-from ..tensors.tree import Block, Tree, blocks, finite, in_memory
+from ...tensors.conversion import rounded_to, widened
+from ...tensors.dtypes import FLOATS, ITEM_BYTES, Bytes, numpy_dtype
+from ...tensors.safetensors import Decoder, Layout, TensorSpec
+from ...tensors.tree import Block, Tree, blocks, finite, in_memory
 from .errors import BridgeError
 
 

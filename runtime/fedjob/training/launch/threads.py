@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from ..base.environment import CPUS_VARIABLE
+from ...base.environment import CPUS_VARIABLE
 
 _THREADS_VARIABLE = "OMP_NUM_THREADS"  # PyTorch, OpenBLAS, MKL, scikit-learn and XGBoost follow it
 _LAUNCHERS = frozenset({

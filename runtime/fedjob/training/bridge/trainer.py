@@ -11,8 +11,8 @@ import sys
 from collections.abc import Sequence
 from pathlib import Path
 
-from ..api.config import DATA_VARIABLE, OUTPUT_VARIABLE
-from ..local import subreaper
+from ...api.config import DATA_VARIABLE, OUTPUT_VARIABLE
+from ...local import subreaper
 from .errors import BridgeError
 
 _GRACE_SECONDS = 5

@@ -11,11 +11,11 @@ from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
 
-from ..api.limits import ANSWER_TEXT
-from ..base.files import read_at
-from ..errors import CodecError
-from ..model import FLModel
-from ..tensors.tree import Tree, from_reader
+from ...api.limits import ANSWER_TEXT
+from ...base.files import read_at
+from ...errors import CodecError
+from ...model import FLModel
+from ...tensors.tree import Tree, from_reader
 from . import result, tensors
 from .errors import BridgeError, IncompleteError
 

@@ -16,7 +16,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from ..base.environment import CODE_COPY
+from ...base.environment import CODE_COPY
 
 ROOT: Final = Path(CODE_COPY)
 # Above the default limits of `fedjob image build`, with room for bytecode.

@@ -18,7 +18,7 @@ import numpy as np
 from numpy.typing import NDArray
 from torch.utils.data import ConcatDataset, Dataset, Subset
 
-from ...training import random_state
+from .. import random_state
 from .records import digest_values, read_values
 from .survey import READING_SECONDS, Survey
 

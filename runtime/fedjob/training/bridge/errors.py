@@ -1,6 +1,6 @@
 """Errors of the bridge. No message quotes a value of a result, as it may leave the site.  PURE"""
 
-from ..errors import FedJobError
+from ...errors import FedJobError
 
 
 class BridgeError(FedJobError):

@@ -22,7 +22,7 @@ from torch.utils.data import DataLoader, default_collate
 
 from ...local import machine
 from ...model.description import listed
-from ...training import random_state
+from .. import random_state
 from . import experiment_in_forks, fork, isolation
 from .coverage import TakenStep
 from .experiment import Fault, Outcome

@@ -21,8 +21,8 @@ from typing import Any
 
 from blake3 import blake3
 
-from ..base.files import atomic_writer
-from ..tensors.dtypes import Bytes
+from ...base.files import atomic_writer
+from ...tensors.dtypes import Bytes
 from .errors import BridgeError
 from .reading import RESULT, names
 from .result import INIT, VERSION

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from ..algorithms import WORKFLOWS
-from ..api.config import SiteConfig
-from ..api.v1alpha1.traits import Sends
-from ..api.v1alpha1.workflows import traits_of
+from ...algorithms import WORKFLOWS
+from ...api.config import SiteConfig
+from ...api.v1alpha1.traits import Sends
+from ...api.v1alpha1.workflows import traits_of
 
 _CALLS = {
     Sends.ACTIVATIONS: "received.cut",
