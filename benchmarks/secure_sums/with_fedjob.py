@@ -8,7 +8,7 @@ import sys
 import numpy as np
 from turns import Tensors, serve
 
-from fedjob.secure_aggregation import dither, fixed_point, masks
+from fedjob.privacy.secure_aggregation import dither, fixed_point, masks
 from fedjob.tensors.tree import Tree, blocks, from_reader, in_memory, to_encoder
 from fedjob.transport.objects.chunks import CHUNK_BYTES
 

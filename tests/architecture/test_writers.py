@@ -32,7 +32,7 @@ WRITERS = {
     "runtime/fedjob/cli/cluster/output_files.py": "copies of what a site's claim has",
     "runtime/fedjob/client/first_error.py": "the termination message, for a supervisor that lives",
     "runtime/fedjob/client/outbound/audit.py": "in a cluster, forced to disk before the data leaves; a torn line is dropped",
-    "runtime/fedjob/differential_privacy/site/noised_updates.py": "synced before the record that names them, and before they leave",
+    "runtime/fedjob/privacy/differential_privacy/site/noised_updates.py": "synced before the record that names them, and before they leave",
     "runtime/fedjob/client/outbound/folder_lock.py": "a lock",
     "runtime/fedjob/client/outbound/kept_state.py": "a script's state: a damaged one gives way to the one before",
     "runtime/fedjob/client/peers/held_files.py": "models at a site: named by digest, forced to disk before the job relies on them",

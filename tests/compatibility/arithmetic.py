@@ -18,8 +18,8 @@ from pydantic import TypeAdapter
 
 from fedjob import FLModel, testing
 from fedjob.api import AnyWorkflow, Exchange
-from fedjob.differential_privacy import noise
-from fedjob.secure_aggregation import dither, fixed_point, masks
+from fedjob.privacy.differential_privacy import noise
+from fedjob.privacy.secure_aggregation import dither, fixed_point, masks
 from fedjob.tensors.tree import Tree, blocks, in_memory
 
 DTYPES = (np.float64, np.float32, np.float16, ml_dtypes.bfloat16)

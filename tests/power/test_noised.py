@@ -11,10 +11,10 @@ import pytest
 from fedjob.api import FedAvg
 from fedjob.api.config import SiteConfig
 from fedjob.client.outbound import kept_state
-from fedjob.differential_privacy.noise import gaussian
-from fedjob.differential_privacy.settings import noise_of
-from fedjob.differential_privacy.site.noised_results import leaving
-from fedjob.differential_privacy.site.noised_updates import NoisedUpdates
+from fedjob.privacy.differential_privacy.noise import gaussian
+from fedjob.privacy.differential_privacy.settings import noise_of
+from fedjob.privacy.differential_privacy.site.noised_results import leaving
+from fedjob.privacy.differential_privacy.site.noised_updates import NoisedUpdates
 from fedjob.tensors.tree import in_memory
 from fedjob.transport.wire import wire_pb2 as wire
 from harness.noised import privacy, spending

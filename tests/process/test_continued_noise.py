@@ -7,7 +7,7 @@ import re
 import pytest
 
 from fedjob.api.accounting import epsilon
-from fedjob.differential_privacy.spending import decoded
+from fedjob.privacy.differential_privacy.spending import decoded
 
 pytestmark = pytest.mark.nightly
 
@@ -15,7 +15,7 @@ pytestmark = pytest.mark.nightly
 SCRIPT = """
 import os, pathlib, time
 import fedjob
-from fedjob.secure_aggregation.site.masking import Masker
+from fedjob.privacy.secure_aggregation.site.masking import Masker
 
 def dying(self, task, opened=Masker._open):
     if (site, task.round) == ("b", 1) and os.path.exists("broken"):

@@ -89,7 +89,7 @@ def test_kills_in_each_task_change_nothing_and_no_update_reaches_the_servers_fil
 FAILING = """
 from pathlib import Path
 import fedjob
-from fedjob.secure_aggregation.site.masking import Masker
+from fedjob.privacy.secure_aggregation.site.masking import Masker
 
 if Path("broken").exists():
     Masker._mask = None

@@ -24,8 +24,8 @@ from ..base.text.formatting import round_text
 from ..errors import JobFailed
 from ..model.header import Header
 from ..model.task_kinds import TaskKind, table
-from ..secure_aggregation import secure_sum
-from ..secure_aggregation.roster import read, to_json
+from ..privacy.secure_aggregation import secure_sum
+from ..privacy.secure_aggregation.roster import read, to_json
 from ..telemetry import scores
 from ..tensors.tree import Block, LazyTree, Tree
 from ..workflows.encodings import Encoding, OpaqueBytes, bytes_in

@@ -317,7 +317,7 @@ def validate(job: OptionalJobFile = None) -> None:
         verdict = verdict if parsed.spec.trainer.image else "but its script is missing"
     _note_unused(parsed)
     if parsed.spec.privacy.masks:
-        from ..secure_aggregation.server import participant_sets
+        from ..privacy.secure_aggregation.server import participant_sets
 
         if risk := participant_sets.subtraction_warning(parsed.spec, participant_sets.ParticipantSets()):
             say_error(f"warning: {participant_sets.REASON}: {risk}")

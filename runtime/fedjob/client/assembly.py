@@ -79,14 +79,14 @@ def assemble_layers(
         holder = SplitHolder if traits.exchanges_activations else Holder
         layers.append(holder(layers[-1], gate, config, uplink.open_peer_link, keyring))
     elif config.masking is not None and not traits.masks_own_sums:
-        from ..secure_aggregation.site.masking import Masker
+        from ..privacy.secure_aggregation.site.masking import Masker
 
         assert keyring is not None
         assert uplink.key is not None
         layers.append(Masker(layers[-1], gate, config, keyring, uplink.key))
 
     if config.noise is not None:
-        from ..differential_privacy.site.layer import Noiser
+        from ..privacy.differential_privacy.site.layer import Noiser
 
         layers.append(Noiser(layers[-1], gate, config, warn, find_training))
 

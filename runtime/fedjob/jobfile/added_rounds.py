@@ -19,7 +19,7 @@ def problem(spec: JobSpec, spots: Mapping[FieldPath, Spot]) -> Problem | None:
     """Return the problem of a job whose rounds would exceed its ε, else None."""
     if (asked := spec.privacy.differential) is None or asked.calibration is None:
         return None
-    from fedjob.differential_privacy.settings import shortfall
+    from fedjob.privacy.differential_privacy.settings import shortfall
 
     if not (needed := shortfall(spec.privacy, spec.workflow.rounds, (site.examples for site in spec.training_sites))):
         return None
@@ -29,7 +29,7 @@ def problem(spec: JobSpec, spots: Mapping[FieldPath, Spot]) -> Problem | None:
 
 def fields(before: JobSpec, after: JobSpec) -> str:
     """Return the fields of spec.privacy.differential that give the rounds of `after` the noise of `before`."""
-    from fedjob.differential_privacy.settings import epsilon_text, needed_epsilon
+    from fedjob.privacy.differential_privacy.settings import epsilon_text, needed_epsilon
 
     asked = before.privacy.differential
     assert asked is not None

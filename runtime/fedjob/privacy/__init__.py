@@ -1,1 +1,1 @@
-"""`spec.privacy` as a whole: what it means at a site, and under which settings a job's rounds have run."""
+"""`spec.privacy`: differential privacy, secure aggregation, and the settings that they share."""

@@ -6,8 +6,8 @@ from typing import Any
 
 from ..api import Privacy, Workflow
 from ..api.config import Charged
-from ..differential_privacy.settings import noise_of
-from ..secure_aggregation.settings import masking_of
+from .differential_privacy.settings import noise_of
+from .secure_aggregation.settings import masking_of
 
 
 def protections(

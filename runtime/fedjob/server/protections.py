@@ -9,12 +9,12 @@ from dataclasses import replace
 from functools import partial
 
 from ..api.config import ServerConfig
-from ..differential_privacy.server import spent_epsilon
 from ..privacy import attempt_settings
+from ..privacy.differential_privacy.server import spent_epsilon
+from ..privacy.secure_aggregation.server import participant_sets
+from ..privacy.secure_aggregation.server.summing import Settings, secured
+from ..privacy.secure_aggregation.settings import masking_of
 from ..rounds.coordinator import Coordinator
-from ..secure_aggregation.server import participant_sets
-from ..secure_aggregation.server.summing import Settings, secured
-from ..secure_aggregation.settings import masking_of
 from ..state import attempts, opened_round
 from ..tensors.tree import Tree
 from ..workflows.algorithm import AnyAlgorithm

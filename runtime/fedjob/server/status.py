@@ -10,11 +10,11 @@ from ..api import Best, StopWhen
 from ..api.limits import STATUS_CELLS, STATUS_METRICS, STATUS_SITE_METRICS
 from ..base.failure import Values
 from ..base.text.absences import root_cause
-from ..differential_privacy.server.spent_epsilon import SpentEpsilon
 from ..model.task_kinds import EVALUATE, SUBMIT
 from ..privacy import attempt_settings
+from ..privacy.differential_privacy.server.spent_epsilon import SpentEpsilon
+from ..privacy.secure_aggregation.server.participant_sets import ParticipantSets
 from ..rounds.coordinator import Coordinator
-from ..secure_aggregation.server.participant_sets import ParticipantSets
 from ..telemetry import coverage, participation
 from ..telemetry.contribution import Contributions
 from ..telemetry.events import (

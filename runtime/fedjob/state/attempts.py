@@ -21,8 +21,8 @@ from ..errors import JobFailed, StateError
 from ..jobfile import site_state
 from ..jobfile.changes import Change, Repeats, changes, repeated
 from ..privacy import attempt_settings
-from ..secure_aggregation.settings import masking_of
-from ..secure_aggregation.tasks import OPEN, SECOND_SUM
+from ..privacy.secure_aggregation.settings import masking_of
+from ..privacy.secure_aggregation.tasks import OPEN, SECOND_SUM
 from ..telemetry.records import HISTORY_FILE, STATISTICS_FILE, STATUS_FILE, read_history
 from . import opened_round
 from .job_record import JobRecord

@@ -36,7 +36,6 @@ from fedjob.client.peers import envelopes
 from fedjob.client.peers.identity import OwnKey, verified
 from fedjob.client.script_log.lines import Lines
 from fedjob.client.script_log.masks import Masks
-from fedjob.differential_privacy import spending
 from fedjob.errors import (
     CodecError,
     ConfigError,
@@ -51,9 +50,10 @@ from fedjob.export import replies
 from fedjob.jobfile import JobFileError, loads
 from fedjob.jobfile.resources import policy_in
 from fedjob.model.header import Header, read_header
-from fedjob.secure_aggregation import roster
-from fedjob.secure_aggregation.fixed_point import Scale
-from fedjob.secure_aggregation.server.summing import read_shares
+from fedjob.privacy.differential_privacy import spending
+from fedjob.privacy.secure_aggregation import roster
+from fedjob.privacy.secure_aggregation.fixed_point import Scale
+from fedjob.privacy.secure_aggregation.server.summing import read_shares
 from fedjob.sidecar.config import credential
 from fedjob.state import attempts
 from fedjob.state.journal import Journal

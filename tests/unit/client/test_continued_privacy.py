@@ -13,9 +13,9 @@ from fedjob import FLModel, JobFailed, testing
 from fedjob.api import FedAvg
 from fedjob.api.config import Charged, ServerConfig
 from fedjob.client.peers.identity import OwnKey
-from fedjob.differential_privacy.settings import noise_of
 from fedjob.jobfile import validate
-from fedjob.secure_aggregation.server.summing import _Sum
+from fedjob.privacy.differential_privacy.settings import noise_of
+from fedjob.privacy.secure_aggregation.server.summing import _Sum
 from fedjob.state import attempts, opened_round
 from fedjob.state.journal import Journal
 from fedjob.testing import Crash

@@ -9,7 +9,7 @@ import numpy as np
 import pytest
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 
-from fedjob.differential_privacy import noise
+from fedjob.privacy.differential_privacy import noise
 
 COUNT = 200_001
 MOST = 2**64 - 1

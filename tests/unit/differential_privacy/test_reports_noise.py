@@ -7,7 +7,7 @@ import pytest
 
 from fedjob import FLModel, testing
 from fedjob.api import FedAvg
-from fedjob.differential_privacy.settings import noise_of
+from fedjob.privacy.differential_privacy.settings import noise_of
 from fedjob.tensors.tree import BLOCK_ELEMENTS
 from harness.noised import echo, privacy, tapped
 

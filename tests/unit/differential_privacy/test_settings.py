@@ -7,7 +7,7 @@ import pytest
 from fedjob.api import FedAvg, Privacy
 from fedjob.api.accounting import epsilon
 from fedjob.api.config import Masking, Noise
-from fedjob.differential_privacy.settings import mechanism
+from fedjob.privacy.differential_privacy.settings import mechanism
 from fedjob.privacy.settings import protections
 
 

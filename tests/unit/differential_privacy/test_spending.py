@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from fedjob.api.accounting import epsilon
-from fedjob.differential_privacy.settings import mechanism, noise_of
-from fedjob.differential_privacy.spending import FrozenUpdate, Spending, decoded
+from fedjob.privacy.differential_privacy.settings import mechanism, noise_of
+from fedjob.privacy.differential_privacy.spending import FrozenUpdate, Spending, decoded
 from harness.noised import privacy
 
 NOISE = noise_of(privacy(unit="Record"), 3, 640)

@@ -16,10 +16,10 @@ from fedjob.client.enclosing import fits_one_message, in_pieces
 from fedjob.errors import TransportError
 from fedjob.model.header import Header
 from fedjob.model.receipt import Receipt
+from fedjob.privacy.secure_aggregation import secure_sum
 from fedjob.rounds.coordinator import Coordinator
 from fedjob.rounds.limits import Limits
 from fedjob.rounds.site_events import SiteEvents
-from fedjob.secure_aggregation import secure_sum
 from fedjob.server.held_receipt import HeldReceipt
 from fedjob.tensors.safetensors import Encoder, flatten
 from fedjob.tensors.tree import to_encoder

@@ -4,7 +4,7 @@ import ml_dtypes
 import numpy as np
 import pytest
 
-from fedjob.secure_aggregation.dither import dithered
+from fedjob.privacy.secure_aggregation.dither import dithered
 from fedjob.tensors.tree import in_memory
 
 COUNT = 4000

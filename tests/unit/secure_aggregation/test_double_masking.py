@@ -9,10 +9,19 @@ import pytest
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 
 from fedjob.api.config import Masking
-from fedjob.secure_aggregation import masks
-from fedjob.secure_aggregation.double_masking import Participant, self_seeds
-from fedjob.secure_aggregation.fixed_point import Scale
-from fedjob.secure_aggregation.roster import Frozen, Member, Roster, objection, objection_to_mask, read, shares, to_json
+from fedjob.privacy.secure_aggregation import masks
+from fedjob.privacy.secure_aggregation.double_masking import Participant, self_seeds
+from fedjob.privacy.secure_aggregation.fixed_point import Scale
+from fedjob.privacy.secure_aggregation.roster import (
+    Frozen,
+    Member,
+    Roster,
+    objection,
+    objection_to_mask,
+    read,
+    shares,
+    to_json,
+)
 from fedjob.tensors.tree import in_memory
 from fedjob.trust.security import cards
 from fedjob.trust.security.sealing import Untrusted

@@ -5,9 +5,9 @@ import math
 import numpy as np
 import pytest
 
-from fedjob.secure_aggregation import fixed_point, masks
-from fedjob.secure_aggregation.fixed_point import LEAST_EXPONENT, Scale, common_exponent, exponent_of, fits
-from fedjob.secure_aggregation.roster import shares
+from fedjob.privacy.secure_aggregation import fixed_point, masks
+from fedjob.privacy.secure_aggregation.fixed_point import LEAST_EXPONENT, Scale, common_exponent, exponent_of, fits
+from fedjob.privacy.secure_aggregation.roster import shares
 from fedjob.tensors.tree import in_memory
 
 

@@ -5,7 +5,7 @@ import random
 
 import pytest
 
-from fedjob.secure_aggregation.shamir import PRIME, secret, share
+from fedjob.privacy.secure_aggregation.shamir import PRIME, secret, share
 
 
 def test_a_share_is_the_polynomial_at_its_holder():

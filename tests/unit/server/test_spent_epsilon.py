@@ -14,9 +14,9 @@ from fedjob.api import FedAvg, ModelSpec
 from fedjob.api.accounting import Mechanism, epsilon
 from fedjob.api.v1alpha1.status import Progress
 from fedjob.cli.cluster import job_view, views
-from fedjob.differential_privacy.server import spent_epsilon
-from fedjob.differential_privacy.server.spent_epsilon import SpentEpsilon
-from fedjob.differential_privacy.settings import mechanism, noise_of
+from fedjob.privacy.differential_privacy.server import spent_epsilon
+from fedjob.privacy.differential_privacy.server.spent_epsilon import SpentEpsilon
+from fedjob.privacy.differential_privacy.settings import mechanism, noise_of
 from fedjob.report.page import render
 from fedjob.report.privacy_plots import epsilon_charts
 from fedjob.report.summary import Outcome, SiteOutcome

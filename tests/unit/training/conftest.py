@@ -9,7 +9,7 @@ import pytest
 @pytest.fixture
 def fixed_noise(monkeypatch):
     """Make all noise one standard deviation, so that two runs can be compared."""
-    monkeypatch.setattr("fedjob.differential_privacy.noise.gaussian", np.ones)
+    monkeypatch.setattr("fedjob.privacy.differential_privacy.noise.gaussian", np.ones)
 
 
 @pytest.fixture
@@ -27,7 +27,7 @@ def repeatable(monkeypatch):
         np.random.seed(seed)
         random.seed(seed)
 
-    monkeypatch.setattr("fedjob.differential_privacy.noise.gaussian", np.zeros)
+    monkeypatch.setattr("fedjob.privacy.differential_privacy.noise.gaussian", np.zeros)
     monkeypatch.setattr("fedjob.training.dp_sgd.loader.uniform", rng.random)
     monkeypatch.setattr("fedjob.training.dp_sgd.loader._reseed", reseed)
     return partial(setattr, rng.bit_generator, "state", rng.bit_generator.state)

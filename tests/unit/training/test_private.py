@@ -20,8 +20,8 @@ from fedjob import FLModel, LocalProtocolError, testing
 from fedjob.api import Exchange, FedAvg, FedProx, Privacy
 from fedjob.api.accounting import Mechanism, epsilon
 from fedjob.api.config import Ranks
-from fedjob.differential_privacy.settings import noise_of
 from fedjob.errors import ConfigError
+from fedjob.privacy.differential_privacy.settings import noise_of
 from harness.private_training import Job, Loop, close, epoch, net, privacy, records, sgd, step, with_loss
 
 pytestmark = [pytest.mark.integration, pytest.mark.security]  # importing Opacus takes seconds

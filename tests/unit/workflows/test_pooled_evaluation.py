@@ -19,10 +19,10 @@ from fedjob.api import Custom, FedAvg, Privacy
 from fedjob.client.scores import TaskScores
 from fedjob.errors import LocalProtocolError
 from fedjob.model.score_counts import packed, unpacked
-from fedjob.secure_aggregation import masks, secure_sum
-from fedjob.secure_aggregation.server import scores as masked_scores
-from fedjob.secure_aggregation.site.masked_scores import MaskedScores
-from fedjob.secure_aggregation.site.secure_sum import SumMasker
+from fedjob.privacy.secure_aggregation import masks, secure_sum
+from fedjob.privacy.secure_aggregation.server import scores as masked_scores
+from fedjob.privacy.secure_aggregation.site.masked_scores import MaskedScores
+from fedjob.privacy.secure_aggregation.site.secure_sum import SumMasker
 from fedjob.simulation.site import Site
 from fedjob.trust.security.sealing import derived
 from fedjob.workflows.encodings import bytes_in
@@ -212,7 +212,7 @@ def test_a_new_pod_with_other_scores_reuses_no_mask_and_gets_the_server_no_secon
         return first
 
     monkeypatch.setattr(MaskedScores, "keep", remembered)
-    monkeypatch.setattr("fedjob.secure_aggregation.server.summing.pool_masked_scores", twice)
+    monkeypatch.setattr("fedjob.privacy.secure_aggregation.server.summing.pool_masked_scores", twice)
     run(FedAvg(rounds=1), privacy=MASKS)
     *first, again = sent[1]
     assert len(first) == 4

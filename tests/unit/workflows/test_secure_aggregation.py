@@ -15,14 +15,14 @@ from fedjob.api import Exchange, FedAvg, FedAvgM, FedOpt, FedProx, Filter, Priva
 from fedjob.client.peers.identity import OwnKey
 from fedjob.client.peers.site_peers import SitePeers
 from fedjob.errors import JobFailed
+from fedjob.privacy.secure_aggregation import fixed_point
+from fedjob.privacy.secure_aggregation.double_masking import Participant
+from fedjob.privacy.secure_aggregation.roster import read, to_json
+from fedjob.privacy.secure_aggregation.server.summing import _Sum
+from fedjob.privacy.secure_aggregation.site.frozen_updates import FrozenUpdates
+from fedjob.privacy.secure_aggregation.site.masking import Masker
+from fedjob.privacy.secure_aggregation.tasks import OPEN
 from fedjob.rounds.dispatcher import Dispatcher
-from fedjob.secure_aggregation import fixed_point
-from fedjob.secure_aggregation.double_masking import Participant
-from fedjob.secure_aggregation.roster import read, to_json
-from fedjob.secure_aggregation.server.summing import _Sum
-from fedjob.secure_aggregation.site.frozen_updates import FrozenUpdates
-from fedjob.secure_aggregation.site.masking import Masker
-from fedjob.secure_aggregation.tasks import OPEN
 from fedjob.simulation.network import Network
 from fedjob.simulation.site import Site
 from fedjob.tensors.tree import from_encoder, to_encoder

@@ -15,8 +15,8 @@ from ...client.answering import answer_requests, decline_requests, refuse
 from ...client.outbound.withheld import NOT_ALLOWED
 from ...client.peers.keyring import Keyring
 from ...errors import LocalProtocolError
-from ...secure_aggregation.roster import read, to_json
-from ...secure_aggregation.site.secure_sum import NewKey, SumMasker
+from ...privacy.secure_aggregation.roster import read, to_json
+from ...privacy.secure_aggregation.site.secure_sum import NewKey, SumMasker
 from ...tensors.tree import Block, Tree
 from ...workflows.encodings import bytes_in, opaque
 from ...workflows.peers import Message

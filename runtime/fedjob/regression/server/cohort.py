@@ -7,8 +7,8 @@ from collections.abc import Sequence
 from ...api.limits import CARD_BYTES
 from ...api.result import Absence
 from ...errors import JobFailed
-from ...secure_aggregation import secure_sum
-from ...secure_aggregation.roster import to_json
+from ...privacy.secure_aggregation import secure_sum
+from ...privacy.secure_aggregation.roster import to_json
 from ...tensors.tree import Block
 from ...workflows.encodings import OpaqueBytes, bytes_in
 from ...workflows.peers import Message, ServerPeers

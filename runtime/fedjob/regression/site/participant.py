@@ -15,9 +15,9 @@ from ...client.answering import answer_requests, decline_requests, refuse
 from ...client.outbound.withheld import NOT_ALLOWED
 from ...client.peers.keyring import Keyring
 from ...errors import LocalProtocolError
-from ...secure_aggregation import secure_sum
-from ...secure_aggregation.roster import read
-from ...secure_aggregation.site.secure_sum import NewKey, SumMasker
+from ...privacy.secure_aggregation import secure_sum
+from ...privacy.secure_aggregation.roster import read
+from ...privacy.secure_aggregation.site.secure_sum import NewKey, SumMasker
 from ...tensors.tree import Block, Tree
 from ...workflows.encodings import bytes_in, opaque
 from ...workflows.peers import Message

@@ -17,7 +17,7 @@ from numpy.typing import NDArray
 from torch.utils.data import DataLoader
 
 from ...api.config import Noise
-from ...differential_privacy.noise import uniform
+from ...privacy.differential_privacy.noise import uniform
 from .. import random_state
 from .coverage import TakenStep
 from .probes import ProbeError, Prober

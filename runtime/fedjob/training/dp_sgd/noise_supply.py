@@ -10,7 +10,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from ...base import cgroups
-from ...differential_privacy import noise
+from ...privacy.differential_privacy import noise
 
 _BLOCK_ELEMENTS = 1 << 16  # the temporary arrays of a block stay in the cache
 _MOST_AHEAD = 1 << 26  # elements: 512 MiB. A larger model draws the rest during its step.

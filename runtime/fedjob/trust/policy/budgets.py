@@ -25,7 +25,7 @@ from fedjob.api.config import Charged, restrictions
 from fedjob.api.v1alpha1.budget import PrivacyBudget
 from fedjob.api.v1alpha1.fields import Part
 from fedjob.base.text.formatting import plural
-from fedjob.differential_privacy.settings import mechanism, noise_of
+from fedjob.privacy.differential_privacy.settings import mechanism, noise_of
 from fedjob.trust.policy.approval import assignment_digest
 from fedjob.trust.policy.verdict import Objection
 

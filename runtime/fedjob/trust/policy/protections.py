@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from fedjob.api import SiteJobSpec
 from fedjob.api.v1alpha1.fields import Broken
 from fedjob.api.v1alpha1.privacy import broken_mask_rules, broken_noise_rules, broken_privacy_rules
-from fedjob.differential_privacy.settings import noise_of, shortfall
+from fedjob.privacy.differential_privacy.settings import noise_of, shortfall
 from fedjob.trust.policy.verdict import Objection
 
 _IN_AN_ASSIGNMENT = {"sites.0.examples": "examples", "model.exchange.params": "exchange.params"}

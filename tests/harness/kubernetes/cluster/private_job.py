@@ -13,7 +13,7 @@ from typing import Any
 import numpy as np
 from safetensors.numpy import load_file
 
-from fedjob.differential_privacy.spending import decoded
+from fedjob.privacy.differential_privacy.spending import decoded
 from fedjob.telemetry.records import STATUS_FILE
 from fedjob.trust.audit import ENTRIES_KEY
 from fedjob_operator import names

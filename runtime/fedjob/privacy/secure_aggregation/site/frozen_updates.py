@@ -8,13 +8,13 @@ import secrets
 from dataclasses import dataclass
 from pathlib import Path
 
-from ...base.files import atomic_write, make_folder
-from ...client.outbound.folder_lock import locked
-from ...errors import StateError
-from ...tensors.dtypes import FLOATS
-from ...tensors.safetensors import TensorSpec
-from ...tensors.tree import Block, LazyTree, Tree
-from ...transport.objects.tensor_file import TensorFile, open_tensor_file, write
+from ....base.files import atomic_write, make_folder
+from ....client.outbound.folder_lock import locked
+from ....errors import StateError
+from ....tensors.dtypes import FLOATS
+from ....tensors.safetensors import TensorSpec
+from ....tensors.tree import Block, LazyTree, Tree
+from ....transport.objects.tensor_file import TensorFile, open_tensor_file, write
 from ..fixed_point import exponent_of, magnitude_of
 from ..roster import Frozen, Roster, read, to_json
 

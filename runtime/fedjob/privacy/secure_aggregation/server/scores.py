@@ -5,13 +5,13 @@ from __future__ import annotations
 import math
 from collections.abc import Sequence
 
-from ...base.text.absences import grouped
-from ...base.text.formatting import names_text
-from ...model.score_counts import COUNT_BYTES, MASKED
-from ...telemetry import scores
-from ...telemetry.records import Details
-from ...workflows.peers import Message, ServerPeers
-from ...workflows.pooled_evaluation import describe_counts
+from ....base.text.absences import grouped
+from ....base.text.formatting import names_text
+from ....model.score_counts import COUNT_BYTES, MASKED
+from ....telemetry import scores
+from ....telemetry.records import Details
+from ....workflows.peers import Message, ServerPeers
+from ....workflows.pooled_evaluation import describe_counts
 from .. import secure_sum
 from ..tasks import COUNTS, SCORES
 

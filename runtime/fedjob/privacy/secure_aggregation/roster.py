@@ -16,7 +16,7 @@ from typing import Annotated, Any, TypeVar
 
 from pydantic import Field, TypeAdapter, ValidationError
 
-from ..api.config import Masking
+from ...api.config import Masking
 from .fixed_point import LEAST_EXPONENT, MOST_EXPONENT, Scale, fits
 
 T = TypeVar("T")

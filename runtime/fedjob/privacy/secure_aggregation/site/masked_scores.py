@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import contextlib
 
-from ...api.config import SiteConfig
-from ...base.files import atomic_write, make_folder
-from ...client.peers.keyring import Keyring
-from ...errors import PeerFailed
-from ...model.score_counts import MASKED, unpacked
-from ...workflows.peers import Message
+from ....api.config import SiteConfig
+from ....base.files import atomic_write, make_folder
+from ....client.peers.keyring import Keyring
+from ....errors import PeerFailed
+from ....model.score_counts import MASKED, unpacked
+from ....workflows.peers import Message
 from ..tasks import COUNTS, SCORES
 from .secure_sum import NewKey, SumMasker
 

@@ -15,20 +15,20 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from ...api.accounting import epsilon
-from ...api.config import SiteConfig
-from ...base.files import atomic_write, sync_file, sync_folder
-from ...client.messages import model_digest
-from ...client.outbound import kept_state
-from ...client.outbound.folder_lock import LOCK, locked
-from ...client.outbound.purposes import task_kinds
-from ...client.outbound.withheld import WARNINGS_UNDER_NOISE, without_metrics
-from ...errors import StateError
-from ...model.task_kinds import TRAIN
-from ...telemetry.warnings import TRAINED_AGAIN
-from ...tensors.tree import LazyTree, Tree, in_memory
-from ...transport.objects.tensor_file import TensorFile, open_tensor_file, write
-from ...transport.wire import wire_pb2 as wire
+from ....api.accounting import epsilon
+from ....api.config import SiteConfig
+from ....base.files import atomic_write, sync_file, sync_folder
+from ....client.messages import model_digest
+from ....client.outbound import kept_state
+from ....client.outbound.folder_lock import LOCK, locked
+from ....client.outbound.purposes import task_kinds
+from ....client.outbound.withheld import WARNINGS_UNDER_NOISE, without_metrics
+from ....errors import StateError
+from ....model.task_kinds import TRAIN
+from ....telemetry.warnings import TRAINED_AGAIN
+from ....tensors.tree import LazyTree, Tree, in_memory
+from ....transport.objects.tensor_file import TensorFile, open_tensor_file, write
+from ....transport.wire import wire_pb2 as wire
 from ..spending import FrozenUpdate, Spending, decoded
 
 FOLDER, RECORD = "noised", "spending"  # within the site's work folder, and within its privacy folder

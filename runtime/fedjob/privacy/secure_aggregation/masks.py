@@ -11,8 +11,8 @@ from collections.abc import Sequence
 import numpy as np
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 
-from ..tensors.safetensors import TensorSpec
-from ..tensors.tree import Block, LazyTree, Tree
+from ...tensors.safetensors import TensorSpec
+from ...tensors.tree import Block, LazyTree, Tree
 
 _AES_BYTES = 16
 

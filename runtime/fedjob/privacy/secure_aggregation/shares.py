@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from ..tensors.tree import Tree
-from ..workflows.encodings import opaque
+from ...tensors.tree import Tree
+from ...workflows.encodings import opaque
 from .roster import read, to_json
 
 

@@ -12,22 +12,22 @@ from typing import Any
 
 import numpy as np
 
-from ...api.config import Noise, SiteConfig
-from ...client.outbound import kept_state, local_rule, quantization
-from ...client.outbound.private_training import MISSING, PrivateTraining
-from ...client.outbound.withheld import NO_OPTIMIZER
-from ...errors import LocalProtocolError
-from ...filters import passed, stages
-from ...filters.stage import Update
-from ...model import MetaKey, ParamsType
-from ...model.header import Header
-from ...tensors import int8, model_buffers, ties
-from ...tensors.dtypes import FLOATS
-from ...tensors.safetensors import Encoder, TensorSpec
-from ...tensors.tree import Block, LazyTree, Tree, from_encoder, to_encoder
-from ...transport.wire import wire_pb2 as wire
-from ...workflows.updates import STEPS
-from ...workflows.validation import mismatch
+from ....api.config import Noise, SiteConfig
+from ....client.outbound import kept_state, local_rule, quantization
+from ....client.outbound.private_training import MISSING, PrivateTraining
+from ....client.outbound.withheld import NO_OPTIMIZER
+from ....errors import LocalProtocolError
+from ....filters import passed, stages
+from ....filters.stage import Update
+from ....model import MetaKey, ParamsType
+from ....model.header import Header
+from ....tensors import int8, model_buffers, ties
+from ....tensors.dtypes import FLOATS
+from ....tensors.safetensors import Encoder, TensorSpec
+from ....tensors.tree import Block, LazyTree, Tree, from_encoder, to_encoder
+from ....transport.wire import wire_pb2 as wire
+from ....workflows.updates import STEPS
+from ....workflows.validation import mismatch
 from .noise_stage import ReceivedForm, SiteNoise
 
 _COUNTS = (MetaKey.NUM_EXAMPLES, MetaKey.NUM_EVALUATED, MetaKey.NUM_STEPS_CURRENT_ROUND)

@@ -12,12 +12,12 @@ from dataclasses import dataclass, replace
 
 import numpy as np
 
-from ...filters.stage import Update
-from ...tensors import model_buffers, ties
-from ...tensors.conversion import widened
-from ...tensors.dtypes import FLOATS
-from ...tensors.safetensors import Layout, TensorSpec, place_specs
-from ...tensors.tree import Block, LazyTree, Tree, blocks
+from ....filters.stage import Update
+from ....tensors import model_buffers, ties
+from ....tensors.conversion import widened
+from ....tensors.dtypes import FLOATS
+from ....tensors.safetensors import Layout, TensorSpec, place_specs
+from ....tensors.tree import Block, LazyTree, Tree, blocks
 from ..noise import noised
 
 _LARGEST_FALL = 31 / 32  # of a variance; the rest survives rounding to bfloat16

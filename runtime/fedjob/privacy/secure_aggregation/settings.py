@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from ..api import Privacy, Workflow
-from ..api.config import Masking
-from ..api.v1alpha1.privacy import collusion
+from ...api import Privacy, Workflow
+from ...api.config import Masking
+from ...api.v1alpha1.privacy import collusion
 
 
 def masking_of(privacy: Privacy, workflow: Workflow, sites: int) -> Masking | None:

@@ -14,10 +14,10 @@ from typing import Literal, NamedTuple
 
 import numpy as np
 
-from ..tensors.conversion import widened
-from ..tensors.dtypes import numpy_dtype
-from ..tensors.safetensors import Layout, TensorSpec
-from ..tensors.tree import Block, LazyTree, Tree
+from ...tensors.conversion import widened
+from ...tensors.dtypes import numpy_dtype
+from ...tensors.safetensors import Layout, TensorSpec
+from ...tensors.tree import Block, LazyTree, Tree
 
 LEAST_EXPONENT, MOST_EXPONENT = -900, 1024  # every factor between them is a normal float64
 CHECK = "check"  # zeros, which a sum keeps only if all masks are gone

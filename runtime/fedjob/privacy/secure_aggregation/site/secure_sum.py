@@ -10,15 +10,15 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from typing import NoReturn
 
-from ...api.config import SiteConfig
-from ...base.files import atomic_write
-from ...client.outbound.folder_lock import locked
-from ...client.peers.keyring import Keyring
-from ...errors import PeerFailed
-from ...tensors.tree import Block, Tree
-from ...trust.security.sealing import derived
-from ...workflows.encodings import bytes_in
-from ...workflows.peers import Message
+from ....api.config import SiteConfig
+from ....base.files import atomic_write
+from ....client.outbound.folder_lock import locked
+from ....client.peers.keyring import Keyring
+from ....errors import PeerFailed
+from ....tensors.tree import Block, Tree
+from ....trust.security.sealing import derived
+from ....workflows.encodings import bytes_in
+from ....workflows.peers import Message
 from .. import masks
 from ..roster import read, to_json
 from ..secure_sum import ROSTER, part_of

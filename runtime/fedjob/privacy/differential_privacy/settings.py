@@ -5,11 +5,11 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable
 
-from ..api import Privacy
-from ..api.accounting import Mechanism, calibrated, epsilon
-from ..api.config import Noise
-from ..api.v1alpha1.privacy import DEFAULT_BATCH_SIZE
-from ..base.text.formatting import plural
+from ...api import Privacy
+from ...api.accounting import Mechanism, calibrated, epsilon
+from ...api.config import Noise
+from ...api.v1alpha1.privacy import DEFAULT_BATCH_SIZE
+from ...base.text.formatting import plural
 
 
 def noise_of(privacy: Privacy, rounds: int, examples: int | None) -> Noise | None:

@@ -10,8 +10,8 @@ from collections.abc import Mapping, Sequence
 
 import numpy as np
 
-from ..tensors.tree import Block, Tree, in_memory
-from ..workflows.encodings import MaskedIntegers, opaque
+from ...tensors.tree import Block, Tree, in_memory
+from ...workflows.encodings import MaskedIntegers, opaque
 from .roster import to_json
 
 ROSTER = "roster"  # the part of a task

@@ -7,8 +7,8 @@ from collections import Counter
 
 from pydantic import BaseModel, ConfigDict, NonNegativeInt
 
-from ..api.accounting import Mechanism, epsilon
-from ..api.config import Noise
+from ...api.accounting import Mechanism, epsilon
+from ...api.config import Noise
 from .settings import mechanism
 
 BUDGET_SPENT = "BudgetSpent"

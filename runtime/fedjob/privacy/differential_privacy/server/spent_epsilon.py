@@ -11,18 +11,18 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from ...api import JobSpec
-from ...api.accounting import epsilon
-from ...api.config import Noise, ServerConfig
-from ...base.text.formatting import count_text
-from ...privacy import attempt_settings
-from ...state import attempt_rounds
-from ...state.attempt_rounds import AttemptRounds
-from ...telemetry.privacy import charged_sites, most_trainings, rounded_up, uncounted_sites
-from ...telemetry.records import HISTORY_FILE, JobWarning, PrivacyStatus, RoundRecord, SiteEpsilon, read_history
-from ...telemetry.warnings import Text
-from ...tensors.dtypes import FLOATS
-from ...tensors.tree import Tree
+from ....api import JobSpec
+from ....api.accounting import epsilon
+from ....api.config import Noise, ServerConfig
+from ....base.text.formatting import count_text
+from ....state import attempt_rounds
+from ....state.attempt_rounds import AttemptRounds
+from ....telemetry.privacy import charged_sites, most_trainings, rounded_up, uncounted_sites
+from ....telemetry.records import HISTORY_FILE, JobWarning, PrivacyStatus, RoundRecord, SiteEpsilon, read_history
+from ....telemetry.warnings import Text
+from ....tensors.dtypes import FLOATS
+from ....tensors.tree import Tree
+from ... import attempt_settings
 from ..settings import mechanism, noise_of
 
 _DROWNING = 10  # norm of the noise divided by that of the updates

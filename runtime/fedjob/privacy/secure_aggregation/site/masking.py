@@ -13,28 +13,28 @@ from typing import NoReturn
 
 from typing_extensions import override
 
-from ...api.config import SiteConfig
-from ...api.endings import EVALUATE_ONLY_HINT
-from ...base.failure import Failure
-from ...client.layer import Layer, Offer
-from ...client.messages import Result, base_path, declined
-from ...client.outbound import withheld
-from ...client.outbound.gate import Gate
-from ...client.peers.identity import OwnKey
-from ...client.peers.keyring import Keyring
-from ...client.peers.site_peers import SitePeers
-from ...errors import PeerFailed, StateError
-from ...model.task_kinds import TRAIN
-from ...tensors import ties
-from ...tensors.dtypes import FLOATS
-from ...tensors.safetensors import Encoder
-from ...tensors.tree import Tree, from_encoder, to_encoder
-from ...transport.objects.tensor_file import TensorFile, open_tensor_file
-from ...transport.wire import wire_pb2 as wire
-from ...trust.security.sealing import derived
-from ...workflows.encodings import bytes_in, opaque
-from ...workflows.peers import Message
-from ...workflows.sampling import sample
+from ....api.config import SiteConfig
+from ....api.endings import EVALUATE_ONLY_HINT
+from ....base.failure import Failure
+from ....client.layer import Layer, Offer
+from ....client.messages import Result, base_path, declined
+from ....client.outbound import withheld
+from ....client.outbound.gate import Gate
+from ....client.peers.identity import OwnKey
+from ....client.peers.keyring import Keyring
+from ....client.peers.site_peers import SitePeers
+from ....errors import PeerFailed, StateError
+from ....model.task_kinds import TRAIN
+from ....tensors import ties
+from ....tensors.dtypes import FLOATS
+from ....tensors.safetensors import Encoder
+from ....tensors.tree import Tree, from_encoder, to_encoder
+from ....transport.objects.tensor_file import TensorFile, open_tensor_file
+from ....transport.wire import wire_pb2 as wire
+from ....trust.security.sealing import derived
+from ....workflows.encodings import bytes_in, opaque
+from ....workflows.peers import Message
+from ....workflows.sampling import sample
 from .. import fixed_point
 from ..dither import dithered
 from ..double_masking import Participant

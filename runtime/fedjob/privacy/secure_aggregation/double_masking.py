@@ -12,9 +12,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from ..tensors.tree import Tree
-from ..trust.security import sealing
-from ..trust.security.cards import Card
+from ...tensors.tree import Tree
+from ...trust.security import sealing
+from ...trust.security.cards import Card
 from . import masks, shamir
 from .roster import Roster
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 
-from ..model.task_kinds import TRAIN, TaskKind, table
+from ...model.task_kinds import TRAIN, TaskKind, table
 
 # Parts of tasks
 ROSTER = "roster"

@@ -15,25 +15,25 @@ from typing import Any, cast
 
 import numpy as np
 
-from ...api import Workflow
-from ...api.config import Masking
-from ...api.limits import CARD_BYTES, MASK_RETRIES
-from ...api.result import Absence
-from ...base.text.absences import grouped
-from ...base.text.formatting import round_text
-from ...errors import JobFailed
-from ...model.header import Header
-from ...model.task_kinds import TRAIN
-from ...telemetry.records import Details
-from ...tensors import model_buffers, scratch
-from ...tensors.dtypes import FLOATS
-from ...tensors.precision import first_beyond, wire_form
-from ...tensors.safetensors import Layout, TensorSpec
-from ...tensors.tree import Block, LazyTree, Tree
-from ...workflows.aggregation import WEIGHTINGS, Summed, stepped
-from ...workflows.algorithm import AnyAlgorithm
-from ...workflows.encodings import MaskedIntegers, OpaqueBytes, bytes_in, opaque
-from ...workflows.peers import Answers, Close, Message, ServerPeers
+from ....api import Workflow
+from ....api.config import Masking
+from ....api.limits import CARD_BYTES, MASK_RETRIES
+from ....api.result import Absence
+from ....base.text.absences import grouped
+from ....base.text.formatting import round_text
+from ....errors import JobFailed
+from ....model.header import Header
+from ....model.task_kinds import TRAIN
+from ....telemetry.records import Details
+from ....tensors import model_buffers, scratch
+from ....tensors.dtypes import FLOATS
+from ....tensors.precision import first_beyond, wire_form
+from ....tensors.safetensors import Layout, TensorSpec
+from ....tensors.tree import Block, LazyTree, Tree
+from ....workflows.aggregation import WEIGHTINGS, Summed, stepped
+from ....workflows.algorithm import AnyAlgorithm
+from ....workflows.encodings import MaskedIntegers, OpaqueBytes, bytes_in, opaque
+from ....workflows.peers import Answers, Close, Message, ServerPeers
 from .. import double_masking, fixed_point, masks
 from ..dither import DITHERED
 from ..fixed_point import Scale

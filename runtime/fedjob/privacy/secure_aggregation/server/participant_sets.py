@@ -8,9 +8,9 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable, Mapping
 
-from ...api import JobSpec
-from ...base.text.formatting import names_text
-from ...workflows.sampling import sample
+from ....api import JobSpec
+from ....base.text.formatting import names_text
+from ....workflows.sampling import sample
 
 REASON = "ParticipantsChanged"
 _SAME_WEIGHT = 1e-9  # relative; only rounding, because converged updates reveal a site at any difference

@@ -8,20 +8,20 @@ from dataclasses import replace
 
 from typing_extensions import override
 
-from ...api.config import SiteConfig
-from ...base.text.formatting import round_text
-from ...client import messages
-from ...client.layer import Layer, Offer
-from ...client.messages import Announcement, Result
-from ...client.outbound.gate import Gate
-from ...client.outbound.private_training import PrivateTraining
-from ...client.outbound.withheld import NO_OFFER
-from ...errors import StateError
-from ...model import PARTS, FLModel, ParamsType, values
-from ...model.header import Header
-from ...model.task_kinds import TRAIN
-from ...tensors.safetensors import forms
-from ...transport.wire import wire_pb2 as wire
+from ....api.config import SiteConfig
+from ....base.text.formatting import round_text
+from ....client import messages
+from ....client.layer import Layer, Offer
+from ....client.messages import Announcement, Result
+from ....client.outbound.gate import Gate
+from ....client.outbound.private_training import PrivateTraining
+from ....client.outbound.withheld import NO_OFFER
+from ....errors import StateError
+from ....model import PARTS, FLModel, ParamsType, values
+from ....model.header import Header
+from ....model.task_kinds import TRAIN
+from ....tensors.safetensors import forms
+from ....transport.wire import wire_pb2 as wire
 from . import noised_results
 from .noised_updates import NoisedUpdates
 

@@ -11,8 +11,8 @@ from collections.abc import Mapping
 
 import numpy as np
 
-from ..tensors.safetensors import TensorSpec
-from ..tensors.tree import Block, LazyTree, Tree
+from ...tensors.safetensors import TensorSpec
+from ...tensors.tree import Block, LazyTree, Tree
 from . import masks
 
 DITHERED = ("F32", "F64")  # in narrower dtypes, one last place is too large an error
