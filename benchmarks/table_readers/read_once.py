@@ -30,7 +30,7 @@ def main(reader: str, path: Path) -> None:
         import fedjob
 
         # As for pandas, imports are not timed.
-        importlib.import_module(f"fedjob.tables.{'validation' if reader == 'schema' else 'reading'}")
+        importlib.import_module(f"fedjob.tabular.tables.{'validation' if reader == 'schema' else 'reading'}")
         start = time.process_time()
         table = fedjob.read_table(path, COLUMNS, schema=SCHEMA if reader == "schema" else None)
     seconds = time.process_time() - start

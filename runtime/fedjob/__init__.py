@@ -69,8 +69,8 @@ if TYPE_CHECKING:
     import pandas as pd
     from numpy.typing import NDArray
 
-    from .boosted_trees.site.trees import Trees
     from .notebook import ComparedRuns, CompleteRun, RunOrFolder
+    from .tabular.boosted_trees.site.trees import Trees
 
 __all__ = [
     "AnalyticsDataType",
@@ -161,8 +161,8 @@ def partition(
     seed: of the split. These three default to the job's; outside a job, pass `site` and `sites`, and the seed is 0.
     Raises TypeError or ValueError for invalid arguments, missing labels, or too few rows for the sites.
     """
-    from . import folds, partitioning
     from .client import site_config
+    from .tabular import folds, partitioning
 
     if job := site_config() if site is None or sites is None or seed is None else None:
         seed = job.workflow["seed"] if seed is None else seed
@@ -214,7 +214,7 @@ def fold(ids: Any, k: int, *, seed: int = 0) -> "NDArray[np.int64]":
 
         held_out = fedjob.fold(table["patient_id"], 5) == int(os.environ["FOLD"])
     """
-    from .folds import assign_folds
+    from .tabular.folds import assign_folds
 
     return assign_folds(ids, k, seed)
 
@@ -260,8 +260,8 @@ def read_table(
         table = fedjob.read_table("patients.csv", ["age", "bmi"], text=["diagnosis"])
         table = fedjob.read_table("patients.xlsx", schema="schema.json")
     """
-    from . import table_files
     from .client import site_config
+    from .tabular import table_files
 
     layout = {"sheet": sheet, "header_line": header_line, "skip_lines": skip_lines, "all_rows": all_rows}
     cells = {"missing": missing, "not_missing": not_missing, "decimal": decimal}
@@ -357,7 +357,7 @@ def load_trees(path: str | os.PathLike[str]) -> "Trees":
     """
     from pathlib import Path
 
-    from .boosted_trees.site import trees
+    from .tabular.boosted_trees.site import trees
 
     return trees.load(Path(path))
 

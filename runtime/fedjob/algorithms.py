@@ -9,10 +9,11 @@ from typing import Any
 
 from .api import Custom
 from .api.v1alpha1.workflows import traits_of
-from .boosted_trees import tasks as boosting_tasks
-from .boosted_trees.server import algorithm as boosted_trees
-from .regression import tasks as regression_tasks
-from .regression.server import algorithm as regression
+from .tabular.boosted_trees import tasks as boosting_tasks
+from .tabular.boosted_trees.server import algorithm as boosted_trees
+from .tabular.regression import tasks as regression_tasks
+from .tabular.regression.server import algorithm as regression
+from .tabular.statistics import server as statistics
 from .workflows import (
     alone,
     centered_clipping,
@@ -32,7 +33,6 @@ from .workflows import (
     norm_clipping,
     rfa,
     scaffold,
-    statistics,
     trimmed_mean,
 )
 from .workflows.algorithm import Algorithm, AnyAlgorithm, AtSites, from_module

@@ -10,8 +10,8 @@ import numpy as np
 import fedjob
 from fedjob import testing
 from fedjob.api import BoostedTrees
-from fedjob.boosted_trees.tasks import FIRST_SUMS
 from fedjob.simulation.site import Site
+from fedjob.tabular.boosted_trees.tasks import FIRST_SUMS
 
 OBJECTIVES = {
     "Binary": {"objective": "Binary"},

@@ -6,8 +6,8 @@ import numpy as np
 import pytest
 
 import fedjob
-from fedjob import partitioning
 from fedjob.errors import ConfigError
+from fedjob.tabular import partitioning
 
 DIGITS = np.arange(4000) % 10
 METHODS = [("iid", {}), ("dirichlet", {"alpha": 0.1}), ("label", {"classes": 2}), ("quantity", {"alpha": 0.1})]

@@ -32,7 +32,7 @@ from .initial_offer import check_offer
 
 if TYPE_CHECKING:
     from ..api.config import SiteConfig
-    from ..boosted_trees.site.trees import Trees
+    from ..tabular.boosted_trees.site.trees import Trees
 
 __all__ = [
     "AnalyticsDataType",
@@ -201,7 +201,7 @@ def send_statistics(columns: Any, *, min_count: int = 0) -> None:
     If a feature is missing or unusable, the site declines its tasks with this reason, and raises ValueError once the
     job is complete. Raises LocalProtocolError in a job of another workflow, and whatever `is_running` raises.
     """
-    from .statistics import take_part
+    from ..tabular.statistics.site import take_part
 
     take_part(joined(), columns, min_count)
 
@@ -222,7 +222,7 @@ def train_trees(
 
         model = fedjob.train_trees(train[columns], train["default"], validation=(test[columns], test["default"]))
     """
-    from ..boosted_trees.site.trainer import take_part
+    from ..tabular.boosted_trees.site.trainer import take_part
 
     return take_part(joined(), features, labels, weights, validation)
 
@@ -239,7 +239,7 @@ def fit_regression(table: Any) -> None:
 
         fedjob.fit_regression(fedjob.read_table("patients.csv", ["died", "age"], text=["smoking"]))
     """
-    from ..regression.site.participant import take_part
+    from ..tabular.regression.site.participant import take_part
 
     take_part(joined(), table)
 

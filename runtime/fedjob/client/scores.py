@@ -11,9 +11,9 @@ import numpy as np
 from ..api.limits import ANSWER_TEXT
 from ..errors import LocalProtocolError
 from ..model.score_counts import packed, unpacked
+from ..tabular.columns import plain_numbers
 from ..telemetry import scores
 from ..tensors.tree import Block
-from .columns import plain_numbers
 
 _CALL = "add_scores(): "
 _LEFT_OUT = "ScoresLeftOut"

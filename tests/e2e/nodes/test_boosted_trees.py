@@ -18,7 +18,7 @@ SCRIPT = """
 import time
 import numpy as np
 import fedjob
-from fedjob.boosted_trees.rows import Rows
+from fedjob.tabular.boosted_trees.rows import Rows
 
 Rows.histograms = lambda *args, real=Rows.histograms: time.sleep(0.5) or real(*args)
 fedjob.init()

@@ -72,7 +72,7 @@ _RETURNED = {
     "CompleteRun": "fedjob.notebook",
     "ComparedRuns": "fedjob.notebook",
     "Correction": "fedjob.model.correction",
-    "Trees": "fedjob.boosted_trees.site.trees",
+    "Trees": "fedjob.tabular.boosted_trees.site.trees",
     "Cut": "fedjob.model.cut",
     "Batch": "fedjob.model.cut",
 }

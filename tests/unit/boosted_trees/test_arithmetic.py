@@ -6,9 +6,9 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from fedjob.boosted_trees import cuts
-from fedjob.boosted_trees.ensemble import LEAF, NODE, Ensemble, read_ensemble
-from fedjob.boosted_trees.exact_sums import exact_sum, value_of
+from fedjob.tabular.boosted_trees import cuts
+from fedjob.tabular.boosted_trees.ensemble import LEAF, NODE, Ensemble, read_ensemble
+from fedjob.tabular.boosted_trees.exact_sums import exact_sum, value_of
 
 LARGEST = np.finfo(np.float32).max
 

@@ -3,7 +3,7 @@
 import numpy as np
 import pytest
 
-from fedjob.client.columns import encode_categories
+from fedjob.tabular.columns import encode_categories
 
 
 @pytest.mark.parametrize(

@@ -7,7 +7,7 @@ import numpy as np
 import pandas as pd
 import pytest
 
-from fedjob.client.columns import read
+from fedjob.tabular.columns import read
 
 PLAIN = [1, None, 4]
 DAYS = pd.to_timedelta(pd.Series([1.0, None, 4.0]), unit="D")

@@ -7,7 +7,7 @@ from unittest import mock
 import pytest
 
 from fedjob.errors import JobFailed
-from fedjob.regression.server.cohort import Cohort
+from fedjob.tabular.regression.server.cohort import Cohort
 from fedjob.testing import Crash, Faults
 from harness.regression import PREDICTORS, SMOKING, assert_pooled, describe_model, hospitals, run, table_of
 

@@ -8,9 +8,9 @@ import pandas as pd
 import pytest
 from scipy import stats
 
-from fedjob.regression import fixed_point
-from fedjob.regression.server import student_t
 from fedjob.report.table_csv import write_csv
+from fedjob.tabular.regression import fixed_point
+from fedjob.tabular.regression.server import student_t
 from fedjob.telemetry.records import Table
 from fedjob.testing import Crash, Faults
 from harness.masking import MASKS

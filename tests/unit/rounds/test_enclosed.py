@@ -10,7 +10,6 @@ import numpy as np
 import pytest
 
 from fedjob.api.limits import INLINE_SUM_BYTES, INLINE_SUMS_BYTES, SMALL_MESSAGE_BYTES
-from fedjob.boosted_trees.tasks import HISTOGRAM, TASK_KINDS
 from fedjob.client.connection import with_data
 from fedjob.client.enclosing import fits_one_message, in_pieces
 from fedjob.errors import TransportError
@@ -21,6 +20,7 @@ from fedjob.rounds.coordinator import Coordinator
 from fedjob.rounds.limits import Limits
 from fedjob.rounds.site_events import SiteEvents
 from fedjob.server.held_receipt import HeldReceipt
+from fedjob.tabular.boosted_trees.tasks import HISTOGRAM, TASK_KINDS
 from fedjob.tensors.safetensors import Encoder, flatten
 from fedjob.tensors.tree import to_encoder
 from fedjob.transport.objects.enclosed import Pieces, largest_sum

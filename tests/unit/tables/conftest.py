@@ -3,7 +3,7 @@
 import pytest
 
 import fedjob
-from fedjob.tables import decoding
+from fedjob.tabular.tables import decoding
 
 
 @pytest.fixture

@@ -10,7 +10,7 @@ import openpyxl
 import pandas as pd
 import pytest
 
-from fedjob.tables import decoding
+from fedjob.tabular.tables import decoding
 
 WORDS = ["north", "Müller", 'the "new" ward', "a, b; c", "two\nlines", "Total", "Subtotal", "007", "1,3", "=1+1"]
 UNRELATED = [

@@ -9,9 +9,9 @@ import pandas as pd
 import pytest
 import yaml
 
-from fedjob import table_files
-from fedjob.tables import validation
-from fedjob.tables.options import Options
+from fedjob.tabular import table_files
+from fedjob.tabular.tables import validation
+from fedjob.tabular.tables.options import Options
 
 SCHEMA = {
     "fields": [

@@ -10,7 +10,7 @@ from sklearn import metrics
 
 import fedjob
 from fedjob.api import Privacy
-from fedjob.boosted_trees.rows import Rows
+from fedjob.tabular.boosted_trees.rows import Rows
 from fedjob.testing import Crash, Faults
 from harness.boosting import OBJECTIVES, calm, divided, run, table
 from harness.masking import MASKS

@@ -8,11 +8,11 @@ import pytest
 
 import fedjob
 from fedjob.api import Privacy
-from fedjob.boosted_trees.growth import Branch, Path
-from fedjob.boosted_trees.server import algorithm as boosted_trees
-from fedjob.boosted_trees.tasks import COUNT, HISTOGRAM, LOSS, Request, Sites
 from fedjob.privacy.secure_aggregation import secure_sum
 from fedjob.privacy.secure_aggregation.site.secure_sum import SumMasker
+from fedjob.tabular.boosted_trees.growth import Branch, Path
+from fedjob.tabular.boosted_trees.server import algorithm as boosted_trees
+from fedjob.tabular.boosted_trees.tasks import COUNT, HISTOGRAM, LOSS, Request, Sites
 from harness.boosting import divided, run, table
 from harness.masking import MASKS
 

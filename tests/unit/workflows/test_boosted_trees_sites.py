@@ -9,9 +9,9 @@ import pytest
 from sklearn import datasets, metrics
 
 import fedjob
-from fedjob.boosted_trees.site.trainer import BoostingSite
-from fedjob.boosted_trees.tasks import Sites
 from fedjob.errors import PeerFailed
+from fedjob.tabular.boosted_trees.site.trainer import BoostingSite
+from fedjob.tabular.boosted_trees.tasks import Sites
 from fedjob.testing import Crash, Faults
 from harness.boosting import OBJECTIVES, calm, run
 from harness.masking import MASKS

@@ -11,11 +11,12 @@ from sklearn import datasets
 
 import fedjob
 from fedjob import api, testing
-from fedjob.boosted_trees import cuts
-from fedjob.boosted_trees.server import differences as boosting_differences
-from fedjob.client.statistics import Summarizer
+from fedjob.tabular.boosted_trees import cuts
+from fedjob.tabular.boosted_trees.server import differences as boosting_differences
+from fedjob.tabular.statistics import summaries
+from fedjob.tabular.statistics.site import Summarizer
 from fedjob.telemetry.records import to_json
-from fedjob.workflows import difference_rules, site_differences, summaries
+from fedjob.workflows import difference_rules, site_differences
 from fedjob.workflows.profiles import Profile, from_counts, with_histogram
 
 # A site's values, from a generator, their number, and how unusual the site's patients are, in standard deviations.

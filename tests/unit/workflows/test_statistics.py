@@ -16,14 +16,14 @@ from hypothesis import strategies as st
 
 from fedjob import FLModel, JobFailed, LocalProtocolError, api, testing
 from fedjob.api.v1alpha1.workflows.statistics import Statistics
-from fedjob.client.statistics import Summarizer
 from fedjob.errors import RemoteProtocolError
 from fedjob.jobfile import JobFileError, validate
 from fedjob.model.header import Header, read_header
 from fedjob.report.statistics import statistics_charts
+from fedjob.tabular.statistics import summaries
+from fedjob.tabular.statistics.site import Summarizer
 from fedjob.telemetry import coverage
 from fedjob.telemetry.records import Moments
-from fedjob.workflows import summaries
 
 RANDOM = np.random.default_rng(0)
 DATA = {"a": RANDOM.normal(0, 1, 300), "b": RANDOM.normal(2, 3, 500), "c": RANDOM.normal(-1, 2, 200)}

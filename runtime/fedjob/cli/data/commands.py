@@ -11,17 +11,17 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from ... import table_files
 from ...base.terminal import emit, say, say_error
 from ...base.text.formatting import plural
 from ...errors import ConfigError
-from ...tables.options import Options
+from ...tabular import table_files
+from ...tabular.tables.options import Options
 from ..options import Output, OutputOption
 from . import options as file_options
 
 if TYPE_CHECKING:
-    from ...tables.schema import Schema
-    from ...tables.validation import Checked
+    from ...tabular.tables.schema import Schema
+    from ...tabular.tables.validation import Checked
     from .findings import Overlap
 
 EXIT_CODES = "Exit codes: 0 success, 1 a violation was found, 2 unreadable file or invalid schema, 130 interrupted."
@@ -122,7 +122,7 @@ def draft(
     Example: `fedjob data schema patients.csv > schema.json`
     """
     with _exit_on_error("fedjob data schema"):
-        from ...tables.drafting import draft_schema, write_schema
+        from ...tabular.tables.drafting import draft_schema, write_schema
 
         options = _collect_options(ctx.params)
         with table_files.open_table(file) as opened:
@@ -167,7 +167,7 @@ def _check_files(paths: Sequence[Path], schema: Schema, options: Options) -> dic
 
 def _check_file(path: Path, schema: Schema, options: Options) -> Checked | None:
     """Return a checked table, or None after reporting why it cannot be read."""
-    from ...tables import validation
+    from ...tabular.tables import validation
 
     try:
         with table_files.open_table(path) as file:

@@ -11,9 +11,9 @@ import numpy as np
 from numpy.typing import NDArray
 
 from ...base.text.formatting import plural
-from ...tables.names import quoted
-from ...tables.overlap import find_shared
-from ...tables.validation import BOUNDS, Checked, Violation, name_columns
+from ...tabular.tables.names import quoted
+from ...tabular.tables.overlap import find_shared
+from ...tabular.tables.validation import BOUNDS, Checked, Violation, name_columns
 
 _MOST_VALUES = 10
 

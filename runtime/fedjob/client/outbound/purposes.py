@@ -10,11 +10,11 @@ from enum import StrEnum
 
 from ...algorithms import WORKFLOWS
 from ...api.v1alpha1.workflows import traits_of
-from ...boosted_trees import tasks as boosting_tasks
 from ...model.task_kinds import EVALUATE, FOR_SCRIPTS, OFFER, SUBMIT, SUMMARIZE, TRAIN, TaskKind
 from ...privacy.secure_aggregation.tasks import MASK, OPEN, SCORES
 from ...privacy.secure_aggregation.tasks import task_kinds as masked_kinds
-from ...regression import tasks as regression_tasks
+from ...tabular.boosted_trees import tasks as boosting_tasks
+from ...tabular.regression import tasks as regression_tasks
 from ...workflows import fedavg
 from ...workflows.decentralized.holding import COLLECT, RELAY
 

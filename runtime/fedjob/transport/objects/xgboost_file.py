@@ -5,9 +5,9 @@ from __future__ import annotations
 from pathlib import Path
 
 from ...base.files import atomic_write
-from ...boosted_trees.ensemble import ABOUT, read_ensemble
-from ...boosted_trees.xgboost_json import to_xgboost
 from ...errors import CodecError, StateError
+from ...tabular.boosted_trees.ensemble import ABOUT, read_ensemble
+from ...tabular.boosted_trees.xgboost_json import to_xgboost
 from .adapter_files import described
 from .tensor_file import TensorFile
 

@@ -1,0 +1,195 @@
+"""Gradient-boosted trees: each round scores the model on all sites, and adds a tree for each output.
+
+The first round also finds the base, and `survey` the cuts. The parent package has the arithmetic and the tasks.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import difflib
+import json
+import logging
+from collections import Counter
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from functools import partial
+from itertools import islice
+from typing import TypeVar
+
+import numpy as np
+
+from ....api.limits import HISTOGRAM_BYTES
+from ....api.v1alpha1.workflows.boosted_trees import BoostedTrees, BoostedTreesOptions
+from ....base.text.formatting import round_text
+from ....errors import JobFailed
+from ....telemetry.records import Comparison, Details, from_json, to_json
+from ....tensors.tree import Block, Tree
+from ....workflows import site_differences
+from ....workflows.encodings import bytes_in, opaque
+from ....workflows.peers import ServerPeers
+from ....workflows.requests import BeginAgain
+from .. import growth
+from ..ensemble import Ensemble, read_ensemble
+from ..tasks import HISTOGRAM, Request, Sites
+from .scores import ask_totals, score
+from .survey import Findings, Survey, check_bins, find_bins
+
+log = logging.getLogger(__name__)
+T = TypeVar("T")
+_SHOWN_FEATURES = 30
+_LEAST_BASE = 1e-5  # XGBoost bounds the base of a classifier
+_SPARE_STARTS = 8  # of a round, beyond one for each site that is lost
+_NOT_COMPARED = "The sites' data is not compared: with secure aggregation, the server sees only sums over all sites."
+
+
+@dataclass(frozen=True)
+class State:
+    """round: number of completed rounds. model: None before the first. checksums: see `Sites`.
+
+    survey: a `Survey` as JSON, in a file that is written once; None in checkpoints of earlier releases.
+    binned: its checksums. exponents: of the last trees' units.
+    """
+
+    round: int
+    model: Tree | None = None
+    checksums: Mapping[str, int] = field(default_factory=dict)
+    survey: Tree | None = None
+    binned: Mapping[str, int] | None = None
+    exponents: Sequence[int] = ()
+
+
+def start(_: object) -> State:
+    """Return the state before the first round."""
+    return State(0)
+
+
+def server(peers: ServerPeers, s: State, w: BoostedTrees, *, masked: bool = False) -> Iterator[State]:
+    """Yield a State after each round, and after the final model is scored."""
+    model = read_ensemble(s.model) if s.model else None
+    while s.round < w.rounds:
+        sites = Sites(peers, s.round, len(peers.clients) if masked else w.quorum or 1, s.checksums, masked=masked)
+        model, s = _until_whole(peers, s.round, partial(_boost, peers, sites, s, model, w.options))
+        yield s
+    if s.round == w.rounds and model is not None:
+        sites = Sites(peers, s.round, 0, s.checksums, masked=masked)  # it cannot fail the job
+        _until_whole(peers, s.round, partial(_evaluate, peers, sites, model, len(peers.clients) if masked else 1))
+        yield replace(s, round=s.round + 1)
+
+
+def _until_whole(peers: ServerPeers, number: int, work: Callable[[], T]) -> T:
+    """Return the result of a round in which all sums were over the same rows."""
+    for _ in range(starts := len(peers.clients) + _SPARE_STARTS):
+        with contextlib.suppress(BeginAgain):
+            return work()
+    raise JobFailed("DataChanged", f"{round_text(number)} began {starts} times, as sites changed their rows or keys")
+
+
+def _boost(
+    peers: ServerPeers, sites: Sites, s: State, model: Ensemble | None, o: BoostedTreesOptions
+) -> tuple[Ensemble, State]:
+    """Return the model with the trees of one more round, and the state after it."""
+    sites.call_roll(model, final=False, exponents=s.exponents)
+    features = _features(sites, model)
+    findings: Findings | None
+    if model is None:
+        blank = _blank(sites, features, o)
+        findings = find_bins(sites, blank, o)
+        model = replace(blank, cuts=findings.cuts)
+        totals = ask_totals(sites, model, metrics=True)
+    else:
+        totals = ask_totals(sites, model, metrics=True)  # which shows whose rows are new
+        findings = _survey_new_rows(peers, sites, s, model, o)
+        model = replace(model, cuts=findings.cuts) if findings else model
+    changed = [site for site, checksum in s.checksums.items() if sites.checksums[site] != checksum]
+    details = replace(score(peers, sites, totals), changed_rows=tuple(sorted(changed)))
+    grown = _grow(sites, model, totals.exponents(), o)
+    if (grown.last_round().sizes == 1).all() and not len(model.sizes):
+        why = "no split gains anything; check the labels, or lower minChildWeight or minSplitLoss"
+        peers.warn("NoSplit", f"the first tree is a single leaf: {why}")
+    peers.describe(replace(details, comparison=_publish(peers, sites, findings)) if findings else details)
+    if findings:
+        s = replace(s, survey=opaque(json.dumps(to_json(findings.survey)).encode()), binned=findings.survey.checksums)
+    return grown, State(s.round + 1, grown.tensors(), sites.checksums, s.survey, s.binned, list(totals.exponents()))
+
+
+def _survey_new_rows(
+    peers: ServerPeers, sites: Sites, s: State, model: Ensemble, o: BoostedTreesOptions
+) -> Findings | None:
+    """Find the bins again if they lack some rows and every site allows it; else check them against new rows."""
+    if sites.masked:  # sites and rows cannot change
+        return None
+    binned = s.checksums if s.binned is None else s.binned
+    unbinned = [site for site in sites.present if sites.checksums[site] != binned.get(site)]
+    away = (s.checksums.keys() & peers.clients) - sites.present.keys()  # these may insist on the cuts that they have
+    if unbinned and not away and all(told.counts for told in sites.present.values()):
+        return find_bins(sites, model, o)
+    if new := [site for site in unbinned if sites.checksums[site] != s.checksums.get(site)]:
+        survey = json.loads(bytes_in(s.survey)) if s.survey else {}
+        return check_bins(sites, model, from_json(Survey, {**survey, "checksums": binned}), new, o)
+    return None
+
+
+def _grow(sites: Sites, model: Ensemble, exponents: tuple[int, int], o: BoostedTreesOptions) -> Ensemble:
+    def histograms(paths: Sequence[growth.Path]) -> Block:
+        request = Request(level=len(paths[0].branches), paths=tuple(paths), exponents=exponents)
+        shape = len(paths), len(model.features), o.bins + 1, 2
+        return sites.total(HISTOGRAM, request, model, shape, growth.is_histogram)
+
+    return model.with_trees(growth.grow(histograms, model.cuts, exponents, o))
+
+
+def _publish(peers: ServerPeers, sites: Sites, findings: Findings) -> Comparison | None:
+    """Warn of what a survey has found, and return its record."""
+    if sites.masked:
+        log.info(_NOT_COMPARED)
+        return Comparison(skipped=_NOT_COMPARED)
+    for message in findings.misfits:
+        peers.warn("BinsDoNotFit", message)
+    return None if findings.differences is None else site_differences.publish(peers, findings.differences)
+
+
+def _evaluate(peers: ServerPeers, sites: Sites, model: Ensemble, least_sites: int) -> None:
+    details = Details()
+    sites.call_roll(model, final=True)
+    if len(sites.present) >= least_sites:
+        _features(sites, model)
+        details = score(peers, sites, ask_totals(sites, model, metrics=True))
+    peers.describe(replace(details, importance=dict(islice(model.importance().items(), _SHOWN_FEATURES))))
+
+
+def _features(sites: Sites, model: Ensemble | None) -> tuple[str, ...]:
+    """Return the columns of the model, or else those of most sites. Raises JobFailed if a site has others."""
+    names = {site: told.names for site, told in sites.present.items()}
+    votes = Counter(map(frozenset, names.values()))
+    first = max(names, key=lambda site: votes[frozenset(names[site])])
+    features, origin = (model.features, "the model") if model else (names[first], first)
+    for site, own in names.items():
+        lacking, extra = sorted({*features} - {*own}), sorted({*own} - {*features})
+        if lacking:
+            near = difflib.get_close_matches(lacking[0].lower(), lowered := {name.lower(): name for name in extra}, 1)
+            instead = f"; rename its {lowered[near[0]]!r} if that is the same" if near else ""
+            raise JobFailed("ColumnsDiffer", f"{site} has no column {_listed(lacking)}, unlike {origin}{instead}")
+        if extra:
+            raise JobFailed("ColumnsDiffer", f"{site} has the column {_listed(extra)}, unlike {origin}; drop it")
+    return features
+
+
+def _listed(names: Sequence[str]) -> str:
+    return repr(names[0]) + (f" (and {len(names) - 1} more)" if len(names) > 1 else "")
+
+
+def _blank(sites: Sites, features: tuple[str, ...], o: BoostedTreesOptions) -> Ensemble:
+    """Return a model without trees and cuts: the mean of the labels."""
+    if (size := o.outputs * 2 ** (o.max_depth - 1) * len(features) * (o.bins + 1) * 16) > HISTOGRAM_BYTES.value:
+        what = f"the histograms of a level may take {size} bytes, expected at most {HISTOGRAM_BYTES.value}"
+        raise JobFailed("TooLarge", f"{what}; lower spec.workflow.options.maxDepth or bins, or use fewer columns")
+    base = 0.5 if o.objective == "Binary" else 0.0
+    model = Ensemble(o.objective, o.outputs, features, base, np.zeros((len(features), 0), np.float32))
+    totals = ask_totals(sites, model, metrics=False).pooled()
+    if o.objective != "MultiClass":
+        base = totals["label"] / totals["weight"]
+    if o.objective == "Binary":
+        if not 0 < base < 1:
+            raise JobFailed("OneClass", f"every label at {', '.join(sites.present)} is {base:.0f}; both must occur")
+        base = min(max(base, _LEAST_BASE), 1 - _LEAST_BASE)
+    return replace(model, base=float(np.float32(base)))

@@ -1,0 +1,1 @@
+"""Federated statistics: moments, histograms, quantiles and Table 1."""

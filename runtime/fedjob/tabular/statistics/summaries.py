@@ -1,0 +1,178 @@
+"""What a site says of its data in federated statistics, and the server's check of it.  PURE
+
+A summary has a row for each feature. In the first round, a row is count, mean and sum of squared deviations. In the
+second, it is counts: below the range, in each bin, above the range, suppressed. Each count is 0 or at least `minCount`.
+Beside its rows, a summary has a `Remarks` for each feature, unless the site runs fedjob 0.2 or earlier.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from itertools import pairwise
+from typing import Any
+
+import numpy as np
+
+from ...api.v1alpha1.workflows.statistics import LARGEST
+from ...tensors.tree import Block
+
+NUMBER, DURATION, DATE, INSTANT = UNITS = ("", "days", "days since 1970-01-01", "days since 1970-01-01 UTC")
+WHOLE, NOT_NEGATIVE, AT_MOST_ONE = TRAITS = ("whole", ">=0", "<=1")
+TOO_FEW, RARE = WITHHELD = ("TooFewValues", "RareValues")
+UNITS_DIFFER = "UnitsDiffer"  # why the server leaves a site out
+
+
+@dataclass(frozen=True)
+class Column:
+    """A feature at a site. values: float64 [n], finite. missing: number of further rows, which have no value."""
+
+    values: Block
+    unit: str = NUMBER
+    missing: int = 0
+
+
+@dataclass(frozen=True)
+class Remarks:
+    """What a site says of a row; a message has the fields that differ from their defaults.
+
+    withheld: why the row is empty. missing: rows without a value, rounded down to a multiple of the site's threshold.
+    traits: what the values have in common, for quantiles. step, marks: the cell of every step-th suppressed value.
+    """
+
+    unit: str = NUMBER
+    withheld: str = ""
+    missing: int = 0
+    traits: Sequence[str] = ()
+    step: int = 0
+    marks: Sequence[int] = ()
+
+
+def summary(column: Column, edges: Block | None, min_count: int) -> tuple[list[float], Remarks]:
+    """Return a feature's row and remarks: of the first round, or with edges of the second."""
+    values = column.values
+    row = moments(values, min_count) if edges is None else histogram(values, edges, min_count)
+    if len(values) < min_count:
+        return row, Remarks(withheld=TOO_FEW)
+    if edges is None:
+        if not row[0]:
+            return row, Remarks(column.unit, RARE)
+        return row, Remarks(column.unit, missing=column.missing // min_count * min_count)
+    # A few values beyond 0 or 1 do not count: the trait would reveal them.
+    has = (values % 1 == 0).all(), (values < 0).sum() < min_count, (values > 1).sum() < min_count
+    traits = tuple(trait for trait, holds in zip(TRAITS, has, strict=True) if holds)
+    marks = _marks(_cells(values, edges), row, min_count)
+    return row, Remarks(column.unit, traits=traits, step=min_count if marks else 0, marks=marks)
+
+
+def moments(values: Block, min_count: int) -> list[float]:
+    """Return the first round's row. values: float64 [n], finite."""
+    if len(values) < min_count:
+        return [0, 0, 0]
+    differing = len(values) - np.unique(values, return_counts=True)[1].max()
+    if not differing:
+        return [len(values), float(values[0]), 0.0]  # a computed mean of 0.1 is not exact, and would give a variance
+    if differing < min_count:
+        return [0, 0, 0]  # the mean would count the few values that differ from the rest, or reveal a single one
+    mean = values.mean()
+    return [len(values), float(mean), float(np.square(values - mean).sum())]
+
+
+def merge_moments(a: Sequence[Any], b: Sequence[Any]) -> Sequence[Any]:
+    """Return count, mean and sum of squared deviations of two samples together."""
+    (n_a, mean_a, squares_a), (n_b, mean_b, squares_b) = a, b
+    n, delta = n_a + n_b, mean_b - mean_a
+    return n, mean_a + delta * n_b / n, squares_a + squares_b + delta**2 * n_a * n_b / n
+
+
+def histogram(values: Block, edges: Block, min_count: int) -> list[float]:
+    """Return the second round's row. edges: [bins + 1]; a bin includes its lower edge, the last one both."""
+    if len(values) < min_count:
+        return [0] * (len(edges) + 2)
+    counts = _cells(values, edges)
+    counts[counts < min_count] = 0
+    if 0 < len(values) - counts.sum() < min_count:  # the total would reveal a small cell, so the next one goes too
+        counts[min(np.flatnonzero(counts), key=counts.item)] = 0
+    return [*counts.tolist(), len(values) - int(counts.sum())]
+
+
+def _cells(values: Block, edges: Block) -> Block:
+    return np.array([(values < edges[0]).sum(), *np.histogram(values, edges)[0], (values > edges[-1]).sum()])
+
+
+def _marks(cells: Block, row: Sequence[float], step: int) -> tuple[int, ...]:
+    """Return the cell of every step-th suppressed value that has as many above it; none if a small count would follow."""
+    hidden = cells - np.array(row[:-1])
+    if hidden.max() >= step:
+        return ()
+    marks = tuple(np.searchsorted(hidden.cumsum(), range(step, int(row[-1]) - step + 1, step)).tolist())
+    if not marks:
+        return ()
+    least, most = (np.append(0, each) for each in _suppressed_up_to(row, step, marks))
+    known = np.maximum(least[1:] - most[:-1], 0) == np.minimum(most[1:] - least[:-1], step - 1)
+    return () if (known & (hidden > 0)).any() else marks
+
+
+def counts_up_to(row: Sequence[float], remarks: Remarks) -> tuple[Block, Block]:
+    """Return the least and the most values that a site can have up to the end of each cell of its histogram."""
+    least, most = _suppressed_up_to(row, remarks.step, remarks.marks)
+    shown = np.cumsum(row[:-1], dtype=np.float64)
+    return shown + least, shown + most
+
+
+def _suppressed_up_to(row: Sequence[float], step: int, marks: Sequence[int]) -> tuple[Block, Block]:
+    *counts, total = row
+    passed = np.searchsorted(np.array(marks, int), range(len(counts)), "right").astype(np.float64)
+    least, most = passed * step, np.where(passed < len(marks), (passed + 1) * step - 1, total)
+    room = np.cumsum([0 if count else step - 1 if marks else total for count in counts], dtype=np.float64)
+    least[-1], most = total, np.minimum(most, room)
+    for at in range(1, len(counts)):
+        most[at] = min(most[at], most[at - 1] + room[at] - room[at - 1])
+    for at in reversed(range(1, len(counts))):
+        least[at - 1] = max(least[at - 1], least[at] - (room[at] - room[at - 1]))
+    return least, most
+
+
+def problem(task: Mapping[str, Any], result: Mapping[str, Any]) -> str:
+    """Return why no honest site sends this summary, or "". task, result: their meta."""
+    rows, binned = result.get("rows"), "ranges" in task
+    width = task["bins"] + 3 if binned else 3
+    if not isinstance(rows, list) or len(rows) != task["features"]:
+        return "expected a row for each feature: call fedjob.send_statistics(columns)"
+    for at, row in enumerate(rows):
+        if not (isinstance(row, list) and len(row) == width and all(type(x) in (int, float) for x in row)):
+            return f"features[{at}]: expected {width} numbers"
+        counts = row if binned else row[:1]
+        if not all(type(n) is int and (n == 0 or n >= task["minCount"]) for n in counts):
+            return f"features[{at}]: expected whole counts, each 0 or at least {task['minCount']}"
+        if sum(counts) > task["maxCount"]:
+            return f"features[{at}]: expected at most {task['maxCount']} values (spec.workflow.maxExamples)"
+        if not (binned or (abs(row[1]) <= LARGEST and 0 <= row[2] <= row[0] * LARGEST**2)):
+            return f"features[{at}]: expected mean and variance of values within ±{LARGEST:g}"
+    return _remarks_problem(task, rows, result.get("remarks", [{}] * len(rows)))
+
+
+def read_remarks(said: Mapping[str, Any]) -> Remarks:
+    """Return the remarks in a message, without those that only a later version knows."""
+    return Remarks(**{name: value for name, value in said.items() if name in Remarks.__dataclass_fields__})
+
+
+def _remarks_problem(task: Mapping[str, Any], rows: Sequence[Sequence[float]], said: Any) -> str:
+    if not (isinstance(said, list) and len(said) == len(rows) and all(isinstance(each, dict) for each in said)):
+        return "expected remarks for each feature"
+    for at, (row, r) in enumerate(zip(rows, map(read_remarks, said), strict=True)):
+        lists = isinstance(r.traits, list | tuple) and isinstance(r.marks, list | tuple)
+        if not (lists and r.unit in UNITS and r.withheld in ("", *WITHHELD) and all(type(t) is str for t in r.traits)):
+            return f"features[{at}]: expected a known unit, reason and traits"
+        if not all(type(n) is int and 0 <= n <= 2**53 for n in (r.missing, r.step, *r.marks)):
+            return f"features[{at}]: expected whole numbers in the remarks"
+        if r.marks and not ("ranges" in task and _marks_fit(row, r)):
+            return f"features[{at}]: expected marks that fit the suppressed values"
+    return ""
+
+
+def _marks_fit(row: Sequence[float], r: Remarks) -> bool:
+    if not all(a < b for a, b in pairwise([*r.marks, len(row) - 1])):
+        return False
+    least, most = _suppressed_up_to(row, r.step, r.marks)
+    return bool((least <= most).all())

@@ -1,0 +1,221 @@
+"""Table 1 from the sites' answers: its rows and columns, as text and as numbers.  PURE"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Final
+
+from ....api.limits import TABLE_ONE_SITES
+from ....api.v1alpha1.workflows.statistics import Feature, StatisticsOptions
+from ....base.text.formatting import count_text, metric_text, names_text
+from ....telemetry.records import FeatureStatistics, Table
+from .. import summaries
+from . import pooling, smd
+from .answer import Answer
+from .pooling import Sample
+
+TITLE: Final = "Table 1"
+_OVERALL: Final = "Overall"
+_SMD: Final = "SMD"
+_FIGURES: Final = ("n", "%", "mean", "SD")
+_AT_LEAST: Final = "≥"
+_LACKS_SITES: Final = "*"
+
+
+@dataclass(frozen=True)
+class _Column:
+    """answers: of the sites whose rows it describes. group: its position; None for all groups together."""
+
+    name: str
+    answers: Sequence[Answer]
+    group: int | None = None
+
+
+@dataclass(frozen=True)
+class _Cell:
+    """figures: by name. is_partial: whether they lack something that is suppressed, or a site."""
+
+    text: str = ""
+    figures: Mapping[str, float] = field(default_factory=dict)
+    is_partial: bool = False
+
+
+@dataclass(frozen=True)
+class _Row:
+    name: str
+    cells: Sequence[_Cell]
+    difference: _Cell = field(default_factory=_Cell)
+
+
+_SUPPRESSED: Final = _Cell("suppressed", is_partial=True)
+
+
+def tabulate(options: StatisticsOptions, answers: Mapping[str, Answer], numeric: Sequence[FeatureStatistics]) -> Table:
+    """Return Table 1. answers: of every site of the job; empty if it has sent none. numeric: the numeric features."""
+    columns = _list_columns(options, answers)
+    statistics = {each.name: each for each in numeric}
+    rows = [_Row("n", [_count_rows(column) for column in columns])]
+    for at, feature in enumerate(options.features):
+        samples = [pooling.pool(column.answers, at, column.group) for column in columns]
+        difference = _compare(columns[1:], at, len(feature.categories or ()))
+        if feature.categories:
+            rows += _list_categories(feature, samples, difference)
+        else:
+            rows.append(_list_moments(statistics[feature.name], columns, samples, difference))
+        if any(sample.count < sample.rows for sample in samples):
+            missing = [_write_count(sample, sample.rows - sample.count, sample.rows) for sample in samples]
+            rows.append(_Row(f"{feature.name}, missing (%)", missing))
+    return _assemble(columns, rows, " ".join(_explain(options, answers, rows)))
+
+
+def _list_columns(options: StatisticsOptions, answers: Mapping[str, Answer]) -> list[_Column]:
+    everyone = list(answers.values())
+    columns = [_Column(_OVERALL, everyone)]
+    if options.group_by:
+        columns += [
+            _Column(f"{options.group_by.name} = {name}", everyone, at) for at, name in enumerate(options.groups)
+        ]
+    elif 1 < len(answers) <= TABLE_ONE_SITES.value:
+        columns += [_Column(site, [answer]) for site, answer in answers.items()]
+    return columns
+
+
+def _count_rows(column: _Column) -> _Cell:
+    counts = [pooling.count_rows(answer, column.group) for answer in column.answers]
+    known = [count for count in counts if count is not None]
+    if not known:
+        return _SUPPRESSED
+    return _mark(count_text(sum(known)), {"n": sum(known)}, lacks_sites=len(known) < len(counts))
+
+
+def _list_categories(feature: Feature, samples: Sequence[Sample], difference: _Cell) -> Iterator[_Row]:
+    for at, category in enumerate(feature.categories or ()):
+        cells = []
+        for sample in samples:
+            count, is_bound = sample.count_category(at)
+            cells.append(_write_count(sample, count, sample.count, is_bound=is_bound))
+        yield _Row(f"{feature.name} = {category}, n (%)", cells, difference if at == 0 else _Cell())
+
+
+def _write_count(sample: Sample, count: int, total: int, *, is_bound: bool = False) -> _Cell:
+    if not count and (is_bound or (sample.is_partial and not total)):
+        return _SUPPRESSED
+    if not total:
+        return _Cell("0", {"n": 0})
+    percent = 100 * count / total
+    figures = {"n": count, "%": percent}
+    if not is_bound:
+        return _mark(f"{count_text(count)} ({percent:.1f})", figures, lacks_sites=sample.is_partial)
+    rounded_down = 1000 * count // total / 10
+    text = f"{_AT_LEAST}{count_text(count)} ({_AT_LEAST}{rounded_down:.1f})"
+    return _Cell(text + _LACKS_SITES * sample.is_partial, figures, is_partial=True)
+
+
+def _list_moments(
+    feature: FeatureStatistics, columns: Sequence[_Column], samples: Sequence[Sample], difference: _Cell
+) -> _Row:
+    """Return the row of a numeric feature. It has no pooled mean where the job's statistics have none."""
+    name = f"{feature.name} ({feature.unit}), mean (SD)" if feature.unit else f"{feature.name}, mean (SD)"
+    reasons = {each.reason for each in feature.left_out}
+    if summaries.UNITS_DIFFER in reasons:
+        return _Row(name, [_Cell("units differ", is_partial=True)] * len(columns))
+    deviation = math.sqrt(samples[0].compute_moments()[1]) if samples[0].count else 0.0
+    cells = []
+    for column, sample in zip(columns, samples, strict=True):
+        is_biased = summaries.RARE in reasons and sample.is_partial and len(column.answers) > 1
+        cells.append(_SUPPRESSED if is_biased else _write_moments(sample, deviation))
+    return _Row(name, cells, difference)
+
+
+def _write_moments(sample: Sample, overall_deviation: float) -> _Cell:
+    if not sample.count:
+        return _SUPPRESSED if sample.is_partial else _Cell("no values", {"n": 0})
+    mean, variance = sample.compute_moments()
+    deviation = math.sqrt(variance)
+    text = f"{_round(mean, overall_deviation)} ({_round(deviation, overall_deviation)})"
+    return _mark(text, {"n": sample.count, "mean": mean, "SD": deviation}, lacks_sites=sample.is_partial)
+
+
+def _round(value: float, deviation: float) -> str:
+    """Format a value with the decimals that give a feature's standard deviation three digits."""
+    if not 1e-4 <= deviation < 1e9:
+        return metric_text(value)
+    decimals = max(2 - math.floor(math.log10(deviation)), 0)
+    return f"{value:z,.{decimals}f}"
+
+
+def _compare(columns: Sequence[_Column], feature: int, categories: int) -> _Cell:
+    """Return the standardized difference between the columns, at the sites that have suppressed nothing of a feature.
+
+    Groups are compared at the same sites, or a difference between sites would pass for one between groups.
+    """
+    groups = {column.group for column in columns}
+
+    def is_complete(answer: Answer) -> bool:
+        return all(pooling.select(answer, feature, group).is_complete for group in groups)
+
+    samples = [pooling.pool(list(filter(is_complete, each.answers)), feature, each.group) for each in columns]
+    lacks_sites = not all(is_complete(answer) for column in columns for answer in column.answers)
+    compared = [sample for sample in samples if sample.count]
+    if len(compared) < 2:
+        return _SUPPRESSED if lacks_sites else _Cell()
+    value = smd.average_over_pairs(compared, categories)
+    lacks_values = any(sample.rows and not sample.count for sample in samples)
+    text = f"{value:.3f}" if value < 1000 else metric_text(value)
+    return _mark(text, {_SMD: value}, lacks_sites=lacks_sites or lacks_values)
+
+
+def _mark(text: str, figures: Mapping[str, float], *, lacks_sites: bool) -> _Cell:
+    return _Cell(text + _LACKS_SITES * lacks_sites, figures, lacks_sites)
+
+
+def _explain(options: StatisticsOptions, answers: Mapping[str, Answer], rows: Sequence[_Row]) -> Iterator[str]:
+    """Yield the sentences of the table's note."""
+    texts = "".join(cell.text for row in rows for cell in (*row.cells, row.difference))
+    if (compared := len(rows[0].cells) - 1) > 1:
+        averaged = ", averaged over all pairs of columns" if compared > 2 else ""
+        yield f"SMD: absolute standardized mean difference{averaged}."
+    elif len(answers) > 1:
+        yield f"Sites have their own columns only in jobs with up to {TABLE_ONE_SITES.value} sites."
+    if _AT_LEAST in texts:
+        yield f"{_AT_LEAST} marks a lower bound: a site has suppressed this count."
+    if _LACKS_SITES in texts:
+        yield f"{_LACKS_SITES} marks a figure that leaves out a site or group, whose values are suppressed or absent."
+    if hiding := [site for site, answer in answers.items() if answer and _has_suppressed(answer)]:
+        yield f"Small cells are suppressed at {names_text(hiding)}."
+    if absent := [site for site, answer in answers.items() if not answer]:
+        yield f"No rows of {names_text(absent)} are included."
+    if ungrouped := describe_ungrouped(options, answers):
+        yield f"{ungrouped}."
+
+
+def _has_suppressed(answer: Answer) -> bool:
+    return any(entry is None or None in entry for entries in answer["entries"] for entry in entries)
+
+
+def describe_ungrouped(options: StatisticsOptions, answers: Mapping[str, Answer]) -> str:
+    """Return a sentence, without its full stop, on the rows that are left out because they have no group; or ""."""
+    counts = [f"{answer['ungrouped']:,} at {site}" for site, answer in answers.items() if answer.get("ungrouped")]
+    if not (counts and options.group_by):
+        return ""
+    return f"Rows without a value of {options.group_by.name!r} are left out: {names_text(counts)}"
+
+
+def _assemble(columns: Sequence[_Column], rows: Sequence[_Row], note: str) -> Table:
+    cells = {column.name: [row.cells[at] for row in rows] for at, column in enumerate(columns)}
+    numbers: dict[str, tuple[float, ...]] = {}
+    for name, own in cells.items():
+        numbers |= {f"{name}: {figure}": _list_figures(own, figure) for figure in _FIGURES}
+        numbers[f"{name}: partial"] = tuple(float(cell.is_partial) for cell in own)
+    if len(columns) > 2:
+        cells[_SMD] = [row.difference for row in rows]
+        numbers[f"{_SMD}: value"] = _list_figures(cells[_SMD], _SMD)
+        numbers[f"{_SMD}: partial"] = tuple(float(cell.is_partial) for cell in cells[_SMD])
+    text = {name: tuple(cell.text for cell in own) for name, own in cells.items()}
+    return Table(TITLE, numbers, tuple(row.name for row in rows), note, text)
+
+
+def _list_figures(cells: Sequence[_Cell], figure: str) -> tuple[float, ...]:
+    return tuple(cell.figures.get(figure, math.nan) for cell in cells)
