@@ -25,7 +25,7 @@ import numpy as np
 from fedjob.api import config
 from fedjob.client.connection import ServerConnection
 from fedjob.model.receipt import Receipt
-from fedjob.rounds.site_events import SiteEvents
+from fedjob.server.rounds.site_events import SiteEvents
 from fedjob.server.servicer import JobService
 from fedjob.tensors.safetensors import Encoder
 from fedjob.transport.objects import chunks

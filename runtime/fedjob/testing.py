@@ -34,19 +34,19 @@ from .api.config import ServerConfig, SiteConfig, exchanged, restrictions
 from .api.v1alpha1.workflows.custom import file_of
 from .model import FLModel
 from .privacy.settings import protections
-from .rounds.coordinator import Coordinator
-from .rounds.site_events import SiteEvents
-from .rounds.task import TaskKey
 from .server import runner
 from .server.final_model import MODEL_FILE
 from .server.job_run import algorithm_of, limits_of, new_run
+from .server.rounds.coordinator import Coordinator
+from .server.rounds.site_events import SiteEvents
+from .server.rounds.task import TaskKey
 from .server.saved_states import CHECKPOINT
+from .server.state import checkpoint
 from .simulation.faults import Crash, Faults, Killed
 from .simulation.network import Network
 from .simulation.script import Decline, Script, answering, run_script
 from .simulation.server import MortalCoordinator, NoSync
 from .simulation.site import Site
-from .state import checkpoint
 from .telemetry.events import Event, ExternallyValidated, RoundCompleted, to_all
 from .telemetry.records import BEST_FILE, ExternalScore, JobWarning, Missing, RoundRecord
 from .tensors import precision

@@ -13,8 +13,8 @@ from fedjob.errors import StateError
 from fedjob.export.source import read_lineage
 from fedjob.report.page import build
 from fedjob.report.summary import read_outcome
-from fedjob.state import formats
-from fedjob.state.job_record import JobRecord
+from fedjob.server.state import formats
+from fedjob.server.state.job_record import JobRecord
 from harness.releases import (
     FOLDER,
     HUB_BACKUP,

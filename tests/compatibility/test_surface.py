@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from fedjob.base import deprecated
-from fedjob.state import formats
+from fedjob.server.state import formats
 from harness.surface import current, python_api, snapshot
 
 PAGE = (current.ROOT / "docs/reference/versioning.md").read_text("utf-8")

@@ -16,8 +16,8 @@ from fedjob.api import FedAvg
 from fedjob.client import messages as exchange
 from fedjob.client.connection import ServerConnection
 from fedjob.model.header import Header
-from fedjob.rounds.coordinator import Coordinator
-from fedjob.rounds.limits import Limits
+from fedjob.server.rounds.coordinator import Coordinator
+from fedjob.server.rounds.limits import Limits
 from fedjob.tensors.safetensors import flatten
 from fedjob.transport.objects.tensor_file import write_values
 from fedjob.transport.wire import wire_pb2 as wire

@@ -18,10 +18,10 @@ from hypothesis import strategies as st
 
 from fedjob.errors import TransportError
 from fedjob.model.header import Header
-from fedjob.rounds.coordinator import Coordinator
-from fedjob.rounds.limits import Limits
-from fedjob.rounds.monitor import Interrupted
-from fedjob.rounds.site_events import SiteEvents
+from fedjob.server.rounds.coordinator import Coordinator
+from fedjob.server.rounds.limits import Limits
+from fedjob.server.rounds.monitor import Interrupted
+from fedjob.server.rounds.site_events import SiteEvents
 from fedjob.server.servicer import JobService
 from fedjob.telemetry.events import values_file
 from fedjob.tensors.safetensors import flatten

@@ -23,7 +23,7 @@ from fedjob.jobfile import loads
 from fedjob.local import processes
 from fedjob.local.run import Run
 from fedjob.model.header import Header, read_header
-from fedjob.state import checkpoint
+from fedjob.server.state import checkpoint
 from fedjob.telemetry.records import (
     LoggedValue,
     RoundRecord,

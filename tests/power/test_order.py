@@ -18,9 +18,9 @@ from fedjob.base import files
 from fedjob.errors import StateError
 from fedjob.local import processes
 from fedjob.server import final_model
-from fedjob.state import checkpoint
-from fedjob.state.job_record import JobRecord
-from fedjob.state.journal import Journal
+from fedjob.server.state import checkpoint
+from fedjob.server.state.job_record import JobRecord
+from fedjob.server.state.journal import Journal
 from fedjob.telemetry import records
 from fedjob.tensors.tree import Tree, in_memory
 from fedjob.transport.objects import tensor_file

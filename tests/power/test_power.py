@@ -11,7 +11,7 @@ import pytest
 from fedjob.api.config import ServerConfig
 from fedjob.server import __main__, final_model, saved_states
 from fedjob.server.job_run import new_run
-from fedjob.state import checkpoint
+from fedjob.server.state import checkpoint
 from fedjob.telemetry.records import HISTORY_FILE, RoundRecord, append, read_history
 from fedjob.transport.objects.tensor_file import file_digest, open_tensor_file
 from fedjob.workflows import fedavg

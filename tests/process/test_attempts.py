@@ -12,7 +12,7 @@ import pytest
 from fedjob.api import config
 from fedjob.errors import FedJobError
 from fedjob.model import FLModel
-from fedjob.state import attempts
+from fedjob.server.state import attempts
 from fedjob.transport.objects.tensor_file import read_values
 from process.test_split_learning import SCRIPT as SPLIT
 

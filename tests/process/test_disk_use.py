@@ -20,8 +20,8 @@ from fedjob import jobfile
 from fedjob.algorithms import WORKFLOWS
 from fedjob.local import supervisor
 from fedjob.server.disk_estimate import needed_bytes, sites_bytes
-from fedjob.state import checkpoint
-from fedjob.state.checkpoint import size_of
+from fedjob.server.state import checkpoint
+from fedjob.server.state.checkpoint import size_of
 from fedjob.tensors.precision import master_form
 from fedjob.tensors.tree import Tree, in_memory
 from fedjob.transport.objects.tensor_file import read_values, write_values

@@ -23,7 +23,7 @@ from fedjob.cli.live import watch
 from fedjob.local import supervisor
 from fedjob.local.child import SERVER
 from fedjob.local.run import Run
-from fedjob.state.job_record import JobRecord
+from fedjob.server.state.job_record import JobRecord
 from fedjob.telemetry.records import STATUS_FILE, Progress, Status, write_status
 
 if TYPE_CHECKING:

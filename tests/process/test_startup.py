@@ -39,7 +39,7 @@ def test_each_process_imports_only_what_it_needs(new_job: Callable[..., Any], mo
     (job / "train.py").write_text("import sys; del sys.path[0]\n" + (job / "train.py").read_text())
     run = job.run()
     assert not imported(job.output) & {*OPTIONAL, "numpy", "grpc", "fedjob.workflows"}
-    assert not imported(run.log("a")) & {*OPTIONAL, *FOR_PEOPLE, "yaml", "fedjob.rounds"}
+    assert not imported(run.log("a")) & {*OPTIONAL, *FOR_PEOPLE, "yaml", "fedjob.server.rounds"}
     assert not imported(run.log("server")) & {*OPTIONAL, *FOR_PEOPLE}
     assert "fedjob.server.__main__" in imported(run.log("server"))  # as only the standby does
     assert "restarting" not in job.output

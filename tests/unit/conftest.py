@@ -23,10 +23,10 @@ from fedjob.api.config import SiteConfig, exchanged, write
 from fedjob.api.result import JobResult
 from fedjob.client.client import Client
 from fedjob.model import FLModel
-from fedjob.rounds.coordinator import Coordinator
-from fedjob.rounds.site_events import SiteEvents
 from fedjob.server import runner
 from fedjob.server.job_run import algorithm_of, limits_of, new_run
+from fedjob.server.rounds.coordinator import Coordinator
+from fedjob.server.rounds.site_events import SiteEvents
 from fedjob.server.servicer import JobService
 from fedjob.simulation.server import NoSync
 from fedjob.telemetry.events import to_all, values_file

@@ -8,9 +8,9 @@ import pytest
 
 from fedjob.api.result import Absence, JobResult
 from fedjob.base.failure import RAN_SECONDS, Failure
-from fedjob.rounds.task import TaskKey, TaskState, absence_facts, restore
 from fedjob.server import hub_reporter
-from fedjob.state.job_record import FILE, JobRecord
+from fedjob.server.rounds.task import TaskKey, TaskState, absence_facts, restore
+from fedjob.server.state.job_record import FILE, JobRecord
 from fedjob.telemetry.records import Missing, Participation, SiteStatus, from_json, to_json
 
 DEATH = Failure("RestartBudgetExhausted", "KeyError: 'x' (3 restarts used up)")

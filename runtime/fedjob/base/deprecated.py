@@ -25,7 +25,7 @@ NAMES = {
 
 MODULES = {
     "fedjob.initial": "fedjob.server.model_from_code",
-    "fedjob.reader": "fedjob.cli.cluster.read_file",
+    "fedjob.reader": "fedjob.server.read_file",
 }
 """Former module -> current module. Each keeps a file, since older operators and commands start it in pods."""
 

@@ -102,7 +102,7 @@ class Client:
 
     def _join(self) -> None:
         from ..api.config import task_folder
-        from ..state import formats
+        from ..server.state import formats
 
         if self.ranks.rank == 0:
             formats.mark(self.config.work, formats.SITE)

@@ -1,9 +1,9 @@
-"""Deprecated alias of `fedjob.cli.cluster.read_file`: `python -m fedjob.reader FILE OFFSET`."""
+"""Deprecated alias of `fedjob.server.read_file`: `python -m fedjob.reader FILE OFFSET`."""
 
 import sys
 
 from fedjob.base import deprecated
-from fedjob.cli.cluster.read_file import EXIT_NO_FILE, SIZE_BYTES, main
+from fedjob.server.read_file import EXIT_NO_FILE, SIZE_BYTES, main
 
 __all__ = ["EXIT_NO_FILE", "SIZE_BYTES", "main"]
 

@@ -18,11 +18,11 @@ from ..base.text.sanitize import one_line
 from ..cli.live import GatheredLines
 from ..cli.warning_lines import WarningLines
 from ..client.client import error_text
-from ..rounds.coordinator import Coordinator
-from ..rounds.site_events import SiteEvents
 from ..server import EXIT_COMPLETE
 from ..server.conclusion import conclude
 from ..server.job_run import limits_of, new_run, task_kinds_of
+from ..server.rounds.coordinator import Coordinator
+from ..server.rounds.site_events import SiteEvents
 from ..server.status import status
 from ..telemetry.events import Event, JobEnded, RoundCompleted, to_all
 from ..telemetry.records import STATUS_FILE, RoundRecord, Status, write_status

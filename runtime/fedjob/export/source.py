@@ -15,7 +15,7 @@ from pydantic import TypeAdapter, ValidationError
 
 from ..errors import StateError
 from ..jobfile import JobFileError, load
-from ..state import formats
+from ..server.state import formats
 from ..telemetry.records import (
     BEST_FILE,
     HISTORY_FILE,

@@ -7,7 +7,7 @@ import logging
 from pathlib import Path
 
 from ..errors import ConfigError, StateError
-from ..state.job_record import JobRecord
+from ..server.state.job_record import JobRecord
 from ..transport.objects import model_file
 from ..transport.objects.tensor_file import TensorFile, file_digest
 

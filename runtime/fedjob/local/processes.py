@@ -28,8 +28,8 @@ from ..base.text.last_error import TERMINATION_VARIABLE
 from ..errors import ConfigError, JobFailed, StateError
 from ..jobfile import JobFileError, changes, load, synthetic_data, to_yaml
 from ..privacy.settings import protections
-from ..state import attempts, formats
-from ..state.job_record import JobRecord
+from ..server.state import attempts, formats
+from ..server.state.job_record import JobRecord
 from ..telemetry.records import (
     METRICS_FILE,
 )

@@ -13,7 +13,7 @@ from ..api import config as configuration
 from ..api.result import JobResult
 from ..base import cgroups
 from ..errors import StateError
-from ..state.job_record import JobRecord
+from ..server.state.job_record import JobRecord
 from ..telemetry.records import (
     HISTORY_FILE,
     STATUS_FILE,

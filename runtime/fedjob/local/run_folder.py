@@ -14,7 +14,7 @@ from ..base.files import atomic_write
 from ..base.text.formatting import version_text
 from ..errors import ConfigError, StateError
 from ..jobfile import JobFileError, load
-from ..state import formats
+from ..server.state import formats
 from ..telemetry.records import HISTORY_FILE, STATUS_FILE
 
 JOB_FILE = "job.yaml"

@@ -27,10 +27,6 @@ from ..api.result import JobResult
 from ..base import open_files
 from ..base.files import make_folder
 from ..errors import FedJobError, IdentityError, JobFailed, TransportError
-from ..rounds.coordinator import Coordinator
-from ..rounds.site_events import SiteEvents
-from ..state import attempts, formats
-from ..state.job_record import JobRecord, termination_message
 from ..telemetry import logs, tracker_condition
 from ..telemetry.conditions import CERTIFICATE_EXPIRED, Conditions
 from ..telemetry.records import (
@@ -52,8 +48,12 @@ from .conclusion import conclude, give_up
 from .job_run import JobRun, limits_of, new_run, task_kinds_of
 from .logged import drain
 from .report_publisher import ReportPublisher
+from .rounds.coordinator import Coordinator
+from .rounds.site_events import SiteEvents
 from .script_logs import ScriptLogs
 from .servicer import JobService
+from .state import attempts, formats
+from .state.job_record import JobRecord, termination_message
 from .status import JobProgress, status
 from .status_writer import keep_status_current
 

@@ -18,14 +18,14 @@ from ..api.v1alpha1.traits import Sends
 from ..base.files import atomic_write, make_folder, sync_file
 from ..base.text.formatting import plural
 from ..errors import JobFailed, StateError
-from ..rounds.coordinator import Coordinator
-from ..rounds.record import score_of
 from ..telemetry.records import BEST_FILE, BestModel, RoundRecord, from_json, to_json
 from ..tensors.tree import Tree
 from ..transport.objects.tensor_file import linked, open_tensor_file
 from ..workflows.ranking import Ranking, Score
 from ..workflows.scored_sites import ScoredSites
 from . import final_model
+from .rounds.coordinator import Coordinator
+from .rounds.record import score_of
 
 SITES_CHANGED = "ScoredSitesChanged"
 _RECORD = "best.json"

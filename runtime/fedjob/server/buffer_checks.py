@@ -11,7 +11,6 @@ from ..api.v1alpha1.workflows.shared import BufferOptions
 from ..base.text.formatting import round_text
 from ..errors import JobFailed
 from ..model import ParamsType
-from ..rounds.coordinator import Coordinator
 from ..telemetry.records import RoundRecord
 from ..tensors import model_buffers
 from ..tensors.conversion import widened
@@ -21,6 +20,7 @@ from ..tensors.safetensors import TensorSpec
 from ..tensors.tree import Block, Tree, blocks
 from ..workflows.aggregation import Summed
 from ..workflows.peers import Message
+from .rounds.coordinator import Coordinator
 
 _FIELD = "spec.model.exchange.buffers"
 _LITTLE = 0.5  # a clip that keeps less has cut most of a change

@@ -9,14 +9,14 @@ from ..api.misfit import with_initial_model
 from ..api.result import JobResult
 from ..api.v1alpha1.workflows.custom import file_of
 from ..errors import JobFailed, PeerFailed, StateError
-from ..rounds.coordinator import Coordinator
-from ..rounds.monitor import Interrupted
 from ..telemetry.events import JobEnded
 from ..tensors import scratch
 from ..transport.objects.scratch_file import ScratchFile
 from ..workflows import custom
 from . import EXIT_COMPLETE, EXIT_FAILED, EXIT_INTERRUPTED, EXIT_SOFTWARE, delivery, runner, saved_states
 from .job_run import JobRun
+from .rounds.coordinator import Coordinator
+from .rounds.monitor import Interrupted
 
 log = logging.getLogger("fedjob.server")
 

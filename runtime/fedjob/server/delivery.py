@@ -10,8 +10,6 @@ from ..api.config import ServerConfig
 from ..api.v1alpha1.workflows.peer import PeerWorkflow
 from ..errors import CodecError, FedJobError, StateError
 from ..model.held import MODEL, Held
-from ..rounds.coordinator import Coordinator
-from ..rounds.deliveries import ABSENT, Offer
 from ..telemetry.site_record import REASONS
 from ..tensors import precision
 from ..tensors.tree import Tree, with_layout
@@ -21,6 +19,8 @@ from ..workflows.decentralized import holding
 from ..workflows.decentralized.split import TOP
 from ..workflows.peers import Message
 from .final_model import MODEL_FILE
+from .rounds.coordinator import Coordinator
+from .rounds.deliveries import ABSENT, Offer
 
 log = logging.getLogger("fedjob.server")
 _EXCHANGED_FILE = "delivered.safetensors"

@@ -9,7 +9,7 @@ from pathlib import Path
 from ..api.config import COMPLETED_ROUNDS_VARIABLE
 from ..base.text.formatting import plural
 from ..errors import JobFailed
-from ..state import attempts
+from .state import attempts
 
 
 def check(found: int | None, folder: Path, warn: Callable[[str, str], None]) -> None:

@@ -11,12 +11,12 @@ from pathlib import Path
 from ..api.config import ServerConfig
 from ..base.files import make_folder
 from ..model.description import Description
-from ..state.description_record import DescriptionRecord
 from ..telemetry.records import SITE_MODELS_FOLDER, FinalModel
 from ..tensors import precision
 from ..tensors.tree import Tree, with_layout
 from ..transport.objects import model_files
 from ..transport.objects.tensor_file import existing_file, file_digest, open_tensor_file, write
+from .state.description_record import DescriptionRecord
 
 MODEL_FILE = "model.safetensors"
 

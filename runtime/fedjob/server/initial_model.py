@@ -17,7 +17,6 @@ from ..errors import JobFailed, PeerFailed, StateError
 from ..model.description import Description, read_description
 from ..model.held import MODEL, Held
 from ..model.task_kinds import DESCRIBE
-from ..rounds.coordinator import Coordinator
 from ..telemetry.records import InitialModel
 from ..tensors import precision
 from ..tensors.tree import Tree, with_layout
@@ -25,6 +24,7 @@ from ..transport.objects.adapter_files import CONFIG_FILE, WEIGHTS_FILE
 from ..transport.objects.tensor_file import TensorFile, existing_file, open_tensor_file
 from ..workflows.peers import Offer
 from . import buffer_checks
+from .rounds.coordinator import Coordinator
 
 log = logging.getLogger("fedjob.server")
 

@@ -9,14 +9,14 @@ from ..api import JobSpec
 from ..api.config import ServerConfig, exchanged
 from ..errors import JobFailed
 from ..model.task_kinds import FOR_SCRIPTS, TaskKind
-from ..rounds.coordinator import Coordinator
-from ..rounds.limits import Limits
 from ..telemetry.counters import ServerCounters
 from ..telemetry.events import Emit, history_file, to_all, values_file
 from ..telemetry.records import HISTORY_FILE, METRICS_FILE, STATISTICS_FILE, JobRef, SiteData
 from ..workflows.algorithm import AnyAlgorithm
 from ..workflows.ranking import Ranking
 from .protections import Protections, protect_algorithm
+from .rounds.coordinator import Coordinator
+from .rounds.limits import Limits
 from .statistics_file import statistics_file
 from .status import JobProgress
 

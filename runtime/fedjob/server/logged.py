@@ -21,11 +21,11 @@ from ..api.limits import DRAIN_SECONDS, FLUSH_SECONDS, LOGGED_KEYS, LOGGED_VALUE
 from ..base.files import sync_file, sync_folder
 from ..base.text.formatting import plural
 from ..base.text.sanitize import one_line
-from ..rounds.coordinator import Coordinator
 from ..telemetry.events import Emit, ValuesLogged
 from ..telemetry.records import HISTORY_FILE, METRICS_FILE, LoggedValue
 from ..telemetry.warnings import REASON
 from ..transport.wire import wire_pb2 as wire
+from .rounds.coordinator import Coordinator
 
 log = logging.getLogger(__name__)
 _PROCESSES = 4  # of a site, whose numbers are remembered; one that was superseded sends nothing again

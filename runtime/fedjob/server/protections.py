@@ -14,10 +14,10 @@ from ..privacy.differential_privacy.server import spent_epsilon
 from ..privacy.secure_aggregation.server import participant_sets
 from ..privacy.secure_aggregation.server.summing import Settings, secured
 from ..privacy.secure_aggregation.settings import masking_of
-from ..rounds.coordinator import Coordinator
-from ..state import attempts, opened_round
 from ..tensors.tree import Tree
 from ..workflows.algorithm import AnyAlgorithm
+from .rounds.coordinator import Coordinator
+from .state import attempts, opened_round
 from .status import JobProgress
 
 

@@ -7,8 +7,6 @@ import time
 from dataclasses import dataclass, replace
 
 from ..base.text.formatting import round_text
-from ..rounds.coordinator import Coordinator
-from ..rounds.record import round_record
 from ..telemetry.events import RoundCompleted
 from ..telemetry.records import RoundKind, RoundRecord
 from ..workflows.algorithm import State
@@ -16,6 +14,8 @@ from ..workflows.scored_sites import SiteList
 from . import buffer_checks, held_models
 from .best_model import SITES_CHANGED
 from .job_run import JobRun
+from .rounds.coordinator import Coordinator
+from .rounds.record import round_record
 from .stop_rule import check_stop_metric
 
 log = logging.getLogger("fedjob.server")

@@ -10,8 +10,6 @@ from functools import cache, partial
 from ..base.text.absences import grouped
 from ..base.text.formatting import plural
 from ..errors import FedJobError
-from ..rounds.monitor import Interrupted
-from ..rounds.record import pool_scores
 from ..telemetry.records import HISTORY_FILE, RoundKind
 from ..tensors.tree import Tree
 from ..workflows import finite
@@ -20,6 +18,8 @@ from . import held_models
 from .best_model import BestKeeper
 from .job_run import JobRun, algorithm_of
 from .round_history import RoundStart, append_history, preview_record
+from .rounds.monitor import Interrupted
+from .rounds.record import pool_scores
 from .saved_states import StateSaver
 from .status import JobProgress
 from .stop_rule import Plan, plan_rounds

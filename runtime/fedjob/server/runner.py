@@ -6,7 +6,6 @@ from functools import cache, partial
 
 from ..api.result import JobResult
 from ..base.files import reclaim
-from ..state import checkpoint
 from ..telemetry import participation
 from ..telemetry.events import BestPublished, ModelPublished, RoundsStarted
 from ..telemetry.records import BEST_FILE, Participation
@@ -28,6 +27,7 @@ from .disk_estimate import first_files
 from .job_run import JobRun, algorithm_of
 from .round_loop import RoundLoop
 from .saved_states import CHECKPOINT, StateSaver
+from .state import checkpoint
 from .stop_rule import plan_rounds
 
 

@@ -7,11 +7,11 @@ from dataclasses import replace
 from functools import partial
 from typing import Any, cast
 
-from ..state import checkpoint
 from ..telemetry.records import HISTORY_FILE, read_history
 from ..transport.objects.chunks import CHUNK_BYTES
 from ..workflows.algorithm import State
 from .job_run import JobRun, algorithm_of
+from .state import checkpoint
 from .stop_rule import plan_rounds
 
 CHECKPOINT = "checkpoint"

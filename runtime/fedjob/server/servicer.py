@@ -12,9 +12,6 @@ from .. import __version__
 from ..api.limits import DRAIN_SECONDS, FLUSH_SECONDS, INLINE_BYTES, QUEUED_CARDS, QUEUED_PACKETS
 from ..base.text.sanitize import one_line
 from ..errors import TransportError
-from ..rounds.site_events import SiteEvents
-from ..rounds.site_table import Push
-from ..rounds.task_files import task_key
 from ..telemetry.events import ChunksReceived, ChunksSent, Emit
 from ..transport.objects.enclosed import Pieces
 from ..transport.objects.windows import Windows
@@ -23,6 +20,9 @@ from ..transport.wire import wire_pb2 as wire
 from ..transport.wire.server import Refused
 from .held_receipt import HeldReceipt
 from .logged import Logged
+from .rounds.site_events import SiteEvents
+from .rounds.site_table import Push
+from .rounds.task_files import task_key
 from .script_logs import ScriptLogs
 from .transfers import Transfers
 

@@ -14,7 +14,6 @@ from ..model.task_kinds import EVALUATE, SUBMIT
 from ..privacy import attempt_settings
 from ..privacy.differential_privacy.server.spent_epsilon import SpentEpsilon
 from ..privacy.secure_aggregation.server.participant_sets import ParticipantSets
-from ..rounds.coordinator import Coordinator
 from ..telemetry import coverage, participation
 from ..telemetry.contribution import Contributions
 from ..telemetry.events import (
@@ -46,6 +45,7 @@ from ..telemetry.records import (
     last_rows,
 )
 from ..workflows.ranking import Ranking
+from .rounds.coordinator import Coordinator
 
 
 @dataclass

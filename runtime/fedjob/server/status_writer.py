@@ -8,8 +8,8 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from pathlib import Path
 
-from ..rounds.coordinator import Coordinator
 from ..telemetry.records import write_status
+from .rounds.coordinator import Coordinator
 from .status import JobProgress, status
 
 log = logging.getLogger("fedjob.server")

@@ -17,7 +17,6 @@ from ..api.limits import ANSWER_PARTS, CONNECTIONS, OPEN_FETCHES, SITE_CONNECTIO
 from ..base.text.formatting import plural
 from ..errors import CodecError, IdentityError, TransportError
 from ..model.receipt import Receipt
-from ..rounds.task_files import Upload
 from ..telemetry.events import ChunksReceived, ChunksSent, Emit, ResultJudged
 from ..transport.objects import disk_space
 from ..transport.objects.chunks import ACK_EVERY, CHUNK_BYTES, Chunk, digest
@@ -28,6 +27,7 @@ from ..transport.wire.calls import end_current_call
 from ..transport.wire.frames import chunk
 from ..transport.wire.server import NotThere, Refused
 from ..trust.security.certificates import admit
+from .rounds.task_files import Upload
 from .send_slots import SendSlots
 
 if TYPE_CHECKING:

@@ -11,8 +11,6 @@ import numpy as np
 
 from ..api.config import ServerConfig
 from ..base.text.formatting import bytes_text
-from ..rounds.coordinator import Coordinator
-from ..state import checkpoint
 from ..tensors.dtypes import ITEM_BYTES
 from ..tensors.precision import master_form
 from ..tensors.safetensors import Layout, TensorSpec
@@ -20,6 +18,8 @@ from ..tensors.tree import LazyTree, Tree
 from ..transport.objects import disk_space
 from ..workflows.algorithm import AnyAlgorithm, State, typical_model
 from .disk_estimate import delta_bytes, needed_bytes, sites_bytes
+from .rounds.coordinator import Coordinator
+from .state import checkpoint
 
 REASON = "VolumeTooSmall"
 _MARGIN = 1.1  # for the file system's own blocks, the history and logs

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, TypeVar
 from greenlet import getcurrent, greenlet
 
 from ..errors import TransportError
-from ..rounds.clock import Clock
+from ..server.rounds.clock import Clock
 from ..transport.wire.peer import Find
 from . import torch_state
 from .faults import Faults, Killed

@@ -22,8 +22,8 @@ from ..client.validation import validate_task
 from ..errors import PeerFailed, ReceiveTimeout, TransportError
 from ..model.receipt import Receipt
 from ..model.task_kinds import FOR_SCRIPTS
-from ..rounds.site_events import SiteEvents
-from ..rounds.task_files import task_key
+from ..server.rounds.site_events import SiteEvents
+from ..server.rounds.task_files import task_key
 from ..telemetry.counters import ClientCounters
 from ..tensors.safetensors import Encoder
 from ..transport.objects.chunks import CHUNK_BYTES, Chunk, Range, digest

@@ -18,12 +18,12 @@ from fedjob.base.files import make_folder
 from fedjob.errors import TransportError
 from fedjob.model import FLModel
 from fedjob.model.header import Header
-from fedjob.rounds.coordinator import Coordinator
-from fedjob.rounds.site_events import SiteEvents
 from fedjob.server import EXIT_SOFTWARE, __main__, runner
 from fedjob.server.conclusion import conclude
 from fedjob.server.job_run import new_run
-from fedjob.state import checkpoint
+from fedjob.server.rounds.coordinator import Coordinator
+from fedjob.server.rounds.site_events import SiteEvents
+from fedjob.server.state import checkpoint
 from fedjob.tensors.safetensors import flatten
 from fedjob.transport.objects.chunks import CHUNK_BYTES, Chunk, ChunkTable, digest
 from fedjob.transport.objects.tensor_file import write_values

@@ -10,9 +10,9 @@ import pytest
 from fedjob.api.endings import SCRIPT_ENDED, Exit, unreachable
 from fedjob.api.result import Absence, JobResult
 from fedjob.errors import JobFailed
-from fedjob.rounds.coordinator import Coordinator
-from fedjob.rounds.limits import Limits
-from fedjob.rounds.site_events import SiteEvents
+from fedjob.server.rounds.coordinator import Coordinator
+from fedjob.server.rounds.limits import Limits
+from fedjob.server.rounds.site_events import SiteEvents
 from fedjob.telemetry.records import RoundRecord
 
 LOOP = "receive and send in `while fedjob.is_running()`"

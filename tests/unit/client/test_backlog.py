@@ -5,10 +5,10 @@ from dataclasses import replace
 
 from fedjob.client import backlog
 from fedjob.client.backlog import Backlog, Sent
-from fedjob.rounds.coordinator import Coordinator
-from fedjob.rounds.limits import Limits
 from fedjob.server.aggregators.batches import EVENT_BYTES
 from fedjob.server.logged import Logged
+from fedjob.server.rounds.coordinator import Coordinator
+from fedjob.server.rounds.limits import Limits
 from fedjob.telemetry.events import values_file
 from fedjob.telemetry.records import read_metrics
 from fedjob.transport.wire import wire_pb2 as wire

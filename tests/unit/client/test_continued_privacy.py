@@ -16,8 +16,8 @@ from fedjob.client.peers.identity import OwnKey
 from fedjob.jobfile import validate
 from fedjob.privacy.differential_privacy.settings import noise_of
 from fedjob.privacy.secure_aggregation.server.summing import _Sum
-from fedjob.state import attempts, opened_round
-from fedjob.state.journal import Journal
+from fedjob.server.state import attempts, opened_round
+from fedjob.server.state.journal import Journal
 from fedjob.testing import Crash
 from fedjob.trust.security import cards
 from fedjob.workflows import finite

@@ -15,8 +15,8 @@ from fedjob.api import FedAvg
 from fedjob.client.connection import ServerConnection
 from fedjob.client.download_cache import DownloadCache
 from fedjob.errors import JobFailed
-from fedjob.rounds.coordinator import Coordinator
-from fedjob.rounds.limits import Limits
+from fedjob.server.rounds.coordinator import Coordinator
+from fedjob.server.rounds.limits import Limits
 from fedjob.tensors.safetensors import Decoder
 from fedjob.transport.objects.chunks import CHUNK_BYTES, Chunk, Range
 from fedjob.transport.objects.tensor_file import TensorFile, write_values

@@ -11,8 +11,8 @@ from fedjob.api.config import Report, ServerConfig
 from fedjob.cli.cluster.errors import ClusterError
 from fedjob.cli.cluster.resume import mind_site_state
 from fedjob.jobfile import site_state, validate
-from fedjob.state import attempts
-from fedjob.state.warnings import WARNINGS_FILE, Warnings
+from fedjob.server.state import attempts
+from fedjob.server.state.warnings import WARNINGS_FILE, Warnings
 
 SECRET = [{"name": "TOKEN", "valueFrom": {"secretKeyRef": {"name": "tracking", "key": "token"}}}]
 NOISE = {"privacy": {"differential": {"unit": "Site", "epsilon": 3}}, "model": {"initial": {"object": "a:b"}}}

@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from fedjob.rounds.clock import Stopwatch
+from fedjob.server.rounds.clock import Stopwatch
 
 
 @given(st.booleans(), st.lists(st.tuples(st.booleans(), st.integers(0, 1000))))

@@ -16,16 +16,16 @@ from fedjob.api.result import Absence, JobResult
 from fedjob.base.failure import RAN_SECONDS
 from fedjob.errors import JobFailed, PeerFailed
 from fedjob.model.receipt import Receipt
-from fedjob.rounds.clock import Clock
-from fedjob.rounds.coordinator import Coordinator
-from fedjob.rounds.events import Cancel, Result
-from fedjob.rounds.limits import Limits
-from fedjob.rounds.machine import Machine
-from fedjob.rounds.membership import Member, absences, silence
-from fedjob.rounds.monitor import Interrupted
-from fedjob.rounds.site_events import SiteEvents
-from fedjob.rounds.task import TaskKey
-from fedjob.state.journal import Journal
+from fedjob.server.rounds.clock import Clock
+from fedjob.server.rounds.coordinator import Coordinator
+from fedjob.server.rounds.events import Cancel, Result
+from fedjob.server.rounds.limits import Limits
+from fedjob.server.rounds.machine import Machine
+from fedjob.server.rounds.membership import Member, absences, silence
+from fedjob.server.rounds.monitor import Interrupted
+from fedjob.server.rounds.site_events import SiteEvents
+from fedjob.server.rounds.task import TaskKey
+from fedjob.server.state.journal import Journal
 from fedjob.telemetry.records import RoundRecord
 from fedjob.tensors.tree import in_memory
 from fedjob.transport.wire import wire_pb2 as wire

@@ -16,10 +16,10 @@ from fedjob.errors import TransportError
 from fedjob.model.header import Header
 from fedjob.model.receipt import Receipt
 from fedjob.privacy.secure_aggregation import secure_sum
-from fedjob.rounds.coordinator import Coordinator
-from fedjob.rounds.limits import Limits
-from fedjob.rounds.site_events import SiteEvents
 from fedjob.server.held_receipt import HeldReceipt
+from fedjob.server.rounds.coordinator import Coordinator
+from fedjob.server.rounds.limits import Limits
+from fedjob.server.rounds.site_events import SiteEvents
 from fedjob.tabular.boosted_trees.tasks import HISTOGRAM, TASK_KINDS
 from fedjob.tensors.safetensors import Encoder, flatten
 from fedjob.tensors.tree import to_encoder

@@ -14,8 +14,8 @@ from fedjob.api import FedAvg
 from fedjob.client import messages
 from fedjob.client.connection import ServerConnection
 from fedjob.model.header import Header
-from fedjob.rounds.coordinator import Coordinator
-from fedjob.rounds.limits import Limits
+from fedjob.server.rounds.coordinator import Coordinator
+from fedjob.server.rounds.limits import Limits
 from fedjob.tensors.dtypes import Bytes
 from fedjob.tensors.safetensors import Encoder, flatten
 from fedjob.transport.objects.chunks import CHUNK_BYTES

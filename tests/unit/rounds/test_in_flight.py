@@ -13,11 +13,11 @@ import pytest
 from fedjob import JobFailed
 from fedjob.errors import TransportError
 from fedjob.model.header import Header
-from fedjob.rounds.clock import Clock
-from fedjob.rounds.coordinator import Coordinator
-from fedjob.rounds.limits import Limits
-from fedjob.rounds.round_folders import round_number
-from fedjob.rounds.site_events import SiteEvents
+from fedjob.server.rounds.clock import Clock
+from fedjob.server.rounds.coordinator import Coordinator
+from fedjob.server.rounds.limits import Limits
+from fedjob.server.rounds.round_folders import round_number
+from fedjob.server.rounds.site_events import SiteEvents
 from fedjob.simulation.site import uploaded
 from fedjob.tensors.safetensors import flatten
 from fedjob.tensors.tree import in_memory

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from fedjob.api.result import Absence
-from fedjob.rounds.membership import Member, reset_lost_timers, silence
+from fedjob.server.rounds.membership import Member, reset_lost_timers, silence
 from fedjob.telemetry.records import SiteRound, SiteState
 
 

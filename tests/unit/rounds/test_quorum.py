@@ -10,7 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from fedjob.api.result import Absence
-from fedjob.rounds.quorum import Closed, NotMet, Rule, Votes, Wait, decide
+from fedjob.server.rounds.quorum import Closed, NotMet, Rule, Votes, Wait, decide
 from harness.sampling import count_examples
 
 ABC = frozenset("abc")

@@ -18,15 +18,15 @@ from fedjob.api.result import Absence
 from fedjob.errors import TransportError
 from fedjob.model.header import Header
 from fedjob.model.receipt import Receipt
-from fedjob.rounds.clock import Clock
-from fedjob.rounds.coordinator import Coordinator
-from fedjob.rounds.limits import Limits
-from fedjob.rounds.monitor import Interrupted
-from fedjob.rounds.quorum import Rule
-from fedjob.rounds.site_events import SiteEvents
-from fedjob.rounds.site_tasks import read_saved_tasks
-from fedjob.rounds.task import TaskKey
-from fedjob.rounds.task_files import Upload, task_key
+from fedjob.server.rounds.clock import Clock
+from fedjob.server.rounds.coordinator import Coordinator
+from fedjob.server.rounds.limits import Limits
+from fedjob.server.rounds.monitor import Interrupted
+from fedjob.server.rounds.quorum import Rule
+from fedjob.server.rounds.site_events import SiteEvents
+from fedjob.server.rounds.site_tasks import read_saved_tasks
+from fedjob.server.rounds.task import TaskKey
+from fedjob.server.rounds.task_files import Upload, task_key
 from fedjob.tensors.safetensors import flatten
 from fedjob.transport.objects.chunks import CHUNK_BYTES, Chunk, digest, whole_digest
 from fedjob.transport.objects.tensor_file import write_values

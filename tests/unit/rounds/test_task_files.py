@@ -16,10 +16,10 @@ from fedjob.errors import JobFailed
 from fedjob.model import ParamsType
 from fedjob.model.header import Header
 from fedjob.model.task_kinds import EVALUATE, OFFER, TRAIN, TaskKind
-from fedjob.rounds.limits import Limits
-from fedjob.rounds.task import TaskKey
-from fedjob.rounds.task_files import TaskFiles, Upload, sent_parts
-from fedjob.state.journal import Journal
+from fedjob.server.rounds.limits import Limits
+from fedjob.server.rounds.task import TaskKey
+from fedjob.server.rounds.task_files import TaskFiles, Upload, sent_parts
+from fedjob.server.state.journal import Journal
 from fedjob.telemetry.records import SiteRound
 from fedjob.tensors import precision
 from fedjob.tensors.safetensors import flatten

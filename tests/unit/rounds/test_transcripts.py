@@ -17,7 +17,7 @@ import pytest
 
 from fedjob.api.result import Absence, JobResult
 from fedjob.model.task_kinds import EVALUATE, OFFER, TRAIN, TaskKind, table
-from fedjob.rounds.events import (
+from fedjob.server.rounds.events import (
     Announce,
     Ask,
     Begin,
@@ -36,10 +36,10 @@ from fedjob.rounds.events import (
     Revoke,
     Tell,
 )
-from fedjob.rounds.machine import Machine, Receipt
-from fedjob.rounds.membership import Member
-from fedjob.rounds.quorum import Rule, Wait
-from fedjob.rounds.task import TaskKey, TaskState, restore
+from fedjob.server.rounds.machine import Machine, Receipt
+from fedjob.server.rounds.membership import Member
+from fedjob.server.rounds.quorum import Rule, Wait
+from fedjob.server.rounds.task import TaskKey, TaskState, restore
 
 LEAD, SHARE = TaskKind("Lead"), TaskKind("Share")
 FOLDER = Path(__file__).with_name("transcripts")

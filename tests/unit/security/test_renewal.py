@@ -20,9 +20,9 @@ from fedjob.client import messages
 from fedjob.client.connection import ServerConnection
 from fedjob.errors import ServerLost, TransportError
 from fedjob.model import FLModel
-from fedjob.rounds.coordinator import Coordinator
-from fedjob.rounds.limits import Limits
-from fedjob.state import checkpoint
+from fedjob.server.rounds.coordinator import Coordinator
+from fedjob.server.rounds.limits import Limits
+from fedjob.server.state import checkpoint
 from fedjob.transport.objects.chunks import Range
 from fedjob.transport.objects.tensor_file import write_values
 from fedjob.transport.wire import wire_pb2 as wire

@@ -16,13 +16,13 @@ from fedjob.api.v1alpha1.workflow_lists import AVERAGING
 from fedjob.errors import JobFailed
 from fedjob.jobfile import JobFileError, validate
 from fedjob.model.header import Header, read_header
-from fedjob.rounds.clock import Clock
-from fedjob.rounds.limits import Limits
 from fedjob.server.aggregators.batches import EVENT_BYTES
 from fedjob.server.aggregators.root_coordinator import RootCoordinator
 from fedjob.server.aggregators.root_events import RootEvents
 from fedjob.server.aggregators.spool import _bare
 from fedjob.server.aggregators.sums import unrounded
+from fedjob.server.rounds.clock import Clock
+from fedjob.server.rounds.limits import Limits
 from fedjob.tensors.tree import in_memory
 from fedjob.transport.objects.tensor_file import read_values, write
 from fedjob.transport.wire import wire_pb2 as wire

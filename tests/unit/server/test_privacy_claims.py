@@ -11,11 +11,11 @@ from fedjob import FLModel, testing
 from fedjob.api import Exchange, FedAvg, FederatedJob, Privacy
 from fedjob.server import round_loop, runner
 from fedjob.server.protections import Protections
+from fedjob.server.state import attempts
 from fedjob.server.status import status
 from fedjob.simulation.network import Network
 from fedjob.simulation.script import answering, run_script
 from fedjob.simulation.site import Site
-from fedjob.state import attempts
 from fedjob.telemetry import privacy
 from fedjob.testing import Faults
 from fedjob.trackers.description import describe

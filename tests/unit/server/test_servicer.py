@@ -15,11 +15,11 @@ from fedjob.api import JobSpec
 from fedjob.api.result import JobResult
 from fedjob.errors import PeerFailed
 from fedjob.model.task_kinds import TRAIN, TaskKind, table
-from fedjob.rounds.coordinator import Coordinator
-from fedjob.rounds.limits import Limits
-from fedjob.rounds.site_events import SiteEvents
 from fedjob.server import conclusion, runner
 from fedjob.server.disk_estimate import first_files
+from fedjob.server.rounds.coordinator import Coordinator
+from fedjob.server.rounds.limits import Limits
+from fedjob.server.rounds.site_events import SiteEvents
 from fedjob.server.servicer import JobService
 from fedjob.server.transfers import read_chunks
 from fedjob.tensors.tree import in_memory

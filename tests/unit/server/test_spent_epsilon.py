@@ -21,8 +21,8 @@ from fedjob.report.page import render
 from fedjob.report.privacy_plots import epsilon_charts
 from fedjob.report.summary import Outcome, SiteOutcome
 from fedjob.server import runner
+from fedjob.server.state import attempt_rounds, checkpoint
 from fedjob.server.status import status
-from fedjob.state import attempt_rounds, checkpoint
 from fedjob.telemetry.events import JobEnded
 from fedjob.telemetry.records import JobWarning
 from fedjob.testing import Faults

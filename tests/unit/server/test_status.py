@@ -8,12 +8,12 @@ from pathlib import Path
 import pytest
 
 from fedjob.api.result import Absence
-from fedjob.rounds.clock import Clock
-from fedjob.rounds.coordinator import Coordinator
-from fedjob.rounds.limits import Limits
-from fedjob.rounds.membership import JOB_OVER
+from fedjob.server.rounds.clock import Clock
+from fedjob.server.rounds.coordinator import Coordinator
+from fedjob.server.rounds.limits import Limits
+from fedjob.server.rounds.membership import JOB_OVER
+from fedjob.server.state.job_record import JobRecord
 from fedjob.server.status import JobProgress, status
-from fedjob.state.job_record import JobRecord
 from fedjob.telemetry.events import RoundCompleted
 from fedjob.telemetry.records import Condition, Evaluation, FinalModel, JobRef, RoundRecord, to_json
 from fedjob.workflows.peers import Message

@@ -13,8 +13,8 @@ from fedjob.api.config import COMPLETED_ROUNDS_VARIABLE, ServerConfig
 from fedjob.errors import JobFailed
 from fedjob.jobfile import validate
 from fedjob.server import earlier_rounds
-from fedjob.state import attempts
-from fedjob.state.journal import Journal
+from fedjob.server.state import attempts
+from fedjob.server.state.journal import Journal
 
 
 def begin(folder: Path, attempt: int, sites: str, **spec: Any) -> None:

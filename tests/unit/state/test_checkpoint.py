@@ -16,8 +16,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from fedjob.errors import StateError
-from fedjob.state import checkpoint
-from fedjob.state.checkpoint import BackgroundSync, load, make_durable, save, tidy
+from fedjob.server.state import checkpoint
+from fedjob.server.state.checkpoint import BackgroundSync, load, make_durable, save, tidy
 from fedjob.tensors.safetensors import TensorSpec
 from fedjob.tensors.tree import Block, LazyTree, Tree, in_memory
 from fedjob.transport.objects.chunks import CHUNK_BYTES

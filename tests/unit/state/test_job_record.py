@@ -10,7 +10,7 @@ import pytest
 
 from fedjob.api.result import Absence, JobResult
 from fedjob.errors import StateError
-from fedjob.state.job_record import JobRecord, termination_message
+from fedjob.server.state.job_record import JobRecord, termination_message
 from fedjob.telemetry import records
 
 COMPLETE, FAILED = JobResult("Complete", "RoundsCompleted"), JobResult("Failed", "QuorumNotMet", "too few")

@@ -16,7 +16,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from fedjob.errors import StateError
-from fedjob.state.journal import Journal, accepted, archive_closed_round, forget
+from fedjob.server.state.journal import Journal, accepted, archive_closed_round, forget
 from harness import proc
 from harness.sampling import count_examples
 

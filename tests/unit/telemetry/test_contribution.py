@@ -18,9 +18,9 @@ from fedjob.cli import live
 from fedjob.cli.cluster import views
 from fedjob.report.summary import read_outcome
 from fedjob.report.workflow_plots import workflow_charts
-from fedjob.rounds.coordinator import Coordinator
-from fedjob.rounds.limits import Limits
 from fedjob.server.hub_reporter import body
+from fedjob.server.rounds.coordinator import Coordinator
+from fedjob.server.rounds.limits import Limits
 from fedjob.server.status import JobProgress, status
 from fedjob.telemetry.contribution import columns
 from fedjob.telemetry.counters import ServerCounters

@@ -5,7 +5,7 @@ import pytest
 from fedjob.api.limits import SITE_WARNINGS, STATUS_WARNINGS, WARNING_TEXT
 from fedjob.cli.cluster import views
 from fedjob.cli.warning_lines import WarningLines
-from fedjob.state.warnings import Warnings
+from fedjob.server.state.warnings import Warnings
 from fedjob.telemetry.records import JobWarning, SiteStatus, Status
 
 

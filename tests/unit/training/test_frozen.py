@@ -14,7 +14,7 @@ import fedjob
 from fedjob.api.limits import DESCRIPTION_BYTES
 from fedjob.client.frozen import FrozenTensors, digest
 from fedjob.model.description import Description, is_alike, unpacked
-from fedjob.state.description_record import DescriptionRecord
+from fedjob.server.state.description_record import DescriptionRecord
 from fedjob.tensors.tree import in_memory, with_layout
 from fedjob.training import weights
 from fedjob.transport.objects.tensor_file import write

@@ -11,8 +11,8 @@ import grpc
 import pytest
 
 from fedjob.errors import TransportError
-from fedjob.rounds.coordinator import Coordinator
-from fedjob.rounds.limits import Limits
+from fedjob.server.rounds.coordinator import Coordinator
+from fedjob.server.rounds.limits import Limits
 from fedjob.transport.wire.channel import Channel, hello
 from fedjob.trust.security import certificates
 from harness.chaos.proxy import Line

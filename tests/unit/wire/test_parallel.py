@@ -18,8 +18,8 @@ from fedjob.client import messages
 from fedjob.client.connection import ServerConnection
 from fedjob.client.download_cache import DownloadCache
 from fedjob.model.header import Header
-from fedjob.rounds.coordinator import Coordinator
-from fedjob.rounds.limits import Limits
+from fedjob.server.rounds.coordinator import Coordinator
+from fedjob.server.rounds.limits import Limits
 from fedjob.tensors.safetensors import Decoder, flatten
 from fedjob.transport.objects.chunks import CHUNK_BYTES, Chunk, Range, digest
 from fedjob.transport.objects.partial import PartialUpload

@@ -11,8 +11,8 @@ import pytest
 from fedjob import __version__
 from fedjob.client.validation import protocol_of
 from fedjob.errors import RemoteProtocolError, TransportError
-from fedjob.rounds.coordinator import Coordinator
-from fedjob.rounds.limits import Limits
+from fedjob.server.rounds.coordinator import Coordinator
+from fedjob.server.rounds.limits import Limits
 from fedjob.transport.wire import wire_pb2 as wire
 from fedjob.transport.wire.channel import Channel
 from fedjob.transport.wire.versions import NEWEST, OLDEST, common

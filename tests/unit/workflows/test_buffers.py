@@ -12,7 +12,7 @@ import fedjob
 from fedjob import FLModel, JobFailed
 from fedjob.api.v1alpha1.job import Exchange
 from fedjob.api.v1alpha1.workflows.custom import Custom
-from fedjob.rounds.site_events import SiteEvents
+from fedjob.server.rounds.site_events import SiteEvents
 from fedjob.testing import Script, run
 from harness.quadratics import workflow
 

@@ -12,9 +12,9 @@ import pytest
 from fedjob import FLModel, testing
 from fedjob.api import Custom
 from fedjob.errors import JobFailed
-from fedjob.rounds.coordinator import Coordinator
-from fedjob.rounds.limits import Limits
-from fedjob.state import checkpoint
+from fedjob.server.rounds.coordinator import Coordinator
+from fedjob.server.rounds.limits import Limits
+from fedjob.server.state import checkpoint
 from fedjob.tensors import scratch
 from fedjob.tensors.tree import in_memory
 from fedjob.transport.objects.scratch_file import ScratchFile

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from fedjob import FLModel, JobFailed, testing
 from fedjob.api import FedAvg, FedAvgOptions
 from fedjob.model.header import Header
-from fedjob.rounds.task import TaskKey
+from fedjob.server.rounds.task import TaskKey
 from harness.sampling import count_examples
 
 Network = Callable[..., testing.Result]

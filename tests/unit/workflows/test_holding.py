@@ -17,8 +17,8 @@ from fedjob.api import Workflow
 from fedjob.api.limits import NAME, SENTENCE
 from fedjob.client.peers.site_peers import SitePeers
 from fedjob.model.held import MODEL, Held
-from fedjob.rounds.coordinator import Coordinator
 from fedjob.server.round_loop import RoundLoop
+from fedjob.server.rounds.coordinator import Coordinator
 from fedjob.tensors.tree import in_memory
 from fedjob.workflows.decentralized import gossip, holding, leader
 from fedjob.workflows.peers import Handler, Message

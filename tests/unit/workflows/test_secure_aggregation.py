@@ -22,7 +22,7 @@ from fedjob.privacy.secure_aggregation.server.summing import _Sum
 from fedjob.privacy.secure_aggregation.site.frozen_updates import FrozenUpdates
 from fedjob.privacy.secure_aggregation.site.masking import Masker
 from fedjob.privacy.secure_aggregation.tasks import OPEN
-from fedjob.rounds.dispatcher import Dispatcher
+from fedjob.server.rounds.dispatcher import Dispatcher
 from fedjob.simulation.network import Network
 from fedjob.simulation.site import Site
 from fedjob.tensors.tree import from_encoder, to_encoder

@@ -21,8 +21,8 @@ from fedjob.api.v1alpha1.workflows.split import Split
 from fedjob.base.failure import Failure
 from fedjob.client.inbox import Inbox
 from fedjob.errors import ConfigError
-from fedjob.rounds.site_events import SiteEvents
 from fedjob.server import final_model
+from fedjob.server.rounds.site_events import SiteEvents
 from fedjob.tensors import halves
 from fedjob.tensors.safetensors import flatten
 from fedjob.tensors.tree import in_memory

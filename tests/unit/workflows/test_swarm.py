@@ -17,8 +17,8 @@ from fedjob.api.v1alpha1.workflows.cyclic import PeerCyclic
 from fedjob.api.v1alpha1.workflows.peer import MAX_PEERS
 from fedjob.api.v1alpha1.workflows.swarm import Swarm, SwarmOptions
 from fedjob.client.peers.holder import Holder
-from fedjob.rounds.coordinator import Coordinator
 from fedjob.server.round_loop import RoundLoop
+from fedjob.server.rounds.coordinator import Coordinator
 from fedjob.tensors.tree import in_memory
 from fedjob.testing import Crash, Faults
 from fedjob.workflows.decentralized import holding, leader

@@ -21,7 +21,7 @@ from fedjob.client.peers import envelopes
 from fedjob.client.peers.sealed_connection import SealedConnection
 from fedjob.errors import PeerFailed
 from fedjob.model.task_kinds import TaskKind
-from fedjob.rounds.task_files import TaskFiles
+from fedjob.server.rounds.task_files import TaskFiles
 from fedjob.tensors.tree import in_memory
 from fedjob.trust.security import certificates
 from fedjob.trust.security.sealing import Route, seal, unseal

@@ -19,8 +19,8 @@ from ...base.text.formatting import plural
 from ...errors import StateError
 from ...model.description import Description
 from ...server.final_model import assembled
-from ...state.description_record import DescriptionRecord
-from ...state.job_record import JobRecord
+from ...server.state.description_record import DescriptionRecord
+from ...server.state.job_record import JobRecord
 from ...transport.objects.tensor_file import TensorFile, existing_file, file_digest, open_tensor_file, write
 from . import hold_checkpoint, results
 from .client import Connection

@@ -9,8 +9,8 @@ from contextlib import aclosing
 from pathlib import Path
 from typing import BinaryIO
 
+from ...server.read_file import SIZE_BYTES
 from .errors import ClusterError, StreamCut, Unreachable
-from .read_file import SIZE_BYTES
 
 Read = Callable[[int], AsyncGenerator[bytes]]  # takes an offset; yields the file's size in 8 bytes, then its content
 Tell = Callable[[int, int], None]  # takes the bytes received and the total

@@ -8,12 +8,12 @@ import os
 from collections.abc import AsyncGenerator, Callable
 from pathlib import Path
 
+from ...server.read_file import SIZE_BYTES
 from ...telemetry.records import HISTORY_FILE, METRICS_FILE, STATUS_FILE
 from .client import Connection
 from .errors import ApiFailure, ClusterError, StreamCut, Unreachable
 from .jobs import Raw, changes, condition, verdict
 from .pod_files import NoSuchFile, Volume
-from .read_file import SIZE_BYTES
 
 Read = Callable[[str, int], AsyncGenerator[bytes]]  # as `Volume.read`
 

@@ -27,11 +27,11 @@ from ...api.v1alpha1.names import (
     VOLUME_CLAIM,
     Kind,
 )
+from ...server.read_file import EXIT_NO_FILE
 from . import reader_pod, temporary_pod
 from .claim import mountable
 from .client import Connection
 from .errors import ApiFailure, ClusterError, ExecFailed, StreamCut
-from .read_file import EXIT_NO_FILE
 from .reader_pod import READER, Purpose
 from .temporary_pod import await_reader, has_ended, runs
 

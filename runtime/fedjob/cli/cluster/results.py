@@ -86,7 +86,7 @@ def with_other_formats(model: Path) -> int:
 
 async def download_run(cluster: Connection, name: str, runs: Path, image: str, *, best: bool = False) -> Path:
     """Download a job's final or best model and what its lineage needs; return their folder in `runs`. Raises OSError."""
-    from ...state import formats  # loads numpy, which other commands do not need
+    from ...server.state import formats  # loads numpy, which other commands do not need
 
     job = await _complete(cluster, name)
     folder = runs / f"{name}-{UUID(job['metadata']['uid']).hex[:8]}"

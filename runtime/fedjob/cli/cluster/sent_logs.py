@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 
 from ...base.text.formatting import names_text, plural
 from ...base.text.sanitize import one_line
+from ...server.read_file import SIZE_BYTES
 from ...telemetry.script_log import SCRIPT_LOGS_FILE, SENT, STOPPED, Record, records
 from . import needs
 from .access_review import find_lacking
@@ -19,7 +20,6 @@ from .jobs import Raw
 from .log_merge import Line
 from .pod_files import NoSuchFile, Volume
 from .pod_logs import Access, Wanted
-from .read_file import SIZE_BYTES
 from .rights import remedy
 
 _POLL_SECONDS = 3.0

@@ -19,12 +19,12 @@ from ...base.progress import bar
 from ...base.terminal import say
 from ...base.text.formatting import bytes_text, plural
 from ...base.text.sanitize import one_line
+from ...server.read_file import SIZE_BYTES
 from ...telemetry import site_record
 from ...telemetry.site_record import MODEL_FILE, OUTPUTS_FOLDER, REASONS, RECORD_BYTES, RECORD_FILE
 from . import download, read_outputs
 from .errors import ApiFailure, ClusterError, ExecFailed, StreamCut
 from .output_files import Unpacker, reserve
-from .read_file import SIZE_BYTES
 from .reader_pod import READER, Purpose
 
 if TYPE_CHECKING:  # `copy` also serves a site on one machine, which lacks the Kubernetes client

@@ -13,14 +13,14 @@ from typing import Any
 
 from ...api import JobSpec
 from ...model import ParamsType
-from ...rounds.coordinator import Coordinator
-from ...rounds.events import Lost
-from ...rounds.task import TaskKey
-from ...rounds.task_files import PartEntries, wire_key
 from ...tensors.tree import Tree, with_layout
 from ...transport.objects.tensor_file import TensorFile, existing_file, write
 from ...transport.wire import wire_pb2 as wire
 from ...workflows import aggregation
+from ..rounds.coordinator import Coordinator
+from ..rounds.events import Lost
+from ..rounds.task import TaskKey
+from ..rounds.task_files import PartEntries, wire_key
 from .batches import Send
 
 log = logging.getLogger(__name__)

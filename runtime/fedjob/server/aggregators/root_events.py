@@ -5,10 +5,10 @@ from __future__ import annotations
 from ...api.result import Absence
 from ...errors import TransportError
 from ...model.receipt import Receipt
-from ...rounds.events import Result
-from ...rounds.site_events import SiteEvents
-from ...rounds.task_files import task_key
 from ...transport.wire import wire_pb2 as wire
+from ..rounds.events import Result
+from ..rounds.site_events import SiteEvents
+from ..rounds.task_files import task_key
 
 
 class RootEvents(SiteEvents):

@@ -17,11 +17,11 @@ from ...errors import TransportError
 from ...model.header import Header, read_header
 from ...model.receipt import Receipt
 from ...model.task_kinds import TaskKind
-from ...rounds.task_files import TaskFiles, Upload, stem, task_key
 from ...transport.objects import chunks, disk_space
 from ...transport.objects.partial import PartialUpload
 from ...transport.objects.tensor_file import TensorFile, open_tensor_file
 from ...transport.wire import wire_pb2 as wire
+from ..rounds.task_files import TaskFiles, Upload, stem, task_key
 from .uplink import Uplink
 
 log = logging.getLogger(__name__)

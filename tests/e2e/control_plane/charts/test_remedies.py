@@ -25,7 +25,7 @@ from e2e.control_plane.operator.cli.conftest import COMPLETE, place
 from e2e.control_plane.operator.cli.test_results import Hands, volume  # noqa: F401 - a fixture
 from e2e.control_plane.operator.conftest import Kubelet, TheJob
 from e2e.control_plane.operator.test_acceptance import accepted
-from fedjob.state import checkpoint
+from fedjob.server.state import checkpoint
 from fedjob.transport.objects.tensor_file import file_digest, open_tensor_file, read_values, write_values
 from fedjob_operator import names
 from fedjob_operator.controllers.audit import archive_job

@@ -19,7 +19,7 @@ from fedjob.cli.cluster.errors import ClusterError, StreamCut
 from fedjob.cli.cluster.hold_checkpoint import hold
 from fedjob.cli.cluster.pod_files import NoSuchFile
 from fedjob.cli.cluster.results import InTheWay
-from fedjob.state import checkpoint
+from fedjob.server.state import checkpoint
 from fedjob.transport.objects import disk_space
 from fedjob.transport.objects.tensor_file import in_memory
 

@@ -14,14 +14,14 @@ import pytest
 from fedjob.cli.cluster.client import StreamCut
 from fedjob.cli.cluster.download import fetch, part_of, settle
 from fedjob.cli.cluster.errors import ClusterError
-from fedjob.cli.cluster.read_file import EXIT_NO_FILE
+from fedjob.server.read_file import EXIT_NO_FILE
 from fedjob.transport.objects.tensor_file import file_digest
 
 Read = Callable[[int], AsyncGenerator[bytes]]
 
 
 def reading(path: Path, cuts: list[int], offsets: list[int]) -> Read:
-    """Read a file through `fedjob.cli.cluster.read_file`, each time up to the next interruption. offsets: start of each attempt."""
+    """Read a file through `fedjob.server.read_file`, each time up to the next interruption. offsets: start of each attempt."""
 
     async def read(offset: int) -> AsyncGenerator[bytes]:
         offsets.append(offset)

@@ -12,7 +12,7 @@ import numpy as np
 import pytest
 
 from fedjob.cli.cluster import volume_archive
-from fedjob.state import checkpoint
+from fedjob.server.state import checkpoint
 from fedjob.tensors.tree import Tree, in_memory
 
 PROGRAM = [sys.executable, "-c", inspect.getsource(volume_archive)]

@@ -11,7 +11,7 @@ import pytest
 
 from fedjob.base.failure import RAN_SECONDS
 from fedjob.server import hub_reporter
-from fedjob.state.job_record import termination_message
+from fedjob.server.state.job_record import termination_message
 from fedjob.telemetry.records import Status
 from fedjob_operator import names
 from fedjob_operator.names import CLIENT, SERVER

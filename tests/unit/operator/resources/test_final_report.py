@@ -7,7 +7,7 @@ import json
 import pytest
 
 from fedjob.server.hub_reporter import figures
-from fedjob.state.job_record import termination_message
+from fedjob.server.state.job_record import termination_message
 from fedjob.telemetry.records import FinalModel, JobRef, Progress, Status
 from fedjob_operator import names
 from fedjob_operator.resources import final_report

@@ -15,8 +15,8 @@ from ....api import JobSpec
 from ....api.accounting import epsilon
 from ....api.config import Noise, ServerConfig
 from ....base.text.formatting import count_text
-from ....state import attempt_rounds
-from ....state.attempt_rounds import AttemptRounds
+from ....server.state import attempt_rounds
+from ....server.state.attempt_rounds import AttemptRounds
 from ....telemetry.privacy import charged_sites, most_trainings, rounded_up, uncounted_sites
 from ....telemetry.records import HISTORY_FILE, JobWarning, PrivacyStatus, RoundRecord, SiteEpsilon, read_history
 from ....telemetry.warnings import Text

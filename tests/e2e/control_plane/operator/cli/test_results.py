@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from e2e.control_plane.operator.cli.conftest import CLI_SECONDS, COMPLETE, Fedjob, place, started
-from fedjob.cli.cluster import read_file
+from fedjob.server import read_file
 from fedjob.telemetry.records import (
     HISTORY_FILE,
     STATUS_FILE,

@@ -1,0 +1,37 @@
+"""Deadlines and bounds of a job's rounds, from its spec."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+
+from ...model import ParamsType
+from ...tensors.precision import KEEP
+
+
+@dataclass(frozen=True)
+class Limits:
+    """Deadlines and bounds. Times are seconds of running time.
+
+    params_type: of updates, FULL or DIFF. wire_dtype: see `precision.wire_dtype`. max_bytes: of one task or
+    result.
+    max_examples: that one result may state, or None. int8_diff: whether sites pack their differences.
+    clip: the norm to which they clip them, or None.
+    """
+
+    round_seconds: float
+    wait_seconds: float
+    site_lost_seconds: float
+    start_seconds: float
+    active_seconds: float
+    params_type: str = ParamsType.FULL
+    wire_dtype: str = KEEP
+    max_bytes: int = 1 << 62
+    max_examples: int | None = None
+    int8_diff: bool = False
+    clip: float | None = None
+    slowdown: int = 1
+
+    def slowed(self, factor: int) -> Limits:
+        """Return the limits for sites that get only one part in `factor` of the time."""
+        times = ("round_seconds", "wait_seconds", "site_lost_seconds", "start_seconds", "active_seconds", "slowdown")
+        return replace(self, **{name: getattr(self, name) * factor for name in times})

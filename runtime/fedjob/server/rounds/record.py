@@ -1,0 +1,179 @@
+"""The line of the history for a round that the workflow has completed."""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from dataclasses import replace
+
+from ...model import MetaKey
+from ...telemetry import scores
+from ...telemetry.records import Missing, RoundKind, RoundRecord, SiteRound, Transfer
+from ...tensors.tree import Tree
+from ...transport.objects.tensor_file import existing_file
+from ...workflows import pooled_evaluation
+from ...workflows.aggregation import mean_metrics
+from ...workflows.peers import Message
+from ...workflows.ranking import Score, SiteScore
+from .coordinator import Coordinator
+from .metric_weights import Weights
+from .task import TaskKey
+
+_SAME_MEAN = 0.01  # relative; equal shares of held-out rows still differ by their rounding
+_ROWS_MISSING = "EvaluatedRowsMissing"
+_STATE_ROWS = "set meta['num_evaluated'] in every result with metrics, and start a new run"
+
+
+def round_record(
+    job: Coordinator, number: int, kind: RoundKind, phases: dict[str, float], traffic: tuple[int, int], digest: str
+) -> RoundRecord:
+    """Return the record of the open round, which may have had tasks of any kind, or none.
+
+    phases: seconds. traffic: bytes in and out. digest: of the new model.
+    """
+    tasks = _main_tasks(job, number)
+    last = job.tasks.files(tasks[-1]) if tasks else None
+    answers: dict[str, Message] = {}
+    records: dict[str, SiteRound] = {}
+    missing: dict[str, Missing] = {}
+    outcomes = [job.buffer_outcome] if job.buffer_outcome else [job.tasks.outcome(key) for key in tasks]
+    for results, theirs, absent in outcomes:
+        answers |= results
+        records |= theirs
+        missing |= {each.site: each for each in absent}
+    for name in records.keys() & job.details.site_metrics.keys():
+        records[name] = replace(records[name], metrics=job.details.site_metrics[name])
+    included, wire = last.sizes() if last else (0, 0)
+    for name, answer in answers.items():
+        records[name] = replace(records[name], evaluated=job.metric_weights.count_rows(answer))
+    scored = list(answers.values())
+    means = _means(scored, job.metric_weights.weigh(scored))
+    _check_weights(job, scored, means)
+    return RoundRecord(
+        round=number,
+        kind=kind,
+        seconds=round(sum(phases.values()), 4),
+        phases={k: round(v, 4) for k, v in phases.items()},
+        contributors=tuple(sorted(answers)),
+        missing=tuple(missing[name] for name in sorted(missing.keys() - answers.keys())),
+        sites={name: _with_uploads(job, name, records[name]) for name in sorted(answers)},
+        metrics={**means, **job.details.metrics},
+        bytes_in=traffic[0],
+        bytes_out=traffic[1],
+        bytes_included=included,
+        bytes_wire=wire,
+        bytes_int8=last.packed_size() if last and job.limits.int8_diff else 0,
+        model_digest=digest,
+        details=replace(job.details, site_metrics={}),
+        transfers=_transfers(job),
+        job_sites=len(job.clients),
+    )
+
+
+def pool_scores(job: Coordinator, number: int, model: Tree | None, pool: pooled_evaluation.Pool | None) -> None:
+    """Describe the open round with the pooled evaluation of the model with which it began, if sites have added scores.
+
+    pool: see `Algorithm.pool_scores`.
+    """
+    if job.details.curves or not job.tasks.has_scores():
+        return
+    results = scores_of(job, number, model)
+    if any(result.scores for result in results):
+        found = pooled_evaluation.of_round(job, results, pool)
+        job.describe(replace(job.details, metrics={**found.metrics, **job.details.metrics}, curves=found.curves))
+    elif not job.buffer_outcome:
+        why = "its scores are of other models than the one with which it began"
+        job.warn(pooled_evaluation.NOT_POOLED, f"a round has no pooled metrics: {why}")
+
+
+def _means(results: list[Message], weights: Weights) -> dict[str, float]:
+    """Return the mean metrics, except those that are pooled: a mean is not comparable with a pooled value."""
+    pooled = scores.METRICS if any(result.scores for result in results) else ()
+    weighted = [
+        (weight, {name: result.metrics[name]}) for result in results for name, weight in weights[result.sender].items()
+    ]
+    return {name: value for name, value in mean_metrics(weighted).items() if name not in pooled}
+
+
+def _check_weights(job: Coordinator, results: list[Message], means: dict[str, float]) -> None:
+    """Warn once if missing counts keep a mean from having the weights that the sites intend."""
+    if any(warning.reason == _ROWS_MISSING for warning in job.warnings.shown()[0]):
+        return
+    if means and (unweighted := job.metric_weights.find_unweighted(results)):
+        cause = f"{unweighted[0]} has neither trained nor given its number of evaluated rows"
+        job.warn(_ROWS_MISSING, f"the evaluation is not weighted like the rounds, as {cause}; {_STATE_ROWS}")
+        return
+    rows = {result.sender: job.metric_weights.count_rows(result) for result in results}
+    lacking = {name: each.sender for each in results for name in each.metrics if name not in rows[each.sender]}
+    is_stated = any(result.meta.get(MetaKey.NUM_EVALUATED) for result in results)
+    by_rows = _means(results, rows)
+    for name, mean in means.items():
+        if name in lacking and is_stated:
+            cause = f"{lacking[name]} gave no valid number of evaluated rows for it"
+        elif name not in lacking and not math.isclose(by_rows[name], mean, rel_tol=_SAME_MEAN):
+            cause = "earlier rounds gave no number of evaluated rows"
+        else:
+            continue
+        job.warn(_ROWS_MISSING, f"{name} is weighted by training examples, as {cause}; {_STATE_ROWS}")
+        return
+
+
+def _with_uploads(job: Coordinator, site: str, record: SiteRound) -> SiteRound:
+    """Return a site's record with its further uploads in the round; see `TaskKind.adds_upload`."""
+    further = (files for files in job.tasks.all_files() if files.kind.adds_upload)
+    uploads = [files.records[site] for files in further if site in files.records]
+    size, seconds = sum(each.bytes_up for each in uploads), sum(each.seconds_up for each in uploads)
+    return replace(record, bytes_up=record.bytes_up + size, seconds_up=round(record.seconds_up + seconds, 4))
+
+
+def score_of(job: Coordinator, number: int, model: Tree | None, metric: str) -> Score:
+    """Return a metric of the model with which the open round began; its value is NaN if there is none."""
+    if metric in (details := job.details).metrics:
+        answered = {site for key in _main_tasks(job, number) for site in job.tasks.outcome(key).results}
+        return Score(details.metrics[metric], tuple(sorted((details.curves and details.curves.sites) or answered)))
+    results = scores_of(job, number, model)
+    scored = (each for each in results if math.isfinite(each.metrics.get(metric, math.nan)))
+    weights = job.metric_weights.weigh(results)
+    by_site = {each.sender: SiteScore(each.metrics[metric], weights[each.sender][metric]) for each in scored}
+    return Score(_means(results, weights).get(metric, math.nan), tuple(sorted(by_site)), by_site)
+
+
+def scores_of(job: Coordinator, number: int, model: Tree | None) -> list[Message]:
+    """Return the results of the open round whose sites have received the model with which it began.
+
+    Others have scored an older model, or the one that the site before them has trained.
+    """
+    if job.buffer_outcome:
+        return [result for _, result in sorted(job.buffer_outcome.results.items()) if result.round == number]
+    tasks = _main_tasks(job, number)
+    if not any(kind.holds for kind in job.kinds.values()):
+        tasks = [key for key in tasks if _same(job.tasks.files(key).masters.get("params"), model)]
+    results = {site: result for key in tasks for site, result in job.tasks.outcome(key).results.items()}
+    return [results[site] for site in job.details.order[:1] or sorted(results) if site in results]
+
+
+def _same(sent: Tree | None, model: Tree | None) -> bool:
+    one, other = existing_file(sent), existing_file(model)
+    return sent is model or (one is not None and other is not None and one.digest == other.digest)
+
+
+def _main_tasks(job: Coordinator, number: int) -> list[TaskKey]:
+    """Return the server's tasks that the round is about: those for updates, or else those like the last one."""
+    own = [key for key in job.tasks.all_keys() if key.round == number and not key.sender]
+    own = [key for key in own if not job.kinds[key.kind].follows_round]
+    if job.details.matrix:  # a site's other tasks are about the models of other sites
+        last = {site: key for key in own for site in job.tasks.state(key).sites}
+        return [key for key in own if key in last.values()]
+    main = [key for key in own if job.kinds[key.kind].update or job.kinds[key.kind].stands_for_round]
+    return main or [key for key in own if key.kind == own[-1].kind]
+
+
+def _transfers(job: Coordinator) -> tuple[Transfer, ...]:
+    """Return the bytes between each pair of sites; none, whatever a site claims, if sites hold no models."""
+    if not any(kind.holds for kind in job.kinds.values()):
+        return ()
+    sizes = Counter[tuple[str, str, bool]]()
+    with job.dispatcher.transaction():
+        for each in (each for files in job.tasks.all_files() for each in files.transfers if each.sender in job.clients):
+            sizes[each.sender, each.receiver, each.relayed] += each.bytes
+    return tuple(Transfer(sender, to, size, relayed) for (sender, to, relayed), size in sorted(sizes.items()))

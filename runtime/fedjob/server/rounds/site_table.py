@@ -1,0 +1,183 @@
+"""A job's sites for the threads of its server: their presence, their releases, and the bytes that they move."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Container, Iterator, Mapping
+from dataclasses import replace
+from typing import cast
+
+from ...api.endings import unreachable
+from ...api.result import Absence
+from ...errors import JobFailed
+from ...telemetry.records import SiteRound
+from ...transport.wire import wire_pb2 as wire
+from .limits import Limits
+from .machine import Machine
+from .membership import Member, Stream, absences
+from .monitor import Monitor
+
+Push = Callable[[wire.Downward], None]
+"""A site's control stream: sends it a message."""
+
+
+class SiteTable:
+    """Reads the machine's members, and keeps what the machine does not decide about. Any thread may call it.
+
+    names: of all sites, sorted. required: sites without whose result a round does not count.
+    evaluators: sites that take part in no round. training: the names of the others.
+    """
+
+    def __init__(
+        self, machine: Machine, monitor: Monitor, limits: Limits, required: frozenset[str], evaluators: Container[str]
+    ) -> None:
+        self.names = tuple(machine.sites)
+        self.training = tuple(name for name in self.names if name not in evaluators)
+        self.required = required
+        self._machine = machine
+        self._members = machine.sites
+        self._monitor = monitor
+        self._limits = limits
+        self._older_streams: dict[str, Push] = {}  # sites whose fedjob rounds buffers -> their last control stream
+        self._bytes_in = 0
+        self._bytes_out = 0
+
+    # -------------------------------------------------------------------------------------------------------- presence
+
+    def snapshot(self) -> list[Member]:
+        """Return a copy of each member."""
+        with self._monitor.locked():
+            return [replace(member) for member in self._members.values()]
+
+    def snapshot_of(self, name: str) -> Member:
+        """Return a copy of one member."""
+        with self._monitor.locked():
+            return replace(self._members[name])
+
+    @property
+    def revoked(self) -> frozenset[str]:
+        """The sites that the hub has revoked."""
+        return self._machine.revoked
+
+    def find_stream(self, name: str) -> Push | None:
+        """Return a site's control stream; None if it is not connected, or the job has no such site."""
+        member = self._members.get(name)
+        return None if member is None else cast(Push | None, member.stream)
+
+    def heard_from(self) -> set[str]:
+        """Return the sites that have connected to this process, or departed."""
+        with self._monitor.locked():
+            return {member.name for member in self._members.values() if member.lines or member.left}
+
+    def lost(self) -> dict[str, Absence]:
+        """Return the sites that have departed or count as lost, and why."""
+        with self._monitor.locked():
+            away = [member for member in self._members.values() if member.stream is None]
+            departed, lost = absences(away, self._monitor.now(), self._limits.site_lost_seconds)
+        return departed | lost
+
+    def seconds_until_lost(self) -> Iterator[tuple[str, float]]:
+        """Yield each site, and the seconds for which rounds wait for it. The caller holds the lock."""
+        lost_before = self._monitor.now() - self._limits.site_lost_seconds
+        for member in self._members.values():
+            yield member.name, 0.0 if member.left else member.gone_since - lost_before
+
+    def have_all_hung_up(self, long_gone: float) -> bool:
+        """Return whether `Member.has_hung_up` holds for every site."""
+        with self._monitor.locked():
+            return all(member.has_hung_up(long_gone) for member in self._members.values())
+
+    def check_quorum_reachable(self, quorum: int) -> None:
+        """Raise JobFailed if too many sites have departed for a quorum, unless the job waits for them."""
+        members = [self._members[name] for name in self.training]
+        departed = {member.name: member.left for member in members if member.left and member.has_dropped_out}
+        why = unreachable(len(members), quorum, self.required, departed)
+        if why is not None and not self._limits.wait_seconds:
+            raise JobFailed(*why)
+
+    # ----------------------------------------------------------------------------------------------------- older sites
+
+    def note_release(self, name: str, push: Push, *, older: bool) -> None:
+        """Record whether the process behind a site's new control stream has an older fedjob, which rounds buffers."""
+        with self._monitor.locked():
+            self._older_streams.pop(name, None)
+            if older:
+                self._older_streams[name] = push
+
+    def older(self) -> list[str]:
+        """Return the sites with an older fedjob, sorted."""
+        with self._monitor.locked():
+            return sorted(self._older_streams)
+
+    def find_older_site(self, stream: Stream) -> str | None:
+        """Return the site of a control stream if it has an older fedjob. The caller holds the lock."""
+        return next((name for name, its_stream in self._older_streams.items() if its_stream is stream), None)
+
+    # --------------------------------------------------------------------------------------------------------- traffic
+
+    @property
+    def bytes_in(self) -> int:
+        """Bytes of results that this process has received."""
+        return self._bytes_in
+
+    @property
+    def bytes_out(self) -> int:
+        """Bytes of tasks that this process has sent."""
+        return self._bytes_out
+
+    def count_download(self, name: str, size: int, done: int, total: int) -> None:
+        """Count `size` more bytes of a task sent to a site, which now has `done` of `total`."""
+        with self._monitor.locked():
+            member = self._members[name]
+            self._bytes_out += size
+            member.bytes_down += size
+            if member.state in ("Waiting", "Downloading", "Training") and self._machine.end is None:
+                member.fetch(self._monitor.now(), done, total)
+
+    def count_upload(self, name: str, size: int, done: int, total: int, *, aside: bool) -> None:
+        """Count `size` more bytes of a result, of which `done` of `total` have arrived. aside: see `TaskKind`."""
+        with self._monitor.locked():
+            member = self._members[name]
+            self._bytes_in += size
+            member.bytes_up += size
+            member.bytes_sent += size
+            if not aside:
+                member.upload(self._monitor.now(), done, total)
+
+    def count_saved(self, name: str, size: int) -> None:
+        """Count bytes that lossless deltas have saved, in either direction."""
+        if size:
+            with self._monitor.locked():
+                self._members[name].bytes_saved += size
+
+    def count_forwarded(self, size: int) -> None:
+        """Count bytes that pass through the server from one site to another."""
+        with self._monitor.locked():
+            self._bytes_in += size
+            self._bytes_out += size
+
+    # --------------------------------------------------------------------------------------------------- contributions
+
+    def note_result(self, name: str, metrics: Mapping[str, float] | None, examples: float | None) -> SiteRound:
+        """Record what a site's result states, where that is not None; return the site's record for the history."""
+        with self._monitor.locked():
+            member = self._members[name]
+            if metrics is not None:
+                member.metrics = metrics
+            if examples is not None:
+                member.examples = examples
+            return member.round_record(self._monitor.now())
+
+    def reset_task_bytes(self, name: str) -> None:
+        """Begin the count of bytes for a site's next task."""
+        with self._monitor.locked():
+            member = self._members[name]
+            member.bytes_down = 0
+            member.bytes_up = 0
+            member.bytes_saved = 0
+
+    def restore_contribution(self, name: str, number: int, examples: float) -> None:
+        """Record that a site has contributed an update to a round of an earlier process."""
+        with self._monitor.locked():
+            member = self._members[name]
+            member.count(number)
+            member.examples = examples

@@ -1,0 +1,217 @@
+"""The job with which a server's state was last used, and what a new attempt keeps of that state.
+
+A round's journal names results by task number and site. Replayed with other sites or other code, it would give them to
+the wrong task, or mix two versions of a script in one mean. So each attempt compares its job before it reads any state.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import logging
+import shutil
+from dataclasses import dataclass
+from pathlib import Path
+
+from ...api import FederatedJob, JobSpec
+from ...api.config import ServerConfig
+from ...base.files import atomic_write, remove_temporary
+from ...base.text.formatting import round_text
+from ...errors import JobFailed, StateError
+from ...jobfile import site_state
+from ...jobfile.changes import Change, Repeats, changes, repeated
+from ...privacy import attempt_settings
+from ...privacy.secure_aggregation.settings import masking_of
+from ...privacy.secure_aggregation.tasks import OPEN, SECOND_SUM
+from ...telemetry.records import HISTORY_FILE, STATISTICS_FILE, STATUS_FILE, read_history
+from . import opened_round
+from .job_record import JobRecord
+from .journal import Journal
+from .warnings import WARNINGS_FILE, Warnings
+
+FILE = "attempt.json"
+_CHECKPOINT = "checkpoint"
+log = logging.getLogger(__name__)
+
+
+@dataclass(frozen=True)
+class Attempt:
+    """An attempt that has used the state.
+
+    began_again: it or an earlier one has discarded completed rounds. scripts: see `begin`.
+    earlier_privacy: the settings of the rounds that began before it; None if they were not recorded.
+    """
+
+    number: int
+    job: FederatedJob
+    workflow_code: str = ""
+    began_again: bool = False
+    scripts: str = ""
+    earlier_privacy: attempt_settings.Settings | None = None
+
+
+def read(state: Path) -> Attempt | None:
+    """Return the last attempt; None if it is unknown, as after a server of an earlier release."""
+    try:
+        saved = json.loads((state / FILE).read_bytes())
+        job = FederatedJob.model_validate(saved["job"])
+        code, scripts = str(saved["workflowCode"]), str(saved["scripts"])
+        earlier = attempt_settings.parse(saved["earlierPrivacy"]) if "earlierPrivacy" in saved else None
+        return Attempt(int(saved["attempt"]), job, code, bool(saved["beganAgain"]), scripts, earlier)
+    except FileNotFoundError:
+        return None
+    except (ValueError, KeyError, TypeError, OverflowError, RecursionError) as e:
+        log.warning("%s: damaged: %s; ignoring it", state / FILE, type(e).__name__)
+        return None
+
+
+def write(state: Path, attempt: Attempt) -> None:
+    """Record an attempt. On a full disk it stays unknown, which at worst repeats a round."""
+    path, job = state / FILE, attempt.job.model_dump(mode="json", by_alias=True, exclude_defaults=True)
+    saved = {"attempt": attempt.number, "job": job, "workflowCode": attempt.workflow_code, "scripts": attempt.scripts}
+    if attempt.earlier_privacy is not None:
+        saved["earlierPrivacy"] = {field: sorted(values) for field, values in attempt.earlier_privacy.items()}
+    try:
+        remove_temporary(path)
+        atomic_write(path, json.dumps({**saved, "beganAgain": attempt.began_again}).encode())
+    except OSError:
+        path.unlink(missing_ok=True)
+
+
+def begin(config: ServerConfig, scripts: str = "") -> None:
+    """Discard what the last attempt has left and this one must not use; nothing if this one has begun already.
+
+    scripts: digest of the code that a local run has beside its job file.
+    Raises JobFailed, having changed nothing, if the job cannot go on as it is; and OSError.
+    """
+    last = read(config.state)
+    what: Repeats = ""
+    if last is not None and last.number == config.attempt:
+        return
+    failed = _has_failed(config, last)
+    earlier = _privacy_until_now(config, last)  # before an open round is discarded
+    if last is not None:
+        what = repeated(_changes(config, last, scripts), config.job.spec, failed=failed)
+    elif (failed or config.continued_after) and (config.state / _CHECKPOINT).exists():  # anything may have changed
+        what = "OpenRound" if config.job.spec.workflow.traits.has_model else "AllRounds"
+    if last is not None and config.job.spec.privacy.masks and what in ("", "LastTask"):
+        what = what if _roster_settings(last.job.spec) == _roster_settings(config.job.spec) else "OpenRound"
+    if what:
+        _repeat(config, what, last)
+    if last is not None and config.report and (lost := site_state.losses(last.job.spec, config.job.spec)):
+        _warn_of_lost_state(config, lost)  # only on a cluster: the sites of a local run have one folder each
+    began_again = what == "AllRounds" or (last is not None and last.began_again)
+    write(config.state, Attempt(config.attempt, config.job, config.workflow_code, began_again, scripts, earlier))
+
+
+def earlier_privacy(config: ServerConfig) -> attempt_settings.Settings:
+    """Return the privacy settings of the rounds that earlier attempts have begun."""
+    if config.attempt == 1:
+        return {}
+    attempt = read(config.state)
+    if attempt is None or attempt.number != config.attempt:  # it was refused, or could not be recorded
+        return _privacy_until_now(config, attempt)
+    return _privacy_before(attempt)
+
+
+def _privacy_before(attempt: Attempt) -> attempt_settings.Settings:
+    if attempt.earlier_privacy is not None:
+        return attempt.earlier_privacy
+    return {} if attempt.number == 1 else attempt_settings.UNKNOWN
+
+
+def _privacy_until_now(config: ServerConfig, last: Attempt | None) -> attempt_settings.Settings:
+    """Return the privacy settings of all rounds that have begun. The server has seen results of an open round too."""
+    has_begun = (config.run / HISTORY_FILE).exists() or any(config.state.glob("round-*"))
+    if last is None:
+        return attempt_settings.UNKNOWN if has_begun else {}
+    if not has_begun:
+        return last.earlier_privacy or {}
+    return attempt_settings.merge(_privacy_before(last), attempt_settings.of_job(last.job.spec))
+
+
+def _warn_of_lost_state(config: ServerConfig, lost: dict[str, str]) -> None:
+    if any(config.state.glob(f"{_CHECKPOINT}/*")):
+        warnings = Warnings(config.state / WARNINGS_FILE)
+        warnings.add("StateNotRestored", f"since attempt {config.attempt}, {site_state.warning(lost)}")
+        warnings.save()
+
+
+def _has_failed(config: ServerConfig, last: Attempt | None) -> bool:
+    """Return whether the last attempt has failed. The operator may have ended it without its server's knowing."""
+    since = last.number if last else config.attempt - 1
+    with contextlib.suppress(StateError):  # the server reports it
+        ends = (JobRecord(config.state, number).result("") for number in {since, config.attempt - 1})
+        if any(end is not None and not end.complete for end in ends):
+            return True
+    return 0 < since <= config.continued_after
+
+
+def _changes(config: ServerConfig, last: Attempt, scripts: str) -> list[Change]:
+    completed = 0
+    with contextlib.suppress(ValueError):  # the server reports a damaged history
+        completed = sum(record.kind == "Train" for record in read_history(config.run / HISTORY_FILE))
+    found = changes(last.job, config.job, completed)
+    if last.workflow_code != config.workflow_code or (scripts and last.scripts not in ("", scripts)):
+        found.append(Change("scripts", "former", "edited", "an unfinished round starts again", repeats="OpenRound"))
+    if refused := [change.text for change in found if change.refused]:
+        raise JobFailed("ChangeRefused", "; ".join(refused))
+    for change in found:
+        log.info("changed since attempt %d: %s", last.number, change.text)
+    return found
+
+
+def _repeat(config: ServerConfig, what: Repeats, last: Attempt | None) -> None:
+    folders = sorted(config.state.glob("round-*"))
+    if what == "LastTask" or (config.job.spec.privacy.masks and _is_being_opened(config, folders, last)):
+        for folder in folders:
+            with contextlib.suppress(StateError), contextlib.closing(Journal(folder)) as journal:
+                journal.reopen_last_task()
+        return
+    for folder in folders:
+        log.info("%s starts again, without the results that it had", round_text(_number(folder)))
+        shutil.rmtree(folder)
+    if what == "AllRounds":
+        if (result := config.run / STATISTICS_FILE).exists():
+            result.rename(result.with_stem(f"{result.stem}-attempt-{config.attempt - 1}"))
+        others = (config.state / WARNINGS_FILE, config.run / HISTORY_FILE, config.run / STATUS_FILE)
+        for path in (*(config.state / _CHECKPOINT).glob("*"), *others):
+            path.unlink(missing_ok=True)
+
+
+def _is_being_opened(config: ServerConfig, folders: list[Path], last: Attempt | None) -> bool:
+    """Return whether the open round has asked for its secure sum: sites open no other one of that round.
+
+    Raises JobFailed if its roster would change, as the sites would refuse that. With noise, the server discards
+    such a round instead.
+    """
+    records = []
+    for folder in folders[-1:]:
+        with contextlib.suppress(StateError), contextlib.closing(Journal(folder)) as journal:
+            records = journal.records
+    if not any(record.get("ask", [""])[0] == OPEN.name for record in records):
+        return False
+    now = {site.name for site in config.job.spec.training_sites}
+    journalled = {record["site"] for record in records if "site" in record}
+    then = {site.name for site in last.job.spec.training_sites} if last else now | journalled
+    spec, number = config.job.spec, _number(folders[-1])
+    if then == now and (last is None or _roster_settings(last.job.spec) == _roster_settings(spec)):
+        return True
+    if spec.privacy.differential is None:
+        sites = f"spec.sites: {{}} with the former sites ({', '.join(sorted(then))})"
+        text = sites if then != now else "spec.workflow: {} with the former sample, quorum and weighting"
+        why = f"{round_text(number)} has begun to open its secure sum, and sites open only one sum a round; complete it"
+        raise JobFailed("ChangeRefused", f"{text.format(why)} first. {SECOND_SUM}")
+    opened_round.note(config.state, number)
+    return False
+
+
+def _roster_settings(spec: JobSpec) -> tuple[object, ...]:
+    """Return what a roster depends on, beside the sites and their updates."""
+    workflow, weighting = spec.workflow, spec.workflow.model_dump()["options"].get("weighting")
+    sample = (workflow.clients_per_round, workflow.seed) if workflow.clients_per_round else None
+    return sample, masking_of(spec.privacy, workflow, len(spec.training_sites)), weighting
+
+
+def _number(folder: Path) -> int:
+    return int(folder.name.partition("-")[2])
