@@ -10,13 +10,13 @@ from markupsafe import Markup
 
 from fedjob.api.limits import CONSOLE_CHARTS
 from fedjob.api.v1alpha1.job_report import Extent, JobReportSpec
-from fedjob.report import page, picture
-from fedjob.report.plots import Chart
-from fedjob.report.privacy_plots import epsilon_charts
-from fedjob.report.statistics import histogram
-from fedjob.report.summary import Outcome, read_outcome
-from fedjob.report.time_plots import time_charts
-from fedjob.report.value_plots import logged_charts, score_charts
+from fedjob.results.report import page, picture
+from fedjob.results.report.plots import Chart
+from fedjob.results.report.privacy_plots import epsilon_charts
+from fedjob.results.report.statistics import histogram
+from fedjob.results.report.summary import Outcome, read_outcome
+from fedjob.results.report.time_plots import time_charts
+from fedjob.results.report.value_plots import logged_charts, score_charts
 from fedjob.telemetry import stored_report
 from fedjob.telemetry.records import RoundRecord
 

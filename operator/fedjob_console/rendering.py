@@ -15,7 +15,7 @@ from jinja2 import Environment, PackageLoader, StrictUndefined
 
 from fedjob.base.text.formatting import bytes_text, count_text, metric_text, names_text, plural, seconds_text
 from fedjob.base.text.reveal import reveal, reveal_line, reveal_prose, split_lines
-from fedjob.report import picture
+from fedjob.results.report import picture
 from fedjob.trust.policy.budgets import shown
 
 from . import wording
@@ -31,7 +31,7 @@ def read_static_files() -> dict[str, tuple[str, str]]:
     """Return the content type and the text of each static file, by its name."""
     own = files("fedjob_console") / "static"
     sheets = [
-        (files("fedjob.report") / "style.css").read_text(encoding="utf-8"),
+        (files("fedjob.results.report") / "style.css").read_text(encoding="utf-8"),
         picture.write_theme_rules(".curve"),
         (own / "console.css").read_text(encoding="utf-8"),
     ]

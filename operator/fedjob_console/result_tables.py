@@ -8,9 +8,9 @@ from dataclasses import dataclass
 from typing import Final
 
 from fedjob.base.text.formatting import count_text, metric_text, plural
-from fedjob.report import statistics
-from fedjob.report.summary import Outcome
-from fedjob.report.tables import cells
+from fedjob.results.report import statistics
+from fedjob.results.report.summary import Outcome
+from fedjob.results.report.tables import cells
 from fedjob.telemetry import coverage
 from fedjob.telemetry.records import FeatureStatistics, Table
 

@@ -13,26 +13,27 @@ from typing import Any
 
 from .base.screen import console
 from .base.text.sanitize import one_line
-from .cli.compared_runs import distinct, labels, read_comparison
-from .cli.comparison_text import summary
-from .cli.live import showing
 from .cli.policy import for_run
 from .errors import JobFailed
-from .export.source import best_of
 from .jobfile import Override, load, validate
-from .local import processes, run_folder, series_folder, supervisor
+from .local import processes, supervisor
 from .local.run import Run
 from .model import values
-from .report import comparison_page
-from .report.comparison import Comparison
-from .report.comparison_figures import list_gains, list_means
-from .report.comparison_plots import logged_charts, score_charts
-from .report.layout import write
-from .report.page import build, leading_charts
-from .report.picture import svg
-from .report.summary import read_outcome
+from .results import run_folder, series_folder
+from .results.compared_runs import distinct, labels, read_comparison
+from .results.export.source import best_of
+from .results.report import comparison_page
+from .results.report.comparison import Comparison
+from .results.report.comparison_figures import list_gains, list_means
+from .results.report.comparison_plots import logged_charts, score_charts
+from .results.report.layout import write
+from .results.report.page import build, leading_charts
+from .results.report.picture import svg
+from .results.report.summary import read_outcome
+from .results.trackers.companion import Companion
+from .results.views.comparison_text import summary
+from .results.views.live import showing
 from .telemetry.records import BEST_FILE, HISTORY_FILE, to_json
-from .trackers.companion import Companion
 from .transport.objects.tensor_file import read_values
 
 log = logging.getLogger("fedjob.local")

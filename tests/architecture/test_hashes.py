@@ -8,8 +8,8 @@ from harness.sources import nodes, offenders
 
 # Names of objects, in which the API server's own UID is hashed and whose owner is looked at, and of authorities, which the hub alone makes.
 NAMES = {"operator/fedjob_operator/names.py": 1, "operator/fedjob_operator/kube/certificate_secret.py": 1}
-NAMES["runtime/fedjob/trackers/description.py"] = 1  # the name of a job's runs in a tracker
-NAMES["runtime/fedjob/trackers/tensorboard_sink.py"] = 1  # of a folder
+NAMES["runtime/fedjob/results/trackers/description.py"] = 1  # the name of a job's runs in a tracker
+NAMES["runtime/fedjob/results/trackers/tensorboard_sink.py"] = 1  # of a folder
 NAMES["runtime/fedjob/cli/sign.py"] = 1  # a proposed name for an entry of a policy, which has the whole key
 NAMES["runtime/fedjob/jobfile/job_series.py"] = 1  # the end of a long job name
 # Recognized once, and then bound to a whole digest.

@@ -10,9 +10,9 @@ from typer.testing import CliRunner
 from fedjob.api.result import Absence
 from fedjob.cli.commands import app
 from fedjob.errors import StateError
-from fedjob.export.source import read_lineage
-from fedjob.report.page import build
-from fedjob.report.summary import read_outcome
+from fedjob.results.export.source import read_lineage
+from fedjob.results.report.page import build
+from fedjob.results.report.summary import read_outcome
 from fedjob.server.state import formats
 from fedjob.server.state.job_record import JobRecord
 from harness.releases import (

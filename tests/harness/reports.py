@@ -8,8 +8,8 @@ from html.parser import HTMLParser
 from pathlib import Path
 from typing import Any
 
-from fedjob.report.page import build
-from fedjob.report.summary import read_outcome
+from fedjob.results.report.page import build
+from fedjob.results.report.summary import read_outcome
 from fedjob.telemetry.records import (
     HISTORY_FILE,
     METRICS_FILE,

@@ -10,7 +10,7 @@ import numpy as np
 import pytest
 
 from fedjob import JobFailed
-from fedjob.export.source import read_lineage
+from fedjob.results.export.source import read_lineage
 from fedjob.telemetry.records import InitialModel
 from fedjob.transport.objects.tensor_file import write_values
 

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from fedjob.cli.live import saving_text
+from fedjob.results.views.live import saving_text
 
 if TYPE_CHECKING:
     from conftest import Job, Started

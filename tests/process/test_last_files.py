@@ -19,10 +19,10 @@ from rich.console import Console
 from fedjob.api import config
 from fedjob.api.endings import Exit
 from fedjob.api.result import JobResult
-from fedjob.cli.live import watch
 from fedjob.local import supervisor
 from fedjob.local.child import SERVER
 from fedjob.local.run import Run
+from fedjob.results.views.live import watch
 from fedjob.server.state.job_record import JobRecord
 from fedjob.telemetry.records import STATUS_FILE, Progress, Status, write_status
 

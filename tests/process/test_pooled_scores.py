@@ -4,8 +4,8 @@ import numpy as np
 import pytest
 from sklearn.metrics import roc_auc_score
 
-from fedjob.report.page import render
-from fedjob.report.summary import read_outcome
+from fedjob.results.report.page import render
+from fedjob.results.report.summary import read_outcome
 
 # It ends with its last send, although the server has yet to ask for masked counts.
 SCRIPT = """

@@ -25,8 +25,8 @@ from typer.testing import CliRunner
 
 import fedjob
 from fedjob.cli.commands import app
-from fedjob.export import oci_client
 from fedjob.model.description import Description
+from fedjob.results.export import oci_client
 from fedjob.tensors.tree import from_bytes, in_memory, with_layout
 from fedjob.transport.objects.tensor_file import write
 from harness import boosting, tracker_servers

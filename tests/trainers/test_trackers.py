@@ -27,12 +27,12 @@ from typer.testing import CliRunner
 
 from fedjob import jobfile
 from fedjob.cli.commands import app
+from fedjob.results.trackers import mlflow_sink, wandb_sink
+from fedjob.results.trackers.companion import Companion
+from fedjob.results.trackers.follower import Follower, Progress
+from fedjob.results.trackers.source import RunFolder
+from fedjob.results.trackers.target import Target
 from fedjob.telemetry.records import LoggedValue, read_history, read_metrics
-from fedjob.trackers import mlflow_sink, wandb_sink
-from fedjob.trackers.companion import Companion
-from fedjob.trackers.follower import Follower, Progress
-from fedjob.trackers.source import RunFolder
-from fedjob.trackers.target import Target
 from harness import proc
 from harness.patience import wait_until
 from harness.policies import RULE
@@ -503,7 +503,7 @@ def test_a_job_with_an_outage_kills_and_a_resume_arrives_once_without_what_is_wi
         relay(port, server)
         wait_until(lambda: has(14), 120, 1)  # within the second round
         run.kill("server")
-        [sink] = [pid for pid, words, _ in proc.marked(MARK, job.mark) if "fedjob.trackers" in words]
+        [sink] = [pid for pid, words, _ in proc.marked(MARK, job.mark) if "fedjob.results.trackers" in words]
         os.kill(sink, signal.SIGKILL)
         by_hand = job.python("-m", "fedjob.cli.main", "track", str(run.folder), "--mlflow", server)
         (job / "hold-1").unlink()
@@ -564,7 +564,7 @@ def test_a_hanging_tracker_holds_up_neither_the_run_nor_another_tracker(tmp_path
 
 KILLED = """
 import os, pathlib, random, sys, time
-from fedjob.trackers.follower import Follower, RunFolder, Target
+from fedjob.results.trackers.follower import Follower, RunFolder, Target
 
 follower = Follower(RunFolder(pathlib.Path(sys.argv[1])), Target(*sys.argv[2:]))
 follower.start()

@@ -203,8 +203,9 @@ def run(
     Resume after Ctrl-C or a crash: `fedjob run job.yaml --resume`
     """
     from ..jobfile.job_series import SeriesOptions, plan_series
-    from ..local import processes, run_folder
+    from ..local import processes
     from ..local.run import Run
+    from ..results import run_folder
     from .run import run_and_show
 
     _heed_endings()

@@ -14,14 +14,14 @@ from ..base.progress import bar
 from ..base.terminal import emit, say, say_error
 from ..base.text.formatting import bytes_text, plural
 from ..errors import ConfigError, ExportError, FedJobError
-from ..export.target import DirectoryTarget, MlflowTarget, OciTarget, Target, parse_target
+from ..results.export.target import DirectoryTarget, MlflowTarget, OciTarget, Target, parse_target
 from .cluster import needs
 from .cluster.options import Context, Image, Kubeconfig, Namespace
 from .cluster.runner import EXIT_USAGE, from_cluster, refuse
 from .options import BestOption, Output, OutputOption
 
 if TYPE_CHECKING:
-    from ..export.lineage import Lineage
+    from ..results.export.lineage import Lineage
     from .cluster.client import Connection
 
 EXIT_CODES = (
@@ -69,7 +69,7 @@ def export(
     An OCI registry gets the credentials of `docker login` or `oras login`. For MLflow, set `MLFLOW_TRACKING_URI` and
     `MLFLOW_TRACKING_TOKEN`, or `MLFLOW_TRACKING_USERNAME` and `MLFLOW_TRACKING_PASSWORD`.
     """
-    from ..local.run_folder import is_run
+    from ..results.run_folder import is_run
 
     here = not (namespace or context or kubeconfig)
     local = here and is_run(Path(run))
@@ -118,8 +118,8 @@ def _downloaded(
 
 
 def _export(folder: Path, upload: Upload, output: Output, card: bytes | None, *, best: bool, no_card: bool) -> None:
-    from ..export.card import is_card_of, render_card
-    from ..export.source import MODEL_FILE, read_run
+    from ..results.export.card import is_card_of, render_card
+    from ..results.export.source import MODEL_FILE, read_run
     from ..telemetry.records import BEST_FILE, to_json
 
     with bar("verifying") as tell:
@@ -157,7 +157,7 @@ def _upload_to(target: Target, *, plain_http: bool, keep_card: bool) -> Upload:
 
 
 def _to_directory(target: DirectoryTarget, *, keep_card: bool) -> Upload:
-    from ..export import directory
+    from ..results.export import directory
 
     def upload(model: Path, lineage: Lineage, card: bytes | None) -> str:
         directory.write(Path(target.path), model, lineage, card, keep_card=keep_card)
@@ -167,7 +167,7 @@ def _to_directory(target: DirectoryTarget, *, keep_card: bool) -> Upload:
 
 
 def _to_oci(target: OciTarget, scheme: str, *, keep_card: bool) -> Upload:
-    from ..export import oci, oci_client, oci_login, source
+    from ..results.export import oci, oci_client, oci_login, source
 
     repository = oci_client.Repository(target, scheme, oci_login.find_login(target.login_names), say_error)
 
@@ -183,7 +183,7 @@ def _to_oci(target: OciTarget, scheme: str, *, keep_card: bool) -> Upload:
 
 def _to_mlflow(target: MlflowTarget, *, keep_card: bool) -> Upload:
     from ..base.screen import console
-    from ..export import mlflow_registry
+    from ..results.export import mlflow_registry
 
     client = mlflow_registry.connect()
 

@@ -15,18 +15,18 @@ from ..api import can_be_job
 from ..base.terminal import say, say_error
 from ..errors import FedJobError
 from ..jobfile import JobFileError, load
-from ..local import series_folder
-from ..local.run_folder import is_run, latest
-from ..report import comparison_page
-from ..report.comparison import Comparison
-from ..report.layout import write
-from ..report.page import build
+from ..results import series_folder
+from ..results.compared_runs import distinct, labels, read_comparison
+from ..results.report import comparison_page
+from ..results.report.comparison import Comparison
+from ..results.report.layout import write
+from ..results.report.page import build
+from ..results.run_folder import is_run, latest
+from ..results.views.comparison_text import summary
 from ..telemetry.records import HISTORY_FILE
 from .cluster import commands as cluster_commands
 from .cluster import needs
 from .cluster.runner import from_cluster, refuse
-from .compared_runs import distinct, labels, read_comparison
-from .comparison_text import summary
 
 if TYPE_CHECKING:
     from .cluster.client import Connection

@@ -18,15 +18,15 @@ from ..base.text.formatting import plural
 from ..errors import FedJobError
 from ..local import debug_run, supervisor
 from ..local.run import Run
-from ..report.page import build
-from ..report.results import results
-from ..report.summary import read_outcome
-from ..report.table_csv import TABLES_FILE
+from ..results.report.page import build
+from ..results.report.results import results
+from ..results.report.summary import read_outcome
+from ..results.trackers.companion import Companion
+from ..results.views.live import final_table, saving_text, showing
 from ..telemetry import logs, privacy
 from ..telemetry.records import BEST_FILE, SITE_MODELS_FOLDER, STATISTICS_FILE, STATUS_FILE, read_status, to_json
-from ..trackers.companion import Companion
+from ..telemetry.table_csv import TABLES_FILE
 from . import EXIT_INTERRUPTED
-from .live import final_table, saving_text, showing
 from .options import Output
 
 EXIT_REFUSED = 2

@@ -15,13 +15,14 @@ from ..base.text.formatting import names_text
 from ..errors import FedJobError
 from ..jobfile import JobFileError, load
 from ..jobfile.job_series import Member, Series
-from ..local import processes, run_folder, series_folder
+from ..local import processes
 from ..local.run import Run
-from ..report.comparison_figures import list_gains, list_means
-from ..report.comparison_page import COMPARISON_FILE
-from ..report.differences import differences
-from ..report.results import results
-from ..report.summary import read_outcome
+from ..results import run_folder, series_folder
+from ..results.report.comparison_figures import list_gains, list_means
+from ..results.report.comparison_page import COMPARISON_FILE
+from ..results.report.differences import differences
+from ..results.report.results import results
+from ..results.report.summary import read_outcome
 from ..telemetry.records import STATUS_FILE, read_status, to_json
 from . import EXIT_INTERRUPTED
 from .options import Output

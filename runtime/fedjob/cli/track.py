@@ -21,9 +21,9 @@ from .cluster.options import Context, Image, Kubeconfig, Namespace
 from .cluster.runner import EXIT_USAGE, from_cluster, refuse
 
 if TYPE_CHECKING:
-    from ..trackers.follower import Follower
-    from ..trackers.source import RunFolder
-    from ..trackers.target import Target
+    from ..results.trackers.follower import Follower
+    from ..results.trackers.source import RunFolder
+    from ..results.trackers.target import Target
     from .cluster.client import Connection
 
 EXIT_CODES = (
@@ -61,7 +61,7 @@ def track(
 
     Credentials come from each tracker's own settings, such as `MLFLOW_TRACKING_TOKEN` and `wandb login`.
     """
-    from ..local.run_folder import is_run
+    from ..results.run_folder import is_run
 
     targets = _named(mlflow, experiment, tensorboard, wandb)
     here = not (namespace or context or kubeconfig)
@@ -91,7 +91,7 @@ def _on_cluster(
 
 
 def _named(mlflow: str | None, experiment: str, tensorboard: str | None, wandb: str | None) -> list[Target]:
-    from ..trackers.target import Target
+    from ..results.trackers.target import Target
 
     if experiment and mlflow is None:
         refuse("--experiment: only with --mlflow URI")
@@ -109,8 +109,8 @@ def _named(mlflow: str | None, experiment: str, tensorboard: str | None, wandb: 
 
 
 def _on_this_machine(path: Path, targets: list[Target]) -> int:
-    from ..trackers.source import RunFolder
-    from ..trackers.target import targets_of
+    from ..results.trackers.source import RunFolder
+    from ..results.trackers.target import targets_of
 
     folder = RunFolder(path)
     try:
@@ -132,8 +132,8 @@ def show(folder: RunFolder, targets: Sequence[Target], abandoned: Callable[[], b
 
     abandoned: returns whether to stop at once, without a result.
     """
-    from ..trackers.companion import summary
-    from ..trackers.follower import Follower
+    from ..results.trackers.companion import summary
+    from ..results.trackers.follower import Follower
 
     followers = [Follower(folder, target) for target in targets]
     for follower in followers:
@@ -164,7 +164,7 @@ def _count(follower: Follower) -> str:
 
 def _tell(follower: Follower, where: str, error: str) -> tuple[str, str]:
     """Say where a running job can be watched, and each new error. Returns what has been said."""
-    from ..trackers.sink import WAITING
+    from ..results.trackers.sink import WAITING
 
     progress, title = follower.progress, follower.target.title
     if not follower.folder.alive() and not progress.error.startswith(WAITING):

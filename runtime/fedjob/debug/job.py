@@ -15,9 +15,9 @@ from ..api.config import CONFIG_VARIABLE, ServerConfig, read_site
 from ..api.endings import Exit
 from ..base.terminal import say, say_error
 from ..base.text.sanitize import one_line
-from ..cli.live import GatheredLines
-from ..cli.warning_lines import WarningLines
 from ..client.client import error_text
+from ..results.views.live import GatheredLines
+from ..results.views.warning_lines import WarningLines
 from ..server import EXIT_COMPLETE
 from ..server.conclusion import conclude
 from ..server.job_run import limits_of, new_run, task_kinds_of

@@ -28,6 +28,8 @@ from ..base.text.last_error import TERMINATION_VARIABLE
 from ..errors import ConfigError, JobFailed, StateError
 from ..jobfile import JobFileError, changes, load, synthetic_data, to_yaml
 from ..privacy.settings import protections
+from ..results import run_folder
+from ..results.run_folder import JOB_FILE, take_lock
 from ..server.state import attempts, formats
 from ..server.state.job_record import JobRecord
 from ..telemetry.records import (
@@ -37,11 +39,10 @@ from ..telemetry.site_record import SCRIPT_FOLDER
 from ..trust.audit import AUDIT_FOLDER
 from ..trust.security import certificates, spiffe
 from ..trust.security.certificates import Credentials
-from . import gpus, policies, run_folder, site_folder, subreaper
+from . import gpus, policies, site_folder, subreaper
 from .child import AGGREGATOR, SERVER, TURNS, Process
 from .ports import ADDRESS, reserve_port
 from .run import Run
-from .run_folder import JOB_FILE, take_lock
 
 SITES = "sites"
 SPOOLS = Path("state", "aggregators")

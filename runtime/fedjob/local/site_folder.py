@@ -21,8 +21,8 @@ from ..api import JobSpec
 from ..api.limits import WORKING_BYTES, WORKING_FILES
 from ..api.v1alpha1.workflows.custom import file_of
 from ..errors import ConfigError
-from .run_folder import RECORD
-from .series_folder import is_series
+from ..results.run_folder import RECORD
+from ..results.series_folder import is_series
 
 _CACHE = "__pycache__"
 _NEIGHBOURS = 10_000  # the job file's folder may be within a data set

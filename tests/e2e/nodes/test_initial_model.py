@@ -12,7 +12,7 @@ import numpy as np
 import pytest
 from safetensors.numpy import load_file, save_file
 
-from fedjob.export.source import read_lineage
+from fedjob.results.export.source import read_lineage
 from fedjob.telemetry.records import STATUS_FILE, InitialModel, read_status
 from fedjob.transport.objects.adapter_files import CONFIG_FILE, WEIGHTS_FILE, described
 from fedjob.transport.objects.tensor_file import file_digest

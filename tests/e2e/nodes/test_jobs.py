@@ -12,7 +12,7 @@ from safetensors.numpy import load_file
 
 from fedjob.api.v1alpha1.job_report import JobReportSpec
 from fedjob.api.v1alpha1.names import JOB_REPORT
-from fedjob.report.summary import read_outcome
+from fedjob.results.report.summary import read_outcome
 from fedjob.telemetry import stored_report
 from fedjob_operator import names
 from harness.kubernetes.cluster import busybox, job_fixture

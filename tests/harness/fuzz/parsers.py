@@ -46,7 +46,6 @@ from fedjob.errors import (
     StateError,
     TransportError,
 )
-from fedjob.export import replies
 from fedjob.jobfile import JobFileError, loads
 from fedjob.jobfile.resources import policy_in
 from fedjob.model.header import Header, read_header
@@ -54,15 +53,16 @@ from fedjob.privacy.differential_privacy import spending
 from fedjob.privacy.secure_aggregation import roster
 from fedjob.privacy.secure_aggregation.fixed_point import Scale
 from fedjob.privacy.secure_aggregation.server.summing import read_shares
+from fedjob.results.export import replies
+from fedjob.results.sidecar.config import credential
+from fedjob.results.trackers import marks, names, points
+from fedjob.results.trackers.source import Tail
 from fedjob.server.state import attempts
 from fedjob.server.state.journal import Journal
-from fedjob.sidecar.config import credential
 from fedjob.telemetry import script_log, site_record, tracker_condition
 from fedjob.telemetry.records import LoggedValue, RoundRecord, Status, read_history, read_metrics, read_status, to_json
 from fedjob.tensors.safetensors import Decoder, Layout, flatten, header_length, parse
 from fedjob.tensors.tree import LazyTree
-from fedjob.trackers import marks, names, points
-from fedjob.trackers.source import Tail
 from fedjob.transport.objects import deltas, model_file
 from fedjob.transport.objects.adapter_files import CONFIG_FILE, WEIGHTS_FILE
 from fedjob.transport.objects.chunks import ChunkTable

@@ -102,7 +102,7 @@ def signals(root: Path) -> Iterator[Entry]:
 
 def outputs(root: Path) -> Iterator[Entry]:
     """Yield the files of a run folder with their keys, and the keys that `fedjob run -o json` prints."""
-    from fedjob.report.results import Results
+    from fedjob.results.report.results import Results
     from fedjob.telemetry import records
 
     table = (root / _RUN_FOLDER_PAGE).read_text("utf-8").partition("## The run directory")[2].partition("\n## ")[0]

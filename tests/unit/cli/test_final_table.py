@@ -9,8 +9,8 @@ from hypothesis import strategies as st
 from rich.cells import cell_len
 from rich.console import Console
 
-from fedjob.cli.final_table import Summary
-from fedjob.report.summary import Outcome, _site_outcome
+from fedjob.results.report.summary import Outcome, _site_outcome
+from fedjob.results.views.final_table import Summary
 from fedjob.telemetry.records import JobRef, LoggedValue, Missing, Progress, RoundRecord, SiteRound, SiteStatus, Status
 from harness.sampling import count_examples
 

@@ -11,8 +11,8 @@ import pytest
 from rich.console import Console, RenderableType
 
 from fedjob.base.failure import Failure
-from fedjob.cli.live import GatheredLines, final_table, lines, render, showing, watch
-from fedjob.cli.live_sites import site_view
+from fedjob.results.views.live import GatheredLines, final_table, lines, render, showing, watch
+from fedjob.results.views.live_sites import site_view
 from fedjob.telemetry.records import (
     HISTORY_FILE,
     METRICS_FILE,

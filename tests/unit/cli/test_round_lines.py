@@ -7,7 +7,7 @@ from io import StringIO
 
 from rich.console import Console
 
-from fedjob.cli.live import watch
+from fedjob.results.views.live import watch
 from fedjob.telemetry.records import (
     HISTORY_FILE,
     Evaluation,

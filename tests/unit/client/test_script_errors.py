@@ -17,8 +17,8 @@ from fedjob.client import _out_of_step
 from fedjob.errors import ConfigError
 from fedjob.jobfile import JobFileError, loads
 from fedjob.model import holds_tensors
-from fedjob.report.page import render
-from fedjob.report.summary import Outcome, _site_outcome
+from fedjob.results.report.page import render
+from fedjob.results.report.summary import Outcome, _site_outcome
 from fedjob.server.model_from_code import evaluate
 from fedjob.server.stop_rule import check_stop_metric
 from fedjob.telemetry.conditions import STOP_METRIC, Conditions

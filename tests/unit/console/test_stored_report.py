@@ -8,8 +8,8 @@ import pytest
 
 from fedjob.api.limits import STORED_REPORT
 from fedjob.api.v1alpha1.job_report import JobReportSpec
-from fedjob.report.page import render
-from fedjob.report.summary import read_outcome
+from fedjob.results.report.page import render
+from fedjob.results.report.summary import read_outcome
 from fedjob.telemetry import stored_report
 from fedjob.telemetry.records import HISTORY_FILE, METRICS_FILE, STATUS_FILE, LoggedValue, append, read_status
 from fedjob_console import curves

@@ -16,8 +16,8 @@ from typer.testing import CliRunner
 
 import fedjob
 from fedjob.cli.commands import app
-from fedjob.export.card import render_card
-from fedjob.export.source import read_run
+from fedjob.results.export.card import render_card
+from fedjob.results.export.source import read_run
 from fedjob.telemetry.records import Missing, PrivacyStatus, RoundRecord, SiteEpsilon, SiteRound
 from harness.releases import FOLDER, RELEASES, RUN, V0_3
 

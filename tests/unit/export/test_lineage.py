@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from fedjob.export.lineage import Job, Lineage, Model, Site, Training, derive
 from fedjob.jobfile import loads
+from fedjob.results.export.lineage import Job, Lineage, Model, Site, Training, derive
 from fedjob.telemetry.records import InitialModel, RoundRecord, SiteData, from_json, to_json
 
 JOB = """apiVersion: fedjob.dev/v1alpha1

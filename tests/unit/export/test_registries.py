@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from fedjob.base.text.retry_after import retry_after_seconds
-from fedjob.export.oci_client import Repository
-from fedjob.export.oci_login import find_login
-from fedjob.export.target import parse_target
+from fedjob.results.export.oci_client import Repository
+from fedjob.results.export.oci_login import find_login
+from fedjob.results.export.target import parse_target
 
 
 @pytest.mark.parametrize(

@@ -12,7 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from fedjob.errors import ConfigError
-from fedjob.local import run_folder
+from fedjob.results import run_folder
 
 NAMES = st.from_regex(r"[a-c]([-a-c0-9]{0,6}[a-c0-9])?", fullmatch=True)
 

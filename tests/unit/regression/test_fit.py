@@ -8,10 +8,10 @@ import pandas as pd
 import pytest
 from scipy import stats
 
-from fedjob.report.table_csv import write_csv
 from fedjob.tabular.regression import fixed_point
 from fedjob.tabular.regression.server import student_t
 from fedjob.telemetry.records import Table
+from fedjob.telemetry.table_csv import write_csv
 from fedjob.testing import Crash, Faults
 from harness.masking import MASKS
 from harness.regression import assert_pooled, describe_model, hospitals, run, table_of

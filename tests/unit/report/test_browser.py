@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 import fedjob
-from fedjob.report.page import build
+from fedjob.results.report.page import build
 from fedjob.telemetry.records import HISTORY_FILE, RoundRecord, SiteRound, append
 from harness.reports import Page, write_job, write_run
 

@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from fedjob.report.classifier_plots import curve_charts, importance_charts
+from fedjob.results.report.classifier_plots import curve_charts, importance_charts
 from fedjob.telemetry import coverage, scores
 from fedjob.telemetry.records import Details, RoundRecord, SiteRound
 

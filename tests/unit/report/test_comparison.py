@@ -15,11 +15,11 @@ from typer.testing import CliRunner
 
 import fedjob
 from fedjob.cli.commands import app
-from fedjob.cli.compared_runs import labels, read_comparison
 from fedjob.notebook import CompleteRun
-from fedjob.report.comparison import Comparison
-from fedjob.report.comparison_plots import logged_charts, score_charts
-from fedjob.report.layout import write
+from fedjob.results.compared_runs import labels, read_comparison
+from fedjob.results.report.comparison import Comparison
+from fedjob.results.report.comparison_plots import logged_charts, score_charts
+from fedjob.results.report.layout import write
 from fedjob.telemetry.records import (
     HISTORY_FILE,
     METRICS_FILE,

@@ -4,8 +4,8 @@ from typing import Any
 
 from fedjob.api import FederatedJob
 from fedjob.jobfile import loads, to_yaml, validate
-from fedjob.report.differences import differences
-from fedjob.report.scripts import changed_files
+from fedjob.results.report.differences import differences
+from fedjob.results.report.scripts import changed_files
 
 
 def job(sites: Any = "abc", env: dict[str, str] | None = None, **workflow: Any) -> FederatedJob:

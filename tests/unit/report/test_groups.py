@@ -6,7 +6,7 @@ import plotly.graph_objects as go
 import pytest
 
 import fedjob
-from fedjob.report.groups import Spread
+from fedjob.results.report.groups import Spread
 from fedjob.telemetry.records import HISTORY_FILE, STATUS_FILE, append, read_history, read_status, write_status
 from harness.reports import Page, write_job, write_run
 

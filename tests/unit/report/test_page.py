@@ -12,13 +12,13 @@ from typing import Any
 import plotly.graph_objects as go
 import pytest
 
-from fedjob.cli.final_table import tables
-from fedjob.cli.live import saving_text
-from fedjob.report import plots
-from fedjob.report.page import build, render
-from fedjob.report.summary import Travel, read_outcome
-from fedjob.report.time_plots import saving_charts
-from fedjob.report.value_plots import logged_charts, score_charts
+from fedjob.results.report import plots
+from fedjob.results.report.page import build, render
+from fedjob.results.report.summary import Travel, read_outcome
+from fedjob.results.report.time_plots import saving_charts
+from fedjob.results.report.value_plots import logged_charts, score_charts
+from fedjob.results.views.final_table import tables
+from fedjob.results.views.live import saving_text
 from fedjob.telemetry.records import (
     HISTORY_FILE,
     METRICS_FILE,
@@ -289,7 +289,7 @@ def test_the_report_is_replaced_atomically(tmp_path: Path) -> None:
 
 
 def test_plotly_and_jinja_are_imported_only_to_build() -> None:
-    script = "import sys, fedjob.report.page; sys.exit(bool({'plotly', 'jinja2'} & set(sys.modules)))"
+    script = "import sys, fedjob.results.report.page; sys.exit(bool({'plotly', 'jinja2'} & set(sys.modules)))"
     subprocess.run([sys.executable, "-c", script], check=True)
 
 

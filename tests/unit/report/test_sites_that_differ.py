@@ -2,10 +2,10 @@
 
 from dataclasses import replace
 
-from fedjob.report.page import render
-from fedjob.report.site_differences import grid
-from fedjob.report.statistics import statistics_charts
-from fedjob.report.summary import read_outcome
+from fedjob.results.report.page import render
+from fedjob.results.report.site_differences import grid
+from fedjob.results.report.statistics import statistics_charts
+from fedjob.results.report.summary import read_outcome
 from fedjob.telemetry.records import Comparison, Details, Difference, FeatureStatistics, Moments
 from harness.reports import write_run
 

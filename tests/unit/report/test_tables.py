@@ -8,10 +8,10 @@ import numpy as np
 import pytest
 from rich.console import Console
 
-from fedjob.cli.final_table import Summary
 from fedjob.notebook import CompleteRun
-from fedjob.report.page import render
-from fedjob.report.summary import read_outcome
+from fedjob.results.report.page import render
+from fedjob.results.report.summary import read_outcome
+from fedjob.results.views.final_table import Summary
 from fedjob.telemetry.records import Details, RoundRecord, Status, Table, append, write_status
 
 MARKUP = "<b>[red]\x1b[2J"

@@ -5,10 +5,10 @@ from io import StringIO
 import pytest
 from rich.console import Console
 
-from fedjob.cli.live import final_table, render
-from fedjob.report import page
-from fedjob.report.summary import read_outcome, short_message
-from fedjob.report.workflow_plots import workflow_charts
+from fedjob.results.report import page
+from fedjob.results.report.summary import read_outcome, short_message
+from fedjob.results.report.workflow_plots import workflow_charts
+from fedjob.results.views.live import final_table, render
 from fedjob.telemetry.records import (
     HISTORY_FILE,
     STATUS_FILE,

@@ -9,6 +9,8 @@ import pytest
 
 from fedjob import FLModel, testing
 from fedjob.api import Exchange, FedAvg, FederatedJob, Privacy
+from fedjob.results.trackers.description import describe
+from fedjob.results.trackers.points import JOB
 from fedjob.server import round_loop, runner
 from fedjob.server.protections import Protections
 from fedjob.server.state import attempts
@@ -18,8 +20,6 @@ from fedjob.simulation.script import answering, run_script
 from fedjob.simulation.site import Site
 from fedjob.telemetry import privacy
 from fedjob.testing import Faults
-from fedjob.trackers.description import describe
-from fedjob.trackers.points import JOB
 from fedjob_operator.resources import final_report
 from harness.masking import MASKS, MODEL
 from harness.noised import privacy as noise

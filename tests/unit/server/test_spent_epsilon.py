@@ -17,9 +17,9 @@ from fedjob.cli.cluster import job_view, views
 from fedjob.privacy.differential_privacy.server import spent_epsilon
 from fedjob.privacy.differential_privacy.server.spent_epsilon import SpentEpsilon
 from fedjob.privacy.differential_privacy.settings import mechanism, noise_of
-from fedjob.report.page import render
-from fedjob.report.privacy_plots import epsilon_charts
-from fedjob.report.summary import Outcome, SiteOutcome
+from fedjob.results.report.page import render
+from fedjob.results.report.privacy_plots import epsilon_charts
+from fedjob.results.report.summary import Outcome, SiteOutcome
 from fedjob.server import runner
 from fedjob.server.state import attempt_rounds, checkpoint
 from fedjob.server.status import status

@@ -14,10 +14,10 @@ from plotly.graph_objects import Figure
 from rich.console import Console
 
 from fedjob.api import JobStatus
-from fedjob.cli import live
 from fedjob.cli.cluster import views
-from fedjob.report.summary import read_outcome
-from fedjob.report.workflow_plots import workflow_charts
+from fedjob.results.report.summary import read_outcome
+from fedjob.results.report.workflow_plots import workflow_charts
+from fedjob.results.views import live
 from fedjob.server.hub_reporter import body
 from fedjob.server.rounds.coordinator import Coordinator
 from fedjob.server.rounds.limits import Limits

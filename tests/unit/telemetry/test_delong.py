@@ -4,9 +4,9 @@ import numpy as np
 import pytest
 from rich.console import Console
 
-from fedjob.cli.final_table import Summary
-from fedjob.report.page import render
-from fedjob.report.summary import read_outcome
+from fedjob.results.report.page import render
+from fedjob.results.report.summary import read_outcome
+from fedjob.results.views.final_table import Summary
 from fedjob.telemetry import delong, scores
 from fedjob.telemetry.records import Details, RoundRecord, SiteRound, Status, append, write_status
 

@@ -4,7 +4,7 @@ import pytest
 
 from fedjob.api.limits import SITE_WARNINGS, STATUS_WARNINGS, WARNING_TEXT
 from fedjob.cli.cluster import views
-from fedjob.cli.warning_lines import WarningLines
+from fedjob.results.views.warning_lines import WarningLines
 from fedjob.server.state.warnings import Warnings
 from fedjob.telemetry.records import JobWarning, SiteStatus, Status
 

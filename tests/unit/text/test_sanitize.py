@@ -21,12 +21,12 @@ from rich.text import Text
 from fedjob.base.screen import Harmless, console
 from fedjob.base.terminal import say
 from fedjob.base.text.sanitize import cut, lines, one_line
-from fedjob.cli import live
 from fedjob.cli.cluster.log_merge import Line, Page
 from fedjob.cli.cluster.views import lines as cluster_lines
 from fedjob.cli.cluster.views import render as cluster_view
 from fedjob.model.header import Header, read_header
-from fedjob.report.page import render
+from fedjob.results.report.page import render
+from fedjob.results.views import live
 from fedjob.telemetry import logs
 from fedjob.telemetry.records import (
     HISTORY_FILE,
@@ -175,7 +175,7 @@ def test_plain_lines(capsys: pytest.CaptureFixture[str]) -> None:
 
 
 def test_the_page(folder: Path) -> None:
-    from fedjob.report.summary import read_outcome
+    from fedjob.results.report.summary import read_outcome
 
     page = render(read_outcome(folder), job_file=f"a: b\n# {EVIL}\tz\n")
     ours, _, _ = page.partition("<script>/*")  # plotly's own script follows

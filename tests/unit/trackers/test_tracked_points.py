@@ -17,14 +17,14 @@ from typer.testing import CliRunner
 from fedjob import jobfile
 from fedjob.cli.commands import app
 from fedjob.errors import StateError
-from fedjob.local.run_folder import take_lock
+from fedjob.results.run_folder import take_lock
+from fedjob.results.trackers import target
+from fedjob.results.trackers.marks import Diverged, Mark, Tally
+from fedjob.results.trackers.names import LOGGED, Names, as_it_is, for_mlflow
+from fedjob.results.trackers.parameters import HIDDEN, parameters
+from fedjob.results.trackers.points import JOB, LoggedPoints, Point, RoundPoints
+from fedjob.results.trackers.source import Replaced, RunFolder, Tail
 from fedjob.telemetry.records import LoggedValue, RoundRecord, append, read_metrics, to_json
-from fedjob.trackers import target
-from fedjob.trackers.marks import Diverged, Mark, Tally
-from fedjob.trackers.names import LOGGED, Names, as_it_is, for_mlflow
-from fedjob.trackers.parameters import HIDDEN, parameters
-from fedjob.trackers.points import JOB, LoggedPoints, Point, RoundPoints
-from fedjob.trackers.source import Replaced, RunFolder, Tail
 from harness.trackers import NOW, scored, write_run
 
 

@@ -9,8 +9,8 @@ import fedjob
 from fedjob import testing
 from fedjob.api import Cyclic, FedAvg, FedBuff, FedOpt, Median, PeerCyclic, StopWhen, Swarm
 from fedjob.errors import StateError
-from fedjob.export.source import read_lineage
 from fedjob.jobfile import JobFileError, validate
+from fedjob.results.export.source import read_lineage
 from fedjob.transport.objects.tensor_file import file_digest
 from harness.masking import MASKS
 

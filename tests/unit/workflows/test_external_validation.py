@@ -12,7 +12,7 @@ from fedjob import FLModel, testing
 from fedjob.api import Differential, FedAvg, Privacy, StopWhen, Swarm
 from fedjob.api.v1alpha1.workflows import CLASSES
 from fedjob.errors import JobFailed
-from fedjob.report import external
+from fedjob.results.report import external
 
 MODEL = {"w": np.zeros(2, np.float32)}
 MASKS = Privacy(secure_aggregation="Masks")

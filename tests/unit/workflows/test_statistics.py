@@ -19,7 +19,7 @@ from fedjob.api.v1alpha1.workflows.statistics import Statistics
 from fedjob.errors import RemoteProtocolError
 from fedjob.jobfile import JobFileError, validate
 from fedjob.model.header import Header, read_header
-from fedjob.report.statistics import statistics_charts
+from fedjob.results.report.statistics import statistics_charts
 from fedjob.tabular.statistics import summaries
 from fedjob.tabular.statistics.site import Summarizer
 from fedjob.telemetry import coverage

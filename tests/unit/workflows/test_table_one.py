@@ -16,13 +16,13 @@ from rich.console import Console
 from fedjob import FLModel, testing
 from fedjob.api.limits import ANSWER_TEXT
 from fedjob.api.v1alpha1.workflows.statistics import Statistics
-from fedjob.cli.final_table import Summary
-from fedjob.report.page import render
-from fedjob.report.summary import read_outcome
-from fedjob.report.table_csv import write_csv
+from fedjob.results.report.page import render
+from fedjob.results.report.summary import read_outcome
+from fedjob.results.views.final_table import Summary
 from fedjob.tabular.statistics.site import Summarizer
 from fedjob.tabular.statistics.table_one import answer, suppression
 from fedjob.telemetry.records import Status, Table, append, write_status
+from fedjob.telemetry.table_csv import write_csv
 
 SMOKING = ["never", "former", "current", "unused"]
 FEATURES = [{"name": "age"}, {"name": "smoking", "categories": SMOKING}, {"name": "male", "categories": ["0", "1"]}]

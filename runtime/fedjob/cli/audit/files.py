@@ -41,7 +41,7 @@ def read_path(logs: Logs, path: Path) -> None:
 
 
 def _is_run(folder: Path) -> bool:
-    from ...local.run_folder import is_run  # needs packages that the image of the web console lacks
+    from ...results.run_folder import is_run  # needs packages that the image of the web console lacks
 
     return is_run(folder)
 

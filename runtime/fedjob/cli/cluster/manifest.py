@@ -16,8 +16,8 @@ from ...api import FederatedJob
 from ...api.v1alpha1.job import MAX_FILES_BYTES
 from ...errors import ConfigError
 from ...jobfile import Override, load, synthetic_data, validate
+from ...jobfile.job_folder import REQUIREMENT_FILES, files_text, is_job_file, is_worth_naming, walk
 from ...jobfile.load import dumped
-from ..job_folder import REQUIREMENT_FILES, files_text, is_job_file, is_worth_naming, walk
 from .errors import ClusterError
 
 _MAX_FILES = 64

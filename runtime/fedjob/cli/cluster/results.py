@@ -13,7 +13,7 @@ from ...base.progress import bar
 from ...base.terminal import say
 from ...errors import StateError
 from ...jobfile.load import dumped
-from ...report.page import build
+from ...results.report.page import build
 from ...telemetry import stored_report
 from ...telemetry.records import (
     BEST_FILE,
@@ -154,7 +154,7 @@ async def _chosen(job: Raw, volume: Volume, *, best: bool) -> tuple[str, FinalMo
     """Return the file of the final or the best model, with its digest and size."""
     if not best:
         return MODEL_FILE, await _described(job, volume)
-    from ...export.source import best_of  # loads numpy, which other commands do not need
+    from ...results.export.source import best_of  # loads numpy, which other commands do not need
 
     try:
         found = best_of(await _status(volume))

@@ -13,7 +13,7 @@ from ...base.screen import console
 from ...base.terminal import say
 from ...base.text.formatting import names_text
 from ...jobfile import validate
-from ...report.differences import differences
+from ...results.report.differences import differences
 from .check import ask_sites
 from .client import Connection
 from .errors import ApiFailure, ClusterError, Unreachable

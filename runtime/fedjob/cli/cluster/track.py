@@ -11,9 +11,9 @@ from pathlib import Path
 
 from ...api import FederatedJob
 from ...jobfile import JobFileError, validate
+from ...results.trackers.source import RunFolder
+from ...results.trackers.target import Target
 from ...telemetry.records import STATUS_FILE
-from ...trackers.source import RunFolder
-from ...trackers.target import Target
 from . import mirror
 from .client import Connection
 from .errors import ClusterError

@@ -15,7 +15,7 @@ from posixpath import normpath
 from ...api import FederatedJob
 from ...base.text.formatting import bytes_text, plural
 from ...errors import ConfigError
-from ..job_folder import files_text
+from ...jobfile.job_folder import files_text
 from . import context, pip_settings
 from .contents import IGNORED, MAY_BE_DATA, Contents, chosen
 from .engine import Engine

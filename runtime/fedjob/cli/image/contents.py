@@ -17,7 +17,7 @@ from pathspec import GitIgnoreSpec
 
 from ...base.text.formatting import bytes_text
 from ...errors import ConfigError
-from ..job_folder import files_text, is_job_file, is_worth_naming, walk
+from ...jobfile.job_folder import files_text, is_job_file, is_worth_naming, walk
 from .text_files import decoded
 
 MAX_FILES = 10_000

@@ -13,8 +13,8 @@ from importlib.util import find_spec
 from pathlib import Path
 
 from ...errors import ConfigError
+from ...jobfile.job_folder import files_text
 from ..image.text_files import decoded
-from ..job_folder import files_text
 from .catalog import FOLDER, TEMPLATES
 from .naming import job_name
 from .project import Project

@@ -12,10 +12,10 @@ from pathlib import Path
 
 from ...errors import ConfigError
 from ...jobfile import JobFileError
+from ...jobfile.job_folder import files_text, is_job_file, is_made_by_tools
 from ...jobfile.load import text_of
 from ...jobfile.parse import READERS
-from ...local.run_folder import is_run
-from ..job_folder import files_text, is_job_file, is_made_by_tools
+from ...results.run_folder import is_run
 from .naming import name_in, renamed
 
 _OF_TOOLS = frozenset(

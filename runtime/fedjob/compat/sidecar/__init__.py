@@ -1,0 +1,1 @@
+"""The former path of `fedjob.results.sidecar`."""

@@ -1,0 +1,1 @@
+"""The results of a run: its directory, reports, comparisons, exports and experiment trackers."""

@@ -1,0 +1,235 @@
+"""The model card of an export: README.md in the format of the Hugging Face Hub.  PURE
+
+The card reveals no more about a site than the lineage does. It has no time, so that a run always gives the same text.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
+
+import yaml
+
+from ...api import JobSpec
+from ...base.text.formatting import metric_text, plural
+from ...base.text.sanitize import one_line
+from ...telemetry.coverage import describe_interval, metric_sites
+from ...telemetry.records import AucInterval, PrivacyStatus, RoundRecord, Status
+from .lineage import Lineage
+
+CARD_FILE = "README.md"
+
+# Characters that begin inline markup, HTML, a formula, an emoji or an automatic link.
+_MARKUP = re.compile(r"[\\`*_\[\]<>|~&#${}@]|:(?=//|[\w+-]+:)|(?<=www)\.", re.IGNORECASE)
+_UNITS = {"Record": "Record (one training record)", "Site": "Site (all data of one site)"}
+# The job's warnings that weaken a protection which the card states. Their own texts name sites and their sizes.
+_CAVEATS = {
+    "ParticipantsChanged": "The sites or their weights differed between rounds, so comparing the rounds may reveal a "
+    "single site's update despite secure aggregation.",
+    "CoarseUpdates": "Updates had 16 bits or fewer and unequal weights, so the server may have been able to recover "
+    "them despite secure aggregation.",
+    "DeltaTooLarge": "δ is at least 1 / the number of records at a site, so the guarantee permits disclosing a whole "
+    "record.",
+}
+_TO_FILL_IN = {
+    "Intended use": "the task, the intended users, and uses that are out of scope",
+    "Training data": "the population, the inclusion criteria, the period and the preprocessing",
+    "Bias, risks and limitations": "groups and settings in which the model is untested or performs worse",
+    "License and contact": "the terms of use, and who is responsible for the model",
+}
+
+
+@dataclass(frozen=True)
+class Run:
+    """The records of a complete run, and the lineage of the model to export.
+
+    is_best: whether that is the best model. has_privacy_history: whether the status covers the privacy settings of
+    all attempts; that of fedjob 0.3.0 has only those of the last.
+    """
+
+    lineage: Lineage
+    spec: JobSpec
+    status: Status
+    history: Sequence[RoundRecord]
+    is_best: bool
+    has_privacy_history: bool
+
+
+def render_card(run: Run) -> str:
+    """Return the text of a model's card."""
+    title = run.spec.study.title if run.spec.study else run.lineage.job.name
+    blocks = [
+        _render_front_matter(title, run.lineage),
+        f"# {_escape(title)}",
+        "fedjob generated this card from the records of a federated learning job. The card is not a certification, "
+        "and makes no claim of compliance with any law or standard.",
+        *_describe_study(run.spec),
+        *_describe_lineage(run),
+        *_describe_sites(run.lineage),
+        *_describe_evaluation(run),
+        *_describe_protections(run),
+    ]
+    for heading, prompt in _TO_FILL_IN.items():
+        blocks += [f"## {heading}", f"*To be completed by the model's authors: {prompt}.*"]
+    return "\n\n".join(blocks) + "\n"
+
+
+def is_card_of(card: bytes, lineage: Lineage) -> bool:
+    """Return whether a card, which a person may have edited, belongs to this model."""
+    return lineage.model.digest.encode() in card
+
+
+def _render_front_matter(title: str, lineage: Lineage) -> str:
+    metadata = {
+        "model_name": one_line(title),
+        "tags": ["federated-learning", "fedjob"],
+        "fedjob": {"job": lineage.job.name, "model_digest": lineage.model.digest},
+    }
+    return f"---\n{yaml.safe_dump(metadata, allow_unicode=True, sort_keys=False)}---"
+
+
+def _describe_study(spec: JobSpec) -> Iterator[str]:
+    if spec.study is None:
+        return
+    yield "## Study"
+    yield _render_list(
+        {
+            "Purpose": spec.study.purpose or "not stated",
+            "Ethics reference (not verified)": spec.study.ethics_reference or "not stated",
+        }
+    )
+
+
+def _describe_lineage(run: Run) -> Iterator[str]:
+    lineage = run.lineage
+    job = lineage.job
+    facts = {
+        "Model": f"the {'best' if run.is_best else 'final'} model, after {plural(lineage.rounds, 'round')}",
+        "Workflow": lineage.workflow,
+        "Job": f"{job.name} ({job.uid})",
+        "Environment": "a cluster" if job.environment == "cluster" else "a local run, with all sites on one machine",
+        "Job file digest": job.digest,
+        "Model digest": lineage.model.digest,
+        "SHA-256 of model.safetensors": lineage.model.sha256,
+    }
+    if lineage.initial_model:
+        facts["Initial model"] = lineage.initial_model.text
+    for role, image in job.images.items():
+        facts[f"Image of the {role}"] = image
+    yield "## Lineage"
+    yield _render_list(facts)
+
+
+def _describe_sites(lineage: Lineage) -> Iterator[str]:
+    rows = [
+        (site.name, str(each.rounds), each.data or "not stated", each.data_version or "not stated")
+        for site in lineage.sites
+        for each in site.trained_on
+    ]
+    yield "## Sites"
+    yield _render_table(("Site", "Rounds", "Data", "Data version"), rows) if rows else "No site has trained this model."
+
+
+def _describe_evaluation(run: Run) -> Iterator[str]:
+    metrics = run.lineage.metrics
+    yield "## Evaluation"
+    if not metrics:
+        yield "The job recorded no evaluation of this model."
+        return
+    yield "These results combine what the sites reported for this model. The job's script chose the evaluation data."
+    record = _find_evaluation(run)
+    coverage = _describe_coverage(run, record) if record else {}
+    rows = [(name, metric_text(value), coverage.get(name, "not recorded")) for name, value in metrics.items()]
+    yield _render_table(("Metric", "Value", "Sites"), rows)
+    if record and (interval := _find_interval(run, record)):
+        yield _escape(describe_interval(interval))
+    if run.is_best:
+        yield "This score also selected the model, so it may overestimate the performance on new data."
+
+
+def _find_evaluation(run: Run) -> RoundRecord | None:
+    """Return the record that has the lineage's metrics. A round scores the model with which it begins."""
+    if not run.is_best:
+        return run.history[-1]
+    return next((record for record in reversed(run.history) if record.round == run.lineage.rounds), None)
+
+
+def _describe_coverage(run: Run, record: RoundRecord) -> dict[str, str]:
+    """Return how many sites are behind each metric. Their names could attribute a value to a single site."""
+    counts = {name: len(sites) for name, sites in metric_sites(record).items()}
+    best = run.status.best
+    if run.is_best and best and best.metric not in record.details.metrics:
+        counts = {best.metric: best.sites}  # without those that scored another model, as in cyclic training
+    job_sites = record.job_sites or len(run.spec.training_sites)
+    return {name: f"{count} of {job_sites}" for name, count in counts.items()}
+
+
+def _find_interval(run: Run, record: RoundRecord) -> AucInterval | None:
+    """Return the confidence interval of the lineage's AUC, if that is the record's pooled one."""
+    auc = run.lineage.metrics.get("auc")
+    if auc is None or record.details.metrics.get("auc") != auc or record.details.curves is None:
+        return None
+    return record.details.curves.auc_interval
+
+
+def _describe_protections(run: Run) -> Iterator[str]:
+    privacy = run.status.privacy or PrivacyStatus()
+    facts = {
+        "Secure aggregation": _describe_secure_aggregation(run, privacy),
+        **_describe_differential_privacy(run, privacy),
+        "Metrics of each site": _describe_site_metrics(run),
+    }
+    if privacy.outside:
+        facts["Not covered by ε" if privacy.unit else "Not covered by secure aggregation"] = "; ".join(privacy.outside)
+    yield "## Privacy protections"
+    yield _render_list(facts)
+    if privacy.unit and run.lineage.initial_model:
+        yield "ε does not cover what the initial model had already learned from the same data."
+    warned = {warning.reason for warning in run.status.warnings}
+    yield from (caveat for reason, caveat in _CAVEATS.items() if reason in warned)
+    if not privacy.unit:
+        yield "Without differential privacy, the model may reveal information about its training data."
+
+
+def _describe_secure_aggregation(run: Run, privacy: PrivacyStatus) -> str:
+    if privacy.colluding_sites is None:
+        return "not confirmed for every round" if "secureAggregation" in run.status.privacy_changes else "none"
+    if not run.has_privacy_history:
+        return "in the job's last attempt; not recorded for earlier attempts"
+    return f"in every round, tolerating {plural(privacy.colluding_sites, 'site')} colluding with the server"
+
+
+def _describe_differential_privacy(run: Run, privacy: PrivacyStatus) -> dict[str, str]:
+    if not privacy.unit:
+        return {"Differential privacy": "none"}
+    # Only the largest: the ε of a site can reveal its size.
+    spent = max((site.epsilon for site in privacy.sites.values()), default=privacy.epsilon)
+    scope = "the whole job, including any rounds after this model" if run.is_best else "the whole job"
+    return {
+        "Differential privacy": f"unit {_UNITS.get(privacy.unit, privacy.unit)}",
+        "ε spent": f"at most {spent} at each site over {scope}; the limit was {privacy.epsilon}",
+        "δ": str(privacy.delta),
+    }
+
+
+def _describe_site_metrics(run: Run) -> str:
+    if "metrics" in run.status.privacy_changes:
+        return "sent to the server in some rounds, without noise or secure aggregation"
+    if not run.spec.privacy.withholds_metrics:
+        return "sent to the server without noise or secure aggregation, unless the site's policy withheld them"
+    return "withheld" if run.has_privacy_history else "withheld in the job's last attempt"
+
+
+def _render_list(facts: dict[str, str]) -> str:
+    return "\n".join(f"- **{_escape(label)}:** {_escape(value)}" for label, value in facts.items())
+
+
+def _render_table(header: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
+    lines = (header, ["---"] * len(header), *rows)
+    return "\n".join(f"| {' | '.join(map(_escape, cells))} |" for cells in lines)
+
+
+def _escape(text: str) -> str:
+    """Return Markdown that shows `text` literally, anywhere but at the start of a line."""
+    return _MARKUP.sub(r"\\\g<0>", one_line(text))

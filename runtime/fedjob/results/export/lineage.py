@@ -1,0 +1,123 @@
+"""Lineage: the job, images, sites and data that a final model comes from.  PURE
+
+More people can read a registry than a job. The lineage therefore identifies the job by a digest and leaves out its
+code, arguments and variables, as well as the metrics and numbers of examples of single sites.
+"""
+
+import json
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import Literal
+
+from ...api import FederatedJob
+from ...telemetry.records import InitialModel, Metrics, RoundRecord, SiteData, to_json
+
+
+@dataclass(frozen=True)
+class Job:
+    """The job. digest: SHA-256 of the run's job.yaml. images: by role; a local run uses none."""
+
+    name: str
+    uid: str
+    attempt: int
+    digest: str
+    environment: Literal["local", "cluster"]
+    images: Mapping[str, str]
+
+
+@dataclass(frozen=True)
+class Model:
+    """The model's file. digest: as `fedjob digest` prints it. sha256: as `sha256sum` does."""
+
+    digest: str
+    sha256: str
+    size_bytes: int
+
+
+@dataclass(frozen=True)
+class Training:
+    """The number of rounds in which a site trained on some data."""
+
+    rounds: int
+    data: str | None
+    data_version: str | None
+
+
+@dataclass(frozen=True)
+class Site:
+    """A site that trained the model. rounds: number of rounds with its update.
+
+    data, data_version: as in the job during the last of these. trained_on: all of them, in order of first use.
+    """
+
+    name: str
+    rounds: int
+    data: str | None
+    data_version: str | None
+    trained_on: tuple[Training, ...] = ()
+
+
+@dataclass(frozen=True)
+class Lineage:
+    """Contents of lineage.json. rounds: number of completed ones. metrics: of the final evaluation, if any.
+
+    initial_model: None if a site has offered it, or an earlier release has begun the job.
+    """
+
+    job: Job
+    model: Model
+    workflow: str
+    rounds: int
+    sites: tuple[Site, ...]
+    metrics: Metrics
+    initial_model: InitialModel | None = None
+
+    def document(self) -> str:
+        """Return the text of lineage.json."""
+        return json.dumps(to_json(self), indent=2) + "\n"
+
+    def labels(self, prefix: str) -> dict[str, str]:
+        """Return the lineage as flat text, for annotations and tags."""
+        used = ((site.name, each) for site in self.sites for each in site.trained_on if each.data)
+        data = (f"{name}={each.data}" + (f"@{each.data_version}" if each.data_version else "") for name, each in used)
+        initial = self.initial_model or InitialModel()
+        found = {
+            "job.name": self.job.name,
+            "job.uid": self.job.uid,
+            "job.digest": self.job.digest,
+            "job.environment": self.job.environment,
+            **{f"image.{role}": image for role, image in self.job.images.items()},
+            "model.digest": self.model.digest,
+            "initial.digest": initial.digest,
+            "initial.file": initial.file,
+            "initial.job.name": initial.job,
+            "initial.job.uid": initial.job_uid,
+            "initial.object": initial.object,
+            "workflow": self.workflow,
+            "rounds": str(self.rounds),
+            "sites": ",".join(site.name for site in self.sites),
+            "data": ",".join(data),
+        }
+        return {prefix + key: value for key, value in found.items() if value}
+
+
+def derive(
+    job: Job, model: Model, resource: FederatedJob, history: Sequence[RoundRecord], initial: InitialModel | None = None
+) -> Lineage:
+    """Return the lineage of a model. A site counts by its updates, even if a later attempt no longer lists it."""
+    trained = [record for record in history if record.kind == "Train"]
+    present = {site.name: SiteData(site.data, site.data_version) for site in resource.spec.sites}
+    used: dict[str, list[SiteData]] = {}
+    for record in trained:
+        for name in record.contributors:
+            used.setdefault(name, []).append((present if record.data is None else record.data).get(name, SiteData()))
+    sites = tuple(_site(name, rounds) for name, rounds in sorted(used.items()))
+    # The metrics of a training round score the model before it, not the final one.
+    metrics = history[-1].metrics if history and history[-1].kind == "Evaluate" else {}
+    return Lineage(job, model, resource.spec.workflow.type, len(trained), sites, metrics, initial)
+
+
+def _site(name: str, rounds: Sequence[SiteData]) -> Site:
+    trained_on = tuple(Training(count, each.data, each.data_version) for each, count in Counter(rounds).items())
+    return Site(name, len(rounds), rounds[-1].data, rounds[-1].data_version, trained_on)

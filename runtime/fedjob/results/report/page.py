@@ -1,0 +1,220 @@
+"""report.html: the report of a run on one self-contained page."""
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any
+
+from fedjob.api.limits import REPORT_NAMES, REPORT_ROWS
+from fedjob.base.text.formatting import bytes_text, metric_text, names_text, plural, round_text, seconds_text
+from fedjob.results.report.classifier_plots import curve_charts, importance_charts
+from fedjob.results.report.layout import Section, fill, in_rows, write
+from fedjob.results.report.matrix import matrix_charts
+from fedjob.results.report.plots import LINED_SITES, Chart
+from fedjob.results.report.privacy_plots import epsilon_charts
+from fedjob.results.report.site_differences import grid
+from fedjob.results.report.statistics import histogram, statistics_charts
+from fedjob.results.report.summary import Outcome, SiteOutcome, read_outcome, short_message
+from fedjob.results.report.tables import cells
+from fedjob.results.report.time_plots import saving_charts, time_charts, traffic_charts
+from fedjob.results.report.value_plots import logged_charts, score_charts
+from fedjob.results.report.workflow_plots import workflow_charts
+from fedjob.telemetry import privacy
+from fedjob.telemetry.contribution import has_example_counts
+from fedjob.telemetry.coverage import describe_interval, pooled_sites
+from fedjob.telemetry.records import HISTORY_FILE, METRICS_FILE, RoundRecord, Status
+from fedjob.telemetry.table_csv import write_csv
+from fedjob.telemetry.warnings import MODEL_NOT_LOADED
+
+REPORT_FILE = "report.html"
+
+_METRIC_TILES = 4
+_TRAVEL_NOTE = (
+    "The table shows the mean traffic per round in both directions, and what it would be in the tensors' original "
+    "dtypes, or if frozen and excluded tensors were sent too. The savings of params: Int8Diff count as those of dtype; "
+    "params: Diff saves no bytes."
+)
+
+
+@dataclass(frozen=True)
+class Tile:
+    """A key figure at the top of the page, with a remark below."""
+
+    label: str
+    value: str
+    remark: str = ""
+
+
+def build(run_folder: Path, target: Path | None = None) -> Path:
+    """Write the report of a run, complete or not, and return its path. target: default: `report.html` in the folder.
+
+    A target with the suffix .csv gets only the run's tables. Replaces the file atomically.
+    Raises OSError, and ValueError, naming the file, if a file of the run is corrupt or there are no such tables.
+    """
+    outcome = read_outcome(run_folder)
+    if target is None or target.suffix.lower() != ".csv":
+        return write(target or run_folder / REPORT_FILE, render(outcome, _job_file(run_folder)))
+    if not outcome.tables:
+        raise ValueError(f"{target}: the run has no table, such as that of a regression; write a .html file instead")
+    return write(target, write_csv(outcome.tables))
+
+
+def render(outcome: Outcome, job_file: str = "") -> str:
+    """Return the page's HTML. job_file: text of the job file, shown at the end."""
+    many = len(outcome.sites) > LINED_SITES
+    return fill(
+        "report.html.j2",
+        outcome=outcome,
+        status=outcome.status,
+        tiles=_tiles(outcome),
+        means=_means_text(outcome),
+        tables=[(table, cells(table, REPORT_ROWS.value)) for table in outcome.tables],
+        grid=grid(outcome),
+        most_rows=REPORT_ROWS.value,
+        sections=_sections(outcome),
+        rounds=[_round_row(record) for record in outcome.records],
+        sites=outcome.by_attention if many else outcome.sites,
+        ending=_describe_ending(outcome.status),
+        attention=outcome.attention if many else "",
+        absences=_describe_absences(outcome) if not many else "",
+        metrics=outcome.metric_names[: REPORT_NAMES.value],
+        keys=outcome.logged_keys[: REPORT_NAMES.value],
+        troubled=[site for site in outcome.sites if site.status.message],
+        refusals=any(site.refused for site in outcome.sites),
+        restarts=any(site.status.restarts for site in outcome.sites),
+        updated=_time_text(outcome.status.updated_at),
+        missed=_missed_text,
+        privacy=privacy.notes(outcome.status.privacy) + privacy.spent(outcome.status.privacy),
+        job_file=job_file,
+    )
+
+
+def leading_charts(outcome: Outcome) -> list[Chart]:
+    """Return the charts that sum up a run: its histograms, else its scores, its logged values or its rounds' times."""
+    histograms = [histogram(feature, feature.histogram) for feature in outcome.statistics if feature.histogram]
+    return histograms or score_charts(outcome) or logged_charts(outcome) or time_charts(outcome)[:1]
+
+
+def _job_file(run_folder: Path) -> str:
+    try:
+        return (run_folder / "job.yaml").read_text(encoding="utf-8")
+    except FileNotFoundError:
+        return ""
+
+
+def _tiles(outcome: Outcome) -> list[Tile]:
+    done = len(outcome.rounds)
+    absent = sum(not site.contributed for site in outcome.sites)
+    traffic = outcome.bytes_in + outcome.bytes_out
+    tiles = [
+        Tile(name, metric_text(value), _first_score(outcome, name))
+        for name, value in list(outcome.metrics.items())[:_METRIC_TILES]
+    ]
+    tiles.append(Tile("Rounds", f"{done} of {outcome.total_rounds}"))
+    tiles.append(Tile("Sites", str(len(outcome.sites)), f"{absent} never contributed" if absent else "all contributed"))
+    if outcome.records:
+        tiles.append(Tile("Time in rounds", seconds_text(outcome.seconds), _mean_round(outcome)))
+    if traffic:
+        ways = f"in {bytes_text(outcome.bytes_in)}\nout {bytes_text(outcome.bytes_out)}"
+        tiles.append(Tile("Traffic", bytes_text(traffic), ways))
+    return tiles
+
+
+def _describe_ending(status: Status) -> str:
+    """Return why a job completed, unless it simply ran all its rounds."""
+    if status.state != "Complete" or status.reason == "RoundsCompleted":
+        return ""
+    return ": ".join(filter(None, (status.reason, short_message(status))))
+
+
+def _describe_absences(outcome: Outcome) -> str:
+    absent = [site.name for site in outcome.sites if site.missed]
+    return f"Rounds were missed by {names_text(absent)}; the table of rounds has the causes." if absent else ""
+
+
+def _means_text(outcome: Outcome) -> str:
+    scoring = outcome.scoring
+    pooled = scoring.details.metrics if scoring else {}
+    if len(pooled) >= len(outcome.metrics):
+        return ""
+    # A final evaluation may report its own numbers of examples.
+    scored = [part.examples for part in scoring.sites.values()] if scoring else []
+    is_weighted = outcome.has_example_counts or has_example_counts(scored)
+    weighting = ", weighted by number of examples" if is_weighted else ""
+    # Only the rounds tell: an evaluation's number of examples stands in for its rows.
+    counts = [part.evaluated for record in outcome.rounds for part in record.sites.values() if part.metrics]
+    if outcome.has_warning("EvaluatedRowsMissing"):
+        weighting = ""
+    elif counts and all(counts):
+        weighting = ", weighted by evaluated rows"
+    return f": mean over the sites{weighting}" + (", unless pooled" if pooled else "")
+
+
+def _first_score(outcome: Outcome, metric: str) -> str:
+    first = next((record for record in outcome.rounds if metric in record.metrics), None)
+    return f"{metric_text(first.metrics[metric])} in {round_text(first.round)}" if first else ""
+
+
+def _mean_round(outcome: Outcome) -> str:
+    if not outcome.rounds:
+        return ""
+    return f"{seconds_text(sum(each.seconds for each in outcome.rounds) / len(outcome.rounds))} per round"
+
+
+def _sections(outcome: Outcome) -> list[Section]:
+    scored = f"Each point scores {outcome.trained_model} at the start of its round"
+    scored += "; the last one scores the final model." if outcome.evaluation else "."
+    if outcome.has_warning(MODEL_NOT_LOADED):
+        scored = f"Each point scores {outcome.scored_model}."
+    scored = scored if sum(bool(record.metrics) for record in outcome.records) > 1 else ""  # else there are only bars
+    sections = [
+        Section("Cross-site evaluation", "", in_rows(matrix_charts(outcome.matrix))),
+        Section("Statistics", "", in_rows(list(statistics_charts(outcome.statistics, list(outcome.differences))))),
+        *_model_sections(outcome),
+        Section("Scores", scored + _left_out(outcome.metric_names, HISTORY_FILE), in_rows(score_charts(outcome))),
+        Section("Logged values", _left_out(outcome.logged_keys, METRICS_FILE), in_rows(logged_charts(outcome))),
+        Section("Privacy", "", in_rows(epsilon_charts(outcome))),
+        Section("Workflow", "", in_rows(workflow_charts(outcome))),
+        Section("Time and traffic", "", in_rows([*time_charts(outcome), *traffic_charts(outcome)])),
+        Section("Saved traffic", _TRAVEL_NOTE, tuple(saving_charts(outcome)), travel=True),
+    ]
+    return [section for section in sections if section.charts]
+
+
+def _model_sections(outcome: Outcome) -> Iterator[Section]:
+    """Yield the newest pooled curves, and the importance of the features."""
+    for record in reversed(outcome.records):
+        if curves := record.details.curves:
+            model = f"model at the start of {round_text(record.round)}" if record.kind == "Train" else "final model"
+            rows = f"{curves.positives:,} positive and {curves.negatives:,} negative rows"
+            note = f"The {model} on {rows} of {plural(len(pooled_sites(record)), 'site')}."
+            if curves.auc_interval:
+                note += f" {describe_interval(curves.auc_interval)}"
+            yield Section("Pooled evaluation", note, in_rows(curve_charts(record.details)))
+            break
+    if outcome.records:
+        yield Section("Feature importance", "", in_rows(importance_charts(outcome.records[-1].details.importance)))
+
+
+def _left_out(names: Sequence[str], file: str) -> str:
+    """Return the note on names that have no chart."""
+    more = len(names) - REPORT_NAMES.value
+    return f" {plural(more, 'more name')} from fewer sites: see {file}." if more > 0 else ""
+
+
+def _round_row(record: RoundRecord) -> dict[str, Any]:
+    return {
+        "label": str(record.round + 1) if record.kind == "Train" else round_text(record.round, record.kind),
+        "record": record,
+        "of": len(record.contributors) + len(record.missing),
+        "missing": [(missing.site, missing.reason, missing.message) for missing in record.missing],
+    }
+
+
+def _missed_text(site: SiteOutcome) -> str:
+    return ", ".join(f"{reason} × {count}" if count > 1 else reason for reason, count in site.missed.items())
+
+
+def _time_text(seconds: float) -> str:
+    return f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%d %H:%M} UTC" if seconds else ""

@@ -1,0 +1,74 @@
+"""The results of a run as one document for programs: what the final table shows, without limits on its size."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from ...telemetry.records import BestModel, ExternalScore, JobState, JobWarning, Metrics, PrivacyStatus
+from .summary import Outcome
+
+
+@dataclass(frozen=True)
+class SiteResults:
+    """Results of one site.
+
+    rounds: number of rounds with its update. examples: in the last one. metrics: of the newest global model that it
+    scored. logged: last value of each key.
+    """
+
+    name: str
+    rounds: int
+    examples: float
+    metrics: Metrics
+    logged: Metrics
+
+
+@dataclass(frozen=True)
+class Results:
+    """Results of a run. rounds: number of completed ones. model, report: paths, None without one."""
+
+    job: str
+    state: JobState
+    reason: str
+    message: str
+    folder: str
+    model: str | None
+    report: str | None
+    rounds: int
+    total_rounds: int
+    examples: float
+    metrics: Metrics
+    sites: tuple[SiteResults, ...]
+    metric_sites: Mapping[str, tuple[str, ...]] = field(default_factory=dict)  # the sites behind each mean
+    warnings: tuple[JobWarning, ...] = ()
+    best: BestModel | None = None
+    privacy: PrivacyStatus | None = None
+    external: tuple[ExternalScore, ...] = ()
+
+
+def results(outcome: Outcome, folder: Path, report: Path | None) -> Results:
+    """Return the results of the run in `folder`."""
+    status = outcome.status
+    return Results(
+        job=status.job.name,
+        state=status.state,
+        reason=status.reason,
+        message=status.message,
+        folder=str(folder),
+        model=str(folder / "model.safetensors") if status.model.digest else None,
+        report=str(report) if report else None,
+        rounds=len(outcome.rounds),
+        total_rounds=outcome.total_rounds,
+        examples=outcome.examples,
+        metrics=outcome.metrics,
+        metric_sites=outcome.metric_sites,
+        sites=tuple(
+            SiteResults(site.name, site.contributed, site.examples, site.metrics, site.logged) for site in outcome.sites
+        ),
+        warnings=status.warnings,
+        best=status.best,
+        privacy=status.privacy,
+        external=status.external,
+    )
