@@ -32,6 +32,11 @@ from .api import Exchange, FederatedJob, JobSpec, Metadata, ModelSpec, Privacy, 
 from .api import Site as JobSite
 from .api.config import ServerConfig, SiteConfig, exchanged, restrictions
 from .api.v1alpha1.workflows.custom import file_of
+from .local.simulation.faults import Crash, Faults, Killed
+from .local.simulation.network import Network
+from .local.simulation.script import Decline, Script, answering, run_script
+from .local.simulation.server import MortalCoordinator, NoSync
+from .local.simulation.site import Site
 from .model import FLModel
 from .privacy.settings import protections
 from .server import runner
@@ -42,11 +47,6 @@ from .server.rounds.site_events import SiteEvents
 from .server.rounds.task import TaskKey
 from .server.saved_states import CHECKPOINT
 from .server.state import checkpoint
-from .simulation.faults import Crash, Faults, Killed
-from .simulation.network import Network
-from .simulation.script import Decline, Script, answering, run_script
-from .simulation.server import MortalCoordinator, NoSync
-from .simulation.site import Site
 from .telemetry.events import Event, ExternallyValidated, RoundCompleted, to_all
 from .telemetry.records import BEST_FILE, ExternalScore, JobWarning, Missing, RoundRecord
 from .tensors import precision

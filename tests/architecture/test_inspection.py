@@ -27,7 +27,7 @@ INSPECTORS = {
     "runtime/fedjob/training/dp_sgd/fork.py": "the stack, to end a copy of the script at an exception",
     "runtime/fedjob/client/__init__.py": "a traceback, for a collective of torch that has timed out",
     "runtime/fedjob/client/first_error.py": "a traceback or the stack, for the line at which a script fails",
-    "runtime/fedjob/debug/job.py": "a traceback, to hide its own frames",
+    "runtime/fedjob/local/debug/job.py": "a traceback, to hide its own frames",
     "runtime/fedjob/base/deprecated.py": "the stack, for a star import and for the line of a warning",
     "runtime/fedjob/server/model_from_code.py": "the literal arguments in spec.model.initial.object",
     "runtime/fedjob/cli/cluster/checkpoint.py": "fedjob's own source, which it runs in a pod",

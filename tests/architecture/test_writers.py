@@ -56,7 +56,7 @@ WRITERS = {
     "runtime/fedjob/results/trackers/wandb_sink.py": "the record of offline runs; without it they are written again",
     "runtime/fedjob/local/supervisor.py": "logs",
     "runtime/fedjob/server/standby.py": "a log",
-    "runtime/fedjob/debug/output.py": "logs",
+    "runtime/fedjob/local/debug/output.py": "logs",
     "runtime/fedjob/local/debug_run.py": "a file that only this run reads",
     "runtime/fedjob/client/local_exit.py": "a file that only this run reads",
     "runtime/fedjob/local/task_directory.py": "a copy that every task makes again, and the script's own files",

@@ -10,7 +10,7 @@ import numpy as np
 import fedjob
 from fedjob import testing
 from fedjob.api import BoostedTrees
-from fedjob.simulation.site import Site
+from fedjob.local.simulation.site import Site
 from fedjob.tabular.boosted_trees.tasks import FIRST_SUMS
 
 OBJECTIVES = {

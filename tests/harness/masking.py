@@ -10,7 +10,7 @@ import numpy as np
 
 from fedjob import FLModel
 from fedjob.api import Privacy
-from fedjob.simulation.site import Site
+from fedjob.local.simulation.site import Site
 
 MASKS = Privacy(secure_aggregation="Masks")
 SIZE = 64

@@ -14,9 +14,9 @@ import safetensors.numpy
 from fedjob import FLModel, testing
 from fedjob.api import Privacy
 from fedjob.api.config import SiteConfig
+from fedjob.local.simulation.site import Site
 from fedjob.privacy.differential_privacy.site.noised_updates import FOLDER, RECORD
 from fedjob.privacy.differential_privacy.spending import Spending, decoded
-from fedjob.simulation.site import Site
 from fedjob.transport.wire import wire_pb2 as wire
 
 

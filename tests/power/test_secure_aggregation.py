@@ -11,11 +11,11 @@ import pytest
 from fedjob import testing
 from fedjob.api import Exchange, FedAvg
 from fedjob.base.files import make_folder
+from fedjob.local.simulation.network import Network
+from fedjob.local.simulation.script import answering, run_script
+from fedjob.local.simulation.site import Site
 from fedjob.privacy.secure_aggregation.roster import Roster
 from fedjob.privacy.secure_aggregation.site.frozen_updates import FrozenUpdates
-from fedjob.simulation.network import Network
-from fedjob.simulation.script import answering, run_script
-from fedjob.simulation.site import Site
 from fedjob.telemetry.records import HISTORY_FILE, read_history
 from harness import masking
 

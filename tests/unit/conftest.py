@@ -22,13 +22,13 @@ from fedjob.api import Exchange, Workflow
 from fedjob.api.config import SiteConfig, exchanged, write
 from fedjob.api.result import JobResult
 from fedjob.client.client import Client
+from fedjob.local.simulation.server import NoSync
 from fedjob.model import FLModel
 from fedjob.server import runner
 from fedjob.server.job_run import algorithm_of, limits_of, new_run
 from fedjob.server.rounds.coordinator import Coordinator
 from fedjob.server.rounds.site_events import SiteEvents
 from fedjob.server.servicer import JobService
-from fedjob.simulation.server import NoSync
 from fedjob.telemetry.events import to_all, values_file
 from fedjob.transport.objects.windows import Windows
 from fedjob.transport.wire import server as grpc_server

@@ -80,7 +80,7 @@ def _describe_sites(run: Run) -> None:
 
 
 def _run_in_foreground(run: Run, stdout: int | None) -> int:
-    command = [sys.executable, "-m", "fedjob.debug", str(run.keys), str(run.source)]
+    command = [sys.executable, "-m", "fedjob.local.debug", str(run.keys), str(run.source)]
     environment = dict(run.scripts[0].environment)
     # The run folder has no module that could hide one of Python's.
     with subprocess.Popen(

@@ -8,7 +8,7 @@ import pytest
 import fedjob
 from fedjob import testing
 from fedjob.api import FedAvg, Privacy, Swarm
-from fedjob.simulation.site import Site
+from fedjob.local.simulation.site import Site
 
 MASKS = {"secureAggregation": "Masks"}
 NOISE = {"differential": {"unit": "Site", "epsilon": 8.0, "clip": 1.0}}

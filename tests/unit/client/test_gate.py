@@ -22,7 +22,7 @@ from fedjob.client.outbound import gate, withheld
 from fedjob.client.outbound.purposes import Purpose, purposes
 from fedjob.errors import AuditUnwritable, LocalProtocolError, PeerFailed
 from fedjob.filters.optimizer_state import untraced
-from fedjob.simulation.site import Site
+from fedjob.local.simulation.site import Site
 from fedjob.tensors.safetensors import flatten
 from fedjob.transport.wire import wire_pb2 as wire
 from fedjob.trust.security.sealing import Untrusted

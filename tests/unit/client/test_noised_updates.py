@@ -14,11 +14,11 @@ from fedjob.api import Exchange, FedAvg
 from fedjob.api.v1alpha1.workflow_lists import NOISED
 from fedjob.client.outbound import kept_state, withheld
 from fedjob.errors import LocalProtocolError, StateError
+from fedjob.local.simulation.site import Site
 from fedjob.model.header import Header
 from fedjob.model.task_kinds import DESCRIBE
 from fedjob.privacy.differential_privacy.settings import noise_of
 from fedjob.privacy.differential_privacy.spending import Spending
-from fedjob.simulation.site import Site
 from fedjob.testing import Crash, Faults, Script
 from fedjob.transport.wire import wire_pb2
 from fedjob.transport.wire.status import Gone

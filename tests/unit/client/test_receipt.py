@@ -11,7 +11,7 @@ from fedjob import client, testing
 from fedjob.api import FedAvg
 from fedjob.client import Receipt
 from fedjob.client.session import log_receipt
-from fedjob.simulation.site import Site
+from fedjob.local.simulation.site import Site
 
 
 @pytest.mark.parametrize(

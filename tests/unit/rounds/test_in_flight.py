@@ -12,13 +12,13 @@ import pytest
 
 from fedjob import JobFailed
 from fedjob.errors import TransportError
+from fedjob.local.simulation.site import uploaded
 from fedjob.model.header import Header
 from fedjob.server.rounds.clock import Clock
 from fedjob.server.rounds.coordinator import Coordinator
 from fedjob.server.rounds.limits import Limits
 from fedjob.server.rounds.round_folders import round_number
 from fedjob.server.rounds.site_events import SiteEvents
-from fedjob.simulation.site import uploaded
 from fedjob.tensors.safetensors import flatten
 from fedjob.tensors.tree import in_memory
 from fedjob.transport.wire import wire_pb2 as wire

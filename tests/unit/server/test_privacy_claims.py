@@ -9,15 +9,15 @@ import pytest
 
 from fedjob import FLModel, testing
 from fedjob.api import Exchange, FedAvg, FederatedJob, Privacy
+from fedjob.local.simulation.network import Network
+from fedjob.local.simulation.script import answering, run_script
+from fedjob.local.simulation.site import Site
 from fedjob.results.trackers.description import describe
 from fedjob.results.trackers.points import JOB
 from fedjob.server import round_loop, runner
 from fedjob.server.protections import Protections
 from fedjob.server.state import attempts
 from fedjob.server.status import status
-from fedjob.simulation.network import Network
-from fedjob.simulation.script import answering, run_script
-from fedjob.simulation.site import Site
 from fedjob.telemetry import privacy
 from fedjob.testing import Faults
 from fedjob_operator.resources import final_report

@@ -12,7 +12,7 @@ from fedjob import testing
 from fedjob.api import Exchange, FedAvg
 from fedjob.api.v1alpha1.workflows.fedbuff import FedBuff
 from fedjob.errors import CodecError
-from fedjob.simulation.site import Site
+from fedjob.local.simulation.site import Site
 from fedjob.tensors import ties
 from fedjob.tensors.safetensors import Decoder, flatten, parse
 from harness.noised import privacy

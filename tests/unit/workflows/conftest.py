@@ -6,7 +6,7 @@ import tempfile
 
 import pytest
 
-from fedjob.simulation import torch_state
+from fedjob.local.simulation import torch_state
 from harness.sampling import rotate_steps
 
 MEMORY = "/dev/shm"

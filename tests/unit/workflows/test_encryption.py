@@ -20,9 +20,9 @@ from fedjob.client.peers.held_files import HeldFiles
 from fedjob.client.peers.identity import OwnKey, verified
 from fedjob.client.peers.keyring import Pair
 from fedjob.errors import PeerFailed, StateError
+from fedjob.local.simulation.script import SimulatedClient
 from fedjob.model.held import MODEL, SUBMITTED
 from fedjob.server.rounds.key_cards import KeyCards
-from fedjob.simulation.script import SimulatedClient
 from fedjob.tensors.tree import in_memory, with_layout
 from fedjob.trust.security import cards
 from fedjob.trust.security.sealing import RECORD_BYTES

@@ -18,12 +18,12 @@ from fedjob.algorithms import WORKFLOWS
 from fedjob.api import Custom, FedAvg, Privacy
 from fedjob.client.scores import TaskScores
 from fedjob.errors import LocalProtocolError
+from fedjob.local.simulation.site import Site
 from fedjob.model.score_counts import packed, unpacked
 from fedjob.privacy.secure_aggregation import masks, secure_sum
 from fedjob.privacy.secure_aggregation.server import scores as masked_scores
 from fedjob.privacy.secure_aggregation.site.masked_scores import MaskedScores
 from fedjob.privacy.secure_aggregation.site.secure_sum import SumMasker
-from fedjob.simulation.site import Site
 from fedjob.trust.security.sealing import derived
 from fedjob.workflows.encodings import bytes_in
 from harness.masking import MASKS

@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 
 from fedjob import FLModel, JobFailed, testing
-from fedjob.simulation.site import Site
+from fedjob.local.simulation.site import Site
 from fedjob.transport.wire import wire_pb2 as wire
 from harness.quadratics import workflow
 

@@ -15,6 +15,8 @@ from fedjob.api import Exchange, FedAvg, FedAvgM, FedOpt, FedProx, Filter, Priva
 from fedjob.client.peers.identity import OwnKey
 from fedjob.client.peers.site_peers import SitePeers
 from fedjob.errors import JobFailed
+from fedjob.local.simulation.network import Network
+from fedjob.local.simulation.site import Site
 from fedjob.privacy.secure_aggregation import fixed_point
 from fedjob.privacy.secure_aggregation.double_masking import Participant
 from fedjob.privacy.secure_aggregation.roster import read, to_json
@@ -23,8 +25,6 @@ from fedjob.privacy.secure_aggregation.site.frozen_updates import FrozenUpdates
 from fedjob.privacy.secure_aggregation.site.masking import Masker
 from fedjob.privacy.secure_aggregation.tasks import OPEN
 from fedjob.server.rounds.dispatcher import Dispatcher
-from fedjob.simulation.network import Network
-from fedjob.simulation.site import Site
 from fedjob.tensors.tree import from_encoder, to_encoder
 from fedjob.testing import Crash, Faults
 from fedjob.transport.wire.status import Gone

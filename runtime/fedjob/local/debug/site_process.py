@@ -15,8 +15,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from .. import client
-from ..local import python_command
+from ... import client
+from .. import python_command
 from . import library_state
 from .modules import OwnModules
 

@@ -6,8 +6,8 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
-from ..server.rounds.coordinator import Coordinator
-from ..server.state import checkpoint
+from ...server.rounds.coordinator import Coordinator
+from ...server.state import checkpoint
 from .faults import Killed
 from .network import Network
 

@@ -11,21 +11,21 @@ from dataclasses import replace
 from pathlib import Path
 from types import TracebackType
 
-from ..api.config import CONFIG_VARIABLE, ServerConfig, read_site
-from ..api.endings import Exit
-from ..base.terminal import say, say_error
-from ..base.text.sanitize import one_line
-from ..client.client import error_text
-from ..results.views.live import GatheredLines
-from ..results.views.warning_lines import WarningLines
-from ..server import EXIT_COMPLETE
-from ..server.conclusion import conclude
-from ..server.job_run import limits_of, new_run, task_kinds_of
-from ..server.rounds.coordinator import Coordinator
-from ..server.rounds.site_events import SiteEvents
-from ..server.status import status
-from ..telemetry.events import Event, JobEnded, RoundCompleted, to_all
-from ..telemetry.records import STATUS_FILE, RoundRecord, Status, write_status
+from ...api.config import CONFIG_VARIABLE, ServerConfig, read_site
+from ...api.endings import Exit
+from ...base.terminal import say, say_error
+from ...base.text.sanitize import one_line
+from ...client.client import error_text
+from ...results.views.live import GatheredLines
+from ...results.views.warning_lines import WarningLines
+from ...server import EXIT_COMPLETE
+from ...server.conclusion import conclude
+from ...server.job_run import limits_of, new_run, task_kinds_of
+from ...server.rounds.coordinator import Coordinator
+from ...server.rounds.site_events import SiteEvents
+from ...server.status import status
+from ...telemetry.events import Event, JobEnded, RoundCompleted, to_all
+from ...telemetry.records import STATUS_FILE, RoundRecord, Status, write_status
 from .output import Output
 from .site_process import SiteProcess
 from .sites import ScriptFailed, ScriptNetwork, ScriptSite

@@ -8,14 +8,14 @@ from dataclasses import dataclass
 
 from typing_extensions import override
 
-from .. import client as api
-from ..api.config import Ranks, SiteConfig
-from ..client.observer import Observer
-from ..client.uplink import Uplink
-from ..errors import RoundRestarted
-from ..model import FLModel
-from ..model.task_kinds import TRAIN
-from ..transport.wire.wire_pb2 import Task
+from ... import client as api
+from ...api.config import Ranks, SiteConfig
+from ...client.observer import Observer
+from ...client.uplink import Uplink
+from ...errors import RoundRestarted
+from ...model import FLModel
+from ...model.task_kinds import TRAIN
+from ...transport.wire.wire_pb2 import Task
 from .network import Network
 from .site import Site
 

@@ -11,18 +11,18 @@ from collections.abc import Callable, Iterator, Sequence
 from greenlet import greenlet
 from typing_extensions import override
 
-from .. import client
-from ..api.config import SiteConfig
-from ..api.endings import SCRIPT_ENDED
-from ..client import uplink
-from ..errors import LocalProtocolError
+from ... import client
+from ...api.config import SiteConfig
+from ...api.endings import SCRIPT_ENDED
+from ...client import uplink
+from ...errors import LocalProtocolError
+from ...telemetry import logs
+from ...telemetry.events import Emit, ValuesLogged
+from ...telemetry.records import LoggedValue
+from ...transport.wire import wire_pb2 as wire
 from ..simulation.faults import Faults
 from ..simulation.network import Network, T
 from ..simulation.site import Site
-from ..telemetry import logs
-from ..telemetry.events import Emit, ValuesLogged
-from ..telemetry.records import LoggedValue
-from ..transport.wire import wire_pb2 as wire
 from .output import Output
 from .site_process import SiteProcess
 

@@ -1,4 +1,4 @@
-"""`python -m fedjob.debug KEYS SOURCE`: the folder of a prepared run's keys, and that of its job file."""
+"""`python -m fedjob.local.debug KEYS SOURCE`: the folder of a prepared run's keys, and that of its job file."""
 
 from __future__ import annotations
 
@@ -8,11 +8,11 @@ import logging
 import sys
 from pathlib import Path
 
-from ..api.config import read_server
-from ..cli import EXIT_INTERRUPTED
-from ..client.local_exit import limit_exit
-from ..local.debug_run import SITES_FILE
-from ..telemetry.logs import TextLines
+from ...api.config import read_server
+from ...cli import EXIT_INTERRUPTED
+from ...client.local_exit import limit_exit
+from ...telemetry.logs import TextLines
+from ..debug_run import SITES_FILE
 from .job import DebugJob
 from .output import Output, Stream
 

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from typing import Any
 
-from ..tensors import torch_module
+from ...tensors import torch_module
 
 
 @contextmanager

@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING, TypeVar
 
 from greenlet import getcurrent, greenlet
 
-from ..errors import TransportError
-from ..server.rounds.clock import Clock
-from ..transport.wire.peer import Find
+from ...errors import TransportError
+from ...server.rounds.clock import Clock
+from ...transport.wire.peer import Find
 from . import torch_state
 from .faults import Faults, Killed
 

@@ -12,25 +12,25 @@ from typing import TypeVar
 
 from greenlet import greenlet
 
-from ..api.config import SiteConfig
-from ..api.limits import INLINE_BYTES
-from ..client.connection import Take, with_data
-from ..client.inbox import Inbox
-from ..client.peers.identity import OwnKey
-from ..client.peers.peer_link import Address, Deliver
-from ..client.validation import validate_task
-from ..errors import PeerFailed, ReceiveTimeout, TransportError
-from ..model.receipt import Receipt
-from ..model.task_kinds import FOR_SCRIPTS
-from ..server.rounds.site_events import SiteEvents
-from ..server.rounds.task_files import task_key
-from ..telemetry.counters import ClientCounters
-from ..tensors.safetensors import Encoder
-from ..transport.objects.chunks import CHUNK_BYTES, Chunk, Range, digest
-from ..transport.wire import wire_pb2 as wire
-from ..transport.wire.peer import Find
-from ..transport.wire.status import Gone
-from ..trust.security import cards
+from ...api.config import SiteConfig
+from ...api.limits import INLINE_BYTES
+from ...client.connection import Take, with_data
+from ...client.inbox import Inbox
+from ...client.peers.identity import OwnKey
+from ...client.peers.peer_link import Address, Deliver
+from ...client.validation import validate_task
+from ...errors import PeerFailed, ReceiveTimeout, TransportError
+from ...model.receipt import Receipt
+from ...model.task_kinds import FOR_SCRIPTS
+from ...server.rounds.site_events import SiteEvents
+from ...server.rounds.task_files import task_key
+from ...telemetry.counters import ClientCounters
+from ...tensors.safetensors import Encoder
+from ...transport.objects.chunks import CHUNK_BYTES, Chunk, Range, digest
+from ...transport.wire import wire_pb2 as wire
+from ...transport.wire.peer import Find
+from ...transport.wire.status import Gone
+from ...trust.security import cards
 from .faults import Crash, Killed
 from .network import Network
 
