@@ -59,7 +59,7 @@ def test_adding_to_a_snapshot_removes_nothing(tmp_path):
 def imports():
     """Yield each module that a page for users or an example imports, with the names that it takes."""
     pages = [path for path in current.ROOT.glob("docs/**/*.md") if "contributing" not in path.parts]
-    scripts = [*current.ROOT.glob("examples/**/*.[pm][yd]"), *current.ROOT.glob("runtime/fedjob/templates/*/*.py")]
+    scripts = [*current.ROOT.glob("examples/**/*.[pm][yd]"), *current.ROOT.glob("runtime/fedjob/cli/templates/*/*.py")]
     for path in (current.ROOT / "README.md", *pages, *scripts):
         text = path.read_text("utf-8")
         yield from ((module, ()) for module in re.findall(r"(?<![\w.] )\bimport (fedjob[\w.]*\w)", text))

@@ -45,7 +45,7 @@ def test_it_has_every_file_that_the_commands_read(wheel: Path) -> None:
         source = ROOT / folder
         found = {str(path.relative_to(source)) for path in (source / package).rglob("*") if path.is_file()}
         wanted = {path for path in found if path.endswith((".py", ".j2", ".proto", ".pyi", "py.typed", ".css", ".js"))}
-        wanted |= {path for path in found if path.startswith("fedjob/templates/") and "__pycache__" not in path}
+        wanted |= {path for path in found if path.startswith("fedjob/cli/templates/") and "__pycache__" not in path}
         assert wanted - inside == set()
 
 

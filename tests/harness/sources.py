@@ -8,7 +8,9 @@ from functools import cache
 from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
-TEMPLATES = ROOT / "runtime" / "fedjob" / "templates"  # users' scripts, for which the rules of the examples hold
+TEMPLATES = (
+    ROOT / "runtime" / "fedjob" / "cli" / "templates"
+)  # users' scripts, for which the rules of the examples hold
 SOURCES = sorted(
     p
     for room in ("runtime", "operator")

@@ -18,7 +18,7 @@ from fedjob.workflows.variables import Variables
 
 ROOT = Path(__file__).parents[3]
 EXAMPLES = ROOT / "examples" / "workflows"
-TEMPLATE = ROOT / "runtime" / "fedjob" / "templates" / "custom-workflow" / "workflow.py"
+TEMPLATE = ROOT / "runtime" / "fedjob" / "cli" / "templates" / "custom-workflow" / "workflow.py"
 FEDAVG_STATE = "from fedjob.workflows.fedavg import State, start\n"
 MODEL = {"w": np.ones(2, np.float32)}
 MEAN = """
