@@ -2,7 +2,7 @@
 
 import runpy
 
-from fedjob.client.inbox import Inbox
+from fedjob.client.link.inbox import Inbox
 
 Inbox.introduction = lambda *_: b""
 runpy.run_path("large.py", run_name="__main__")

@@ -12,9 +12,9 @@ from harness.sources import SOURCES, nodes, offenders
 
 INSPECTORS = {
     "runtime/fedjob/base/heap.py": "the heap, on behalf of the others",
-    "runtime/fedjob/client/module_buffers.py": "the heap, for the buffers of modules",
-    "runtime/fedjob/client/optimizer_watch.py": "the heap, for the names of parameters",
-    "runtime/fedjob/client/temporaries.py": "reference counts and the caller's bytecode, for temporary copies",
+    "runtime/fedjob/client/weights/module_buffers.py": "the heap, for the buffers of modules",
+    "runtime/fedjob/client/weights/optimizer_watch.py": "the heap, for the names of parameters",
+    "runtime/fedjob/client/weights/temporaries.py": "reference counts and the caller's bytecode, for temporary copies",
     "runtime/fedjob/local/pool/import_log.py": "the stack, for the import that sets a variable",
     "runtime/fedjob/local/pool/reseed.py": "the heap, for the random generators that a fork inherits",
     "runtime/fedjob/local/pool/script.py": "the heap, for open files, and a traceback, to hide its own frames",
@@ -26,7 +26,7 @@ INSPECTORS = {
     "runtime/fedjob/training/dp_sgd/host_copy.py": "the heap, for the tensors on an accelerator",
     "runtime/fedjob/training/dp_sgd/fork.py": "the stack, to end a copy of the script at an exception",
     "runtime/fedjob/client/__init__.py": "a traceback, for a collective of torch that has timed out",
-    "runtime/fedjob/client/first_error.py": "a traceback or the stack, for the line at which a script fails",
+    "runtime/fedjob/client/process/first_error.py": "a traceback or the stack, for the line at which a script fails",
     "runtime/fedjob/local/debug/job.py": "a traceback, to hide its own frames",
     "runtime/fedjob/base/deprecated.py": "the stack, for a star import and for the line of a warning",
     "runtime/fedjob/server/model_from_code.py": "the literal arguments in spec.model.initial.object",
@@ -35,9 +35,9 @@ INSPECTORS = {
     "runtime/fedjob/cli/cluster/volume_copy.py": "the same",
 }
 INTERFACES = [
-    "fedjob.client.module_buffers",
-    "fedjob.client.optimizer_watch",
-    "fedjob.client.temporaries",
+    "fedjob.client.weights.module_buffers",
+    "fedjob.client.weights.optimizer_watch",
+    "fedjob.client.weights.temporaries",
     "fedjob.local.pool.site_pool",
     "fedjob.workflows.variables",
 ]

@@ -10,7 +10,7 @@ import pytest
 import torch
 from torch import nn
 
-from fedjob.client.memory import Into
+from fedjob.client.weights.memory import Into
 from fedjob.model.correction import Correction, LocalRule
 from fedjob.tensors import safetensors
 from fedjob.tensors.precision import wire_form

@@ -54,7 +54,7 @@ while model := fedjob.receive():
 # The disk of site a is full in round 0, and fills up in round 2 once the download has begun.
 FULL_DISK_HOOKS = """
 import contextlib
-from fedjob.client.download_cache import DownloadCache
+from fedjob.client.link.download_cache import DownloadCache
 
 if distant.CONFIG["site"] == "a":
     distant.CONFIG["work"] = os.environ["DISK"]
@@ -159,7 +159,7 @@ def after_send(number):
 def test_by_default_a_site_tries_deltas_and_drops_them_where_they_cost_time(run):
     hooks = """
 import time
-from fedjob.client.site_deltas import UploadDeltas
+from fedjob.client.link.site_deltas import UploadDeltas
 
 def encode_slowly(deltas, piece, layout, encode=UploadDeltas.encode):
     time.sleep(1)

@@ -14,8 +14,9 @@ from safetensors.numpy import load_file, save_file
 from fedjob import FLModel
 from fedjob.api.config import RECORD_FILE_VARIABLE, RECORD_VARIABLE
 from fedjob.base.text.last_error import last_error
-from fedjob.client import final_model, session
+from fedjob.client import session
 from fedjob.client.client import Client
+from fedjob.client.observers import final_model
 from fedjob.telemetry.site_record import of_message
 from fedjob.transport.objects.tensor_file import file_digest
 from fedjob.transport.wire import wire_pb2 as wire

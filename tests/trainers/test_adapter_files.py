@@ -11,7 +11,7 @@ import torch
 import transformers
 
 import fedjob
-from fedjob.client.frozen import FrozenTensors
+from fedjob.client.weights.frozen import FrozenTensors
 from fedjob.tensors.tree import in_memory, with_layout
 from fedjob.training import weights
 from fedjob.transport.objects.adapter_files import write_adapter

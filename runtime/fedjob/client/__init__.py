@@ -26,9 +26,9 @@ from ..base import deprecated
 from ..errors import OUT_OF_STEP, FedJobError, LocalProtocolError
 from ..model import AnalyticsDataType, FLModel, MetaKey, ParamsType, Weights
 from ..model.receipt import Receipt
-from . import first_error, signals
 from .client import Client, checked, error_text
-from .initial_offer import check_offer
+from .process import first_error, signals
+from .weights.initial_offer import check_offer
 
 if TYPE_CHECKING:
     from ..api.config import SiteConfig
@@ -148,7 +148,7 @@ def receive(timeout: float | None = None, *, into: Any = None) -> FLModel | None
         received = fedjob.receive(into=model)
         print(f"round {received.current_round + 1} of {received.total_rounds}")
     """
-    from . import temporaries
+    from .weights import temporaries
 
     client = _current()
     copies = temporaries.find_copies(into)

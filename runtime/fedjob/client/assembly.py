@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from ..api.config import SiteConfig, site_outputs, turns_folder
 from .layer import Layer
-from .module_watch import ModuleWatch
+from .link.uplink import Uplink
 from .observer import Observer, Warn
 from .observers.local_model import LocalModelNote
 from .observers.loop import LoopCheck
@@ -22,8 +22,8 @@ from .observers.tensors import BufferCheck, IntegerCheck
 from .observers.training import TrainingCheck
 from .outbound.gate import Gate
 from .outbound.private_training import PrivateTraining
-from .uplink import Uplink
 from .warnings import SiteWarnings
+from .weights.module_watch import ModuleWatch
 
 if TYPE_CHECKING:
     from .peers.keyring import Keyring
@@ -135,12 +135,12 @@ def assemble_host_observers(config: SiteConfig, stack: Stack, uplink: Uplink, of
     """Return the observers that the pod or the local runner asks for. A simulated site has none."""
     observers: list[Observer] = []
     if outputs := site_outputs():
-        from .outputs import Outputs
+        from .observers.outputs import Outputs
 
         assert stack.gate is not None
         observers.append(Outputs(config, outputs, stack.gate, uplink.end))
     if folder := turns_folder():
-        from .turn import Turn
+        from .process.turn import Turn
 
         observers.append(Turn(folder, config.site, offered))
     return observers

@@ -19,20 +19,20 @@ from ..errors import LocalProtocolError
 from ..model import FLModel, Weights, values
 from ..model.receipt import Receipt
 from ..model.task_kinds import EVALUATE, FOR_SCRIPTS, TRAIN
-from . import first_error
-from .initial_offer import InitialOffer, check_offer
+from .process import first_error
+from .weights.initial_offer import InitialOffer, check_offer
 
 if TYPE_CHECKING:
     from ..api.config import Ranks, SiteConfig
     from ..transport.wire.wire_pb2 import Farewell, Task, Upward
     from ..workflows.peers import Handler
     from .assembly import Stack
-    from .distributed import RankGroup
-    from .module_watch import ModuleWatch
+    from .link.uplink import Uplink
     from .outbound.private_training import PrivateTraining
     from .peers.keyring import Keyring
+    from .ranks.distributed import RankGroup
     from .scores import TaskScores
-    from .uplink import Uplink
+    from .weights.module_watch import ModuleWatch
 
 log = logging.getLogger("fedjob")
 _UNWRITABLE = (
@@ -85,12 +85,12 @@ class Client:
     def _create_session(self, model: Weights | None) -> None:
         """Create what every rank has."""
         from ..api.config import gpu_vendor
-        from .local_exit import watch_exit
-        from .module_watch import ModuleWatch
         from .observers.gpu import GpuCheck
+        from .process.local_exit import watch_exit
         from .scores import TaskScores
         from .session import Session
         from .warnings import SiteWarnings
+        from .weights.module_watch import ModuleWatch
 
         self._module_watch = ModuleWatch(self.config, self.warn)
         self._warnings = SiteWarnings(self.config.work, self._tell if self.ranks.rank == 0 else None)
@@ -109,13 +109,13 @@ class Client:
         else:
             formats.check(self.config.work, formats.SITE)
         if self.ranks.world_size > 1:
-            from .distributed import RankGroup
+            from .ranks.distributed import RankGroup
 
             self.group = RankGroup(self.ranks, self.config.work, self.warn)
         if self.ranks.rank != 0:
             return
         if (folder := task_folder()) is not None:
-            from .single_task import take_task
+            from .ranks.single_task import take_task
 
             take_task(self.config, folder, self._session, self.warn, self._warnings, self._module_watch)
         else:
@@ -124,7 +124,7 @@ class Client:
     def _connect(self) -> None:
         with gc_paused():
             from .assembly import assemble_host_observers
-            from .uplink import connect
+            from .link.uplink import connect
 
             uplink = connect(self.config, self._resources)
             stack = self._become_first_rank(uplink)
@@ -135,7 +135,7 @@ class Client:
     def _become_first_rank(self, uplink: Uplink) -> Stack:
         """Use a connection from now on, but only through the job's layers."""
         from .assembly import assemble_layers, assemble_observers
-        from .first_rank import FirstRank
+        from .ranks.first_rank import FirstRank
 
         session = self._session
         stack = assemble_layers(self.config, uplink, self.warn, lambda: self.private_training)

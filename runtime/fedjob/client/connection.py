@@ -47,14 +47,14 @@ from ..transport.wire.channel import Channel, hello
 from ..transport.wire.status import Gone, PermissionDenied
 from ..trust.security import tls
 from ..trust.security.certificates import Credentials
-from .backlog import Backlog, Sent
-from .changes import Changes
-from .download_cache import DownloadCache
-from .enclosing import fits_one_message, in_pieces
-from .inbox import Inbox
-from .site_deltas import PART, SiteDeltas
-from .upload import Outgoing, ParallelUpload, StreamedUpload
-from .validation import protocol_of, validate_task
+from .link.backlog import Backlog, Sent
+from .link.changes import Changes
+from .link.download_cache import DownloadCache
+from .link.enclosing import fits_one_message, in_pieces
+from .link.inbox import Inbox
+from .link.site_deltas import PART, SiteDeltas
+from .link.upload import Outgoing, ParallelUpload, StreamedUpload
+from .link.validation import protocol_of, validate_task
 
 log = logging.getLogger("fedjob")
 _jitter = random.SystemRandom()  # the global generator belongs to the script, which may have seeded it

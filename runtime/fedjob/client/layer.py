@@ -16,9 +16,9 @@ if TYPE_CHECKING:
     from ..transport.wire import wire_pb2 as wire
     from ..workflows.algorithm import AnyAlgorithm
     from .connection import Take
-    from .download_cache import DownloadCache
-    from .inbox import Inbox
-    from .line import Connection
+    from .link.download_cache import DownloadCache
+    from .link.inbox import Inbox
+    from .link.line import Connection
     from .messages import Announcement, Result
 
 T = TypeVar("T")

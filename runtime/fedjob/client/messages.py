@@ -15,9 +15,6 @@ from ..api.config import SiteConfig
 from ..base.failure import Failure
 from ..base.files import atomic_writer, remove_temporary
 from ..errors import CodecError, LocalProtocolError, PeerFailed
-from ..filters import passed, stages
-from ..filters.integers import UnchangedIntegers
-from ..filters.stage import Update
 from ..model import PARTS, FLModel, MetaKey, ParamsType, values
 from ..model.description import listed
 from ..model.header import Cutback, Header, read_header
@@ -33,11 +30,14 @@ from ..transport.wire import wire_pb2 as wire
 from ..transport.wire.status import Gone
 from ..workflows.steps import minus
 from ..workflows.validation import mismatch
-from . import module_buffers, unchanged
 from .connection import JobOver, Take
-from .download_cache import DownloadCache
+from .filters import passed, stages
+from .filters.integers import UnchangedIntegers
+from .filters.stage import Update
+from .link.download_cache import DownloadCache
 from .outbound import kept_state, local_rule, quantization
 from .outbound.withheld import NO_MODEL, NO_OPTIMIZER
+from .weights import module_buffers, unchanged
 
 Forms = MutableMapping[str, Mapping[str, str]]
 BUFFERS = "buffers"  # in `Forms`: the floating-point buffers of the received model

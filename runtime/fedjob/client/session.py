@@ -18,17 +18,17 @@ from ..model.receipt import Receipt
 from ..model.task_kinds import FOR_SCRIPTS
 from ..tensors.safetensors import Layout
 from ..transport.wire import wire_pb2 as wire
-from . import fused
-from .initial_offer import InitialOffer
-from .memory import Into, Snapshot, fresh
 from .messages import Forms, Memory, Result, task_meta
 from .observer import Observer, Received
 from .outbound.local_rule import corrections
-from .rank import OtherRank, Rank
+from .ranks.rank import OtherRank, Rank
 from .scores import TaskScores
+from .weights import fused
+from .weights.initial_offer import InitialOffer
+from .weights.memory import Into, Snapshot, fresh
 
 if TYPE_CHECKING:
-    from .distributed import RankGroup
+    from .ranks.distributed import RankGroup
 
 log = logging.getLogger("fedjob")
 

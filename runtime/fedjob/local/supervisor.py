@@ -24,7 +24,7 @@ from ..api.result import Absence, JobResult
 from ..base.text.absences import grouped
 from ..base.text.formatting import names_text
 from ..base.text.last_error import TERMINATION_VARIABLE
-from ..client import local_exit
+from ..client.process import local_exit
 from ..errors import ConfigError, JobFailed, NotAdmitted, ServerLost, StaleAttempt, Superseded
 from ..telemetry.records import STATUS_FILE, Status, write_status
 from ..trust.security import certificates

@@ -12,7 +12,7 @@ from ..api.config import ServerConfig
 from ..api.v1alpha1.names import INITIAL_FILE
 from ..base.files import reclaim
 from ..base.text.absences import grouped
-from ..client.adapters import replaced
+from ..client.weights.adapters import replaced
 from ..errors import JobFailed, PeerFailed, StateError
 from ..model.description import Description, read_description
 from ..model.held import MODEL, Held

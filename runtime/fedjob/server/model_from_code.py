@@ -39,7 +39,7 @@ def main() -> int:
 
 def make(name: str, target: Path) -> None:
     """Write the state dict that `module:attribute` yields to `target`. Raises ConfigError."""
-    from ..client.frozen import FrozenTensors, is_module  # these load numpy, which `copy` does not need
+    from ..client.weights.frozen import FrozenTensors, is_module  # these load numpy, which `copy` does not need
     from ..tensors.tree import in_memory, with_layout
     from ..training import weights
     from ..transport.objects.tensor_file import write

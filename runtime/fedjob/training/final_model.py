@@ -7,8 +7,8 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-from ..client import adapters, frozen, leaves
-from ..client.target import Target
+from ..client.weights import adapters, frozen, leaves
+from ..client.weights.target import Target
 from ..model.description import Description, listed
 from ..tensors import precision, ties
 from ..tensors.extents import extent_of

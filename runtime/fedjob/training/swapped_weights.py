@@ -7,8 +7,8 @@ from typing import Any
 
 import torch
 
-from ..client.adapters import plain
-from ..client.frozen import checksum, is_dense
+from ..client.weights.adapters import plain
+from ..client.weights.frozen import checksum, is_dense
 from .held_tensors import is_copy, tensors_of
 
 _ENOUGH_ELEMENTS = 16  # for equal values not to be a coincidence

@@ -7,7 +7,7 @@ from typing import Any
 
 import torch
 
-from ..client.frozen import checksum, is_dense, tensors
+from ..client.weights.frozen import checksum, is_dense, tensors
 from ..model.description import listed
 from .held_tensors import find_mirrors
 from .optimizer_copy import parameters_of, unwrapped

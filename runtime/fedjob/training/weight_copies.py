@@ -12,8 +12,8 @@ from weakref import WeakKeyDictionary
 
 import torch
 
-from ..client.adapters import plain
-from ..client.frozen import checksum
+from ..client.weights.adapters import plain
+from ..client.weights.frozen import checksum
 from .held_tensors import find_mirrors, local, tensors_of
 from .optimizer_copy import parameters_of, unwrapped
 from .optimizer_probe import Finding, examine, write_mirror

@@ -11,8 +11,8 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any
 
-from ..client import adapters, frozen
-from ..client.adapters import plain
+from ..client.weights import adapters, frozen
+from ..client.weights.adapters import plain
 from ..tensors import precision
 
 

@@ -31,7 +31,7 @@ from fedjob.cli.cluster.errors import ClusterError
 from fedjob.cli.cluster.output_files import Unpacker
 from fedjob.cli.new.naming import renamed
 from fedjob.cli.sign import token_in
-from fedjob.client import validation
+from fedjob.client.link import validation
 from fedjob.client.peers import envelopes
 from fedjob.client.peers.identity import OwnKey, verified
 from fedjob.client.script_log.lines import Lines

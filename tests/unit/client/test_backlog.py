@@ -3,8 +3,8 @@
 import asyncio
 from dataclasses import replace
 
-from fedjob.client import backlog
-from fedjob.client.backlog import Backlog, Sent
+from fedjob.client.link import backlog
+from fedjob.client.link.backlog import Backlog, Sent
 from fedjob.server.aggregators.batches import EVENT_BYTES
 from fedjob.server.logged import Logged
 from fedjob.server.rounds.coordinator import Coordinator

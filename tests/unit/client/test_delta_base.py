@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import numpy as np
 
-from fedjob.client import delta_base
+from fedjob.client.link import delta_base
 from fedjob.transport.objects.tensor_file import write_values
 
 

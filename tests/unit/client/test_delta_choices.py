@@ -1,6 +1,6 @@
 """When a site codes its transfers, and when it and its server keep a base."""
 
-from fedjob.client.delta_choices import DeltaChoices, DownloadPlan
+from fedjob.client.link.delta_choices import DeltaChoices, DownloadPlan
 
 PLAIN = DownloadPlan()
 PREPARING = DownloadPlan(keeps_base=True, asks_for_deltas=True)

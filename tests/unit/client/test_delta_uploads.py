@@ -4,8 +4,8 @@ from types import SimpleNamespace
 
 import numpy as np
 
-from fedjob.client.site_deltas import UploadDeltas
-from fedjob.client.upload import Outgoing
+from fedjob.client.link.site_deltas import UploadDeltas
+from fedjob.client.link.upload import Outgoing
 from fedjob.telemetry.counters import ClientCounters
 from fedjob.tensors.safetensors import flatten
 from fedjob.transport.objects.chunks import CHUNK_BYTES, Range

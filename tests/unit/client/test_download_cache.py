@@ -13,7 +13,7 @@ import pytest
 
 from fedjob.api import FedAvg
 from fedjob.client.connection import ServerConnection
-from fedjob.client.download_cache import DownloadCache
+from fedjob.client.link.download_cache import DownloadCache
 from fedjob.errors import JobFailed
 from fedjob.server.rounds.coordinator import Coordinator
 from fedjob.server.rounds.limits import Limits

@@ -18,10 +18,10 @@ from fedjob.api import Custom, Exchange, JobSpec, Privacy
 from fedjob.api.limits import REPEATED_UPDATES
 from fedjob.api.v1alpha1.workflow_lists import AVERAGING
 from fedjob.base.failure import Failure
+from fedjob.client.filters.optimizer_state import untraced
 from fedjob.client.outbound import gate, withheld
 from fedjob.client.outbound.purposes import Purpose, purposes
 from fedjob.errors import AuditUnwritable, LocalProtocolError, PeerFailed
-from fedjob.filters.optimizer_state import untraced
 from fedjob.local.simulation.site import Site
 from fedjob.tensors.safetensors import flatten
 from fedjob.transport.wire import wire_pb2 as wire

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from fedjob.client import gpu_check
+from fedjob.client.process import gpu_check
 
 
 def torch(cuda=None, hip=None, initialized=False):

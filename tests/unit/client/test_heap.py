@@ -15,7 +15,7 @@ pytestmark = pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="other
 SCRIPT = """
 import sys
 import numpy as np
-from fedjob.client.memory import fresh
+from fedjob.client.weights.memory import fresh
 from fedjob.tensors.safetensors import flatten
 
 def resident():

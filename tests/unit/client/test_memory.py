@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 import torch
 
-from fedjob.client.memory import Into
+from fedjob.client.weights.memory import Into
 from fedjob.tensors.safetensors import Decoder, flatten
 
 

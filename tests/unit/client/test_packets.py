@@ -13,7 +13,7 @@ import pytest
 from fedjob.api.config import SiteConfig
 from fedjob.api.limits import BATCH_BYTES, PACKET_BYTES, QUEUED_CARDS, QUEUED_PACKETS, WINDOW_PACKETS
 from fedjob.api.v1alpha1.workflows.peer import MAX_PEERS
-from fedjob.client.inbox import Inbox
+from fedjob.client.link.inbox import Inbox
 from fedjob.client.peers.dialogue import Dialogue
 from fedjob.client.peers.peer_link import PeerLink
 from fedjob.errors import CodecError, TransportError

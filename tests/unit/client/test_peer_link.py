@@ -15,7 +15,7 @@ import pytest
 
 from fedjob.api.config import SiteConfig
 from fedjob.api.limits import CARD_BYTES
-from fedjob.client.inbox import Inbox
+from fedjob.client.link.inbox import Inbox
 from fedjob.client.peers import peer_link
 from fedjob.client.peers.held_files import HeldFiles
 from fedjob.client.peers.identity import OwnKey, own_key

@@ -10,7 +10,7 @@ import pytest
 import torch
 
 import fedjob
-from fedjob.client.memory import Into
+from fedjob.client.weights.memory import Into
 from fedjob.tensors.safetensors import Decoder, flatten
 from fedjob.transport.objects.tensor_file import write_values
 
@@ -142,7 +142,7 @@ def test_a_module_that_changes_what_it_loads_is_rejected(fill):
 def test_an_ordinary_module_is_neither_loaded_nor_compared(monkeypatch):
     own, other = (torch.nn.Sequential(linear(), torch.nn.BatchNorm1d(2)) for _ in range(2))
     for name in ("are_close", "checksum", "write"):
-        monkeypatch.delattr(f"fedjob.client.leaves.{name}")
+        monkeypatch.delattr(f"fedjob.client.weights.leaves.{name}")
     receive(own, other.state_dict())
     assert torch.equal(own[0].weight, other[0].weight)
 

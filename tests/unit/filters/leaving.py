@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from fedjob.filters import passed, stages
+from fedjob.client.filters import passed, stages
 from fedjob.model import ParamsType
 from fedjob.tensors.safetensors import Encoder
 from fedjob.tensors.tree import Tree

@@ -12,11 +12,11 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from fedjob.api import Filter
+from fedjob.client.filters import passed, stages
+from fedjob.client.filters.clip import Clip
+from fedjob.client.filters.difference import Difference
+from fedjob.client.filters.rounding import Rounding
 from fedjob.errors import LocalProtocolError
-from fedjob.filters import passed, stages
-from fedjob.filters.clip import Clip
-from fedjob.filters.difference import Difference
-from fedjob.filters.rounding import Rounding
 from fedjob.model import ParamsType
 from fedjob.tensors.safetensors import flatten
 from fedjob.tensors.tree import in_memory

@@ -8,7 +8,7 @@ import pytest
 
 from fedjob.api.config import SiteConfig
 from fedjob.client import messages
-from fedjob.client.task_folder import TaskFolder
+from fedjob.client.ranks.task_folder import TaskFolder
 from fedjob.server import model_from_code
 from fedjob.tensors.safetensors import flatten
 from fedjob.transport.objects.tensor_file import read_values, write_values

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from fedjob.api.limits import NAME
 from fedjob.base.text.sanitize import one_line
-from fedjob.client.upload import Outgoing, StreamedUpload
+from fedjob.client.link.upload import Outgoing, StreamedUpload
 from fedjob.telemetry.counters import ACCEPTED, MAX_NAMES, ClientCounters, Scalars, ServerCounters
 from fedjob.telemetry.events import ResultJudged, RoundCompleted
 from fedjob.telemetry.records import Missing, RoundRecord, SiteRound

@@ -12,7 +12,7 @@ import torch
 
 import fedjob
 from fedjob.api.limits import DESCRIPTION_BYTES
-from fedjob.client.frozen import FrozenTensors, digest
+from fedjob.client.weights.frozen import FrozenTensors, digest
 from fedjob.model.description import Description, is_alike, unpacked
 from fedjob.server.state.description_record import DescriptionRecord
 from fedjob.tensors.tree import in_memory, with_layout

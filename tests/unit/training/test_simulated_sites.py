@@ -12,7 +12,7 @@ import fedjob
 import fedjob.split
 from fedjob import testing
 from fedjob.api import FedAvg, Split
-from fedjob.client import turn
+from fedjob.client.process import turn
 
 
 class Negating(TorchFunctionMode):

@@ -16,7 +16,7 @@ from fedjob.api import FedAvg
 from fedjob.api.limits import CHUNK_CALLS, OPEN_CALLS, OPEN_FETCHES, SITE_CONNECTIONS, SPARE_CONNECTIONS
 from fedjob.client import messages
 from fedjob.client.connection import ServerConnection
-from fedjob.client.download_cache import DownloadCache
+from fedjob.client.link.download_cache import DownloadCache
 from fedjob.model.header import Header
 from fedjob.server.rounds.coordinator import Coordinator
 from fedjob.server.rounds.limits import Limits

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from fedjob import __version__
-from fedjob.client.validation import protocol_of
+from fedjob.client.link.validation import protocol_of
 from fedjob.errors import RemoteProtocolError, TransportError
 from fedjob.server.rounds.coordinator import Coordinator
 from fedjob.server.rounds.limits import Limits

@@ -19,7 +19,7 @@ from fedjob.api.config import ServerConfig
 from fedjob.api.limits import TASKS_OF_A_SITE
 from fedjob.api.v1alpha1.workflows.split import Split
 from fedjob.base.failure import Failure
-from fedjob.client.inbox import Inbox
+from fedjob.client.link.inbox import Inbox
 from fedjob.errors import ConfigError
 from fedjob.server import final_model
 from fedjob.server.rounds.site_events import SiteEvents

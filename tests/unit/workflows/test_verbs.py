@@ -16,7 +16,7 @@ from fedjob.algorithms import WORKFLOWS
 from fedjob.api import Exchange
 from fedjob.api.limits import TASKS_OF_A_SITE
 from fedjob.client.connection import ServerConnection
-from fedjob.client.inbox import Inbox
+from fedjob.client.link.inbox import Inbox
 from fedjob.client.peers import envelopes
 from fedjob.client.peers.sealed_connection import SealedConnection
 from fedjob.errors import PeerFailed
@@ -301,7 +301,7 @@ def test_a_handler_that_works_for_another_site_cannot_send(network: Network, mon
         peers.send("c", Message("Share", 0))
         raise AssertionError
 
-    monkeypatch.setattr("fedjob.client.inbox.FOR_SCRIPTS", {})  # so that a handler gets it
+    monkeypatch.setattr("fedjob.client.link.inbox.FOR_SCRIPTS", {})  # so that a handler gets it
     run_with(network, monkeypatch, server, Lead=lead, Train=relayed)
 
 

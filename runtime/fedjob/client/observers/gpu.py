@@ -7,8 +7,8 @@ import sys
 from typing_extensions import override
 
 from ...transport.wire import wire_pb2 as wire
-from ..gpu_check import unusable
 from ..observer import Observer, Warn
+from ..process.gpu_check import unusable
 
 
 class GpuCheck(Observer):

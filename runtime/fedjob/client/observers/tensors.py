@@ -8,10 +8,10 @@ from typing_extensions import override
 
 from ...tensors import int8, model_buffers
 from ...tensors.safetensors import Encoder
-from .. import module_buffers
 from ..messages import BUFFERS, Result
 from ..observer import Observer, Warn
 from ..outbound.withheld import WARNINGS_UNDER_NOISE
+from ..weights import module_buffers
 
 _INTEGERS = (
     "the site returns integer tensors as it received them: no mean combines them, which secure aggregation or the "

@@ -12,11 +12,11 @@ from ...model import FLModel
 from ...model.task_kinds import TRAIN
 from ...tensors.safetensors import Encoder
 from ...transport.wire import wire_pb2 as wire
-from .. import unchanged
 from ..messages import Result, model_digest
-from ..module_watch import ModuleWatch
 from ..observer import Observer, Received
 from ..warnings import SiteWarnings
+from ..weights import unchanged
+from ..weights.module_watch import ModuleWatch
 
 
 class TrainingCheck(Observer):

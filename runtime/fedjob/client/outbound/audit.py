@@ -24,7 +24,7 @@ from ...api.limits import AUDIT_ENTRY
 from ...base.files import make_folder, read_at, sync_descriptor, sync_folder, write_at
 from ...errors import AuditUnwritable
 from ...trust.audit import chain
-from .. import first_error
+from ..process import first_error
 
 log = logging.getLogger("fedjob")
 _REQUIRED = (

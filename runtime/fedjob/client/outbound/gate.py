@@ -32,7 +32,7 @@ from .withheld import NOT_ALLOWED
 if TYPE_CHECKING:
     from ...api.config import SiteConfig
     from ...tensors.safetensors import Encoder
-    from ..line import Connection
+    from ..link.line import Connection
 
 _MODELS = (Purpose.UPDATE, Purpose.LOCAL_MODEL)
 _WITH_METRICS = (*_MODELS, Purpose.EVALUATION)

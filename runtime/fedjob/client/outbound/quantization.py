@@ -10,9 +10,6 @@ import shutil
 
 from ...api.config import SiteConfig
 from ...api.v1alpha1.names import STATE_FOLDER
-from ...filters import passed, stages
-from ...filters.feedback import Feedback, residual_of
-from ...filters.stage import Update
 from ...model import ParamsType
 from ...model.task_kinds import TRAIN
 from ...tensors import int8
@@ -20,6 +17,9 @@ from ...tensors.safetensors import Encoder
 from ...tensors.tree import Tree, to_encoder
 from ...transport.wire import wire_pb2 as wire
 from ...workflows.validation import mismatch
+from ..filters import passed, stages
+from ..filters.feedback import Feedback, residual_of
+from ..filters.stage import Update
 from . import kept_state
 
 FOLDER = "residual"  # within the site's work folder

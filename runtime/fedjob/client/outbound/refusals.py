@@ -9,9 +9,9 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
 from ...api.limits import REPEATED_UPDATES
-from ...filters.optimizer_state import untraced
 from ...model.task_kinds import ADDED, EVALUATE, FOR_SCRIPTS, SUMMARIZE, TRAIN
 from ...tensors.safetensors import Layout
+from ..filters.optimizer_state import untraced
 from . import withheld
 from .purposes import Purpose, task_kinds
 

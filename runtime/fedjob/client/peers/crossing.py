@@ -18,7 +18,7 @@ from ...transport.wire import wire_pb2 as wire
 from ...trust.security.sealing import Untrusted, is_sealed, seal, unseal
 from ...workflows.decentralized.lockstep import BAD_BATCH, FINISHED, INTERRUPTED
 from ...workflows.peers import Message
-from ..inbox import Inbox
+from ..link.inbox import Inbox
 from ..messages import declined, task_meta
 from ..outbound.purposes import Purpose
 from .dialogue import Dialogue, check_size

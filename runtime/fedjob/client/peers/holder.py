@@ -34,8 +34,8 @@ from ...workflows.decentralized import holding, origin
 from ...workflows.decentralized.origin import Origin, origin_of
 from ...workflows.validation import check_parts, check_range, largest_update
 from ..connection import JobOver, Take
-from ..download_cache import DownloadCache
 from ..layer import Layer
+from ..link.download_cache import DownloadCache
 from ..messages import Result, declined, why_failed
 from ..outbound.gate import Gate
 from .held_files import HeldFiles

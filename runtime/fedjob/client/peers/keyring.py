@@ -18,7 +18,7 @@ from ...trust.security.sealing import Route, Untrusted, pair_key
 from .identity import OwnKey, verified
 
 if TYPE_CHECKING:
-    from ..inbox import Inbox
+    from ..link.inbox import Inbox
     from .site_peers import Messaging
 
 _RETURN_SECONDS = 10.0  # for a site to connect to a restarted server

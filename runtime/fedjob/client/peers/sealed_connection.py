@@ -28,10 +28,10 @@ from ...trust.security.sealing import Untrusted
 from ...workflows.algorithm import AnyAlgorithm
 from ...workflows.validation import check_sealed_result, check_task
 from ..connection import JobOver, Take
-from ..download_cache import DownloadCache
-from ..inbox import Name, name
 from ..layer import Layer
-from ..line import Connection
+from ..link.download_cache import DownloadCache
+from ..link.inbox import Name, name
+from ..link.line import Connection
 from ..messages import declined, why_failed
 from . import envelopes
 from .envelopes import Content

@@ -32,7 +32,7 @@ from ...workflows.aggregation import stepped
 from ...workflows.decentralized.holding import LOCATE, RELAY
 from ...workflows.peers import Close, Handler, Message
 from ..connection import Take
-from ..inbox import Inbox, Name, name
+from ..link.inbox import Inbox, Name, name
 from ..messages import declined, enclosed, why_failed
 from ..outbound.purposes import Purpose
 

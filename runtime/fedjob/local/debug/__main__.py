@@ -10,7 +10,7 @@ from pathlib import Path
 
 from ...api.config import read_server
 from ...cli import EXIT_INTERRUPTED
-from ...client.local_exit import limit_exit
+from ...client.process.local_exit import limit_exit
 from ...telemetry.logs import TextLines
 from ..debug_run import SITES_FILE
 from .job import DebugJob

@@ -14,7 +14,7 @@ from typing_extensions import override
 from ... import client
 from ...api.config import SiteConfig
 from ...api.endings import SCRIPT_ENDED
-from ...client import uplink
+from ...client.link import uplink
 from ...errors import LocalProtocolError
 from ...telemetry import logs
 from ...telemetry.events import Emit, ValuesLogged

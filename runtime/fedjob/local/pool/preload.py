@@ -19,7 +19,7 @@ _PREFIX = "FEDJOB_"  # of the variables that differ between sites
 _LATER = {
     "torch": ("torch._dynamo", "torch.profiler._cupti_monitor", "tabulate"),
     "numpy": ("numpy.random",),
-    "fedjob.client.connection": ("fedjob.client.temporaries",),
+    "fedjob.client.connection": ("fedjob.client.weights.temporaries",),
 }
 _FORK_SAFE_THREADS = ("jemalloc_bg_thd",)  # of pyarrow's allocator, which handles forks
 # Packages that remember a folder on import, but keep no data of a site there.

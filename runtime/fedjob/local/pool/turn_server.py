@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
-from ...client.turn import ASKS, REQUESTS
+from ...client.process.turn import ASKS, REQUESTS
 from ..machine import Activity
 from .turns import Turns
 

@@ -10,8 +10,8 @@ from typing_extensions import override
 
 from ... import client as api
 from ...api.config import Ranks, SiteConfig
+from ...client.link.uplink import Uplink
 from ...client.observer import Observer
-from ...client.uplink import Uplink
 from ...errors import RoundRestarted
 from ...model import FLModel
 from ...model.task_kinds import TRAIN

@@ -15,10 +15,10 @@ from greenlet import greenlet
 from ...api.config import SiteConfig
 from ...api.limits import INLINE_BYTES
 from ...client.connection import Take, with_data
-from ...client.inbox import Inbox
+from ...client.link.inbox import Inbox
+from ...client.link.validation import validate_task
 from ...client.peers.identity import OwnKey
 from ...client.peers.peer_link import Address, Deliver
-from ...client.validation import validate_task
 from ...errors import PeerFailed, ReceiveTimeout, TransportError
 from ...model.receipt import Receipt
 from ...model.task_kinds import FOR_SCRIPTS

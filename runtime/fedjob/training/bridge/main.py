@@ -11,7 +11,7 @@ from typing import NoReturn
 
 from ... import client as api
 from ...api.config import is_site
-from ...client import first_error
+from ...client.process import first_error
 from ...errors import FedJobError
 from ...telemetry import logs
 from . import LATENCY_SECONDS

@@ -14,7 +14,7 @@ import torch
 from torch.nn import functional
 from torch.overrides import TorchFunctionMode
 
-from ...client.frozen import checksum
+from ...client.weights.frozen import checksum
 from ...errors import LocalProtocolError
 from .rejection import reject
 

@@ -11,7 +11,7 @@ from typing import Any
 import numpy as np
 import torch
 
-from ...client.frozen import checksum, tensors
+from ...client.weights.frozen import checksum, tensors
 from ...model.description import listed
 from ...tensors.dtypes import FLOATS
 from ...tensors.tree import Tree, blocks

@@ -12,8 +12,8 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from ...api.config import read_site
-from ...client import first_error, signals
 from ...client.outbound.withheld import STARTS_PER_TASK
+from ...client.process import first_error, signals
 from ...errors import FedJobError
 from ...telemetry import logs
 from .resident import NoAnswerError, ResidentClient, choose_exit_code

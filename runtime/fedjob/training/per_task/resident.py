@@ -20,13 +20,13 @@ from ...base.text.formatting import round_text
 from ...client import messages
 from ...client.assembly import Stack, assemble_exchange_observers, assemble_layers
 from ...client.client import Client
-from ...client.first_rank import FirstRank
 from ...client.layer import Offer
+from ...client.link.uplink import Uplink
 from ...client.messages import Announcement, Memory, Result
-from ...client.module_watch import ModuleWatch
 from ...client.outbound import kept_state
-from ...client.task_folder import Answer, TaskFolder
-from ...client.uplink import Uplink
+from ...client.ranks.first_rank import FirstRank
+from ...client.ranks.task_folder import Answer, TaskFolder
+from ...client.weights.module_watch import ModuleWatch
 from ...errors import FedJobError, ReceiveTimeout
 from ...model import PARTS, FLModel, MetaKey
 from ...model.header import Header, read_header

@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 
 import numpy as np
 
-from ....filters.stage import Update
+from ....client.filters.stage import Update
 from ....tensors import model_buffers, ties
 from ....tensors.conversion import widened
 from ....tensors.dtypes import FLOATS

@@ -13,12 +13,12 @@ from typing import Any
 import numpy as np
 
 from ....api.config import Noise, SiteConfig
+from ....client.filters import passed, stages
+from ....client.filters.stage import Update
 from ....client.outbound import kept_state, local_rule, quantization
 from ....client.outbound.private_training import MISSING, PrivateTraining
 from ....client.outbound.withheld import NO_OPTIMIZER
 from ....errors import LocalProtocolError
-from ....filters import passed, stages
-from ....filters.stage import Update
 from ....model import MetaKey, ParamsType
 from ....model.header import Header
 from ....tensors import int8, model_buffers, ties

@@ -1,0 +1,88 @@
+"""The base of lossless deltas at a site: the file of the last model, exactly as it was downloaded."""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import shutil
+import threading
+from pathlib import Path
+
+from ...api.config import SiteConfig, state_limit_bytes
+from ...errors import CodecError
+from ...transport.objects.tensor_file import TensorFile, read_layout
+
+log = logging.getLogger("fedjob")
+_PREFIX = "delta-base."
+_REPLACED = "replaced-delta-base"
+_STATE_MODELS = 6  # three states of a workflow, in master weights of up to twice the size
+_RESIDUAL_MODELS = 3
+
+
+def find(folder: Path) -> TensorFile | None:
+    """Return the base, unless its header is unreadable. Damage to its data shows when a chunk fails its digest."""
+    for path in folder.glob(f"{_PREFIX}*"):
+        with contextlib.suppress(OSError, CodecError):
+            return TensorFile(path, read_layout(path), path.name.removeprefix(_PREFIX), b"")
+    return None
+
+
+def replace(folder: Path, digest: str, source: Path | None) -> None:
+    """Make the file of a complete download the base, as a hard link. Without a file, keep no base."""
+    _delete_in_background(folder)
+    if source is None:
+        return
+    try:
+        (folder / f"{_PREFIX}{digest}").hardlink_to(source)
+    except OSError as e:
+        log.info("cannot keep the model for lossless deltas: %s", e)
+
+
+def delete(folder: Path) -> None:
+    """Delete the base, if there is one."""
+    for path in (*folder.glob(f"{_PREFIX}*"), folder / _REPLACED):
+        _delete_file(path)
+
+
+def _delete_in_background(folder: Path) -> None:
+    """Delete the base without keeping the script waiting: freeing a file takes up to a second per GiB."""
+    for path in folder.glob(f"{_PREFIX}*"):
+        try:
+            replaced = path.replace(folder / _REPLACED)
+            threading.Thread(target=_delete_file, args=(replaced,), name="fedjob-delete", daemon=True).start()
+        except (OSError, RuntimeError):  # no thread starts while the interpreter exits
+            delete(folder)
+
+
+def _delete_file(path: Path) -> None:
+    with contextlib.suppress(OSError):
+        path.unlink()
+
+
+def has_room(config: SiteConfig, size: int) -> bool:
+    """Return whether the work folder can take a further model of `size` bytes, besides all that the job needs there."""
+    needed = (1 + _count_other_models(config)) * size
+    limit = state_limit_bytes()
+    # A pod above its limit is evicted without any error of a write, and the script's own files count too.
+    if limit is not None and needed + size > limit // 2:
+        return False
+    try:
+        config.work.mkdir(parents=True, exist_ok=True)
+        # State that a script keeps grows by up to its own size in a round, and no setting of the job shows it.
+        return shutil.disk_usage(config.work).free >= needed + _count_kept_bytes(config.work)
+    except OSError:
+        return False
+
+
+def _count_kept_bytes(folder: Path) -> int:
+    return sum(path.stat().st_size for path in folder.rglob("keep-*"))
+
+
+def _count_other_models(config: SiteConfig) -> int:
+    """Return the most room that the site's other files take, in models."""
+    count = 1  # the received model of a job that exchanges differences, or a spare
+    count += _STATE_MODELS if config.traits.sites_keep_correction else 0
+    count += _RESIDUAL_MODELS if config.int8_diff else 0
+    count += 1 if config.masking else 0  # the update before it is masked
+    count += 2 if config.noise else 0  # the last noised update and the next
+    return count

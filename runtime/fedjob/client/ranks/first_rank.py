@@ -1,0 +1,222 @@
+"""Rank 0 of a site, which exchanges tasks and results with the server through the job's layers."""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from typing_extensions import override
+
+from ...algorithms import algorithm_for
+from ...api.config import SiteConfig
+from ...errors import FedJobError
+from ...model import FLModel
+from ...model.receipt import Receipt
+from ...model.task_kinds import TaskKind, for_script
+from ...transport.wire import wire_pb2 as wire
+from .. import messages
+from ..layer import Offer
+from ..messages import Announcement, Forms, Memory, Result
+from ..observer import Observer
+from ..outbound import kept_state
+from ..scores import TaskScores
+from ..weights.initial_offer import InitialOffer
+from ..weights.memory import Snapshot
+from ..weights.module_watch import ModuleWatch
+from .rank import Rank
+
+if TYPE_CHECKING:
+    from ...workflows.peers import Handler
+    from ..assembly import Stack
+
+
+class FirstRank(Rank):
+    """The `Rank` that has the site's connection. The arguments other than the stack are those of its `Session`."""
+
+    def __init__(
+        self,
+        config: SiteConfig,
+        stack: Stack,
+        observers: Sequence[Observer],
+        offer: InitialOffer,
+        forms: Forms,
+        module_watch: ModuleWatch,
+        scores: TaskScores,
+    ) -> None:
+        self._config = config
+        self._layers = stack.layers
+        self._top = stack.layers[-1]
+        self._gate = stack.gate
+        self.keyring = stack.keyring
+        self._observers = observers
+        self._offer = offer
+        self._forms = forms
+        self._module_watch = module_watch
+        self._scores = scores
+        self._has_started = False
+        self._kinds: Mapping[str, TaskKind] = {}  # of the tasks that the script may get in this workflow
+
+    # --------------------------------------------------------------------------------------------------------- tasks
+
+    @override
+    def next_task(self, current: wire.Task | None, timeout: float | None) -> wire.Task | None:
+        if not self._has_started:
+            self._start_workflow()
+        task = self._wait_for_script_task(current, timeout)
+        if isinstance(self._offer.model, Mapping):
+            self._module_watch.offered = tuple(self._offer.model)
+        return task
+
+    def _start_workflow(self) -> None:
+        self._has_started = True
+        algorithm = algorithm_for(self._config.workflow, self._config.workflow_code)
+        self._kinds = for_script(algorithm.task_kinds)
+        for layer in self._layers:
+            layer.start_workflow(algorithm)
+
+    def _wait_for_script_task(self, current: wire.Task | None, timeout: float | None) -> wire.Task | None:
+        """Answer the tasks that need no script, until one does or the job is complete."""
+        while (task := self._wait_for_task(current, timeout)) is not None:
+            kind = self._kinds.get(task.key.kind)
+            if kind is None:
+                self._answer(task, (messages.unknown(task), []))
+            elif kind.once:  # the request for an initial model
+                self._answer(task, self._encode_offer(task))
+            elif (prepared := self._prepare_task(task)) is not None:
+                return prepared
+        return None
+
+    def _wait_for_task(self, current: wire.Task | None, timeout: float | None) -> wire.Task | None:
+        wait = partial(self._top.next_task, timeout)
+        if current is None or self.is_over(current):
+            for observer in self._observers:
+                observer.on_idle(wait)
+        return wait()
+
+    def _answer(self, task: wire.Task, answer: Announcement) -> None:
+        self._top.submit(*answer)
+        self._top.done(task.key)
+
+    def _encode_offer(self, task: wire.Task) -> Announcement:
+        offer = Offer(self._offer.model)
+        for layer in self._layers:
+            offer = layer.restrict_offer(offer)
+        self._offer.model = offer.model  # a model that a layer withholds is not offered again
+
+        announce, parts = messages.offer(task, offer.model, self._forms, self._config.include, refusal=offer.refusal)
+        if offer.may_describe:
+            announce = self._module_watch.described(task, announce, offer.model)
+        return announce, parts
+
+    def _prepare_task(self, task: wire.Task) -> wire.Task | None:
+        for layer in self._layers:
+            prepared = layer.prepare_task(task)
+            if prepared is None:
+                return None
+            task = prepared
+        return task
+
+    @override
+    def download(self, task: wire.Task, memory: Memory) -> dict[str, Any] | None:
+        return messages.download(self._top, task, self._forms, self._config, memory)
+
+    @override
+    def begin_task(self, task: wire.Task, model: FLModel) -> None:
+        for layer in self._layers:
+            layer.begin_task(task, model)
+
+    @override
+    def take_snapshot(self, model: FLModel) -> Snapshot:
+        return Snapshot(model)
+
+    @override
+    def is_over(self, task: wire.Task) -> bool:
+        return self._top.is_over(task.key)
+
+    # ------------------------------------------------------------------------------------------------------- results
+
+    @override
+    def send(self, result: Result) -> tuple[Receipt, Result]:
+        result = self._complete(result)
+        announce, parts = self._encode_result(result)
+        if result.scores:
+            announce.header = self._scores.within(announce.header, self._protect_scores(result))
+        for observer in self._observers:
+            observer.on_send(result, parts)
+
+        verdict = self._top.submit(announce, parts)
+        if result.model.keep is not None and not verdict.accepted:
+            kept_state.drop(self._config.work, result.task.key)
+        return _receipt_of(verdict), result
+
+    def _complete(self, result: Result) -> Result:
+        """Return a result under the names of the global model, and with metrics if scores are all that it has."""
+        model = self._module_watch.outgoing(result.model)
+        if result.is_scored_evaluation and isinstance(model, FLModel) and model.metrics is None:
+            model = replace(model, metrics={})
+        return replace(result, model=model)
+
+    def _encode_result(self, result: Result) -> Announcement:
+        for layer in reversed(self._layers):
+            if (encoded := layer.encode_result(result)) is not None:
+                return encoded
+        announce, parts = messages.announce(result.task, *messages.encode(result))
+        return self._module_watch.described(result.task, announce), parts
+
+    def _protect_scores(self, result: Result) -> str:
+        scores = result.scores
+        for layer in reversed(self._layers):
+            scores = layer.protect_scores(result.task, scores)
+        return scores
+
+    @override
+    def skip(self, task: wire.Task, reason: str) -> Receipt:
+        return _receipt_of(self._top.submit(messages.declined(task, reason), ()))
+
+    @override
+    def finish_task(self, task: wire.Task) -> None:
+        for layer in self._layers:
+            layer.end_task(task)
+        self._top.done(task.key)
+
+    @override
+    def stay_if_needed(self, result: Result) -> None:
+        """A script that counts its rounds may exit as soon as `send` returns."""
+        if any(layer.is_needed_after(result) for layer in self._layers):
+            with contextlib.suppress(FedJobError):  # the script's next call raises it
+                # The next task, or the end of the job, shows that the round is over. The script still gets that task.
+                self._wait_for_task(None, None)
+
+    # ---------------------------------------------------------------------------------------------- beside the tasks
+
+    @override
+    def log(self, name: str, value: float, step: int | None) -> None:
+        for observer in self._observers:
+            observer.on_log(name, value)
+        logged = wire.Value(
+            key=name, value=value, round=self._top.counters.round, step=-1 if step is None else step, time=time.time()
+        )
+        self.tell(wire.Upward(value=logged))
+
+    @override
+    def tell(self, event: wire.Upward) -> None:
+        self._top.tell(event)
+
+    @override
+    def serve(self, kind: str, handler: Handler, if_gone: Mapping[str, str]) -> None:
+        from ..peers.site_peers import SitePeers
+
+        assert self._gate is not None  # no workflow with such handlers starts its script for each task
+        SitePeers(self._gate, self._config).serve(kind, handler, if_gone=if_gone)
+
+    @override
+    def leave(self, farewell: wire.Farewell) -> None:
+        self._top.close(farewell)
+
+
+def _receipt_of(verdict: wire.Verdict) -> Receipt:
+    return Receipt(verdict.accepted, verdict.reason, verdict.message)

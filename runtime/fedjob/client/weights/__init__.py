@@ -1,0 +1,1 @@
+"""A script's own tensors and modules: filling them, and watching what training does to them."""

@@ -1,0 +1,162 @@
+"""The tensors of a script's module that do not travel: their digests, and whether training has changed them."""
+
+from __future__ import annotations
+
+import weakref
+from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import replace
+from typing import Any
+
+import numpy as np
+from blake3 import blake3
+
+from ...model.description import Description, is_alike
+from ...tensors import precision, torch_module
+from . import adapters
+from .adapters import plain
+
+Gather = Callable[[Any], Any]  # returns the whole of a sharded tensor
+_BLOCK_ELEMENTS = 1 << 20
+_FIRST_ELEMENTS = 1 << 16  # whose signs and precision stand for all
+
+
+def tensors(module: Any) -> dict[str, Any]:
+    """Return the parameters and buffers in a module's state dict, themselves and not their data, by name."""
+    own = dict(module.named_parameters(remove_duplicate=False)) | dict(module.named_buffers(remove_duplicate=False))
+    return {plain(name): own[name] for name in module.state_dict() if name in own}
+
+
+def first_names(own: Mapping[str, Any]) -> dict[str, str]:
+    """Return name -> the first name of that tensor; they differ for tied weights."""
+    first: dict[Any, str] = {}
+    return {
+        name: first.setdefault((each.data_ptr(), each.shape) if is_dense(each) and each.numel() else id(each), name)
+        for name, each in own.items()
+    }
+
+
+def saved_names(module: Any) -> Mapping[str, str]:
+    """Return name under which PEFT saves a tensor of a module -> its name in the module."""
+    return adapters.describe(module, first_names(tensors(module))).saved if is_module(module) else {}
+
+
+def is_module(value: Any) -> bool:
+    """Return whether a value is a module of torch."""
+    return (torch := torch_module.loaded()) is not None and isinstance(value, torch.nn.Module)
+
+
+def is_dense(tensor: Any) -> bool:
+    """Return whether a tensor holds its own numbers: it is not quantized, sharded, sparse or on the meta device."""
+    torch = torch_module.loaded()
+    ordinary = type(tensor) in (torch.Tensor, torch.nn.Parameter)
+    return ordinary and tensor.layout == torch.strided and not (tensor.is_meta or tensor.is_quantized)
+
+
+def digest(tensor: Any) -> str:
+    """Return the digest of a tensor, as `description.is_alike` compares it; "" for a quantized one."""
+    torch = torch_module.loaded()
+    if not is_dense(tensor):
+        return ""
+    floating = tensor.is_floating_point()
+    if tensor.element_size() == 1 if floating else isinstance(tensor, torch.nn.Parameter) and not tensor.is_complex():
+        return ""
+    flat, shape = tensor.detach().reshape(-1), str(list(tensor.shape)).encode()
+    values, signs, half = blake3(shape), blake3(shape), False
+    for at in range(0, len(flat), _BLOCK_ELEMENTS):
+        block = flat[at : at + _BLOCK_ELEMENTS]
+        values.update(torch_module.view_bytes(_bytes(block.to(torch.bfloat16) if floating else block).cpu()))
+    if floating:
+        first = flat[:_FIRST_ELEMENTS].float().cpu()
+        signs.update(np.packbits(first.signbit().numpy()).data)
+        widened = first.equal(first.half().float()) and not first.equal(first.bfloat16().float())
+        half = tensor.dtype == torch.float16 or widened
+    return f"{'F16' if half else ''}:{signs.hexdigest(length=4)}:{values.hexdigest(length=8)}"
+
+
+def checksum(tensor: Any) -> tuple[str, int]:
+    """Return the dtype and the sum of the bits of a tensor, or of this rank's shard, computed on its device."""
+    torch = torch_module.loaded()
+    local = tensor.detach().to_local() if hasattr(tensor, "to_local") else tensor
+    if not is_dense(local):
+        return "", 0
+    data = _bytes(local.detach().reshape(-1))
+    data = data.clone() if data.storage_offset() % 8 else data
+    words = len(data) // 8 * 8
+    return str(local.dtype), int(data[:words].view(torch.int64).sum()) + hash(tuple(data[words:].tolist()))
+
+
+def _bytes(flat: Any) -> Any:
+    return flat.contiguous().as_strided((flat.numel(),), (1,)).view(torch_module.loaded().uint8)
+
+
+def constants(module: Any) -> dict[str, Any]:
+    """Return the tensors that the model computes with and that no training is expected to change, by first name."""
+    torch, own = torch_module.loaded(), tensors(module)
+    apart = set[int]()  # weights of classes in a loss, and statistics
+    for layer in module.modules():
+        if isinstance(layer, torch.nn.modules.loss._Loss) or getattr(layer, "track_running_stats", False):
+            apart |= set(map(id, layer.buffers(recurse=False)))
+    unread, first = adapters.replaced(own), first_names(own)
+    return {
+        name: each
+        for name, each in own.items()
+        if first[name] == name and not each.requires_grad and id(each) not in apart and name not in unread
+    }
+
+
+class FrozenTensors:
+    """The rest of a module beside the global model, as it was when first described.
+
+    include: the job's patterns; what they exclude gets no digest. gather: for a sharded module; every rank must then
+    make the first call. travelling, in each method: the names in the global model.
+    """
+
+    def __init__(self, module: Any, include: Sequence[str] = (), gather: Gather = lambda each: each) -> None:
+        self._module, self._gather = weakref.ref(module), gather
+        self._chosen = precision.chooser(include) or (lambda _: True)
+        self._adapter = adapters.describe(module, first_names(tensors(module)))
+        self._sums: dict[str, tuple[str, int]] = {}
+        self._digests: dict[str, str] = {}
+
+    @property
+    def module(self) -> Any:
+        """The module; None once it has been freed."""
+        return self._module()
+
+    def is_of(self, module: Any) -> bool:
+        """Return whether these are the tensors of this module."""
+        return self._module() is module
+
+    def own_names(self, travelling: Collection[str]) -> dict[str, str]:
+        """Return name in the global model, which may be the one that PEFT saves -> name in the module."""
+        return {name: self._adapter.saved.get(name, plain(name)) for name in travelling}
+
+    def describe(self, travelling: Collection[str]) -> Description:
+        """Return the description of the module. Reads each tensor once, in the first call that concerns it."""
+        rest = self._rest(travelling)
+        if new := [name for name in rest if name not in self._sums]:
+            constant = constants(self._module())
+            self._sums |= {name: checksum(rest[name]) for name in new}
+            self._digests |= {n: digest(self._gather(rest[n])) for n in new if n in constant and self._chosen(n)}
+        return replace(self._adapter, frozen={name: d for name, d in self._digests.items() if d and name in rest})
+
+    def changed(self, travelling: Collection[str]) -> list[str]:
+        """Return the tensors that have changed, or are new."""
+        return [name for name, each in self._rest(travelling).items() if self._has_changed(name, each)]
+
+    def _has_changed(self, name: str, tensor: Any) -> bool:
+        now, before = checksum(tensor), self._sums.get(name)
+        if before is None or now[0] == before[0]:
+            return now != before
+        # A trainer has cast the module, or has moved it from or to the meta device.
+        found = digest(self._gather(tensor)) if self._digests.get(name) else ""
+        if found and not is_alike(found, self._digests[name]):
+            return True
+        self._sums[name] = now
+        return False
+
+    def _rest(self, travelling: Collection[str]) -> dict[str, Any]:
+        own = tensors(module) if (module := self._module()) is not None else {}
+        first = first_names(own)
+        taken = {first.get(name) for name in self.own_names(travelling).values()}
+        return {name: each for name, each in own.items() if first[name] == name and name not in taken}
