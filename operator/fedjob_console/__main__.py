@@ -9,8 +9,8 @@ import sys
 
 from pydantic import ValidationError
 
-from fedjob.cli.cluster.client import Where, connected
-from fedjob.cli.cluster.errors import ClusterError
+from fedjob.cluster.client import Where, connected
+from fedjob.cluster.errors import ClusterError
 from fedjob.errors import ConfigError
 from fedjob.telemetry.logs import as_json
 

@@ -6,12 +6,12 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 
 from fedjob.api.v1alpha1.names import SITE_JOB
-from fedjob.cli.approvals.cluster_site import ClusterSite
-from fedjob.cli.audit import cluster as cluster_audit
-from fedjob.cli.cluster import access_review
-from fedjob.cli.cluster.client import Connection
-from fedjob.cli.cluster.errors import ApiFailure, ClusterError
-from fedjob.cli.cluster.rights import Right
+from fedjob.cluster.access import access_review
+from fedjob.cluster.access.rights import Right
+from fedjob.cluster.client import Connection
+from fedjob.cluster.errors import ApiFailure, ClusterError
+from fedjob.cluster.sites import audit_logs as cluster_audit
+from fedjob.cluster.sites.cluster_site import ClusterSite
 from fedjob.trust.approvals.stored import StoredPolicy
 from fedjob.trust.audit.logs import Logs
 

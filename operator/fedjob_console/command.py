@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from fedjob.api.v1alpha1.names import FEDERATED_JOB, SITE_JOB
-from fedjob.cli.approvals.cluster_site import ClusterSite
-from fedjob.cli.cluster import access_review, needs
-from fedjob.cli.cluster.client import Connection
-from fedjob.cli.cluster.errors import ApiFailure, ClusterError
 from fedjob.cli.cluster.runner import program
+from fedjob.cluster.access import access_review, needs
+from fedjob.cluster.client import Connection
+from fedjob.cluster.errors import ApiFailure, ClusterError
+from fedjob.cluster.sites.cluster_site import ClusterSite
 
 from .cluster import create_console
 from .login import LinkLogin

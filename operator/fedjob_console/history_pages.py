@@ -6,8 +6,8 @@ from dataclasses import dataclass
 
 from aiohttp import web
 
-from fedjob.cli.approvals.records import review_record
-from fedjob.cli.approvals.site import Site
+from fedjob.cluster.sites.records import review_record
+from fedjob.cluster.sites.site import Site
 from fedjob.trust.approvals.stored import UnreadableError
 
 from .paging import read_search, select_page

@@ -12,11 +12,11 @@ from typing import Final
 from aiohttp import web
 
 from fedjob.api.v1alpha1.names import FEDERATED_JOB
-from fedjob.cli.cluster import job_view
-from fedjob.cli.cluster.client import Connection
-from fedjob.cli.cluster.errors import ApiFailure, ClusterError
-from fedjob.cli.cluster.job_view import Headline, Raw
-from fedjob.cli.cluster.stored_report import read_stored_report
+from fedjob.cluster.client import Connection
+from fedjob.cluster.downloads.stored_report import read_stored_report
+from fedjob.cluster.errors import ApiFailure, ClusterError
+from fedjob.cluster.status import job_view
+from fedjob.cluster.status.job_view import Headline, Raw
 
 from . import curves
 from .curves import Curves

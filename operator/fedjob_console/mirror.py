@@ -10,8 +10,8 @@ from dataclasses import dataclass, field
 from typing import Any, Final, Generic, TypeVar
 
 from fedjob.api.v1alpha1.names import Kind
-from fedjob.cli.cluster.client import Connection
-from fedjob.cli.cluster.errors import ApiFailure, StreamCut, Unreachable, unreachable
+from fedjob.cluster.client import Connection
+from fedjob.cluster.errors import ApiFailure, StreamCut, Unreachable, unreachable
 
 log = logging.getLogger(__name__)
 

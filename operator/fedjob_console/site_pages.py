@@ -12,9 +12,9 @@ from typing import Final
 from aiohttp import web
 
 from fedjob.api.limits import DENIAL_REASON
-from fedjob.cli.approvals.records import read_earlier
-from fedjob.cli.approvals.site import await_verdict, enforce_denial, record
-from fedjob.cli.cluster.errors import ApiFailure, ClusterError
+from fedjob.cluster.errors import ApiFailure, ClusterError
+from fedjob.cluster.sites.records import read_earlier
+from fedjob.cluster.sites.site import await_verdict, enforce_denial, record
 from fedjob.trust.approvals import answers
 from fedjob.trust.approvals.review import Summary, review, summarize
 from fedjob.trust.approvals.state import State

@@ -6,7 +6,7 @@ from collections.abc import Collection
 from dataclasses import dataclass
 from typing import Protocol
 
-from fedjob.cli.approvals.site import Site
+from fedjob.cluster.sites.site import Site
 from fedjob.trust.approvals.stored import StoredPolicy
 from fedjob.trust.audit.logs import Logs
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Any, Final, Literal
 
 from fedjob.base.text.formatting import bytes_text, metric_text
-from fedjob.cli.cluster.job_view import Obstacle, Score, SiteView
+from fedjob.cluster.status.job_view import Obstacle, Score, SiteView
 from fedjob.trust.approvals.history import BY_A_PERSON, Record
 from fedjob.trust.approvals.review import Summary
 from fedjob.trust.approvals.state import ACCEPTED, DENIED, NEEDS_APPROVAL, UNKNOWN, State

@@ -30,9 +30,9 @@ INSPECTORS = {
     "runtime/fedjob/local/debug/job.py": "a traceback, to hide its own frames",
     "runtime/fedjob/base/deprecated.py": "the stack, for a star import and for the line of a warning",
     "runtime/fedjob/server/model_from_code.py": "the literal arguments in spec.model.initial.object",
-    "runtime/fedjob/cli/cluster/checkpoint.py": "fedjob's own source, which it runs in a pod",
-    "runtime/fedjob/cli/cluster/site_download.py": "the same",
-    "runtime/fedjob/cli/cluster/volume_copy.py": "the same",
+    "runtime/fedjob/cluster/downloads/checkpoint.py": "fedjob's own source, which it runs in a pod",
+    "runtime/fedjob/cluster/sites/site_download.py": "the same",
+    "runtime/fedjob/cluster/volumes/volume_copy.py": "the same",
 }
 INTERFACES = [
     "fedjob.client.weights.module_buffers",

@@ -12,8 +12,8 @@ WAYS_OUT = {"terminal.py", "screen.py", "logs.py"}
 # Bytes of files, documents for programs, and processes of their own whose streams end in a file that is filtered when it is shown.
 EXEMPT = {
     "runtime/fedjob/server/read_file.py",  # a file's bytes to a program
-    "runtime/fedjob/cli/cluster/read_outputs.py",  # the same
-    "runtime/fedjob/cli/cluster/volume_archive.py",  # an archive and its errors, to a program that filters them
+    "runtime/fedjob/cluster/sites/read_outputs.py",  # the same
+    "runtime/fedjob/cluster/volumes/volume_archive.py",  # an archive and its errors, to a program that filters them
     "runtime/fedjob/server/initial_file.py",  # counts and our own words to a program
     "runtime/fedjob/server/state/audit_archive.py",  # our own words, to a pod's termination message
     "runtime/fedjob/cli/image/install.py",  # inside a build, whose lines `image build` filters

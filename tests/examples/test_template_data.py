@@ -14,9 +14,9 @@ import yaml
 from typer.testing import CliRunner
 
 from fedjob.api import config
-from fedjob.cli.cluster import manifest
 from fedjob.cli.commands import app
 from fedjob.cli.new.create import create
+from fedjob.cluster.control import manifest
 from fedjob.errors import ConfigError
 from fedjob.jobfile import load
 from fedjob.local import processes

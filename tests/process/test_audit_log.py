@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from fedjob.cli.audit.files import read_path
+from fedjob.cluster.sites.audit_files import read_path
 from fedjob.trust.audit import chain
 from fedjob.trust.audit.logs import Logs
 from fedjob.trust.audit.verification import verify

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import TypeVar
 
-from fedjob.cli.approvals.site import Site
+from fedjob.cluster.sites.site import Site
 from fedjob.errors import FedJobError
 from fedjob.jobfile import JobFileError
 from fedjob.trust.approvals import history

@@ -30,11 +30,11 @@ from fedjob.cli.approvals.commands import (
 )
 from fedjob.cli.audit import commands as audit_commands
 from fedjob.cli.audit.commands import After, EventFilter, Heads, JobFilter, Since
-from fedjob.cli.cluster.errors import EXIT_CLUSTER, ClusterError
 from fedjob.cli.cluster.options import parse_duration
 from fedjob.cli.cluster.runner import refuse
 from fedjob.cli.console import Port
 from fedjob.cli.options import Output, OutputOption
+from fedjob.cluster.errors import EXIT_CLUSTER, ClusterError
 from fedjob.errors import FedJobError
 from fedjob.jobfile import JobFileError
 from fedjob_operator.kube.cluster import ApiError

@@ -10,7 +10,7 @@ from collections.abc import Collection
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from fedjob.cli.cluster.errors import ClusterError
+from fedjob.cluster.errors import ClusterError
 from fedjob.errors import ConfigError, FedJobError
 from fedjob.jobfile import JobFileError
 from fedjob.telemetry.logs import as_json

@@ -18,10 +18,10 @@ from fedjob.api.v1alpha1.fields import can_be_job
 from fedjob.base.terminal import say
 from fedjob.base.text.formatting import names_text
 from fedjob.base.text.sanitize import one_line
-from fedjob.cli.audit.files import FILES_ON_CLAIM, read_segment, read_stream
-from fedjob.cli.cluster import read_outputs, site_download
-from fedjob.cli.cluster.errors import ClusterError, ExecFailed
-from fedjob.cli.cluster.log_merge import shorten
+from fedjob.cluster.errors import ClusterError, ExecFailed
+from fedjob.cluster.logs.log_merge import shorten
+from fedjob.cluster.sites import read_outputs, site_download
+from fedjob.cluster.sites.audit_files import FILES_ON_CLAIM, read_segment, read_stream
 from fedjob.errors import ConfigError
 from fedjob.trust.audit import AUDIT_FOLDER, SEGMENT_LABEL
 from fedjob.trust.audit.chain import LOG_FIELD

@@ -11,7 +11,7 @@ from .cluster.options import Context, Kubeconfig
 from .cluster.runner import from_cluster, program, refuse
 
 if TYPE_CHECKING:
-    from .cluster.client import Connection
+    from ..cluster.client import Connection
 
 EXIT_CODES = "Exit codes: 2 invalid option, 3 cluster unreachable or request denied, 130 stopped with Ctrl-C."
 

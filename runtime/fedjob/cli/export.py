@@ -13,16 +13,16 @@ from ..api import can_be_job
 from ..base.progress import bar
 from ..base.terminal import emit, say, say_error
 from ..base.text.formatting import bytes_text, plural
+from ..cluster.access import needs
 from ..errors import ConfigError, ExportError, FedJobError
 from ..results.export.target import DirectoryTarget, MlflowTarget, OciTarget, Target, parse_target
-from .cluster import needs
 from .cluster.options import Context, Image, Kubeconfig, Namespace
 from .cluster.runner import EXIT_USAGE, from_cluster, refuse
 from .options import BestOption, Output, OutputOption
 
 if TYPE_CHECKING:
+    from ..cluster.client import Connection
     from ..results.export.lineage import Lineage
-    from .cluster.client import Connection
 
 EXIT_CODES = (
     "Exit codes: 0 success, 2 invalid run folder, target or option, 3 registry or cluster unreachable, or request "
@@ -106,7 +106,7 @@ def _downloaded(
     name: str, image: str, namespace: str | None, context: str | None, kubeconfig: Path | None, *, best: bool
 ) -> Path:
     async def work(cluster: Connection) -> Path:
-        from .cluster.results import download_run
+        from ..cluster.downloads.results import download_run
 
         return await download_run(cluster, name, Path("runs"), image, best=best)
 

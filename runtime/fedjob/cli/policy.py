@@ -92,7 +92,7 @@ def check(
 
     Example: `fedjob policy check job.yaml --policy site.yaml --site hospital-a`
     """
-    from .cluster.manifest import Refused
+    from ..cluster.control.manifest import Refused
 
     options = _JobOptions(namespace, hub, default_image, overrides or (), files or (), include or ())
     try:
@@ -204,7 +204,7 @@ def _created(site_job: resources.Document) -> datetime | None:
 
 def _submitted(path: Path, overrides: Sequence[Override], files: Sequence[str], include: Sequence[str]) -> FederatedJob:
     """Return a job with the code that `fedjob submit` would add. An administrator may have only the job file."""
-    from .cluster import manifest
+    from ..cluster.control import manifest
 
     try:
         source = manifest.parsed(path, files, overrides, include)

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 
 from ..api import can_be_job
 from ..base.terminal import say, say_error
+from ..cluster.access import needs
 from ..errors import FedJobError
 from ..jobfile import JobFileError, load
 from ..results import series_folder
@@ -25,11 +26,10 @@ from ..results.run_folder import is_run, latest
 from ..results.views.comparison_text import summary
 from ..telemetry.records import HISTORY_FILE
 from .cluster import commands as cluster_commands
-from .cluster import needs
 from .cluster.runner import from_cluster, refuse
 
 if TYPE_CHECKING:
-    from .cluster.client import Connection
+    from ..cluster.client import Connection
 
 _RUNS = Path("runs")
 
@@ -150,7 +150,7 @@ def _exists(path: Path) -> bool:
 
 def _download(job: str, folder: Path, where: Cluster) -> Path:
     async def work(cluster: Connection) -> None:
-        from .cluster.results import download_records
+        from ..cluster.downloads.results import download_records
 
         await download_records(cluster, job, folder, where.image)
 

@@ -106,7 +106,7 @@ def _pinned(
     overrides: list[str] | None,
 ) -> dict[str, Any]:
     """Return the job as it will be submitted, with nothing left for `submit` or the hub to fill in."""
-    from .cluster.manifest import Refused, addressed
+    from ..cluster.control.manifest import Refused, addressed
 
     source = pinned_source(parsed_source(job, files, include, overrides, image))
     try:

@@ -15,16 +15,16 @@ import typer
 from ..api import can_be_job
 from ..base.terminal import say, say_error
 from ..base.text.formatting import cause, plural
+from ..cluster.access import needs
 from ..errors import ConfigError, StateError
-from .cluster import needs
 from .cluster.options import Context, Image, Kubeconfig, Namespace
 from .cluster.runner import EXIT_USAGE, from_cluster, refuse
 
 if TYPE_CHECKING:
+    from ..cluster.client import Connection
     from ..results.trackers.follower import Follower
     from ..results.trackers.source import RunFolder
     from ..results.trackers.target import Target
-    from .cluster.client import Connection
 
 EXIT_CODES = (
     "Exit codes: 0 the trackers have everything, whatever the job's result, 2 invalid run folder or option, 3 tracker "
@@ -82,7 +82,7 @@ def _on_cluster(
     name: str, targets: list[Target], image: str, namespace: str | None, context: str | None, kubeconfig: Path | None
 ) -> int:
     async def work(cluster: Connection) -> int:
-        from .cluster.track import track
+        from ..cluster.downloads.track import track
 
         return await track(cluster, name, targets, image, show)
 

@@ -25,10 +25,7 @@ from fedjob.api.config import Masking, ServerConfig, SiteConfig, read_server, re
 from fedjob.api.v1alpha1.budget import PrivacyBudget
 from fedjob.api.v1alpha1.submitter import Issuer
 from fedjob.base.text.retry_after import retry_after_seconds
-from fedjob.cli.audit import files as audit_files
 from fedjob.cli.audit import views as audit_views
-from fedjob.cli.cluster.errors import ClusterError
-from fedjob.cli.cluster.output_files import Unpacker
 from fedjob.cli.new.naming import renamed
 from fedjob.cli.sign import token_in
 from fedjob.client.link import validation
@@ -36,6 +33,9 @@ from fedjob.client.peers import envelopes
 from fedjob.client.peers.identity import OwnKey, verified
 from fedjob.client.script_log.lines import Lines
 from fedjob.client.script_log.masks import Masks
+from fedjob.cluster.errors import ClusterError
+from fedjob.cluster.sites import audit_files as audit_files
+from fedjob.cluster.sites.output_files import Unpacker
 from fedjob.errors import (
     CodecError,
     ConfigError,

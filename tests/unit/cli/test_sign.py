@@ -14,8 +14,8 @@ from cryptography.hazmat.primitives.asymmetric import ed25519
 from typer.testing import CliRunner
 
 from fedjob.api import PolicySpec, SiteJobSpec
-from fedjob.cli.cluster import manifest
 from fedjob.cli.commands import app
+from fedjob.cluster.control import manifest
 from fedjob.jobfile import parse_override, validate
 from fedjob.local.run import Run
 from fedjob.trust.policy import signing

@@ -14,9 +14,9 @@ from pathlib import Path
 
 import pytest
 
-from fedjob.cli.cluster import read_outputs, site_download
-from fedjob.cli.cluster.errors import ClusterError, ExecFailed
-from fedjob.cli.cluster.output_files import SOURCE_FILE, Unpacker
+from fedjob.cluster.errors import ClusterError, ExecFailed
+from fedjob.cluster.sites import read_outputs, site_download
+from fedjob.cluster.sites.output_files import SOURCE_FILE, Unpacker
 from fedjob.transport.objects.tensor_file import file_digest
 
 MODEL = bytes(range(256)) * 40

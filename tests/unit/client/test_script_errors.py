@@ -12,8 +12,8 @@ import torch
 from torch import distributed
 
 import fedjob
-from fedjob.cli.cluster.manifest import needs_server_side
 from fedjob.client import _out_of_step
+from fedjob.cluster.control.manifest import needs_server_side
 from fedjob.errors import ConfigError
 from fedjob.jobfile import JobFileError, loads
 from fedjob.model import holds_tensors

@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from fedjob.cli.cluster import job_view
+from fedjob.cluster.status import job_view
 from fedjob.telemetry import stored_report
 from fedjob.telemetry.records import (
     HISTORY_FILE,

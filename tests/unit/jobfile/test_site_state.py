@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from fedjob.api.config import Report, ServerConfig
-from fedjob.cli.cluster.errors import ClusterError
-from fedjob.cli.cluster.resume import mind_site_state
+from fedjob.cluster.control.resume import mind_site_state
+from fedjob.cluster.errors import ClusterError
 from fedjob.jobfile import site_state, validate
 from fedjob.server.state import attempts
 from fedjob.server.state.warnings import WARNINGS_FILE, Warnings

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from fedjob.api import FederatedJob, PolicySpec, SiteJobSpec
 from fedjob.api.config import ServerConfig, SiteConfig
 from fedjob.api.v1alpha1.policy import DataVolume
-from fedjob.cli.cluster import reader_pod
+from fedjob.cluster.volumes import reader_pod
 from fedjob.jobfile import validate
 from fedjob_operator import names
 from fedjob_operator.controllers.common.manifests import wrapper

@@ -13,7 +13,7 @@ from fedjob import JobFailed, testing
 from fedjob.api import FedAvg, ModelSpec
 from fedjob.api.accounting import Mechanism, epsilon
 from fedjob.api.v1alpha1.status import Progress
-from fedjob.cli.cluster import job_view, views
+from fedjob.cluster.status import job_view, views
 from fedjob.privacy.differential_privacy.server import spent_epsilon
 from fedjob.privacy.differential_privacy.server.spent_epsilon import SpentEpsilon
 from fedjob.privacy.differential_privacy.settings import mechanism, noise_of

@@ -14,7 +14,7 @@ from plotly.graph_objects import Figure
 from rich.console import Console
 
 from fedjob.api import JobStatus
-from fedjob.cli.cluster import views
+from fedjob.cluster.status import views
 from fedjob.results.report.summary import read_outcome
 from fedjob.results.report.workflow_plots import workflow_charts
 from fedjob.results.views import live

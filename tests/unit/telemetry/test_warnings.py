@@ -3,7 +3,7 @@
 import pytest
 
 from fedjob.api.limits import SITE_WARNINGS, STATUS_WARNINGS, WARNING_TEXT
-from fedjob.cli.cluster import views
+from fedjob.cluster.status import views
 from fedjob.results.views.warning_lines import WarningLines
 from fedjob.server.state.warnings import Warnings
 from fedjob.telemetry.records import JobWarning, SiteStatus, Status

@@ -21,9 +21,9 @@ from rich.text import Text
 from fedjob.base.screen import Harmless, console
 from fedjob.base.terminal import say
 from fedjob.base.text.sanitize import cut, lines, one_line
-from fedjob.cli.cluster.log_merge import Line, Page
-from fedjob.cli.cluster.views import lines as cluster_lines
-from fedjob.cli.cluster.views import render as cluster_view
+from fedjob.cluster.logs.log_merge import Line, Page
+from fedjob.cluster.status.views import lines as cluster_lines
+from fedjob.cluster.status.views import render as cluster_view
 from fedjob.model.header import Header, read_header
 from fedjob.results.report.page import render
 from fedjob.results.views import live

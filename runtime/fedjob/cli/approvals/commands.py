@@ -15,7 +15,7 @@ from ..cluster.runner import refuse
 from ..options import Output, OutputOption
 
 if TYPE_CHECKING:
-    from .site import Place
+    from ...cluster.sites.site import Place
 
 _EXIT_CODES = (
     "Exit codes: 0 success, 1 the site refuses the job despite an approval, 2 invalid option, ambiguous name or "
@@ -208,7 +208,7 @@ def run_deny(
 
 
 def _find_place(kubeconfig: Path | None, context: str | None, namespace: str | None) -> Place:
-    from .cluster_site import ClusterPlace
+    from ...cluster.sites.cluster_site import ClusterPlace
 
     return ClusterPlace(kubeconfig, context, namespace)
 

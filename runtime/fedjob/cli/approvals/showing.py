@@ -13,18 +13,18 @@ from typing import Any, Final
 
 from ...base.terminal import emit, say
 from ...base.text.formatting import names_text, plural
+from ...cluster.errors import ClusterError
+from ...cluster.sites import records
+from ...cluster.sites.site import Place, Site, find_job
 from ...trust.approvals import answers
 from ...trust.approvals.history import History, Record
 from ...trust.approvals.review import Review, Summary, review, summarize
 from ...trust.approvals.state import NEEDS_APPROVAL
 from ...trust.approvals.stored import StoredJob, StoredPolicy, UnreadableError, is_named
-from ..cluster.errors import ClusterError
 from ..cluster.runner import refuse
 from ..options import Output
-from . import records
 from .list_text import render_history, render_list, to_document
 from .review_text import render_review
-from .site import Place, Site, find_job
 
 _USUAL_COLUMNS: Final = 80
 _FEWEST_COLUMNS: Final = 40

@@ -16,8 +16,8 @@ import typer
 from ...base.terminal import emit, say
 from ...base.text.formatting import plural
 from ...base.text.sanitize import one_line
+from ...cluster.access import needs
 from ...errors import FedJobError
-from ..cluster import needs
 from ..cluster.options import Context, Kubeconfig
 from ..cluster.runner import EXIT_USAGE, from_cluster, refuse
 from ..options import Output, OutputOption
@@ -242,8 +242,8 @@ class _Sources:
 
     def read(self, *, may_be_empty: bool = False) -> Logs:
         """See `Sources.read`."""
+        from ...cluster.sites.audit_files import read_path
         from ...trust.audit.logs import Logs
-        from .files import read_path
 
         logs, places = Logs(), [str(path) for path in self.paths]
         try:
@@ -263,7 +263,7 @@ class _Sources:
 
     def _read_cluster(self, logs: Logs) -> str:
         """Add the logs in a namespace, and return its name."""
-        from . import cluster
+        from ...cluster.sites import audit_logs as cluster
 
         ask = partial(from_cluster, self.kubeconfig, self.context, self.namespace)
         needed = needs.audit_log(clients=self.clients)

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Annotated, Any, NoReturn
 import typer
 
 from ...base.terminal import confirmed, emit, say
+from ...cluster.access import needs
 from ..options import (
     Baseline,
     BestOption,
@@ -25,14 +26,14 @@ from ..options import (
     Vary,
     choose_job_file,
 )
-from . import hub_commands, needs, site_commands
+from . import hub_commands, site_commands
 from .options import EXIT_CODES, Context, Format, Image, JobName, Kubeconfig, Namespace, parse_duration
 from .runner import on_cluster, program, refuse
 
 if TYPE_CHECKING:
+    from ...cluster.client import Connection
+    from ...cluster.control.manifest import Source
     from ...jobfile.job_series import SeriesOptions
-    from .client import Connection
-    from .manifest import Source
 
 _PANEL = "On a cluster"
 
@@ -75,8 +76,8 @@ def manifest(
 
     Example: `fedjob manifest job.yaml > cluster.yaml`, then `kubectl apply -n team-a -f cluster.yaml`
     """
+    from ...cluster.control.manifest import needs_server_side, one_file
     from ...jobfile import JobFileError
-    from .manifest import needs_server_side, one_file
 
     job = choose_job_file(job)
     source = pinned_source(parsed_source(job, files, include, overrides, image))
@@ -130,8 +131,8 @@ def submit(
 
     Three seeds, each with its baseline: `fedjob submit job.yaml --seeds 3 --baseline`
     """
+    from ...cluster.control.manifest import addressed, check_tokens
     from ...jobfile.job_series import SeriesOptions
-    from .manifest import addressed, check_tokens
 
     if check and watch:
         refuse("--check: does not start the job, so there is nothing for --watch")
@@ -143,8 +144,8 @@ def submit(
     source = parsed_source(job, files, include, overrides)
 
     async def work(cluster: Connection) -> int:
-        from .lifecycle import existing
-        from .objects import print_objects
+        from ...cluster.control.lifecycle import existing
+        from ...cluster.objects import print_objects
 
         document = addressed(source, namespace, cluster.namespace)
         check_tokens(source, document)
@@ -164,10 +165,10 @@ async def _submit(
     cluster: Connection, source: Source, document: dict[str, Any], *, check: bool, watch: bool, resume: bool
 ) -> int:
     from ...base.screen import console
-    from .check import ask_sites
-    from .initial_model import prepared, upload, upload_checked
-    from .lifecycle import submitted, tell_first_look
-    from .resume import resubmitted
+    from ...cluster.control.check import ask_sites
+    from ...cluster.control.initial_model import prepared, upload, upload_checked
+    from ...cluster.control.lifecycle import submitted, tell_first_look
+    from ...cluster.control.resume import resubmitted
     from .status import until_the_end
 
     model = await prepared(cluster, source, document)
@@ -188,10 +189,10 @@ def _parse_series(
     job: Path, files: list[str], include: list[str], overrides: list[str], options: SeriesOptions
 ) -> list[Source]:
     """Return the jobs of a series with their code, and print what they cost. Exits with one line for an invalid one."""
+    from ...cluster.control.manifest import Refused, omissions, with_code
     from ...jobfile import JobFileError, parse_override
     from ...jobfile.job_series import plan_series
     from ...jobfile.load import text_of
-    from .manifest import Refused, omissions, with_code
 
     try:
         given = [parse_override(text) for text in overrides]
@@ -216,8 +217,8 @@ def _submit_series(
     """Submit the jobs of a series, and exit. where: kubeconfig, context and namespace."""
 
     async def work(cluster: Connection) -> int:
-        from .objects import print_objects
-        from .submit_series import check_all, look_up, submit_all
+        from ...cluster.control.submit_series import check_all, look_up, submit_all
+        from ...cluster.objects import print_objects
 
         submissions = await look_up(cluster, sources, where[2])
         with redirect_stdout(sys.stderr if output == "json" else sys.stdout):
@@ -251,7 +252,7 @@ def upload(
     """
 
     async def work(cluster: Connection) -> int:
-        from .initial_model import upload_file
+        from ...cluster.control.initial_model import upload_file
 
         return await upload_file(cluster, name, file)
 
@@ -260,8 +261,8 @@ def upload(
 
 def pinned_source(source: Source) -> Source:
     """Return a job with the digest of its initial model's file. Exits with one line if that is no usable model."""
-    from .initial_model import with_digest
-    from .manifest import Refused
+    from ...cluster.control.initial_model import with_digest
+    from ...cluster.control.manifest import Refused
 
     try:
         return with_digest(source)
@@ -273,8 +274,8 @@ def parsed_source(
     job: Path, files: list[str] | None, include: list[str] | None, overrides: list[str] | None, image: str | None = None
 ) -> Source:
     """Return the job file with its code. Exits with one line if a cluster cannot run it; names what is left out."""
+    from ...cluster.control.manifest import Refused, omissions, parsed
     from ...jobfile import JobFileError, parse_override
-    from .manifest import Refused, omissions, parsed
 
     try:
         source = parsed(job, files or [], [parse_override(text) for text in overrides or []], include or [])
@@ -375,8 +376,8 @@ def logs(
     seconds = parse_duration("--since", since)
 
     async def work(cluster: Connection) -> int:
+        from ...cluster.logs.pod_logs import Wanted
         from .logs import print_logs
-        from .pod_logs import Wanted
 
         return await print_logs(cluster, name, Wanted(tuple(site or ()), server, seconds, tail), follow=follow)
 
@@ -390,7 +391,7 @@ def suspend(name: JobName, namespace: Namespace = None, context: Context = None,
     """
 
     async def work(cluster: Connection) -> int:
-        from .lifecycle import pause
+        from ...cluster.control.lifecycle import pause
 
         return await pause(cluster, name)
 
@@ -426,8 +427,8 @@ def resume(
         refuse("--claim: needs --adopt")
 
     async def work(cluster: Connection) -> int:
-        from . import earlier_volumes
-        from .resume import resume
+        from ...cluster.control import earlier_volumes
+        from ...cluster.control.resume import resume
 
         if adopt:
             return await earlier_volumes.adopt(cluster, name, claim)
@@ -469,10 +470,10 @@ def download(
         refuse("--best and --checkpoint name different models; use one of them")
 
     async def work(cluster: Connection) -> int:
-        from . import results
+        from ...cluster.downloads import results
 
         if checkpoint:
-            from .checkpoint import download  # loads numpy
+            from ...cluster.downloads.checkpoint import download  # loads numpy
 
             return await download(cluster, name, output, image, force=force)
         target = output or Path(f"{name}{'-best' if best else ''}.safetensors")
@@ -496,7 +497,7 @@ def cancel(
         refuse("no terminal to ask for confirmation; to delete the job without it, use --yes")
 
     async def work(cluster: Connection) -> int:
-        from .lifecycle import delete
+        from ...cluster.control.lifecycle import delete
 
         return await delete(cluster, name, lambda loss: yes or confirmed(f"{loss}\nDelete it?"))
 
@@ -510,7 +511,7 @@ def report(
     """Build the report of a job on a cluster. `fedjob report` handles local runs itself. before: as in `on_cluster`."""
 
     async def work(cluster: Connection) -> int:
-        from . import results
+        from ...cluster.downloads import results
 
         return await results.report(cluster, name, output or Path(f"{name}.html"), image)
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from ...api.v1alpha1.names import FEDERATED_JOB
 from ...base.terminal import say
+from ...cluster.client import Connection
+from ...cluster.jobs import find
+from ...cluster.objects import listed, print_objects
 from . import table
-from .client import Connection
-from .jobs import find
-from .objects import listed, print_objects
 
 
 async def show(cluster: Connection, name: str | None, output: str, *, everywhere: bool) -> int:

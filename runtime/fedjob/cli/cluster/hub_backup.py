@@ -14,15 +14,15 @@ from ...base.files import atomic_write
 from ...base.terminal import emit, say
 from ...base.text.formatting import bytes_text, plural
 from ...base.text.sanitize import one_line
-from . import needs
-from .access_review import explain
+from ...cluster.access import needs
+from ...cluster.access.access_review import explain
+from ...cluster.client import Connection
+from ...cluster.errors import EXIT_CLUSTER, ApiFailure, ClusterError
+from ...cluster.jobs import Raw, condition
+from ...cluster.objects import find_object, listed
+from ...cluster.volumes.claim import mountable
+from ...cluster.volumes.volume_copy import VolumeSource
 from .backup_contents import INDEX_FILE, SECRET, Backup, SavedJob, SavedVolume, archive_name, claim_name, has_trained
-from .claim import mountable
-from .client import Connection
-from .errors import EXIT_CLUSTER, ApiFailure, ClusterError
-from .jobs import Raw, condition
-from .objects import find_object, listed
-from .volume_copy import VolumeSource
 
 
 async def back_up(cluster: Connection, folder: Path, output: str) -> int:

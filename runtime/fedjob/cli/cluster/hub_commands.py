@@ -7,14 +7,14 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from ...cluster.access import needs
 from ..options import Output, OutputOption
-from . import needs
 from .options import EXIT_CODES, Context, Kubeconfig
 from .runner import on_cluster, refuse
 from .site_commands import HubNamespace
 
 if TYPE_CHECKING:
-    from .client import Connection
+    from ...cluster.client import Connection
 
 app = typer.Typer(no_args_is_help=True, help="Back up and restore a hub.")
 

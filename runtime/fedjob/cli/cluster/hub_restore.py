@@ -24,17 +24,18 @@ from ...api.v1alpha1.names import (
 from ...base.terminal import say
 from ...base.text.formatting import names_text
 from ...base.text.sanitize import one_line
-from . import backup_contents, needs
-from .access_review import explain
+from ...cluster.access import needs
+from ...cluster.access.access_review import explain
+from ...cluster.access.rights import Right
+from ...cluster.client import APPLY, FIELD_MANAGER, MERGE, Connection
+from ...cluster.errors import ApiFailure, ClusterError
+from ...cluster.jobs import Raw
+from ...cluster.objects import find_object
+from ...cluster.status.next_steps import call
+from ...cluster.volumes.volume_copy import VolumeTarget
+from . import backup_contents
 from .backup_contents import INDEX_FILE, SECRET, Backup, SavedJob, SavedVolume
-from .client import APPLY, FIELD_MANAGER, MERGE, Connection
-from .errors import ApiFailure, ClusterError
 from .hub_backup import print_summary
-from .jobs import Raw
-from .next_steps import call
-from .objects import find_object
-from .rights import Right
-from .volume_copy import VolumeTarget
 
 _NAMESPACE: Final = Kind("Namespace", "", "v1", "namespaces")
 _DEFINITION: Final = Kind("CustomResourceDefinition", "apiextensions.k8s.io", "v1", "customresourcedefinitions")

@@ -10,12 +10,12 @@ from functools import partial
 
 from ...api.v1alpha1.names import SERVER
 from ...base.terminal import emit, say
-from .client import Connection
-from .errors import EXIT_CLUSTER, ClusterError
-from .jobs import find, verdict
-from .log_merge import Line, Page
-from .pod_logs import Access, Follower, Last, Wanted, asked_for, history, nothing_yet, sources
-from .sent_logs import SentLogs, withheld
+from ...cluster.client import Connection
+from ...cluster.errors import EXIT_CLUSTER, ClusterError
+from ...cluster.jobs import find, verdict
+from ...cluster.logs.log_merge import Line, Page
+from ...cluster.logs.pod_logs import Access, Follower, Last, Wanted, asked_for, history, nothing_yet, sources
+from ...cluster.logs.sent_logs import SentLogs, withheld
 
 
 async def print_logs(cluster: Connection, name: str, wanted: Wanted, *, follow: bool) -> int:

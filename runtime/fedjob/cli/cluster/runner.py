@@ -10,12 +10,12 @@ from typing import TYPE_CHECKING, NoReturn, TypeVar
 import typer
 
 from ...base.terminal import say
+from ...cluster.access.rights import Right
+from ...cluster.errors import ApiFailure, ClusterError
 from .. import EXIT_INTERRUPTED
-from .errors import ApiFailure, ClusterError
-from .rights import Right
 
 if TYPE_CHECKING:
-    from .client import Connection
+    from ...cluster.client import Connection
 
 EXIT_USAGE, EXIT_CLUSTER, EXIT_TIMEOUT = 2, 3, 4
 
@@ -53,8 +53,8 @@ def from_cluster(
     import asyncio  # here, as local commands do not need it
 
     try:
-        from .access_review import explain
-        from .client import Where, connected
+        from ...cluster.access.access_review import explain
+        from ...cluster.client import Where, connected
     except ModuleNotFoundError as e:
         refuse(f"{program()} needs the package {e.name} for this command: pip install 'fedjob[cluster]'")
 

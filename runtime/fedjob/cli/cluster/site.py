@@ -11,12 +11,12 @@ from typing import Any
 from ...api.v1alpha1.names import FEDERATED_SITE
 from ...api.v1alpha1.site import SiteChart
 from ...base.terminal import emit, say
+from ...cluster.client import APPLY, FIELD_MANAGER, MERGE, Connection
+from ...cluster.errors import ApiFailure, ClusterError
+from ...cluster.objects import listed, print_objects
 from ...trust.security import join_code
 from ...trust.security.join_code import JoinCode
 from . import table
-from .client import APPLY, FIELD_MANAGER, MERGE, Connection
-from .errors import ApiFailure, ClusterError
-from .objects import listed, print_objects
 from .runner import EXIT_USAGE, program
 from .site_install import instructions
 

@@ -10,12 +10,12 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from ...api.limits import OUTPUT_BYTES
-from . import needs
+from ...cluster.access import needs
 from .options import EXIT_CODES, Context, Format, JobName, Kubeconfig
 from .runner import on_cluster, refuse
 
 if TYPE_CHECKING:
-    from .client import Connection
+    from ...cluster.client import Connection
 
 app = typer.Typer(no_args_is_help=True, help="Connect sites in other clusters, and download a site's outputs.")
 
@@ -152,7 +152,7 @@ def download(
         refuse(f"JOB: {job!r} is not the name of a job; a SiteJob has it in its column JOB")
 
     async def work(cluster: Connection) -> int:
-        from . import site_download
+        from ...cluster.sites import site_download
 
         asked = site_download.Request(job, to or Path(job), folder, claim, image, max_gib << 30)
         return await site_download.run(cluster, asked)

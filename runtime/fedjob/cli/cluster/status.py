@@ -13,15 +13,15 @@ from rich.live import Live
 from ...base.screen import Harmless, console
 from ...base.terminal import say
 from ...base.text.sanitize import one_line
+from ...cluster.client import Connection
+from ...cluster.errors import ClusterError
+from ...cluster.jobs import Raw, changes, find, verdict
+from ...cluster.objects import print_objects
+from ...cluster.status import next_steps
+from ...cluster.status.operator_health import neglect
+from ...cluster.status.views import line, lines, render
 from ..options import Output
-from . import next_steps
-from .client import Connection
-from .errors import ClusterError
-from .jobs import Raw, changes, find, verdict
-from .objects import print_objects
-from .operator_health import neglect
 from .runner import EXIT_TIMEOUT
-from .views import line, lines, render
 
 _NEGLECT_SECONDS = 10.0  # between two checks for an active operator
 

@@ -19,7 +19,7 @@ from ..cluster.runner import EXIT_USAGE, from_cluster, program, refuse
 from ..options import Output, OutputOption, Overrides
 
 if TYPE_CHECKING:
-    from ..cluster.client import Connection
+    from ...cluster.client import Connection
     from .hub import Hub
 
 EXIT_CODES = (

@@ -6,8 +6,8 @@ from dataclasses import dataclass
 from typing import Any
 
 from ...api.v1alpha1.names import FEDERATED_JOB
-from ..cluster.client import Connection
-from ..cluster.errors import ApiFailure, ClusterError
+from ...cluster.client import Connection
+from ...cluster.errors import ApiFailure, ClusterError
 
 _OPERATOR = [("labelSelector", "app.kubernetes.io/name=fedjob-operator")]
 _ARGUMENT = "--runtime-image="

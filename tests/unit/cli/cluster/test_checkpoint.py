@@ -14,11 +14,11 @@ import yaml
 from safetensors.numpy import load_file, save_file
 
 from fedjob.api.v1alpha1.names import INITIAL_FILE, STATE_FOLDER
-from fedjob.cli.cluster.checkpoint import save
-from fedjob.cli.cluster.errors import ClusterError, StreamCut
-from fedjob.cli.cluster.hold_checkpoint import hold
-from fedjob.cli.cluster.pod_files import NoSuchFile
-from fedjob.cli.cluster.results import InTheWay
+from fedjob.cluster.downloads.checkpoint import save
+from fedjob.cluster.downloads.hold_checkpoint import hold
+from fedjob.cluster.downloads.results import InTheWay
+from fedjob.cluster.errors import ClusterError, StreamCut
+from fedjob.cluster.volumes.pod_files import NoSuchFile
 from fedjob.server.state import checkpoint
 from fedjob.transport.objects import disk_space
 from fedjob.transport.objects.tensor_file import in_memory

@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from fedjob.cli.cluster.client import StreamCut
-from fedjob.cli.cluster.download import fetch, part_of, settle
-from fedjob.cli.cluster.errors import ClusterError
+from fedjob.cluster.client import StreamCut
+from fedjob.cluster.errors import ClusterError
+from fedjob.cluster.volumes.download import fetch, part_of, settle
 from fedjob.server.read_file import EXIT_NO_FILE
 from fedjob.transport.objects.tensor_file import file_digest
 

@@ -11,8 +11,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from fedjob.cli.cluster.log_merge import Line, Page, from_the_beginning, merged, nanoseconds, parsed
-from fedjob.cli.cluster.pod_logs import Source, Wanted, places, sources
+from fedjob.cluster.logs.log_merge import Line, Page, from_the_beginning, merged, nanoseconds, parsed
+from fedjob.cluster.logs.pod_logs import Source, Wanted, places, sources
 
 
 async def stream(lines: Sequence[Line]) -> AsyncIterator[Line]:

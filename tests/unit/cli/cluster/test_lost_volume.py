@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from fedjob.cli.cluster.claim import mountable
-from fedjob.cli.cluster.errors import ClusterError
+from fedjob.cluster.errors import ClusterError
+from fedjob.cluster.volumes.claim import mountable
 
 NEW = {"metadata": {"name": "digits"}}
 TRAINED = {**NEW, "status": {"progress": {"completedRounds": 3}}}

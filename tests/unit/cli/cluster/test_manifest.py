@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from fedjob.cli.cluster.manifest import Refused, addressed, code_text, left_behind, omissions, one_file, parsed
+from fedjob.cluster.control.manifest import Refused, addressed, code_text, left_behind, omissions, one_file, parsed
 from fedjob.jobfile import JobFileError, Override, load, loads, validate
 
 JOB = """apiVersion: fedjob.dev/v1alpha1

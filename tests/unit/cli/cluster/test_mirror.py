@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from fedjob.cli.cluster.errors import StreamCut
-from fedjob.cli.cluster.mirror import copy
-from fedjob.cli.cluster.pod_files import NoSuchFile
+from fedjob.cluster.downloads.mirror import copy
+from fedjob.cluster.errors import StreamCut
+from fedjob.cluster.volumes.pod_files import NoSuchFile
 
 LINES = b"".join(b'{"step": %d}\n' % step for step in range(1000))
 

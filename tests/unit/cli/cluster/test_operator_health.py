@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from fedjob.cli.cluster.operator_health import lapsed, unseen, unseen_since
+from fedjob.cluster.status.operator_health import lapsed, unseen, unseen_since
 
 NOW = datetime(2030, 1, 1, 12, tzinfo=UTC)
 

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from fedjob.cli.cluster import reader_pod
-from fedjob.cli.cluster.temporary_pod import _why, has_ended, runs
+from fedjob.cluster.volumes import reader_pod
+from fedjob.cluster.volumes.temporary_pod import _why, has_ended, runs
 
 PURPOSE = reader_pod.Purpose("claim", "digits", "u")
 RESOURCES = {"limits": {"cpu": 1, "memory": "64Gi", "ephemeral-storage": "1Gi", "nvidia.com/gpu": "1"}}

@@ -8,8 +8,8 @@ import pytest
 from rich.console import Console
 
 from fedjob.api.v1alpha1.reasons import site_remedy
-from fedjob.cli.cluster.repetition import Shown
-from fedjob.cli.cluster.views import lines, render
+from fedjob.cluster.status.repetition import Shown
+from fedjob.cluster.status.views import lines, render
 from fedjob_operator.controllers.federatedjob import participation, sites
 
 SHORT = "ValueError: no column (age) [x] (no restarts allowed)"

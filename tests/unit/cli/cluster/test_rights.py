@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from fedjob.cli.cluster.rights import Denial, Right, parse_denial, remedy, rights
+from fedjob.cluster.access.rights import Denial, Right, parse_denial, remedy, rights
 
 WORDS = 'pods is forbidden: User "eve" cannot list resource "pods" in API group "" in the namespace "hospital-a"'
 

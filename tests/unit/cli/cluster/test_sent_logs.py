@@ -5,11 +5,11 @@ import json
 
 import pytest
 
-from fedjob.cli.cluster.errors import ApiFailure
-from fedjob.cli.cluster.log_merge import Line, Page
 from fedjob.cli.cluster.logs import print_logs
-from fedjob.cli.cluster.pod_logs import Access, Wanted
-from fedjob.cli.cluster.sent_logs import SentLogs
+from fedjob.cluster.errors import ApiFailure
+from fedjob.cluster.logs.log_merge import Line, Page
+from fedjob.cluster.logs.pod_logs import Access, Wanted
+from fedjob.cluster.logs.sent_logs import SentLogs
 from fedjob.telemetry.script_log import Record
 
 SITES = [

@@ -2,8 +2,8 @@
 
 import pytest
 
-from fedjob.cli.cluster.errors import ClusterError
 from fedjob.cli.cluster.site import keys_of, named_key
+from fedjob.cluster.errors import ClusterError
 
 ENROLLED, PENDING, OTHER = (letter * 64 for letter in "abc")
 KEYS = keys_of({"status": {"enrolment": {"key": ENROLLED, "requestedKey": PENDING, "otherKey": OTHER}}})

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from fedjob.cli.cluster import reader_pod, site_pod
+from fedjob.cluster.sites import site_pod
+from fedjob.cluster.volumes import reader_pod
 from fedjob_operator import names
 
 

@@ -14,10 +14,10 @@ import pytest
 import yaml
 from safetensors.numpy import save
 
-from fedjob.cli.cluster.errors import ClusterError, StreamCut
-from fedjob.cli.cluster.initial_model import with_digest
-from fedjob.cli.cluster.manifest import Refused, one_file, parsed
-from fedjob.cli.cluster.upload import Damaged, LocalModel, send
+from fedjob.cluster.control.initial_model import with_digest
+from fedjob.cluster.control.manifest import Refused, one_file, parsed
+from fedjob.cluster.errors import ClusterError, StreamCut
+from fedjob.cluster.volumes.upload import Damaged, LocalModel, send
 from fedjob.server import initial_file
 from fedjob.server.initial_file import BLOCK_BYTES, EXIT_CUT, EXIT_DAMAGED, NotArrived
 from fedjob.transport.objects.tensor_file import file_digest

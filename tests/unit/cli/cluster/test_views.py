@@ -8,10 +8,10 @@ import pytest
 from rich.console import Console
 
 from fedjob.cli.cluster import table
-from fedjob.cli.cluster.errors import ApiFailure, explained, not_found
-from fedjob.cli.cluster.job_view import obstacles
-from fedjob.cli.cluster.jobs import verdict
-from fedjob.cli.cluster.views import lines, render
+from fedjob.cluster.errors import ApiFailure, explained, not_found
+from fedjob.cluster.jobs import verdict
+from fedjob.cluster.status.job_view import obstacles
+from fedjob.cluster.status.views import lines, render
 
 
 def condition(kind: str, status: str, reason: str, message: str = "") -> dict[str, str]:

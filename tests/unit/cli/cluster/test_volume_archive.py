@@ -11,7 +11,7 @@ from dataclasses import dataclass
 import numpy as np
 import pytest
 
-from fedjob.cli.cluster import volume_archive
+from fedjob.cluster.volumes import volume_archive
 from fedjob.server.state import checkpoint
 from fedjob.tensors.tree import Tree, in_memory
 

@@ -5,10 +5,10 @@ import yaml
 from typer.testing import CliRunner
 
 from fedjob.api import PolicySpec
-from fedjob.cli.cluster.manifest import addressed, parsed
 from fedjob.cli.commands import app
 from fedjob.cli.image import usage
 from fedjob.cli.image.engine import build_failure
+from fedjob.cluster.control.manifest import addressed, parsed
 from fedjob.jobfile import load, parse_override
 
 BASE, DIGEST = "registry.example.com/fedjob-runtime:1", "sha256:" + "1" * 64

@@ -11,7 +11,7 @@ import pytest
 
 from fedjob.api.restart_policy import Budget
 from fedjob.api.v1alpha1.reasons import JOB_CONDITIONS, SITE_JOB_CONDITIONS, SITE_REASONS, Reason
-from fedjob.cli.cluster.job_view import obstacles
+from fedjob.cluster.status.job_view import obstacles
 from fedjob_operator import names
 from fedjob_operator.controllers.common.run import Limits, run_failure
 from fedjob_operator.names import CLIENT, SERVER

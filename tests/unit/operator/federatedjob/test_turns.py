@@ -8,7 +8,7 @@ from datetime import timedelta
 
 import pytest
 
-from fedjob.cli.cluster.job_view import obstacles
+from fedjob.cluster.status.job_view import obstacles
 from fedjob_operator import names
 from fedjob_operator.names import CLIENT, SERVER
 from fedjob_operator.resources.keys import Key

@@ -17,7 +17,7 @@ from e2e.control_plane.operator.cli.test_permissions import CLAIM, create_accoun
 from e2e.control_plane.operator.cli.test_results import Hands, finished, volume  # noqa: F401 - a fixture
 from e2e.control_plane.operator.conftest import ADMISSION, sites_of
 from fedjob.api.limits import AUDIT_LIVE_SEGMENTS
-from fedjob.cli.cluster import reader_pod
+from fedjob.cluster.volumes import reader_pod
 from fedjob.transport.objects.tensor_file import file_digest
 from fedjob.trust.audit import SEGMENT_LABEL
 from fedjob_operator import names

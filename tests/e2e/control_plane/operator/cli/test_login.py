@@ -13,7 +13,7 @@ import pytest
 import yaml
 
 from e2e.control_plane.operator.cli.conftest import CLI_SECONDS
-from fedjob.cli.cluster import client
+from fedjob.cluster import client
 from fedjob_operator import names
 from harness.kubernetes.control_plane import SCIENTIST, ControlPlane
 

@@ -22,7 +22,7 @@ from e2e.control_plane.operator.cli.test_results import Hands, volume  # noqa: F
 from e2e.control_plane.operator.conftest import RBAC, SYSTEM, sites_of
 from e2e.control_plane.operator.test_acceptance import MANUAL, WAIT, accepted, decide
 from fedjob.api.v1alpha1.adoption import RESTORING_ANNOTATION
-from fedjob.cli.cluster.rights import parse_denial, remedy
+from fedjob.cluster.access.rights import parse_denial, remedy
 from fedjob.transport.objects.tensor_file import write_values
 from fedjob_operator import names
 from fedjob_operator.controllers.audit import segments

@@ -17,8 +17,8 @@ import yaml
 from e2e.conftest import BINARIES, install
 from e2e.control_plane.operator.cli.conftest import CLI_SECONDS, Fedjob
 from e2e.control_plane.operator.conftest import ROOT, sites_of
-from fedjob.cli.cluster.client import Where, connected
-from fedjob.cli.cluster.submitter import apply_as_submitter
+from fedjob.cluster.client import Where, connected
+from fedjob.cluster.control.submitter import apply_as_submitter
 from fedjob.trust.policy import signing
 from fedjob_operator import names
 from fedjob_operator.kube.cache import Store

@@ -24,7 +24,7 @@ from fedjob.api.v1alpha1.reasons import (
     Reason,
 )
 from fedjob.base.screen import console
-from fedjob.cli.cluster.views import render
+from fedjob.cluster.status.views import render
 from fedjob_operator.controllers.common.run import DEATHS
 from fedjob_operator.names import FEDERATED_JOB
 

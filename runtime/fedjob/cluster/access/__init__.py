@@ -1,0 +1,1 @@
+"""Who the user is, and which permissions an operation needs."""

@@ -1,0 +1,1 @@
+"""Submitting, suspending, resuming and deleting jobs."""

@@ -1,0 +1,263 @@
+"""`spec.model.initial.path` on a cluster: checks before the job exists, and the upload once it has a volume."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+from ...api import JobSpec
+from ...api.v1alpha1.adoption import REASONS, job_uid
+from ...api.v1alpha1.fields import byte_count
+from ...api.v1alpha1.names import (
+    FEDERATED_JOB,
+    ROLE_LABEL,
+    SERVER,
+    UID_LABEL,
+    UPLOADED_ANNOTATION,
+    VOLUME_CLAIM,
+    upload_place,
+)
+from ...base.terminal import say
+from ...base.text.formatting import bytes_text
+from ...errors import ConfigError, StateError
+from ...jobfile import JobFileError
+from ...model.description import read_description
+from ...tensors import precision
+from ...transport.objects import model_file
+from ...transport.objects.tensor_file import TensorFile, file_digest
+from ..client import MERGE, Connection
+from ..errors import ClusterError
+from ..jobs import Raw, condition, find, verdict
+from ..status.job_view import obstacles
+from ..status.operator_health import neglect, observed
+from ..volumes.upload import LocalModel, WritableVolume, send
+from .lifecycle import existing
+from .manifest import Refused, Source, stored
+
+_MANAGER = "fedjob-upload"  # owns the annotation alone, so that no apply of the job removes it
+_CLAIM_SECONDS = 30.0
+_WITHOUT_VOLUME = ("Invalid", "NameConflict", "ServerNotAllowed", *REASONS)  # reasons of the condition Accepted
+
+
+def with_digest(source: Source) -> Source:
+    """Return a job with the digest of its initial model's file. Raises Refused if a cluster cannot start from that.
+
+    A job that states the digest does not need the file yet.
+    """
+    initial, path = source.job.spec.model.initial, source.model_path
+    if initial is None or path is None:
+        return source
+    with _refusing(f"{source.path}: spec.model.initial.path: "):
+        if initial.digest and not path.exists():
+            return source
+        model = _read(path, initial.digest)
+        _check(model, source.job.spec)
+    return replace(source, job=source.job.with_initial_digest(model.digest))
+
+
+async def prepared(cluster: Connection, source: Source, document: dict[str, Any]) -> LocalModel | None:
+    """Write the digest into the job to submit; return its model, None if there is none to upload. Raises Refused."""
+    initial = source.job.spec.model.initial
+    path = source.model_path
+    if initial is None or path is None:
+        return None
+    job = await existing(cluster, document["metadata"]["namespace"], document["metadata"]["name"]) or {}
+    submitted = _submitted_initial_model(job)
+    uploaded = await _uploaded(cluster, job) if submitted.get("path") == initial.path else []
+
+    with _refusing(f"{source.path}: spec.model.initial.path: "):
+        model = await _read_if_new(path, initial.digest, uploaded)
+        if model is not None:
+            _check_replaceable(job, model, uploaded)
+            await asyncio.to_thread(_check, model, source.job.spec)
+
+    digest = uploaded[0] if model is None else model.digest
+    if "digest" in submitted or not _has_started(job):  # else spec.model is fixed without it
+        document["spec"]["model"]["initial"]["digest"] = digest
+    if model is None:
+        say(f"{initial.path}: the job has this model already (digest {digest})", err=True)
+    elif uploaded and not _has_started(job):  # so that it cannot start with the former model meanwhile
+        await _annotate(cluster, job, None)
+    return model
+
+
+def _submitted_initial_model(job: Raw) -> Mapping[str, Any]:
+    """Return spec.model.initial of a job as the cluster has it, or an empty mapping."""
+    spec = job.get("spec") or {}
+    model = spec.get("model") or {}
+    return model.get("initial") or {}
+
+
+async def _read_if_new(path: Path, stated: str | None, uploaded: list[str]) -> LocalModel | None:
+    """Return the model at `path`, or None if the job has it already.
+
+    stated: the digest in the job file, if any. uploaded: from `_uploaded`.
+    """
+    has_suitable_upload = bool(uploaded) and stated in (None, uploaded[0])
+    if not path.exists() and has_suitable_upload:  # the job can be submitted again without the file
+        return None
+    model = await asyncio.to_thread(_read, path, stated)
+    return None if _marks(model) == uploaded else model
+
+
+async def upload_file(cluster: Connection, name: str, path: Path) -> int:
+    """Upload the model of a job that exists, or repair it."""
+    job = await find(cluster, name)
+    try:
+        spec = stored(job).spec
+    except JobFileError as e:
+        raise Refused(str(e)) from e
+    if spec.model.initial is None or spec.model.initial.path is None:
+        raise Refused(f"{name} does not set spec.model.initial.path, so it has no use for {path}")
+    there = await _uploaded(cluster, job)
+    with _refusing(""):
+        model = await asyncio.to_thread(_read, path, spec.model.initial.digest)
+        _check_replaceable(job, model, there)
+        await asyncio.to_thread(_check, model, spec)
+    end = verdict(job)
+    if _has_run(job) and (end is None or end[0]) and condition(job, "Suspended").get("status") != "True":
+        say(f"{name} has started with this model already")
+        return 0
+    if there != _marks(model) and not _has_run(job):  # also that of another path: its file is about to be replaced
+        await _annotate(cluster, job, None)
+    await upload(cluster, job, model)
+    return 0
+
+
+async def upload_checked(cluster: Connection, document: Raw, model: LocalModel) -> None:
+    """Upload the model of a job after `submit --check`, unless the hub refuses the job."""
+    job = await existing(cluster, document["metadata"]["namespace"], document["metadata"]["name"])
+    if job is not None and condition(job, "Accepted").get("status") == "True":
+        await upload(cluster, job, model)
+
+
+async def upload(cluster: Connection, job: Raw, model: LocalModel) -> Raw:
+    """Send a model to a job's volume, tell the operator, and return the job. Raises ClusterError."""
+    claim = await _await_claim(cluster, job, model)
+    say(f"uploading {model.path} ({bytes_text(model.size)})", err=True)
+    try:
+        async with (volume := WritableVolume(cluster, job)):
+            await send(volume.write, model)
+    except asyncio.CancelledError:
+        say(f"{job['metadata']['name']} waits for its model; run the command again to resume the upload", err=True)
+        raise
+    job = await _annotate(cluster, job, " ".join((_place(job, claim), *_marks(model))))
+    say(f"uploaded {model.path.name} with digest {model.digest}")
+    return job
+
+
+@contextmanager
+def _refusing(prefix: str) -> Iterator[None]:
+    try:
+        yield
+    except (ConfigError, StateError) as e:
+        raise Refused(f"{prefix}{e}") from e
+    except OSError as e:
+        raise Refused(f"{prefix}{e.filename}: {e.strerror}") from e
+
+
+def _read(path: Path, stated: str | None) -> LocalModel:
+    file = model_file.located(path)
+    size = model_file.layout_of(file).size
+    model_file.check_digest(file, digest := file_digest(file), stated)
+    return LocalModel(file, digest, size, model_file.adapter_config(file))
+
+
+def _check(model: LocalModel, spec: JobSpec) -> None:
+    """Raise ConfigError for a model with which the job would fail after the upload."""
+    file, exchange = TensorFile(model.path, model_file.layout_of(model.path), model.digest, b""), spec.model.exchange
+    model_file.check_whole(model.path)
+    if not file.layout.specs:
+        raise ConfigError(f"{model.path}: has no tensors, so there is nothing to train")
+    for pattern in precision.unmatched_patterns(list(file.layout.by_name), exchange.include):
+        raise ConfigError(f"{model.path}: has no tensor that matches {pattern!r} of spec.model.exchange.include")
+    if 2 * model.size > byte_count(spec.server.storage.size):
+        raise ConfigError(
+            f"{model.path}: has {bytes_text(model.size)}, and the server's volume needs room for it and the final "
+            f"model; raise spec.server.storage.size from {spec.server.storage.size} to about (sites + 4) × the model"
+        )
+    frozen = read_description(file.layout.description).frozen  # these may stay at the sites
+    sent = precision.wire_form(precision.master_form(precision.without(file, frozen), exchange.include), exchange.dtype)
+    if sent.layout.data_size > exchange.max_size:
+        raise ConfigError(
+            f"{model.path}: {sent.layout.data_size} bytes would travel, expected at most {exchange.max_size}; raise "
+            "spec.model.exchange.maxBytes, or select tensors with spec.model.exchange.include"
+        )
+    if name := model_file.first_diverged(file, list(sent.layout.by_name)):
+        raise ConfigError(
+            f"{model.path}: tensor {name!r} has NaN or infinite weights; use a checkpoint from before training "
+            f"diverged, or exclude a constant with '!{name}' in spec.model.exchange.include"
+        )
+
+
+def _check_replaceable(job: Raw, model: LocalModel, there: list[str]) -> None:
+    """Raise ConfigError if a job has started with another model. there: from `_uploaded`."""
+    if there and there != _marks(model) and _has_started(job):
+        what = f"has digest {model.digest}" if there[0] != model.digest else "has another adapter_config.json"
+        raise ConfigError(
+            f"{model.path}: {what}, but {job['metadata']['name']} has started with the former file (digest "
+            f"{there[0]}); restore that file, or change metadata.name"
+        )
+
+
+def _marks(model: LocalModel) -> list[str]:
+    """Return the digests by which the annotation names a model."""
+    return [model.digest, *([hashlib.sha256(model.config).hexdigest()] if model.config else [])]
+
+
+def _has_started(job: Raw) -> bool:
+    return "startTime" in (job.get("status") or {})
+
+
+def _has_run(job: Raw) -> bool:
+    return bool(((job.get("status") or {}).get("server") or {}).get("run"))
+
+
+async def _uploaded(cluster: Connection, job: Raw) -> list[str]:
+    """Return the digests of the model that a job has, as `_marks` does; none if it has none."""
+    place, *marks = (job["metadata"].get("annotations") or {}).get(UPLOADED_ANNOTATION, "").split(" ")
+    pinned = ((job.get("status") or {}).get("initialModel") or {}).get("digest")
+    if _has_run(job) and pinned:  # `kubectl replace` removes annotations
+        return marks if marks[:1] == [pinned] else [pinned]
+    return marks if marks and place == _place(job, await _claim_uid(cluster, job)) else []
+
+
+def _place(job: Raw, claim: str) -> str:
+    return upload_place(claim, job["spec"]["model"]["initial"]["path"])
+
+
+async def _claim_uid(cluster: Connection, job: Raw) -> str:
+    """Return the UID of the claim of a job's server, "" if it has none."""
+    namespace, labels = job["metadata"]["namespace"], f"{UID_LABEL}={job_uid(job)},{ROLE_LABEL}={SERVER}"
+    what = f"list persistentvolumeclaims in namespace {namespace}"
+    found = await cluster.get(VOLUME_CLAIM.path(namespace), what, [("labelSelector", labels)])
+    return next((c["metadata"]["uid"] for c in found["items"] if "deletionTimestamp" not in c["metadata"]), "")
+
+
+async def _await_claim(cluster: Connection, job: Raw, model: LocalModel) -> str:
+    """Return the UID of the claim that the operator creates for a job. Raises ClusterError if it does not."""
+    job, loop = await observed(cluster, job), asyncio.get_running_loop()
+    metadata, until = job["metadata"], loop.time() + _CLAIM_SECONDS
+    while not (claim := await _claim_uid(cluster, job)):
+        if loop.time() > until or condition(job, "Accepted").get("reason") in _WITHOUT_VOLUME:
+            why = await neglect(cluster, job) or "; ".join(obstacle.text for obstacle in obstacles(job))
+            what = f"{model.path} was not uploaded, as {metadata['name']} has no volume"
+            raise ClusterError(f"{what}: {why}; run the command again once that is fixed")
+        await asyncio.sleep(0.5)
+        job = await cluster.get(FEDERATED_JOB.path(metadata["namespace"], metadata["name"]), "get the job")
+    return claim
+
+
+async def _annotate(cluster: Connection, job: Raw, value: str | None) -> Raw:
+    name, namespace, uid = (job["metadata"][key] for key in ("name", "namespace", "uid"))
+    what = f"update the job {name} in namespace {namespace} (patch federatedjobs.fedjob.dev)"
+    body: Mapping[str, Any] = {"metadata": {"uid": uid, "annotations": {UPLOADED_ANNOTATION: value}}}
+    query = [("fieldManager", _MANAGER)]
+    path = FEDERATED_JOB.path(namespace, name)
+    patched: Raw = (await cluster.call("PATCH", path, what, query=query, body=body, content=MERGE))[1]
+    return patched

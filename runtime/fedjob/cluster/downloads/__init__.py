@@ -1,0 +1,1 @@
+"""A job's models and records, copied to this machine."""

@@ -1,0 +1,144 @@
+"""FederatedJobs on a cluster: find one, watch it, and read how it ended."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import AsyncIterator, Mapping
+from typing import Any
+
+from ..api.v1alpha1.names import FEDERATED_JOB
+from ..api.v1alpha1.traits import Model
+from ..api.v1alpha1.workflows import traits_of
+from .client import Connection
+from .errors import ApiFailure, ClusterError, StreamCut, Unreachable, not_found
+
+Raw = Mapping[str, Any]
+
+_PATIENCE_SECONDS = 60.0  # without a response, before a watch gives up
+_PAUSE_SECONDS = 1.0
+_WATCH_SECONDS = 240
+
+
+async def find(cluster: Connection, name: str) -> Raw:
+    """Return a job of the connection's namespace. Raises ClusterError, with similar names if there is none."""
+    what = f"get the job {name} in namespace {cluster.namespace} (federatedjobs.fedjob.dev)"
+    try:
+        job: Raw = await cluster.get(FEDERATED_JOB.path(cluster.namespace, name), what)
+    except ApiFailure as e:
+        if e.status != 404 or e.no_such_kind:
+            raise
+        there = await _names(cluster, cluster.namespace)
+        here = None if there is None else [other for _, other in there]
+        elsewhere = {namespace for namespace, other in await _names(cluster, "") or () if other == name}
+        raise ClusterError(not_found(name, cluster.namespace, here, elsewhere - {cluster.namespace})) from None
+    return job
+
+
+async def _names(cluster: Connection, namespace: str) -> list[tuple[str, str]] | None:
+    """Return (namespace, name) of the namespace's jobs; None if listing them is not allowed."""
+    try:
+        found = await cluster.get(FEDERATED_JOB.path(namespace), "list jobs", [("limit", "500")])
+    except ApiFailure:
+        return None
+    return [(raw["metadata"]["namespace"], raw["metadata"]["name"]) for raw in found["items"]]
+
+
+async def changes(cluster: Connection, job: Raw) -> AsyncIterator[Raw]:
+    """Yield the job, and again after each change until it is deleted. Reconnects when the watch is interrupted.
+
+    Raises Unreachable or ApiFailure if the cluster does not respond for a minute.
+    """
+    latest: Raw | None = job
+    while latest is not None:
+        yield latest
+        try:
+            async for news in _news(cluster, latest):
+                if news is None:
+                    return
+                latest = news
+                yield latest
+        except (StreamCut, Unreachable):
+            await asyncio.sleep(_PAUSE_SECONDS)
+        except ApiFailure as e:
+            if not e.passing:
+                raise
+            await asyncio.sleep(_PAUSE_SECONDS)
+        latest = await _again(cluster, latest)
+
+
+async def _news(cluster: Connection, job: Raw) -> AsyncIterator[Raw | None]:
+    """Yield each newer version of the job, None once it is deleted, until the API server ends the watch."""
+    metadata = job["metadata"]
+    query = [
+        ("watch", "true"),
+        ("fieldSelector", f"metadata.name={metadata['name']}"),
+        ("resourceVersion", metadata["resourceVersion"]),
+        ("timeoutSeconds", str(_WATCH_SECONDS)),
+    ]
+    path, what = FEDERATED_JOB.path(metadata["namespace"]), "watch jobs (federatedjobs.fedjob.dev)"
+    try:
+        async for line in cluster.lines(path, what, query):
+            event = json.loads(line)
+            if event["type"] == "ERROR":  # the resourceVersion has expired
+                return
+            yield None if event["type"] == "DELETED" else event["object"]
+    except ApiFailure as e:
+        if e.status != 410:
+            raise
+
+
+async def _again(cluster: Connection, job: Raw) -> Raw | None:
+    """Return the current job, None if it was deleted or replaced by one of the same name. Retries for a minute."""
+    metadata, loop = job["metadata"], asyncio.get_running_loop()
+    path, until = FEDERATED_JOB.path(metadata["namespace"], metadata["name"]), loop.time() + _PATIENCE_SECONDS
+    while True:
+        try:
+            now: Raw = await cluster.get(path, "get the job")
+        except (ApiFailure, Unreachable) as e:
+            if isinstance(e, ApiFailure) and e.status == 404:
+                return None
+            if loop.time() > until or (isinstance(e, ApiFailure) and not e.passing):
+                raise
+            await asyncio.sleep(_PAUSE_SECONDS)
+        else:
+            return now if now["metadata"]["uid"] == metadata["uid"] else None
+
+
+def publishes(job: Raw) -> bool:
+    """Return whether the job lets its server have the final model."""
+    return bool((job["spec"]["workflow"].get("options") or {}).get("publish", True))
+
+
+def trains_per_site(job: Raw) -> bool:
+    """Return whether the job makes a model for each site, and no global one."""
+    return traits_of(job["spec"]["workflow"].get("type")).model is Model.PER_SITE
+
+
+def verdict(job: Raw) -> tuple[bool, str] | None:
+    """Return whether the job completed, with its reason and message; None while it has not ended or is resuming."""
+    if _is_resuming(job):
+        return None
+    for kind in ("Complete", "Failed"):
+        found = condition(job, kind)
+        if found.get("status") == "True":
+            text = ": ".join(filter(None, (str(found.get("reason") or ""), str(found.get("message") or ""))))
+            return kind == "Complete", text
+    return None
+
+
+def _is_resuming(job: Raw) -> bool:
+    """Return whether a failed job is asked to continue, and the operator has not refused that."""
+    status = job.get("status") or {}
+    if condition(job, "Failed").get("status") != "True" or job["spec"].get("resumeAfterAttempt", 0) != status.get(
+        "attempt"
+    ):
+        return False
+    seen = status.get("observedGeneration") == job["metadata"]["generation"]
+    return not (seen and condition(job, "Accepted").get("reason") == "NotResumable")
+
+
+def condition(job: Raw, kind: str) -> Raw:
+    """Return a condition of the job; empty if it has none of this type."""
+    found = (job.get("status") or {}).get("conditions") or ()
+    return next((entry for entry in found if entry["type"] == kind), {})

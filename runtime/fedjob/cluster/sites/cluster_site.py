@@ -1,0 +1,184 @@
+"""A site on a cluster: a namespace of an API server."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import AsyncIterator, Awaitable, Callable
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import TYPE_CHECKING, Final, TypeVar
+
+from ...api.v1alpha1.names import CONFIG_MAP, JOB, SITE_JOB, SITE_POLICY, Kind
+from ...api.v1alpha1.policy import POLICY_NAME
+from ...base.text.formatting import names_text
+from ...cli.cluster.runner import from_cluster, program
+from ...trust.approvals import history
+from ...trust.approvals.answers import Patch
+from ...trust.approvals.stored import Raw, StoredJob, StoredPolicy, read_policy
+from ..access import needs
+from ..errors import ApiFailure, ClusterError, Unreachable
+from .site import Site
+
+if TYPE_CHECKING:  # imported late, so that a missing package is reported on connecting
+    from ..client import Connection
+
+_Result = TypeVar("_Result")
+_METADATA: Final = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1"
+_PAGE_SIZE: Final = "100"
+
+
+@dataclass(frozen=True)
+class ClusterPlace:
+    """A cluster and a namespace. None: the kubeconfig's default. Implements `Place`."""
+
+    kubeconfig: Path | None
+    context: str | None
+    namespace: str | None
+
+    def run(self, work: Callable[[Site], Awaitable[_Result]], *, decides: bool = False) -> _Result:
+        """See `Place.run`."""
+
+        def work_on(cluster: Connection) -> Awaitable[_Result]:
+            return work(ClusterSite(cluster))
+
+        needed = needs.approvals(decides=decides)
+        return from_cluster(self.kubeconfig, self.context, self.namespace, work_on, "", needs=needed)
+
+    def write_command(self, *words: str) -> str:
+        """See `Place.write_command`."""
+        options = {"-n": self.namespace, "--context": self.context, "--kubeconfig": self.kubeconfig}
+        given = [word for option, value in options.items() if value is not None for word in (option, str(value))]
+        return f"{program()} {shlex.join([*words, *given])}"
+
+
+@dataclass(frozen=True)
+class ClusterSite:
+    """Implements `Site`."""
+
+    cluster: Connection
+
+    @property
+    def where(self) -> str:
+        """See `Site.where`."""
+        return f"in namespace {self.cluster.namespace}"
+
+    def read_time(self) -> datetime:
+        """See `Site.read_time`."""
+        return datetime.fromtimestamp(self.cluster.now(), UTC)
+
+    async def list_jobs(self, name: str | None = None) -> AsyncIterator[StoredJob]:
+        """See `Site.list_jobs`. All reads are lists, so that `list` is the only permission they need."""
+        cluster = self.cluster
+        query = [] if name is None else [("fieldSelector", f"metadata.name={name}")]
+        try:
+            async for raw in self._list(SITE_JOB, f"list the SiteJobs {self.where}", query):
+                yield StoredJob(raw)
+        except ApiFailure as e:
+            if e.no_such_kind:
+                raise ClusterError(f"{cluster.server} has no fedjob site; choose its cluster with --context") from e
+            raise
+
+    async def read_history(self) -> history.History:
+        """See `Site.read_history`."""
+        listing = self._list(
+            CONFIG_MAP, f"list the history {self.where}", [("labelSelector", history.LABEL)], _METADATA
+        )
+        try:
+            return history.read_index([raw async for raw in listing])
+        except ApiFailure as e:
+            if e.status != 403:
+                raise
+            return history.History(gaps=(f"you may not read the site's history (list configmaps {self.where})",))
+
+    async def read_record(self, name: str) -> Raw:
+        """See `Site.read_record`."""
+        query = [("fieldSelector", f"metadata.name={name}")]
+        found = [raw async for raw in self._list(CONFIG_MAP, f"read the record {name} {self.where}", query)]
+        return found[0] if found else {}
+
+    async def remove_record(self, name: str) -> None:
+        """See `Site.remove_record`."""
+        path = CONFIG_MAP.path(self.cluster.namespace, name)
+        await self.cluster.call("DELETE", path, f"delete the record {name} {self.where}")
+
+    async def _list(
+        self, kind: Kind, what: str, query: list[tuple[str, str]], accept: str = "application/json"
+    ) -> AsyncIterator[Raw]:
+        token = ""
+        while True:
+            paged = [*query, ("limit", _PAGE_SIZE), ("continue", token)]
+            _, page = await self.cluster.call(
+                "GET", kind.path(self.cluster.namespace), what, query=paged, accept=accept
+            )
+            for raw in page["items"] or ():
+                yield raw
+            token = page["metadata"].get("continue") or ""
+            if not token:
+                return
+
+    async def get_policy(self) -> StoredPolicy:
+        """See `Site.get_policy`."""
+        namespace = self.cluster.namespace
+        path = SITE_POLICY.path(namespace, POLICY_NAME)
+        try:
+            return read_policy(await self.cluster.get(path, f"get the SitePolicy of namespace {namespace}"))
+        except ApiFailure as e:
+            if e.status == 404:
+                return StoredPolicy()
+            if e.status == 403:
+                return StoredPolicy(why_unknown="you may not read the SitePolicy (get sitepolicies.fedjob.dev)")
+            raise
+
+    async def require_site(self, policy: StoredPolicy) -> None:
+        """See `Site.require_site`."""
+        if policy.spec is not None or policy.why_unknown:
+            return
+        try:
+            found = await self.cluster.get(SITE_POLICY.path(""), "list SitePolicies", [("limit", _PAGE_SIZE)])
+        except ApiFailure:
+            found = {"items": []}  # only a hint
+        namespaces = sorted(raw["metadata"]["namespace"] for raw in found["items"])
+        hint = f"; there are sites in {names_text(namespaces)}" if namespaces else ""
+        raise ClusterError(
+            f"namespace {self.cluster.namespace} has no site, as it has no SitePolicy; name the site's namespace with "
+            f"-n, and its cluster with --context{hint}"
+        )
+
+    async def patch(self, job: StoredJob, patch: Patch) -> StoredJob | None:
+        """See `Site.patch`."""
+        from ..client import FIELD_MANAGER, MERGE
+
+        what = f"record a decision on the SiteJob {job.name} {self.where}"
+        path = SITE_JOB.path(self.cluster.namespace, job.name)
+        query = [("fieldManager", FIELD_MANAGER), ("fieldValidation", "Strict")]
+        try:
+            _, patched = await self.cluster.call("PATCH", path, what, query=query, body=patch, content=MERGE)
+        except ApiFailure as e:
+            if e.status not in (404, 409):
+                raise
+            return None
+        except Unreachable as e:
+            raise ClusterError(f"{e}; the decision may have been recorded, so repeat this command") from e
+        return StoredJob(patched)
+
+    async def stop_script(self, job: StoredJob) -> str:
+        """See `Site.stop_script`. An approver's role need not allow it."""
+        namespace = self.cluster.namespace
+        selector = ",".join(f"{label}={value}" for label, value in job.client_labels.items())
+        query = [("labelSelector", selector), ("propagationPolicy", "Background")]
+        try:
+            await self.cluster.call("DELETE", JOB.path(namespace), f"delete the job's pods {self.where}", query=query)
+        except (ApiFailure, ClusterError):
+            return f"start the site's operator, or run: kubectl -n {namespace} delete jobs -l {shlex.quote(selector)}"
+        return ""
+
+    async def look_up_user(self) -> str | None:
+        """See `Site.look_up_user`."""
+        from ..access.identity import look_up_user
+
+        return await look_up_user(self.cluster)
+
+    def write_listing_command(self) -> str:
+        """See `Site.write_listing_command`."""
+        return f"{program()} approvals --all -n {self.cluster.namespace}"

@@ -1,0 +1,1 @@
+"""A job's progress and problems, as data and as text."""

@@ -1,0 +1,1 @@
+"""File transfers to and from the volume of a job's server."""

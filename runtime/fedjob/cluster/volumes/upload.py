@@ -1,0 +1,156 @@
+"""Resumable upload of an initial model to the volume of a job's server, through a temporary pod that mounts it."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import AsyncGenerator, Callable
+from dataclasses import dataclass
+from pathlib import Path
+
+from ...api.v1alpha1.adoption import job_uid
+from ...api.v1alpha1.names import INITIAL_FOLDER, POD, ROLE_LABEL, SERVER, UID_LABEL
+from ...base.progress import bar
+from ...base.terminal import say
+from ...base.text.formatting import bytes_text
+from ...server import initial_file
+from ...server.initial_file import BLOCK_BYTES, COUNT_BYTES, EXIT_CUT, EXIT_DAMAGED, EXIT_NO_SPACE
+from ...transport.objects.tensor_file import file_digest
+from ..errors import ApiFailure, ClusterError, ExecFailed, StreamCut, Unreachable
+from .pod_files import Volume
+from .reader_pod import READER, WRITER
+
+_TRIES = 8  # consecutive attempts without progress, in about a minute
+_PAUSE_SECONDS = 0.5  # before the second attempt; doubles with each
+
+
+@dataclass(frozen=True)
+class LocalModel:
+    """A model on this machine. config: that of an adapter, b"" for none."""
+
+    path: Path
+    digest: str
+    size: int
+    config: bytes
+
+
+class Damaged(ClusterError):  # noqa: N818 - a state
+    """What has arrived on the volume has another digest, and was deleted."""
+
+
+class WritableVolume(Volume):
+    """The volume of a job whose server does not run. All uploads to a job use one pod, as only one node can mount it."""
+
+    writes = True
+
+    async def write(self, model: LocalModel) -> AsyncGenerator[int]:
+        """Send what the volume lacks; yield how many bytes it has, first before any is sent. Raises StreamCut."""
+        pod = await self._writer()
+        command = ["python", "-m", initial_file.__name__, "receive", INITIAL_FOLDER, model.digest]
+        command += [str(model.size), str(len(model.config))]
+        held: asyncio.Future[int] = asyncio.get_running_loop().create_future()
+        stream, told = self.cluster.execute(self._namespace, pod, READER, command, _rest(model, held)), b""
+        try:
+            async with contextlib.aclosing(stream):
+                async for data in stream:
+                    told += data
+                    while len(told) >= COUNT_BYTES:
+                        count, told = int.from_bytes(told[:COUNT_BYTES], "big"), told[COUNT_BYTES:]
+                        if not held.done():
+                            held.set_result(count)
+                        yield count
+        except ExecFailed as e:
+            raise _failure(model, pod, e) from None
+        except ApiFailure as e:
+            if e.status in (400, 404):  # the pod has just ended
+                raise StreamCut(str(e)) from e
+            raise
+
+    async def _writer(self) -> str:
+        """Return the running pod, also that of a command that was killed; start one if there is none."""
+        of_job = f"{UID_LABEL}={job_uid(self.job)},{ROLE_LABEL}="
+        self._reader = ""
+        for pod in await self._list(POD, [("labelSelector", of_job + WRITER)]):
+            if "deletionTimestamp" not in pod["metadata"]:
+                self._reader = pod["metadata"]["name"]
+                if await self._reader_runs():
+                    return self._reader
+                await self._remove_reader()
+        await self._start_reader([("labelSelector", of_job + SERVER)])
+        return self._reader
+
+
+async def _rest(model: LocalModel, held: asyncio.Future[int]) -> AsyncGenerator[bytes]:
+    """Yield the adapter's configuration, and the bytes of the model after those that the volume has."""
+    at = await held
+    if model.config:
+        yield model.config
+    try:
+        with model.path.open("rb") as file:
+            file.seek(at)
+            while at < model.size:
+                if not (block := await asyncio.to_thread(file.read, min(BLOCK_BYTES, model.size - at))):
+                    raise _changed(model)
+                at += len(block)
+                yield block
+    except OSError as e:
+        raise ClusterError(f"{model.path}: {e.strerror}") from e
+
+
+def _changed(model: LocalModel) -> ClusterError:
+    return ClusterError(f"{model.path}: has changed during the upload; run the command again once it is complete")
+
+
+def _failure(model: LocalModel, pod: str, end: ExecFailed) -> ClusterError:
+    what = f"cannot upload {model.path}"
+    if end.killed or end.exit_code == EXIT_CUT:
+        return StreamCut(end.words or f"the command in pod {pod} was killed")
+    if end.exit_code == EXIT_DAMAGED:
+        return Damaged(f"{what}: {end.words}; check the storage of the server's volume")
+    if end.exit_code == EXIT_NO_SPACE:
+        return ClusterError(f"{what}: {end.words}; raise spec.server.storage.size, and run the command again")
+    if "No module named" in end.words:
+        return ClusterError(f"{what}: the server's image is too old; set serverImage of the hub's chart to its version")
+    return ClusterError(f"{what} in pod {pod}: exit code {end.exit_code}: {end.words}")
+
+
+async def send(
+    write: Callable[[LocalModel], AsyncGenerator[int]], model: LocalModel, pause_seconds: float = _PAUSE_SECONDS
+) -> None:
+    """Upload a model until the volume has verified it. write: as `WritableVolume.write`. Raises ClusterError."""
+    try:
+        await _despite_cuts(write, model, pause_seconds)
+    except Damaged:
+        if await asyncio.to_thread(file_digest, model.path) != model.digest:
+            raise _changed(model) from None
+        say(f"{model.path.name}: the uploaded part was damaged; starting again", err=True)
+        await _despite_cuts(write, model, pause_seconds)
+
+
+async def _despite_cuts(
+    write: Callable[[LocalModel], AsyncGenerator[int]], model: LocalModel, pause_seconds: float
+) -> None:
+    most, fruitless, name = 0, 0, model.path.name
+    while True:
+        before, first = most, True
+        try:
+            with bar(name, model.size) as tell:
+                async with contextlib.aclosing(write(model)) as counts:
+                    async for count in counts:
+                        if first and 0 < count < model.size:
+                            at = f"{bytes_text(count)} of {bytes_text(model.size)}"
+                            say(f"{name}: resuming the upload at {at}", err=True)
+                        most, first = max(most, count), False
+                        tell(count, model.size)
+        except (StreamCut, Unreachable, ApiFailure) as e:
+            if isinstance(e, ApiFailure) and not e.passing:
+                raise
+            fruitless = 0 if most > before else fruitless + 1
+            if fruitless >= _TRIES:
+                why = f"no progress in {fruitless} consecutive attempts ({e})"
+                raise ClusterError(f"cannot upload {model.path}: {why}; run the command again to resume") from e
+            if not fruitless:
+                say(f"{name}: upload interrupted: {e}; retrying", err=True)
+            await asyncio.sleep(pause_seconds * 2 ** (fruitless - 1))
+        else:
+            return
