@@ -12,9 +12,8 @@ from typing import Final
 
 from aiohttp import web
 
-from fedjob.cli.audit.views import is_of_job
 from fedjob.trust.audit import verification
-from fedjob.trust.audit.chain import Entry
+from fedjob.trust.audit.chain import Entry, is_of_job
 from fedjob.trust.audit.verification import Verified
 
 from .paging import read_search, select_page

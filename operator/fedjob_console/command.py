@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from fedjob.api.v1alpha1.names import FEDERATED_JOB, SITE_JOB
-from fedjob.cli.cluster.runner import program
+from fedjob.base.program import program
 from fedjob.cluster.access import access_review, needs
 from fedjob.cluster.client import Connection
 from fedjob.cluster.errors import ApiFailure, ClusterError

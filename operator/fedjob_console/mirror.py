@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import logging
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
@@ -11,14 +10,14 @@ from typing import Any, Final, Generic, TypeVar
 
 from fedjob.api.v1alpha1.names import Kind
 from fedjob.cluster.client import Connection
-from fedjob.cluster.errors import ApiFailure, StreamCut, Unreachable, unreachable
+from fedjob.cluster.errors import StreamCut
+from fedjob.cluster.watch import watch
 
 log = logging.getLogger(__name__)
 
 _Item = TypeVar("_Item")
 _PAGE_SIZE: Final = "100"
 _WATCH_SECONDS: Final = 20  # also bounds how long a dead connection goes unnoticed
-_GRACE_SECONDS: Final = 10
 _PAUSE_SECONDS: Final = 0.5
 _RETRY_SECONDS: Final = 3.0
 
@@ -77,27 +76,12 @@ class Mirror(Generic[_Item]):
 
     async def _watch(self, version: str) -> str | None:
         """Apply changes until the watch ends. Return the last version; None if the objects have to be listed again."""
-        query = [
-            ("watch", "true"),
-            ("allowWatchBookmarks", "true"),
-            ("resourceVersion", version),
-            ("timeoutSeconds", str(_WATCH_SECONDS)),
-        ]
-        lines = self.cluster.lines(self.kind.path(self.namespace), self._describe("watch"), query)
+        path = self.kind.path(self.namespace)
+        query = [("allowWatchBookmarks", "true")]
         try:
-            async with asyncio.timeout(_WATCH_SECONDS + _GRACE_SECONDS):
-                async for line in lines:
-                    event = json.loads(line)
-                    if event["type"] == "ERROR":  # the version has expired
-                        return None
-                    version = self._apply(event["type"], event["object"])
+            async for change, raw in watch(self.cluster, path, self._describe("watch"), version, _WATCH_SECONDS, query):
+                version = self._apply(change, raw)
         except StreamCut:
-            return None
-        except TimeoutError:
-            raise Unreachable(unreachable(self.cluster.server, "timed out")) from None
-        except ApiFailure as e:
-            if e.status != 410:
-                raise
             return None
         return version
 

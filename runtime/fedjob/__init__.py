@@ -12,7 +12,7 @@ A training script takes part in a job with four calls::
 
 With a trainer of Lightning or Hugging Face, `fedjob.patch(trainer)` replaces all but `is_running`.
 
-`fedjob.run("job.yaml")` runs a job on this machine.
+`fedjob.run("job.yaml")` runs a job on this machine, and `fedjob.cluster` runs it on a cluster.
 
 Importing this package loads no heavy dependency.
 """
@@ -69,7 +69,8 @@ if TYPE_CHECKING:
     import pandas as pd
     from numpy.typing import NDArray
 
-    from .notebook import ComparedRuns, CompleteRun, RunOrFolder
+    from .notebook import ComparedRuns, RunOrFolder
+    from .results.complete_run import CompleteRun
     from .tabular.boosted_trees.site.trees import Trees
 
 __all__ = [
@@ -392,11 +393,11 @@ def run(
     """
     errors.require_posix()
     from . import notebook
+    from .jobfile.arguments import read_overrides
 
-    changed = {**(set or {}), **({} if rounds is None else {"workflow.rounds": rounds})}
     policies = [f"{site}={path}" for site, path in policy.items()] if isinstance(policy, Mapping) else [policy]
     options = [os.fspath(each) for each in policies if each is not None]
-    overrides = notebook.overrides_of(changed)
+    overrides = read_overrides(set, rounds)
     return notebook.run(
         job, overrides, data or {}, runs, resume=resume, in_place=in_place, policies=options, sites=sites
     )

@@ -2,109 +2,36 @@
 
 from __future__ import annotations
 
-import json
 import logging
 import os
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import asdict, dataclass
-from functools import cached_property, partial
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 from .base.screen import console
 from .base.text.sanitize import one_line
-from .cli.policy import for_run
 from .errors import JobFailed
 from .jobfile import Override, load, validate
 from .local import processes, supervisor
+from .local.policy_files import for_run
 from .local.run import Run
-from .model import values
 from .results import run_folder, series_folder
 from .results.compared_runs import distinct, labels, read_comparison
-from .results.export.source import best_of
+from .results.complete_run import CompleteRun
 from .results.report import comparison_page
 from .results.report.comparison import Comparison
 from .results.report.comparison_figures import list_gains, list_means
 from .results.report.comparison_plots import logged_charts, score_charts
 from .results.report.layout import write
-from .results.report.page import build, leading_charts
+from .results.report.page import write_reports
 from .results.report.picture import svg
-from .results.report.summary import read_outcome
 from .results.trackers.companion import Companion
 from .results.views.comparison_text import summary
 from .results.views.live import showing
-from .telemetry.records import BEST_FILE, HISTORY_FILE, to_json
-from .transport.objects.tensor_file import read_values
+from .telemetry.records import HISTORY_FILE
 
 log = logging.getLogger("fedjob.local")
-
-
-@dataclass(frozen=True)
-class CompleteRun:
-    """A job that is complete. folder: its run folder, with logs, metrics and the job as it ran."""
-
-    folder: Path
-
-    @cached_property
-    def model(self) -> Any:
-        """The final model as a script receives it: a dict of tensors. Read from the file when it is first used."""
-        return read_values(self.folder / "model.safetensors")
-
-    @cached_property
-    def best_model(self) -> Any:
-        """The model with the best score, as `model`. Raises StateError if the job has kept none."""
-        best_of(read_outcome(self.folder).status)
-        return read_values(self.folder / BEST_FILE)
-
-    @property
-    def metrics(self) -> dict[str, float]:
-        """The newest global metrics, as in the last row of the table of `fedjob run`."""
-        return dict(read_outcome(self.folder).metrics)
-
-    @property
-    def metric_sites(self) -> dict[str, tuple[str, ...]]:
-        """The sites whose values are in each of `metrics`."""
-        return dict(read_outcome(self.folder).metric_sites)
-
-    @property
-    def external(self) -> list[dict[str, Any]]:
-        """The external validation: an entry for each site with `evaluateOnly`, and each of the models "final" and "best".
-
-        It has `site`, `model`, `examples` and `metrics`. Without metrics, `reason` and `message` say why.
-        """
-        return [asdict(score) for score in read_outcome(self.folder).status.external]
-
-    @property
-    def statistics(self) -> dict[str, Any]:
-        """The result of federated statistics by feature, as in statistics.json; empty for other workflows."""
-        return {each.name: to_json(each) for each in read_outcome(self.folder).statistics}
-
-    @property
-    def tables(self) -> dict[str, Any]:
-        """The tables that the workflow has published, by title, each as a pandas.DataFrame of numbers. Needs pandas."""
-        import pandas as pd
-
-        tables = read_outcome(self.folder).tables
-        return {each.title: pd.DataFrame(dict(each.columns), index=list(each.rows) or None) for each in tables}
-
-    @property
-    def history(self) -> Any:
-        """The global metrics of each round, from 1: a pandas.DataFrame, or a list of dicts without pandas."""
-        records = [{"round": record.round + 1, **record.metrics} for record in read_outcome(self.folder).rounds]
-        try:
-            import pandas as pd
-        except ImportError:
-            return records
-        return pd.DataFrame(records).set_index("round")
-
-    @property
-    def report(self) -> Path:
-        """The HTML report."""
-        return self.folder / "report.html"
-
-    def _repr_svg_(self) -> str | None:
-        """Return the picture that a notebook shows."""
-        return svg(leading_charts(read_outcome(self.folder)))
 
 
 class ComparedRuns:
@@ -222,14 +149,9 @@ def run(
     return CompleteRun(folder)
 
 
-def overrides_of(fields: Mapping[str, Any]) -> list[Override]:
-    """Return the overrides of fields with Python values, also numbers of numpy. Raises TypeError for other objects."""
-    return [Override(field, json.dumps(value), "set") for field, value in values.notes(fields, "set").items()]
-
-
 def _write_report(folder: Path) -> None:
     try:
-        build(folder)
+        write_reports(folder)
     except (OSError, ValueError) as e:  # a full disk does not change how the job ended
         log.warning("cannot write report.html: %s", e)
 

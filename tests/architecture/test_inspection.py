@@ -31,6 +31,7 @@ INSPECTORS = {
     "runtime/fedjob/base/deprecated.py": "the stack, for a star import and for the line of a warning",
     "runtime/fedjob/server/model_from_code.py": "the literal arguments in spec.model.initial.object",
     "runtime/fedjob/cluster/downloads/checkpoint.py": "fedjob's own source, which it runs in a pod",
+    "runtime/fedjob/cluster/downloads/results.py": "the same",
     "runtime/fedjob/cluster/sites/site_download.py": "the same",
     "runtime/fedjob/cluster/volumes/volume_copy.py": "the same",
 }

@@ -15,7 +15,7 @@ from harness.sources import nodes, offenders
 
 RUNTIME = "runtime/fedjob/"
 OPERATOR = "operator/fedjob_operator/"
-PARSER = RUNTIME + "earlier_messages.py"
+PARSER = RUNTIME + "base/earlier_messages.py"
 
 FOREIGN = "the text is that of another program"
 REPETITION = "only avoids saying something twice"
@@ -25,7 +25,7 @@ SEARCHES = {
     OPERATOR + "controllers/audit/sightings.py": REPETITION,
     OPERATOR + "engine/histories.py": "the text is that of the admission policies of earlier releases",
     OPERATOR + "resources/diagnosis.py": FOREIGN,
-    RUNTIME + "text/script_error.py": "finds a JSON record in a container's termination message",
+    RUNTIME + "base/text/script_error.py": "finds a JSON record in a container's termination message",
     OPERATOR + "controllers/federatedjob/end.py": f"{REPETITION}, and {SHARED}",
     OPERATOR + "engine/reconcile.py": FOREIGN,
     OPERATOR + "hub_api/server.py": FOREIGN,
@@ -37,32 +37,33 @@ SEARCHES = {
     OPERATOR + "site_status.py": FOREIGN,
     RUNTIME + "api/misfit.py": "guesses from a script's error, for a hint; a test raises the client's own errors",
     RUNTIME + "api/refusal.py": f"{FOREIGN}, and {SHARED}",
-    RUNTIME + "boosted_trees/site/trees.py": PATH,
-    RUNTIME + "bridge/reading.py": "takes the name of a Python function out of an error for another language",
-    RUNTIME + "cli/cluster/checkpoint.py": PATH,
-    RUNTIME + "cli/cluster/client.py": FOREIGN,
-    RUNTIME + "cli/cluster/results.py": PATH,
+    RUNTIME + "tabular/boosted_trees/site/trees.py": PATH,
+    RUNTIME + "training/bridge/reading.py": "takes the name of a Python function out of an error for another language",
+    RUNTIME + "cluster/downloads/checkpoint.py": PATH,
+    RUNTIME + "cluster/client.py": FOREIGN,
+    RUNTIME + "cluster/downloads/models.py": PATH,
     RUNTIME
-    + "cli/cluster/resume.py": f"{FOREIGN}; and a failure's message lists the reason ModelLost, which is stable",
-    RUNTIME + "cli/cluster/rights.py": FOREIGN,
+    + "cluster/control/resume.py": f"{FOREIGN}; and a failure's message lists the reason ModelLost, which is stable",
+    RUNTIME + "cluster/access/rights.py": FOREIGN,
     RUNTIME + "cli/data/options.py": "respells the names of arguments as options",
-    RUNTIME + "cli/live_sites.py": REPETITION,
+    RUNTIME + "results/views/live_sites.py": REPETITION,
     RUNTIME + "cli/report.py": PATH,
     RUNTIME + "cli/run.py": SHARED,
     RUNTIME + "cli/track.py": SHARED,
     RUNTIME + "client/__init__.py": FOREIGN,
-    RUNTIME + "export/mlflow_registry.py": FOREIGN,
+    RUNTIME + "results/export/mlflow_registry.py": FOREIGN,
     RUNTIME + "jobfile/parse.py": FOREIGN,
     RUNTIME + "local/crashes.py": PATH,
     RUNTIME + "local/pool/forks.py": "the message is a JSON object",
     RUNTIME + "local/processes.py": REPETITION,
     RUNTIME + "local/supervisor.py": FOREIGN,
-    RUNTIME + "policy/limits.py": "names a field as a SiteJob has it",
-    RUNTIME + "report/summary.py": "shortens the message of a complete job for a view that shows the sites itself",
-    RUNTIME + "security/tls.py": FOREIGN,
+    RUNTIME + "trust/policy/limits.py": "names a field as a SiteJob has it",
+    RUNTIME
+    + "results/report/summary.py": "shortens the message of a complete job for a view that shows the sites itself",
+    RUNTIME + "trust/security/tls.py": FOREIGN,
     RUNTIME + "telemetry/records.py": FOREIGN,
-    RUNTIME + "trackers/mlflow_sink.py": FOREIGN,
-    RUNTIME + "trackers/wandb_server.py": FOREIGN,
+    RUNTIME + "results/trackers/mlflow_sink.py": FOREIGN,
+    RUNTIME + "results/trackers/wandb_server.py": FOREIGN,
 }
 
 _SEARCHING = frozenset({

@@ -14,11 +14,11 @@ SOURCES = ROOT / "runtime" / "fedjob"
 REACHED = sorted(
     path
     for place in (
-        "objects",
-        "rounds",
-        "state",
-        "wire",
-        "security/handshake_log.py",
+        "server/rounds",
+        "server/state",
+        "transport/objects",
+        "transport/wire",
+        "trust/security/handshake_log.py",
         "server/servicer.py",
         "server/transfers.py",
         "telemetry/conditions.py",

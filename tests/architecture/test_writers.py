@@ -73,6 +73,7 @@ WRITERS = {
     "runtime/fedjob/cli/new/project.py": "copies of a template",
     "runtime/fedjob/cli/sign.py": "a new private key, synced before its public key is printed",
     "runtime/fedjob/base/terminal.py": "/dev/null",
+    "runtime/fedjob/cluster/downloads/records.py": "copies of what a cluster has",
     "runtime/fedjob/cluster/downloads/results.py": "copies of what a cluster has",
     "runtime/fedjob/cluster/volumes/download.py": "a copy of what a cluster has, checked by its digest",
     "operator/fedjob_operator/crds/generate.py": "the resource definitions, for the repository",

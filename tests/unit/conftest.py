@@ -22,6 +22,8 @@ from fedjob.api import Exchange, Workflow
 from fedjob.api.config import SiteConfig, exchanged, write
 from fedjob.api.result import JobResult
 from fedjob.client.client import Client
+from fedjob.cluster import events
+from fedjob.cluster.printer import Printer
 from fedjob.local.simulation.server import NoSync
 from fedjob.model import FLModel
 from fedjob.server import runner
@@ -175,3 +177,10 @@ def network(request: pytest.FixtureRequest, tmp_path: Path) -> Network:
 def serving_fixture() -> Any:
     """`serving`, for tests that bring their own coordinator."""
     return serving
+
+
+@pytest.fixture
+def printed_events():
+    """Print the events of operations on a cluster, as the command does."""
+    with events.listening(Printer()):
+        yield

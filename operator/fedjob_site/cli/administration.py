@@ -11,7 +11,7 @@ from typing import Final
 
 from fedjob.base.terminal import say
 from fedjob.base.text.formatting import plural
-from fedjob.cli.cluster.runner import EXIT_TIMEOUT
+from fedjob.cluster.errors import EXIT_TIMEOUT
 from fedjob.errors import ConfigError
 from fedjob.trust.security.cards import fingerprint
 from fedjob_operator import names

@@ -342,10 +342,10 @@ def _site(home: Path | None) -> Iterator[Home]:
         yield Home((home or find_default_home()).expanduser().absolute())
     except EngineError as e:
         refuse(str(e), _EXIT_FAILED)
-    except (FedJobError, JobFileError) as e:
-        refuse(str(e))
     except ClusterError as e:
         refuse(str(e), e.exit_code)
+    except (FedJobError, JobFileError) as e:
+        refuse(str(e))
     except ApiError as e:
         refuse(f"cannot use the site's store: {e.message}", EXIT_CLUSTER)
     except BrokenPipeError:

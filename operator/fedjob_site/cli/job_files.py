@@ -19,7 +19,9 @@ from fedjob.base.terminal import say
 from fedjob.base.text.formatting import names_text
 from fedjob.base.text.sanitize import one_line
 from fedjob.cluster.errors import ClusterError, ExecFailed
+from fedjob.cluster.events import listening
 from fedjob.cluster.logs.log_merge import shorten
+from fedjob.cluster.printer import Printer
 from fedjob.cluster.sites import read_outputs, site_download
 from fedjob.cluster.sites.audit_files import FILES_ON_CLAIM, read_segment, read_stream
 from fedjob.errors import ConfigError
@@ -75,7 +77,8 @@ def download(home: Home, job: str, to: Path | None, folder: str, most_bytes: int
     claim = config.policy.outputs.claim or ""
     name = _check_name(job)
     asked = site_download.Request(name, to or Path(name), folder, claim, "", most_bytes)
-    asyncio.run(site_download.copy(partial(_read_outputs, config.claims[claim]), asked, claim))
+    with listening(Printer()):
+        asyncio.run(site_download.copy(partial(_read_outputs, config.claims[claim]), asked, claim))
 
 
 async def _read_outputs(top: Path, *arguments: object) -> AsyncGenerator[bytes]:

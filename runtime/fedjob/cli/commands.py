@@ -254,8 +254,10 @@ def run(
 
 
 def _read_policies(given: Sequence[str], job: FederatedJob, *, names_job: bool) -> Mapping[str, PolicyFile]:
+    from ..local.policy_files import for_run
+
     try:
-        return policy_commands.for_run(given, job)
+        return for_run(given, job)
     except (FedJobError, JobFileError) as e:
         _refuse(f"{job.metadata.name}: {e}" if names_job else str(e))
 

@@ -6,9 +6,10 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from ..base.program import program
 from ..errors import ConfigError
 from .cluster.options import Context, Kubeconfig
-from .cluster.runner import from_cluster, program, refuse
+from .cluster.runner import from_cluster, refuse
 
 if TYPE_CHECKING:
     from ..cluster.client import Connection

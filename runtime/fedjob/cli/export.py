@@ -14,10 +14,11 @@ from ..base.progress import bar
 from ..base.terminal import emit, say, say_error
 from ..base.text.formatting import bytes_text, plural
 from ..cluster.access import needs
+from ..cluster.errors import EXIT_USAGE
 from ..errors import ConfigError, ExportError, FedJobError
 from ..results.export.target import DirectoryTarget, MlflowTarget, OciTarget, Target, parse_target
 from .cluster.options import Context, Image, Kubeconfig, Namespace
-from .cluster.runner import EXIT_USAGE, from_cluster, refuse
+from .cluster.runner import from_cluster, refuse
 from .options import BestOption, Output, OutputOption
 
 if TYPE_CHECKING:
@@ -106,9 +107,10 @@ def _downloaded(
     name: str, image: str, namespace: str | None, context: str | None, kubeconfig: Path | None, *, best: bool
 ) -> Path:
     async def work(cluster: Connection) -> Path:
-        from ..cluster.downloads.results import download_run
+        from ..cluster.downloads.results import download_for_export
+        from ..cluster.jobs import find
 
-        return await download_run(cluster, name, Path("runs"), image, best=best)
+        return await download_for_export(cluster, await find(cluster, name), image, best=best)
 
     before = "" if namespace or context or kubeconfig else f"{name}: no such run folder; as a job on a cluster: "
     try:

@@ -46,7 +46,7 @@ def main() -> None:
 
 def _command(standby: Standby | None) -> None:
     with gc_paused(freeze=True):
-        from .cluster.runner import program
+        from ..base.program import program
         from .commands import app_for
 
     try:

@@ -1,4 +1,4 @@
-"""`fedjob policy check`, and the option --policy of `fedjob run`."""
+"""`fedjob policy check`."""
 
 from __future__ import annotations
 
@@ -7,22 +7,20 @@ from collections.abc import Iterator, Sequence
 from dataclasses import asdict, dataclass
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import Annotated, Any
 
 import typer
 from pydantic import ValidationError
 
 from ..api import FederatedJob, PolicySpec, SiteJobSpec
 from ..base.terminal import emit, say, say_error
+from ..cluster.errors import JobRejected
 from ..errors import ConfigError
 from ..jobfile import JobFileError, Override, load, parse_override, resources
 from ..jobfile.load import text_of
 from ..trust.policy.assignment import DEFAULT_HUB, DEFAULT_IMAGE, imagined
 from .cluster.commands import Files, Include
 from .options import Output, OutputOption, Overrides
-
-if TYPE_CHECKING:
-    from ..local.policies import PolicyFile
 
 EXIT_CODES = (
     "Exit codes: 0 accepted, 1 refused or denied at a site, 2 invalid file, expression or option, 3 a person must "
@@ -92,15 +90,15 @@ def check(
 
     Example: `fedjob policy check job.yaml --policy site.yaml --site hospital-a`
     """
-    from ..cluster.control.manifest import Refused
+    from ..local.policy_files import read_policy, warn_of_gaps
 
     options = _JobOptions(namespace, hub, default_image, overrides or (), files or (), include or ())
     try:
         policy_path = _require_one_policy(policy)
-        spec = _policy(policy_path)
+        spec = read_policy(policy_path)
         request = _read_request(job, site, options)
-        warnings = _warn(policy_path, spec, request.job)
-    except (JobFileError, ConfigError, Refused) as e:
+        warnings = warn_of_gaps(policy_path, spec, request.job)
+    except (JobFileError, ConfigError, JobRejected) as e:
         say_error(str(e))
         raise typer.Exit(_INVALID) from None
     reports = [_report(spec, each, request.created, real=request.job is None) for each in request.assignments]
@@ -120,7 +118,7 @@ def _require_one_policy(paths: Sequence[Path]) -> Path:
 
 
 def _read_request(path: Path, site: str | None, options: _JobOptions) -> _Request:
-    """Return what a job file or a SiteJob asks of one site, or of each. Raises JobFileError, ConfigError and Refused."""
+    """Return what a job file or a SiteJob asks of one site, or of each. Raises JobFileError, ConfigError and JobRejected."""
     documents = list(resources.documents(text_of(path), str(path)))
     site_job = resources.only(documents, "SiteJob")
     if site_job is None:
@@ -145,56 +143,6 @@ def _choose_exit_code(reports: Sequence[dict[str, Any]]) -> int:
     return 0
 
 
-def for_run(options: Sequence[str], job: FederatedJob) -> dict[str, PolicyFile]:
-    """Return the policy of each site that has one, if all accept the job. Raises JobFileError and ConfigError."""
-    from ..local import policies
-
-    if not options:
-        return {}
-    sites, given = [site.name for site in job.spec.sites], dict[str, policies.PolicyFile]()
-    for option in options:
-        site, separator, name = option.partition("=")
-        if not separator or (site not in sites and Path(option).exists()):
-            site, name = "", option
-        elif site not in sites:
-            raise ConfigError(f"--policy {option}: the job has no site {site}, expected one of {', '.join(sites)}")
-        if not name:
-            raise ConfigError(f"--policy {option or repr(option)}: expected FILE or SITE=FILE")
-        if site in given:
-            whose = f"site {site} has" if site else "all sites have"
-            raise ConfigError(f"--policy {option}: {whose} {given[site].path} already; a site has one policy")
-        path = Path(name).expanduser() if name.startswith("~/") else Path(name)
-        given[site] = policies.PolicyFile(path, _policy(path))
-    found = {site: policy for site in sites if (policy := given.get(site) or given.get(""))}
-    policies.admit(job, found)
-    for path, spec in {each.path: each.spec for each in found.values()}.items():
-        _warn(path, spec, job)
-        say_error(f"{path}: not applied in a local run: {', '.join(policies.not_applied(spec, job))}")
-    return found
-
-
-def _policy(path: Path) -> PolicySpec:
-    from ..trust.policy.checks import problems
-
-    policy = resources.load_policy(path)
-    if found := list(problems(policy)):
-        raise ConfigError("\n".join(f"{path}: {each}" for each in found))
-    return policy
-
-
-def _warn(path: Path, policy: PolicySpec, job: FederatedJob | None) -> list[str]:
-    """Print and return the settings of a policy that protect less than they suggest. Raises JobFileError."""
-    from ..trust.policy import ineffective
-
-    warnings = list(resources.unset_policy_fields(text_of(path), str(path)))
-    warnings += (f"{path}: {line}" for line in ineffective.settings(policy))
-    if job is not None and (line := ineffective.unmasked_initial_model(policy, job.spec)):
-        warnings.append(f"{path}: {line}")
-    for line in warnings:
-        say_error(f"warning: {line}")
-    return warnings
-
-
 def _created(site_job: resources.Document) -> datetime | None:
     try:
         return datetime.fromisoformat(site_job.fields["metadata"]["creationTimestamp"]).astimezone(UTC)
@@ -208,7 +156,7 @@ def _submitted(path: Path, overrides: Sequence[Override], files: Sequence[str], 
 
     try:
         source = manifest.parsed(path, files, overrides, include)
-    except manifest.Refused as e:
+    except JobRejected as e:
         if files or include:
             raise
         say_error(f"{e}\njudging the file as it is, without code from its folder")

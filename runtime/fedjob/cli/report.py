@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 from ..api import can_be_job
 from ..base.terminal import say, say_error
 from ..cluster.access import needs
+from ..cluster.errors import EXIT_CLUSTER, EXIT_USAGE
 from ..errors import FedJobError
 from ..jobfile import JobFileError, load
 from ..results import series_folder
@@ -25,7 +26,6 @@ from ..results.report.page import build
 from ..results.run_folder import is_run, latest
 from ..results.views.comparison_text import summary
 from ..telemetry.records import HISTORY_FILE
-from .cluster import commands as cluster_commands
 from .cluster.runner import from_cluster, refuse
 
 if TYPE_CHECKING:
@@ -150,7 +150,7 @@ def _exists(path: Path) -> bool:
 
 def _download(job: str, folder: Path, where: Cluster) -> Path:
     async def work(cluster: Connection) -> None:
-        from ..cluster.downloads.results import download_records
+        from ..cluster.downloads.records import download_records
 
         await download_records(cluster, job, folder, where.image)
 
@@ -168,15 +168,17 @@ def _report_one(run: str, output: Path | None, cluster: Cluster) -> None:
         _refuse_if_near(run)
     if not can_be_job(run) or (here and Path(run).exists()):
         refuse(f"{run}: not a run folder (no {HISTORY_FILE}); try: fedjob report {_meant(run)}")
-    where = cluster.namespace, cluster.context, cluster.kubeconfig
-    cluster_commands.report(run, output, cluster.image, *where, _not_here(run, cluster))
+    with tempfile.TemporaryDirectory() as temporary:
+        folder = _download(run, Path(temporary, run), cluster)
+        _build(folder, output or Path(f"{run}.html"), hidden_prefix=f"{temporary}/")
 
 
-def _build(folder: Path, output: Path | None) -> None:
+def _build(folder: Path, output: Path | None, hidden_prefix: str = "") -> None:
     try:
         page = build(folder, output)
     except ValueError as e:  # a file that is damaged, or of a newer version
-        refuse(str(e))
+        is_of_cluster = bool(hidden_prefix) and str(e).startswith(hidden_prefix)
+        refuse(str(e).removeprefix(hidden_prefix), EXIT_CLUSTER if is_of_cluster else EXIT_USAGE)
     except OSError as e:
         fix = "name another file with -o" if output else "copy the folder to a place that you can write, or use -o"
         refuse(f"{output or folder}: cannot build the report: {e.strerror or e}; {fix}")

@@ -18,7 +18,7 @@ from ..base.text.formatting import plural
 from ..errors import FedJobError
 from ..local import debug_run, supervisor
 from ..local.run import Run
-from ..results.report.page import build
+from ..results.report.page import write_reports
 from ..results.report.results import results
 from ..results.report.summary import read_outcome
 from ..results.trackers.companion import Companion
@@ -92,11 +92,7 @@ def _conclude(this: Run, folder: Path, code: int, output: Output | None, again: 
     """
     page = None
     try:
-        page = build(folder)
-        if read_outcome(folder).tables:
-            build(folder, folder / TABLES_FILE)
-        else:
-            (folder / TABLES_FILE).unlink(missing_ok=True)  # of an earlier attempt
+        page = write_reports(folder)
     except (OSError, ValueError) as e:
         this.unwritten = this.unwritten or f"report.html: {getattr(e, 'strerror', None) or e}"
     try:

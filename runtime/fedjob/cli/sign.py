@@ -18,7 +18,7 @@ from ..api import FederatedJob
 from ..base.terminal import emit, say, secret
 from ..jobfile import JobFileError, validate
 from ..jobfile.load import dumped
-from .cluster.commands import Files, Include, parsed_source, pinned_source
+from .cluster.commands import Files, Include, read_pinned
 from .cluster.runner import refuse
 from .options import Overrides
 
@@ -106,12 +106,13 @@ def _pinned(
     overrides: list[str] | None,
 ) -> dict[str, Any]:
     """Return the job as it will be submitted, with nothing left for `submit` or the hub to fill in."""
-    from ..cluster.control.manifest import Refused, addressed
+    from ..cluster.control.manifest import addressed
+    from ..cluster.errors import JobRejected
 
-    source = pinned_source(parsed_source(job, files, include, overrides, image))
+    source = read_pinned(job, files, include, overrides, image)
     try:
         document = addressed(source, namespace, "")
-    except Refused as e:
+    except JobRejected as e:
         refuse(str(e))
     if not document["metadata"]["namespace"]:
         refuse(f"{job}: metadata.namespace: missing, and a token holds for one namespace; set it, or use -n")

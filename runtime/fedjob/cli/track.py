@@ -16,9 +16,10 @@ from ..api import can_be_job
 from ..base.terminal import say, say_error
 from ..base.text.formatting import cause, plural
 from ..cluster.access import needs
+from ..cluster.errors import EXIT_USAGE
 from ..errors import ConfigError, StateError
 from .cluster.options import Context, Image, Kubeconfig, Namespace
-from .cluster.runner import EXIT_USAGE, from_cluster, refuse
+from .cluster.runner import from_cluster, refuse
 
 if TYPE_CHECKING:
     from ..cluster.client import Connection

@@ -55,6 +55,7 @@ class _Login:
 
     namespace: str
     headers: Sequence[tuple[str, str]] = ()
+    context: str | None = None
 
 
 @dataclass(frozen=True)
@@ -80,6 +81,7 @@ class Connection:
         self._logged_in_at = time.monotonic()
         self._ahead_seconds = 0.0  # how far the API server's clock is ahead of ours
         self.namespace = namespace
+        self.context: str | None = None  # of the kubeconfig; None in a pod
 
     def now(self) -> float:
         """Return the seconds since the epoch by the API server's clock."""
@@ -272,6 +274,7 @@ async def connected(where: Where) -> AsyncIterator[Connection]:
     client = ApiClient(configuration)
     try:
         connection = Connection(client, where.namespace or login.namespace, log_in)
+        connection.context = login.context
         connection.add_headers(login.headers)
         yield connection
     finally:
@@ -293,7 +296,7 @@ async def _configure(where: Where, configuration: Configuration) -> _Login:
     loader = await load_kube_config(paths, where.context, configuration, persist_config=False)
     namespace = str(loader.current_context["context"].get("namespace") or "default")
     user = loader._user.value if loader._user is not None else {}
-    return _Login(namespace, impersonation.build_headers(user))
+    return _Login(namespace, impersonation.build_headers(user), loader.current_context["name"])
 
 
 def _no_cluster(where: Where, error: Exception) -> str:

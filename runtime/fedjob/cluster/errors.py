@@ -1,4 +1,4 @@
-"""Errors of cluster commands, as one line with the cause and the remedy.  PURE"""
+"""Errors of operations on a cluster, as one line with the cause and the remedy.  PURE"""
 
 from __future__ import annotations
 
@@ -10,20 +10,51 @@ from typing import Any
 
 from ..api import refusal
 from ..base.text.sanitize import one_line
+from ..errors import FedJobError
 from .access.rights import Denial, Right, parse_denial, remedy
 
-EXIT_CLUSTER = 3
+EXIT_USAGE, EXIT_CLUSTER, EXIT_TIMEOUT = 2, 3, 4
 _WHOLE_OBJECT = 'is invalid: <nil>: Invalid value: "object": '
 
 
-class ClusterError(Exception):
-    """A cluster command failed. The message is one line."""
+class ClusterError(FedJobError):
+    """An operation on a cluster failed. The message is one line, with the cause and the remedy."""
 
     exit_code = EXIT_CLUSTER
 
 
+class AccessDenied(ClusterError):  # noqa: N818 - a response
+    """The cluster rejects your credentials, or you lack a permission."""
+
+
+class JobNotFound(ClusterError):  # noqa: N818 - a state
+    """The job does not exist, was deleted, or was replaced by another job of the same name."""
+
+
+class JobRejected(ClusterError):  # noqa: N818 - a state
+    """The job, its code or its initial model cannot be sent to a cluster as it is."""
+
+    exit_code = EXIT_USAGE
+
+
+class JobStateError(ClusterError):
+    """The job's state does not allow the operation, such as resuming a complete job or downloading a running one."""
+
+
+class TargetExists(ClusterError):  # noqa: N818 - a state
+    """A download would overwrite other files."""
+
+    exit_code = EXIT_USAGE
+
+
+class WaitTimeout(ClusterError, TimeoutError):  # noqa: N818 - an event
+    """The timeout has passed. The job continues."""
+
+    exit_code = EXIT_TIMEOUT
+
+
 class Unreachable(ClusterError):  # noqa: N818 - a state
-    """The API server did not respond."""
+    """The API server did not respond, or is temporarily unavailable."""
 
 
 class StreamCut(ClusterError):  # noqa: N818 - an event
@@ -100,6 +131,13 @@ def explained(failure: ApiFailure, server: str, lacking: Sequence[Right] = ()) -
     if failure.passing:
         return f"the cluster temporarily cannot {failure.what}; try again: {said}"
     return f"cannot {failure.what}: {said}"
+
+
+def classify(failure: ApiFailure) -> type[ClusterError]:
+    """Return the public error for a response of the API server."""
+    if failure.status == 401 or failure.denial is not None:
+        return AccessDenied
+    return Unreachable if failure.passing else ClusterError
 
 
 def unreachable(server: str, why: str) -> str:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import json
 from collections.abc import AsyncIterator, Mapping
 from typing import Any
 
@@ -11,7 +10,8 @@ from ..api.v1alpha1.names import FEDERATED_JOB
 from ..api.v1alpha1.traits import Model
 from ..api.v1alpha1.workflows import traits_of
 from .client import Connection
-from .errors import ApiFailure, ClusterError, StreamCut, Unreachable, not_found
+from .errors import ApiFailure, JobNotFound, StreamCut, Unreachable, not_found
+from .watch import watch
 
 Raw = Mapping[str, Any]
 
@@ -21,7 +21,7 @@ _WATCH_SECONDS = 240
 
 
 async def find(cluster: Connection, name: str) -> Raw:
-    """Return a job of the connection's namespace. Raises ClusterError, with similar names if there is none."""
+    """Return a job of the connection's namespace. Raises JobNotFound, with similar names."""
     what = f"get the job {name} in namespace {cluster.namespace} (federatedjobs.fedjob.dev)"
     try:
         job: Raw = await cluster.get(FEDERATED_JOB.path(cluster.namespace, name), what)
@@ -31,7 +31,7 @@ async def find(cluster: Connection, name: str) -> Raw:
         there = await _names(cluster, cluster.namespace)
         here = None if there is None else [other for _, other in there]
         elsewhere = {namespace for namespace, other in await _names(cluster, "") or () if other == name}
-        raise ClusterError(not_found(name, cluster.namespace, here, elsewhere - {cluster.namespace})) from None
+        raise JobNotFound(not_found(name, cluster.namespace, here, elsewhere - {cluster.namespace})) from None
     return job
 
 
@@ -49,12 +49,16 @@ async def changes(cluster: Connection, job: Raw) -> AsyncIterator[Raw]:
 
     Raises Unreachable or ApiFailure if the cluster does not respond for a minute.
     """
+    path = FEDERATED_JOB.path(job["metadata"]["namespace"])
+    what = "watch jobs (federatedjobs.fedjob.dev)"
+    query = [("fieldSelector", f"metadata.name={job['metadata']['name']}")]
     latest: Raw | None = job
     while latest is not None:
         yield latest
+        version = latest["metadata"]["resourceVersion"]
         try:
-            async for news in _news(cluster, latest):
-                if news is None:
+            async for change, news in watch(cluster, path, what, version, _WATCH_SECONDS, query):
+                if change == "DELETED":
                     return
                 latest = news
                 yield latest
@@ -65,27 +69,6 @@ async def changes(cluster: Connection, job: Raw) -> AsyncIterator[Raw]:
                 raise
             await asyncio.sleep(_PAUSE_SECONDS)
         latest = await _again(cluster, latest)
-
-
-async def _news(cluster: Connection, job: Raw) -> AsyncIterator[Raw | None]:
-    """Yield each newer version of the job, None once it is deleted, until the API server ends the watch."""
-    metadata = job["metadata"]
-    query = [
-        ("watch", "true"),
-        ("fieldSelector", f"metadata.name={metadata['name']}"),
-        ("resourceVersion", metadata["resourceVersion"]),
-        ("timeoutSeconds", str(_WATCH_SECONDS)),
-    ]
-    path, what = FEDERATED_JOB.path(metadata["namespace"]), "watch jobs (federatedjobs.fedjob.dev)"
-    try:
-        async for line in cluster.lines(path, what, query):
-            event = json.loads(line)
-            if event["type"] == "ERROR":  # the resourceVersion has expired
-                return
-            yield None if event["type"] == "DELETED" else event["object"]
-    except ApiFailure as e:
-        if e.status != 410:
-            raise
 
 
 async def _again(cluster: Connection, job: Raw) -> Raw | None:
@@ -108,6 +91,17 @@ async def _again(cluster: Connection, job: Raw) -> Raw | None:
 def publishes(job: Raw) -> bool:
     """Return whether the job lets its server have the final model."""
     return bool((job["spec"]["workflow"].get("options") or {}).get("publish", True))
+
+
+def has_global_model(job: Raw) -> bool:
+    """Return whether the job's workflow makes one model for all sites."""
+    return traits_of(job["spec"]["workflow"].get("type")).has_global_model
+
+
+def has_failed(job: Raw) -> bool:
+    """Return whether the job has failed, and is not resuming."""
+    end = verdict(job)
+    return end is not None and not end[0]
 
 
 def trains_per_site(job: Raw) -> bool:

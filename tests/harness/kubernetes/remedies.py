@@ -9,7 +9,12 @@ from pathlib import Path
 
 ROOT = Path(__file__).parents[3]
 _PAGES = ("docs/guides/on-call/*.md", "docs/guides/*/*alert*.md", "docs/reference/conditions.md")
-_SOURCES = ("operator/**/*.py", "runtime/fedjob/api/refusal.py", "runtime/fedjob/cli/cluster/*.py")
+_SOURCES = (
+    "operator/**/*.py",
+    "runtime/fedjob/api/refusal.py",
+    "runtime/fedjob/cli/cluster/*.py",
+    "runtime/fedjob/cluster/**/*.py",
+)
 _PROGRAM = r"(?:kubectl|helm|fedjob) "
 _QUOTED = re.compile(rf"`({_PROGRAM}[^`]+)`")
 _AFTER_A_COLON = re.compile(rf": +({_PROGRAM}[^;`\n]+)")

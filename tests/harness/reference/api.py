@@ -48,6 +48,7 @@ _ORDER = {
         "get_task_name get_site_name get_job_id get_seed get_config system_info shutdown patch partition private "
         "add_scores fold read_table send_statistics fit_regression train_trees load_trees Trees run CompleteRun compare ComparedRuns load "
         "Client Correction Cut Batch",
+        "fedjob.cluster": "connect Cluster Job Series JobStatus SiteStatus Notice Transfer ClusterError",
         **dict.fromkeys(("fedjob.client", "fedjob.errors", "fedjob.lightning", "fedjob.hf", "fedjob.split"), "patch"),
         "fedjob.tracking": "SummaryWriter",
         "fedjob.jobfile": "load loads validate to_yaml json_schema JobFileError Problem",
@@ -69,7 +70,7 @@ _ORDER = {
 }
 # Classes that no public module exports, but whose instances a script gets.
 _RETURNED = {
-    "CompleteRun": "fedjob.notebook",
+    "CompleteRun": "fedjob.results.complete_run",
     "ComparedRuns": "fedjob.notebook",
     "Correction": "fedjob.model.correction",
     "Trees": "fedjob.tabular.boosted_trees.site.trees",
@@ -171,6 +172,7 @@ def _class(path: str, kind: type) -> Iterator[str]:
     bases = ", ".join(base for base in map(_source, node.bases) if base != "Protocol")
     body = [_field(each) for each in fields.values()]
     arguments = _argument_names(methods["__init__"]) if "__init__" in methods else []
+    arguments = [name for name in arguments if not name.startswith("_")]  # only fedjob creates such objects
     if arguments and kind.__name__ not in _RETURNED:
         body.append("def " + _call("__init__", ["self", *_parameters(methods["__init__"])]).replace("\n", "\n    "))
     yield f"### `{path}`"

@@ -17,7 +17,18 @@ import typer
 
 from .snapshot import Entry
 
-_EXITING = ("cli.main", "cli.run", "cli.cluster.runner", "cli.cluster.read_file", "server")
+_STARTED = re.compile(
+    r"fedjob\.(server(?!\.(standby|read_file|state)).*|reader|initial|per_task|state\..*|cli\.cluster\..*)|fedjob_operator"
+)
+_EXITING = (
+    "cli.main",
+    "cli.run",
+    "cli.cluster.runner",
+    "cli.cluster.submit",
+    "cli.report",
+    "cli.cluster.read_file",
+    "server",
+)
 _RUN_FOLDER_PAGE = "docs/reference/local-runs.md"
 _METRICS_PAGE = "docs/reference/metrics.md"  # generated from the code
 _ROUTE = re.compile(r"(?:web\.|router\.add_)(get|post|put|delete)")
@@ -143,7 +154,6 @@ def pod_modules(root: Path) -> Iterator[Entry]:
         for path in sorted((root / room).rglob("*.py")):
             if path.name == "__main__.py" or '__name__ == "__main__"' in path.read_text("utf-8"):
                 name = ".".join(path.relative_to(root / room).with_suffix("").parts).removesuffix(".__main__")
-                if re.fullmatch(
-                    r"fedjob\.(server(?!\.standby).*|reader|initial|cli\.cluster\..*)|fedjob_operator", name
-                ):
+                name = name.replace(".compat.", ".")
+                if _STARTED.fullmatch(name):
                     yield f"python -m {name}", {}

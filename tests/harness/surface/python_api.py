@@ -20,7 +20,7 @@ from fedjob.client import Client
 from .snapshot import Entry
 
 MODULES = (
-    "fedjob", "fedjob.api", "fedjob.client", "fedjob.errors", "fedjob.hf", "fedjob.jobfile", "fedjob.lightning",
+    "fedjob", "fedjob.api", "fedjob.client", "fedjob.cluster", "fedjob.errors", "fedjob.hf", "fedjob.jobfile", "fedjob.lightning",
     "fedjob.model.task_kinds", "fedjob.nvflare", "fedjob.nvflare.fedprox", "fedjob.nvflare.rank_zero",
     "fedjob.nvflare.scaffold", "fedjob.split", "fedjob.telemetry.records", "fedjob.tensors.tree", "fedjob.testing",
     "fedjob.tracking", "fedjob.workflows.aggregation", "fedjob.workflows.peers", "fedjob.workflows.sampling",
@@ -89,6 +89,8 @@ def _class(path: str, kind: type) -> Iterator[Entry]:
 def _signature(path: str, function: Any) -> Iterator[Entry]:
     parameters = inspect.signature(function).parameters.values()
     named = [p for p in parameters if p.kind not in (p.VAR_POSITIONAL, p.VAR_KEYWORD)]
+    if inspect.isclass(function):  # only fedjob passes these
+        named = [p for p in named if not p.name.startswith("_")]
     yield path, {"required": [p.name for p in named if p.default is p.empty]}
     for position, p in enumerate(named):
         facts = {} if p.kind is p.KEYWORD_ONLY else {"position": position}

@@ -14,11 +14,11 @@ import fedjob
 from fedjob.api import PolicySpec, SiteJobSpec
 from fedjob.api.limits import MATRIX_SITES
 from fedjob.cli.commands import app
-from fedjob.cli.policy import for_run
 from fedjob.errors import ConfigError
 from fedjob.jobfile import JobFileError, loads
 from fedjob.jobfile.resources import load_policy
 from fedjob.local.policies import restrictions
+from fedjob.local.policy_files import for_run
 from fedjob.trust.policy.approval import assignment_digest
 from fedjob.trust.policy.assignment import DEFAULT_HUB, imagined
 from fedjob_operator.controllers.federatedjob.manifests.server import ServerContext

@@ -16,6 +16,7 @@ from typer.testing import CliRunner
 from fedjob.api import PolicySpec, SiteJobSpec
 from fedjob.cli.commands import app
 from fedjob.cluster.control import manifest
+from fedjob.cluster.errors import JobRejected
 from fedjob.jobfile import parse_override, validate
 from fedjob.local.run import Run
 from fedjob.trust.policy import signing
@@ -104,7 +105,7 @@ def test_sites_get_tokens_of_different_issuers_from_files_as_tools_write_them() 
 
 def test_submit_refuses_a_job_that_has_changed_since_it_was_signed() -> None:
     sign("--key", "me.pem", "--new-key")
-    with pytest.raises(manifest.Refused, match=r"spec.sites\[0\].token: .* sign it again"):
+    with pytest.raises(JobRejected, match=r"spec.sites\[0\].token: .* sign it again"):
         at_the_hub(sign(*PINNED, "--key", "me.pem"), "workflow.rounds=11")
 
 

@@ -120,6 +120,7 @@ def test_a_script_writes_no_file_of_git_or_of_the_command(tmp_path: Path, path: 
 
 
 @pytest.mark.integration
+@pytest.mark.usefixtures("printed_events")
 def test_several_folders_are_told_apart_by_time_and_model(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     claim = Claim(tmp_path / "claim")
     os.utime(claim.folder / "record.json", (0, 1_772_445_600))

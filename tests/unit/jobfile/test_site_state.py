@@ -45,6 +45,7 @@ def test_the_causes_of_another_folder(site: Any, more: Any, cause: str | None) -
     assert site_state.losses(parsed(job(**more)).spec, parsed(job(site, **more)).spec).get("a") == cause
 
 
+@pytest.mark.usefixtures("printed_events")
 def test_a_change_is_refused_only_if_it_may_lose_the_model(capsys: pytest.CaptureFixture[str]) -> None:
     other, mended = job({"data": "mri"}, **SWARM), job({"args": ["--mended"]}, **SWARM)
     with pytest.raises(ClusterError, match="only copies of the model"):

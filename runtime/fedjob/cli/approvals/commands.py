@@ -208,7 +208,7 @@ def run_deny(
 
 
 def _find_place(kubeconfig: Path | None, context: str | None, namespace: str | None) -> Place:
-    from ...cluster.sites.cluster_site import ClusterPlace
+    from .cluster_place import ClusterPlace
 
     return ClusterPlace(kubeconfig, context, namespace)
 

@@ -15,14 +15,14 @@ import typer
 from ...base.terminal import confirmed, say
 from ...base.text.formatting import seconds_text
 from ...base.text.sanitize import one_line
-from ...cluster.errors import EXIT_CLUSTER, ApiFailure, ClusterError, Unreachable
+from ...cluster.errors import EXIT_CLUSTER, EXIT_TIMEOUT, EXIT_USAGE, ApiFailure, ClusterError, Unreachable
 from ...cluster.sites.site import Place, Site, await_verdict, enforce_denial, find_job, record
 from ...trust.approvals import answers
 from ...trust.approvals.review import Review, Summary, summarize
 from ...trust.approvals.state import ACCEPTED, DENIED, NEEDS_APPROVAL, State
 from ...trust.approvals.stored import StoredJob, UnreadableError
 from .. import EXIT_INTERRUPTED
-from ..cluster.runner import EXIT_TIMEOUT, EXIT_USAGE, refuse
+from ..cluster.runner import refuse
 from ..options import Output
 from . import showing
 from .list_text import to_document

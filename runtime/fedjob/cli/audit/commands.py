@@ -17,9 +17,11 @@ from ...base.terminal import emit, say
 from ...base.text.formatting import plural
 from ...base.text.sanitize import one_line
 from ...cluster.access import needs
+from ...cluster.errors import EXIT_USAGE
 from ...errors import FedJobError
+from ...trust.audit.chain import is_of_job
 from ..cluster.options import Context, Kubeconfig
-from ..cluster.runner import EXIT_USAGE, from_cluster, refuse
+from ..cluster.runner import from_cluster, refuse
 from ..options import Output, OutputOption
 
 if TYPE_CHECKING:
@@ -143,7 +145,7 @@ def run_show(
     entries = [
         entry
         for entry in logs.entries()
-        if (job is None or views.is_of_job(entry, job))
+        if (job is None or is_of_job(entry, job))
         and site in (None, views.site_of(entry))
         and (not event or entry.event in event)
         and entry.time >= (since or "")

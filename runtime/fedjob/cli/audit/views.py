@@ -25,11 +25,6 @@ def site_of(entry: Entry) -> str:
     return "".join(entry.chain.split("/")[1:2]) if entry.writer == "client" else str(entry.facts.get("site", ""))
 
 
-def is_of_job(entry: Entry, job: str) -> bool:
-    """Return whether an entry is about the job with this name or UID."""
-    return job in (entry.facts.get("job"), entry.facts.get("jobUID"), *entry.chain.split("/")[2:-1])
-
-
 def entries_text(entries: Iterable[Entry]) -> str:
     """Return a table with a row for each entry."""
     rows = [["TIME", "WRITER", "SITE", "JOB", "EVENT", "DETAILS"]]

@@ -1,6 +1,6 @@
-"""Subcommands for jobs on a cluster, one function each, thin over the modules of this package.
+"""Subcommands for jobs on a cluster, one function each, thin over `fedjob.cluster`.
 
-Those modules are imported when a command runs, so that a local run neither waits for them nor needs their dependencies.
+Its modules are imported when a command runs, so that a local run neither waits for them nor needs their dependencies.
 """
 
 from __future__ import annotations
@@ -9,12 +9,16 @@ import shlex
 import sys
 from contextlib import redirect_stdout
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any, NoReturn
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from ...base.program import program
 from ...base.terminal import confirmed, emit, say
 from ...cluster.access import needs
+from ...cluster.errors import EXIT_USAGE, JobRejected
+from ...cluster.events import listening
+from ...cluster.printer import Printer
 from ..options import (
     Baseline,
     BestOption,
@@ -28,7 +32,7 @@ from ..options import (
 )
 from . import hub_commands, site_commands
 from .options import EXIT_CODES, Context, Format, Image, JobName, Kubeconfig, Namespace, parse_duration
-from .runner import on_cluster, program, refuse
+from .runner import on_cluster, refuse
 
 if TYPE_CHECKING:
     from ...cluster.client import Connection
@@ -80,7 +84,7 @@ def manifest(
     from ...jobfile import JobFileError
 
     job = choose_job_file(job)
-    source = pinned_source(parsed_source(job, files, include, overrides, image))
+    source = read_pinned(job, files, include, overrides, image)
     try:
         document = one_file(source, image)
     except JobFileError as e:
@@ -131,108 +135,41 @@ def submit(
 
     Three seeds, each with its baseline: `fedjob submit job.yaml --seeds 3 --baseline`
     """
-    from ...cluster.control.manifest import addressed, check_tokens
     from ...jobfile.job_series import SeriesOptions
 
     if check and watch:
         refuse("--check: does not start the job, so there is nothing for --watch")
     if check and resume:
         refuse("--check leaves a job suspended and --resume continues it; use one of them")
-    if options := SeriesOptions(vary or (), seeds, baseline):
-        sources = _parse_series(job, files or [], include or [], overrides or [], options)
-        _submit_series(sources, (kubeconfig, context, namespace), output, check=check, watch=watch, resume=resume)
-    source = parsed_source(job, files, include, overrides)
+    series = SeriesOptions(vary or (), seeds, baseline)
+    sources = _read_sources(job, files, include, overrides, series)
 
     async def work(cluster: Connection) -> int:
-        from ...cluster.control.lifecycle import existing
-        from ...cluster.objects import print_objects
+        from ...cluster.control.submission import look_up
+        from .formats import print_objects
+        from .submit import check_all, submit_all, submit_one
 
-        document = addressed(source, namespace, cluster.namespace)
-        check_tokens(source, document)
-        with redirect_stdout(sys.stderr if output == "json" else sys.stdout):
-            code = await _submit(cluster, source, document, check=check, watch=watch, resume=resume)
-        metadata = document["metadata"]
-        if output == "json" and (latest := await existing(cluster, metadata["namespace"], metadata["name"])):
-            print_objects(latest, output)
-        return code
-
-    uploads = source.model_path is not None
-    needed = needs.submit(source.job.metadata.name, creates=not resume, watch=watch or check or resume, uploads=uploads)
-    on_cluster(kubeconfig, context, namespace, work, needs=needed)
-
-
-async def _submit(
-    cluster: Connection, source: Source, document: dict[str, Any], *, check: bool, watch: bool, resume: bool
-) -> int:
-    from ...base.screen import console
-    from ...cluster.control.check import ask_sites
-    from ...cluster.control.initial_model import prepared, upload, upload_checked
-    from ...cluster.control.lifecycle import submitted, tell_first_look
-    from ...cluster.control.resume import resubmitted
-    from .status import until_the_end
-
-    model = await prepared(cluster, source, document)
-    if check:
-        code = await ask_sites(cluster, document, console())
-        if model is not None:
-            await upload_checked(cluster, document, model)
-        return code
-    made = await (resubmitted if resume else submitted)(cluster, document)
-    if model is not None or not watch:
-        await tell_first_look(cluster, made)
-    if model is not None:
-        made = await upload(cluster, made, model)
-    return await until_the_end(cluster, made, console(), watch=True, seconds=None) if watch else 0
-
-
-def _parse_series(
-    job: Path, files: list[str], include: list[str], overrides: list[str], options: SeriesOptions
-) -> list[Source]:
-    """Return the jobs of a series with their code, and print what they cost. Exits with one line for an invalid one."""
-    from ...cluster.control.manifest import Refused, omissions, with_code
-    from ...jobfile import JobFileError, parse_override
-    from ...jobfile.job_series import plan_series
-    from ...jobfile.load import text_of
-
-    try:
-        given = [parse_override(text) for text in overrides]
-        series = plan_series(text_of(job), str(job), given, options)
-        sources = [with_code(member.job, job, files, include) for member in series.members]
-    except (JobFileError, Refused) as e:
-        refuse(str(e))
-    for line in (*series.describe(), *omissions(sources[0])):
-        say(line, err=True)
-    return [pinned_source(source) for source in sources]
-
-
-def _submit_series(
-    sources: list[Source],
-    where: tuple[Path | None, str | None, str | None],
-    output: Output,
-    *,
-    check: bool,
-    watch: bool,
-    resume: bool,
-) -> NoReturn:
-    """Submit the jobs of a series, and exit. where: kubeconfig, context and namespace."""
-
-    async def work(cluster: Connection) -> int:
-        from ...cluster.control.submit_series import check_all, look_up, submit_all
-        from ...cluster.objects import print_objects
-
-        submissions = await look_up(cluster, sources, where[2])
+        submissions = await look_up(cluster, sources, namespace)
         with redirect_stdout(sys.stderr if output == "json" else sys.stdout):
             if check:
-                code = await check_all(cluster, submissions)
-            else:
+                code = await check_all(cluster, submissions, is_series=bool(series))
+            elif series:
                 code = await submit_all(cluster, submissions, resume=resume, watch=watch)
+            else:
+                code = await submit_one(cluster, submissions[0], resume=resume, watch=watch)
         if output == "json":
-            jobs = [each.before for each in await look_up(cluster, sources, where[2]) if each.before]
-            print_objects({"apiVersion": "v1", "kind": "List", "items": jobs}, output)
+            jobs = [each.before for each in await look_up(cluster, sources, namespace) if each.before]
+            for document in [{"apiVersion": "v1", "kind": "List", "items": jobs}] if series else jobs:
+                print_objects(document, output)
         return code
 
     uploads = any(source.model_path is not None for source in sources)
-    on_cluster(*where, work, needs=needs.submit("", creates=True, watch=True, uploads=uploads))
+    if series:
+        needed = needs.submit("", creates=True, watch=True, uploads=uploads)
+    else:
+        name = sources[0].job.metadata.name
+        needed = needs.submit(name, creates=not resume, watch=watch or check or resume, uploads=uploads)
+    on_cluster(kubeconfig, context, namespace, work, needs=needed)
 
 
 def upload(
@@ -251,39 +188,46 @@ def upload(
     Example: `fedjob upload digits start.safetensors`
     """
 
-    async def work(cluster: Connection) -> int:
+    async def work(cluster: Connection) -> None:
         from ...cluster.control.initial_model import upload_file
 
-        return await upload_file(cluster, name, file)
+        await upload_file(cluster, name, file)
 
     on_cluster(kubeconfig, context, namespace, work, needs=needs.job_files(name, "patch"))
 
 
-def pinned_source(source: Source) -> Source:
-    """Return a job with the digest of its initial model's file. Exits with one line if that is no usable model."""
+def read_pinned(
+    job: Path, files: list[str] | None, include: list[str] | None, overrides: list[str] | None, image: str | None
+) -> Source:
+    """Return a job with its code and the digest of its initial model. Exits with one line if a cluster cannot run it."""
     from ...cluster.control.initial_model import with_digest
-    from ...cluster.control.manifest import Refused
+    from ...jobfile.job_series import SeriesOptions
 
+    (source,) = _read_sources(job, files, include, overrides, SeriesOptions(), image)
     try:
         return with_digest(source)
-    except Refused as e:
+    except JobRejected as e:
         refuse(str(e))
 
 
-def parsed_source(
-    job: Path, files: list[str] | None, include: list[str] | None, overrides: list[str] | None, image: str | None = None
-) -> Source:
-    """Return the job file with its code. Exits with one line if a cluster cannot run it; names what is left out."""
-    from ...cluster.control.manifest import Refused, omissions, parsed
+def _read_sources(
+    job: Path,
+    files: list[str] | None,
+    include: list[str] | None,
+    overrides: list[str] | None,
+    series: SeriesOptions,
+    image: str | None = None,
+) -> list[Source]:
+    from ...cluster.control.sources import read_sources
     from ...jobfile import JobFileError, parse_override
+    from ...jobfile.load import text_of
 
     try:
-        source = parsed(job, files or [], [parse_override(text) for text in overrides or []], include or [])
-    except (JobFileError, Refused) as e:
+        changes = [parse_override(text) for text in overrides or ()]
+        with listening(Printer()):
+            return read_sources(text_of(job), job, changes, files or (), include or (), series, image)
+    except (JobFileError, JobRejected) as e:
         refuse(str(e))
-    for line in omissions(source, image):
-        say(line, err=True)
-    return source
 
 
 def get(
@@ -390,10 +334,11 @@ def suspend(name: JobName, namespace: Namespace = None, context: Context = None,
     Example: `fedjob suspend digits`
     """
 
-    async def work(cluster: Connection) -> int:
+    async def work(cluster: Connection) -> None:
         from ...cluster.control.lifecycle import pause
+        from ...cluster.jobs import find
 
-        return await pause(cluster, name)
+        await pause(cluster, await find(cluster, name))
 
     on_cluster(kubeconfig, context, namespace, work, needs=needs.job(name, "patch"))
 
@@ -426,15 +371,17 @@ def resume(
     if claim and not adopt:
         refuse("--claim: needs --adopt")
 
-    async def work(cluster: Connection) -> int:
+    async def work(cluster: Connection) -> None:
         from ...cluster.control import earlier_volumes
         from ...cluster.control.resume import resume
+        from ...cluster.jobs import find
 
         if adopt:
-            return await earlier_volumes.adopt(cluster, name, claim)
-        if start_over:
-            return await earlier_volumes.start_over(cluster, name)
-        return await resume(cluster, name)
+            await earlier_volumes.adopt(cluster, name, claim)
+        elif start_over:
+            await earlier_volumes.start_over(cluster, name)
+        else:
+            await resume(cluster, await find(cluster, name))
 
     on_cluster(kubeconfig, context, namespace, work, needs=needs.resume(name, lists_claims=adopt or start_over))
 
@@ -442,7 +389,13 @@ def resume(
 def download(
     name: JobName,
     output: Annotated[
-        Path | None, typer.Option("--output", "-o", help="Output file. Default: JOB.safetensors.", show_default=False)
+        Path | None,
+        typer.Option(
+            "--output",
+            "-o",
+            help="Output file, or directory for all results. Default: JOB.safetensors, or runs/JOB-ID.",
+            show_default=False,
+        ),
     ] = None,
     force: Annotated[bool, typer.Option("--force", help="Overwrite an existing file.")] = False,
     image: Image = "",
@@ -459,25 +412,42 @@ def download(
             "JOB-round-N.safetensors.",
         ),
     ] = False,
+    everything: Annotated[
+        bool, typer.Option("--all", help="All results, as a run directory: models, tables, metrics and the report.")
+    ] = False,
 ) -> None:
-    """Download the final model of a job from its server's volume and verify its digest.
+    """Download the results of a job from its server's volume, and print their path.
 
-    An interrupted download resumes by itself, or when the command is run again.
+    A job with a global model gives that model's file, verified by its digest. Any other job gives a run directory with
+    its tables, its statistics or the model of each site. An interrupted download resumes by itself, or when the command
+    is run again.
 
     Example: `fedjob download digits -o model.safetensors`
     """
     if best and checkpoint:
         refuse("--best and --checkpoint name different models; use one of them")
+    if everything and (best or checkpoint):
+        refuse("--all downloads all results of a complete job; remove --best or --checkpoint")
 
-    async def work(cluster: Connection) -> int:
-        from ...cluster.downloads import results
+    async def work(cluster: Connection) -> None:
+        from ...cluster.downloads.checkpoint import download_checkpoint
+        from ...cluster.downloads.models import download_model
+        from ...cluster.downloads.results import download_results
+        from ...cluster.jobs import find, has_global_model
 
-        if checkpoint:
-            from ...cluster.downloads.checkpoint import download  # loads numpy
-
-            return await download(cluster, name, output, image, force=force)
-        target = output or Path(f"{name}{'-best' if best else ''}.safetensors")
-        return await results.download(cluster, name, target, image, force=force, best=best)
+        job = await find(cluster, name)
+        try:
+            if checkpoint:
+                path = await download_checkpoint(cluster, job, output, image, force=force)
+            elif best or (has_global_model(job) and not everything):
+                path = await download_model(cluster, job, output, image, force=force, best=best)
+            else:
+                path = await download_results(cluster, job, output, image)
+        except OSError as e:
+            refuse(
+                f"cannot write {output or e.filename or 'the download'}: {e.strerror or e}; name another place with -o"
+            )
+        say(path)
 
     on_cluster(kubeconfig, context, namespace, work, needs=needs.job_files(name))
 
@@ -497,25 +467,14 @@ def cancel(
         refuse("no terminal to ask for confirmation; to delete the job without it, use --yes")
 
     async def work(cluster: Connection) -> int:
-        from ...cluster.control.lifecycle import delete
+        from ...cluster.control.lifecycle import delete, describe_loss
+        from ...cluster.jobs import find
 
-        return await delete(cluster, name, lambda loss: yes or confirmed(f"{loss}\nDelete it?"))
+        job = await find(cluster, name)
+        if not (yes or confirmed(f"{describe_loss(job)}\nDelete it?")):
+            say(f"{name} was not deleted", err=True)
+            return EXIT_USAGE
+        await delete(cluster, job)
+        return 0
 
     on_cluster(kubeconfig, context, namespace, work, needs=needs.job(name, "delete"))
-
-
-def report(
-    name: str, output: Path | None, image: str, namespace: str | None, context: str | None, kubeconfig: Path | None,
-    before: str,
-) -> None:  # fmt: skip
-    """Build the report of a job on a cluster. `fedjob report` handles local runs itself. before: as in `on_cluster`."""
-
-    async def work(cluster: Connection) -> int:
-        from ...cluster.downloads import results
-
-        return await results.report(cluster, name, output or Path(f"{name}.html"), image)
-
-    on_cluster(kubeconfig, context, namespace, work, before, needs=needs.report(name))
-
-
-__all__ = ["program", "register", "report"]

@@ -6,8 +6,9 @@ from ...api.v1alpha1.names import FEDERATED_JOB
 from ...base.terminal import say
 from ...cluster.client import Connection
 from ...cluster.jobs import find
-from ...cluster.objects import listed, print_objects
+from ...cluster.objects import listed
 from . import table
+from .formats import print_objects
 
 
 async def show(cluster: Connection, name: str | None, output: str, *, everywhere: bool) -> int:

@@ -2,7 +2,9 @@
 
 import sys
 
-from fedjob.server.read_file import main
+from fedjob.server.read_file import EXIT_NO_FILE, main
+
+__all__ = ["EXIT_NO_FILE", "main"]
 
 if __name__ == "__main__":
     sys.exit(main())

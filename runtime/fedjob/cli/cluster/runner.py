@@ -2,24 +2,24 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, NoReturn, TypeVar
 
 import typer
 
+from ...base.program import program
 from ...base.terminal import say
 from ...cluster.access.rights import Right
-from ...cluster.errors import ApiFailure, ClusterError
+from ...cluster.errors import EXIT_USAGE, ClusterError
+from ...cluster.events import listening
+from ...cluster.printer import Printer
 from .. import EXIT_INTERRUPTED
 
 if TYPE_CHECKING:
     from ...cluster.client import Connection
 
-EXIT_USAGE, EXIT_CLUSTER, EXIT_TIMEOUT = 2, 3, 4
-
-Work = Callable[["Connection"], Awaitable[int]]
+Work = Callable[["Connection"], Awaitable[int | None]]
 Result = TypeVar("Result")
 
 
@@ -32,12 +32,12 @@ def on_cluster(
     *,
     needs: Sequence[Right] = (),
 ) -> NoReturn:
-    """Connect to the cluster, run `work` and exit with the code that it returns.
+    """Connect to the cluster, run `work` and exit with the code that it returns, if any.
 
     before: text before any error. needs: all permissions of the command, from the module `needs`. After a denial, the
     remedy grants those that the user lacks; a command that makes a single request needs no list.
     """
-    raise typer.Exit(from_cluster(kubeconfig, context, namespace, work, before, needs=needs))
+    raise typer.Exit(from_cluster(kubeconfig, context, namespace, work, before, needs=needs) or 0)
 
 
 def from_cluster(
@@ -53,20 +53,14 @@ def from_cluster(
     import asyncio  # here, as local commands do not need it
 
     try:
-        from ...cluster.access.access_review import explain
-        from ...cluster.client import Where, connected
+        from ...cluster.client import Where
+        from ...cluster.session import perform
     except ModuleNotFoundError as e:
         refuse(f"{program()} needs the package {e.name} for this command: pip install 'fedjob[cluster]'")
 
-    async def run() -> Result:
-        async with connected(Where(kubeconfig, context, namespace)) as cluster:
-            try:
-                return await work(cluster)
-            except ApiFailure as e:
-                raise ClusterError(await explain(cluster, e, needs)) from e
-
     try:
-        return asyncio.run(run())
+        with listening(Printer()):
+            return asyncio.run(perform(Where(kubeconfig, context, namespace), work, needs))
     except ClusterError as e:
         refuse(f"{before}{e}", e.exit_code)
     except KeyboardInterrupt:
@@ -77,8 +71,3 @@ def refuse(message: str, code: int = EXIT_USAGE) -> NoReturn:
     """Exit with one line on stderr."""
     say(message, err=True)
     raise typer.Exit(code)
-
-
-def program() -> str:
-    """Return the command's name as the user typed it: `fedjob` or `kubectl fedjob`."""
-    return "kubectl fedjob" if Path(sys.argv[0]).name.startswith("kubectl") else "fedjob"

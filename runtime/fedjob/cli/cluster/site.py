@@ -10,14 +10,15 @@ from typing import Any
 
 from ...api.v1alpha1.names import FEDERATED_SITE
 from ...api.v1alpha1.site import SiteChart
+from ...base.program import program
 from ...base.terminal import emit, say
 from ...cluster.client import APPLY, FIELD_MANAGER, MERGE, Connection
-from ...cluster.errors import ApiFailure, ClusterError
-from ...cluster.objects import listed, print_objects
+from ...cluster.errors import EXIT_USAGE, ApiFailure, ClusterError
+from ...cluster.objects import listed
 from ...trust.security import join_code
 from ...trust.security.join_code import JoinCode
 from . import table
-from .runner import EXIT_USAGE, program
+from .formats import print_objects
 from .site_install import instructions
 
 _PUBLISHED_SECONDS = 15.0  # the operator needs a few

@@ -151,10 +151,10 @@ def download(
     if not re.fullmatch("[a-z0-9][a-z0-9.-]*", job):
         refuse(f"JOB: {job!r} is not the name of a job; a SiteJob has it in its column JOB")
 
-    async def work(cluster: Connection) -> int:
+    async def work(cluster: Connection) -> None:
         from ...cluster.sites import site_download
 
         asked = site_download.Request(job, to or Path(job), folder, claim, image, max_gib << 30)
-        return await site_download.run(cluster, asked)
+        await site_download.run(cluster, asked)
 
     on_cluster(kubeconfig, context, namespace, work, needs=needs.site_claim(claim))

@@ -11,11 +11,13 @@ from typing import TYPE_CHECKING, Annotated, Literal
 import typer
 
 from ...api import FederatedJob
+from ...base.program import program
 from ...base.terminal import emit, say, say_error
+from ...cluster.errors import EXIT_USAGE
 from ...errors import FedJobError
 from ...jobfile import JobFileError, load, parse_override
 from ..cluster.options import Context, Kubeconfig, Namespace
-from ..cluster.runner import EXIT_USAGE, from_cluster, program, refuse
+from ..cluster.runner import from_cluster, refuse
 from ..options import Output, OutputOption, Overrides
 
 if TYPE_CHECKING:

@@ -8,11 +8,11 @@ from collections.abc import Mapping
 from ...api.v1alpha1 import adoption
 from ...api.v1alpha1.adoption import ADOPT_ANNOTATION, IGNORE_ANNOTATION
 from ...api.v1alpha1.names import FEDERATED_JOB, JOB_LABEL, ROLE_LABEL, SERVER, VOLUME_CLAIM
-from ...base.terminal import say
 from ...base.text.formatting import names_text
 from ...base.text.sanitize import one_line
 from ..client import FIELD_MANAGER, MERGE, Connection
-from ..errors import ClusterError
+from ..errors import ClusterError, JobStateError
+from ..events import announce, notify
 from ..jobs import Raw, condition, find, verdict
 from ..status.next_steps import call
 from ..status.operator_health import neglect, observed
@@ -23,7 +23,7 @@ _PATIENCE_SECONDS = 30.0
 _PAUSE_SECONDS = 0.25
 
 
-async def adopt(cluster: Connection, name: str, claim: str) -> int:
+async def adopt(cluster: Connection, name: str, claim: str) -> None:
     """Let a job adopt a claim, and continue it unless it is complete. claim: "" if there is only one."""
     job = await observed(cluster, await find(cluster, name))
     if not adoption.adoption_of(job):
@@ -33,19 +33,18 @@ async def adopt(cluster: Connection, name: str, claim: str) -> int:
     adopted = adoption.adoption_of(job)["claim"]
     if claim not in ("", adopted):
         raise ClusterError(f"{name} has adopted {adopted}, and cannot change its volume")
-    say(f"{name} has adopted PersistentVolumeClaim {adopted}")
+    announce(f"{name} has adopted PersistentVolumeClaim {adopted}")
 
     end = verdict(job)
     if end is not None and end[0]:
-        say(f"{name} is complete, and trains nothing; get its model with: {call('download', job)}")
+        announce(f"{name} is complete, and trains nothing; get its model with: {call('download', job)}")
     elif end is not None or job["spec"].get("suspend"):
-        return await resume(cluster, name)
+        await resume(cluster, job)
     else:
-        say(f"{name} continues from the checkpoint on that volume; watch it with: {call('status', job)} -w")
-    return 0
+        announce(f"{name} continues from the checkpoint on that volume; watch it with: {call('status', job)} -w")
 
 
-async def start_over(cluster: Connection, name: str) -> int:
+async def start_over(cluster: Connection, name: str) -> None:
     """Let a job train from the start, and leave the volumes of earlier jobs as they are."""
     job = await observed(cluster, await find(cluster, name))
     await _check_waiting(cluster, job)
@@ -54,10 +53,9 @@ async def start_over(cluster: Connection, name: str) -> int:
     job = await _decide(cluster, job, {ADOPT_ANNOTATION: None, IGNORE_ANNOTATION: ",".join(sorted(ignored)) or None})
     if job["spec"].get("suspend"):
         await patch(cluster, job, {"suspend": False})
-    say(f"{name} trains on a new volume; watch it with: {call('status', job)} -w")
+    announce(f"{name} trains on a new volume; watch it with: {call('status', job)} -w")
     if claims:
-        say(f"PersistentVolumeClaim {names_text(claims)} stays until you delete it", err=True)
-    return 0
+        notify(f"PersistentVolumeClaim {names_text(claims)} stays until you delete it")
 
 
 async def _check_waiting(cluster: Connection, job: Raw) -> None:
@@ -65,7 +63,7 @@ async def _check_waiting(cluster: Connection, job: Raw) -> None:
     if absent := await neglect(cluster, job):
         raise ClusterError(absent)
     if not _is_waiting(job):
-        raise ClusterError(
+        raise JobStateError(
             f"{job['metadata']['name']} does not wait because of an earlier volume; only a job that was created again "
             f"can adopt or ignore one. See: {call('status', job)}"
         )

@@ -22,7 +22,6 @@ from ...api.v1alpha1.names import (
     VOLUME_CLAIM,
     upload_place,
 )
-from ...base.terminal import say
 from ...base.text.formatting import bytes_text
 from ...errors import ConfigError, StateError
 from ...jobfile import JobFileError
@@ -31,13 +30,14 @@ from ...tensors import precision
 from ...transport.objects import model_file
 from ...transport.objects.tensor_file import TensorFile, file_digest
 from ..client import MERGE, Connection
-from ..errors import ClusterError
+from ..errors import ClusterError, JobRejected
+from ..events import announce, notify
 from ..jobs import Raw, condition, find, verdict
 from ..status.job_view import obstacles
 from ..status.operator_health import neglect, observed
 from ..volumes.upload import LocalModel, WritableVolume, send
 from .lifecycle import existing
-from .manifest import Refused, Source, stored
+from .manifest import Source, stored
 
 _MANAGER = "fedjob-upload"  # owns the annotation alone, so that no apply of the job removes it
 _CLAIM_SECONDS = 30.0
@@ -45,7 +45,7 @@ _WITHOUT_VOLUME = ("Invalid", "NameConflict", "ServerNotAllowed", *REASONS)  # r
 
 
 def with_digest(source: Source) -> Source:
-    """Return a job with the digest of its initial model's file. Raises Refused if a cluster cannot start from that.
+    """Return a job with the digest of its initial model's file. Raises JobRejected if a cluster cannot start from that.
 
     A job that states the digest does not need the file yet.
     """
@@ -61,7 +61,7 @@ def with_digest(source: Source) -> Source:
 
 
 async def prepared(cluster: Connection, source: Source, document: dict[str, Any]) -> LocalModel | None:
-    """Write the digest into the job to submit; return its model, None if there is none to upload. Raises Refused."""
+    """Write the digest into the job to submit; return its model, None if there is none to upload. Raises JobRejected."""
     initial = source.job.spec.model.initial
     path = source.model_path
     if initial is None or path is None:
@@ -80,7 +80,7 @@ async def prepared(cluster: Connection, source: Source, document: dict[str, Any]
     if "digest" in submitted or not _has_started(job):  # else spec.model is fixed without it
         document["spec"]["model"]["initial"]["digest"] = digest
     if model is None:
-        say(f"{initial.path}: the job has this model already (digest {digest})", err=True)
+        notify(f"{initial.path}: the job has this model already (digest {digest})")
     elif uploaded and not _has_started(job):  # so that it cannot start with the former model meanwhile
         await _annotate(cluster, job, None)
     return model
@@ -105,15 +105,15 @@ async def _read_if_new(path: Path, stated: str | None, uploaded: list[str]) -> L
     return None if _marks(model) == uploaded else model
 
 
-async def upload_file(cluster: Connection, name: str, path: Path) -> int:
+async def upload_file(cluster: Connection, name: str, path: Path) -> None:
     """Upload the model of a job that exists, or repair it."""
     job = await find(cluster, name)
     try:
         spec = stored(job).spec
     except JobFileError as e:
-        raise Refused(str(e)) from e
+        raise JobRejected(str(e)) from e
     if spec.model.initial is None or spec.model.initial.path is None:
-        raise Refused(f"{name} does not set spec.model.initial.path, so it has no use for {path}")
+        raise JobRejected(f"{name} does not set spec.model.initial.path, so it has no use for {path}")
     there = await _uploaded(cluster, job)
     with _refusing(""):
         model = await asyncio.to_thread(_read, path, spec.model.initial.digest)
@@ -121,33 +121,25 @@ async def upload_file(cluster: Connection, name: str, path: Path) -> int:
         await asyncio.to_thread(_check, model, spec)
     end = verdict(job)
     if _has_run(job) and (end is None or end[0]) and condition(job, "Suspended").get("status") != "True":
-        say(f"{name} has started with this model already")
-        return 0
+        announce(f"{name} has started with this model already")
+        return
     if there != _marks(model) and not _has_run(job):  # also that of another path: its file is about to be replaced
         await _annotate(cluster, job, None)
     await upload(cluster, job, model)
-    return 0
-
-
-async def upload_checked(cluster: Connection, document: Raw, model: LocalModel) -> None:
-    """Upload the model of a job after `submit --check`, unless the hub refuses the job."""
-    job = await existing(cluster, document["metadata"]["namespace"], document["metadata"]["name"])
-    if job is not None and condition(job, "Accepted").get("status") == "True":
-        await upload(cluster, job, model)
 
 
 async def upload(cluster: Connection, job: Raw, model: LocalModel) -> Raw:
     """Send a model to a job's volume, tell the operator, and return the job. Raises ClusterError."""
     claim = await _await_claim(cluster, job, model)
-    say(f"uploading {model.path} ({bytes_text(model.size)})", err=True)
+    notify(f"uploading {model.path} ({bytes_text(model.size)})")
     try:
         async with (volume := WritableVolume(cluster, job)):
             await send(volume.write, model)
     except asyncio.CancelledError:
-        say(f"{job['metadata']['name']} waits for its model; run the command again to resume the upload", err=True)
+        notify(f"{job['metadata']['name']} waits for its model; run the command again to resume the upload")
         raise
     job = await _annotate(cluster, job, " ".join((_place(job, claim), *_marks(model))))
-    say(f"uploaded {model.path.name} with digest {model.digest}")
+    announce(f"uploaded {model.path.name} with digest {model.digest}")
     return job
 
 
@@ -156,9 +148,9 @@ def _refusing(prefix: str) -> Iterator[None]:
     try:
         yield
     except (ConfigError, StateError) as e:
-        raise Refused(f"{prefix}{e}") from e
+        raise JobRejected(f"{prefix}{e}") from e
     except OSError as e:
-        raise Refused(f"{prefix}{e.filename}: {e.strerror}") from e
+        raise JobRejected(f"{prefix}{e.filename}: {e.strerror}") from e
 
 
 def _read(path: Path, stated: str | None) -> LocalModel:

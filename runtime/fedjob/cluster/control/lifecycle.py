@@ -2,51 +2,31 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Any
 
 from ...api.v1alpha1.names import FEDERATED_JOB
-from ...base.terminal import say
-from ...cli.cluster.runner import EXIT_USAGE, program
+from ...base.program import program
 from ..client import FIELD_MANAGER, MERGE, Connection
-from ..errors import ApiFailure, ClusterError
-from ..jobs import Raw, find, publishes, trains_per_site, verdict
+from ..errors import ApiFailure, JobNotFound, JobStateError
+from ..events import announce, notify
+from ..jobs import Raw, has_global_model, publishes, verdict
 from ..status import next_steps
 from ..status.job_view import obstacles
 from ..status.operator_health import neglect, observed
 from ..status.views import line
-from .manifest import code_text
 from .submitter import apply_as_submitter
 
 _TRIES = 5
 
 
-async def submitted(cluster: Connection, document: dict[str, Any]) -> Raw:
-    """Submit a job; print the outcome and the next commands."""
-    job, done = await apply(cluster, document)
-    name, namespace = job["metadata"]["name"], job["metadata"]["namespace"]
-    call = f"{{}} {name} -n {namespace}"
-    say(f"federatedjob.fedjob.dev/{name} {done} in namespace {namespace}")
-    say(f"code   {code_text(document)}")
-    has_download = publishes(job) and not trains_per_site(job)
-    result = ("model", "download", "") if has_download else ("report", "report", "")
-    for word, command, option in (("watch", "status", " --watch"), ("logs", "logs", " -f"), result):
-        say(f"{word:<6} {program()} {call.format(command)}{option}")
-    if job["spec"].get("suspend") and not document["spec"].get("suspend"):
-        say(f"{name} stays suspended; resume it with: {next_steps.call('resume', job)}", err=True)
-    if expiry := next_steps.expiry(job):
-        say(expiry, err=True)
-    return job
-
-
 async def tell_first_look(cluster: Connection, job: Raw) -> None:
-    """Print why a new job does not start, as soon as the operator has checked it, or if no operator does."""
+    """Report why a new job does not start, as soon as the operator has checked it, or if no operator does."""
     job = await observed(cluster, job)
     if text := await neglect(cluster, job):
-        say(text, err=True)
+        notify(text)
     for obstacle in obstacles(job):
         if obstacle.kind == "Accepted":
-            say(f"{obstacle.text}\n  → {obstacle.remedy}" if obstacle.remedy else obstacle.text, err=True)
+            notify(f"{obstacle.text}\n  → {obstacle.remedy}" if obstacle.remedy else obstacle.text)
 
 
 async def apply(cluster: Connection, document: dict[str, Any], *, resumes: bool = False) -> tuple[Raw, str]:
@@ -68,10 +48,10 @@ async def _apply_once(cluster: Connection, document: dict[str, Any], *, resumes:
     name, namespace = metadata["name"], metadata["namespace"]
     before = await existing(cluster, namespace, name)
     if before is None and resumes:
-        raise ClusterError(f"{name} was deleted")
+        raise JobNotFound(f"{name} was deleted")
     if before is not None and (end := verdict(before)) is not None and (end[0] or not resumes):
         how = "is complete;" if end[0] else "has failed; to continue it with this file, add --resume. Otherwise"
-        raise ClusterError(
+        raise JobStateError(
             f"{name} already exists in namespace {namespace} and {how} change metadata.name, or delete the old job "
             f"and its model with: {program()} cancel {name} -n {namespace}"
         )
@@ -94,24 +74,23 @@ async def existing(cluster: Connection, namespace: str, name: str) -> Raw | None
     return found
 
 
-async def pause(cluster: Connection, name: str) -> int:
-    """Set spec.suspend and print the effect."""
-    job = await find(cluster, name)
+async def pause(cluster: Connection, job: Raw) -> None:
+    """Set spec.suspend and report the effect."""
+    name = job["metadata"]["name"]
     if (end := verdict(job)) is not None:
-        raise ClusterError(f"{name} has already ended ({end[1]}); cannot suspend it")
+        raise JobStateError(f"{name} has already ended ({end[1]}); cannot suspend it")
     if job["spec"].get("suspend"):
-        say(f"{name} is already suspended")
-        return 0
+        announce(f"{name} is already suspended")
+        return
     await patch(cluster, job, {"suspend": True})
     if absent := await neglect(cluster, job):
-        say(f"{absent}\n{name} is suspended only when an operator runs again", err=True)
-        return 0
+        notify(f"{absent}\n{name} is suspended only when an operator runs again")
+        return
     running = ((job.get("status") or {}).get("progress") or {}).get("state") == "Running"
     first = "stops after its current round" if running else "is suspended"
-    say(f"{name} {first} and keeps its state; resume it with: {next_steps.call('resume', job)}")
+    announce(f"{name} {first} and keeps its state; resume it with: {next_steps.call('resume', job)}")
     if running and not publishes(job):
-        say("its model is only at the sites, and is lost with their pods unless one has pods.stateClaim", err=True)
-    return 0
+        notify("its model is only at the sites, and is lost with their pods unless one has pods.stateClaim")
 
 
 async def patch(cluster: Connection, job: Raw, spec: Raw) -> Raw:
@@ -125,13 +104,9 @@ async def patch(cluster: Connection, job: Raw, spec: Raw) -> Raw:
     return patched
 
 
-async def delete(cluster: Connection, name: str, confirm: Callable[[str], bool]) -> int:
-    """Delete a job after confirmation."""
-    job = await find(cluster, name)
-    namespace = job["metadata"]["namespace"]
-    if not confirm(_loss(job, name, namespace)):
-        say(f"{name} was not deleted", err=True)
-        return EXIT_USAGE
+async def delete(cluster: Connection, job: Raw) -> None:
+    """Delete a job with everything that it owns."""
+    name, namespace = job["metadata"]["name"], job["metadata"]["namespace"]
     what = f"delete the job {name} in namespace {namespace} (delete federatedjobs.fedjob.dev)"
     options = {"propagationPolicy": "Background", "preconditions": {"uid": job["metadata"]["uid"]}}
     try:
@@ -141,24 +116,22 @@ async def delete(cluster: Connection, name: str, confirm: Callable[[str], bool])
             raise
     deleted = f"federatedjob.fedjob.dev/{name} deleted from namespace {namespace}"
     if absent := await neglect(cluster, job):
-        say(deleted)
-        say(
-            f"{absent}\nits scripts may keep running until an operator runs again, or each site deletes its SiteJob",
-            err=True,
-        )
+        announce(deleted)
+        notify(f"{absent}\nits scripts may keep running until an operator runs again, or each site deletes its SiteJob")
     else:
-        say(f"{deleted}; its pods stop within 30 s")
-    return 0
+        announce(f"{deleted}; its pods stop within 30 s")
 
 
-def _loss(job: Raw, name: str, namespace: str) -> str:
+def describe_loss(job: Raw) -> str:
     """Return what is lost with a job, and how to keep it."""
+    name, namespace = job["metadata"]["name"], job["metadata"]["namespace"]
     end = verdict(job)
     if end is None:
         keep = f"to pause it instead: {program()} suspend {name} -n {namespace}"
         return f"this deletes {name} in namespace {namespace} ({line(job)}) and its state, with the checkpoint; {keep}"
-    if end[0] and trains_per_site(job):
-        return f"this deletes {name} in namespace {namespace}, the sites' models on its server, and its report"
+    if end[0] and not has_global_model(job):
+        keep = f"to keep them: {next_steps.call('download', job)}"
+        return f"this deletes {name} in namespace {namespace} and its results; {keep}"
     if end[0] and not publishes(job):
         return f"this deletes {name} in namespace {namespace} and its report; its model stays at the sites"
     if end[0]:

@@ -18,17 +18,11 @@ from ...errors import ConfigError
 from ...jobfile import Override, load, synthetic_data, validate
 from ...jobfile.job_folder import REQUIREMENT_FILES, files_text, is_job_file, is_worth_naming, walk
 from ...jobfile.load import dumped
-from ..errors import ClusterError
+from ..errors import JobRejected
 
 _MAX_FILES = 64
 _ANNOTATION_BYTES = 262_144  # the API server's limit for all annotations of an object
 _CODE = frozenset({".py", ".R", ".sh", ".json", ".yaml", ".yml", ".toml", ".ini", ".cfg"})  # no data, such as CSV
-
-
-class Refused(ClusterError):  # noqa: N818 - a state
-    """The job file cannot run on a cluster as it is."""
-
-    exit_code = 2
 
 
 @dataclass(frozen=True)
@@ -53,7 +47,7 @@ def parsed(
 
     overrides: fields of the job file to change. include: globs of files to add to the others.
 
-    Raises JobFileError for an invalid file, Refused for a job that a cluster cannot run as it is.
+    Raises JobFileError for an invalid file, JobRejected for a job that a cluster cannot run as it is.
     """
     return with_code(load(path, overrides), path, patterns, include)
 
@@ -63,7 +57,7 @@ def with_code(job: FederatedJob, path: Path, patterns: Sequence[str], include: S
     try:
         synthetic_data.check_for_cluster(job.spec)
     except ConfigError as e:
-        raise Refused(f"{path}: {e}") from None
+        raise JobRejected(f"{path}: {e}") from None
     source = Source(path, job, _code(job, path, patterns, include))
     validate(_document(source), str(path))  # again, as the added files have rules of their own
     return source
@@ -72,12 +66,12 @@ def with_code(job: FederatedJob, path: Path, patterns: Sequence[str], include: S
 def addressed(source: Source, asked: str | None, default: str) -> dict[str, Any]:
     """Return the object to submit. asked: namespace of the command line. default: namespace of the context.
 
-    Raises Refused if the file and the command line name different namespaces.
+    Raises JobRejected if the file and the command line name different namespaces.
     """
     metadata = source.job.metadata
     said = metadata.namespace if "namespace" in metadata.model_fields_set else None
     if asked is not None and said not in (None, asked):
-        raise Refused(f"{source.path}: metadata.namespace: {said} conflicts with -n {asked}; remove one of them")
+        raise JobRejected(f"{source.path}: metadata.namespace: {said} conflicts with -n {asked}; remove one of them")
     document = _document(source)
     document["metadata"]["namespace"] = said or asked or default
     return document
@@ -194,7 +188,7 @@ def _code(job: FederatedJob, path: Path, patterns: Sequence[str], include: Seque
         found |= {word for word in words if _is_code(folder, word)}
         script = next((word for word in trainer.command if word.endswith(".py")), None)
         if script is not None and script not in found:
-            raise Refused(
+            raise JobRejected(
                 f"{path}: spec.trainer.command: {script} is not in {folder}; add it, or name an image that contains it"
             )
     found |= {name for pattern in include for name in _matching(folder, pattern, "--include")}
@@ -203,10 +197,10 @@ def _code(job: FederatedJob, path: Path, patterns: Sequence[str], include: Seque
 
 def _matching(folder: Path, pattern: str, option: str) -> list[str]:
     if pattern.startswith("/") or ".." in Path(pattern).parts:
-        raise Refused(f"{option} {pattern}: expected a path relative to the job file's folder, e.g. lib/*.py")
+        raise JobRejected(f"{option} {pattern}: expected a path relative to the job file's folder, e.g. lib/*.py")
     found = [file.relative_to(folder).as_posix() for file in folder.glob(pattern) if file.is_file()]
     if not found:
-        raise Refused(f"{option} {pattern}: matches no file in {folder}")
+        raise JobRejected(f"{option} {pattern}: matches no file in {folder}")
     return found
 
 
@@ -222,16 +216,16 @@ def _texts(path: Path, folder: Path, names: Sequence[str]) -> dict[str, str]:
     if len(names) > _MAX_FILES or size > MAX_FILES_BYTES:
         how = f"{len(names)} files, {size} bytes; limit: {_MAX_FILES} files, {MAX_FILES_BYTES} bytes"
         remedy = f"select files with --files, or build an image: {_image_build(path)}"
-        raise Refused(f"{path}: too much code in {folder} ({how}); {remedy}")
+        raise JobRejected(f"{path}: too much code in {folder} ({how}); {remedy}")
     texts = {}
     for name in names:
         try:
             texts[name] = (folder / name).read_bytes().decode()  # read_text would convert CRLF to LF
         except UnicodeDecodeError:
             remedy = f"put it into an image: {_image_build(path)} --include {shlex.quote(name)}"
-            raise Refused(f"{folder / name}: cannot be included: it is not UTF-8 text; {remedy}") from None
+            raise JobRejected(f"{folder / name}: cannot be included: it is not UTF-8 text; {remedy}") from None
         except OSError as e:
-            raise Refused(f"{folder / name}: cannot be included: {e}") from None
+            raise JobRejected(f"{folder / name}: cannot be included: {e}") from None
     return texts
 
 
@@ -248,9 +242,9 @@ def code_text(document: Mapping[str, Any]) -> str:
 
 
 def check_tokens(source: Source, document: Mapping[str, Any]) -> None:
-    """Raise Refused if the object to submit is not the one that its tokens were made for."""
+    """Raise JobRejected if the object to submit is not the one that its tokens were made for."""
     if any(site.token for site in source.job.spec.sites):
         from ...trust.policy.signing import misfits  # loads PyJWT
 
         if wrong := next(misfits(validate(document)), None):
-            raise Refused(f"{source.path}: {wrong}")
+            raise JobRejected(f"{source.path}: {wrong}")

@@ -6,14 +6,14 @@ from typing import Any
 
 from ...api.v1alpha1 import adoption
 from ...base.earlier_messages import forbids_other_sites
-from ...base.terminal import say
 from ...base.text.formatting import names_text
 from ...base.text.sanitize import one_line
 from ...jobfile import JobFileError, site_state
 from ...jobfile.changes import Change
 from ...jobfile.changes import changes as differences
 from ..client import Connection
-from ..errors import ApiFailure, ClusterError
+from ..errors import ApiFailure, ClusterError, JobNotFound, JobStateError
+from ..events import announce, notify
 from ..jobs import Raw, changes, condition, find, publishes, verdict
 from ..status.next_steps import call, expiry
 from ..status.operator_health import neglect, observed, unseen_since
@@ -25,23 +25,22 @@ _CALIBRATION = "spec.privacy.differential.calibration: "  # the API server names
 _FIELD = "resumeAfterAttempt"
 
 
-async def resume(cluster: Connection, name: str) -> int:
+async def resume(cluster: Connection, job: Raw) -> None:
     """Continue a job as it is on the cluster."""
-    job = await find(cluster, name)
+    name = job["metadata"]["name"]
     _check(job)
     if not (_has_failed(job) or job["spec"].get("suspend")):
-        say(f"{name} is not suspended")
-        return 0
+        announce(f"{name} is not suspended")
+        return
     try:
         patched = await patch(cluster, job, _request(job))
     except ApiFailure as e:
         raise _explained(e, job) from None
     await _tell(cluster, job, patched)
-    return 0
 
 
 async def resubmitted(cluster: Connection, document: dict[str, Any]) -> Raw:
-    """Apply a file to a suspended or failed job, print what changes, and continue the job. Return it."""
+    """Apply a file to a suspended or failed job, report what changes, and continue the job. Return it."""
     cluster.namespace = document["metadata"]["namespace"]
     job = await _stopped(cluster, await find(cluster, document["metadata"]["name"]))
     # A failed job is changed and resumed at once, or a shorter TTL could delete it in between. Earlier definitions
@@ -54,8 +53,10 @@ async def resubmitted(cluster: Connection, document: dict[str, Any]) -> Raw:
         mind_site_state(job, changed)
         latest, _ = await apply(cluster, document, resumes=True)
         for change in found:
-            say(f"changed: {one_line(change.text)}")
-        say("sites that approve by hand decide again if their assignment has changed" if found else "nothing changed")
+            announce(f"changed: {one_line(change.text)}")
+        announce(
+            "sites that approve by hand decide again if their assignment has changed" if found else "nothing changed"
+        )
         if latest["spec"].get("suspend"):
             latest = await patch(cluster, latest, {"suspend": False})
     except ApiFailure as e:
@@ -64,22 +65,22 @@ async def resubmitted(cluster: Connection, document: dict[str, Any]) -> Raw:
         raise _explained(e, job) from None
     latest = await _tell(cluster, job, latest, from_start=any(change.repeats == "AllRounds" for change in found))
     if text := expiry(latest):
-        say(text, err=True)
+        notify(text)
     return latest
 
 
 async def _tell(cluster: Connection, before: Raw, job: Raw, *, from_start: bool = False) -> Raw:
-    """Print from where a job continues, and return it. Raises ClusterError if the operator leaves it failed."""
+    """Report from where a job continues, and return it. Raises ClusterError if the operator leaves it failed."""
     name = job["metadata"]["name"]
     if _has_failed(before):
         job = await observed(cluster, job)
     if absent := await neglect(cluster, job if _has_failed(before) else before):
-        say(f"{absent}\n{name} is resumed only when an operator runs again", err=True)
+        notify(f"{absent}\n{name} is resumed only when an operator runs again")
         return job
     if (accepted := condition(job, "Accepted")).get("reason") == "NotResumable" and unseen_since(job) is None:
-        raise ClusterError(f"{name} cannot continue yet: {one_line(accepted['message'])}. It then continues by itself")
+        raise JobStateError(f"{name} cannot continue yet: {one_line(accepted['message'])}. It then continues by itself")
     if (end := verdict(job)) is not None and not end[0]:
-        raise ClusterError(f"{name} was resumed and has failed again: {one_line(end[1])}")
+        raise JobStateError(f"{name} was resumed and has failed again: {one_line(end[1])}")
     if _has_failed(before) and unseen_since(job) is not None:
         raise ClusterError(f"no operator has picked up {name} yet; see: {call('status', job)}")
     done = 0 if from_start else _completed(job)  # the last report may have come after the failure
@@ -87,9 +88,9 @@ async def _tell(cluster: Connection, before: Raw, job: Raw, *, from_start: bool 
     place = f"at round {done + 1} of {total}" if done < total else "after its last round"
     if adoption.adoption_of(job) and not (done or from_start):
         place = "from the checkpoint on its volume"  # only its server can read the round
-    say(f"{name} resumed {place}; watch it with: {call('status', job)} -w")
+    announce(f"{name} resumed {place}; watch it with: {call('status', job)} -w")
     if _has_failed(before) and done and stored(job).spec.workflow.traits.models_stay_at_sites:
-        say("its model is at the sites: it continues only if one has kept it on its pods.stateClaim", err=True)
+        notify("its model is at the sites: it continues only if one has kept it on its pods.stateClaim")
     return job
 
 
@@ -111,16 +112,16 @@ def _check(job: Raw) -> None:
     """Raise ClusterError if a job is complete, or has lost its state."""
     name = job["metadata"]["name"]
     if (end := verdict(job)) is not None and end[0]:
-        raise ClusterError(
+        raise JobStateError(
             f"{name} has already ended ({one_line(end[1])}); cannot resume it. To train its model further, submit a "
             f"job of another name with spec.model.initial.fromJob: {name}"
         )
     if (accepted := condition(job, "Accepted")).get("reason") in adoption.REASONS:
         ways = f"{call('resume', job)} --adopt continues from that volume, and --start-over trains from the start"
-        raise ClusterError(f"{name} waits: {one_line(accepted['message'])}; {ways}")
+        raise JobStateError(f"{name} waits: {one_line(accepted['message'])}; {ways}")
     if (lost := condition(job, "VolumeReady")).get("status") == "False":
         todo = "restore the claim, or submit a new job, which starts from its initial model"
-        raise ClusterError(f"{name} cannot continue: {one_line(lost['message'])}; {todo}")
+        raise JobStateError(f"{name} cannot continue: {one_line(lost['message'])}; {todo}")
 
 
 async def _stopped(cluster: Connection, job: Raw) -> Raw:
@@ -131,16 +132,16 @@ async def _stopped(cluster: Connection, job: Raw) -> Raw:
     if _has_failed(job) or condition(job, "Admitted").get("reason") == "Resuming":
         return job
     if not job["spec"].get("suspend"):
-        raise ClusterError(f"{name} is neither suspended nor failed; suspend it first: {call('suspend', job)}")
+        raise JobStateError(f"{name} is neither suspended nor failed; suspend it first: {call('suspend', job)}")
     if absent := await neglect(cluster, job):
         raise ClusterError(absent)
     if condition(job, "Admitted").get("reason") != "Suspending":
         return job
-    say(f"waiting for {name} to complete its current round", err=True)
+    notify(f"waiting for {name} to complete its current round")
     async for latest in changes(cluster, job):
         if condition(latest, "Admitted").get("reason") != "Suspending":
             return await _stopped(cluster, latest)
-    raise ClusterError(f"{name} was deleted")
+    raise JobNotFound(f"{name} was deleted")
 
 
 def _changes(before: Raw, after: Raw, document: Raw) -> list[Change]:
@@ -165,7 +166,7 @@ def _changes(before: Raw, after: Raw, document: Raw) -> list[Change]:
 
 
 def mind_site_state(before: Raw, after: Raw) -> None:
-    """Print which sites will lose their state. Raises ClusterError if the only copy of the model may go with it."""
+    """Report which sites will lose their state. Raises ClusterError if the only copy of the model may go with it."""
     try:
         was, now = stored(before).spec, stored(after).spec
     except JobFileError:  # the file mends it
@@ -181,8 +182,8 @@ def mind_site_state(before: Raw, after: Raw) -> None:
         todo = todo if publishes(before) else "change fewer sites at a time than workflow.options.replicas"
         raise ClusterError(f"{site_state.warning(lost)}. The only copies of the model may be there; {todo}")
     if lost:
-        say(site_state.warning(lost), err=True)
-    say("a site keeps its script's state only if its SitePolicy has pods.stateClaim", err=True)
+        notify(site_state.warning(lost))
+    notify("a site keeps its script's state only if its SitePolicy has pods.stateClaim")
 
 
 def _explained(failure: ApiFailure, job: Raw) -> Exception:

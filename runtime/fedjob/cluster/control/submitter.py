@@ -6,12 +6,12 @@ from typing import Any
 
 from ...api import FederatedJob
 from ...api.v1alpha1.names import FEDERATED_JOB
-from ...base.terminal import say
 from ...jobfile import JobFileError, validate
 from ...trust.policy.assignment import requested
 from ..access.identity import look_up_user
 from ..client import APPLY, FIELD_MANAGER, Connection
 from ..errors import ApiFailure
+from ..events import notify
 from ..jobs import Raw
 
 
@@ -52,7 +52,7 @@ async def preview(cluster: Connection, document: Raw, before: Raw) -> Raw:
 
 async def _without_name(cluster: Connection, document: Raw) -> tuple[int, Raw]:
     why = "the job on the cluster has fields that the file lacks; to be named, delete it and submit again"
-    say(f"{document['metadata']['name']}: sites are told no submitter: {why}", err=True)
+    notify(f"{document['metadata']['name']}: sites are told no submitter: {why}")
     return await _apply(cluster, document)
 
 
@@ -60,7 +60,7 @@ async def _whoami(cluster: Connection) -> str | None:
     """Return the user name by which the API server knows this client, None if it does not tell."""
     user = await look_up_user(cluster)
     if user is None:
-        say("sites are told no submitter: the cluster does not answer `kubectl auth whoami`", err=True)
+        notify("sites are told no submitter: the cluster does not answer `kubectl auth whoami`")
     return user
 
 

@@ -13,8 +13,6 @@ from functools import partial
 from pathlib import Path
 
 from ...api.v1alpha1.names import INITIAL_FILE, MADE_INITIAL_FILE, STATE_FOLDER
-from ...base.progress import bar
-from ...base.terminal import say
 from ...base.text.formatting import plural
 from ...errors import StateError
 from ...model.description import Description
@@ -23,13 +21,14 @@ from ...server.state.description_record import DescriptionRecord
 from ...server.state.job_record import JobRecord
 from ...transport.objects.tensor_file import TensorFile, existing_file, file_digest, open_tensor_file, write
 from ..client import Connection
-from ..errors import ClusterError
-from ..jobs import Raw, find, verdict
+from ..errors import ClusterError, TargetExists
+from ..events import notify, transferring
+from ..jobs import Raw, verdict
 from ..status.views import line
 from ..volumes.download import fetch, part_of
 from ..volumes.pod_files import NoSuchFile, Volume
-from . import hold_checkpoint, results
-from .results import InTheWay, check_published, with_other_formats
+from . import hold_checkpoint
+from .models import OVERWRITE_HINT, check_published, download_model, write_other_formats
 
 _FOLDER = "state/checkpoint"
 _RECORDS = ("job.json", "initial.digest", "description.json")
@@ -46,20 +45,19 @@ class _Held:
     rounds: int
 
 
-async def download(cluster: Connection, name: str, output: Path | None, image: str, *, force: bool) -> int:
-    """Download the model of the last completed round, by default to JOB-round-N.safetensors."""
-    job = await find(cluster, name)
+async def download_checkpoint(cluster: Connection, job: Raw, output: Path | None, image: str, *, force: bool) -> Path:
+    """Download the model of the last completed round, by default to JOB-round-N.safetensors; return the file."""
     check_published(job)
     if (end := verdict(job)) and end[0]:  # a decentralized job's last model is in no checkpoint
-        say(f"{name} is complete; this is its final model", err=True)
-        return await results.download(cluster, name, output or Path(f"{name}.safetensors"), image, force=force)
+        notify(f"{job['metadata']['name']} is complete; this is its final model")
+        return await download_model(cluster, job, output, image, force=force)
     if output and output.exists() and not force:
-        raise InTheWay(output)
+        raise TargetExists(f"{output} exists; {OVERWRITE_HINT}")
     async with Volume(cluster, job, image) as volume:
         rounds, target = await save(volume, output, force=force)
-    say(f"this is the model after {plural(rounds, 'round')} of {job['spec']['workflow']['rounds']}", err=True)
-    say(target)
-    return with_other_formats(target)
+    notify(f"this is the model after {plural(rounds, 'round')} of {job['spec']['workflow']['rounds']}")
+    write_other_formats(target)
+    return target
 
 
 async def save(volume: Volume, output: Path | None, *, force: bool = False) -> tuple[int, Path]:
@@ -80,7 +78,7 @@ async def save(volume: Volume, output: Path | None, *, force: bool = False) -> t
     if existing_file(model := assembled(master, initial, known)) is None:
         whole = await asyncio.to_thread(write, part_of(target, "whole"), model)
     if target.exists() and not force and await asyncio.to_thread(file_digest, target) != whole.digest:
-        raise InTheWay(target, differs=True)
+        raise TargetExists(f"{target} exists and differs; {OVERWRITE_HINT}")
     whole.path.replace(target)
     for used in filter(None, (master, initial)):
         used.path.unlink(missing_ok=True)
@@ -102,7 +100,7 @@ async def _newest(volume: Volume, beside: Path) -> tuple[int, TensorFile]:
             damage = f"the checkpoint of round {held.rounds} is damaged or was replaced ({e})"
             continue
         if manifest != _MANIFESTS[0]:
-            say(f"{damage or 'the newest checkpoint is unreadable'}; taking the last one synced to disk", err=True)
+            notify(f"{damage or 'the newest checkpoint is unreadable'}; taking the last one synced to disk")
         return held.rounds, found
     raise ClusterError(f"{volume.job['metadata']['name']}: {damage}" if damage else _why_none(volume.job))
 
@@ -157,7 +155,7 @@ async def _initial(volume: Volume, digest: str, beside: Path) -> TensorFile:
 async def _verified(volume: Volume, file: str, digest: str | None, part: Path) -> TensorFile:
     """Download the rest of a tensor file. Raises NoSuchFile, or StateError if it is damaged; `part` is then gone."""
     try:
-        with bar("checkpoint" if file.startswith(_FOLDER) else "initial model") as tell:
+        with transferring("checkpoint" if file.startswith(_FOLDER) else "initial model") as tell:
             await fetch(partial(volume.read, f"../{file}"), part, tell)
         return await asyncio.to_thread(open_tensor_file, part, digest)
     except NoSuchFile:

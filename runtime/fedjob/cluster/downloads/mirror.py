@@ -11,7 +11,13 @@ from pathlib import Path
 from ...server.read_file import SIZE_BYTES
 from ...telemetry.records import HISTORY_FILE, METRICS_FILE, STATUS_FILE
 from ..client import Connection
-from ..errors import ApiFailure, ClusterError, StreamCut, Unreachable
+from ..errors import (
+    ApiFailure,
+    ClusterError,
+    JobNotFound,
+    StreamCut,
+    Unreachable,
+)
 from ..jobs import Raw, changes, condition, verdict
 from ..volumes.pod_files import NoSuchFile, Volume
 
@@ -51,7 +57,7 @@ async def _at_rest(cluster: Connection, job: Raw) -> Raw:
     async for now in changes(cluster, job):
         if is_at_rest(now):
             return now
-    raise ClusterError(f"{job['metadata']['name']} was deleted")
+    raise JobNotFound(f"{job['metadata']['name']} was deleted")
 
 
 async def _keep_copying(volume: Volume, folder: Path) -> Raw:

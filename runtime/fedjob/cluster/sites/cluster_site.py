@@ -3,53 +3,25 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator
 from dataclasses import dataclass
 from datetime import UTC, datetime
-from pathlib import Path
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from ...api.v1alpha1.names import CONFIG_MAP, JOB, SITE_JOB, SITE_POLICY, Kind
 from ...api.v1alpha1.policy import POLICY_NAME
+from ...base.program import program
 from ...base.text.formatting import names_text
-from ...cli.cluster.runner import from_cluster, program
 from ...trust.approvals import history
 from ...trust.approvals.answers import Patch
 from ...trust.approvals.stored import Raw, StoredJob, StoredPolicy, read_policy
-from ..access import needs
 from ..errors import ApiFailure, ClusterError, Unreachable
-from .site import Site
 
 if TYPE_CHECKING:  # imported late, so that a missing package is reported on connecting
     from ..client import Connection
 
-_Result = TypeVar("_Result")
 _METADATA: Final = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1"
 _PAGE_SIZE: Final = "100"
-
-
-@dataclass(frozen=True)
-class ClusterPlace:
-    """A cluster and a namespace. None: the kubeconfig's default. Implements `Place`."""
-
-    kubeconfig: Path | None
-    context: str | None
-    namespace: str | None
-
-    def run(self, work: Callable[[Site], Awaitable[_Result]], *, decides: bool = False) -> _Result:
-        """See `Place.run`."""
-
-        def work_on(cluster: Connection) -> Awaitable[_Result]:
-            return work(ClusterSite(cluster))
-
-        needed = needs.approvals(decides=decides)
-        return from_cluster(self.kubeconfig, self.context, self.namespace, work_on, "", needs=needed)
-
-    def write_command(self, *words: str) -> str:
-        """See `Place.write_command`."""
-        options = {"-n": self.namespace, "--context": self.context, "--kubeconfig": self.kubeconfig}
-        given = [word for option, value in options.items() if value is not None for word in (option, str(value))]
-        return f"{program()} {shlex.join([*words, *given])}"
 
 
 @dataclass(frozen=True)

@@ -8,11 +8,10 @@ from datetime import datetime
 from typing import Final, Protocol, TypeVar
 
 from ...base.text.formatting import names_text
-from ...cli.cluster.runner import EXIT_USAGE
 from ...trust.approvals.answers import Patch
 from ...trust.approvals.history import History
 from ...trust.approvals.stored import Raw, StoredJob, StoredPolicy, choose, is_named
-from ..errors import ClusterError
+from ..errors import EXIT_USAGE, ClusterError
 
 _Result = TypeVar("_Result")
 _TRIES: Final = 10

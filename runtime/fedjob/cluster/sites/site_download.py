@@ -15,14 +15,18 @@ from typing import TYPE_CHECKING
 
 from ...api.limits import OUTPUT_FILES
 from ...api.v1alpha1.names import SITE_POLICY, STATE_FOLDER, VOLUME_CLAIM
-from ...base.progress import bar
-from ...base.terminal import say
 from ...base.text.formatting import bytes_text, plural
 from ...base.text.sanitize import one_line
 from ...server.read_file import SIZE_BYTES
 from ...telemetry import site_record
 from ...telemetry.site_record import MODEL_FILE, OUTPUTS_FOLDER, REASONS, RECORD_BYTES, RECORD_FILE
-from ..errors import ApiFailure, ClusterError, ExecFailed, StreamCut
+from ..errors import (
+    ApiFailure,
+    ClusterError,
+    ExecFailed,
+    StreamCut,
+)
+from ..events import announce, notify, transferring
 from ..volumes import download
 from ..volumes.reader_pod import READER, Purpose
 from . import read_outputs
@@ -53,14 +57,14 @@ class Request:
     most_bytes: int
 
 
-async def run(cluster: Connection, asked: Request) -> int:
-    """Copy a job's folder; return the exit code."""
+async def run(cluster: Connection, asked: Request) -> None:
+    """Copy a job's folder."""
     from . import site_claim
 
     claim = asked.claim or await _claim_of_policy(cluster)
     await cluster.get(VOLUME_CLAIM.path(cluster.namespace, claim), f"get the persistentvolumeclaim {claim}")
     async with site_claim.reader(cluster, Purpose(claim, asked.job), asked.image) as pod:
-        return await copy(partial(_in_pod, cluster, pod), asked, claim)
+        await copy(partial(_in_pod, cluster, pod), asked, claim)
 
 
 async def _claim_of_policy(cluster: Connection) -> str:
@@ -95,8 +99,8 @@ async def _explained(remote: Run, *arguments: object) -> AsyncGenerator[bytes]:
         raise kind(f"cannot read the claim: {one_line(e.words) or f'exit code {e.exit_code}'}") from None
 
 
-async def copy(remote: Run, asked: Request, claim: str) -> int:
-    """Copy the model, then the other files; return the exit code. remote: runs `read_outputs` on the claim."""
+async def copy(remote: Run, asked: Request, claim: str) -> None:
+    """Copy the model, then the other files. remote: runs `read_outputs` on the claim."""
     remote = partial(_explained, remote)
     folder = await _folder(remote, asked, claim)
     try:
@@ -114,16 +118,17 @@ async def copy(remote: Run, asked: Request, claim: str) -> int:
     except OSError as e:
         raise ClusterError(f"cannot write to {asked.to}: {e.strerror}") from None
     for path, why in list(files.skipped.items())[:_SHOWN]:
-        say(f"left out {path}: {why}", err=True)
+        notify(f"left out {path}: {why}")
     if len(files.skipped) > _SHOWN:
-        say(f"left out {len(files.skipped) - _SHOWN} more", err=True)
+        notify(f"left out {len(files.skipped) - _SHOWN} more")
     why = REASONS.get(record.reason, "its record does not say why")
-    say(f"{asked.to / MODEL_FILE}: digest {record.model_digest}" if record.model_digest else f"no final model: {why}")
+    announce(
+        f"{asked.to / MODEL_FILE}: digest {record.model_digest}" if record.model_digest else f"no final model: {why}"
+    )
     moved = f"sent {bytes_text(record.bytes_sent)}, received {bytes_text(record.bytes_received)}"
-    say(f"{asked.to}: {plural(files.files, 'other file')}; trained {plural(record.rounds, 'round')}, {moved}")
+    announce(f"{asked.to}: {plural(files.files, 'other file')}; trained {plural(record.rounds, 'round')}, {moved}")
     if files.incomplete:
         raise ClusterError(f"some files were left out; they stay in {folder} on the claim {claim}")
-    return 0
 
 
 async def _folder(remote: Run, asked: Request, claim: str) -> str:
@@ -137,7 +142,7 @@ async def _folder(remote: Run, asked: Request, claim: str) -> str:
         return f"{of_job}/{chosen[0]}"
     names = (chosen or found)[-_SHOWN:]
     for name in names:
-        say(f"{one_line(name)}: {await _described(remote, f'{of_job}/{name}')}", err=True)
+        notify(f"{one_line(name)}: {await _described(remote, f'{of_job}/{name}')}")
     listed = one_line(", ".join(names), 4096)
     raise ClusterError(f"{asked.job} has {plural(len(chosen or found), 'folder')}; choose one with --folder: {listed}")
 
@@ -178,7 +183,7 @@ async def _model(read: download.Read, target: Path, digest: str) -> None:
     if target.is_file() and await asyncio.to_thread(file_digest, target) == digest:
         return
     part = download.part_of(target, digest)
-    with bar(MODEL_FILE) as tell:
+    with transferring(MODEL_FILE) as tell:
         await download.fetch(read, part, tell)
     if (found := await asyncio.to_thread(file_digest, part)) != digest:
         part.unlink()

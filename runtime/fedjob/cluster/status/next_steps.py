@@ -5,9 +5,9 @@ from __future__ import annotations
 from datetime import datetime, timedelta
 
 from ...api.v1alpha1.workflows import traits_of
+from ...base.program import program
 from ...base.text.formatting import seconds_text
-from ...cli.cluster.runner import program
-from ..jobs import Raw, condition, publishes, trains_per_site, verdict
+from ..jobs import Raw, condition, has_global_model, publishes, verdict
 
 
 def call(command: str, job: Raw) -> str:
@@ -48,8 +48,8 @@ def expiry(job: Raw) -> str:
         when = f"at {datetime.fromisoformat(ended) + timedelta(seconds=ttl):%Y-%m-%dT%H:%M:%SZ}"
     if end is not None and not end[0]:
         loss = "its checkpoint; it cannot continue after that"
-    elif trains_per_site(job):
-        loss = "its report"
+    elif not has_global_model(job):
+        loss = "its results"
     elif publishes(job):
         keep = f"download it before: {call('download', job)}" if ttl else "no time is left to download it"
         loss = f"{'its model' if end else 'its model or checkpoint'}; {keep}"

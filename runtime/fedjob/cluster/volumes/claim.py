@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from ..errors import ClusterError
+from ..errors import ClusterError, JobStateError
 from ..jobs import Raw, condition
 
 _GUIDE = "docs/guides/hub-admin/deletion.md"
@@ -16,7 +16,7 @@ def mountable(job: Raw, claims: Sequence[Raw]) -> Raw:
     if not claims:
         if status.get("progress") or condition(job, "Complete").get("status") == "True":
             raise ClusterError(f"{name} has lost its volume, with its model and report: the claim was deleted")
-        raise ClusterError(f"{name} has no volume yet: its server has not started")
+        raise JobStateError(f"{name} has no volume yet: its server has not started")
     claim = claims[0]
     what, volume = f"PersistentVolumeClaim {claim['metadata']['name']}", claim["spec"].get("volumeName")
     if (claim.get("status") or {}).get("phase") == "Lost":

@@ -8,10 +8,10 @@ from typing import Any
 
 from ...api import refusal
 from ...api.v1alpha1.names import POD, Kind
-from ...base.terminal import say
 from ...base.text.sanitize import one_line
 from ..client import FIELD_MANAGER, Connection, Query
 from ..errors import ApiFailure, ClusterError, explained
+from ..events import notify
 from .reader_pod import READER
 
 Raw = Mapping[str, Any]
@@ -65,7 +65,7 @@ async def create(
         if share is not None and await share():
             return ""
         if not told:
-            say(f"waiting up to {_QUOTA_SECONDS:.0f} s for room to start a pod: {words}", err=True)
+            notify(f"waiting up to {_QUOTA_SECONDS:.0f} s for room to start a pod: {words}")
             told = True
         pods = [pod for pod, _ in waiting]
         await asyncio.sleep(1.0)
@@ -83,7 +83,7 @@ async def delete(cluster: Connection, namespace: str, name: str) -> None:
         await cluster.call("DELETE", POD.path(namespace, name), f"delete the pod {name} in namespace {namespace}")
     except ApiFailure as e:
         if e.denial:
-            say(f"a temporary pod keeps the volume for hours: {explained(e, cluster.server)}", err=True)
+            notify(f"a temporary pod keeps the volume for hours: {explained(e, cluster.server)}")
     except ClusterError:
         pass
 

@@ -10,13 +10,18 @@ from pathlib import Path
 
 from ...api.v1alpha1.adoption import job_uid
 from ...api.v1alpha1.names import INITIAL_FOLDER, POD, ROLE_LABEL, SERVER, UID_LABEL
-from ...base.progress import bar
-from ...base.terminal import say
 from ...base.text.formatting import bytes_text
 from ...server import initial_file
 from ...server.initial_file import BLOCK_BYTES, COUNT_BYTES, EXIT_CUT, EXIT_DAMAGED, EXIT_NO_SPACE
 from ...transport.objects.tensor_file import file_digest
-from ..errors import ApiFailure, ClusterError, ExecFailed, StreamCut, Unreachable
+from ..errors import (
+    ApiFailure,
+    ClusterError,
+    ExecFailed,
+    StreamCut,
+    Unreachable,
+)
+from ..events import notify, transferring
 from .pod_files import Volume
 from .reader_pod import READER, WRITER
 
@@ -123,7 +128,7 @@ async def send(
     except Damaged:
         if await asyncio.to_thread(file_digest, model.path) != model.digest:
             raise _changed(model) from None
-        say(f"{model.path.name}: the uploaded part was damaged; starting again", err=True)
+        notify(f"{model.path.name}: the uploaded part was damaged; starting again")
         await _despite_cuts(write, model, pause_seconds)
 
 
@@ -134,12 +139,12 @@ async def _despite_cuts(
     while True:
         before, first = most, True
         try:
-            with bar(name, model.size) as tell:
+            with transferring(name, model.size) as tell:
                 async with contextlib.aclosing(write(model)) as counts:
                     async for count in counts:
                         if first and 0 < count < model.size:
                             at = f"{bytes_text(count)} of {bytes_text(model.size)}"
-                            say(f"{name}: resuming the upload at {at}", err=True)
+                            notify(f"{name}: resuming the upload at {at}")
                         most, first = max(most, count), False
                         tell(count, model.size)
         except (StreamCut, Unreachable, ApiFailure) as e:
@@ -150,7 +155,7 @@ async def _despite_cuts(
                 why = f"no progress in {fruitless} consecutive attempts ({e})"
                 raise ClusterError(f"cannot upload {model.path}: {why}; run the command again to resume") from e
             if not fruitless:
-                say(f"{name}: upload interrupted: {e}; retrying", err=True)
+                notify(f"{name}: upload interrupted: {e}; retrying")
             await asyncio.sleep(pause_seconds * 2 ** (fruitless - 1))
         else:
             return

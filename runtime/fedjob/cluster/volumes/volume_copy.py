@@ -13,9 +13,9 @@ from collections.abc import AsyncGenerator
 from pathlib import Path
 
 from ...api.v1alpha1.names import STATE_FOLDER
-from ...base.progress import bar
 from ...base.text.sanitize import one_line
 from ..errors import ClusterError, ExecFailed, StreamCut
+from ..events import transferring
 from ..status.next_steps import call
 from . import volume_archive
 from .pod_files import Volume
@@ -47,7 +47,7 @@ class VolumeSource(Volume):
         pod, container = await self._place()
         stream = self.cluster.execute(self._namespace, pod, container, _command("pack"))
         digest = hashlib.sha256()
-        with target.open("wb") as file, bar(target.name) as tell:
+        with target.open("wb") as file, transferring(target.name) as tell:
             async with contextlib.aclosing(stream):
                 async for data in stream:
                     file.write(data)
@@ -84,7 +84,7 @@ def _command(action: str) -> list[str]:
 async def _read(archive: Path) -> AsyncGenerator[bytes]:
     try:
         size = archive.stat().st_size
-        with archive.open("rb") as file, bar(archive.name, size) as tell:
+        with archive.open("rb") as file, transferring(archive.name, size) as tell:
             while block := await asyncio.to_thread(file.read, _BLOCK_BYTES):
                 yield block
                 tell(file.tell(), size)

@@ -5,11 +5,11 @@ from __future__ import annotations
 import atexit
 import faulthandler
 import logging
+import signal
 import sys
 from pathlib import Path
 
 from ...api.config import read_server
-from ...cli import EXIT_INTERRUPTED
 from ...client.process.local_exit import limit_exit
 from ...telemetry.logs import TextLines
 from ..debug_run import SITES_FILE
@@ -34,7 +34,7 @@ def main() -> None:
     try:
         error = job.run()
     except KeyboardInterrupt:
-        sys.exit(EXIT_INTERRUPTED)
+        sys.exit(128 + signal.SIGINT)
     if isinstance(error, Exception):
         sys.excepthook = lambda *_: None  # it has been printed
         raise error  # an editor's debugger stops where an uncaught exception was raised

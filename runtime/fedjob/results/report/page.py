@@ -24,7 +24,7 @@ from fedjob.telemetry import privacy
 from fedjob.telemetry.contribution import has_example_counts
 from fedjob.telemetry.coverage import describe_interval, pooled_sites
 from fedjob.telemetry.records import HISTORY_FILE, METRICS_FILE, RoundRecord, Status
-from fedjob.telemetry.table_csv import write_csv
+from fedjob.telemetry.table_csv import TABLES_FILE, write_csv
 from fedjob.telemetry.warnings import MODEL_NOT_LOADED
 
 REPORT_FILE = "report.html"
@@ -58,6 +58,16 @@ def build(run_folder: Path, target: Path | None = None) -> Path:
     if not outcome.tables:
         raise ValueError(f"{target}: the run has no table, such as that of a regression; write a .html file instead")
     return write(target, write_csv(outcome.tables))
+
+
+def write_reports(run_folder: Path) -> Path:
+    """Write report.html, and tables.csv if the run has tables. Return the former. Raises as `build` does."""
+    outcome = read_outcome(run_folder)
+    if outcome.tables:
+        write(run_folder / TABLES_FILE, write_csv(outcome.tables))
+    else:
+        (run_folder / TABLES_FILE).unlink(missing_ok=True)  # of an earlier attempt
+    return write(run_folder / REPORT_FILE, render(outcome, _job_file(run_folder)))
 
 
 def render(outcome: Outcome, job_file: str = "") -> str:

@@ -191,3 +191,8 @@ def _plain(value: Any, depth: int) -> Any:
 
 def _text(value: object) -> str:
     return sanitize.cut(sanitize.legible(str(value)), AUDIT_TEXT.value)
+
+
+def is_of_job(entry: Entry, job: str) -> bool:
+    """Return whether an entry is about the job with this name or UID."""
+    return job in (entry.facts.get("job"), entry.facts.get("jobUID"), *entry.chain.split("/")[2:-1])

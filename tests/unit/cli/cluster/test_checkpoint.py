@@ -16,8 +16,7 @@ from safetensors.numpy import load_file, save_file
 from fedjob.api.v1alpha1.names import INITIAL_FILE, STATE_FOLDER
 from fedjob.cluster.downloads.checkpoint import save
 from fedjob.cluster.downloads.hold_checkpoint import hold
-from fedjob.cluster.downloads.results import InTheWay
-from fedjob.cluster.errors import ClusterError, StreamCut
+from fedjob.cluster.errors import ClusterError, StreamCut, TargetExists
 from fedjob.cluster.volumes.pod_files import NoSuchFile
 from fedjob.server.state import checkpoint
 from fedjob.transport.objects import disk_space
@@ -97,6 +96,7 @@ def test_a_download_that_takes_many_rounds_gets_the_model_that_it_began_with(tmp
 
 
 @pytest.mark.parametrize("damaged", ["checkpoint.json", "model-000005.safetensors"])
+@pytest.mark.usefixtures("printed_events")
 def test_after_a_power_cut_the_last_synced_checkpoint_is_taken(tmp_path, capsys, damaged):
     volume = Volume(tmp_path).complete(4).complete(5, synced=False)
     with (tmp_path / "state/checkpoint" / damaged).open("r+b") as file:
@@ -122,7 +122,7 @@ def test_the_initial_model_is_not_passed_off_as_a_trained_one(tmp_path):
 
 def test_another_file_of_the_default_name_is_kept(tmp_path):
     Path("digits-round-4.safetensors").write_bytes(b"mine")
-    with pytest.raises(InTheWay, match="--force"):
+    with pytest.raises(TargetExists, match="--force"):
         saved(Volume(tmp_path).complete(4))
     assert Path("digits-round-4.safetensors").read_bytes() == b"mine"
 

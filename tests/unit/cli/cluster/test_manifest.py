@@ -8,7 +8,8 @@ from typing import Any
 
 import pytest
 
-from fedjob.cluster.control.manifest import Refused, addressed, code_text, left_behind, omissions, one_file, parsed
+from fedjob.cluster.control.manifest import addressed, code_text, left_behind, omissions, one_file, parsed
+from fedjob.cluster.errors import JobRejected
 from fedjob.jobfile import JobFileError, Override, load, loads, validate
 
 JOB = """apiVersion: fedjob.dev/v1alpha1
@@ -209,7 +210,7 @@ def test_the_namespace_comes_from_the_file_the_command_line_or_the_context(
 def test_a_job_that_a_cluster_cannot_run_is_refused_with_exit_code_2(
     folder: Path, before: str, after: str, options: dict[str, Any], message: str
 ) -> None:
-    with pytest.raises(Refused, match=message) as refused:
+    with pytest.raises(JobRejected, match=message) as refused:
         sent(folder, before, after, **options)
     assert refused.value.exit_code == 2
     assert "\n" not in str(refused.value)
@@ -218,7 +219,7 @@ def test_a_job_that_a_cluster_cannot_run_is_refused_with_exit_code_2(
 def test_too_much_code_is_refused_with_its_size(folder: Path) -> None:
     (folder / "big.py").write_text("#" * 262_144)
     with pytest.raises(
-        Refused, match=r"\(5 files, 2621\d\d bytes; limit: 64 files, 262144 bytes\); select files with --files"
+        JobRejected, match=r"\(5 files, 2621\d\d bytes; limit: 64 files, 262144 bytes\); select files with --files"
     ):
         sent(folder)
 
@@ -229,7 +230,7 @@ def test_an_unsupported_file_is_one_line(folder: Path) -> None:
         sent(folder)
     (folder / "my net.py").unlink()
     (folder / "net.py").write_bytes(b"\xff\xfe")
-    with pytest.raises(Refused, match=r"net\.py: cannot be included"):
+    with pytest.raises(JobRejected, match=r"net\.py: cannot be included"):
         sent(folder)
 
 

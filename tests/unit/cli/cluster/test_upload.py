@@ -15,8 +15,8 @@ import yaml
 from safetensors.numpy import save
 
 from fedjob.cluster.control.initial_model import with_digest
-from fedjob.cluster.control.manifest import Refused, one_file, parsed
-from fedjob.cluster.errors import ClusterError, StreamCut
+from fedjob.cluster.control.manifest import one_file, parsed
+from fedjob.cluster.errors import ClusterError, JobRejected, StreamCut
 from fedjob.cluster.volumes.upload import Damaged, LocalModel, send
 from fedjob.server import initial_file
 from fedjob.server.initial_file import BLOCK_BYTES, EXIT_CUT, EXIT_DAMAGED, NotArrived
@@ -73,7 +73,7 @@ def test_a_file_that_a_job_cannot_start_from_is_refused_by_name(
     content: bytes | None, spec: dict[str, Any], why: str, tmp_path: Path
 ) -> None:
     with pytest.raises(
-        Refused, match=r"job.yaml: spec\.model\.initial\.path: .*[/ ]m[-0-9of]*\.safetensors"
+        JobRejected, match=r"job.yaml: spec\.model\.initial\.path: .*[/ ]m[-0-9of]*\.safetensors"
     ) as refused:
         manifest(tmp_path, content, **spec)
     assert why in str(refused.value)
@@ -116,6 +116,7 @@ def half_uploaded(folder: Path) -> tuple[LocalModel, Path]:
     return model, volume
 
 
+@pytest.mark.usefixtures("printed_events")
 def test_an_upload_goes_on_where_it_was_cut_and_says_so(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     model, volume = half_uploaded(tmp_path)
     capsys.readouterr()

@@ -137,7 +137,7 @@ def test_a_volume_is_read_in_an_image_of_the_first_version(
     with Hands(admin, namespace):
         fedjob("download", "digits", "-o", "got.safetensors")
     assert (tmp_path / "got.safetensors").read_bytes() == model.read_bytes()
-    assert [command[2] for command in node.commands] == [read_file.__name__, "fedjob.reader"]
+    assert [command[2] for command in node.commands] == ["fedjob.cli.cluster.read_file", "fedjob.reader"]
 
 
 def test_a_model_with_the_wrong_digest_is_discarded(

@@ -1,0 +1,35 @@
+"""From a job file to the jobs to submit, with their code. This needs no cluster."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+
+from ...jobfile import Override
+from ...jobfile.job_series import SeriesOptions, plan_series
+from ..events import notify
+from .manifest import Source, omissions, with_code
+
+
+def read_sources(
+    text: str,
+    path: Path,
+    overrides: Sequence[Override],
+    files: Sequence[str],
+    include: Sequence[str],
+    options: SeriesOptions,
+    image: str | None = None,
+) -> list[Source]:
+    """Return the job, or the jobs of its series, and report what they leave out. Raises JobFileError and JobRejected.
+
+    text, path: of the job file. files, include: see `with_code`. image: that will replace the job's.
+    """
+    series = plan_series(text, str(path), overrides, options)
+    sources = [with_code(member.job, path, files, include) for member in series.members]
+    for line in (*(series.describe() if options else ()), *omissions(sources[0], image)):
+        notify(line)
+    if not options:
+        return sources
+    from .initial_model import with_digest  # loads numpy
+
+    return [with_digest(source) for source in sources]  # so that a repeated series notices another model

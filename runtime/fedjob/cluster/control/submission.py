@@ -1,0 +1,151 @@
+"""Submitting one job, or all jobs of a series.
+
+The cluster holds the whole state. So the same command continues an interrupted series, on any machine.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from ...base.text.formatting import names_text
+from ...jobfile import validate
+from ...results.report.differences import differences
+from ..client import Connection
+from ..errors import ClusterError, JobRejected, JobStateError, Unreachable
+from ..events import announce, notify
+from ..jobs import Raw, condition, has_failed, verdict
+from ..status import next_steps
+from .check import ask_sites
+from .initial_model import prepared, upload
+from .lifecycle import apply, existing, tell_first_look
+from .manifest import Source, addressed, check_tokens, stored
+from .resume import resubmitted
+
+_SET_BY_COMMANDS = ("suspend", "resumeAfterAttempt")
+
+
+@dataclass(frozen=True)
+class Submission:
+    """A job to submit. document: what is to be applied. before: the job of its name on the cluster, if any."""
+
+    source: Source
+    document: dict[str, Any]
+    before: Raw | None
+
+    @property
+    def name(self) -> str:
+        """Name of the job."""
+        return self.source.job.metadata.name
+
+    def list_changes(self) -> list[str]:
+        """Return the fields in which the job on the cluster differs."""
+        if self.before is None:
+            return []
+        jobs = [stored(self.before), validate(self.document)]
+        fields = [each.field for each in differences(jobs) if each.field not in _SET_BY_COMMANDS]
+        has_other_code = jobs[0].spec.trainer.files != jobs[1].spec.trainer.files
+        return [*fields, "trainer.files"] if has_other_code else fields
+
+
+async def look_up(cluster: Connection, sources: Sequence[Source], namespace: str | None) -> list[Submission]:
+    """Return each job with what the cluster has under its name."""
+    found = []
+    for source in sources:
+        document = addressed(source, namespace, cluster.namespace)
+        check_tokens(source, document)
+        before = await existing(cluster, document["metadata"]["namespace"], source.job.metadata.name)
+        found.append(Submission(source, document, before))
+    return found
+
+
+async def submit(cluster: Connection, submission: Submission, *, resume: bool = False, looks: bool = False) -> Raw:
+    """Apply a job, upload its initial model, and return it.
+
+    resume: continue the suspended or failed job of this name. looks: wait for the operator, and report what it rejects.
+    """
+    model = await prepared(cluster, submission.source, submission.document)
+    job = await (resubmitted if resume else _apply)(cluster, submission.document)
+    if looks or model is not None:
+        await tell_first_look(cluster, job)
+    return job if model is None else await upload(cluster, job, model)
+
+
+async def _apply(cluster: Connection, document: dict[str, Any]) -> Raw:
+    job, done = await apply(cluster, document)
+    name = job["metadata"]["name"]
+    announce(f"federatedjob.fedjob.dev/{name} {done} in namespace {job['metadata']['namespace']}")
+    if job["spec"].get("suspend") and not document["spec"].get("suspend"):
+        notify(f"{name} stays suspended; resume it with: {next_steps.call('resume', job)}")
+    if expiry := next_steps.expiry(job):
+        notify(expiry)
+    return job
+
+
+async def check(cluster: Connection, submission: Submission) -> Raw:
+    """Submit a job suspended, and return it with the answers of its sites."""
+    model = await prepared(cluster, submission.source, submission.document)
+    job = await ask_sites(cluster, submission.document)
+    if model is not None and condition(job, "Accepted").get("status") == "True":
+        await upload(cluster, job, model)
+    return job
+
+
+async def submit_series(cluster: Connection, submissions: Sequence[Submission], *, resume: bool) -> list[Raw]:
+    """Create the jobs that the cluster lacks, and return all. resume: also continue failed and suspended jobs."""
+    if not resume:
+        check_names(submissions)
+    jobs = [await _submit_member(cluster, each, resume=resume) for each in submissions]
+    if verdict(jobs[-1]) is None:
+        await tell_first_look(cluster, jobs[-1])
+    return jobs
+
+
+def check_names(submissions: Sequence[Submission]) -> None:
+    """Raise ClusterError if a job of another series has one of the names: its results would pass for this one's."""
+    for each in submissions:
+        if changes := each.list_changes():
+            raise JobStateError(
+                f"{each.name} already exists and differs in {names_text(changes)}; nothing was submitted. For a new "
+                "series, change metadata.name; to continue this one with the change, add --resume"
+            )
+
+
+async def _submit_member(cluster: Connection, submission: Submission, *, resume: bool) -> Raw:
+    """Create, resume or keep one job, and return it."""
+    before = submission.before
+    if before is None:
+        return await submit(cluster, submission)
+    if resume and _is_stopped(before):
+        return await _resume(cluster, submission, before)
+
+    changes = submission.list_changes()
+    if verdict(before) is None and not changes:
+        return await submit(cluster, submission)  # the upload of its initial model may have been interrupted
+    kept = f", and keeps its earlier {names_text(changes)}" if changes else ""
+    announce(f"{submission.name} {_describe_state(before)}{kept}")
+    return before
+
+
+async def _resume(cluster: Connection, submission: Submission, before: Raw) -> Raw:
+    try:
+        return await submit(cluster, submission, resume=True)
+    except (JobRejected, Unreachable):
+        raise
+    except ClusterError as e:
+        if not has_failed(before):
+            raise
+        notify(str(e))  # a job that stays failed must not hold up the others
+        return before
+
+
+def _is_stopped(job: Raw) -> bool:
+    is_suspended = verdict(job) is None and bool(job["spec"].get("suspend"))
+    return is_suspended or has_failed(job)
+
+
+def _describe_state(job: Raw) -> str:
+    if verdict(job) is None:
+        return "is running"
+    return "has failed" if has_failed(job) else "is complete"

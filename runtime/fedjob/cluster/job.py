@@ -1,0 +1,204 @@
+"""`Job` and `Series`: submitted jobs in the Python API.
+
+Every command imports this package, so operations and the Kubernetes client are imported on first use.
+"""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Self, TypeVar
+
+from ..base.text.sanitize import one_line
+from ..errors import JobFailed
+from .access import needs
+from .access.rights import Right
+from .errors import JobNotFound
+from .events import JobStatus, announce
+
+if TYPE_CHECKING:
+    from ..results.complete_run import CompleteRun
+    from .client import Connection
+    from .jobs import Raw
+    from .session import Session
+
+_Result = TypeVar("_Result")
+
+
+class Job:
+    """A job on a cluster, which continues when your program ends.
+
+    Its methods raise JobNotFound once it is deleted, even if a new job has the same name.
+    """
+
+    def __init__(self, _session: Session, _resource: Raw) -> None:
+        self._resource = _resource
+        self._session = _session.within(self.namespace)
+
+    def __repr__(self) -> str:
+        return f"<Job {self.namespace}/{self.name}>"
+
+    @property
+    def name(self) -> str:
+        """The job's name."""
+        return str(self._resource["metadata"]["name"])
+
+    @property
+    def namespace(self) -> str:
+        """The job's namespace."""
+        return str(self._resource["metadata"]["namespace"])
+
+    def status(self) -> JobStatus:
+        """Return the current status."""
+        from .status.waiting import fetch_status
+
+        return self._run(fetch_status, needs.job(self.name))
+
+    def follow(self, timeout: float | None = None) -> Iterator[JobStatus]:
+        """Yield the status now and after each change, until the job is complete or has failed.
+
+        Fast rounds can pass between two statuses; the download has them all.
+        timeout: in seconds; None for no limit.
+        Raises WaitTimeout.
+        """
+        from .status.waiting import await_end
+
+        listener = self._session.create_listener()
+        work = partial(self._apply, partial(await_end, seconds=timeout))
+        previous = None
+        with self._session.start(work, needs.job(self.name, watch=True)) as call:
+            for event in call.events():
+                if not isinstance(event, JobStatus):
+                    listener(event)
+                elif event != previous:
+                    previous = event
+                    yield event
+
+    def wait(self, timeout: float | None = None) -> Self:
+        """Wait until the job is complete, and return it. Waiting continues while the job is suspended.
+
+        timeout: in seconds; None for no limit.
+        Raises JobFailed, as `fedjob.run` does, and WaitTimeout.
+        """
+        from .jobs import condition, has_failed
+        from .status.waiting import await_end
+
+        async def work(cluster: Connection, job: Raw) -> Raw:
+            announce(f"waiting for {self.name}")
+            return await await_end(cluster, job, timeout)
+
+        ended = self._run(work, needs.job(self.name, watch=True))
+        if has_failed(ended):
+            failed = condition(ended, "Failed")
+            error = JobFailed(failed["reason"], one_line(failed.get("message", "")))
+            error.add_note(f"logs: fedjob logs {self.name} -n {self.namespace}")
+            raise error
+        return self
+
+    def suspend(self) -> Self:
+        """Ask the job to stop after its current round, and return it. Raises JobStateError if it has ended."""
+        from .control.lifecycle import pause
+
+        self._run(pause, needs.job(self.name, "patch"))
+        return self
+
+    def resume(self) -> Self:
+        """Continue a suspended or failed job, and return it. Raises JobStateError if it cannot continue."""
+        from .control.resume import resume
+
+        self._run(resume, needs.job(self.name, "patch"))
+        return self
+
+    def cancel(self) -> None:
+        """Delete the job with its pods, checkpoint and results, without asking."""
+        from .control.lifecycle import delete
+
+        self._run(delete, needs.job(self.name, "delete"))
+
+    def download(self, folder: str | os.PathLike[str] | None = None, *, image: str = "") -> CompleteRun:
+        """Download all results of a complete job, and return them as `fedjob.run` does.
+
+        folder: a new or empty directory, or that of an earlier download, which then resumes. Default: runs/JOB-ID.
+        image: of the pod that reads the server's volume. Default: the server's image.
+        Raises JobStateError if the job is not complete, TargetExists, and OSError.
+        """
+        from ..results.complete_run import CompleteRun
+        from .downloads.results import download_results
+
+        work = partial(download_results, output=_expand(folder), image=image)
+        return CompleteRun(self._run(work, needs.job_files(self.name)).resolve())
+
+    def download_checkpoint(
+        self, path: str | os.PathLike[str] | None = None, *, force: bool = False, image: str = ""
+    ) -> Path:
+        """Download the model of the last completed round in any state of the job, and return its file for `fedjob.load`.
+
+        path: default: JOB-round-N.safetensors. force: overwrite that file. image: as for `download`.
+        Raises TargetExists, OSError, and ClusterError if there is no such model.
+        """
+        from .downloads.checkpoint import download_checkpoint
+
+        work = partial(download_checkpoint, output=_expand(path), image=image, force=force)
+        return self._run(work, needs.job_files(self.name)).resolve()
+
+    def _run(self, operation: Callable[[Connection, Raw], Awaitable[_Result]], needed: Sequence[Right]) -> _Result:
+        return self._session.run(partial(self._apply, operation), needed)
+
+    async def _apply(self, operation: Callable[[Connection, Raw], Awaitable[_Result]], cluster: Connection) -> _Result:
+        """Apply an operation to the job as it is now."""
+        from .jobs import find
+
+        job = await find(cluster, self.name)
+        if job["metadata"]["uid"] != self._resource["metadata"]["uid"]:
+            raise JobNotFound(f"{self.name} was deleted; get the new job of that name with get_job({self.name!r})")
+        return await operation(cluster, job)
+
+
+@dataclass(frozen=True)
+class Series:
+    """The jobs of `Cluster.submit_series`. jobs: in the order of their submission."""
+
+    jobs: tuple[Job, ...]
+
+    def __iter__(self) -> Iterator[Job]:
+        return iter(self.jobs)
+
+    def __len__(self) -> int:
+        return len(self.jobs)
+
+    def wait(self, timeout: float | None = None) -> Self:
+        """Wait until all jobs have ended, and return the series.
+
+        timeout: in seconds, for all jobs together; None for no limit.
+        Raises WaitTimeout, and after the last job the JobFailed of the first one that has failed.
+        """
+        began = time.monotonic()
+        failures = {}
+        for job in self.jobs:
+            remaining = None if timeout is None else max(round(began + timeout - time.monotonic(), 1), 0)
+            try:
+                job.wait(remaining)
+            except JobFailed as e:
+                failures[job.name] = e
+        for error in failures.values():
+            error.add_note(f"failed jobs: {', '.join(failures)}")
+            raise error
+        return self
+
+    def download(self, runs: str | os.PathLike[str] = "runs", *, image: str = "") -> dict[str, CompleteRun]:
+        """Download the results of all jobs, and return them by name, as `fedjob.compare` takes them.
+
+        runs: the directory that gets a directory for each job. image: as for `Job.download`.
+        Raises as `Job.download` does.
+        """
+        from .downloads.results import name_folder
+
+        return {job.name: job.download(Path(runs, name_folder(job._resource)), image=image) for job in self.jobs}
+
+
+def _expand(path: str | os.PathLike[str] | None) -> Path | None:
+    return None if path is None else Path(path).expanduser()
