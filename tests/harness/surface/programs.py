@@ -29,7 +29,7 @@ _EXITING = (
     "cli.cluster.read_file",
     "server",
 )
-_RUN_FOLDER_PAGE = "docs/reference/local-runs.md"
+_RUN_FOLDER_PAGE = "docs/guides/data-scientist/local-runs.md"
 _METRICS_PAGE = "docs/reference/metrics.md"  # generated from the code
 _ROUTE = re.compile(r"(?:web\.|router\.add_)(get|post|put|delete)")
 
@@ -116,7 +116,7 @@ def outputs(root: Path) -> Iterator[Entry]:
     from fedjob.results.report.results import Results
     from fedjob.telemetry import records
 
-    table = (root / _RUN_FOLDER_PAGE).read_text("utf-8").partition("## The run directory")[2].partition("\n## ")[0]
+    table = (root / _RUN_FOLDER_PAGE).read_text("utf-8").partition("## The run directory")[2].partition("\n#")[0]
     for cell in re.findall(r"^\| (`.*?) \|", table, re.M):
         yield from ((f"run folder {name}", {}) for name in re.findall(r"`(.+?)`", cell))
     yield from _keys("run folder history.jsonl", records.RoundRecord)
