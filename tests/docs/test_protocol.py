@@ -11,7 +11,7 @@ from fedjob.transport.objects.windows import MOST_CHUNKS
 from fedjob.transport.wire.versions import NEWEST, OLDEST
 
 ROOT = Path(__file__).parents[2]
-PAGE = (ROOT / "docs/reference/protocol.md").read_text(encoding="utf-8")
+PAGE = (ROOT / "docs/contributing/protocol.md").read_text(encoding="utf-8")
 
 
 def test_the_page_has_all_versions_and_figures() -> None:

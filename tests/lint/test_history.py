@@ -12,7 +12,7 @@ from harness.sources import ROOT, offenders
 EXEMPT = (
     "docs/guides/hub-admin/upgrade.md",
     "docs/reference/versioning.md",
-    "docs/reference/protocol.md",
+    "docs/contributing/protocol.md",
     "docs/reference/benchmarks.md",
     "docs/contributing/architecture.md",
     "docs/contributing/benchmarks.md",

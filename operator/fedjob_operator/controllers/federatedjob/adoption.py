@@ -1,7 +1,7 @@
 """A job and the volumes of earlier jobs of its name: whether it must wait, and whether it may adopt one.  PURE
 
 An adopting job runs under the earlier job's UID. To its sites it is therefore the same job in a later attempt, and their
-approvals, state, privacy counts and opened sums all hold. Decision 36 has the reasons.
+approvals, state, privacy counts and opened sums all hold. docs/contributing/design.md has the reasons.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 Bonawitz et al.: Practical Secure Aggregation for Privacy-Preserving Machine Learning, CCS 2017. Pair masks cancel in the
 sum of all members. Self masks keep an incomplete sum closed, even if the missing upload comes later. Unlike in the paper,
-no pair key is ever revealed: after a dropout the others mask again. See decision 28.
+no pair key is ever revealed: after a dropout the others mask again. See docs/contributing/design.md.
 
 Seeds and shares derive from a site's private key and the roster, so a new process makes the same ones.
 """

@@ -1,4 +1,4 @@
-"""The exact sum of integers over a roster that cannot change, at the server. See decision 33.  PURE
+"""The exact sum of integers over a roster that cannot change, at the server. See docs/contributing/design.md.  PURE
 
 Each pair of sites has a mask that one adds and the other subtracts, modulo 2⁶⁴. No sum opens without every member, and
 no site answers for a second roster. So, unlike `server.summing`, it needs no self masks and only one task.

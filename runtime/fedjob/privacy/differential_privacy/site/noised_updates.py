@@ -1,4 +1,4 @@
-"""The noised updates of a site and its record of trainings, on its disk. Decision 29 has the rules.
+"""The noised updates of a site and its record of trainings, on its disk. See docs/contributing/design.md.
 
 The record names the files of the last update. Replacing it counts a training and freezes its update in one step, after
 those files are synced and before a byte leaves. Files that it does not name are never read.

@@ -1,4 +1,4 @@
-"""Secure aggregation at the server, for any workflow that needs only the mean of the updates. See decision 28.
+"""Secure aggregation at the server, for any workflow that needs only the mean of the updates. See docs/contributing/design.md.
 
 A round has three tasks. Train: a site stores its update and tells only its magnitudes. Mask: the members of a roster
 upload theirs, masked; if one does not, the others do so again for a new roster. Open: once all uploads of one roster are
