@@ -68,6 +68,7 @@ class Job:
     folder: Path
     name: str
     mark: str = field(default_factory=lambda: uuid.uuid4().hex)
+    executable: str = sys.executable
 
     def __truediv__(self, name: str) -> Path:
         return self.folder / name
@@ -96,7 +97,7 @@ class Job:
         environment = {**os.environ, MARK: self.mark, "TMPDIR": str(self.keys), "COLUMNS": "120"}
         with (self / "output").open("ab") as out:
             return subprocess.Popen(
-                [sys.executable, *arguments],
+                [self.executable, *arguments],
                 cwd=self.folder, env=environment, stdin=subprocess.DEVNULL, stdout=out, stderr=out,
             )  # fmt: skip
 
