@@ -44,7 +44,6 @@ WRITERS = {
     "runtime/fedjob/local/site_folder.py": "of a run that is being started",
     "runtime/fedjob/server/state/attempts.py": "a former result gets another name; repeated until the attempt is on disk",
     "runtime/fedjob/local/processes.py": "of a run that is being started: a lock, an empty file",
-    "runtime/fedjob/trust/security/certificates.py": "keys of a local run; those of a cluster are in Secrets",
     "runtime/fedjob/server/best_model.py": "synced before its record names it",
     "runtime/fedjob/results/report/layout.py": "a page that the next report makes again",
     "runtime/fedjob/telemetry/stored_report.py": "a temporary copy",

@@ -6,7 +6,6 @@ import contextlib
 import errno
 import fcntl
 import os
-import secrets
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -121,17 +120,17 @@ def reclaim(paths: Iterable[Path]) -> None:
 
 @contextmanager
 def atomic_writer(
-    path: Path, *, durable: bool = True, recycled: Path | None = None, size: int = 0
+    path: Path, *, durable: bool = True, recycled: Path | None = None, size: int = 0, mode: int = 0o666
 ) -> Iterator[IO[bytes]]:
     """Open a temporary file that is renamed to `path` on success and deleted on an exception.
 
     durable: flush content and name to disk, so that the file survives a power failure.
     recycled: folder from which to reuse a file of about `size` bytes, see `recycle`. Its old content is still
-    there, so overwrite or truncate it.
+    there, so overwrite or truncate it. mode: of a new file, from its first byte on.
     """
-    temporary = path.with_name(f".{path.name}.{secrets.token_hex(8)}")
+    temporary = path.with_name(f".{path.name}.{os.urandom(8).hex()}")
     take_recycled(recycled, temporary, size)
-    fd = os.open(temporary, os.O_WRONLY | os.O_CREAT, 0o666)  # the umask restricts it
+    fd = os.open(temporary, os.O_WRONLY | os.O_CREAT, mode)  # the umask restricts it
     try:
         with os.fdopen(fd, "wb") as f:
             yield f
@@ -146,9 +145,9 @@ def atomic_writer(
         sync_folder(path.parent)
 
 
-def atomic_write(path: Path, data: bytes, *, durable: bool = True) -> None:
-    """Write a small file atomically. durable: see `atomic_writer`."""
-    with atomic_writer(path, durable=durable) as f:
+def atomic_write(path: Path, data: bytes, *, durable: bool = True, mode: int = 0o666) -> None:
+    """Write a small file atomically. durable, mode: see `atomic_writer`."""
+    with atomic_writer(path, durable=durable, mode=mode) as f:
         f.write(data)
 
 

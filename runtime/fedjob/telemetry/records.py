@@ -23,6 +23,7 @@ from typing import Any, Literal, TypeVar, get_args, get_origin
 
 from ..base import earlier_messages
 from ..base.failure import Failure
+from ..base.files import atomic_write
 from ..base.text.formatting import plural, version_text
 from ..base.text.sanitize import one_line
 
@@ -734,9 +735,7 @@ def write_status(path: Path, status: Status) -> None:
 
     Without fsync: it is written up to five times a second, and nothing needs it after a crash of the machine.
     """
-    temporary = path.with_name(f".{path.name}.{os.getpid()}.tmp")
-    temporary.write_text(_dumps(status) + "\n", encoding="utf-8")
-    temporary.replace(path)
+    atomic_write(path, f"{_dumps(status)}\n".encode(), durable=False)
 
 
 def read_status(path: Path) -> Status | None:

@@ -9,6 +9,7 @@ from contextlib import aclosing
 from pathlib import Path
 from typing import BinaryIO
 
+from ...api.backoff import backoff_seconds
 from ...server.read_file import SIZE_BYTES
 from ..errors import ClusterError, StreamCut, Unreachable
 
@@ -43,7 +44,7 @@ async def fetch(read: Read, part: Path, tell: Tell, pause_seconds: float = _PAUS
                     f"run the command again to resume at {before} bytes"
                 ) from e
             if not gained:
-                await asyncio.sleep(pause_seconds * 2 ** (fruitless - 1))
+                await asyncio.sleep(backoff_seconds(fruitless - 1, pause_seconds, longest=60))
 
 
 async def _once(read: Read, part: Path, offset: int, tell: Tell) -> int:

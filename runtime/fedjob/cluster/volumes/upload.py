@@ -8,6 +8,7 @@ from collections.abc import AsyncGenerator, Callable
 from dataclasses import dataclass
 from pathlib import Path
 
+from ...api.backoff import backoff_seconds
 from ...api.v1alpha1.adoption import job_uid
 from ...api.v1alpha1.names import INITIAL_FOLDER, POD, ROLE_LABEL, SERVER, UID_LABEL
 from ...base.text.formatting import bytes_text
@@ -156,6 +157,6 @@ async def _despite_cuts(
                 raise ClusterError(f"cannot upload {model.path}: {why}; run the command again to resume") from e
             if not fruitless:
                 notify(f"{name}: upload interrupted: {e}; retrying")
-            await asyncio.sleep(pause_seconds * 2 ** (fruitless - 1))
+            await asyncio.sleep(backoff_seconds(fruitless - 1, pause_seconds, longest=60))
         else:
             return

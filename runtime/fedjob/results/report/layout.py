@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+from fedjob.base.files import atomic_write
 from fedjob.base.text.formatting import (
     bytes_text,
     count_text,
@@ -77,11 +78,5 @@ def write(target: Path, page: str) -> Path:
     if target.exists() and not target.is_file():  # a rename would replace a pipe or a device
         target.write_text(page, encoding="utf-8")
         return target
-    file = Path(os.path.realpath(target))
-    temporary = file.with_name(f".{file.name}.{os.getpid()}.tmp")
-    try:
-        temporary.write_text(page, encoding="utf-8")
-        temporary.replace(file)
-    finally:
-        temporary.unlink(missing_ok=True)
+    atomic_write(Path(os.path.realpath(target)), page.encode(), durable=False)
     return target

@@ -11,6 +11,7 @@ from collections import defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 
+from ...api.backoff import backoff_seconds
 from ...api.limits import TRACKER_WAIT_SECONDS
 from ...base.text.formatting import plural
 from ...errors import ConfigError, StateError
@@ -104,7 +105,7 @@ class Follower(threading.Thread):
                 last_tries = 0 if alive or self.progress.values > before else last_tries + 1
                 self._failures += 1
                 if alive:
-                    self._pause(min(2.0 ** min(self._failures - 1, 10), _LONGEST_PAUSE_SECONDS))
+                    self._pause(backoff_seconds(self._failures - 1, 1.0, _LONGEST_PAUSE_SECONDS))
                 elif last_tries < _LAST_TRIES:
                     time.sleep(_POLL_SECONDS / 2 * last_tries)
 

@@ -18,7 +18,6 @@ import contextlib
 import hashlib
 import ipaddress
 import os
-import tempfile
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
@@ -39,6 +38,7 @@ from cryptography.hazmat.primitives.serialization import (
 )
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
+from ...base.files import atomic_write
 from ...errors import IdentityError
 from .spiffe import TRUST_DOMAIN, Identity, parse_spiffe, spiffe
 
@@ -264,9 +264,9 @@ def write(credentials: Credentials, folder: Path) -> None:
     """Write tls.key, tls.crt and ca.crt to `folder`, each atomically. Modes: folder 0700, files 0600."""
     folder.mkdir(0o700, parents=True, exist_ok=True)
     folder.chmod(0o700)  # an existing folder may be less restrictive
-    _replace(folder / KEY_FILE, credentials.key_pem)
-    _replace(folder / CERT_FILE, credentials.cert_pem)
-    _replace(folder / CA_FILE, credentials.ca_pem)
+    atomic_write(folder / KEY_FILE, credentials.key_pem, mode=0o600)
+    atomic_write(folder / CERT_FILE, credentials.cert_pem, mode=0o600)
+    atomic_write(folder / CA_FILE, credentials.ca_pem, mode=0o600)
 
 
 def read(folder: Path) -> Credentials:
@@ -499,20 +499,6 @@ def _key_usage(*, digital_signature: bool = False, certificate_sign: bool = Fals
 def _require_positive(lifetime: timedelta) -> None:
     if lifetime <= timedelta(0):
         raise IdentityError(f"a certificate's lifetime is {lifetime}, expected a positive one.")
-
-
-def _replace(path: Path, content: bytes) -> None:
-    """Write a file atomically. mkstemp uses O_EXCL and mode 0600, so other users can never read a key."""
-    descriptor, temporary = tempfile.mkstemp(dir=path.parent, prefix=f".{path.name}.")
-    try:
-        with os.fdopen(descriptor, "wb") as file:
-            file.write(content)
-            file.flush()
-            os.fsync(file.fileno())
-        Path(temporary).replace(path)
-    except BaseException:
-        Path(temporary).unlink(missing_ok=True)
-        raise
 
 
 def _few(names: Collection[str], most: int = 8) -> str:
