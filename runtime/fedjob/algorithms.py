@@ -4,6 +4,7 @@ Every workflow in `api.v1alpha1.workflows` has a line here, except Custom, whose
 """
 
 from collections.abc import Mapping
+from dataclasses import replace
 from functools import partial
 from typing import Any
 
@@ -14,6 +15,7 @@ from .tabular.boosted_trees.server import algorithm as boosted_trees
 from .tabular.regression import tasks as regression_tasks
 from .tabular.regression.server import algorithm as regression
 from .tabular.statistics import server as statistics
+from .tabular.statistics.site_tables import select_site_tables
 from .workflows import (
     alone,
     centered_clipping,
@@ -71,7 +73,7 @@ WORKFLOWS: dict[str, AnyAlgorithm] = {
     # A model for each site
     "Alone": from_module(alone),
     # No neural network
-    "Statistics": from_module(statistics),
+    "Statistics": replace(from_module(statistics), site_tables=select_site_tables),
     "BoostedTrees": Algorithm(
         boosted_trees.State,
         boosted_trees.start,
@@ -85,6 +87,7 @@ WORKFLOWS: dict[str, AnyAlgorithm] = {
         regression.server,
         regression_tasks.TASK_KINDS,
         masked=partial(regression.server, masked=True),
+        site_tables=regression.select_site_tables,
     ),
 }
 

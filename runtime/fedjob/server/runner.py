@@ -48,7 +48,7 @@ def drive(run: JobRun, sync: type[checkpoint.BackgroundSync] = checkpoint.Backgr
     _publish_best_model(run, loop.best)
     missing_external = external_validation.validate(run, loop.state, loop.best)
     delivery.spread(run.config, coordinator, loop.state)
-    delivery.prepare(run.config, coordinator, loop.state.model)
+    delivery.prepare(run.config, coordinator, loop.state)
 
     coordinator.finish_round()
     loop.saver.close()
@@ -146,4 +146,4 @@ def republish_models(run: JobRun, state: State) -> None:
         run.emit(ModelPublished(model))
     _publish_best_model(run, _open_best_keeper(run))
     external_validation.restore(run)
-    delivery.prepare(run.config, run.coordinator, state.model)
+    delivery.prepare(run.config, run.coordinator, state)

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Generic, Protocol, TypeVar, runtime_checkable
 
 from ..api import Workflow
 from ..model.correction import LocalRule
 from ..model.task_kinds import TaskKind
+from ..telemetry.records import RoundRecord, Table
 from ..tensors.tree import Tree
 from .peers import Holdings, ServerPeers, SitePeers
 from .pooled_evaluation import Pool
@@ -73,6 +74,8 @@ class Algorithm(Generic[S, W]):
     masked: replaces `server` under secure aggregation, if it asks for masked sums itself.
     client: starts what it does at a site beside the script.
     pool_scores: returns the pooled metrics of a round whose results do not hold their counts of scores themselves.
+    site_tables: returns the results that a site may keep of a job without a model. It takes the history, that site and
+    all sites. They must reveal no more of other sites than the workflow's `fewest_sites_in_aggregate` promises.
     """
 
     state: type[S]
@@ -84,6 +87,7 @@ class Algorithm(Generic[S, W]):
     at_sites: AtSites[S, W] | None = None
     masked: Callable[[ServerPeers, S, W], Iterator[S]] | None = None
     pool_scores: Pool | None = None
+    site_tables: Callable[[Sequence[RoundRecord], str, Sequence[str]], Sequence[Table]] | None = None
 
 
 AnyAlgorithm = Algorithm[Any, Any]

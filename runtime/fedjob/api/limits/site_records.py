@@ -160,6 +160,14 @@ OUTPUT_FILES: Final = Limit(
     "A script chooses their number",
     "The rest stays on the claim, and the command fails after copying the others",
 )
+SITE_TABLES: Final = Limit(
+    _OUTPUTS,
+    "Result tables that a site gets from a regression or from statistics, as JSON",
+    1 << 20,
+    "bytes",
+    "The server sends them in one message",
+    "The site gets no tables, and the job warns with ModelNotDelivered",
+)
 OUTPUT_BYTES: Final = Limit(
     _OUTPUTS,
     "Size of these files together",

@@ -438,7 +438,8 @@ class ModelSpec(Part):
     )
     deliver: bool | None = Field(
         default=None,
-        description="Whether sites that name a volume for it (outputs.claim of their SitePolicy) get the final model. "
+        description="Whether sites that name a volume for it (outputs.claim of their SitePolicy) get the final model, "
+        "or their part of other results. "
         "Default: true.",
     )
     master_weights: bool | None = Field(

@@ -17,12 +17,15 @@ from typing import TYPE_CHECKING
 from typing_extensions import override
 
 from ...api.config import SiteConfig, SiteOutputs, job_namespace
+from ...api.limits import SITE_TABLES
 from ...base.files import atomic_write, remove_temporary
 from ...errors import FedJobError
 from ...model.receipt import Receipt
 from ...model.task_kinds import TRAIN
 from ...telemetry import site_record
+from ...telemetry.records import Table, from_json
 from ...telemetry.site_record import MODEL_FILE, REASONS, RECORD_BYTES, RECORD_FILE, SiteRecord
+from ...telemetry.table_csv import TABLES_FILE, write_csv
 from ...transport.objects import disk_space, model_files
 from ...transport.wire import wire_pb2 as wire
 from ..connection import JobOver
@@ -135,7 +138,20 @@ class Outputs(Observer):
                 # The server also knows the rounds of a pod that was killed with its record.
                 self._record = self._record.at_least(SiteRecord(min(end.rounds, self._config.workflow["rounds"])))
                 self._explain(end)
+                self._store_tables(end)
             self.save(durable=self._where.folder is not None)
+
+    def _store_tables(self, end: wire.End) -> None:
+        """Write the tables of a job without a model. The site formats them, so that no cell can be a formula."""
+        if self._where.folder is None or self._config.traits.has_model:
+            return
+        path = self._where.folder / TABLES_FILE
+        try:
+            path.unlink(missing_ok=True)  # of an earlier attempt
+            if tables := [from_json(Table, each) for each in json.loads(end.tables[: SITE_TABLES.value] or "[]")]:
+                atomic_write(path, write_csv(tables).encode())
+        except (OSError, ValueError, TypeError, OverflowError, RecursionError) as e:
+            log.warning("cannot store the job's tables: %s", e)
 
     def _explain(self, end: wire.End) -> None:
         if self._where.folder is None or self._stored or (self._record.model_digest and not self._offered):

@@ -20,6 +20,7 @@ from ...base.text.sanitize import one_line
 from ...server.read_file import SIZE_BYTES
 from ...telemetry import site_record
 from ...telemetry.site_record import MODEL_FILE, OUTPUTS_FOLDER, REASONS, RECORD_BYTES, RECORD_FILE
+from ...telemetry.table_csv import TABLES_FILE
 from ..errors import (
     ApiFailure,
     ClusterError,
@@ -121,10 +122,12 @@ async def copy(remote: Run, asked: Request, claim: str) -> None:
         notify(f"left out {path}: {why}")
     if len(files.skipped) > _SHOWN:
         notify(f"left out {len(files.skipped) - _SHOWN} more")
-    why = REASONS.get(record.reason, "its record does not say why")
-    announce(
-        f"{asked.to / MODEL_FILE}: digest {record.model_digest}" if record.model_digest else f"no final model: {why}"
-    )
+    if record.model_digest:
+        announce(f"{asked.to / MODEL_FILE}: digest {record.model_digest}")
+    elif record.reason == "NoModel" and (asked.to / TABLES_FILE).is_file():
+        announce(f"{asked.to / TABLES_FILE}: the job's results")
+    else:
+        announce(f"no final model: {REASONS.get(record.reason, 'its record does not say why')}")
     moved = f"sent {bytes_text(record.bytes_sent)}, received {bytes_text(record.bytes_received)}"
     announce(f"{asked.to}: {plural(files.files, 'other file')}; trained {plural(record.rounds, 'round')}, {moved}")
     if files.incomplete:

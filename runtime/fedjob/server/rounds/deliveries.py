@@ -31,17 +31,28 @@ class Offer:
     """What sites get: a file of the server, or those that they hold, or the reason for neither.
 
     held: by site, else under MODEL. description: of the model, packed, for a held file.
+    own_files: by site, in place of `file`. tables: by site, as JSON; they accompany the job's end.
     """
 
     file: TensorFile | None = None
     held: Mapping[str, Held] = field(default_factory=dict)
     description: str = ""
     reason: str = ""
+    own_files: Mapping[str, TensorFile] = field(default_factory=dict)
+    tables: Mapping[str, str] = field(default_factory=dict)
+
+    def file_for(self, site: str) -> TensorFile | None:
+        """Return the server's file that a site may download."""
+        return self.own_files.get(site, self.file)
+
+    def reason_for(self, site: str) -> str:
+        """Return why a site gets no model; "" if it gets one."""
+        return self.reason or ("Unavailable" if self.own_files and site not in self.own_files else "")
 
     def message(self, site: str) -> wire.FinalModel:
         """Return the offer for a site."""
-        if self.file is not None:
-            return wire.FinalModel(digest=self.file.digest, size=self.file.size)
+        if (file := self.file_for(site)) is not None:
+            return wire.FinalModel(digest=file.digest, size=file.size)
         own = self.held.get(site) or self.held[MODEL]
         return wire.FinalModel(digest=own.digest, size=own.size, held=True, description=self.description)
 
@@ -77,10 +88,11 @@ class Deliveries:
             if event.HasField("end"):
                 event.end.rounds = len(self._sites.snapshot_of(site).rounds)
                 if wants and event.end.state == "Complete" and site in self._wanting:
-                    if not self.offer.reason:
+                    if not self.offer.reason_for(site):
                         self._ends[site] = push, event
                         return push(wire.Downward(final_model=self.offer.message(site)))
-                    event.end.no_model = self.offer.reason
+                    event.end.no_model = self.offer.reason_for(site)
+                    event.end.tables = self.offer.tables.get(site, "")
             return push(event)
 
         return passing
@@ -98,7 +110,7 @@ class Deliveries:
 
     def object(self, site: str, digest: str) -> TensorFile | None:
         """Return the final model if it has this digest, and was offered to the site."""
-        file = self.offer.file
+        file = self.offer.file_for(site)
         offered = site in self._ends and site not in self._sites.revoked
         return file if offered and file is not None and file.digest == digest else None
 
@@ -126,7 +138,7 @@ class Deliveries:
             if self.offer.reason == "Unavailable":
                 self._failed |= dict.fromkeys(self._wanting, "Unavailable")
             if not self._monitor.stopping:
-                self.offer = Offer(reason=self.offer.reason or "Late")
+                self.offer = Offer(reason=self.offer.reason or "Late", tables=self.offer.tables)
             return dict(self._failed)
 
     def _give_up_overdue(self, deadline: float, lost_seconds: float) -> float:
@@ -134,7 +146,10 @@ class Deliveries:
         sites = [self._sites.snapshot_of(name) for name in self._wanting]
         due = {site.name: min(_absent_at(site, lost_seconds), deadline) for site in sites}
         for site in sites:
-            if due[site.name] <= self._monitor.now():
+            if reason := self.offer.reason_for(site.name):
+                self.settle(site.name, reason)
+                due[site.name] = self._monitor.now()
+            elif due[site.name] <= self._monitor.now():
                 self.settle(site.name, _overdue_reason(site))
         return min(due.values())
 

@@ -309,18 +309,20 @@ class Cancel(_message.Message):
     def __init__(self, key: _Optional[_Union[Key, _Mapping]] = ..., reason: _Optional[str] = ..., message: _Optional[str] = ...) -> None: ...
 
 class End(_message.Message):
-    __slots__ = ("state", "reason", "message", "rounds", "no_model")
+    __slots__ = ("state", "reason", "message", "rounds", "no_model", "tables")
     STATE_FIELD_NUMBER: _ClassVar[int]
     REASON_FIELD_NUMBER: _ClassVar[int]
     MESSAGE_FIELD_NUMBER: _ClassVar[int]
     ROUNDS_FIELD_NUMBER: _ClassVar[int]
     NO_MODEL_FIELD_NUMBER: _ClassVar[int]
+    TABLES_FIELD_NUMBER: _ClassVar[int]
     state: str
     reason: str
     message: str
     rounds: int
     no_model: str
-    def __init__(self, state: _Optional[str] = ..., reason: _Optional[str] = ..., message: _Optional[str] = ..., rounds: _Optional[int] = ..., no_model: _Optional[str] = ...) -> None: ...
+    tables: str
+    def __init__(self, state: _Optional[str] = ..., reason: _Optional[str] = ..., message: _Optional[str] = ..., rounds: _Optional[int] = ..., no_model: _Optional[str] = ..., tables: _Optional[str] = ...) -> None: ...
 
 class FinalModel(_message.Message):
     __slots__ = ("digest", "size", "held", "description")

@@ -128,7 +128,11 @@ def _describe_recipients(spec: SiteJobSpec) -> str:
     product = spec.workflow.describe_disclosure().product
     readers = f"the hub's administrators and everyone with access to the team {spec.job.namespace}"
     text = f"{readers} get {product}, and can keep and share copies without a time limit"
-    return f"{text}; the job's sites can keep the model" if spec.workflow.traits.has_global_model else text
+    if not spec.workflow.traits.has_model:
+        return f"{text}; the job's sites can keep the pooled results"
+    if not spec.workflow.traits.has_global_model:
+        return f"{text}; each site can keep its own model"
+    return f"{text}; the job's sites can keep the model"
 
 
 def _describe_test_rows(spec: SiteJobSpec, *, may_leave: bool) -> str:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -12,7 +12,7 @@ import numpy as np
 from ....api.v1alpha1.workflows.regression import Regression, RegressionOptions
 from ....base.text.absences import grouped
 from ....errors import JobFailed
-from ....telemetry.records import Details
+from ....telemetry.records import Details, RoundRecord, Table
 from ....tensors.tree import Block
 from ....workflows.peers import ServerPeers
 from ....workflows.requests import BeginAgain
@@ -82,3 +82,8 @@ def _fit(cohort: Cohort, options: RegressionOptions) -> Fit:
     freedom = totals.rows - len(terms) if options.family == "Linear" else None
     maximum = newton.maximize(newton.Problem(terms, differentiate, freedom), first, options.max_iterations)
     return Fit(maximum, centres, totals, cohort.sites)
+
+
+def select_site_tables(history: Sequence[RoundRecord], site: str, _sites: Sequence[str]) -> Sequence[Table]:
+    """Return the coefficients for a site of the fit, which has received them in every iteration."""
+    return history[-1].details.tables if history and site in history[-1].contributors else ()

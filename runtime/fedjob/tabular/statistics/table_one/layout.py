@@ -70,6 +70,22 @@ def tabulate(options: StatisticsOptions, answers: Mapping[str, Answer], numeric:
     return _assemble(columns, rows, " ".join(_explain(options, answers, rows)))
 
 
+def restrict(table: Table, site: str, sites: Sequence[str]) -> Table:
+    """Return Table 1 for a site: without other sites' columns, the SMD, and pooled cells that are partial."""
+    text = {}
+    numbers = {}
+    for name, cells in table.text.items():
+        if name == _SMD or (name in sites and name != site):
+            continue
+        partial = table.columns[f"{name}: partial"]
+        hidden = {row for row, is_partial in enumerate(partial) if is_partial and name != site}
+        text[name] = tuple(_SUPPRESSED.text if row in hidden else cell for row, cell in enumerate(cells))
+        for column in (f"{name}: {figure}" for figure in _FIGURES):
+            numbers[column] = tuple(math.nan if row in hidden else x for row, x in enumerate(table.columns[column]))
+        numbers[f"{name}: partial"] = partial
+    return Table(table.title, numbers, table.rows, text=text)
+
+
 def _list_columns(options: StatisticsOptions, answers: Mapping[str, Answer]) -> list[_Column]:
     everyone = list(answers.values())
     columns = [_Column(_OVERALL, everyone)]
